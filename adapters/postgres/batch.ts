@@ -7,6 +7,8 @@ import { turn } from "../_shared/turn.ts";
 
 /** How often an entry may be told `again` before it is given up. */
 const againMax = 64;
+/** Lines from which two statements are quicker than one: below that a second one costs more than it brings. */
+const halvedMin = 48;
 
 export const again: unique symbol = Symbol("again");
 
@@ -104,8 +106,16 @@ export class Batcher<E, A> {
     this.#pump();
   }
 
+  /** With all runs in one statement this process and the server would take turns to wait; with two halves both have work. */
+  #nextSize(): number {
+    const { entriesMax, lanes } = this.#options;
+    const isHalved = lanes > 1 && this.#inFlight === 0 && this.#ready.size >= halvedMin;
+    return isHalved ? Math.min(entriesMax, Math.ceil(this.#queued / 2)) : entriesMax;
+  }
+
   #take(): { keys: string[]; batch: Waiting<E, A>[] } {
-    const { entriesMax, bytesMax } = this.#options;
+    const { bytesMax } = this.#options;
+    const entriesMax = this.#nextSize();
     const keys: string[] = [];
     const batch: Waiting<E, A>[] = [];
     let bytes = 0;

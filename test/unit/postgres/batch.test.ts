@@ -3,10 +3,10 @@ import { turn } from "../../../adapters/_shared/turn.ts";
 import { Batcher } from "../../../adapters/postgres/batch.ts";
 
 /** What goes into each statement; each takes a turn. */
-function batcher() {
+function batcher(lanes = 2) {
   const sent: number[][] = [];
   const entries = new Batcher<number, number>({
-    lanes: 2,
+    lanes,
     entriesMax: 100,
     bytesMax: 1_000,
     queueMax: 1_000,
@@ -43,4 +43,15 @@ test("where many come those of one turn go together, and one that comes alone go
   void entries.add(2);
   await undefined;
   expect(sent).toEqual([[2]]);
+});
+
+test.each([
+  { count: 65, lanes: 2, sizes: [33, 32] },
+  { count: 65, lanes: 1, sizes: [65] },
+  { count: 250, lanes: 2, sizes: [100, 100, 50] },
+])("$count that find $lanes lanes idle go as $sizes", async ({ count, lanes, sizes }) => {
+  const { sent, entries } = batcher(lanes);
+  const all = Array.from({ length: count }, (_, entry) => entry);
+  expect(await Promise.all(all.map((entry) => entries.add(entry)))).toEqual(all);
+  expect(sent.map((batch) => batch.length)).toEqual(sizes);
 });
