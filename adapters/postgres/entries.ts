@@ -18,8 +18,10 @@ import type { RunState } from "../../src/run/record.ts";
 import type { Admission } from "../../src/run/store.ts";
 import { initialState } from "../../src/run/transitions.ts";
 import type { Parameter } from "./client.ts";
+import { entriesParameters, type Value } from "./columns.ts";
 import { type CommitShape, commitColumns, endColumns } from "./fenced.ts";
-import { arrayOf, byteArray, checkText, intArray, textArray, type Value, wholeMs } from "./literals.ts";
+import { byteArray, checkText, intArray, textArray, wholeMs } from "./literals.ts";
+import { admitColumns } from "./records.ts";
 import { encodeJson } from "./rows.ts";
 
 /** A commit with its payload encoded, so that a retry costs nothing and its size is known before it is queued. */
@@ -113,15 +115,7 @@ function commitValues({ commit, versions, written, outcome }: CommitEntry, ends:
 export function commitParameters(entries: readonly CommitEntry[], { form, writes, ends }: CommitShape): Parameter[] {
   const rows = entries.map((entry) => commitValues(entry, ends));
   const columns = ends ? [...commitColumns, ...endColumns] : commitColumns;
-  const parameters =
-    form === "one"
-      ? rows[0]!
-      : columns.map(([, type], index) =>
-          arrayOf(
-            type,
-            rows.map((row) => row[index]!),
-          ),
-        );
+  const parameters = form === "one" ? rows[0]! : entriesParameters(columns, rows);
   if (writes) parameters.push(...writeColumns(entries.map(({ commit }) => commit.writes ?? [])));
   return parameters;
 }
@@ -215,18 +209,19 @@ export function checkClaimer({ owner, nonce }: Claimer): void {
   checkText("owner", owner);
 }
 
-export function admitParameters(entries: readonly AdmitEntry[]): string[] {
-  return [
-    textArray(entries.map(({ spec }) => spec.threadId)),
-    textArray(entries.map(({ spec }) => spec.runId)),
-    textArray(entries.map(({ state }) => state.coordinator)),
-    byteArray(entries.map(({ state }) => encodeJson(state.history))),
-    textArray(entries.map(({ spec }) => spec.fromCheckpointId ?? null)),
-    byteArray(entries.map(({ encoded }) => encoded)),
-    byteArray(entries.map(({ spec }) => spec.input)),
-    intArray(entries.map(({ spec }) => wholeMs(spec.createdAtMs))),
-    textArray(entries.map(({ claimer }) => claimer?.owner ?? null)),
-    textArray(entries.map(({ claimer }) => claimer?.nonce ?? "")),
-    intArray(entries.map(({ claimer }) => (claimer ? 1 : 0))),
-  ];
+export function admitParameters(entries: readonly AdmitEntry[]): Parameter[] {
+  const rows = entries.map(({ spec, state, encoded, claimer }) => [
+    spec.threadId,
+    spec.runId,
+    state.coordinator,
+    encodeJson(state.history),
+    spec.fromCheckpointId ?? null,
+    encoded,
+    spec.input,
+    wholeMs(spec.createdAtMs),
+    claimer?.owner ?? null,
+    claimer?.nonce ?? "",
+    claimer ? 1 : 0,
+  ]);
+  return entriesParameters(admitColumns, rows);
 }

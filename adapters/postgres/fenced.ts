@@ -8,6 +8,7 @@
  * waits) the statement changes nothing and says `again`. Sub-statements that write do not see each other: what follows a
  * write reads its RETURNING.
  */
+import { afterEntries, type Columns, entries } from "./columns.ts";
 import { hourMs } from "./migrations.ts";
 
 /** What `toRecord` reads of a record: the run's columns of `r`, the spec's of the named alias. */
@@ -18,8 +19,6 @@ export function recordColumns(spec: string): string {
 
 /** The statuses that are not terminal. */
 export const live = `('queued', 'running')`;
-
-export type Columns = readonly (readonly [name: string, type: "text" | "bigint" | "bytea"])[];
 
 const fenceColumns: Columns = [
   ["thread_id", "text"],
@@ -119,7 +118,7 @@ function commitMany(schema: string, unfenced: boolean, { writes, ends }: CommitS
         ${ends ? "AND (e.ends IS NULL OR (h.active_run = e.ends AND h.waiting = 0))" : ""}
       RETURNING e.*
     ), stored AS (${store(schema, unfenced)})
-    ${writes ? `, kept AS (${keepWrites(schema, columns.length + 1, "moved")})` : ""}
+    ${writes ? `, kept AS (${keepWrites(schema, afterEntries(columns), "moved")})` : ""}
     ${ends ? `, ${ended(schema, "m.ends", "m.end_status", "m.outcome")}` : ""}
     SELECT array_agg(n)::text FROM moved`;
 }
@@ -154,7 +153,7 @@ function commitJudged(schema: string, unfenced: boolean, { writes, ends }: Commi
       FROM judged j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
       RETURNING j.*
     ), stored AS (${store(schema, unfenced)})
-    ${writes ? `, kept AS (${keepWrites(schema, columns.length + 1, "moved")})` : ""}
+    ${writes ? `, kept AS (${keepWrites(schema, afterEntries(columns), "moved")})` : ""}
     ${ends ? `, ${ended(schema, "m.ends", "m.end_status", "m.outcome")}` : ""}
     SELECT n, 'ok', ${ends ? told(schema, "ending AND next_run IS NOT NULL") : "NULL"} FROM moved
     UNION ALL SELECT n, verdict, NULL FROM judged WHERE verdict <> 'ok'`;
@@ -214,7 +213,7 @@ function ended(schema: string, run: string, status: string, outcome: string): st
 export function putWrites(schema: string, unfenced: boolean): string {
   return `WITH held AS MATERIALIZED (
       SELECT e.n, e.thread_id FROM ${lockedEntries(schema, fenceColumns)} ${unfenced ? "" : `WHERE ${inForce("e")}`}
-    ), kept AS (${keepWrites(schema, fenceColumns.length + 1, "held")})
+    ), kept AS (${keepWrites(schema, afterEntries(fenceColumns), "held")})
     SELECT n FROM held`;
 }
 
@@ -304,10 +303,4 @@ export function successorOf(schema: string, head: string, condition: string): st
 function lockedEntries(schema: string, columns: Columns): string {
   return `(${entries(columns)}) e
       CROSS JOIN LATERAL (SELECT t.* FROM ${schema}.threads t WHERE t.thread_id = e.thread_id FOR UPDATE) h`;
-}
-
-export function entries(columns: Columns): string {
-  const arrays = columns.map(([, type], index) => `$${index + 1}::${type}[]`).join(", ");
-  const names = columns.map(([name]) => name).join(", ");
-  return `SELECT * FROM unnest(${arrays}) WITH ORDINALITY AS u (${names}, n) ORDER BY u.thread_id COLLATE "C"`;
 }

@@ -5,23 +5,15 @@
 import { Buffer } from "node:buffer";
 import { invalid } from "../../src/errors.ts";
 
-export type Value = string | number | Uint8Array | null;
-
-/** Of values that are all of the column's type. */
-export function arrayOf(type: "text" | "bigint" | "bytea", values: readonly Value[]): string {
-  if (type === "text") return textArray(values as readonly (string | null)[]);
-  return type === "bigint"
-    ? intArray(values as readonly (number | null)[])
-    : byteArray(values as readonly (Uint8Array | null)[]);
-}
-
 export function textArray(values: readonly (string | null)[]): string {
+  // Nearly all are ids, which have nothing to escape: they are looked through, and put together, all at once.
+  if (values.length > 0 && !values.includes(null) && !special.test(values.join(""))) return `{"${values.join('","')}"}`;
   return `{${values.map((value) => (value === null ? "NULL" : quote(value))).join(",")}}`;
 }
 
 /** Numbers must be safe integers. */
 export function intArray(values: readonly (number | null)[]): string {
-  return `{${values.map((value) => (value === null ? "NULL" : String(value))).join(",")}}`;
+  return `{${values.map((value) => value ?? "NULL").join(",")}}`;
 }
 
 export function byteArray(values: readonly (Uint8Array | null)[]): string {
@@ -46,7 +38,7 @@ export function checkText(field: string, value: string): void {
   if (!value.isWellFormed()) throw invalid(field, "has an unpaired surrogate");
 }
 
-/** Nearly all are ids, which have nothing to escape: looking first takes a third of the time. */
+/** Looking first takes a third of the time. */
 function quote(value: string): string {
   return special.test(value) ? `"${value.replaceAll(/["\\]/g, "\\$&")}"` : `"${value}"`;
 }

@@ -1,5 +1,6 @@
 /** The statements about run records and members. Those that change a record lock its thread's head first (P17). */
-import { entries, live, recordColumns, successorOf, told, touched } from "./fenced.ts";
+import { type Columns, entries } from "./columns.ts";
+import { live, recordColumns, successorOf, told, touched } from "./fenced.ts";
 import { hourMs } from "./migrations.ts";
 
 export interface RecordStatements {
@@ -95,7 +96,7 @@ function admit(schema: string, enqueue: boolean): string {
     FROM seated`;
 }
 
-const admitColumns: Parameters<typeof entries>[0] = [
+export const admitColumns: Columns = [
   ["thread_id", "text"],
   ["run_id", "text"],
   ["coordinator", "text"],

@@ -1,0 +1,64 @@
+/**
+ * A batch as a table inside one statement: each column travels as an array. Both ends stand here, as they have to agree on the
+ * parameters.
+ *
+ * Bytes do not: the server reads an array's elements letter by letter, which for a state of some kilobytes takes longer than to
+ * store it. All bytes of a batch are one last parameter, and their columns say where each value begins and how long it is.
+ */
+import { Buffer } from "node:buffer";
+import { intArray, textArray } from "./literals.ts";
+
+export type Columns = readonly (readonly [name: string, type: "text" | "bigint" | "bytea"])[];
+
+export type Value = string | number | Uint8Array | null;
+
+/** A query for the rows, from the first parameter on: with their ordinal `n`, in the order of their `thread_id`. */
+export function entries(columns: Columns): string {
+  const sent = arraysOf(columns);
+  const arrays = sent.map(([, type], index) => `$${index + 1}::${type}[]`).join(", ");
+  const values = columns.map(([name, type]) =>
+    type === "bytea" ? `substr($${sent.length + 1}::bytea, ${name}_at::int, ${name}_bytes::int) AS ${name}` : name,
+  );
+  return `SELECT ${values.join(", ")}, n FROM (
+      SELECT * FROM unnest(${arrays}) WITH ORDINALITY AS u (${sent.map(([name]) => name).join(", ")}, n)
+      ORDER BY u.thread_id COLLATE "C") u`;
+}
+
+/** The number of the first parameter that `entries` does not take. */
+export function afterEntries(columns: Columns): number {
+  return arraysOf(columns).length + (hasBytes(columns) ? 2 : 1);
+}
+
+/** The parameters of `entries`; each row has its values in the order of the columns. */
+export function entriesParameters(columns: Columns, rows: readonly (readonly Value[])[]): Value[] {
+  const parameters: Value[] = [];
+  const pieces: Uint8Array[] = [];
+  let bytes = 0;
+  const place = (value: Uint8Array | null) => {
+    if (value === null) return null;
+    pieces.push(value);
+    bytes += value.length;
+    return bytes - value.length + 1;
+  };
+  columns.forEach(([, type], index) => {
+    const values = rows.map((row) => row[index]);
+    if (type === "text") parameters.push(textArray(values as (string | null)[]));
+    else if (type === "bigint") parameters.push(intArray(values as (number | null)[]));
+    else {
+      const all = values as (Uint8Array | null)[];
+      parameters.push(intArray(all.map(place)), intArray(all.map((value) => value?.length ?? 0)));
+    }
+  });
+  if (hasBytes(columns)) parameters.push(Buffer.concat(pieces, bytes));
+  return parameters;
+}
+
+function arraysOf(columns: Columns): Columns {
+  return columns.flatMap(([name, type]): Columns => {
+    return type === "bytea" ? ["at", "bytes"].map((part) => [`${name}_${part}`, "bigint"]) : [[name, type]];
+  });
+}
+
+function hasBytes(columns: Columns): boolean {
+  return columns.some(([, type]) => type === "bytea");
+}
