@@ -38,7 +38,8 @@ class Unread {
   with(added: readonly WithId[]): Unread | undefined {
     const { items, known } = this.#log;
     // What was read may have been changed in place since.
-    if (this.#list || items.length !== this.#length || !isAddition(added, known, this.#length)) return undefined;
+    if (items.length !== this.#length || (this.#list && !isSame(this.#list, items))) return undefined;
+    if (!isAddition(added, known, this.#length)) return undefined;
     for (const message of added) items.push(message);
     return new Unread(this.#log);
   }
@@ -49,6 +50,12 @@ class Unread {
     if (this.#list || items.length !== this.#length) return { list: this.get() };
     return { list: items, log: items };
   }
+}
+
+function isSame(list: readonly WithId[], items: readonly WithId[]): boolean {
+  if (list.length !== items.length) return false;
+  for (let index = 0; index < list.length; index++) if (list[index] !== items[index]) return false;
+  return true;
 }
 
 export interface Peeked {

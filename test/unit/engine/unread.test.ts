@@ -17,7 +17,21 @@ function graphOf(reducer: typeof messagesReducer<Message>) {
 
 type Graph = ReturnType<typeof graphOf>;
 
+/** A node that does something with its list and adds a message, and one more step after it. */
+function using(use: (messages: Message[]) => unknown) {
+  return (graph: Graph) =>
+    graph
+      .addNode("use", ({ messages }) => ({ other: use(messages as Message[]), messages: said("used") }))
+      .addNode("last", () => ({ messages: said("last") }))
+      .addEdge("first", "use")
+      .addEdge("use", "last");
+}
+
 const cases: readonly (readonly [string, (graph: Graph) => Pick<Graph, "compile">])[] = [
+  ["a node that keeps the list that it has read", using((messages) => messages)],
+  ["a node that replaces a message in place", using((messages) => messages.splice(7, 1, said("redacted")))],
+  ["a node that takes the last message away in place", using((messages) => messages.pop())],
+  ["a node that reduces the list by itself", using((messages) => messagesReducer(messages, said("last")).length)],
   [
     "an edge that shortens what it is shown, beside another node",
     (graph) =>
