@@ -22,7 +22,7 @@ export function table(figures: readonly Figure[], unit: string): string {
   return markdown(head, rows);
 }
 
-/** What was aimed at, as a figure of the medians of this run. */
+/** What was aimed at, as a figure of the medians of this run; without a bound it is only shown. */
 export interface Aim<Median> {
   readonly what: string;
   readonly least?: number;
@@ -53,6 +53,7 @@ function round(value: number): number {
 export function verdicts<Median>(aims: readonly Aim<Median>[], median: (name: string) => Median): string {
   const rows = aims.map(({ what, least, most, of }) => {
     const value = of(median);
+    if (least === undefined && most === undefined) return [what, "", digits(value), ""];
     const isReached = value >= (least ?? Number.NEGATIVE_INFINITY) && value <= (most ?? Number.POSITIVE_INFINITY);
     const aim = least === undefined ? `at most ${most}` : `at least ${least}`;
     return [what, aim, digits(value), isReached ? "reached" : "missed"];

@@ -5,30 +5,20 @@
  * Measured: committed supersteps a second; a run's milliseconds from `invoke` to its result, a commit's from call to
  * answer. The server is on the same cores, with fsync on. Not measured: a server of its own, networks, large states, reads.
  */
-import postgres, { type Sql } from "postgres";
-import { batchEntriesMax, takenOf } from "../../adapters/postgres/batches.ts";
-import { type Parameter, plans } from "../../adapters/postgres/client.ts";
-import {
-  admitEntry,
-  admitParameters,
-  commitEntry,
-  commitParameters,
-  shapeOf,
-} from "../../adapters/postgres/entries.ts";
-import type { CommitShape } from "../../adapters/postgres/fenced.ts";
+import postgres from "postgres";
 import { PostgresSaver } from "../../adapters/postgres/mod.ts";
-import type { Rows } from "../../adapters/postgres/rows.ts";
-import { statements } from "../../adapters/postgres/statements.ts";
 import { SharedServer } from "../../test/support/postgres.ts";
 import { dbosRuns, langgraphRuns } from "./peers.ts";
+import { bareCommits, bareRows, bareRuns, bareSteps } from "./postgres-bare.ts";
 import type { Place, Race } from "./race.ts";
 import { serverTime } from "./server-time.ts";
-import { commits, Line, lanes, nextLife, runs, type Sample, type Sampler, steps } from "./work.ts";
+import { commits, runs, type Sample } from "./work.ts";
 
 const names = {
   most: "agentmatic, 256 runs at once",
-  bare: "bare loop: the statement of a step alone, 256 threads",
-  life: "bare loop: all statements of such runs, 256 at once",
+  steps: "bare loop: the statement of a step, 256 runs at once",
+  life: "full batches: all statements of such runs",
+  full: "full batches: the statement of a step, on the same 256 threads for ever",
   commit: "one commit of the saver after the other",
   row: "one row after the other",
 };
@@ -49,24 +39,23 @@ export const postgresRace: Race = {
   racers: [
     { name: "agentmatic, 64 runs at once", unit: "steps", open: async (url) => runs(64, new PostgresSaver({ url })) },
     { name: names.most, unit: "steps", open: async (url) => runs(256, new PostgresSaver({ url })) },
-    { name: names.bare, unit: "commits", open: (url) => bareCommits(256, url) },
+    { name: names.steps, unit: "steps", open: (url) => bareSteps(256, url) },
     { name: names.life, unit: "steps", open: (url) => bareRuns(256, url) },
+    { name: names.full, unit: "commits", open: (url) => bareCommits(256, url) },
     { name: "LangGraph.js, 64 runs at once", unit: "steps", open: (url) => langgraphRuns(64, url) },
     { name: "DBOS, 64 runs at once", unit: "steps", open: (url) => dbosRuns(64, url) },
     { name: "one row a transaction, 64 connections", unit: "rows", open: (url) => bareRows(64, url) },
   ],
   aims: [
     { what: "durable steps a second, 256 runs at once", least: 10_000, of: (median) => median(names.most).perSecond },
-    {
-      what: "… as a part of what a bare loop of the same statements reaches",
-      least: 0.7,
-      of: (median) => median(names.most).perSecond / median(names.life).perSecond,
-    },
+    { what: "… as a part of what a bare loop of the same statement reaches", least: 0.7, of: partOf(names.steps) },
+    { what: "… of full batches of all their statements", least: 0.7, of: partOf(names.life) },
     {
       what: "… the same by processor time, the server's included",
       least: 0.7,
       of: (median) => timeOf(median(names.life)) / timeOf(median(names.most)),
     },
+    { what: "… of full batches of a step's statement, where no run begins or ends", of: partOf(names.full) },
   ],
 };
 
@@ -112,50 +101,6 @@ function timeOf({ cpuUs = Number.NaN, serverUs = Number.NaN }: Sample): number {
   return cpuUs + serverUs;
 }
 
-/** In the batches that as many runs come to by themselves: each connection takes its part of the threads one step on. */
-async function bareCommits(threads: number, url: string): Promise<Sampler> {
-  const saver = new PostgresSaver({ url });
-  const lines = await Promise.all(Array.from({ length: threads }, () => Line.on(saver)));
-  const batch = batchEntriesMax;
-  const connections = threads / batch;
-  const sql = postgres(url, { max: connections, fetch_types: false, connection: plans });
-  const { commit } = statements("agentmatic", false);
-  return lanes(connections, batch, async (lane) => {
-    const entries = lines.slice(lane * batch, (lane + 1) * batch).map((line) => commitEntry(line.next()));
-    const shape = shapeOf(entries);
-    const rows = await sql.unsafe(commit(shape), commitParameters(entries, shape), { prepare: true }).values();
-    checkTaken(rows, shape);
-  });
-}
-
-/** Whole runs in such batches: all that the engine asks for one, and nothing of the engine. */
-async function bareRuns(atOnce: number, url: string): Promise<Sampler> {
-  const batch = batchEntriesMax;
-  const connections = atOnce / batch;
-  const sql = postgres(url, { max: connections, fetch_types: false, connection: plans });
-  const { admit, commit } = statements("agentmatic", false);
-  const send = (statement: string, parameters: Parameter[]) =>
-    sql.unsafe(statement, parameters, { prepare: true }).values();
-  return lanes(connections, batch * steps, async () => {
-    const lives = await Promise.all(Array.from({ length: batch }, nextLife));
-    const admitted = await send(admit.enqueue, admitParameters(lives.map(({ admission }) => admitEntry(admission))));
-    if (admitted.length !== batch) throw new Error("a run was refused");
-    for (const index of lives[0]!.commits.keys()) {
-      const entries = lives.map(({ commits }) => commitEntry(commits[index]!));
-      const shape = shapeOf(entries);
-      checkTaken(await send(commit(shape), commitParameters(entries, shape)), shape);
-    }
-  });
-}
-
-function checkTaken(rows: Rows, shape: CommitShape): void {
-  const isTaken = takenOf(rows, shape, batchEntriesMax);
-  for (let index = 0; index < batchEntriesMax; index++) if (!isTaken(index)) throw new Error("a commit was refused");
-}
-
-async function bareRows(atOnce: number, url: string): Promise<Sampler> {
-  const sql: Sql = postgres(url, { max: atOnce, onnotice: () => undefined });
-  await sql`CREATE TABLE IF NOT EXISTS ${sql(`bare_${atOnce}`)} (id bigserial PRIMARY KEY, value bytea NOT NULL)`;
-  const value = new Uint8Array(200);
-  return lanes(atOnce, 1, () => sql`INSERT INTO ${sql(`bare_${atOnce}`)} (value) VALUES (${value})`);
+function partOf(name: string): (median: (name: string) => Sample) => number {
+  return (median) => median(names.most).perSecond / median(name).perSecond;
 }

@@ -51,8 +51,9 @@ export async function run(race: Race, program: string, { rounds, sampleMs }: Rac
       const child = fork(program, ["--racer", `${race.name}/${index}`, place], { execArgv });
       children.push(child);
       const sample = async () => {
+        await ask(child, name, { to: "prepare", sampleMs });
         const before = serverTime?.();
-        const seen = await ask(child, name, sampleMs);
+        const seen = (await ask(child, name, { to: "sample", sampleMs })) as Sample;
         const after = serverTime?.();
         if (before === undefined || after === undefined || seen.done === undefined) return seen;
         return { ...seen, serverUs: (after - before) / seen.done };
@@ -68,26 +69,35 @@ export async function run(race: Race, program: string, { rounds, sampleMs }: Rac
   }
 }
 
-async function ask(child: ChildProcess, name: string, sampleMs: number): Promise<Sample> {
-  child.send(sampleMs);
+interface Order {
+  readonly to: "prepare" | "sample";
+  readonly sampleMs: number;
+}
+
+async function ask(child: ChildProcess, name: string, order: Order): Promise<unknown> {
+  child.send(order);
   const heard = new AbortController();
   const { signal } = heard;
   const ended = once(child, "exit", { signal }).then(([code]) => {
     throw new Error(`${name} ended with ${code}`);
   });
   try {
-    const [sample] = await Promise.race([once(child, "message", { signal }), ended]);
-    return sample as Sample;
+    const [answer] = await Promise.race([once(child, "message", { signal }), ended]);
+    return answer;
   } finally {
     ended.catch(() => undefined);
     heard.abort();
   }
 }
 
-/** In the racer's process: a sample for each message, until the parent lets go. */
+/** In the racer's process: an answer for each order, until the parent lets go. */
 export async function serve({ open }: Racer, place: string): Promise<void> {
   const opening = open(place);
-  process.on("message", async (sampleMs: number) => process.send!(await (await opening)(sampleMs)));
+  process.on("message", async ({ to, sampleMs }: Order) => {
+    const sampler = await opening;
+    if (to === "prepare") await sampler.prepare?.(sampleMs);
+    process.send!(to === "sample" ? await sampler(sampleMs) : "prepared");
+  });
   process.on("disconnect", () => process.exit());
 }
 

@@ -27,7 +27,11 @@ export interface Sample {
   readonly memoryMib?: number;
 }
 
-export type Sampler = (sampleMs: number) => Promise<Sample>;
+export interface Sampler {
+  (sampleMs: number): Promise<Sample>;
+  /** Makes what the next sample needs: neither this process's time for that counts, nor the server's. */
+  prepare?(sampleMs: number): Promise<void>;
+}
 
 /** Lanes that do the work again and again until the time is over; `worth`: steps or rows of one time. */
 export function lanes(count: number, worth: number, work: (lane: number) => Promise<unknown>): Sampler {
