@@ -123,7 +123,10 @@ function commitMany(schema: string, unfenced: boolean, { writes, ends }: CommitS
     SELECT array_agg(n)::text FROM moved`;
 }
 
-/** Always true. Expecting few entries, the planner looks up the head of each, however small the table is when it plans. */
+/**
+ * Always true. Expecting few entries, the planner looks up the head of each, also in a new table. Only where it was analyzed
+ * with one thread or none does it walk along the heads, in the order of their ids as well, until the next analysis.
+ */
 const few = "e.n * 0 = 0";
 
 /** Of what `moved` returned: of a refused commit no row is written. */

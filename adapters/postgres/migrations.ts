@@ -120,15 +120,7 @@ const third: Migration = (schema) => `
     value bytea NOT NULL
   );`;
 
-/**
- * Half the time that an index of checkpoints takes at every commit, and a fifth of its bytes: hashes in place of ids. Few
- * ids share one, so readers compare the ids besides.
- */
-const fourth: Migration = (schema) => `
-  CREATE INDEX checkpoints_id ON ${schema}.checkpoints (hashtext(thread_id), hashtext(checkpoint_id));
-  DROP INDEX ${schema}.checkpoints_name;`;
-
-export const migrations: readonly Migration[] = [first, second, third, fourth];
+export const migrations: readonly Migration[] = [first, second, third];
 
 export const format: number = migrations.length;
 

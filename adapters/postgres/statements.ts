@@ -74,24 +74,18 @@ function checkpointStatements(schema: string) {
     SELECT 2, NULL, NULL, w.checkpoint_id, w.task_id, w.path, w.kind, NULL, NULL, w.data, NULL, NULL FROM ${schema}.writes w
     WHERE w.thread_id = $1 AND w.ns = $2 AND w.checkpoint_id IN (SELECT p.checkpoint_id FROM page p)
     ORDER BY part, seq DESC, c, b, d`;
-  // `|| ''`: along the primary key all checkpoints of the thread would be looked through.
-  const isNamed = (row: string, thread: string, id: string) => `hashtext(${row}.thread_id) = hashtext(${thread})
-        AND hashtext(${row}.checkpoint_id) = hashtext(${id}) AND ${row}.thread_id || '' = ${thread} AND ${row}.checkpoint_id = ${id}`;
   const rows = `SELECT k.* FROM ${schema}.checkpoints k WHERE k.thread_id = $1 AND k.ns = $2 AND NOT k.hollow`;
   // With one index each that gives the order: chosen freely, a plan made for few rows would sort a long thread's.
   const root = `SELECT k.* FROM ${schema}.checkpoints k WHERE k.thread_id = $1 AND k.ns || $2 = '' AND NOT k.hollow`;
   const called = `${rows} AND k.ns <> ''`;
   const list = (those: string) => `${those} AND k.seq < CASE WHEN $3::text IS NULL THEN ${Number.MAX_SAFE_INTEGER}
         ELSE (SELECT max(b.seq) FROM ${schema}.checkpoints b
-          WHERE ${isNamed("b", "$1", "$3")} AND b.ns = $2 AND NOT b.hollow) END
+          WHERE b.thread_id = $1 AND b.ns = $2 AND b.checkpoint_id = $3 AND NOT b.hollow) END
       AND ($5::text IS NULL OR k.run_id = $5) ORDER BY k.seq DESC LIMIT $4::bigint`;
   return {
-    getCurrent: read(`SELECT k.* FROM ${schema}.threads h JOIN ${schema}.checkpoints k
-      ON ${isNamed("k", "h.thread_id", "h.checkpoint_id")} AND k.ns = $2 AND NOT k.hollow
-      WHERE h.thread_id = $1 ORDER BY k.seq DESC LIMIT 1`),
-    getNamed:
-      read(`SELECT k.* FROM ${schema}.checkpoints k WHERE ${isNamed("k", "$1", "$3")} AND k.ns = $2 AND NOT k.hollow
-      ORDER BY k.seq DESC LIMIT 1`),
+    getCurrent: read(`SELECT k.* FROM ${schema}.threads h JOIN ${schema}.checkpoints k ON k.thread_id = h.thread_id
+      AND k.ns = $2 AND k.checkpoint_id = h.checkpoint_id AND NOT k.hollow WHERE h.thread_id = $1 ORDER BY k.seq DESC LIMIT 1`),
+    getNamed: read(`${rows} AND k.checkpoint_id = $3 ORDER BY k.seq DESC LIMIT 1`),
     getLatest: read(`${called} ORDER BY k.seq DESC LIMIT 1`),
     listRoot: read(list(root)),
     listCalled: read(list(called)),

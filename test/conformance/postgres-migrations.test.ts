@@ -57,7 +57,6 @@ test("there is a stored schema of every format", () => {
 test.each([
   [2, tellSecond],
   [3, tellThird],
-  [4, tellThird],
 ])("format %i reads as it was written", async (version, tell) => {
   const saver = new PostgresSaver({ url: await older(version) });
   await saver.setup();
