@@ -1,5 +1,6 @@
 // What Postgres does without engine and saver. docs/decisions/0023 says what each of these loops is a measure of.
 import postgres, { type Sql } from "postgres";
+import { turn } from "../../adapters/_shared/turn.ts";
 import { batchEntriesMax as batch, takenOf } from "../../adapters/postgres/batches.ts";
 import { plans } from "../../adapters/postgres/client.ts";
 import {
@@ -21,7 +22,7 @@ const connections = 4;
 const threadsPerMs = 10;
 
 /**
- * Runs of ten steps, each of which waits for its commit; a connection that is free takes all that wait. Nothing but the statement
+ * Runs of ten steps, each of which waits for its commit; a free connection takes those that wait. Nothing but the statement
  * of a step is sent: the threads are made and claimed ahead, and the runs have neither an input nor an end.
  */
 export async function bareSteps(atOnce: number, url: string): Promise<Sampler> {
@@ -31,8 +32,9 @@ export async function bareSteps(atOnce: number, url: string): Promise<Sampler> {
   let free = connections;
   const drain = async () => {
     free--;
-    while (waiting.length > 0) {
-      const taken = waiting.splice(0);
+    // After a turn, and its share only: else three connections send single commits while the fourth has all the others.
+    for (await turn(); waiting.length > 0; await turn()) {
+      const taken = waiting.splice(0, atOnce / connections);
       await send(
         sql,
         taken.map(({ commit }) => commit),
