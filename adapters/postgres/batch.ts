@@ -40,11 +40,17 @@ interface Waiting<E, A> {
   tries: number;
 }
 
+/** What waits of one line; it is kept while a statement has some of its entries, too. */
+interface Line<E, A> {
+  readonly key: string;
+  readonly waiting: Waiting<E, A>[];
+}
+
 export class Batcher<E, A> {
   readonly #options: BatchOptions<E, A>;
-  readonly #lines: Map<string, Waiting<E, A>[]> = new Map();
-  /** Lines with entries and nothing in flight, oldest first. A Set keeps that order and forgets in constant time. */
-  readonly #ready: Set<string> = new Set();
+  readonly #lines: Map<string, Line<E, A>> = new Map();
+  /** Lines with entries and nothing in flight, oldest first. */
+  readonly #ready: Line<E, A>[] = [];
   readonly #scheduledPump: () => void = () => {
     this.#scheduled = false;
     this.#pump();
@@ -74,10 +80,11 @@ export class Batcher<E, A> {
       const key = this.#options.line(entry);
       const line = this.#lines.get(key);
       this.#queued += 1;
-      if (line) line.push(waiting);
+      if (line) line.waiting.push(waiting);
       else {
-        this.#lines.set(key, [waiting]);
-        this.#ready.add(key);
+        const begun = { key, waiting: [waiting] };
+        this.#lines.set(key, begun);
+        this.#ready.push(begun);
       }
       this.#schedule();
     });
@@ -92,53 +99,45 @@ export class Batcher<E, A> {
   }
 
   #pump(): void {
-    while (this.#inFlight < this.#options.lanes && this.#ready.size > 0) {
-      const { keys, batch } = this.#take();
+    while (this.#inFlight < this.#options.lanes && this.#ready.length > 0) {
+      const { lines, batch } = this.#take();
       this.#inFlight += 1;
-      void this.#finish(keys, batch);
+      void this.#finish(lines, batch);
     }
   }
 
-  async #finish(keys: readonly string[], batch: readonly Waiting<E, A>[]): Promise<void> {
+  async #finish(lines: readonly Line<E, A>[], batch: readonly Waiting<E, A>[]): Promise<void> {
     const later = await this.#issue(batch);
     this.#inFlight -= 1;
-    this.#putBack(keys, later);
+    this.#putBack(lines, later);
     this.#pump();
   }
 
   /** With all runs in one statement this process and the server would take turns to wait; with two halves both have work. */
   #nextSize(): number {
     const { entriesMax, lanes } = this.#options;
-    const isHalved = lanes > 1 && this.#inFlight === 0 && this.#ready.size >= halvedMin;
+    const isHalved = lanes > 1 && this.#inFlight === 0 && this.#ready.length >= halvedMin;
     return isHalved ? Math.min(entriesMax, Math.ceil(this.#queued / 2)) : entriesMax;
   }
 
-  #take(): { keys: string[]; batch: Waiting<E, A>[] } {
-    const { bytesMax } = this.#options;
+  #take(): { lines: Line<E, A>[]; batch: Waiting<E, A>[] } {
     const entriesMax = this.#nextSize();
-    const keys: string[] = [];
     const batch: Waiting<E, A>[] = [];
     let bytes = 0;
-    for (const key of this.#ready) {
-      if (batch.length >= entriesMax || bytes > bytesMax) break;
-      this.#ready.delete(key);
-      keys.push(key);
-      const line = this.#lines.get(key) ?? [];
-      let taken = 0;
-      for (const waiting of line) {
-        const first = line[0]!;
-        if (taken > 0 && (batch.length >= entriesMax || bytes > bytesMax)) break;
-        if (taken > 0 && !this.#options.joins(first.entry, waiting.entry)) break;
-        batch.push(waiting);
-        bytes += this.#options.bytes(waiting.entry);
-        taken += 1;
-      }
-      if (taken === line.length) line.length = 0;
-      else line.splice(0, taken);
+    const isFull = () => batch.length >= entriesMax || bytes > this.#options.bytesMax;
+    let count = 0;
+    while (count < this.#ready.length && !isFull()) {
+      const { waiting } = this.#ready[count++]!;
+      const first = waiting[0]!.entry;
+      do {
+        const next = waiting.shift()!;
+        batch.push(next);
+        bytes += this.#options.bytes(next.entry);
+      } while (waiting.length > 0 && !isFull() && this.#options.joins(first, waiting[0]!.entry));
     }
     this.#queued -= batch.length;
     this.#isAlone = batch.length === 1;
-    return { keys, batch };
+    return { lines: this.#ready.splice(0, count), batch };
   }
 
   /** Settles the entries and returns those that must be sent once more. Never throws. */
@@ -175,12 +174,13 @@ export class Batcher<E, A> {
     else refuse(thrown);
   }
 
-  #putBack(keys: readonly string[], later: readonly Waiting<E, A>[]): void {
-    for (const waiting of [...later].reverse()) this.#lines.get(this.#options.line(waiting.entry))?.unshift(waiting);
+  #putBack(lines: readonly Line<E, A>[], later: readonly Waiting<E, A>[]): void {
+    for (const waiting of [...later].reverse())
+      this.#lines.get(this.#options.line(waiting.entry))?.waiting.unshift(waiting);
     this.#queued += later.length;
-    for (const key of keys) {
-      if (this.#lines.get(key)?.length === 0) this.#lines.delete(key);
-      else this.#ready.add(key);
+    for (const line of lines) {
+      if (line.waiting.length === 0) this.#lines.delete(line.key);
+      else this.#ready.push(line);
     }
   }
 }
