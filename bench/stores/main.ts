@@ -2,7 +2,7 @@
  * Measures the stores: durable runs beside the server's own limits and beside others, in interleaved rounds of one run;
  * and what a superstep takes of each store.
  *
- *   node bench/stores/main.ts [--quick] [--only NAME,NAME]
+ *   node bench/stores/main.ts [--quick] [--rounds N] [--only NAME,NAME]
  *
  * Only figures of one table can be compared on a machine that does other things too. The head of each file says what is
  * measured and what is not.
@@ -22,10 +22,16 @@ const races: readonly Race[] = [postgresRace, postgresWrites, redisRace, sqliteR
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  options: { quick: { type: "boolean" }, only: { type: "string" }, racer: { type: "string" } },
+  options: {
+    quick: { type: "boolean" },
+    rounds: { type: "string" },
+    only: { type: "string" },
+    racer: { type: "string" },
+  },
 });
 const quick = values.quick === true;
-const options = quick ? { rounds: 3, sampleMs: 1_000 } : { rounds: 7, sampleMs: 3_000 };
+const options = { rounds: Number(values.rounds ?? (quick ? 3 : 7)), sampleMs: quick ? 1_000 : 3_000 };
+if (!Number.isInteger(options.rounds) || options.rounds < 1) throw new Error("--rounds must be 1 or more");
 
 if (values.racer === undefined) await parent(values.only?.split(","));
 else await child(values.racer, positionals[0]!);
