@@ -17,6 +17,7 @@ import {
   type StoredDocument,
 } from "../run/documents.ts";
 import { checkId, checkZone } from "../run/ids.ts";
+import { added } from "../run/list.ts";
 import {
   isTerminal,
   type RunOutcome,
@@ -70,8 +71,8 @@ interface Thread {
   nonce: string;
   head: ThreadHead;
   activeRun: string | null;
-  /** Runs that are not over, in the order of admission; the active one is among them. */
-  readonly waiting: string[];
+  /** Runs behind the active one, in the order of admission; made for the first of them. */
+  waiting: string[] | undefined;
   nextTicket: number;
   readonly rows: Rows;
   /** The number of the newest commit of the root graph; 0 without one. */
@@ -84,6 +85,7 @@ interface Thread {
 
 interface Run {
   readonly spec: RunSpec;
+  readonly thread: Thread;
   state: RunState;
   readonly ticket: number;
 }
@@ -169,11 +171,11 @@ export class MemorySaver implements Saver {
     if (spec.residency && !this.#ungated) checkStored(spec.residency, this.#region);
     const existing = this.#existing(spec);
     const run = existing ?? this.#admit(admission);
-    const thread = this.#thread(threadId);
+    const { thread } = run;
     const mine = !existing || thread.nonce === claimer?.nonce;
     const created = !existing;
     if (!claimer || thread.activeRun !== runId || !mine) return { record: this.#record(run), created };
-    const claim = this.#claim({ ...claimer, threadId, runId, attempt: run.state.attempt });
+    const claim = this.#claim({ threadId, runId, attempt: run.state.attempt, ...claimer });
     return { record: this.#record(run), created, claim };
   }
 
@@ -190,14 +192,15 @@ export class MemorySaver implements Saver {
     }
     const run: Run = {
       spec: { ...spec, input: this.#store.slab.copy(spec.input) },
+      thread,
       state: initialState(coordinator),
       ticket: thread.nextTicket++,
     };
     this.#store.runs.set(spec.runId, run);
     thread.touchedMs = Math.max(thread.touchedMs, spec.createdAtMs);
     thread.deleted = false;
-    thread.waiting.push(spec.runId);
-    thread.activeRun ??= spec.runId;
+    if (thread.activeRun === null) thread.activeRun = spec.runId;
+    else thread.waiting = added(thread.waiting ?? [], spec.runId);
     return run;
   }
 
@@ -289,8 +292,8 @@ export class MemorySaver implements Saver {
 
   #claim(request: ClaimRequest): Taken {
     if (request.nonce === "") throw invalid("nonce", "is empty");
-    const thread = this.#store.threads.get(request.threadId);
     const run = this.#store.runs.get(request.runId);
+    const thread = run?.thread;
     if (!thread || !run || run.spec.threadId !== request.threadId || thread.activeRun !== request.runId) {
       throw stale(request, "it is not the thread's active run");
     }
@@ -327,7 +330,7 @@ export class MemorySaver implements Saver {
   }
 
   commit(batch: readonly Commit[]): readonly WriteResult[] | Promise<readonly WriteResult[]> {
-    return batch.map((commit) => this.#commit(commit));
+    return batch.length === 1 ? [this.#commit(batch[0]!)] : batch.map(this.#commit, this);
   }
 
   #commit(commit: Commit): WriteResult {
@@ -362,7 +365,7 @@ export class MemorySaver implements Saver {
       setNewest(thread, checkpoint.ns, commit.seq);
       thread.touchedMs = Math.max(thread.touchedMs, checkpoint.atMs ?? 0);
     }
-    for (const write of commit.writes ?? []) put(thread, write);
+    if (commit.writes) for (const write of commit.writes) put(thread, write);
     if (finish && run) this.#finish(run, finish.status, finish.outcome);
     return ok;
   }
@@ -374,14 +377,15 @@ export class MemorySaver implements Saver {
 
   /** Ends the run's hold on its thread; `fenceOut` raises the epoch where the holder did not end it itself. */
   #release(run: Run, fenceOut: boolean): void {
-    const thread = this.#thread(run.spec.threadId);
-    const place = thread.waiting.indexOf(run.spec.runId);
-    if (place >= 0) thread.waiting.splice(place, 1);
-    if (thread.activeRun !== run.spec.runId) return;
+    const { thread } = run;
+    if (thread.activeRun !== run.spec.runId) {
+      thread.waiting = thread.waiting?.filter((runId) => runId !== run.spec.runId);
+      return;
+    }
     thread.nonce = "";
     if (fenceOut) thread.epoch += 1;
     // In the order of their tickets: the first that is not over.
-    const [next] = thread.waiting;
+    const next = thread.waiting?.shift();
     thread.activeRun = next ?? null;
     if (next !== undefined) this.#store.tell(run.spec.threadId);
   }
@@ -473,7 +477,7 @@ export class MemorySaver implements Saver {
     this.#checkIds(runId);
     const run = this.#store.runs.get(runId);
     if (!run) return;
-    const thread = this.#thread(run.spec.threadId);
+    const { thread } = run;
     checkIdle(run.spec.threadId, thread.activeRun);
     this.#remove(thread, planRunRemoval(historyOf(thread), thread.head.checkpointId, runId));
     this.#store.runs.delete(runId);
@@ -548,7 +552,7 @@ export class MemorySaver implements Saver {
         nonce: "",
         head: emptyHead,
         activeRun: null,
-        waiting: [],
+        waiting: undefined,
         nextTicket: 1,
         rows: new Rows(this.#store.pages),
         newestRoot: 0,
@@ -561,7 +565,7 @@ export class MemorySaver implements Saver {
   }
 
   #record(run: Run): RunRecord {
-    const thread = this.#thread(run.spec.threadId);
+    const { thread } = run;
     const active = thread.activeRun === run.spec.runId;
     const spec = { ...run.spec, input: run.spec.input.slice() };
     return { spec, state: run.state, ticket: run.ticket, active, headSeq: thread.head.seq };

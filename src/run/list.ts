@@ -8,6 +8,9 @@ export function added<T>(list: T[], item: T): T[] {
   return list;
 }
 
+/** To begin with, for `added`, which leaves it as it is. */
+export const empty: never[] = [];
+
 /** As `Object.entries`, which takes three times as long for an object whose shape it has not seen. */
 export function entriesOf(value: object): [name: string, value: unknown][] {
   const names = Object.keys(value);
@@ -18,3 +21,6 @@ export function entriesOf(value: object): [name: string, value: unknown][] {
   }
   return entries;
 }
+
+/** An object while it is made: to set what it has of many optional fields costs less than to spread each one in. */
+export type Made<T> = { -readonly [Name in keyof T]: T[Name] };

@@ -18,6 +18,8 @@ import {
 /** A change that ends the run without a worker: the store also releases the thread and fences out any owner (P9). */
 export type TerminalStatus = "cancelled" | "failed" | "dead";
 
+const noAttempts: RunState["history"] = Object.freeze([]);
+
 export function initialState(coordinator: string | null): RunState {
   return {
     status: "queued",
@@ -31,7 +33,7 @@ export function initialState(coordinator: string | null): RunState {
     base: undefined,
     cancelRequested: false,
     outcome: null,
-    history: [],
+    history: noAttempts,
   };
 }
 

@@ -161,7 +161,9 @@ function copied(store: MemoryStore): MemoryStore {
     for (const row of rows.all()) own.set(structuredClone(row));
     copy.threads.set(id, { ...structuredClone(thread), rows: own });
   }
-  for (const [id, run] of store.runs) copy.runs.set(id, structuredClone(run));
+  for (const [id, { thread: _thread, ...run }] of store.runs) {
+    copy.runs.set(id, { ...structuredClone(run), thread: copy.threads.get(run.spec.threadId)! });
+  }
   return copy;
 }
 

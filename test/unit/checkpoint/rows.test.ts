@@ -46,3 +46,55 @@ test("rows come back as they were set, whatever their size and order, and are fo
     }),
   );
 });
+
+/** How a commit differs from one that just follows the one before it. */
+const turn = fc.oneof(
+  { weight: 20, arbitrary: fc.constant("none") },
+  fc.constantFrom("seq", "epoch", "ns", "runId", "step", "parentId", "channel", "big", "page"),
+);
+
+test("supersteps in a row come back each as it was, also after some were taken from among them", () => {
+  const turns = fc.array(turn, { maxLength: 80, size: "max" });
+  fc.assert(
+    fc.property(turns, fc.array(fc.tuple(fc.nat(80), fc.boolean())), (all, removals) => {
+      const pages = new Pages();
+      const rows = new Rows(pages);
+      const known = new Map<number, Row>();
+      const turned: Record<string, number> = {};
+      for (const [index, how] of all.entries()) {
+        turned[how] = (turned[how] ?? 0) + 1;
+        const times = (what: string) => turned[what] ?? 0;
+        const seq = 1 + index + times("seq");
+        const channel = `c${times("channel")}`;
+        const checkpoint = {
+          ns: `n${times("ns")}`,
+          runId: `r${times("runId")}`,
+          checkpointId: `id${index}`,
+          parentId: how === "parentId" ? null : `id${index - 1}`,
+          step: index + times("step"),
+          versions: { [channel]: seq },
+          values: { [channel]: Uint8Array.of(index) },
+          body: new Uint8Array(how === "big" ? 3_000 : index).fill(index),
+          atMs: index,
+        };
+        if (how === "page") pages.end = pages.page.length;
+        known.set(seq, { seq, epoch: times("epoch"), checkpoint });
+        rows.set(known.get(seq)!);
+      }
+      for (const [seq, hollow] of removals) {
+        if (hollow && known.has(seq)) {
+          known.set(seq, { ...known.get(seq)!, hollow });
+          rows.set(known.get(seq)!);
+        } else {
+          known.delete(seq);
+          rows.delete(seq);
+        }
+      }
+      expect(rows.all()).toEqual([...known.values()]);
+      for (let seq = 0; seq <= 100; seq++) {
+        expect(rows.get(seq)).toEqual(known.get(seq));
+        expect(rows.made(seq, known.get(seq)?.checkpoint.checkpointId ?? "id0")).toBe(known.has(seq));
+      }
+    }),
+  );
+});
