@@ -110,15 +110,14 @@ export function encodeBody(body: CheckpointBody, known?: Texts): Uint8Array {
   // Written by hand, as there is one for each superstep and `JSON.stringify` takes three times as long.
   const { source, version, output, taken, next, sends, joins, deferred, caller, call, atMs, updates } = body;
   json.begin(formatNumber);
-  json.put(words[source]);
+  json.put(opening(atMs));
   json.add(`${taken}`);
-  if (atMs !== undefined) json.add(timeText(atMs));
-  const usual = usualText(body);
+  const usual = source === "loop" && usualText(body);
   if (usual) {
     json.put(usual);
     return bounded(json.take(), "next");
   }
-  json.put(words.next);
+  json.put(words[source]);
   addNames(next);
   if (sends.length === 0 && isEmpty(joins)) json.put(words.nothingElse);
   else json.add(`,"sends":${jsonOf(sends, "next.sends")},"joins":${JSON.stringify(joins)}`);
@@ -167,14 +166,14 @@ function usualText({
 }: CheckpointBody): Uint8Array | undefined {
   if (next.length > 1 || sends.length > 0 || updates?.length !== 1 || output || deferred || caller !== undefined)
     return undefined;
-  const [node, last, folded, all, items] = updates[0]!;
-  if (last.length !== 1 || all || items || !isEmpty(folded) || !isEmpty(joins)) return undefined;
-  const [channel] = last as [string];
-  const [due = ""] = next;
+  const { 0: node, 1: last, 2: folded, length } = updates[0]!;
+  if (last.length !== 1 || length > 3 || !isEmpty(folded) || !isEmpty(joins)) return undefined;
+  const channel = last[0]!;
+  const due = next.at(0) ?? "";
   const known = usuals.get(node)?.get(due);
   if (known && known.channel === channel && known.version === version) return known.text;
   if (usuals.size >= textsMax) usuals.clear();
-  const rest = { next, sends, joins, version, updates };
+  const rest = { source: "loop", next, sends, joins, version, updates };
   const text = encoder.encode(`,${JSON.stringify(rest).slice(1)}`);
   const after = usuals.get(node) ?? new Map<string, Usual>();
   usuals.set(node, after.size >= textsMax ? after : after.set(due, { channel, version, text }));
@@ -184,11 +183,10 @@ function usualText({
 const json = new Slab();
 const encoder = new TextEncoder();
 const words = {
-  input: encoder.encode('{"source":"input","taken":'),
-  loop: encoder.encode('{"source":"loop","taken":'),
-  fork: encoder.encode('{"source":"fork","taken":'),
-  update: encoder.encode('{"source":"update","taken":'),
-  next: encoder.encode(',"next":'),
+  input: encoder.encode(',"source":"input","next":'),
+  loop: encoder.encode(',"source":"loop","next":'),
+  fork: encoder.encode(',"source":"fork","next":'),
+  update: encoder.encode(',"source":"update","next":'),
   nothingElse: encoder.encode(',"sends":[],"joins":{}'),
   version: encoder.encode(',"version":'),
   updates: encoder.encode(',"updates":'),
@@ -267,15 +265,15 @@ function textOf(name: string, texts: Map<string, Uint8Array>, make: (name: strin
   return text;
 }
 
-let lastMs = Number.NaN;
-let lastTime = "";
+const openings = new Slab();
+let lastOpening: { readonly atMs: number | undefined; readonly text: Uint8Array } | undefined;
 
-/** Many supersteps have the same. */
-function timeText(atMs: number): string {
-  if (atMs === lastMs) return lastTime;
-  lastMs = atMs;
-  lastTime = `,"atMs":${atMs}`;
-  return lastTime;
+/** What a body begins with: many supersteps have the same time. */
+function opening(atMs: number | undefined): Uint8Array {
+  if (lastOpening && lastOpening.atMs === atMs) return lastOpening.text;
+  const text = openings.encode("{".charCodeAt(0), atMs === undefined ? '"taken":' : `"atMs":${atMs},"taken":`);
+  lastOpening = { atMs, text };
+  return text;
 }
 
 function isEmpty(object: object): boolean {

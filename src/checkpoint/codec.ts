@@ -34,8 +34,8 @@ const tagMark = JSON.stringify(tagKey);
  * Encodes `value`. Throws `StateNotSerializable` for what cannot be stored faithfully, naming the place under `path`
  * as in `messages[3].createdAt`. Reads no accessor and calls no method of the value.
  */
-export function encodeValue(value: unknown, path = "", options: EncodeOptions = {}): Uint8Array {
-  const maxBytes = options.maxBytes ?? valueBytesMax;
+export function encodeValue(value: unknown, path = "", options?: EncodeOptions): Uint8Array {
+  const maxBytes = options?.maxBytes ?? valueBytesMax;
   if (!Number.isSafeInteger(maxBytes) || maxBytes < 1) throw invalid("maxBytes", "must be a whole number of bytes");
   return encodeJson(textOf(value, path, maxBytes), path, maxBytes);
 }
@@ -110,13 +110,13 @@ const shortBytes = 64;
 /** What follows the format's byte, where it is short and ASCII. */
 function shortText(bytes: Uint8Array): string | undefined {
   if (bytes.length > shortBytes) return undefined;
-  let text = "";
+  const codes = new Array<number>(bytes.length - 1);
   for (let index = 1; index < bytes.length; index++) {
     const code = bytes[index]!;
     if (code > 127) return undefined;
-    text += String.fromCharCode(code);
+    codes[index - 1] = code;
   }
-  return text;
+  return String.fromCharCode(...codes);
 }
 
 /**

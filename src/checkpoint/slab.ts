@@ -12,7 +12,7 @@ const bytesPerChar = 3;
 const shortChars = 256;
 
 /** Up to here a loop is quicker than to copy them at once. */
-const shortBytes = 32;
+const shortBytes = 12;
 
 const encoder = new TextEncoder();
 

@@ -7,23 +7,20 @@ import type { Snapshot } from "./snapshot.ts";
 import type { TaskOutcome } from "./step.ts";
 import { copyOf } from "./unread.ts";
 
-export interface Stopping {
-  readonly plan: Plan;
-  readonly settings: RunSettings;
-  /** What a run names of its own are nodes of the root graph. */
-  readonly isRoot: boolean;
-}
-
-/** `outcomes`: of the superstep that made the snapshot. `due`: another one follows it. */
+/**
+ * `settings`: the run's, for its root graph, whose nodes they name. `outcomes`: of the superstep that made the snapshot. `due`:
+ * another one follows it.
+ */
 export function stopsAt(
-  { plan, settings, isRoot }: Stopping,
+  plan: Plan,
+  settings: RunSettings | undefined,
   snapshot: Snapshot,
   outcomes: readonly TaskOutcome[],
   due: boolean,
 ): boolean {
   const { interruptBefore, interruptAfter, interruptBeforeWhen, interruptAfterWhen } = plan;
-  const before = isRoot ? settings.interruptBefore : undefined;
-  const after = isRoot ? settings.interruptAfter : undefined;
+  const before = settings?.interruptBefore;
+  const after = settings?.interruptAfter;
   if ((interruptAfter.size > 0 || after) && named(ran(outcomes), interruptAfter, after)) return true;
   if (due && (interruptBefore.size > 0 || before) && named(next(snapshot), interruptBefore, before)) return true;
   if (interruptAfterWhen && outcomes.length > 0 && asks(plan, interruptAfterWhen, snapshot, ran(outcomes))) return true;

@@ -10,32 +10,19 @@ const delayMaxMs = 1_000;
 /** Of a store that may answer the same write later; one that took too long may even have done it. */
 const busy: readonly ErrorCode[] = ["Unavailable", "ResourceExhausted", "DeadlineExceeded"];
 
-type Answer = readonly WriteResult[] | Promise<readonly WriteResult[]>;
+export type Answer = readonly WriteResult[] | Promise<readonly WriteResult[]>;
 
-/**
- * `done` once the store has the commit, without a promise where it has it at once. `failed` is given `FencedOut` and
- * `Conflict`, or what the store said last once it has not done it for `writeRetryMs`.
- */
-export function commitThen<T>(
-  saver: Saver,
-  commit: Commit,
-  ports: Ports,
-  done: () => T,
-  failed: (thrown: unknown) => T,
-): T | Promise<T> {
-  const answer = saver.commit([commit]);
-  const settle = (first: Answer) => durably(first, () => saver.commit([commit]), ports).then(done, failed);
-  if (!(answer instanceof Promise)) return answer?.[0]?.ok ? done() : settle(answer);
-  // Nearly all are taken the first time: each promise between the store and the next step counts.
-  return answer.then(
-    (results) => (results?.[0]?.ok ? done() : settle(results)),
-    (thrown: unknown) => settle(Promise.reject(thrown)),
-  );
+/** True where the store has said yes already. */
+export function isTaken(answer: Answer): boolean {
+  return !(answer instanceof Promise) && answer?.[0]?.ok === true;
 }
 
-/** Throws what `commitThen` gives to `failed`. */
-export async function commitDurably(saver: Saver, commit: Commit, ports: Ports): Promise<void> {
-  await durably(saver.commit([commit]), () => saver.commit([commit]), ports);
+/**
+ * `first`: the answer to a try that was made before. Throws `FencedOut` and `Conflict`, or what the store said last once it
+ * has not done it for `writeRetryMs`.
+ */
+export async function commitDurably(saver: Saver, commit: Commit, ports: Ports, first?: Answer): Promise<void> {
+  await durably(first ?? saver.commit([commit]), () => saver.commit([commit]), ports);
 }
 
 export function putWritesDurably(saver: Saver, request: TaskWritesRequest, ports: Ports): Promise<void> {

@@ -72,6 +72,7 @@ export function updateOf(plan: Plan, writer: string, name: string, value: unknow
 /** Messages without an id are given one, by what wrote them: the same each time that it runs. */
 export function identified(plan: Plan, result: TaskResult, writer: string): TaskResult {
   for (const [name, value] of result.updates) {
+    if (typeof value !== "object") continue;
     if (isConversation(plan.channels.get(name)) && hasNameless(isOverwrite(value) ? value.__overwrite__ : value))
       return withNames(plan, result, writer);
   }

@@ -8,7 +8,7 @@ import type { Ports } from "../ports.ts";
 import type { TraceContext } from "../run/record.ts";
 import type { Durability } from "../run/settings.ts";
 import { type Attributes, noSpan, noSpans, type Span, type Spans } from "../telemetry/spans.ts";
-import { commitThen, putWritesDurably } from "./durable.ts";
+import { type Answer, commitDurably, isTaken, putWritesDurably } from "./durable.ts";
 import { Outside, outside } from "./outside.ts";
 import { numbered } from "./snapshot.ts";
 
@@ -142,17 +142,34 @@ export class StoreJournal implements Journal {
   }
 
   #write(make: (seq: number) => CommitParts): number | Promise<number> {
-    const { saver, ports } = this.options;
     const commit = this.#next(make);
     const span = this.#span(commit);
-    const done = () => this.#written(commit, span);
-    const failed = (thrown: unknown) => {
+    const answer = this.options.saver.commit([commit]);
+    return answer instanceof Promise ? this.#awaited(answer, commit, span) : this.#answered(answer, commit, span);
+  }
+
+  #awaited(answer: Promise<Answer>, commit: Commit, span: Span): Promise<number> {
+    return answer.then(
+      (results) => this.#answered(results, commit, span),
+      (thrown: unknown) => this.#insist(Promise.reject(thrown), commit, span),
+    );
+  }
+
+  /** Nearly all are taken the first time: each promise between the store and the next step counts. */
+  #answered(answer: Answer, commit: Commit, span: Span): number | Promise<number> {
+    return isTaken(answer) ? this.#written(commit, span) : this.#insist(answer, commit, span);
+  }
+
+  async #insist(first: Answer, commit: Commit, span: Span): Promise<number> {
+    try {
+      await commitDurably(this.options.saver, commit, this.options.ports, first);
+    } catch (thrown) {
       this.#leave();
       span.fail(AgentmaticError.from(thrown));
       span.end();
       throw new Outside(thrown);
-    };
-    return commitThen<number>(saver, commit, ports, done, failed);
+    }
+    return this.#written(commit, span);
   }
 
   #written({ commitId, seq }: Commit, span: Span): number {
@@ -171,6 +188,7 @@ export class StoreJournal implements Journal {
     const expectedHead = this.#commitId;
     // Most have nothing else: one that grows field by field costs several times as much.
     if (checkpoint && !writes && !finish) return { fence, expectedHead, commitId, seq, checkpoint };
+    if (checkpoint && !writes && finish) return { fence, expectedHead, commitId, seq, checkpoint, finish };
     return {
       fence,
       expectedHead,

@@ -26,6 +26,7 @@ import {
 } from "../checkpoint/splice.ts";
 import { isOverwrite } from "../graph/command.ts";
 import type { Plan } from "../graph/plan.ts";
+import { empty } from "../run/list.ts";
 import type { Caller } from "./caller.ts";
 import { migrated, tasksOf } from "./migrate.ts";
 import { emptySnapshot, type Snapshot } from "./snapshot.ts";
@@ -180,12 +181,16 @@ export class Ledger {
       this.#entries.delete(name);
       return;
     }
+    // A node that writes a whole list may have changed any item of it: only what a reducer made is compared by identity.
+    if (kind !== "reduce" && kind !== "topic") {
+      const bytes = encodeValue(state[name], name);
+      values[name] = bytes;
+      this.#entries.set(name, { version: seq, fullBytes: bytes.length, seqs: empty, tail: empty, pieceBytes: 0 });
+      return;
+    }
     const { list: value, log } = peeked(state, name);
     const before = this.#entries.get(name);
-    // A node that writes a whole list may have changed any item of it: only what a reducer made is compared by identity.
-    const folds = kind === "reduce" || kind === "topic";
-    const piece =
-      folds && before && Array.isArray(value) ? this.#pieceFor(name, before, value, written, log) : undefined;
+    const piece = before && Array.isArray(value) ? this.#pieceFor(name, before, value, written, log) : undefined;
     if (before && piece) {
       const { entry, bytes } = grown(before, piece, seq, name, this.#mergeAt);
       for (const splice of piece.splices) {
@@ -196,16 +201,11 @@ export class Ledger {
       changes[name] = bytes;
       return;
     }
-    const list = folds && isShortList(value) ? textsOf(name, value, before, written, texts) : undefined;
-    const bytes = list
-      ? encodeJson(listOf(list), name)
-      : folds
-        ? encodeJson(jsonOf(value, name, texts), name)
-        : encodeValue(value, name);
+    const list = isShortList(value) ? textsOf(name, value, before, written, texts) : undefined;
+    const bytes = encodeJson(list ? listOf(list) : jsonOf(value, name, texts), name);
     values[name] = bytes;
     const entry: Entry = { version: seq, fullBytes: bytes.length, seqs: [], tail: [], pieceBytes: 0 };
-    const items =
-      folds && Array.isArray(value) ? { items: value.slice(), log, ...(list ? { texts: list } : {}) } : undefined;
+    const items = Array.isArray(value) ? { items: value.slice(), log, ...(list ? { texts: list } : {}) } : undefined;
     this.#entries.set(name, items ? { ...entry, ...items } : entry);
   }
 

@@ -4,6 +4,7 @@ import type { RunFinish, StoredCheckpoint, TaskWrites } from "../checkpoint/save
 import { AgentmaticError } from "../errors.ts";
 import type { Interrupt } from "../graph/context.ts";
 import type { Plan, PlanNode } from "../graph/plan.ts";
+import { empty } from "../run/list.ts";
 import type { TraceContext } from "../run/record.ts";
 import { stopsAt } from "./breakpoints.ts";
 import type { Caller } from "./caller.ts";
@@ -35,7 +36,7 @@ import type { Waiting } from "./stop.ts";
 import { Superstep, type SuperstepOptions, type SuperstepResult } from "./superstep.ts";
 import { runEntry } from "./task.ts";
 import { timeStep, writtenIn } from "./telemetry.ts";
-import { tellCommit } from "./told.ts";
+import { type ToldCommit, tellCommit } from "./told.ts";
 import { Turn } from "./turn.ts";
 import { unstorableState } from "./unstorable.ts";
 
@@ -57,7 +58,6 @@ export interface Rest {
 /** Undefined where the graph goes on. */
 type MaybeRest = Rest | undefined | Promise<Rest | undefined>;
 
-const noNames: readonly string[] = [];
 const nobody: ReadonlySet<unknown> = new Set();
 const nothingKept = { ns: "", make: (): CommitParts => ({}), finishes: false };
 
@@ -75,11 +75,11 @@ export class GraphLoop implements Waiting {
   /** There where spans may tell of the state. */
   readonly #news: SuperstepOptions["news"];
   /** What earlier attempts or runs stored beside the current checkpoint. */
-  #beside: readonly TaskWrites[] = [];
+  #beside: readonly TaskWrites[] = empty;
   /** Supersteps that this run has taken here, over all of its attempts. */
   #taken = 0;
   /** Channels whose value the store does not have. */
-  #unwritten: readonly string[] = noNames;
+  #unwritten: readonly string[] = empty;
   /** Objects that nodes wrote since then: a node may hand in again what it changed in place. */
   #written: Set<unknown> | undefined;
   /** The newest checkpoint that was handed to the store. */
@@ -88,7 +88,7 @@ export class GraphLoop implements Waiting {
   /** For `Stop`. */
   reject: Waiting["reject"] = undefined;
   /** Finished tasks of a superstep that failed. */
-  leftover: readonly TaskWrites[] = [];
+  leftover: readonly TaskWrites[] = empty;
 
   constructor({ scope, plan, ns, trace, caller }: LoopOptions) {
     this.#scope = scope;
@@ -103,8 +103,8 @@ export class GraphLoop implements Waiting {
 
   /** Takes the channels' defaults for where the graph stands, after the last step of an earlier try. Throws `InvalidGraph`. */
   open(after?: number): void {
-    const empty = emptySnapshot(this.#plan);
-    this.#snapshot = after === undefined ? empty : { ...empty, step: after };
+    const first = emptySnapshot(this.#plan);
+    this.#snapshot = after === undefined ? first : { ...first, step: after };
   }
 
   get snapshot(): Snapshot {
@@ -176,7 +176,7 @@ export class GraphLoop implements Waiting {
 
   begin(result: TaskResult, keep: boolean): MaybeRest {
     const finished = keep ? this.finished() : [];
-    this.#beside = [];
+    this.#beside = empty;
     // A node may hand in to a graph inside what it has of an earlier call, changed in place.
     if (this.#scope.journal.keeps) {
       this.#written = withWritten(this.#written, result);
@@ -213,8 +213,8 @@ export class GraphLoop implements Waiting {
     this.#snapshot = snapshot;
     this.#taken = 0;
     this.#fresh = true;
-    this.#beside = [];
-    tellCommit(this.#scope, this.#plan, this.#ns, { seq, source, parentId, snapshot, outcomes: [] });
+    this.#beside = empty;
+    tellCommit(this.#scope, this.#plan, this.#ns, seq, { source, parentId, snapshot, outcomes: [] });
     this.add(writes);
   }
 
@@ -287,22 +287,16 @@ export class GraphLoop implements Waiting {
   #commit(advanced: Advanced, source: Source, outcomes: readonly TaskOutcome[]): MaybeRest {
     const { snapshot } = advanced;
     const due = snapshot.next.length + snapshot.sends.length > 0;
-    const stopping = { plan: this.#plan, settings: this.#scope.settings, isRoot: this.isRoot };
-    const stops = stopsAt(stopping, snapshot, outcomes, due);
+    const stops = stopsAt(this.#plan, this.isRoot ? this.#scope.settings : undefined, snapshot, outcomes, due);
     const rest: Rest | undefined =
       due && !stops ? undefined : { status: stops ? "interrupted" : "succeeded", interrupts: [] };
     const taken = source === "loop" ? this.#taken + 1 : this.#taken;
     const { journal } = this.#scope;
     const entry = journal.keeps ? this.#entry(advanced, source, taken, outcomes, rest) : nothingKept;
     const seq = entry.finishes ? journal.finish(entry) : journal.commit(entry);
-    if (seq instanceof Promise) {
-      return seq.then((known) => {
-        this.#committed(snapshot, taken, known, source, outcomes);
-        return rest;
-      });
-    }
-    this.#committed(snapshot, taken, seq, source, outcomes);
-    return rest;
+    const done = { source, parentId: this.#snapshot.checkpointId || null, snapshot, outcomes };
+    if (seq instanceof Promise) return seq.then(this.#committed.bind(this, done, taken, rest));
+    return this.#committed(done, taken, rest, seq);
   }
 
   /** What the journal makes of a superstep once its number is known; with the run's end where the root graph rests. */
@@ -323,15 +317,15 @@ export class GraphLoop implements Waiting {
     return { ns: this.#ns, make, finishes: finish !== undefined };
   }
 
-  #committed(snapshot: Snapshot, taken: number, seq: number, source: Source, outcomes: readonly TaskOutcome[]): void {
-    const parentId = this.#snapshot.checkpointId || null;
+  #committed(done: ToldCommit, taken: number, rest: Rest | undefined, seq: number): Rest | undefined {
     this.#news?.follow(this.#snapshot.values);
-    this.#snapshot = snapshot;
+    this.#snapshot = done.snapshot;
     this.#taken = taken;
-    this.#beside = [];
+    this.#beside = empty;
     this.#fresh = true;
     this.#scope.around?.progress();
-    tellCommit(this.#scope, this.#plan, this.#ns, { seq, source, parentId, snapshot, outcomes });
+    tellCommit(this.#scope, this.#plan, this.#ns, seq, done);
+    return rest;
   }
 
   /** The graph comes to rest without a checkpoint: what waiting tasks asked is stored beside the current one. */
@@ -381,7 +375,7 @@ export class GraphLoop implements Waiting {
     };
     try {
       const checkpoint = this.#kept.checkpoint(snapshot, seq, fields);
-      this.#unwritten = noNames;
+      this.#unwritten = empty;
       this.#written = undefined;
       this.#storedId = snapshot.checkpointId;
       return checkpoint;

@@ -10,7 +10,8 @@ import type { Ports } from "../ports.ts";
 import type { RunControl } from "../run/control.ts";
 import { rollbackOf } from "../run/displacement.ts";
 import type { EventKind, RunEvent } from "../run/events.ts";
-import type { LiveEnd, RunEnd } from "../run/link.ts";
+import type { RunEnd } from "../run/link.ts";
+import type { Made } from "../run/list.ts";
 import { isTerminal, type ResidencyRule, type TraceContext } from "../run/record.ts";
 import { type RunSettings, readSettings } from "../run/settings.ts";
 import { isClosed, traceTold } from "../telemetry/ids.ts";
@@ -52,7 +53,7 @@ export interface RunOptions {
   readonly draining: () => boolean;
   /** Stops the run, for whoever started it here to go on later. */
   readonly control?: RunControl | undefined;
-  readonly config?: Readonly<Record<string, unknown>>;
+  readonly config?: Readonly<Record<string, unknown>> | undefined;
   /** What the run is held to under this claim: the record's own rule, or what has become narrower since. */
   readonly residency?: ResidencyRule | undefined;
   readonly spans?: Spans;
@@ -323,22 +324,15 @@ class Attempt {
     // An attempt that others go on with has not failed.
     if (error && status === "queued") this.#span.set({ "agentmatic.reason": error.code });
     else if (error) this.#span.fail(error);
-    const end: RunEnd = {
-      type: "end",
-      runId,
-      attempt,
-      epoch,
-      status,
-      checkpointId: snapshot.checkpointId || null,
-      ...(error ? { error: errorValue(error) } : {}),
-    };
-    return isTerminal(status) ? { ...end, ...this.#outcome(outputOf(this.#options.plan, snapshot.values)) } : end;
-  }
-
-  #outcome(values: LiveEnd["values"]): Pick<RunEnd, "values" | "interrupts" | "live"> {
+    const checkpointId = snapshot.checkpointId || null;
+    const end: Made<RunEnd> = { type: "end", runId, attempt, epoch, status, checkpointId };
+    if (error) end.error = errorValue(error);
+    if (!isTerminal(status)) return end;
     const interrupts = this.#interrupts.map(({ id, value }) => ({ id, value }));
-    if (this.#options.live === true) return { live: { values, interrupts } };
-    return encodeOutcome({ values, interrupts });
+    const outcome = { values: outputOf(this.#options.plan, snapshot.values), interrupts };
+    if (!this.#options.live) return { ...end, ...encodeOutcome(outcome) };
+    end.live = outcome;
+    return end;
   }
 }
 

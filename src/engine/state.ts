@@ -4,7 +4,7 @@ import { absent, type Channel } from "../graph/channels.ts";
 import { isOverwrite } from "../graph/command.ts";
 import type { Plan } from "../graph/plan.ts";
 import { isPromised } from "../policy/thrown.ts";
-import { added } from "../run/list.ts";
+import { added, empty } from "../run/list.ts";
 import { addTo, copyOf } from "./unread.ts";
 
 export type Values = Readonly<Record<string, unknown>>;
@@ -20,7 +20,7 @@ export class StateWriter {
   /** The state so far; the one that it began with is never changed. */
   readonly values: Record<string, unknown>;
   /** Channels that were written, or have let go of their value; one that was written often may stand there as often. */
-  changed: string[] = [];
+  changed: string[] = empty;
   readonly #plan: Plan;
   /** The first last-value channel that was written in this superstep, and by which node: there seldom is another. */
   #first: string | undefined;

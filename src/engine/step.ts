@@ -4,7 +4,7 @@ import type { Packet } from "../checkpoint/body.ts";
 import { compareCodePoints } from "../checkpoint/order.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { type Plan, type PlanNode, START } from "../graph/plan.ts";
-import { added, entriesOf } from "../run/list.ts";
+import { added, empty, entriesOf } from "../run/list.ts";
 import { checkpointIdOf, type Snapshot } from "./snapshot.ts";
 import { StateWriter } from "./state.ts";
 
@@ -47,16 +47,17 @@ export function planTasks(plan: Plan, snapshot: Snapshot, ns: string): Task[] {
     throw new AgentmaticError("ResourceExhausted", text);
   }
   const prefix = ns === "" ? snapshot.checkpointId : `${snapshot.checkpointId}|${ns}`;
-  const tasks = next.map((name): Task => {
-    const node = nodeOf(plan, name);
-    return { id: prefix + node.idEnd, node, path: node.path };
-  });
-  if (sends.length === 0) return tasks;
-  const single = sends.map((packet, index): Task => {
+  const tasks = new Array<Task>(next.length + sends.length);
+  for (let index = 0; index < next.length; index++) {
+    const node = nodeOf(plan, next[index]!);
+    tasks[index] = { id: prefix + node.idEnd, node, path: node.path };
+  }
+  for (let index = 0; index < sends.length; index++) {
+    const packet = sends[index]!;
     const id = `${prefix}|${packet.node}#${index}`;
-    return { id, node: nodeOf(plan, packet.node), path: packetPath(index), packet, index };
-  });
-  return tasks.length === 0 ? single : tasks.concat(single);
+    tasks[next.length + index] = { id, node: nodeOf(plan, packet.node), path: packetPath(index), packet, index };
+  }
+  return tasks;
 }
 
 export function packetPath(index: number): string {
@@ -178,8 +179,8 @@ export function applyCommands(plan: Plan, from: Snapshot, commands: readonly Tas
 /** Finds what is due after a superstep. In lists, as they are short, and most are empty: a set costs more than a step. */
 class Due {
   readonly #plan: Plan;
-  #next: string[] = [];
-  #sends: Packet[] = [];
+  #next: string[] = empty;
+  #sends: Packet[] = empty;
   #deferred: readonly string[];
   #joins: Record<string, readonly string[]>;
   #joinsCopied = false;

@@ -4,7 +4,7 @@ import { AgentmaticError, errorValue, fromErrorValue } from "../errors.ts";
 import { type Interrupt, isGraphInterrupt } from "../graph/context.ts";
 import { PREVIOUS } from "../graph/plan.ts";
 import { failureOf } from "../policy/error-handler.ts";
-import { added } from "../run/list.ts";
+import { added, empty } from "../run/list.ts";
 import type { News } from "../telemetry/content.ts";
 import { noSpan, noSpans, type Span } from "../telemetry/spans.ts";
 import { type Asked, inTaskOrder, interruptWrite } from "./answers.ts";
@@ -62,7 +62,7 @@ const graceMs = 1_000;
 
 export class Superstep implements DurableCalls {
   readonly #options: SuperstepOptions;
-  #outcomes: Finished[] = [];
+  #outcomes: Finished[] = empty;
   #interrupted: readonly TaskWrites[] = nothing;
   /** What failed tasks threw, for whoever looks at the thread. */
   #errors: readonly TaskWrites[] = nothing;

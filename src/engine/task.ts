@@ -100,9 +100,11 @@ export function outcomeOf(
   context: NodeContext,
 ): MaybePromise<Outcome> {
   const result = validated(plan, node.name, identified(plan, returned, context.taskId));
-  if (node.branches.length === 0) return then(result, (checked) => ({ result: checked }));
+  if (node.branches.length === 0) return then(result, unbranched);
   return then(result, (checked) => addBranches(plan, snapshot, node, checked, context));
 }
+
+const unbranched = (result: TaskResult): Outcome => ({ result });
 
 /** What an error handler's return value comes to: the node's own edges are not followed. */
 export async function handledOutcome(plan: Plan, { node, id }: Task, returned: unknown): Promise<Outcome> {

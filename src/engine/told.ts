@@ -7,7 +7,6 @@ import { outputOf, type Snapshot } from "./snapshot.ts";
 import type { TaskOutcome } from "./step.ts";
 
 export interface ToldCommit {
-  readonly seq: number;
   readonly source: Source;
   /** The checkpoint that it was made from. */
   readonly parentId: string | null;
@@ -19,7 +18,8 @@ export function tellCommit(
   scope: RunScope,
   plan: Plan,
   ns: string,
-  { seq, source, parentId, snapshot, outcomes }: ToldCommit,
+  seq: number,
+  { source, parentId, snapshot, outcomes }: ToldCommit,
 ): void {
   if (!followed(scope, { ns })) return;
   const { wants, emit } = scope;

@@ -18,6 +18,7 @@ import { checkCount, checkObject } from "../run/check.ts";
 import type { EventKind } from "../run/events.ts";
 import { checkCopy, checkId } from "../run/ids.ts";
 import type { GraphRef } from "../run/link.ts";
+import type { Made } from "../run/list.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner.ts";
 import { installedSpans } from "../telemetry/spans.ts";
 import {
@@ -276,7 +277,7 @@ export class CompiledGraph<
     const { plan } = this;
     const { threadId, checkpointId } = rootOf(config);
     if (threadId === undefined && this.#keeps) throw invalid("threadId", "is needed with a checkpointer");
-    return {
+    const request: Made<BoundRequest> = {
       threadId: threadId ?? this.#ports.ids.next(),
       graph: { name: plan.name, version: plan.version },
       maxSteps: config.maxSteps ?? config.recursionLimit ?? plan.maxSteps,
@@ -284,14 +285,15 @@ export class CompiledGraph<
       kind: what.kind,
       input: what.input,
       ...contextOf(config, plan, this.#zones),
-      ...(config.runId === undefined ? {} : { runId: config.runId }),
-      ...(checkpointId === undefined ? {} : { fromCheckpointId: checkpointId }),
-      ...(config.maxAttempts === undefined ? {} : { maxAttempts: config.maxAttempts }),
-      ...(config.whenBusy ? { whenBusy: config.whenBusy } : {}),
-      ...(config.priority === undefined ? {} : { priority: config.priority }),
-      ...(config.key === undefined ? {} : { key: config.key }),
-      ...(config.timeout === undefined ? {} : { deadlineMs: config.timeout }),
     };
+    if (config.runId !== undefined) request.runId = config.runId;
+    if (checkpointId !== undefined) request.fromCheckpointId = checkpointId;
+    if (config.maxAttempts !== undefined) request.maxAttempts = config.maxAttempts;
+    if (config.whenBusy) request.whenBusy = config.whenBusy;
+    if (config.priority !== undefined) request.priority = config.priority;
+    if (config.key !== undefined) request.key = config.key;
+    if (config.timeout !== undefined) request.deadlineMs = config.timeout;
+    return request;
   }
 
   /** Without a checkpointer: nothing but the run itself. */

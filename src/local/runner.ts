@@ -84,7 +84,7 @@ export class LocalRunner implements Runner {
     const { graph, threadId, context = {}, within = [] } = request;
     const claimer = { owner: this.#incarnation, nonce: ports.ids.next() };
     const claimedMs = ports.clock.monotonicMs();
-    const mayBeRuled = () => within.length > 0 || this.#binder.needs({ ...context, threadId });
+    const mayBeRuled = () => within.length > 0 || this.#binder.needs({ threadId, ...context });
     const asked = { graph: graph.name, threadId, trace: context.trace, mayBeRuled };
     const admitted = await installedSpans().admit(asked, async (trace) => {
       const given = makeSpec(trace ? { ...request, context: { ...context, trace } } : request, ports);
@@ -116,7 +116,10 @@ export class LocalRunner implements Runner {
     const watch = new StillWatch(ports.clock, this.#leaseMs);
     let strangers = 0;
     // Made together with the record, where nothing was before it.
-    let held: Held | undefined = claim && { claim: { ...claim, record: admitted }, claimedMs };
+    let held: Held | undefined = claim && {
+      claim: { fence: claim.fence, head: claim.head, record: admitted },
+      claimedMs,
+    };
     if (held && held.claim.head.seq > 0) held = { ...held, threads: await this.#boundSince(admitted) };
     for (let mine = admitted; ; ) {
       if (isTerminal(mine.state.status)) return await this.#ended(mine);
@@ -238,7 +241,7 @@ export class LocalRunner implements Runner {
     const { spec } = claim.record;
     const { witness } = this.#binder;
     const check = () => this.#binder.checkClaim(spec, plan.residency, threads);
-    const residency = await witness.claimed(claim.record, this.#incarnation, check);
+    const residency = await (spec.residency ? witness.claimed(claim.record, this.#incarnation, check) : check());
     const stop = new Stop();
     const ignore = signal && cancelWith(signal, stop);
     const lease = this.#leases.hold(claim, claimedMs, stop);
@@ -259,7 +262,7 @@ export class LocalRunner implements Runner {
         spans: installedSpans(),
         residency,
         control,
-        ...(config ? { config } : {}),
+        config,
       });
       if (isTerminal(end.status) || end.error?.code === "FencedOut") return end;
       throw end.error ? fromErrorValue(end.error) : new AgentmaticError("Internal", "the run stopped without a reason");

@@ -5,6 +5,7 @@ import type { Ports } from "../ports.ts";
 import { checkContext, checkCount, checkLength, checkOneOf } from "./check.ts";
 import { checkId, zoned, zoneOf } from "./ids.ts";
 import type { GraphRef, RunContext } from "./link.ts";
+import type { Made } from "./list.ts";
 import { type Priority, priorities, type RunKind, type RunSpec } from "./record.ts";
 import { keptOf } from "./trace.ts";
 
@@ -62,8 +63,7 @@ export function makeSpec(fields: SpecFields, ports: Ports): RunSpec {
   // Under another rule it is another run: a repeated id must not make a rule void.
   const rule = context.residency ? JSON.stringify([...context.residency.regions].sort()) : "";
   const trace = context.trace && keptOf(context.trace);
-  // What may be absent comes last: what stands behind a spread lies in lists of its own, which grow with each few fields.
-  return {
+  const spec: Made<RunSpec> = {
     runId,
     threadId,
     kind,
@@ -74,15 +74,16 @@ export function makeSpec(fields: SpecFields, ports: Ports): RunSpec {
     maxSteps: fields.maxSteps ?? 0,
     maxAttempts: fields.maxAttempts ?? maxAttemptsDefault,
     createdAtMs: ports.clock.wallMs(),
-    ...(fromCheckpointId === undefined ? {} : { fromCheckpointId }),
-    ...(fields.deadlineMs === undefined ? {} : { deadlineMs: fields.deadlineMs }),
-    ...(fields.settings === undefined ? {} : { settings: fields.settings }),
-    ...(context.residency ? { residency: { regions: [...context.residency.regions] } } : {}),
-    ...(context.caller ? { caller: context.caller } : {}),
-    ...(fields.key === undefined ? {} : { key: fields.key }),
-    ...(fields.priority === undefined ? {} : { priority: fields.priority }),
-    ...(trace ? { trace } : {}),
   };
+  if (fromCheckpointId !== undefined) spec.fromCheckpointId = fromCheckpointId;
+  if (fields.deadlineMs !== undefined) spec.deadlineMs = fields.deadlineMs;
+  if (fields.settings !== undefined) spec.settings = fields.settings;
+  if (context.residency) spec.residency = { regions: [...context.residency.regions] };
+  if (context.caller) spec.caller = context.caller;
+  if (fields.key !== undefined) spec.key = fields.key;
+  if (fields.priority !== undefined) spec.priority = fields.priority;
+  if (trace) spec.trace = trace;
+  return spec;
 }
 
 const encoder = new TextEncoder();
@@ -93,31 +94,36 @@ const digest = new Uint8Array(sha256.outputLen);
 
 // Not by WebCrypto: its answer comes by way of another thread, which takes longer than a run of several supersteps.
 function hashInput(input: Uint8Array, ...names: readonly string[]): string {
-  let text = "";
-  for (const name of names) text += `${bytesOf(name)}:${name}`;
   fresh._cloneInto(hasher);
-  const before = encoded(`${text}${input.length}:`);
+  let end = 0;
+  for (const name of names) end = put(name, put(":", put(`${bytesOf(name)}`, end)));
+  end = put(":", put(`${input.length}`, end));
   // In one piece where it is short: to call for the hasher costs as much as to hash it.
-  const end = before.length + input.length;
-  if (before.buffer === short.buffer && end <= short.length) {
-    short.set(input, before.length);
-    hasher.update(short.subarray(0, end));
-  } else hasher.update(before).update(input);
+  if (end + input.length <= short.length) {
+    short.set(input, end);
+    hasher.update(short.subarray(0, end + input.length));
+  } else hasher.update(short.subarray(0, end)).update(input);
   hasher.digestInto(digest);
   return hexOf(digest);
 }
 
+/** What waits for the hasher. */
 const short = new Uint8Array(512);
 
-/** What is short and ASCII, as nearly all names are, costs the encoder more to be called for than to be written here. */
-function encoded(text: string): Uint8Array {
-  if (text.length > short.length) return encoder.encode(text);
+/**
+ * Adds a text to what waits, which ends `at`, and returns the new end. What is short and ASCII, as nearly all names are, costs
+ * the encoder more to be called for than to be written here.
+ */
+function put(text: string, at: number): number {
   for (let index = 0; index < text.length; index++) {
     const code = text.charCodeAt(index);
-    if (code > 127) return encoder.encode(text);
-    short[index] = code;
+    if (code > 127 || at + index === short.length) {
+      hasher.update(short.subarray(0, at)).update(encoder.encode(text));
+      return 0;
+    }
+    short[at + index] = code;
   }
-  return short.subarray(0, text.length);
+  return at + text.length;
 }
 
 const digits = "0123456789abcdef";
