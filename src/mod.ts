@@ -85,6 +85,7 @@ export {
   type GraphInput,
 } from "./local/compiled-graph.ts";
 export type { Configurable, HistoryOptions, InvokeConfig, ThreadConfig } from "./local/config.ts";
+export { lastMessages } from "./local/last-messages.ts";
 export { isInterrupted, type Result } from "./local/result.ts";
 export type { CheckpointConfig, StateSnapshot, TaskSnapshot } from "./local/snapshot.ts";
 export { StateGraph, type StateGraphCompileOptions } from "./local/state-graph.ts";

@@ -5,9 +5,11 @@
  * - after 10, 100, 1,000 and 10,000 steps of one run (the last tenth of a run of so many steps);
  * - on a thread that has so many checkpoints, in runs of two steps (each of which begins by reading the newest);
  * - in a chain of so many nodes, once through;
- * - with so many messages in the state, each step adding one; the same where its node looks at the last one first.
+ * - with so many messages in the state, each step adding one; the same where its node reads the last twenty first, and where it
+ *   takes their whole list (to look at the last one).
  * Not measured: other savers, lists that are made anew by their reducers, whose copying is theirs.
  */
+import { lastMessages } from "../../src/mod.ts";
 import { chainGraph } from "./chain.ts";
 import { agentmatic, type Compiled, compiled, langgraph, type Mode, runConfig } from "./libraries.ts";
 import type { Contender } from "./rounds.ts";
@@ -26,7 +28,8 @@ export const growths: readonly Workload[] = [
   of("thread", "a step of a short run on a thread of so many checkpoints", runsOnOneThread),
   of("nodes", "a step through a graph of so many nodes", throughNodes),
   of("messages", "a step that adds to so many messages", addingMessages),
-  of("messages-read", "a step that looks at the last of so many messages, and adds one", answeringMessages),
+  of("messages-last", "a step that reads the last twenty of so many messages, and adds one", answeringLast),
+  of("messages-read", "a step that takes the whole list of so many messages, and adds one", answeringMessages),
 ];
 
 function of(name: string, title: string, measure: Measure): Workload {
@@ -111,6 +114,10 @@ function addingMessages(mode: Mode, messages: number): Promise<number> {
   return talking(mode, messages, () => undefined);
 }
 
+function answeringLast(mode: Mode, messages: number): Promise<number> {
+  return talking(mode, messages, (state) => lastMessages(state, 20));
+}
+
 function answeringMessages(mode: Mode, messages: number): Promise<number> {
   return talking(mode, messages, (state) => state.messages.at(-1));
 }
@@ -118,6 +125,14 @@ function answeringMessages(mode: Mode, messages: number): Promise<number> {
 type Talk = { readonly messages: readonly unknown[] };
 
 async function talking(mode: Mode, messages: number, look: (state: Talk) => unknown): Promise<number> {
+  // One run of ours is over in two milliseconds, of which a single garbage collection may be most.
+  const runs = mode.library === agentmatic ? 20 : 1;
+  let ms = 0;
+  for (let run = 0; run < runs; run++) ms += await talk(mode, messages, look);
+  return ms / runs;
+}
+
+async function talk(mode: Mode, messages: number, look: (state: Talk) => unknown): Promise<number> {
   const { Annotation, StateGraph, START, END, message, messages: reducer } = mode.library;
   const steps = 100;
   const times: number[] = [];

@@ -1,8 +1,18 @@
 // Conversations so long that their lists are only made where they are read: nobody may be able to tell, so each graph runs a
 // second time with a reducer that always makes the list.
 import { expect, test } from "vitest";
+import { peeked } from "../../../src/engine/unread.ts";
 import { type Message, type MessagesOf, messagesReducer, REMOVE_ALL_MESSAGES } from "../../../src/graph/messages.ts";
-import { Annotation, END, MemorySaver, RemoveMessage, Send, START, StateGraph } from "../../../src/mod.ts";
+import {
+  Annotation,
+  END,
+  lastMessages,
+  MemorySaver,
+  RemoveMessage,
+  Send,
+  START,
+  StateGraph,
+} from "../../../src/mod.ts";
 
 type State = { messages: Message[]; other: unknown };
 
@@ -32,6 +42,17 @@ const cases: readonly (readonly [string, (graph: Graph) => Pick<Graph, "compile"
   ["a node that replaces a message in place", using((messages) => messages.splice(7, 1, said("redacted")))],
   ["a node that takes the last message away in place", using((messages) => messages.pop())],
   ["a node that reduces the list by itself", using((messages) => messagesReducer(messages, said("last")).length)],
+  [
+    "nodes that look at the last messages, before and after they change the list",
+    (graph) =>
+      graph
+        .addNode("look", (state) => {
+          const before = [0, 2, 1e6].map((count) => lastMessages(state, count).splice(-3));
+          (state.messages as Message[]).pop();
+          return { other: [before, lastMessages(state, 2)], messages: said("looked") };
+        })
+        .addEdge("first", "look"),
+  ],
   [
     "an edge that shortens what it is shown, beside another node",
     (graph) =>
@@ -100,4 +121,27 @@ test.each(cases)("%s", async (_, build) => {
     );
   }
   expect(outcomes[0]).toBe(outcomes[1]);
+});
+
+test("the last messages are had without the list, and are those of their state also when more were said since", async () => {
+  const states: { readonly messages: readonly Message[] }[] = [];
+  const graph = graphOf(messagesReducer)
+    .addNode("look", (state) => {
+      states.push(state);
+      expect(lastMessages(state, 2)).toEqual([said("4999"), said("first")]);
+      expect(peeked(state, "messages").log).toBeDefined();
+      return { messages: said("later") };
+    })
+    .addEdge("first", "look");
+  await graph.compile().invoke({ messages: Array.from({ length: 5_000 }, (_, id) => said(`${id}`)) });
+  expect(lastMessages(states[0]!, 1)).toEqual([said("first")]);
+});
+
+test("the last messages of another channel, of too few, and of what is no list", () => {
+  const notes: number[] = lastMessages({ notes: [1, 2], other: "" }, 3, "notes");
+  expect(notes).toEqual([1, 2]);
+  expect(lastMessages({ messages: [1] }, 0)).toEqual([]);
+  expect(() => lastMessages({ messages: [] }, -1)).toThrow(/^count/);
+  expect(() => lastMessages({} as State, 1)).toThrow(/^state\.messages/);
+  expect(() => lastMessages(null as never, 1)).toThrow(/^state/);
 });

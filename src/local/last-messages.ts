@@ -1,0 +1,22 @@
+import { peeked } from "../engine/unread.ts";
+import { invalid } from "../errors.ts";
+import { checkCount, checkObject } from "../run/check.ts";
+
+/**
+ * The last `count` messages of a state, oldest first, in a new list; all where it has fewer. It costs the same however long the
+ * conversation is, whereas `state.messages` has a list of all of them made. `channel` is "messages" if not given. Throws
+ * `InvalidArgument`, naming the field.
+ */
+export function lastMessages<M>(state: { readonly messages: readonly M[] }, count: number): M[];
+export function lastMessages<Name extends string, State extends Readonly<Record<Name, readonly unknown[]>>>(
+  state: State,
+  count: number,
+  channel: Name,
+): State[Name][number][];
+export function lastMessages(state: Readonly<Record<string, unknown>>, count: number, channel = "messages"): unknown[] {
+  checkObject("state", state);
+  checkCount("count", count, 0, Number.MAX_SAFE_INTEGER);
+  const { list } = peeked(state, channel);
+  if (!Array.isArray(list)) throw invalid(`state.${channel}`, "must be a list of messages");
+  return list.slice(Math.max(0, list.length - count));
+}
