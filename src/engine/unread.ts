@@ -6,13 +6,23 @@ import { madeLate } from "../checkpoint/codec/walk.ts";
 import { isAddition, keepPlaces, messagesReducer, placesOf, type WithId } from "../graph/messages.ts";
 
 /** Below this length a list is copied at each step: to put that off would take longer. */
-const longMin = 4_096;
+const longMin = 512;
 
 interface Log {
   /** Only added to. Nobody else has it: who reads a list gets a copy, to change as they like. */
   readonly items: WithId[];
   readonly known: Map<string, number>;
+  /** The last ones that were read while they were the longest, oldest first. */
+  readonly read: Unread[];
 }
+
+/**
+ * Lists that are kept once they are made: those of the superstep under way, and of its edges. V8 keeps what a getter holds until
+ * a full collection, and to move each step's list there takes three times as long as to make it.
+ */
+const readMax = 2;
+
+type Getter = (() => unknown) & { [madeLate]?: Unread };
 
 /** A conversation as a value of the state, at one length of its log. */
 class Unread {
@@ -22,8 +32,10 @@ class Unread {
   /** Of the state's property. Here, as each state that has the conversation has the same. */
   readonly get = (): readonly WithId[] => {
     if (!this.#list) {
-      this.#list = this.#log.items.slice(0, this.#length);
-      keepPlaces(this.#list, this.#log.known);
+      const { items, known, read } = this.#log;
+      this.#list = items.slice(0, this.#length);
+      keepPlaces(this.#list, known);
+      if (items.length === this.#length && read.push(this) > readMax) read.shift()!.#list = undefined;
     }
     return this.#list;
   };
@@ -31,7 +43,7 @@ class Unread {
   constructor(log: Log) {
     this.#log = log;
     this.#length = log.items.length;
-    madeLate.add(this.get);
+    (this.get as Getter)[madeLate] = this;
   }
 
   /** Undefined where another list must be made. */
@@ -69,19 +81,35 @@ export interface Peeked {
 
 type Values = Readonly<Record<string, unknown>>;
 
-/** The states that have such values, as properties that are read when they are asked for. */
-const having: WeakSet<Values> = new WeakSet();
-const byGetter: WeakMap<object, Unread> = new WeakMap();
+/** Makes what it is given the `this` of a class that extends it. */
+class Given {
+  constructor(object: object) {
+    // biome-ignore lint/correctness/noConstructorReturn: the one way to give a plain object a private field
+    return object;
+  }
+}
+
+/**
+ * Marks the states that have such values, as properties that are read when they are asked for. Nobody else can see a private
+ * field, and weak sets of them took a third of a step.
+ */
+class Having extends Given {
+  readonly #marked = true;
+
+  static has(values: Values): boolean {
+    return #marked in values;
+  }
+}
 
 function unreadIn(values: Values, name: string): Unread | undefined {
-  if (!having.has(values)) return undefined;
-  const get = Object.getOwnPropertyDescriptor(values, name)?.get;
-  return get && byGetter.get(get);
+  if (!Having.has(values)) return undefined;
+  const get: Getter | undefined = Object.getOwnPropertyDescriptor(values, name)?.get;
+  return get?.[madeLate];
 }
 
 /** A copy of the state, or of some of it, in which nothing is read that was not read before. */
 export function copyOf(values: Values, names?: readonly string[]): Record<string, unknown> {
-  if (!names && !having.has(values)) return { ...values };
+  if (!names && !Having.has(values)) return { ...values };
   const copy: Record<string, unknown> = {};
   for (const name of names ?? Object.keys(values)) {
     const unread = unreadIn(values, name);
@@ -93,7 +121,7 @@ export function copyOf(values: Values, names?: readonly string[]): Record<string
 
 /** The state as callers get it: with its lists. */
 export function readOf(values: Values): Values {
-  return having.has(values) ? { ...values } : values;
+  return Having.has(values) ? { ...values } : values;
 }
 
 /** A value of the state, without reading it. */
@@ -126,12 +154,11 @@ function isMessage(value: unknown): boolean {
 
 function begun(list: readonly WithId[], added: readonly WithId[]): Unread | undefined {
   const known = placesOf(list);
-  return isAddition(added, known, list.length) ? new Unread({ items: list.concat(added), known }) : undefined;
+  return isAddition(added, known, list.length) ? new Unread({ items: list.concat(added), known, read: [] }) : undefined;
 }
 
 function put(values: Record<string, unknown>, name: string, unread: Unread): void {
-  byGetter.set(unread.get, unread);
-  having.add(values);
+  if (!Having.has(values)) new Having(values);
   Object.defineProperty(values, name, { get: unread.get, set: setterOf(name), enumerable: true, configurable: true });
 }
 
