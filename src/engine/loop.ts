@@ -58,6 +58,7 @@ export interface Rest {
 /** Undefined where the graph goes on. */
 type MaybeRest = Rest | undefined | Promise<Rest | undefined>;
 
+const tick = Promise.resolve();
 const nobody: ReadonlySet<unknown> = new Set();
 const nothingKept = { ns: "", make: (): CommitParts => ({}), finishes: false };
 
@@ -244,7 +245,9 @@ export class GraphLoop implements Waiting {
       try {
         // Awaited only where there is something to wait for: an await costs as much as a short node.
         const running = superstep.run();
-        if (running) await scope.stop.race(this, running);
+        // An async node that waits for nothing is through after one tick, which costs less than a race.
+        if (running) await tick;
+        if (running && !superstep.isThrough) await scope.stop.race(this, running);
       } catch (thrown) {
         this.leftover = superstep.unsaved;
         throw thrown;

@@ -55,21 +55,19 @@ const rethrown = (thrown: unknown): never => {
 };
 
 const none: ReadonlyMap<string, TaskWrites> = new Map();
-const nothing: readonly TaskWrites[] = [];
-const nobody: readonly Asked[] = [];
 /** For tasks beside one that failed, to come to their end. */
 const graceMs = 1_000;
 
 export class Superstep implements DurableCalls {
   readonly #options: SuperstepOptions;
   #outcomes: Finished[] = empty;
-  #interrupted: readonly TaskWrites[] = nothing;
+  #interrupted: readonly TaskWrites[] = empty;
   /** What failed tasks threw, for whoever looks at the thread. */
-  #errors: readonly TaskWrites[] = nothing;
-  #asked: readonly Asked[] = nobody;
+  #errors: readonly TaskWrites[] = empty;
+  #asked: readonly Asked[] = empty;
   #waits = false;
   #unsaved: TaskWrites[] = [];
-  #saving: readonly TaskWrites[] = nothing;
+  #saving: readonly TaskWrites[] = empty;
   /** What earlier attempts or runs have finished, by task. */
   readonly #done: ReadonlyMap<string, TaskWrites>;
   #calls: DurableCalls | undefined;
@@ -78,6 +76,8 @@ export class Superstep implements DurableCalls {
   #running = 0;
   #failing = false;
   #saved: Promise<void> | undefined;
+  /** True once its only task has finished: nothing is left to wait for, or to fail. */
+  isThrough = false;
 
   constructor(options: SuperstepOptions) {
     this.#options = options;
@@ -203,7 +203,7 @@ export class Superstep implements DurableCalls {
       this.#saving = this.#unsaved;
       this.#unsaved = [];
       await this.#options.scope.journal.save(this.#saving);
-      this.#saving = nothing;
+      this.#saving = empty;
     }
     this.#saved = undefined;
   }
@@ -317,6 +317,7 @@ export class Superstep implements DurableCalls {
     if (tasks.length > 1 && scope.journal.keeps)
       this.#unsaved.push(doneWrite(this.#options.place.plan, this.#placeOf(task), task.node.name, result));
     if (told) this.#tell(task, { result: shownResult(result.updates), interrupts: [], error: null });
+    this.isThrough = tasks.length === 1;
   }
 
   #failed(task: Task, thrown: unknown, span: Span, told: boolean): void {
