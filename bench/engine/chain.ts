@@ -24,6 +24,7 @@ export const chain: Workload = {
   unit: "µs a step",
   aims: [
     { what: "a step, µs", most: 5, of: (median) => median("agentmatic") },
+    { what: "the same with the memory saver", most: 5, of: (median) => median("agentmatic, memory saver") },
     { what: "times less than LangGraph.js", least: 100, of: (median) => median("LangGraph.js") / median("agentmatic") },
     {
       what: "the same with the memory savers",

@@ -162,7 +162,7 @@ export class StoreJournal implements Journal {
 
   async #insist(first: Answer, commit: Commit, span: Span): Promise<number> {
     try {
-      await commitDurably(this.options.saver, commit, this.options.ports, first);
+      await commitDurably(this.options.saver, commit, this.options.ports, Promise.resolve(first));
     } catch (thrown) {
       this.#leave();
       span.fail(AgentmaticError.from(thrown));

@@ -18,7 +18,7 @@ interface Log {
 
 /**
  * Lists that are kept once they are made: those of the superstep under way, and of its edges. V8 keeps what a getter holds until
- * a full collection, and to move each step's list there takes three times as long as to make it.
+ * a full collection, and to move each step's list there adds half to the step.
  */
 const readMax = 2;
 
@@ -54,6 +54,11 @@ class Unread {
     if (!isAddition(added, known, this.#length)) return undefined;
     for (const message of added) items.push(message);
     return new Unread(this.#log);
+  }
+
+  last(count: number): WithId[] {
+    const length = this.#list?.length ?? this.#length;
+    return (this.#list ?? this.#log.items).slice(Math.max(0, length - count), length);
   }
 
   /** For who neither keeps the list nor changes it. */
@@ -127,6 +132,14 @@ export function readOf(values: Values): Values {
 /** A value of the state, without reading it. */
 export function peeked(values: Values, name: string): Peeked {
   return unreadIn(values, name)?.peek() ?? { list: values[name] };
+}
+
+/** The end of a list of the state, without reading the rest; undefined for what is no list. */
+export function lastOf(values: Values, name: string, count: number): unknown[] | undefined {
+  const unread = unreadIn(values, name);
+  if (unread) return unread.last(count);
+  const list = values[name];
+  return Array.isArray(list) ? list.slice(Math.max(0, list.length - count)) : undefined;
 }
 
 /** Adds to a long conversation; false where the update does more than that, and it is for the reducer to make the list. */

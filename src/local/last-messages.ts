@@ -1,4 +1,4 @@
-import { peeked } from "../engine/unread.ts";
+import { lastOf } from "../engine/unread.ts";
 import { invalid } from "../errors.ts";
 import { checkCount, checkObject } from "../run/check.ts";
 
@@ -16,7 +16,7 @@ export function lastMessages<Name extends string, State extends Readonly<Record<
 export function lastMessages(state: Readonly<Record<string, unknown>>, count: number, channel = "messages"): unknown[] {
   checkObject("state", state);
   checkCount("count", count, 0, Number.MAX_SAFE_INTEGER);
-  const { list } = peeked(state, channel);
-  if (!Array.isArray(list)) throw invalid(`state.${channel}`, "must be a list of messages");
-  return list.slice(Math.max(0, list.length - count));
+  const last = lastOf(state, channel, count);
+  if (!last) throw invalid(`state.${channel}`, "must be a list of messages");
+  return last;
 }
