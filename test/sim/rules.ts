@@ -144,7 +144,9 @@ export const rules: readonly Rule[] = [
   {
     name: "P15",
     off: "runs of a thread come one after the other, in the order of their admission",
-    changes: [{ file: memory, from: "thread.activeRun ??= spec.runId;", to: "thread.activeRun = spec.runId;" }],
+    changes: [
+      { file: memory, from: "if (thread.activeRun === null) thread.activeRun", to: "if (true) thread.activeRun" },
+    ],
   },
   {
     name: "P16",
