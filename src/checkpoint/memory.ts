@@ -175,7 +175,7 @@ export class MemorySaver implements Saver {
     const mine = !existing || thread.nonce === claimer?.nonce;
     const created = !existing;
     if (!claimer || thread.activeRun !== runId || !mine) return { record: this.#record(run), created };
-    const claim = this.#claim({ threadId, runId, attempt: run.state.attempt, ...claimer });
+    const claim = this.#claim({ ...claimer, threadId, runId, attempt: run.state.attempt });
     return { record: this.#record(run), created, claim };
   }
 

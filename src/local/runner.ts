@@ -84,7 +84,7 @@ export class LocalRunner implements Runner {
     const { graph, threadId, context = {}, within = [] } = request;
     const claimer = { owner: this.#incarnation, nonce: ports.ids.next() };
     const claimedMs = ports.clock.monotonicMs();
-    const mayBeRuled = () => within.length > 0 || this.#binder.needs({ threadId, ...context });
+    const mayBeRuled = () => within.length > 0 || this.#binder.needs({ ...context, threadId });
     const asked = { graph: graph.name, threadId, trace: context.trace, mayBeRuled };
     const admitted = await installedSpans().admit(asked, async (trace) => {
       const given = makeSpec(trace ? { ...request, context: { ...context, trace } } : request, ports);
@@ -241,7 +241,7 @@ export class LocalRunner implements Runner {
     const { spec } = claim.record;
     const { witness } = this.#binder;
     const check = () => this.#binder.checkClaim(spec, plan.residency, threads);
-    const residency = await (spec.residency ? witness.claimed(claim.record, this.#incarnation, check) : check());
+    const residency = await witness.claimed(claim.record, this.#incarnation, check);
     const stop = new Stop();
     const ignore = signal && cancelWith(signal, stop);
     const lease = this.#leases.hold(claim, claimedMs, stop);

@@ -145,3 +145,21 @@ test("the last messages of another channel, of too few, and of what is no list",
   expect(() => lastMessages({} as State, 1)).toThrow(/^state\.messages/);
   expect(() => lastMessages(null as never, 1)).toThrow(/^state/);
 });
+
+test("a node keeps its list while the edge of another one reads a longer list", async () => {
+  const { promise: edgeHasRead, resolve } = Promise.withResolvers<number>();
+  const graph = graphOf(messagesReducer)
+    .addNode("a", async (state) => {
+      const before = state.messages;
+      return { other: [await edgeHasRead, state.messages === before] };
+    })
+    .addNode("b", () => ({ messages: said("b") }))
+    .addEdge("first", "a")
+    .addEdge("first", "b")
+    .addConditionalEdges("b", ({ messages }) => {
+      resolve(messages.length);
+      return END;
+    });
+  const { other } = await graph.compile().invoke({ messages: Array.from({ length: 600 }, (_, id) => said(`${id}`)) });
+  expect(other).toEqual([602, true]);
+});
