@@ -1,7 +1,7 @@
 /** The store's half that looks after threads' histories: pages of them, and what goes of them. */
 import { checkIdle, checkLimit } from "../../src/checkpoint/memory.ts";
 import { compareCodePoints } from "../../src/checkpoint/order.ts";
-import { checkPrune, type Pruning, planPrune, planRunRemoval } from "../../src/checkpoint/prune.ts";
+import { checkPrune, planPrune, planRunRemoval } from "../../src/checkpoint/prune.ts";
 import {
   type CommitsQuery,
   checkpointQueryMax,
@@ -14,7 +14,7 @@ import {
 import { AgentmaticError } from "../../src/errors.ts";
 import { checkText, wholeMs } from "./literals.ts";
 import { hourMs } from "./migrations.ts";
-import { asSeen, type IndexRow, indexOf, type Standing, take, whileSeen } from "./removal.ts";
+import { asSeen, indexOf, take, whileSeen } from "./removal.ts";
 import { toCommits, toRecord } from "./rows.ts";
 import { againMax } from "./runs.ts";
 import type { Store } from "./store.ts";
@@ -54,9 +54,7 @@ export async function prune(store: Store, request: PruneRequest): Promise<number
   await whileSeen(store, threadId, async (standing) => {
     const rows = await indexOf(store, threadId);
     const plan = planPrune(rows, standing.checkpointId, request);
-    if (!(await take(store, threadId, standing, rows, plan, count))) return false;
-    await tidy(store, threadId, standing, rows, plan);
-    return true;
+    return take(store, threadId, standing, rows, plan, count);
   });
   return gone;
 }
@@ -70,33 +68,8 @@ export async function deleteRun(store: Store, runId: string): Promise<void> {
     const rows = await indexOf(store, threadId);
     const plan = planRunRemoval(rows, standing.checkpointId, runId);
     if (!(await take(store, threadId, standing, rows, plan))) return false;
-    if ((await asSeen(store, store.statements.removeRun, threadId, standing, [runId])) === false) return false;
-    await tidy(store, threadId, standing, rows, plan);
-    return true;
+    return (await asSeen(store, store.statements.removeRun, threadId, standing, [runId])) !== false;
   });
-}
-
-/**
- * Two removals at once do not see each other's plans: each leaves what the other's checkpoints were made of. Whoever ends
- * later finds more gone than by its own plan, and takes that away. Where the thread has gone on meanwhile, the next removal
- * does.
- */
-async function tidy(
-  store: Store,
-  threadId: string,
-  standing: Standing,
-  before: readonly IndexRow[],
-  { removed, hollow }: Pruning,
-): Promise<void> {
-  if (hollow.size === 0 && removed.length === 0) return;
-  const gone = new Set(removed);
-  const expected = before.filter(({ seq }) => !gone.has(seq));
-  const rows = await indexOf(store, threadId);
-  const isOurs = (row: IndexRow, at: number) =>
-    row.seq === expected[at]?.seq && row.hollow === (expected[at].hollow || hollow.has(row.seq));
-  if (rows.length === expected.length && rows.every(isOurs)) return;
-  // No run has this id: nothing goes but what no checkpoint is made of.
-  await take(store, threadId, standing, rows, planRunRemoval(rows, standing.checkpointId, ""));
 }
 
 export async function touch(store: Store, threadId: string, atMs: number): Promise<void> {

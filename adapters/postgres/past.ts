@@ -32,8 +32,8 @@ export function historyStatements(schema: string): HistoryStatements {
       WHERE h.thread_id = $1 AND h.touched_ms < $2::bigint`,
     idle: `SELECT h.thread_id FROM ${schema}.threads h WHERE h.touched_hour <= $2::integer AND h.touched_ms < $1::bigint
       AND h.active_run IS NULL ORDER BY h.touched_hour, h.thread_id LIMIT $3::bigint`,
-    standing: `SELECT h.epoch, h.seq, h.tickets, h.touched_ms, h.checkpoint_id, h.active_run FROM ${schema}.threads h
-      WHERE h.thread_id = $1`,
+    standing: `SELECT h.epoch, h.seq, h.tickets, h.touched_ms, h.checkpoint_id, h.active_run, h.xmin::text
+      FROM ${schema}.threads h WHERE h.thread_id = $1`,
     index: `SELECT k.seq, k.ns, k.checkpoint_id, k.run_id, k.versions, k.at_ms, k.hollow, octet_length(k.written)
       FROM ${schema}.checkpoints k WHERE k.thread_id = $1 AND k.seq > $2::bigint ORDER BY k.seq LIMIT $3::bigint`,
     written: `SELECT k.seq, k.written FROM unnest($2::bigint[]) u (seq) CROSS JOIN LATERAL (
@@ -69,15 +69,16 @@ export function removalStatements(schema: string): RemovalStatements {
   };
 }
 
-/** `judged`: the thread's head, locked, and whether it is as the caller saw it: from $2 on. */
-function asSeen(schema: string): string {
+/** `judged`: the thread's head, locked, and whether it is as the caller saw it: from $2 on, and in this `version` of its row. */
+function asSeen(schema: string, version?: string): string {
   return `locked AS MATERIALIZED (
-      SELECT h.* FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE
+      SELECT h.*, h.xmin::text AS version FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE
     ), judged AS MATERIALIZED (
       SELECT l.thread_id, l.active_run, CASE
         WHEN l.active_run IS NOT NULL THEN 'busy'
         WHEN (l.epoch, l.seq, l.tickets, l.touched_ms)
           IS DISTINCT FROM ($2::bigint, $3::bigint, $4::bigint, $5::bigint) THEN 'again'
+        ${version ? `WHEN l.version <> ${version}::text THEN 'again'` : ""}
         ELSE 'ok' END AS verdict
       FROM locked l
     )`;
@@ -86,9 +87,15 @@ function asSeen(schema: string): string {
 /**
  * Takes checkpoints away, with the writes beside them: rows by commit number ($6), whether something of them stays ($7),
  * and what, where that is less than there is ($8). Counts the checkpoints that were there until now.
+ *
+ * No column of the head changes by that, but its row is written: so a removal that was planned before this one finds another
+ * version than it saw ($9). The new version is answered last.
  */
 function remove(schema: string): string {
-  return `WITH ${asSeen(schema)}, found AS MATERIALIZED (
+  return `WITH ${asSeen(schema, "$9")}, marked AS (
+      UPDATE ${schema}.threads h SET seq = h.seq FROM judged j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
+      RETURNING h.xmin::text AS version
+    ), found AS MATERIALIZED (
       SELECT k.*, u.stays, u.kept FROM judged j
       CROSS JOIN LATERAL unnest($6::bigint[], $7::boolean[], $8::bytea[]) u (seq, stays, kept)
       CROSS JOIN LATERAL (
@@ -104,7 +111,7 @@ function remove(schema: string): string {
       DELETE FROM ${schema}.writes d USING found f
       WHERE NOT f.hollow AND d.thread_id = f.thread_id AND d.ns = f.ns AND d.checkpoint_id = f.checkpoint_id
     )
-    SELECT verdict, active_run, (SELECT count(*) FROM found WHERE NOT hollow) FROM judged`;
+    SELECT verdict, active_run, (SELECT count(*) FROM found WHERE NOT hollow), (SELECT version FROM marked) FROM judged`;
 }
 
 function lessSpecs(schema: string): string {

@@ -20,10 +20,14 @@ const bytesMax = 8 * 1024 * 1024;
 const pageMax = 5_000;
 /** Plans that are made anew because others changed the thread meanwhile. */
 const plansMax = 8;
+/** The same, with those that gave way to another removal: each of these has left less to do. */
+const roundsMax = 1_000;
 
 /** A thread's head as far as a removal compares it; each of the four only grows, or the epoch does. */
 export interface Standing {
   readonly seen: readonly Parameter[];
+  /** Of its row (`xmin`), which alone tells of other removals: as the last statement of this one has left it. */
+  version: string;
   readonly touchedMs: number;
   readonly checkpointId: string | null;
   readonly activeRun: string | null;
@@ -38,20 +42,24 @@ export async function whileSeen(
   threadId: string,
   work: (standing: Standing) => Promise<boolean>,
 ): Promise<void> {
-  for (let plans = 0; plans < plansMax; plans++) {
+  const heads = new Set<string>();
+  let rounds = 0;
+  for (; rounds < roundsMax && heads.size < plansMax; rounds++) {
     const [row] = await store.client.run(store.statements.standing, [threadId]);
     if (!row) return;
-    const [epoch, seq, tickets, touchedMs, checkpointId, activeRun] = row;
+    const [epoch, seq, tickets, touchedMs, checkpointId, activeRun, version] = row;
     checkIdle(threadId, activeRun as string | null);
     const standing: Standing = {
       seen: [epoch, seq, tickets, touchedMs].map(String),
+      version: String(version),
       touchedMs: Number(touchedMs),
       checkpointId: checkpointId as string | null,
       activeRun: activeRun as string | null,
     };
     if (await work(standing)) return;
+    heads.add(standing.seen.join());
   }
-  throw new AgentmaticError("Unavailable", `thread ${threadId}: others changed it ${plansMax} times meanwhile`);
+  throw new AgentmaticError("Unavailable", `thread ${threadId}: others changed it ${rounds} times meanwhile`);
 }
 
 /** Runs a statement that begins with what was seen of the head. Answers its third column, or false: plan again. */
@@ -59,13 +67,15 @@ export async function asSeen(
   store: Store,
   statement: string,
   threadId: string,
-  { seen }: Standing,
+  standing: Standing,
   more: readonly Parameter[],
   onLost: () => void = () => {},
 ): Promise<number | false> {
-  const [row] = await store.client.run(statement, [threadId, ...seen, ...more], { onLost });
+  const [row] = await store.client.run(statement, [threadId, ...standing.seen, ...more], { onLost });
   if (row?.[0] === "busy") checkIdle(threadId, row[1] as string | null);
-  return row?.[0] === "ok" ? Number(row[2] ?? 0) : false;
+  if (row?.[0] !== "ok") return false;
+  if (row[3] !== undefined) standing.version = String(row[3]);
+  return Number(row[2] ?? 0);
 }
 
 /** A row, with its versions as they are stored: a thread's rows are many, and few are looked into. */
@@ -137,9 +147,7 @@ export async function take(
   for (let at = 0; at < steps.length; ) {
     const batch = batchFrom(steps, at);
     at += batch.length;
-    const gone = await takeBatch(store, threadId, standing, batch);
-    if (gone === false) return false;
-    count(gone);
+    if (!(await takeBatch(store, threadId, standing, batch, count))) return false;
   }
   return true;
 }
@@ -160,22 +168,33 @@ async function takeBatch(
   threadId: string,
   standing: Standing,
   batch: readonly Step[],
-): Promise<number | false> {
+  count: (gone: number) => void,
+): Promise<boolean> {
   const kept = await keptOf(store, threadId, batch.filter(isRead));
   // A row that was hollow already and of which all is needed stays as it is.
   const steps = batch.filter(({ row, needs }) => !(needs && row.hollow && kept.get(row.seq) === undefined));
-  if (steps.length === 0) return 0;
+  if (steps.length === 0) return true;
   let lost = false;
   const parameters = [
     intArray(steps.map(({ row }) => row.seq)),
     `{${steps.map(({ needs }) => needs !== undefined)}}`,
     byteArray(steps.map(({ row }) => kept.get(row.seq) ?? null)),
+    standing.version,
   ];
   const gone = await asSeen(store, store.statements.remove, threadId, standing, parameters, () => {
     lost = true;
   });
-  // Where an answer was lost they may be gone since the first try.
-  return gone !== false && lost ? steps.filter(({ row }) => !row.hollow).length : gone;
+  if (gone !== false) count(gone);
+  // The try whose answer was lost may itself have been the change.
+  else if (lost) count(await goneOf(store, threadId, steps));
+  return gone !== false;
+}
+
+/** How many of these checkpoints are not there any more. */
+async function goneOf(store: Store, threadId: string, steps: readonly Step[]): Promise<number> {
+  const rows = await indexOf(store, threadId);
+  const there = new Set(rows.filter(({ hollow }) => !hollow).map(({ seq }) => seq));
+  return steps.filter(({ row }) => !row.hollow && !there.has(row.seq)).length;
 }
 
 /** Whether its values must be read to know what is left of them: not where all of them are needed. */

@@ -160,6 +160,30 @@ test("P17: a prune whose statements meet another head in between makes a new pla
   expect(await rowsOf(second.threadId)).toHaveLength(42);
 });
 
+test("P17: of two prunes at once the later keeps the last of what the earlier has left", async () => {
+  const saver = await stage.saver();
+  const { threadId } = await longThread(saver, 10);
+  // By a writer whose clock was behind.
+  await stage.rows("UPDATE $.checkpoints SET at_ms = CASE WHEN seq IN (8, 9) THEN 1 ELSE 100 END");
+  const release = await stage.lockHead(threadId);
+  const byAge = saver.prune({ threadId, beforeMs: 50 });
+  await stage.waiting(1);
+  const byCount = saver.prune({ threadId, keepLast: 3 });
+  await stage.waiting(2);
+  await release();
+  expect(await Promise.all([byAge, byCount])).toEqual([2, 4]);
+  const left = await saver.list({ threadId, limit: 10 });
+  expect(left.map(({ checkpoint }) => checkpoint.seq)).toEqual([10, 7, 6]);
+});
+
+test("many prunes of one long thread all come to their end, and count each checkpoint once", async () => {
+  const saver = await stage.saver();
+  const { threadId } = await longThread(saver, 6_000);
+  const counts = await Promise.all(Array.from({ length: 6 }, () => saver.prune({ threadId })));
+  expect(counts.reduce((sum, count) => sum + count)).toBe(5_998);
+  expect(await rowsOf(threadId)).toEqual([1, 5_999, 6_000]);
+});
+
 test("only what others need of a row stays in the database, and a value of which all is needed is not written again", async () => {
   const saver = await stage.saver();
   const holding = await held(saver);

@@ -167,6 +167,8 @@ function copied(store: MemoryStore): MemoryStore {
   return copy;
 }
 
+/** The rows are asked for, as their fields are private: two orders of removals may differ in nothing else. */
 function stateOf({ threads, runs }: MemoryStore): string {
-  return canonical([threads, runs]);
+  const rows = new Map([...threads].map(([id, thread]) => [id, thread.rows.all()]));
+  return canonical([threads, runs, rows]);
 }
