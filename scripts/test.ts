@@ -17,9 +17,12 @@ interface Report {
     message: string;
     startTime: number;
     endTime: number;
-    assertionResults: { status: string }[];
+    assertionResults: { status: string; fullName: string; failureMessages: string[] | null }[];
   }[];
 }
+
+/** Of the failed tests that are named once more at the end, and of what is said of each. */
+const shown = { tests: 5, lines: 3, chars: 200 } as const;
 
 const args = process.argv.slice(2);
 const filters = args.filter((arg) => arg !== "--long");
@@ -43,7 +46,9 @@ async function runTests(filters: readonly string[]): Promise<Counts> {
     const file = join(folder, "report.json");
     const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${file}`];
     const { ok } = await command("vitest", ["run", ...reporters, ...filters], { show: true });
-    const counts = count(readReport(file));
+    const report = readReport(file);
+    const counts = count(report);
+    printFailures(report);
     // Errors outside every test (a leaked rejection, no test file found) have no count of their own.
     if (!ok && counts.failed === 0) counts.failed = 1;
     return counts;
@@ -58,6 +63,21 @@ function readReport(file: string): Report {
   } catch {
     console.log("vitest ended without a report");
     return { success: false, testResults: [] };
+  }
+}
+
+/** Of a long log often the end alone is kept: that must say what failed, and how to replay it. */
+function printFailures({ testResults }: Report): void {
+  const failures = testResults.flatMap(({ name, status, message, assertionResults }) => {
+    const file = relative(root, name);
+    const failed = assertionResults.filter((test) => test.status === "failed");
+    if (failed.length === 0) return status === "failed" ? [{ title: file, text: message }] : [];
+    return failed.map((test) => ({ title: `${file}: ${test.fullName}`, text: test.failureMessages?.[0] ?? "" }));
+  });
+  for (const { title, text } of failures.slice(0, shown.tests)) {
+    console.log(`FAIL ${title}`);
+    const lines = text.split("\n").filter((line, at) => at < shown.lines || line.includes("AGENTMATIC_TEST_SEED"));
+    for (const line of lines) console.log(`     ${line.slice(0, shown.chars)}`);
   }
 }
 

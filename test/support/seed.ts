@@ -48,6 +48,8 @@ export async function replayable(body: (random: () => number, seed: number) => u
   } catch (error) {
     const hint = `\nreplay with: AGENTMATIC_TEST_SEED=${seed} npm test -- <the test's file>`;
     if (!(error instanceof Error)) throw new Error(`${String(error)}${hint}`);
+    // Reports show the stack, which has the message as it was.
+    if (error.stack) error.stack = error.stack.replace(error.message, (message) => `${message}${hint}`);
     error.message += hint;
     throw error;
   }
