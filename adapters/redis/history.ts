@@ -179,14 +179,18 @@ async function removeCheckpoints(store: Store, threadId: string, plan: Plan, run
     const rows: Row[] = [];
     for await (const page of pages(store, threadId, 0, Number.POSITIVE_INFINITY, false)) rows.push(...page.rows);
     const pruning = plan(rows.map(historyRow), headId);
-    const guard = [...stand.slice(0, 4).map((field) => field ?? ""), store.ports.ids.next()];
+    const own = store.ports.ids.next();
+    const guard = [...stand.slice(0, 4).map((field) => field ?? ""), own];
     const gone = new Set([...pruning.removed, ...pruning.hollow.keys()]);
     const going = rows.filter(({ hollow, seq }) => !hollow && gone.has(seq)).map(({ seq }) => String(seq));
     const done = await hide(store, threadId, guard, going, runId);
     hidden += done.hidden;
     if (!done.whole) continue;
-    for (const part of parts(pruning.removed.map(String))) await store.onThread(removals.drop, threadId, part);
-    await shrink(store, threadId, pruning);
+    const last = going.length > 0 || runId !== "" ? own : (stand[3] ?? "");
+    for (const part of parts(pruning.removed.map(String))) {
+      await store.onThread(removals.drop, threadId, [last, ...part]);
+    }
+    await shrink(store, threadId, last, pruning);
     return hidden;
   }
   throw new AgentmaticError("Unavailable", `thread ${threadId}: others changed it ${againMax} times meanwhile`);
@@ -215,7 +219,7 @@ async function hide(
 }
 
 /** Only what others need stays of commits whose checkpoint is gone. */
-async function shrink(store: Store, threadId: string, { hollow }: Pruning): Promise<void> {
+async function shrink(store: Store, threadId: string, lastPrune: string, { hollow }: Pruning): Promise<void> {
   if (hollow.size === 0) return;
   for await (const { rows } of pages(store, threadId, 0, Number.POSITIVE_INFINITY, true)) {
     const args: string[] = [];
@@ -225,7 +229,7 @@ async function shrink(store: Store, threadId: string, { hollow }: Pruning): Prom
       const left = hollowed(checkpoint, needs);
       args.push(String(seq), metaText(left, epoch), packText(left.values, left.changes));
     }
-    if (args.length > 0) await store.onThread(removals.shrink, threadId, args);
+    if (args.length > 0) await store.onThread(removals.shrink, threadId, [lastPrune, ...args]);
   }
 }
 

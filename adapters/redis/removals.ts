@@ -35,9 +35,16 @@ redis.call('HSET', H, 'pruned', ARGV[5])
 return {'ok'}
 `;
 
-/** ARGV: commits. One that can be seen stays: the thread was made anew meanwhile. */
+/**
+ * Ends a script unless ARGV[1] still is the last prune that has hidden anything. A later one tidies up all that is hidden
+ * by its own plan, and its thread may be a new one of the same name.
+ */
+const unlessOvertaken = `if (redis.call('HGET', H, 'pruned') or '') ~= ARGV[1] then return 0 end`;
+
+/** ARGV: last prune; commits. One that can be seen stays: the thread was made anew meanwhile. */
 export const drop: string = `${reading}
-for i = 1, #ARGV do
+${unlessOvertaken}
+for i = 2, #ARGV do
   local meta = redis.call('HGET', D, 'm:' .. ARGV[i])
   if meta and not redis.call('ZSCORE', Z, orderOf(headOf(meta), ARGV[i])) then
     redis.call('HDEL', D, 'm:' .. ARGV[i], 'v:' .. ARGV[i])
@@ -46,9 +53,10 @@ end
 return 1
 `;
 
-/** Begins by a removal, so that it is taken without memory too. ARGV: commit, meta, values for each. */
+/** Begins by a removal, so that it is taken without memory too. ARGV: last prune; commit, meta, values for each. */
 export const shrink: string = `${reading}
-for i = 1, #ARGV, 3 do
+${unlessOvertaken}
+for i = 2, #ARGV, 3 do
   local meta = redis.call('HGET', D, 'm:' .. ARGV[i])
   if meta and not redis.call('ZSCORE', Z, orderOf(headOf(meta), ARGV[i])) then
     redis.call('HDEL', D, 'm:' .. ARGV[i], 'v:' .. ARGV[i])

@@ -1,8 +1,12 @@
 /** Clients of stores that can be made to stand still before any of their requests. */
 import { randomBytes } from "node:crypto";
+import postgres, { type Sql } from "postgres";
+import { plans } from "../../adapters/postgres/client.ts";
+import { PostgresSaver } from "../../adapters/postgres/mod.ts";
 import { RedisSaver } from "../../adapters/redis/mod.ts";
 import { S3Saver } from "../../adapters/s3/mod.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
+import { createDatabase } from "../support/postgres.ts";
 import { sharedRedis } from "../support/redis.ts";
 import { RestProxy } from "../support/redis-rest.ts";
 import { S3Bucket } from "../support/s3-bucket.ts";
@@ -41,7 +45,7 @@ export interface PausingStore extends AsyncDisposable {
 }
 
 /** Each makes stores for one trial after the other, whose threads and runs have names of their own. */
-export const stores: Readonly<Record<"s3" | "redis", () => Promise<() => Promise<PausingStore>>>> = {
+export const stores: Readonly<Record<"s3" | "redis" | "postgres", () => Promise<() => Promise<PausingStore>>>> = {
   async s3() {
     return async () => {
       const objects = new S3Bucket();
@@ -72,4 +76,20 @@ export const stores: Readonly<Record<"s3" | "redis", () => Promise<() => Promise
       };
     };
   },
+  async postgres() {
+    const options = { max: 4, idle_timeout: 1, fetch_types: false, onnotice: () => {}, connection: plans };
+    const sql = postgres(await createDatabase(), options);
+    // Without a time limit: a statement that is held is not to be issued again.
+    const open = (gate?: Gate) => new PostgresSaver({ sql: gate ? behind(gate, sql) : sql, statementTimeoutMs: 0 });
+    await open().setup();
+    return async () => ({ open, [Symbol.asyncDispose]: async () => {} });
+  },
 };
+
+/** As much of a pool as the saver's statements go through. */
+function behind(gate: Gate, sql: Sql): Sql {
+  const unsafe = (...all: Parameters<Sql["unsafe"]>) => ({
+    values: () => gate.pass().then(() => sql.unsafe(...all).values()),
+  });
+  return new Proxy(sql, { get: (pool, key) => (key === "unsafe" ? unsafe : Reflect.get(pool, key)) });
+}
