@@ -28,8 +28,10 @@ export const queueMax = 10_000;
 /** Small entries come one by one, and their statements are the dearer the fewer they hold. */
 const smallLanes = 2;
 
-/** Answers undefined where no record was made. */
-export type AdmitBatcher = Batcher<AdmitEntry, Admitted | undefined>;
+/** Where no record was made, why: there is one of that id, or the thread takes no further run. */
+export type AdmitAnswer = Admitted | "known" | "busy";
+
+export type AdmitBatcher = Batcher<AdmitEntry, AdmitAnswer>;
 
 export interface Batches {
   /** Each answers with the results of a batch of one, as the saver gives them. */
@@ -153,7 +155,7 @@ function toClaim(request: ClaimRequest, row: Row | undefined): Claim | Agentmati
 }
 
 function admitBatcher(store: Store, lanes: number, whenBusy: Admission["whenBusy"]): AdmitBatcher {
-  return new Batcher<AdmitEntry, Admitted | undefined>({
+  return new Batcher<AdmitEntry, AdmitAnswer>({
     ...limits(lanes),
     line: ({ spec }) => spec.threadId,
     bytes: ({ encoded, spec }) => encoded.length + spec.input.length,
@@ -167,10 +169,11 @@ function admitBatcher(store: Store, lanes: number, whenBusy: Admission["whenBusy
   });
 }
 
-function toAdmitted(entry: AdmitEntry, row: Row | undefined): Admitted | undefined {
-  if (!row) return undefined;
+function toAdmitted(entry: AdmitEntry, row: Row | undefined): AdmitAnswer {
+  if (!row) return "known";
   const { spec, state, claimer } = entry;
   const [, ticket, active, seq, epoch, commitId, checkpointId, headRun] = row;
+  if (ticket === null) return "busy";
   const record: RunRecord = { spec, state, ticket: Number(ticket), active: active === true, headSeq: Number(seq) };
   if (!claimer || epoch === null) return { record, created: true };
   const claim = toTaken(spec.threadId, claimer.nonce, [epoch, commitId, seq, checkpointId, headRun]);

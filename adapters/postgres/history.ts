@@ -15,8 +15,8 @@ import { AgentmaticError } from "../../src/errors.ts";
 import { checkText, wholeMs } from "./literals.ts";
 import { hourMs } from "./migrations.ts";
 import { asSeen, indexOf, take, whileSeen } from "./removal.ts";
-import { toCommits, toRecord } from "./rows.ts";
-import { againMax } from "./runs.ts";
+import { toCommits } from "./rows.ts";
+import { againMax, getRun } from "./runs.ts";
 import type { Store } from "./store.ts";
 
 /** A thread with more checkpoints, or more runs, is deleted in several statements. */
@@ -54,22 +54,25 @@ export async function prune(store: Store, request: PruneRequest): Promise<number
   await whileSeen(store, threadId, async (standing) => {
     const rows = await indexOf(store, threadId);
     const plan = planPrune(rows, standing.checkpointId, request);
-    return take(store, threadId, standing, rows, plan, count);
+    return take(store, threadId, standing, rows, plan, { count });
   });
   return gone;
 }
 
 export async function deleteRun(store: Store, runId: string): Promise<void> {
-  await store.checkIds({ runId });
-  const [row] = await store.client.run(store.statements.getRun, [runId]);
-  if (!row) return;
-  const { threadId } = toRecord(row).spec;
-  await whileSeen(store, threadId, async (standing) => {
-    const rows = await indexOf(store, threadId);
-    const plan = planRunRemoval(rows, standing.checkpointId, runId);
-    if (!(await take(store, threadId, standing, rows, plan))) return false;
-    return (await asSeen(store, store.statements.removeRun, threadId, standing, [runId])) !== false;
-  });
+  const threadId = (await getRun(store, runId))?.spec.threadId;
+  if (threadId === undefined) return;
+  const isGone = async () => (await getRun(store, runId))?.spec.threadId !== threadId;
+  try {
+    await whileSeen(store, threadId, async (standing) => {
+      if (await isGone()) return true;
+      const rows = await indexOf(store, threadId);
+      return take(store, threadId, standing, rows, planRunRemoval(rows, standing.checkpointId, runId), { runId });
+    });
+  } catch (error) {
+    // A busy thread is no matter where others have deleted the run meanwhile.
+    if (!(AgentmaticError.is(error, "ThreadBusy") && (await isGone()))) throw error;
+  }
 }
 
 export async function touch(store: Store, threadId: string, atMs: number): Promise<void> {

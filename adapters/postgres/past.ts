@@ -43,7 +43,6 @@ export function historyStatements(schema: string): HistoryStatements {
 
 export interface RemovalStatements {
   readonly remove: string;
-  readonly removeRun: string;
   readonly removeRuns: string;
   readonly deleteThread: string;
 }
@@ -52,11 +51,6 @@ export interface RemovalStatements {
 export function removalStatements(schema: string): RemovalStatements {
   return {
     remove: remove(schema),
-    removeRun: `WITH ${asSeen(schema)}, less_runs AS (
-        DELETE FROM ${schema}.runs d USING judged j WHERE j.verdict = 'ok' AND d.run_id = $6 AND d.thread_id = j.thread_id
-        RETURNING d.run_id
-      ), ${lessSpecs(schema)}
-      SELECT verdict, active_run FROM judged`,
     removeRuns: `WITH ${asSeen(schema)}, oldest AS (
         SELECT r.run_id FROM judged j CROSS JOIN LATERAL (
           SELECT t.run_id FROM ${schema}.runs t WHERE j.verdict = 'ok' AND t.thread_id = j.thread_id AND t.status NOT IN ${live}
@@ -86,7 +80,8 @@ function asSeen(schema: string, version?: string): string {
 
 /**
  * Takes checkpoints away, with the writes beside them: rows by commit number ($6), whether something of them stays ($7),
- * and what, where that is less than there is ($8). Counts the checkpoints that were there until now.
+ * and what, where that is less than there is ($8); and with them the record of a run ($10), if not null. Counts the
+ * checkpoints that were there until now.
  *
  * No column of the head changes by that, but its row is written: so a removal that was planned before this one finds another
  * version than it saw ($9). The new version is answered last.
@@ -110,7 +105,10 @@ function remove(schema: string): string {
     ), less_writes AS (
       DELETE FROM ${schema}.writes d USING found f
       WHERE NOT f.hollow AND d.thread_id = f.thread_id AND d.ns = f.ns AND d.checkpoint_id = f.checkpoint_id
-    )
+    ), less_runs AS (
+      DELETE FROM ${schema}.runs d USING judged j WHERE j.verdict = 'ok' AND d.run_id = $10 AND d.thread_id = j.thread_id
+      RETURNING d.run_id
+    ), ${lessSpecs(schema)}
     SELECT verdict, active_run, (SELECT count(*) FROM found WHERE NOT hollow), (SELECT version FROM marked) FROM judged`;
 }
 

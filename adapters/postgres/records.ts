@@ -54,9 +54,9 @@ export function recordStatements(schema: string): RecordStatements {
 
 /**
  * Answers: ordinal, ticket, whether it is the active run, and the thread's commit number, of each entry that was
- * admitted; then of those that were claimed in the same step the epoch and the rest of the head. The others have a record
- * already, or met a busy thread. Where a record of the same id is just being written elsewhere the statement fails on the
- * key, as a whole.
+ * admitted; then of those that were claimed in the same step the epoch and the rest of the head. Of one that met a busy
+ * thread the ordinal alone; the others have a record already. Where a record of the same id is just being written elsewhere
+ * the statement fails on the key, as a whole.
  *
  * Known runs are counted, and not joined, because of a join further down: where the planner expects that one entry at
  * most is new, it compares each with each.
@@ -93,8 +93,11 @@ function admit(schema: string, enqueue: boolean): string {
       SELECT run_id, from_checkpoint_id, spec, input FROM seated
     )
     SELECT n, tickets, active_run = run_id, seq, CASE claimed WHEN 1 THEN epoch END, commit_id, checkpoint_id, head_run
-    FROM seated`;
+    FROM seated ${enqueue ? "" : turnedAway}`;
 }
+
+const turnedAway = `UNION ALL SELECT n, NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM entry
+    WHERE n NOT IN (SELECT n FROM seated)`;
 
 export const admitColumns: Columns = [
   ["thread_id", "text"],

@@ -126,17 +126,21 @@ interface Step {
   readonly needs: Needs | undefined;
 }
 
-/**
- * Carries a plan out, in bounded statements. False: the thread changed meanwhile, make another plan. `count` hears how
- * many checkpoints are gone, statement by statement.
- */
+interface TakeOptions {
+  /** Hears how many checkpoints are gone, statement by statement. */
+  readonly count?: ((gone: number) => void) | undefined;
+  /** A run whose record goes together with the last of them. */
+  readonly runId?: string;
+}
+
+/** Carries a plan out, in bounded statements. False: the thread changed meanwhile, make another plan. */
 export async function take(
   store: Store,
   threadId: string,
   standing: Standing,
   rows: readonly IndexRow[],
   plan: Pruning,
-  count: (gone: number) => void = () => {},
+  options: TakeOptions = {},
 ): Promise<boolean> {
   const removed = new Set(plan.removed);
   const steps: Step[] = [];
@@ -144,12 +148,12 @@ export async function take(
     const needs = plan.hollow.get(row.seq);
     if (needs || removed.has(row.seq)) steps.push({ row, needs });
   }
-  for (let at = 0; at < steps.length; ) {
+  for (let at = 0; ; ) {
     const batch = batchFrom(steps, at);
     at += batch.length;
-    if (!(await takeBatch(store, threadId, standing, batch, count))) return false;
+    if (at === steps.length) return takeBatch(store, threadId, standing, batch, options);
+    if (!(await takeBatch(store, threadId, standing, batch, { count: options.count }))) return false;
   }
-  return true;
 }
 
 function batchFrom(steps: readonly Step[], from: number): readonly Step[] {
@@ -168,25 +172,26 @@ async function takeBatch(
   threadId: string,
   standing: Standing,
   batch: readonly Step[],
-  count: (gone: number) => void,
+  { count, runId }: TakeOptions,
 ): Promise<boolean> {
   const kept = await keptOf(store, threadId, batch.filter(isRead));
   // A row that was hollow already and of which all is needed stays as it is.
   const steps = batch.filter(({ row, needs }) => !(needs && row.hollow && kept.get(row.seq) === undefined));
-  if (steps.length === 0) return true;
+  if (steps.length === 0 && runId === undefined) return true;
   let lost = false;
   const parameters = [
     intArray(steps.map(({ row }) => row.seq)),
     `{${steps.map(({ needs }) => needs !== undefined)}}`,
     byteArray(steps.map(({ row }) => kept.get(row.seq) ?? null)),
     standing.version,
+    runId ?? null,
   ];
   const gone = await asSeen(store, store.statements.remove, threadId, standing, parameters, () => {
     lost = true;
   });
-  if (gone !== false) count(gone);
+  if (gone !== false) count?.(gone);
   // The try whose answer was lost may itself have been the change.
-  else if (lost) count(await goneOf(store, threadId, steps));
+  else if (lost) count?.(await goneOf(store, threadId, steps));
   return gone !== false;
 }
 

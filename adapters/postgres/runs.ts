@@ -20,31 +20,26 @@ import type { Store } from "./store.ts";
 
 /** How often a statement is issued again that found what others had changed while it waited. */
 export const againMax = 64;
-/** How often an admission may meet another one of the same id that is just being written. */
-const admitTriesMax = 3;
 
 export async function admit(store: Store, admits: AdmitBatcher, admission: Admission): Promise<Admitted> {
   const { runId, threadId, inputHash } = admission.spec;
   await store.checkIds({ threadId, runId });
   checkStored(admission.spec.residency, (await store.ready()).region);
   const entry = admitEntry(admission);
-  for (let tries = 1; ; tries++) {
-    try {
-      const admitted = await admits.add(entry);
-      if (admitted) return admitted;
-      break;
-    } catch (error) {
-      // Somebody is admitting the same id: once that is written it is found below.
-      if (!isKeyTaken(error) || tries === admitTriesMax) throw error;
-    }
+  for (let tries = 0; tries < againMax; tries++) {
+    const answer = await admits.add(entry).catch(knownByKey);
+    if (typeof answer === "object") return answer;
+    const existing = await getRun(store, runId);
+    if (existing) return { record: known(inputHash, existing), created: false, ...(await claimOf(store, admission)) };
+    if (answer === "busy") throw new AgentmaticError("ThreadBusy", `thread ${threadId} has a run that is not finished`);
   }
-  const existing = await getRun(store, runId);
-  if (existing) return { record: known(inputHash, existing), created: false, ...(await claimOf(store, admission)) };
-  throw new AgentmaticError("ThreadBusy", `thread ${threadId} has a run that is not finished`);
+  throw new AgentmaticError("Unavailable", `run ${runId}: others admitted and deleted it ${againMax} times meanwhile`);
 }
 
-function isKeyTaken(error: unknown): boolean {
-  return AgentmaticError.is(error) && error.details.sqlstate === "23505";
+/** Somebody has admitted the same id while the statement was under way. */
+function knownByKey(error: unknown): "known" {
+  if (AgentmaticError.is(error) && error.details.sqlstate === "23505") return "known";
+  throw error;
 }
 
 function known(inputHash: string, record: RunRecord): RunRecord {

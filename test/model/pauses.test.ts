@@ -27,6 +27,9 @@ const telling: readonly string[] = [
   "idle: deleteRun idle-1 | admit idle-1 to idle, enqueue |",
   "idle: deleteRun idle-1 | deleteRun idle-1, admit idle-1 to elsewhere with another input, reject |",
   "idle: deleteRun idle-1 | admit r2 to idle, reject |",
+  "idle: admit idle-1 to idle, enqueue | deleteRun idle-1 |",
+  "idle: admit idle-1 to idle with another input, reject | deleteThread idle |",
+  "idle: deleteRun idle-1 | deleteThread idle, admit r2 to idle, enqueue, claim r2, attempt 1 |",
 ];
 
 const plots: readonly Plot[] = scenes.flatMap((scene) =>
