@@ -22,6 +22,8 @@ const runs = isLong ? 4_000 : 30;
 const stepsMax = isLong ? 150 : 60;
 /** No further run of the model begins after this time: a slow disk makes fewer. */
 const limitMs = isLong ? 1_200_000 : 15_000;
+/** However long they take. */
+const runsMin = 2;
 const clientsCount = 3;
 
 /** Calls after which all of this must have come up: it is what a model is for. */
@@ -77,7 +79,11 @@ describe.each(savers)("%s saver", async (name) => {
     const seen = new Map<string, number>();
     await replayable(async (_random, seed) => {
       let run = 0;
+      // A server's start is not the model's time.
+      await clients.get();
+      const untilMs = performance.now() + limitMs;
       const property = fc.asyncProperty(operations(stepsMax), async (steps) => {
+        if (run >= runsMin && performance.now() > untilMs) return;
         const twin = new Twin(await clients.get(), `m${run++}-`);
         try {
           await twin.run(steps);
@@ -96,7 +102,7 @@ describe.each(savers)("%s saver", async (name) => {
       await fc.assert(property, {
         numRuns: runs,
         seed,
-        ...(path === undefined ? { interruptAfterTimeLimit: limitMs } : { path }),
+        ...(path === undefined ? {} : { path }),
       });
       console.log(`${name}, seed ${seed}: ${JSON.stringify(total)}`);
       if (path !== undefined) return;
