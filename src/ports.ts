@@ -28,6 +28,11 @@ export interface Random {
 export interface Ids {
   /** A fresh, unguessable id of 22 or more URL-safe characters. */
   next(): string;
+  /**
+   * As `next`, and it begins like those that were asked for just before: a store's indexes then take many of them on one
+   * page, as they would ids that begin with the time (RFC 9562, 6.11), and no clock is in it. `next` stands in where it is absent.
+   */
+  near?(): string;
 }
 
 /** Carries a value along an async call chain (AsyncLocalStorage where the runtime has it). */
@@ -69,7 +74,7 @@ export const systemPorts: Ports = {
     ...turns(),
   },
   random: { next: () => Math.random() },
-  ids: { next: randomId },
+  ids: { next: randomId, near: nearId },
   logger: silentLogger,
 };
 
@@ -110,13 +115,32 @@ const id = new Array<number>(idBytes).fill(0);
 
 /** 132 random bits in 22 characters. */
 function randomId(): string {
+  draw();
+  // At once: a text that grows letter by letter stays in pieces, which cost more than the rest together.
+  return String.fromCharCode(...id);
+}
+
+/** So many ids have their first letters in common: a few pages of an index. */
+const nearMax = 1_024;
+const commonLetters = 3;
+let common: readonly number[] = [];
+let nearLeft = 0;
+
+/** 114 random bits of its own. */
+function nearId(): string {
+  draw();
+  if (nearLeft === 0) [common, nearLeft] = [id.slice(0, commonLetters), nearMax];
+  nearLeft--;
+  for (let index = 0; index < commonLetters; index++) id[index] = common[index]!;
+  return String.fromCharCode(...id);
+}
+
+function draw(): void {
   if (taken === pool.length) {
     crypto.getRandomValues(pool);
     taken = 0;
   }
-  // At once: a text that grows letter by letter stays in pieces, which cost more than the rest together.
   for (let index = 0; index < idBytes; index++) id[index] = codes[pool[taken++]! & 63]!;
-  return String.fromCharCode(...id);
 }
 
 /** Resolves after `delayMs`, or rejects with the signal's reason as soon as it aborts. */

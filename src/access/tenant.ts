@@ -4,7 +4,7 @@
  */
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import { zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
+import { newRunId, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
 import { langgraphPrefix } from "../run/langgraph.ts";
 import type { RunContext } from "../run/link.ts";
 import type {
@@ -40,7 +40,7 @@ export function runsOfTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
   const { inner, run, outer } = space;
   const options = <Options extends NewRunOptions>(given: Options): Options => ({
     ...given,
-    runId: inner(given.runId ?? ids.next()),
+    runId: inner(given.runId ?? newRunId(ids)),
     key: tenant,
     context: { ...given.context, caller: tenant } satisfies Partial<RunContext>,
   });

@@ -4,7 +4,7 @@
  */
 import { AgentmaticError } from "../errors.ts";
 import { type Ports, sleep } from "../ports.ts";
-import { zoned, zoneOf } from "../run/ids.ts";
+import { newRunId } from "../run/ids.ts";
 import type { RunsApi } from "../run/service.ts";
 
 /**
@@ -56,7 +56,7 @@ export function runsOfAny(clients: readonly RunsApi[], { ids, timers }: Pick<Por
     }).then(call);
   const named = <T extends { readonly runId?: string; readonly threadId?: string }>(request: T) => ({
     ...request,
-    runId: request.runId ?? zoned(zoneOf(request.threadId ?? ""), ids.next()),
+    runId: request.runId ?? newRunId(ids, request.threadId),
   });
 
   return {

@@ -3,6 +3,7 @@
  * (`eu::customer-42`), so that a wrong zone is an error and never a look-up in the wrong place (PROTOCOL.md P26).
  */
 import { AgentmaticError, invalid } from "../errors.ts";
+import type { Ids } from "../ports.ts";
 
 export const zoneSeparator = "::";
 export const idBytesMax = 256;
@@ -18,6 +19,11 @@ export function zoneOf(id: string): string {
 
 export function zoned(zone: string, local: string): string {
   return zone === "" ? local : `${zone}${zoneSeparator}${local}`;
+}
+
+/** The id of a new run, in the zone of its thread. */
+export function newRunId(ids: Ids, threadId = ""): string {
+  return zoned(zoneOf(threadId), ids.near?.() ?? ids.next());
 }
 
 /** Throws `InvalidArgument`, naming `field`, unless `id` is a usable thread or run id. */

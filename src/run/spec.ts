@@ -3,7 +3,7 @@ import { sha256 } from "@noble/hashes/sha2.js";
 import { invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkContext, checkCount, checkLength, checkOneOf } from "./check.ts";
-import { checkId, zoned, zoneOf } from "./ids.ts";
+import { checkId, newRunId, zoneOf } from "./ids.ts";
 import type { GraphRef, RunContext } from "./link.ts";
 import type { Made } from "./list.ts";
 import { type Priority, priorities, type RunKind, type RunSpec } from "./record.ts";
@@ -47,7 +47,7 @@ export function checkTellable(graph: GraphRef, context: unknown): void {
 export function makeSpec(fields: SpecFields, ports: Ports): RunSpec {
   const { threadId, graph, kind, input, fromCheckpointId, context = {} } = fields;
   checkId("threadId", threadId);
-  const runId = fields.runId !== undefined ? fields.runId : zoned(zoneOf(threadId), ports.ids.next());
+  const runId = fields.runId !== undefined ? fields.runId : newRunId(ports.ids, threadId);
   checkId("runId", runId);
   if (zoneOf(runId) !== zoneOf(threadId)) throw invalid("runId", "is of another zone than threadId");
   if (fields.maxSteps !== undefined) checkCount("maxSteps", fields.maxSteps, 1, maxStepsMax);

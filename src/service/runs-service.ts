@@ -15,7 +15,7 @@ import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.
 import { scheduleAbroad, viewAbroad } from "../residency/border.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/check.ts";
 import type { EventKind } from "../run/events.ts";
-import { checkCopy, checkId, zoned, zoneOf } from "../run/ids.ts";
+import { checkCopy, checkId, newRunId, zoned, zoneOf } from "../run/ids.ts";
 import type { RunEnd } from "../run/link.ts";
 import { isTerminal, type ResidencyRule, type RunRecord } from "../run/record.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner.ts";
@@ -100,7 +100,7 @@ export class RunsService implements RuledRuns {
 
   async submit(request: SubmitRequest, _signal?: AbortSignal, under?: Under): Promise<RunView> {
     const { ids } = this.#coordinator.ports;
-    const runId = request.runId ?? (request.threadId === undefined ? ids.next() : undefined);
+    const runId = request.runId ?? (request.threadId === undefined ? newRunId(ids) : undefined);
     const { threadId = runId!, checkpointId, input = {}, encoded } = request;
     if (encoded) checkEncoded(encoded);
     return await this.#start({ ...request, ...(runId === undefined ? {} : { runId }) }, undefined, {
@@ -368,7 +368,7 @@ export class RunsService implements RuledRuns {
     if (!this.#webhooks) {
       throw new AgentmaticError("FailedPrecondition", "webhook: this coordinator was given no webhooks.secret");
     }
-    const runId = given ?? zoned(zoneOf(threadId), this.#coordinator.ports.ids.next());
+    const runId = given ?? newRunId(this.#coordinator.ports.ids, threadId);
     checkId("runId", runId);
     await this.#webhooks.add(runId, webhook);
     return runId;

@@ -49,3 +49,12 @@ test("no more than 128 of them go on side by side, and none is forgotten", async
   expect(new Set(all).size).toBe(3);
   await Promise.all(all);
 });
+
+test("ids that are near each other begin alike for a while, and are all different", () => {
+  const ids = Array.from({ length: 5_000 }, () => systemPorts.ids.near!());
+  for (const id of ids) expect(id).toMatch(/^[\w-]{22}$/);
+  expect(new Set(ids.map((id) => id.slice(3))).size).toBe(ids.length);
+  const beginnings = new Set(ids.map((id) => id.slice(0, 3))).size;
+  expect(beginnings).toBeGreaterThan(1);
+  expect(beginnings).toBeLessThanOrEqual(6);
+});
