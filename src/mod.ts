@@ -44,7 +44,15 @@ export {
 export { getConfig, getPreviousState, task } from "./functional/task.ts";
 export type { TaskOptions } from "./graph/call.ts";
 export { Annotation, type Channel, type ChannelSpec, type StateOf, type UpdateFor } from "./graph/channels.ts";
-export { Command, type CommandFields, isCommand, Overwrite, type OverwriteValue, Send } from "./graph/command.ts";
+export {
+  Command,
+  type CommandFields,
+  isCommand,
+  Overwrite,
+  type OverwriteValue,
+  Send,
+  type SendOptions,
+} from "./graph/command.ts";
 export {
   type Budget,
   GraphInterrupt,

@@ -142,7 +142,7 @@ function underPolicies(tool: Tool, input: unknown, own: CallContext, context: No
       });
     } catch (thrown) {
       // Another try, or the model, goes on from here: nothing of this one may be at work beside it.
-      if (!signal.aborted && !concernsRun(thrown)) await part.fail();
+      if (!signal.aborted && !concernsRun(thrown)) await part.fail(thrown);
       throw thrown;
     }
   };

@@ -9,6 +9,8 @@ import { Slab } from "./slab.ts";
 export interface Packet {
   readonly node: string;
   readonly args: unknown;
+  /** In place of the node's own, in milliseconds. */
+  readonly timeout?: { readonly runTimeout?: number; readonly idleTimeout?: number };
 }
 
 /** `fork`: a run that starts from a checkpoint which is not the thread's current one. `update`: an edit from outside. */

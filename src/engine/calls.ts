@@ -5,12 +5,15 @@ import { AgentmaticError, errorValue } from "../errors.ts";
 import type { CallOptions } from "../graph/call.ts";
 import { asyncContext, isGraphInterrupt } from "../graph/context.ts";
 import type { TraceContext } from "../run/record.ts";
+import { type CallFailure, decodeFailure, encodeFailure, noteFailure, takeBackFailures } from "./caught.ts";
 import { type ContextTask, type DurableCalls, TaskContext } from "./context.ts";
+import { undoneWrite } from "./done.ts";
 import type { Tries } from "./failures.ts";
 import { Outside } from "./outside.ts";
 import { underPolicies } from "./policies.ts";
 import { eventOf, followed } from "./report.ts";
 import type { Place, RunScope } from "./scope.ts";
+import { tryIsOver } from "./stop.ts";
 import { fromCall, passes } from "./task.ts";
 
 export interface CallsOptions {
@@ -34,6 +37,8 @@ interface StoredCall {
 export class CallResults {
   readonly #stored: ReadonlyMap<string, TaskWrites>;
   #made: Map<string, () => StoredCall> | undefined;
+  /** Undefined for a failure that was taken back. */
+  #failed: Map<string, CallFailure | undefined> | undefined;
 
   constructor(stored: ReadonlyMap<string, TaskWrites>) {
     this.#stored = stored;
@@ -50,7 +55,21 @@ export class CallResults {
     this.#made ??= new Map();
     this.#made.set(id, read);
   }
+
+  findFailure(id: string): CallFailure | undefined {
+    if (this.#failed?.has(id)) return this.#failed.get(id);
+    const stored = this.#stored.get(id + failedMark);
+    return stored && decodeFailure(stored.data);
+  }
+
+  keepFailure(id: string, failure: CallFailure | undefined): void {
+    this.#failed ??= new Map();
+    this.#failed.set(id, failure);
+  }
 }
+
+/** Behind a call's id: a version that knows no stored failures must not take one for a result. */
+const failedMark = "~failed";
 
 /** Those of tasks in one place. */
 export function durableCalls(options: Pick<CallsOptions, "scope" | "place" | "results" | "tries">): DurableCalls {
@@ -110,6 +129,10 @@ class Call {
     }
     const before = results.find(this.#id);
     if (before) return this.#again(before);
+    const failure = results.findFailure(this.#id);
+    if (failure) return await this.#failAgain(failure);
+    const flow = scope.flow();
+    if (flow) await this.#waitFor(flow);
     const check = scope.check();
     if (check) await check;
     scope.stop.check();
@@ -122,9 +145,46 @@ class Call {
       const asked = isGraphInterrupt(thrown) ? thrown.interrupts.map(({ id, value }) => ({ id, value })) : undefined;
       const error = asked ? null : errorValue(AgentmaticError.from(thrown));
       this.#tell({ result: {}, interrupts: asked ?? [], error });
-      if (!passes(thrown) && !scope.stop.stopped && !this.#around.isAbandoned) await this.#noteFailure();
+      if (!passes(thrown) && !scope.stop.stopped && !this.#around.isAbandoned) {
+        await Promise.all([this.#countFailure(), this.#keepFailure(thrown)]);
+      }
       throw asked ? thrown : fromCall(thrown, name);
     }
+  }
+
+  /** For followers, as a graph does between its supersteps: a function of many calls has only one. */
+  async #waitFor(flow: Promise<void>): Promise<void> {
+    const { stop } = this.#options.scope;
+    const waiting = { reject: undefined };
+    this.#around.excuse(flow);
+    await stop.race(waiting, flow).finally(() => stop.leave(waiting));
+    if (this.#around.isAbandoned) throw tryIsOver();
+  }
+
+  async #keepFailure(thrown: unknown): Promise<void> {
+    const { scope, results } = this.#options;
+    const { promise: kept, resolve } = Promise.withResolvers<void>();
+    // What fails because its caller's time is over says nothing of the call.
+    if (this.#around.signal.aborted) return;
+    if (!noteFailure(this.#around, thrown, () => kept.then(() => this.#takeBack()))) return;
+    const failure = { name: this.#given.name, thrown };
+    results.keepFailure(this.#id, failure);
+    if (!scope.journal.keeps) return resolve();
+    await save(scope, [{ ...this.#place(failedMark), kind: "done", data: encodeFailure(failure) }]).finally(resolve);
+  }
+
+  async #takeBack(): Promise<void> {
+    const { scope, results } = this.#options;
+    results.keepFailure(this.#id, undefined);
+    if (scope.journal.keeps && !scope.stop.stopped) await save(scope, [undoneWrite(this.#place(failedMark))]);
+  }
+
+  async #failAgain({ name, thrown }: CallFailure): Promise<never> {
+    this.#checkName(name);
+    // Calls that are begun side by side with this one do not follow its failure.
+    await undefined;
+    noteFailure(this.#around, thrown, () => this.#takeBack());
+    throw fromCall(thrown, name);
   }
 
   async #perform(work: () => unknown): Promise<unknown> {
@@ -146,13 +206,18 @@ class Call {
       async (attempt, timed) => {
         if (tried) {
           await tried.abandon();
-          await this.#noteFailure();
+          await this.#countFailure();
         }
         const context = this.#context(attempt);
         tried = context;
         if (timed) context.during(timed);
         const async = asyncContext();
-        return await (async ? async.run(context, work) : work());
+        try {
+          return await (async ? async.run(context, work) : work());
+        } catch (thrown) {
+          if (!passes(thrown)) await takeBackFailures(context, thrown);
+          throw thrown;
+        }
       },
     );
     scope.stop.check();
@@ -173,14 +238,14 @@ class Call {
     await save(this.#options.scope, [{ ...this.#place(), kind: "done", data }]);
   }
 
-  #noteFailure(): Promise<void> {
+  #countFailure(): Promise<void> {
     return countFailure(this.#options, { id: this.#id, path: this.#place().path });
   }
 
-  #place(): Omit<TaskWrites, "kind" | "data"> {
+  #place(mark = ""): Omit<TaskWrites, "kind" | "data"> {
     const { place, task } = this.#options;
     const path = `${task.path}/${String(this.#index).padStart(5, "0")}`;
-    return { ns: place.ns, checkpointId: place.checkpointId, taskId: this.#id, path };
+    return { ns: place.ns, checkpointId: place.checkpointId, taskId: this.#id + mark, path };
   }
 
   #context(retryAttempt: number): TaskContext {
@@ -208,15 +273,18 @@ class Call {
     return context;
   }
 
-  /** Calls are told apart by their order: another name at this place means that the task did not go the way it went. */
-  #again({ name: storedName, result }: StoredCall): unknown {
-    const { name } = this.#given;
-    if (storedName !== name) {
-      const text = `its call "${name}" was "${storedName}" when it ran before; calls must come in the same order each time`;
-      throw new AgentmaticError("FailedPrecondition", text);
-    }
+  #again({ name, result }: StoredCall): unknown {
+    this.#checkName(name);
     this.#tellUpdate(result, true);
     return result;
+  }
+
+  /** Calls are told apart by their order: another name at this place means that the task did not go the way it went. */
+  #checkName(storedName: string): void {
+    const { name } = this.#given;
+    if (storedName === name) return;
+    const text = `its call "${name}" was "${storedName}" when it ran before; calls must come in the same order each time`;
+    throw new AgentmaticError("FailedPrecondition", text);
   }
 
   #tell(what: object): void {

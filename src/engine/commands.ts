@@ -1,4 +1,5 @@
 /** Updates and turns that a caller gave with an answer: stored beside the checkpoint that the answer is for. */
+import type { Packet } from "../checkpoint/body.ts";
 import { decodeValue, encodeValue } from "../checkpoint/codec.ts";
 import { compareCodePoints } from "../checkpoint/order.ts";
 import type { TaskWrites } from "../checkpoint/saver.ts";
@@ -48,8 +49,8 @@ export function fieldsOf(update: unknown, goto: readonly unknown[]): CommandFiel
 
 function targetOf(target: unknown): string | Send {
   if (typeof target === "string") return target;
-  const { node, args } = target as { readonly node: string; readonly args: unknown };
-  return new Send(node, args);
+  const { node, args, timeout } = target as Packet;
+  return new Send(node, args, { timeout });
 }
 
 /** What stands beside a checkpoint, with writes that take the place of those of their task and kind. */

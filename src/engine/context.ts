@@ -1,25 +1,18 @@
 /** What a node is given besides the state. Made for each try of each task, so nothing is built before it is asked for. */
 import { AgentmaticError } from "../errors.ts";
 import { type CallOptions, readCall } from "../graph/call.ts";
-import {
-  type Budget,
-  GraphInterrupt,
-  type InterruptOptions,
-  itself,
-  type Nestable,
-  type NodeContext,
-} from "../graph/context.ts";
+import { type Budget, itself, type Nestable, type NodeContext } from "../graph/context.ts";
 import type { Plan } from "../graph/plan.ts";
 import type { TimeoutScope } from "../policy/timeout.ts";
 import { checkCall } from "../residency/calls.ts";
 import type { TraceContext } from "../run/record.ts";
-import { interruptId } from "./answers.ts";
+import { takeBackFailures } from "./caught.ts";
 import type { Host } from "./host.ts";
 import { nestApart } from "./own.ts";
+import { answerTo } from "./question.ts";
 import { takeLimit } from "./quota.ts";
-import { checkedAnswer } from "./refused.ts";
 import { callSpan, eventOf } from "./report.ts";
-import { callNames, firstId, type Place, type RunScope } from "./scope.ts";
+import { callNames, firstId, type Place, type RunScope, type Signs } from "./scope.ts";
 import { lineOf } from "./snapshot.ts";
 import type { Task } from "./step.ts";
 import { graphIsOver, type Stop, tryIsOver } from "./stop.ts";
@@ -93,6 +86,10 @@ export class TaskContext implements NodeContext {
   /** Questions that were answered, here and inside. */
   get answered(): number {
     return this.#answered;
+  }
+  /** As of `Catcher`. */
+  get begun(): number {
+    return this.#calls + this.#nested + this.#asked;
   }
   /** Calls and graphs that were started inside this task. */
   get children(): readonly Promise<unknown>[] | undefined {
@@ -186,7 +183,10 @@ export class TaskContext implements NodeContext {
   // Functions by getters, so that a node may take them apart: `({ state }, { interrupt, stream }) => …`.
 
   get interrupt(): NodeContext["interrupt"] {
-    return <Answer>(value: unknown, options?: InterruptOptions<Answer>) => this.#interrupt(value, options);
+    return (value, options) => {
+      const asker = { firstId: this.#firstId, taskId: this.taskId, node: this.node, index: this.#asked++ };
+      return answerTo(asker, value, options, this.#fields.scope.answers, () => this.#hear());
+    };
   }
   get stream(): Stream {
     return (data) => this.#stream(data);
@@ -246,15 +246,16 @@ export class TaskContext implements NodeContext {
    * The try has failed: graphs that it has started stop, and have done so when this resolves. Another try would meet them
    * at work on the same checkpoints.
    */
-  async abandon(): Promise<void> {
+  async abandon(thrown?: unknown): Promise<void> {
     this.#abandoned = true;
     this.#inner?.stop(tryIsOver());
     if (this.#graphs) await Promise.allSettled(this.#graphs);
+    if (this.#calls > 0) await takeBackFailures(this, thrown);
   }
 
   /** The same, and another try follows: graphs that had finished are asked again there. */
-  async fail(): Promise<void> {
-    await this.abandon();
+  async fail(thrown?: unknown): Promise<void> {
+    await this.abandon(thrown);
     await this.#fields.calls.countFailure(this.#fields.task);
   }
 
@@ -295,7 +296,12 @@ export class TaskContext implements NodeContext {
     const names = callNames(place, scope.journal.keeps ? state : "call", node, task.index, position);
     const fresh = state !== "thread" && place.fresh && retryAttempt === 1;
     if (this.#abandoned) return Promise.reject(tryIsOver());
-    const around = { heartbeat: this.heartbeat, progress: () => this.progress(), answered: () => this.#hear() };
+    const around: Signs = {
+      heartbeat: this.heartbeat,
+      progress: () => this.progress(),
+      excuse: (wait) => this.excuse(wait),
+      answered: () => this.#hear(),
+    };
     const own: RunScope = { ...scope, stop: this.enter(), around };
     const tried = place.known?.tried ? `${place.known.tried}.${this.#failures}` : this.#failures;
     const line = lineOf(place.checkpointId) || scope.runId;
@@ -341,6 +347,12 @@ export class TaskContext implements NodeContext {
     (this.#around ?? this.#fields.scope.around)?.progress();
   }
 
+  /** As of `Signs`. */
+  excuse(wait: Promise<void>): void {
+    this.#time?.excuse(wait);
+    (this.#around ?? this.#fields.scope.around)?.excuse(wait);
+  }
+
   #hear(): void {
     this.#answered++;
     if (this.#around) this.#around.#hear();
@@ -361,20 +373,6 @@ export class TaskContext implements NodeContext {
     this.#children.push(work);
     work.catch(() => undefined);
     return work;
-  }
-
-  #interrupt<Answer>(value: unknown, options: InterruptOptions<Answer> | undefined): Answer {
-    const { answers } = this.#fields.scope;
-    const index = this.#asked++;
-    const first = interruptId(this.#firstId, index);
-    // What was answered in an earlier try is not asked again.
-    const id = answers.has(first) ? first : interruptId(this.taskId, index);
-    if (!answers.has(id)) {
-      throw new GraphInterrupt([{ id, value, node: this.node, ...(options?.schema ? { checked: true } : {}) }]);
-    }
-    this.#hear();
-    const answer = answers.get(id);
-    return options?.schema ? checkedAnswer<Answer>(id, answer, options.schema) : (answer as Answer);
   }
 
   #stream(data: unknown): void {

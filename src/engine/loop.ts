@@ -234,6 +234,7 @@ export class GraphLoop implements Waiting {
       // As at a breakpoint: the thread is free, and null goes on from here.
       if (scope.control?.stopsHere()) return await this.#rest("interrupted", []);
       const flow = scope.flow();
+      if (flow) scope.around?.excuse(flow);
       if (flow) await scope.stop.race(this, flow);
       const others = turn.next();
       if (others) {

@@ -68,6 +68,8 @@ export interface Signs {
   heartbeat(): void;
   /** Seen in what it does. */
   progress(): void;
+  /** It waits for followers: that is no idle time. */
+  excuse(wait: Promise<void>): void;
   /** One of its questions was answered. */
   answered(): void;
 }

@@ -55,7 +55,9 @@ export function planTasks(plan: Plan, snapshot: Snapshot, ns: string): Task[] {
   for (let index = 0; index < sends.length; index++) {
     const packet = sends[index]!;
     const id = `${prefix}|${packet.node}#${index}`;
-    tasks[next.length + index] = { id, node: nodeOf(plan, packet.node), path: packetPath(index), packet, index };
+    const { timeout } = packet;
+    const node = timeout ? { ...nodeOf(plan, packet.node), timeout } : nodeOf(plan, packet.node);
+    tasks[next.length + index] = { id, node, path: packetPath(index), packet, index };
   }
   return tasks;
 }

@@ -7,8 +7,10 @@ import { asyncContext, isGraphInterrupt, type NodeContext } from "../graph/conte
 import { type Branch, END, type Plan, type PlanNode } from "../graph/plan.ts";
 import type { StandardSchema } from "../graph/schema.ts";
 import { checkUpdate } from "../graph/schema.ts";
+import { readable } from "../policy/thrown.ts";
 import { isObject, isPlainObject } from "../run/check.ts";
 import { added, entriesOf } from "../run/list.ts";
+import { takeBackFailures } from "./caught.ts";
 import type { TaskContext } from "./context.ts";
 import { checkedBy, hasSchema, identified, updateOf } from "./intake.ts";
 import { Outside } from "./outside.ts";
@@ -169,20 +171,9 @@ async function failed(plan: Plan, node: string, given: unknown, context: NodeCon
   }
   // A subgraph's node speaks to this graph: as if this node had returned it.
   if (thrown instanceof ParentCommand) return new Command(thrown.fields);
-  throw passes(thrown) ? thrown : nodeFailed(plan, node, thrown);
-}
-
-/** Anything can be thrown: what cannot be read without throwing again, such as a revoked proxy, becomes an error. */
-function readable(thrown: unknown): unknown {
-  try {
-    if ((typeof thrown !== "object" && typeof thrown !== "function") || thrown === null) return thrown;
-    if (!(thrown instanceof Error) && !("name" in thrown && "message" in thrown)) return thrown;
-    const { name, message } = thrown as { name: unknown; message: unknown };
-    if (typeof name === "string" && typeof message === "string") return thrown;
-  } catch {
-    // Its traps or getters throw.
-  }
-  return new Error("what was thrown cannot be read", { cause: thrown });
+  if (passes(thrown)) throw thrown;
+  if ((context as TaskContext).children) await takeBackFailures(context as TaskContext, given);
+  throw nodeFailed(plan, node, thrown);
 }
 
 /** Errors of graphs inside nodes: their codes are the engine's own words. */
@@ -299,9 +290,9 @@ function isTarget(plan: Plan, from: string, name: unknown): name is string {
   return true;
 }
 
-function packetOf(plan: Plan, from: string, { node, args }: Packet): Packet {
+function packetOf(plan: Plan, from: string, { node, args, timeout }: Packet): Packet {
   if (!plan.nodes.has(node)) throw unknownTarget(plan, from, `it sends to "${node}", which is no node of the graph`);
-  return { node, args };
+  return timeout ? { node, args, timeout } : { node, args };
 }
 
 function isPromise(value: unknown): value is PromiseLike<unknown> {

@@ -1,15 +1,27 @@
 /** What a node may return besides an update, and what a caller may send instead of an input. */
-import { invalid } from "../errors.ts";
+import { checkNames, invalid, type OptionNames } from "../errors.ts";
+import { readTimeout, type TimeoutPolicy } from "../policy/timeout.ts";
+
+export interface SendOptions {
+  /** For this call, in place of the node's own. A number is a `runTimeout`, in milliseconds. */
+  readonly timeout?: number | TimeoutPolicy | undefined;
+}
+
+const sendNames: OptionNames<SendOptions> = { timeout: true };
 
 /** Runs `node` once in the next superstep with an input of its own instead of the state. */
 export class Send {
   readonly node: string;
   readonly args: unknown;
+  declare readonly timeout?: TimeoutPolicy;
 
-  constructor(node: string, args: unknown) {
+  /** Throws `InvalidArgument`, naming the field. */
+  constructor(node: string, args: unknown, options?: SendOptions) {
     if (typeof node !== "string" || node === "") throw invalid("Send.node", "must be a node's name");
     this.node = node;
     this.args = args;
+    if (options) checkNames("Send.", options, sendNames);
+    if (options?.timeout !== undefined) this.timeout = { ...readTimeout("Send.timeout", options.timeout) };
   }
 }
 

@@ -31,6 +31,8 @@ export interface Budget {
 export interface InterruptOptions<Answer> {
   /** Checks the answer; one that does not fit is refused when it is given, and the thread waits on. */
   readonly schema?: StandardSchema<unknown, Answer>;
+  /** The same, as LangGraph.js calls it. */
+  readonly responseSchema?: StandardSchema<unknown, Answer>;
 }
 
 /**

@@ -52,7 +52,7 @@ function targetsOf(plan: Plan, field: string, goto: Command["goto"]): readonly u
     const name = isSend(target) ? target.node : target;
     if (typeof name !== "string") throw invalid(field, "must name nodes, or be Sends to them");
     if (!plan.nodes.has(name)) throw invalid(field, `graph "${plan.name}" has no node "${name}"`);
-    return isSend(target) ? { node: target.node, args: target.args } : target;
+    return isSend(target) ? { ...target } : target;
   });
 }
 

@@ -164,3 +164,16 @@ function plainText(thrown: unknown, depth: number): string {
 function cut(text: string): string {
   return text.length <= textMax ? text : `${text.slice(0, textMax)}…`;
 }
+
+/** Anything can be thrown: what cannot be read without throwing again, such as a revoked proxy, becomes an error. */
+export function readable(thrown: unknown): unknown {
+  try {
+    if ((typeof thrown !== "object" && typeof thrown !== "function") || thrown === null) return thrown;
+    if (!(thrown instanceof Error) && !("name" in thrown && "message" in thrown)) return thrown;
+    const { name, message } = thrown as { name: unknown; message: unknown };
+    if (typeof name === "string" && typeof message === "string") return thrown;
+  } catch {
+    // Its traps or getters throw.
+  }
+  return new Error("what was thrown cannot be read", { cause: thrown });
+}

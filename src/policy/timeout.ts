@@ -17,6 +17,8 @@ export interface TimeoutScope {
   heartbeat(): void;
   /** A sign of life that the node did not give on purpose. */
   progress(): void;
+  /** No idle time passes until this has settled: it is others who hold the node up. */
+  excuse(wait: Promise<unknown>): void;
 }
 
 export interface TimeoutOptions {
@@ -61,7 +63,7 @@ export function withTimeout<T>(
 ): Promise<T> {
   const { signal } = options;
   if (policy.runTimeout === undefined && policy.idleTimeout === undefined) {
-    return started(() => run({ signal, heartbeat: nothing, progress: nothing }));
+    return started(() => run({ signal, heartbeat: nothing, progress: nothing, excuse: nothing }));
   }
   if (signal.aborted) return Promise.reject(signal.reason);
   return new Promise<T>((resolve, reject) => {
@@ -91,6 +93,9 @@ class Watch {
   readonly #cancelRun: () => void;
   #cancelIdle: () => void = nothing;
   #aliveMs: number;
+  #excuses = 0;
+  /** Since when there have been any. */
+  #excusedMs = 0;
 
   constructor(policy: TimeoutPolicy, options: TimeoutOptions, reject: (reason: unknown) => void) {
     const { ports, signal } = options;
@@ -105,7 +110,9 @@ class Watch {
     if (idleTimeout !== undefined) this.#cancelIdle = ports.timers.after(idleTimeout, this.#idle);
     signal.addEventListener("abort", this.#aborted);
     const heartbeat = idleTimeout === undefined ? nothing : this.#heartbeat;
-    this.scope = { signal: this.#controller.signal, heartbeat, progress: refreshOn === "auto" ? heartbeat : nothing };
+    const progress = refreshOn === "auto" ? heartbeat : nothing;
+    const excuse = idleTimeout === undefined ? nothing : this.#excuse;
+    this.scope = { signal: this.#controller.signal, heartbeat, progress, excuse };
   }
 
   /** Clears up and does `last`, which settles a promise: only the first time counts. */
@@ -121,10 +128,19 @@ class Watch {
     this.#aliveMs = this.#options.ports.clock.monotonicMs();
   };
 
+  readonly #excuse = (wait: Promise<unknown>): void => {
+    const { clock } = this.#options.ports;
+    if (this.#excuses++ === 0) this.#excusedMs = clock.monotonicMs();
+    const over = () => {
+      if (--this.#excuses === 0) this.#aliveMs += clock.monotonicMs() - Math.max(this.#excusedMs, this.#aliveMs);
+    };
+    wait.then(over, over);
+  };
+
   readonly #idle = (): void => {
     const { clock, timers } = this.#options.ports;
     const limitMs = this.#policy.idleTimeout!;
-    const leftMs = this.#aliveMs + limitMs - clock.monotonicMs();
+    const leftMs = this.#excuses > 0 ? limitMs : this.#aliveMs + limitMs - clock.monotonicMs();
     if (leftMs <= 0) this.#expired("idle", limitMs);
     else this.#cancelIdle = timers.after(leftMs, this.#idle);
   };

@@ -12,8 +12,33 @@ import {
   StateGraph,
   StateSchema,
 } from "../../src/mod.ts";
+import { virtualPorts } from "../../src/testing/mod.ts";
 import { until } from "../support/wait.ts";
 import { list, thread, ways } from "./stage.ts";
+
+describe("a Send with a timeout", () => {
+  const send = (name: string, timeout?: number) => new Send("work", name, { timeout });
+
+  it("has that in place of its node's, also when it is read from the store or comes from a caller", async () => {
+    const ports = virtualPorts();
+    const work = async (name: string) => {
+      await new Promise<void>((resolve) => ports.timers.after(100, resolve));
+      return { log: [name] };
+    };
+    const graph = new StateGraph({ log: list() })
+      .addNode<string>("work", work, { timeout: 50, errorHandler: () => ({ log: ["late"] }) })
+      .addConditionalEdges(START, () => [send("a", 200), send("b"), send("c", 99)])
+      .compile({ checkpointer: new MemorySaver(), ports, interruptBefore: ["work"] });
+    await ports.settle(graph.invoke({}, thread));
+    const { log } = await ports.settle(graph.invoke(new Command({ goto: send("d", 200) }), thread));
+    expect(log).toEqual(["a", "late", "late", "d"]);
+  });
+
+  it("is refused where that is none", () => {
+    expect(() => send("a", -1)).toThrow("Send.timeout: must be milliseconds");
+    expect(() => new Send("work", 1, { timeOut: 5 } as object)).toThrow("Send.timeOut");
+  });
+});
 
 describe.each(ways)("$way", ({ kept }) => {
   const log = (name: string) => () => ({ log: [name] });

@@ -21,6 +21,26 @@ import { all, list, thread } from "./stage.ts";
 const resume = (answer: unknown) => new Command({ resume: answer });
 
 describe("interrupt", () => {
+  const asking = (options: object) =>
+    new StateGraph({ n: Annotation<number>() })
+      .addNode("ask", (_state, ctx) => ({ n: ctx.interrupt<number>("how many?", options) }))
+      .addEdge(START, "ask")
+      .compile({ checkpointer: new MemorySaver() });
+
+  it("takes its schema by the name of LangGraph.js as well", async () => {
+    const graph = asking({ responseSchema: z.number() });
+    await graph.invoke({}, thread);
+    await expect(graph.invoke(resume("three"), thread)).rejects.toMatchObject({ code: "InvalidArgument" });
+    expect(await graph.invoke(resume(3), thread)).toEqual({ n: 3 });
+  });
+
+  it.each([
+    [{ shema: z.number() }, "interrupt: shema: is none of"],
+    [{ responseSchema: { type: "number" } }, "must be a Standard Schema"],
+  ])("refuses options that would check nothing: %#", async (options, text) => {
+    await expect(asking(options).invoke({}, thread)).rejects.toThrow(text);
+  });
+
   it("shows its value in the result, the state and the stream, and the answer comes back where it was asked", async () => {
     const graph = new StateGraph({ log: list() })
       .addNode("ask", (_state, ctx) => ({ log: [`got ${ctx.interrupt<string>({ question: "name?" })}`] }))

@@ -7,6 +7,7 @@ import {
   Annotation,
   Command,
   END,
+  entrypoint,
   interrupt,
   MemorySaver,
   type NodeContext,
@@ -15,6 +16,7 @@ import {
   StateGraph,
   type StreamMode,
 } from "../../src/mod.ts";
+import { virtualPorts } from "../../src/testing/mod.ts";
 import { root } from "../support/imports.ts";
 
 /** What both libraries are called by. */
@@ -234,6 +236,43 @@ test("large events count by their bytes", async () => {
   let read = 1;
   for await (const _ of events) read++;
   expect(read).toBe(200);
+});
+
+test("a function waits for its reader from task to task", async () => {
+  let ran = 0;
+  const graph = entrypoint("talk", async (_: number, ctx) => {
+    for (; ran < 50; ran++) await ctx.task("say", () => ctx.stream("x".repeat(1_000_000)));
+  });
+  const events = graph.stream(1, { streamMode: "custom" });
+  await events.next();
+  expect(await still(() => ran)).toBeLessThan(10);
+  let read = 1;
+  for await (const _ of events) read++;
+  expect(read).toBe(50);
+});
+
+test("to wait for the reader is no idle time of the node around; a standstill after it is", async () => {
+  const ports = virtualPorts();
+  const { ran, graph: inner } = counting(2_000);
+  const called = inner.compile({ maxSteps: 5_000 });
+  const hang = async (state: { n: number }, ctx: NodeContext) => {
+    await ctx.invoke(called, state);
+    await new Promise(() => {});
+  };
+  const graph = new StateGraph({ n: Annotation<number> })
+    .addNode("around", hang, { timeout: { idleTimeout: 100 } })
+    .addEdge(START, "around")
+    .compile({ ports });
+  const events = graph.stream({ n: 0 }, { streamMode: "custom" });
+  await events.next();
+  await still(() => ran.steps);
+  await ports.advance(1_050);
+  let read = 1;
+  const rest = async () => {
+    for await (const _ of events) read++;
+  };
+  await expect(ports.settle(rest())).rejects.toMatchObject({ code: "Timeout" });
+  expect(read).toBe(2_000);
 });
 
 test("a superstep that says more than its reader can keep: the reader is told, the run goes on", async () => {
