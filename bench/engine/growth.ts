@@ -7,7 +7,8 @@
  * - in a chain of so many nodes, once through;
  * - with so many messages in the state, each step adding one; the same where its node reads the last twenty first, and where it
  *   takes their whole list (to look at the last one).
- * Not measured: other savers, lists that are made anew by their reducers, whose copying is theirs.
+ * Not measured: making the messages that are there, which the collector has moved to its old space before the steps count; other
+ * savers, lists that are made anew by their reducers, whose copying is theirs.
  */
 import { lastMessages } from "../../src/mod.ts";
 import { chainGraph } from "./chain.ts";
@@ -139,6 +140,7 @@ async function talk(mode: Mode, messages: number, look: (state: Talk) => unknown
   const state = Annotation.Root({ messages: Annotation({ reducer, default: () => [] }) });
   const builder = new StateGraph(state)
     .addNode("say", async (given: Talk) => {
+      if (times.length === 0) age();
       times.push(performance.now());
       look(given);
       return { messages: [message(`said-${times.length}`, "A sentence as people write them in a chat.")] };
@@ -151,4 +153,9 @@ async function talk(mode: Mode, messages: number, look: (state: Talk) => unknown
   // The first steps of a run begin the pieces of its lists anew.
   const from = 10;
   return (times.at(-1)! - times[from]!) / (times.length - 1 - from);
+}
+
+/** Else the first collection among the steps moves all messages that were just made for them: twice makes them old. */
+function age(): void {
+  for (let time = 0; time < 2; time++) globalThis.gc?.({ type: "minor" });
 }

@@ -1,7 +1,7 @@
 /**
  * Measures the engine beside plain calls of the same functions and beside LangGraph.js, in one run.
  *
- *   node bench/engine/main.ts [--quick] [--only NAME,NAME]
+ *   node bench/engine/main.ts [--quick] [--rounds N] [--only NAME,NAME]
  *
  * Each workload runs in a process of its own, in interleaved rounds, and prints a table: median, spread, and ratios.
  * Only the ratios mean anything on a machine that does other things too. The head of each workload's file says what is
@@ -39,11 +39,17 @@ const workloads: readonly Workload[] = [
 ];
 
 const { values } = parseArgs({
-  options: { quick: { type: "boolean" }, only: { type: "string" }, child: { type: "string" } },
+  options: {
+    quick: { type: "boolean" },
+    rounds: { type: "string" },
+    only: { type: "string" },
+    child: { type: "string" },
+  },
 });
 const quick = values.quick === true;
 const options: Options = { quick, sampleMs: quick ? 20 : 200 };
-const rounds = quick ? 3 : 15;
+const rounds = Number(values.rounds ?? (quick ? 3 : 15));
+if (!Number.isInteger(rounds) || rounds < 1) throw new Error("--rounds must be 1 or more");
 const warmups = quick ? 1 : 10;
 
 if (values.child !== undefined) await child(values.child);
@@ -56,7 +62,14 @@ async function parent(only: readonly string[] | undefined): Promise<void> {
   const gib = Math.round(totalmem() / 2 ** 30);
   console.log(`Node ${process.versions.node}, ${cpus().length} cores, ${gib} GiB; ${rounds} rounds.`);
   for (const name of only ?? names) {
-    const args = ["--expose-gc", import.meta.filename, "--child", name, ...(quick ? ["--quick"] : [])];
+    const args = [
+      "--expose-gc",
+      import.meta.filename,
+      "--child",
+      name,
+      `--rounds=${rounds}`,
+      ...(quick ? ["--quick"] : []),
+    ];
     const [code] = await once(spawn(process.execPath, args, { stdio: "inherit" }), "exit");
     if (code !== 0) throw new Error(`${name} ended with ${code}`);
   }
