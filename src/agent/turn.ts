@@ -1,6 +1,7 @@
 /** One turn of the model in a conversation: asked within the budget, and again where its final answer does not fit. */
 import type { JSONSchema7, LanguageModelV4CallOptions, LanguageModelV4FunctionTool } from "@ai-sdk/provider";
 import { AgentmaticError } from "../errors.ts";
+import { isOverwrite, Overwrite } from "../graph/command.ts";
 import type { Budget, NodeContext } from "../graph/context.ts";
 import { type AskOptions, ask } from "./ask.ts";
 import type { FinalForm } from "./final.ts";
@@ -64,7 +65,10 @@ export async function takeTurn(options: TurnOptions, state: Conversation, contex
     const { message } = answer;
     if (!final || callsOf(message).length > 0) return { messages: message, usage };
     const read = await final.read(textOf(message));
-    if ("value" in read) return { messages: message, usage, output: read.value };
+    if ("value" in read) {
+      // A model may say what looks like an overwrite: inside a real one it stays a value.
+      return { messages: message, usage, output: isOverwrite(read.value) ? new Overwrite(read.value) : read.value };
+    }
     if (attempt >= finalTriesMax) {
       const text = `the model's final answer does not fit at any of ${attempt} tries: ${read.problem}`;
       throw new AgentmaticError("InvalidArgument", text, { details: { field: "output" } });

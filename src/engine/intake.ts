@@ -69,6 +69,20 @@ export function updateOf(plan: Plan, writer: string, name: string, value: unknow
   return kind === "reduce" ? update : update.__overwrite__;
 }
 
+/** A subgraph's value as an update: one that looks like an overwrite, as a model's answer may, is none. */
+export function literal(plan: Plan, writer: string, name: string, value: unknown): unknown {
+  if (!isOverwrite(value)) return value;
+  if (plan.channels.get(name)?.kind !== "reduce") return { __overwrite__: value };
+  const text = `graph "${plan.name}", node "${writer}": its value of "${name}" would be taken for an overwrite`;
+  throw new AgentmaticError("InvalidArgument", text);
+}
+
+/** What a subgraph takes of the state around it. */
+export function shared(plan: Plan, state: Record<string, unknown>): Record<string, unknown> {
+  const known = plan.input ? new Set(plan.input) : plan.channels;
+  return Object.fromEntries(Object.entries(state).filter(([name]) => known.has(name)));
+}
+
 /** Messages without an id are given one, by what wrote them: the same each time that it runs. */
 export function identified(plan: Plan, result: TaskResult, writer: string): TaskResult {
   for (const [name, value] of result.updates) {

@@ -12,7 +12,7 @@ import { isObject, isPlainObject } from "../run/check.ts";
 import { added, entriesOf } from "../run/list.ts";
 import { takeBackFailures } from "./caught.ts";
 import type { TaskContext } from "./context.ts";
-import { checkedBy, hasSchema, identified, updateOf } from "./intake.ts";
+import { checkedBy, hasSchema, identified, literal, shared, updateOf } from "./intake.ts";
 import { Outside } from "./outside.ts";
 import { gathered, RefusedAnswer } from "./refused.ts";
 import type { Snapshot } from "./snapshot.ts";
@@ -231,13 +231,9 @@ function nestedCall(plan: Plan, node: PlanNode): Call {
     const given = isObject(input) ? shared(nested, input) : input;
     const values = (await (context as TaskContext).nested(nested, state, given)) as Record<string, unknown>;
     // What only the subgraph knows stays inside.
-    return Object.fromEntries(Object.entries(values).filter(([name]) => plan.channels.has(name)));
+    const known = Object.entries(values).filter(([name]) => plan.channels.has(name));
+    return Object.fromEntries(known.map(([name, value]) => [name, literal(plan, node.name, name, value)]));
   };
-}
-
-function shared(plan: Plan, state: Record<string, unknown>): Record<string, unknown> {
-  const known = plan.input ? new Set(plan.input) : plan.channels;
-  return Object.fromEntries(Object.entries(state).filter(([name]) => known.has(name)));
 }
 
 async function checkInput(plan: Plan, node: PlanNode, input: unknown): Promise<unknown> {
