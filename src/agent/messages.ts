@@ -1,6 +1,7 @@
 /** A conversation as the state keeps it: the AI SDK's prompt messages, plain values through and through. */
 import type { LanguageModelV4Message } from "@ai-sdk/provider";
 import { invalid } from "../errors.ts";
+import { Annotation, type Channel } from "../graph/channels.ts";
 import { isRemoval, messagesReducer, type RemoveMessage, reducesMessages } from "../graph/messages.ts";
 
 /**
@@ -121,4 +122,10 @@ function readData(data: unknown, path: string): Fields {
 
 function isObject(value: unknown): value is Fields {
   return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+/** The channel of an agent with tools. A call that has had its effect keeps its result, whatever the user says next. */
+export function conversation(): Channel<readonly AgentMessage[], MessagesUpdate> {
+  const channel = Annotation<readonly AgentMessage[], MessagesUpdate>({ reducer: addMessages, default: () => [] });
+  return { ...channel, keepsFinished: true };
 }

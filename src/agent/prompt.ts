@@ -15,7 +15,7 @@ type ToolMessage = Extract<LanguageModelV4Message, { role: "tool" }>;
 /**
  * The system prompt, then the messages. Providers refuse a history in which a tool call has no result, which is what a
  * run leaves behind that was cancelled between the two: such a call gets one that says so. They refuse a result without
- * its call, too, which is what a conversation has that was shortened in between: it is left out.
+ * its call, too, which is what a conversation has that was shortened in between, and a second one: these are left out.
  */
 export function promptOf(system: string | undefined, messages: readonly AgentMessage[]): LanguageModelV4Prompt {
   const prompt: LanguageModelV4Prompt = system === undefined ? [] : [{ role: "system", content: system }];
@@ -23,12 +23,17 @@ export function promptOf(system: string | undefined, messages: readonly AgentMes
   let open: readonly LanguageModelV4ToolCallPart[] = none;
   for (const message of messages) {
     if (message.role === "tool") {
-      if (open.length > 0) open = open.filter(({ toolCallId }) => !hasResult(message, toolCallId));
-      const content = asked(message.content, asker);
+      let { content } = message;
+      for (const part of message.content) {
+        if (part.type !== "tool-result") continue;
+        const call = open.find(({ toolCallId }) => toolCallId === part.toolCallId);
+        if (call) open = open.filter((other) => other !== call);
+        else if (!isProviders(asker, part.toolCallId)) content = content.filter((other) => other !== part);
+      }
       if (content.length > 0) addResults(prompt, plain(message, content) as ToolMessage);
       continue;
     }
-    if (open.length > 0) addResults(prompt, { role: "tool", content: open.map(notRun) });
+    if (open.length > 0) addResults(prompt, { role: "tool", content: open.map(unknownResult) });
     open = none;
     const content = message.role === "assistant" ? acceptable(message.content) : message.content;
     // Some providers refuse an answer without content, which models do give.
@@ -37,7 +42,7 @@ export function promptOf(system: string | undefined, messages: readonly AgentMes
     asker = message;
     open = callsOf(message);
   }
-  if (open.length > 0) addResults(prompt, { role: "tool", content: open.map(notRun) });
+  if (open.length > 0) addResults(prompt, { role: "tool", content: open.map(unknownResult) });
   return prompt;
 }
 
@@ -53,22 +58,11 @@ export function callsOf(message: AgentMessage | undefined): readonly LanguageMod
   return calls;
 }
 
-function hasResult({ content }: AgentMessage, callId: string): boolean {
-  for (const part of content) if (part.type === "tool-result" && part.toolCallId === callId) return true;
-  return false;
-}
-
-/** The same list where all of its results are of calls of the last answer. */
-function asked(content: ToolMessage["content"], asker: AgentMessage | undefined): ToolMessage["content"] {
-  const isAsked = (part: ToolMessage["content"][number]) =>
-    part.type !== "tool-result" || hasCall(asker, part.toolCallId);
-  return content.every(isAsked) ? content : content.filter(isAsked);
-}
-
-function hasCall(message: AgentMessage | undefined, callId: string): boolean {
+function isProviders(message: AgentMessage | undefined, callId: string): boolean {
   if (message?.role !== "assistant") return false;
-  for (const part of message.content) if (part.type === "tool-call" && part.toolCallId === callId) return true;
-  return false;
+  return message.content.some(
+    (part) => part.type === "tool-call" && part.toolCallId === callId && part.providerExecuted,
+  );
 }
 
 /** Without the id and the caller's own fields. */
@@ -100,7 +94,11 @@ function isOdd(part: AssistantMessage["content"][number]): boolean {
   return part.type === "tool-call" && !isObject(part.input);
 }
 
-function notRun({ toolCallId, toolName }: LanguageModelV4ToolCallPart): LanguageModelV4ToolResultPart {
-  const output = { type: "error-text", value: "this call was not run" } as const;
+/** One that was cut off may have done its work. */
+function unknownResult({ toolCallId, toolName }: LanguageModelV4ToolCallPart): LanguageModelV4ToolResultPart {
+  const output = {
+    type: "error-text",
+    value: "no result is known: this call may or may not have had its effect",
+  } as const;
   return { type: "tool-result", toolCallId, toolName, output };
 }

@@ -1,6 +1,6 @@
 /** The ReAct agent as a graph: ask the model, run the tools it asks for, tell it the results, until it asks for none. */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../errors.ts";
-import { Annotation, type Channel, type StateOf } from "../graph/channels.ts";
+import type { Channel, StateOf } from "../graph/channels.ts";
 import { Send } from "../graph/command.ts";
 import { ephemeral } from "../graph/kinds.ts";
 import { END, START } from "../graph/plan.ts";
@@ -9,7 +9,7 @@ import type { CompiledGraph } from "../local/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../local/state-graph.ts";
 import { runCall, type ToolCall } from "./call.ts";
 import { finalForm } from "./final.ts";
-import { type AgentMessage, addMessages, type MessagesUpdate } from "./messages.ts";
+import { type AgentMessage, conversation, type MessagesUpdate } from "./messages.ts";
 import { callsOf } from "./prompt.ts";
 import { agentNames, elsewhere, type ModelSettings, readSettings } from "./settings.ts";
 import { checkTools, type Tool } from "./tool.ts";
@@ -85,7 +85,7 @@ export function createReactAgent<Output = undefined>(
 
 function channelsOf<Output>(final: boolean): AgentChannels<Output> {
   const channels: Omit<AgentChannels<Output>, "output"> = {
-    messages: Annotation<readonly AgentMessage[], MessagesUpdate>({ reducer: addMessages, default: () => [] }),
+    messages: conversation(),
     usage: usageChannel,
   };
   // A run that stops on its way must not show the value of the one before.

@@ -1,6 +1,6 @@
 /** A supervisor as a graph: a model that hands work to agents, several at a time, and answers with what they found. */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../errors.ts";
-import { Annotation, type Channel } from "../graph/channels.ts";
+import type { Channel } from "../graph/channels.ts";
 import { Send } from "../graph/command.ts";
 import type { Budget, NodeContext } from "../graph/context.ts";
 import { END, maxStepsDefault, START } from "../graph/plan.ts";
@@ -8,7 +8,7 @@ import type { CompiledGraph } from "../local/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../local/state-graph.ts";
 import { checkCount, checkOneOf } from "../run/check.ts";
 import { type Called, runCall, type ToolCall } from "./call.ts";
-import { type AgentMessage, addMessages, type MessagesUpdate } from "./messages.ts";
+import { type AgentMessage, conversation, type MessagesUpdate } from "./messages.ts";
 import { callsOf } from "./prompt.ts";
 import { agentNames, elsewhere, type ModelSettings, readSettings } from "./settings.ts";
 import type { OutputMode } from "./supervisor-report.ts";
@@ -95,7 +95,7 @@ export function createSupervisor(options: SupervisorOptions): CompiledGraph<Supe
   const byName = new Map(tools.map((one) => [one.name, one]));
   const turn = { ...asking, offered: offer(tools) };
   const graph = new StateGraph<SupervisorChannels>({
-    messages: Annotation<readonly AgentMessage[], MessagesUpdate>({ reducer: addMessages, default: () => [] }),
+    messages: conversation(),
     usage: usageChannel,
   });
   graph

@@ -237,8 +237,11 @@ class Attempt {
       this.#learn(stored.writes);
     }
     if (continuing) return undefined;
-    if (spec.kind === "input")
-      return await this.#loop.input(decodeValue(spec.input), spec.displaces?.how === "interrupt");
+    if (spec.kind === "input") {
+      // A fork leaves what was done at its checkpoint to the other branch.
+      const keeps = from === claim.head.checkpointId && this.#options.plan.channels.get("messages")?.keepsFinished;
+      return await this.#loop.input(decodeValue(spec.input), keeps || spec.displaces?.how === "interrupt");
+    }
     return spec.kind === "resume" ? await this.#resume(stored, rolledBack !== undefined) : await this.#update(stored);
   }
 

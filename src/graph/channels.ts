@@ -30,6 +30,8 @@ export interface Channel<Value, Update = Value> {
   readonly schema?: StandardSchema;
   /** Of kind `reduce`: checks what an `Overwrite` puts in the value's place. */
   readonly valueSchema?: StandardSchema;
+  /** Of an agent's `messages`: a new input keeps what tasks have written that finished beside one that did not. */
+  readonly keepsFinished?: true;
 }
 
 export interface ReducedOptions<Value, Update> {

@@ -113,3 +113,28 @@ test("an input that does not fit is told to the model, and nobody is asked", asy
   expect(await graph().invoke(go, at)).not.toHaveProperty("__interrupt__");
   expect(told()).toMatchObject([{ type: "error-text", value: expect.stringMatching(/^input\.sum: /) }]);
 });
+
+test("a new message in place of an answer keeps the result of a call that had finished beside the question", async () => {
+  const unknown = "no result is known: this call may or may not have had its effect";
+  const given = (toolCallId: string) =>
+    ({ type: "tool-result", toolCallId, toolName: "pay", output: { type: "text", value: "given" } }) as const;
+  const cases = [
+    [go.messages, unknown],
+    // Whoever answers all calls by hand gives none of them a second result.
+    [{ role: "tool", content: [given("c1"), given("c2")] }, "given"],
+  ] as const;
+  for (const [messages, ofOpen] of cases) {
+    const ran: unknown[] = [];
+    const llm = scripted([[callOf("c1", "pay", { sum: 50 }), callOf("c2", "pay", { sum: 5 })], "done"]);
+    const tools = [payOf(({ sum }) => sum > 10, ran)];
+    const agent = createReactAgent({ name: "a", llm, tools, checkpointer: new MemorySaver() });
+    await agent.invoke(go, at);
+    const end = await agent.invoke({ messages: messages as never }, at);
+    expect(ran).toEqual([5]);
+    expect(llm.calls[1]!.prompt[2]!.content).toMatchObject([
+      { toolCallId: "c2", output: { value: "paid 5" } },
+      { toolCallId: "c1", output: { value: ofOpen } },
+    ]);
+    expect(end.usage.calls).toBe(1);
+  }
+});

@@ -109,8 +109,8 @@ test("a call whose result came gets no second one, in whatever messages the resu
     (prompt[at]!.content as { toolCallId: string; output: { value: string } }[]).map(
       ({ toolCallId, output }) => `${toolCallId} ${output.value}`,
     );
-  expect(shown(1)).toEqual(["1 ok", "3 ok", "2 this call was not run"]);
-  expect(shown(4)).toEqual(["4 this call was not run"]);
+  expect(shown(1)).toEqual(["1 ok", "3 ok", "2 no result is known: this call may or may not have had its effect"]);
+  expect(shown(4)).toEqual(["4 no result is known: this call may or may not have had its effect"]);
 });
 
 test("a result whose call was taken out of the conversation is not shown", () => {

@@ -314,7 +314,12 @@ test("a new question in place of an answer leaves no call without a result in th
   const end = await agent.invoke({ messages: { role: "user", content: "never mind" } }, { threadId: "t" });
   expect(llm.calls[1]!.prompt.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "user"]);
   expect(llm.calls[1]!.prompt[2]).toMatchObject({
-    content: [{ toolCallId: "1", output: { type: "error-text", value: "this call was not run" } }],
+    content: [
+      {
+        toolCallId: "1",
+        output: { type: "error-text", value: "no result is known: this call may or may not have had its effect" },
+      },
+    ],
   });
   expect(end).not.toHaveProperty("__interrupt__");
 });
