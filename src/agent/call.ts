@@ -45,7 +45,8 @@ export async function runCall(
   const output = await outputOf(tools, call, context, account);
   const part = { type: "tool-result", toolCallId, toolName, output } as const;
   const messages: AgentMessage = { role: "tool", content: [part], id: `${context.taskId}/${toolCallId}` };
-  return account.spent ? { messages, usage: account.spent } : { messages };
+  const usage = account.close();
+  return usage ? { messages, usage } : { messages };
 }
 
 async function outputOf(

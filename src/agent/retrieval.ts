@@ -106,6 +106,8 @@ export function createRetrievalAgent(options: RetrievalAgentOptions): CompiledGr
   checkRegionName(region, "retrieval.region");
   const ofRetrieval = nodePolicies({ retryPolicy: retries, timeout: time, circuitBreaker: breaker }, "retrieval.");
   const turn = { ...asking, offered: offer([]) };
+  const condenses = (messages: readonly AgentMessage[]) =>
+    condense && messages.some(({ role }) => role === "assistant");
   const graph = new StateGraph<RetrievalChannels>({
     messages: Annotation<readonly AgentMessage[], MessagesUpdate>({ reducer: addMessages, default: () => [] }),
     usage: usageChannel,
@@ -118,8 +120,7 @@ export function createRetrievalAgent(options: RetrievalAgentOptions): CompiledGr
       "query",
       async ({ messages, usage }, context) => {
         const question = questionOf(messages);
-        if (!condense || !messages.some(({ role }) => role === "assistant"))
-          return { query: start(question, queryCharsMax) };
+        if (!condenses(messages)) return { query: start(question, queryCharsMax) };
         const conversation = { messages: [transcript(messages)], usage };
         const answer = await takeTurn({ ...turn, system: condensing, quiet: true }, conversation, context);
         return { query: start(textOf(answer.messages).trim() || question, queryCharsMax), usage: answer.usage };
@@ -139,7 +140,8 @@ export function createRetrievalAgent(options: RetrievalAgentOptions): CompiledGr
     .addNode(
       "answer",
       async ({ messages, documents, usage }, context) => {
-        const answer = await takeTurn({ ...turn, system: answering(system, documents) }, { messages, usage }, context);
+        const own = { ...turn, system: answering(system, documents), goesOn: condenses(messages) };
+        const answer = await takeTurn(own, { messages, usage }, context);
         const { message, citations, unknownMarks } = cite(answer.messages, documents);
         return { messages: message, usage: answer.usage, citations, unknownMarks };
       },

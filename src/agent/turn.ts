@@ -3,12 +3,13 @@ import type { JSONSchema7, LanguageModelV4CallOptions, LanguageModelV4FunctionTo
 import { AgentmaticError } from "../errors.ts";
 import { isOverwrite, Overwrite } from "../graph/command.ts";
 import type { Budget, NodeContext } from "../graph/context.ts";
+import { accountAround, standingOf } from "./account.ts";
 import { type AskOptions, ask } from "./ask.ts";
 import type { FinalForm } from "./final.ts";
 import { type AgentMessage, textOf } from "./messages.ts";
 import { callsOf, promptOf } from "./prompt.ts";
 import type { Tool } from "./tool.ts";
-import { addUsage, budgetOf, checkBudget, checkTold, type Usage, usageOf } from "./usage.ts";
+import { addUsage, checkBudget, checkTold, type Usage, usageOf } from "./usage.ts";
 
 export type Offered = Pick<LanguageModelV4CallOptions, "tools" | "toolChoice" | "responseFormat">;
 
@@ -28,6 +29,8 @@ export interface TurnOptions extends AskOptions {
   readonly budget?: Budget | undefined;
   /** The form of the final answer, where it is not just text. */
   readonly final?: FinalForm | undefined;
+  /** True where a turn for the same task came before, although no tool's result says so. */
+  readonly goesOn?: boolean;
 }
 
 /** In the shape in which an agent's node writes it to the state. */
@@ -48,20 +51,24 @@ const finalTriesMax = 3;
  */
 export async function takeTurn(options: TurnOptions, state: Conversation, context: NodeContext): Promise<Turn> {
   const { price, final, offered } = options;
-  const budget = budgetOf(context.budget, options.budget, usageOf(state.usage, context.runId).before);
+  let own = usageOf(state.usage, context.runId);
+  const account = accountAround(context);
+  // What an agent has at the first turn of a task is of earlier ones, or of other agents that share the channel.
+  account?.count(context.ns, own, options.goesOn || state.messages.at(-1)?.role === "tool" ? undefined : own);
   const system = typeof options.system === "function" ? await systemOf(options.system, state, context) : options.system;
   const { signal: abortSignal } = context;
   let prompt = promptOf(system, state.messages);
   let usage: Usage | undefined;
   for (let attempt = 1; ; attempt++) {
-    if (budget) {
-      const before = usageOf(state.usage, context.runId);
-      checkBudget(budget, usage ? addUsage(before, usage) : before, price);
-    }
+    const { used, budget } = standingOf(context, own, options.budget);
+    if (budget) checkBudget(budget, used, price);
     const id = attempt === 1 ? context.taskId : `${context.taskId}/${attempt}`;
     const answer = await ask(options, { prompt, ...offered, abortSignal }, id, context);
     if (budget) checkTold(answer.result.usage);
     usage = usage ? addUsage(usage, answer.usage) : answer.usage;
+    own = addUsage(own, answer.usage);
+    account?.count(context.ns, own);
+    account?.answered(id);
     const { message } = answer;
     if (!final || callsOf(message).length > 0) return { messages: message, usage };
     const read = await final.read(textOf(message));

@@ -18,8 +18,6 @@ export interface Usage {
   readonly cost: number;
   /** Of the last call: the next one's prompt has it all, and more. */
   readonly lastInputTokens: number;
-  /** Of an agent inside another one: what the run had used before its task was given to it. */
-  readonly before?: Required<Budget>;
   /** The run's place among those of its thread, which tells an earlier run's usage from a later one's. */
   readonly place?: Place;
 }
@@ -56,7 +54,7 @@ export function noUsage(runId: string): Usage {
 export function addUsage(current: Usage, update: Usage): Usage {
   if (!isUsage(update)) throw invalid("usage", "must be the usage of a run, as an agent's state has it");
   if (current.runId !== update.runId) return isEarlier(update, current) ? current : update;
-  const { before, place = update.place } = current;
+  const { place = update.place } = current;
   return {
     runId: current.runId,
     calls: current.calls + update.calls,
@@ -64,7 +62,6 @@ export function addUsage(current: Usage, update: Usage): Usage {
     outputTokens: current.outputTokens + update.outputTokens,
     cost: current.cost + update.cost,
     lastInputTokens: update.lastInputTokens > 0 ? update.lastInputTokens : current.lastInputTokens,
-    ...(before ? { before } : {}),
     ...(place ? { place } : {}),
   };
 }
@@ -112,13 +109,7 @@ export function usageOfCall(
   return host ? { ...usage, place: { threadId, ticket: host.ticket } } : usage;
 }
 
-/** What an agent inside another one is told to begin with: its conversation is one of its own, with nothing in it yet. */
-export function toldOf(usage: Usage): Usage {
-  const { inputTokens, outputTokens, cost } = usage;
-  return { ...usage, lastInputTokens: 0, before: { tokens: inputTokens + outputTokens, cost } };
-}
-
-/** What the nested graph has used beyond what it was told to begin with. */
+/** What was used beyond `told`. */
 export function usageSince(usage: Usage, told: Usage): Usage {
   if (usage.runId !== told.runId) return noUsage(told.runId);
   return {
@@ -139,7 +130,7 @@ export function usageSince(usage: Usage, told: Usage): Usage {
 export function budgetOf(
   run: Budget | undefined,
   agent: Budget | undefined,
-  before?: Usage["before"],
+  before?: Required<Budget>,
 ): Budget | undefined {
   if (!run && !(agent && before)) return agent;
   if (!agent) return run;

@@ -12,12 +12,10 @@ import { nestApart } from "./own.ts";
 import { answerTo } from "./question.ts";
 import { takeLimit } from "./quota.ts";
 import { callSpan, eventOf } from "./report.ts";
-import { callNames, firstId, type Place, type RunScope, type Signs } from "./scope.ts";
+import { callNames, firstId, noContext, type Place, type RunScope, type Signs } from "./scope.ts";
 import { lineOf } from "./snapshot.ts";
 import type { Task } from "./step.ts";
 import { graphIsOver, type Stop, tryIsOver } from "./stop.ts";
-
-type Stream = (data: unknown) => void;
 
 export type ContextTask = Pick<Task, "id" | "index" | "path" | "handles"> & {
   readonly node: { readonly name: string };
@@ -157,6 +155,10 @@ export class TaskContext implements NodeContext {
     const { saver, draining, residency, ticket } = this.#fields.scope;
     return saver && { saver, draining, residency, ticket };
   }
+  /** Nor is this: the context that this one stands in, across graphs as well. */
+  get outer(): object | undefined {
+    return this.#around ?? this.#fields.scope.outer;
+  }
   get configurable(): Readonly<Record<string, unknown>> {
     const place = { thread_id: this.threadId, checkpoint_id: this.checkpointId, checkpoint_ns: this.ns };
     return { ...this.context, ...place };
@@ -188,10 +190,10 @@ export class TaskContext implements NodeContext {
       return answerTo(asker, value, options, this.#fields.scope.answers, () => this.#hear());
     };
   }
-  get stream(): Stream {
+  get stream(): NodeContext["stream"] {
     return (data) => this.#stream(data);
   }
-  get writer(): Stream {
+  get writer(): NodeContext["stream"] {
     return this.stream;
   }
   get streamMessage(): NodeContext["streamMessage"] {
@@ -302,7 +304,7 @@ export class TaskContext implements NodeContext {
       excuse: (wait) => this.excuse(wait),
       answered: () => this.#hear(),
     };
-    const own: RunScope = { ...scope, stop: this.enter(), around };
+    const own: RunScope = { ...scope, stop: this.enter(), around, outer: this };
     const tried = place.known?.tried ? `${place.known.tried}.${this.#failures}` : this.#failures;
     const line = lineOf(place.checkpointId) || scope.runId;
     const where = { plan, state, input, ...names, caller: this.#firstId, line, tried, fresh, trace };
@@ -394,5 +396,3 @@ export class TaskContext implements NodeContext {
     scope.emit(eventOf(scope, place.ns, kind, { node: this.node, taskId: task.id, data }));
   }
 }
-
-const noContext: Readonly<Record<string, unknown>> = Object.freeze({});

@@ -60,7 +60,11 @@ export interface RunScope {
   readonly nest: (call: NestedCall) => Promise<unknown>;
   /** Of a graph inside a task: what its nodes say of being at work is that task's sign of life as well. */
   readonly around?: Signs;
+  /** That task's context. */
+  readonly outer?: object;
 }
+
+export const noContext: Readonly<Record<string, unknown>> = Object.freeze({});
 
 /** Of life, for idle timeouts. */
 export interface Signs {
