@@ -5,6 +5,7 @@ import type { TaskWrites } from "../checkpoint/saver.ts";
 import type { Plan } from "../graph/plan.ts";
 import type { Task, TaskOutcome, TaskResult } from "./step.ts";
 import { unstorableResult } from "./unstorable.ts";
+import { trackedResult } from "./untracked.ts";
 
 type Data = [TaskResult["updates"], TaskResult["goto"], TaskResult["sends"], boolean?];
 
@@ -13,10 +14,10 @@ export function doneWrite(
   plan: Plan,
   place: Omit<TaskWrites, "kind" | "data">,
   node: string,
-  { updates, goto, sends, handled }: TaskResult,
+  result: TaskResult,
 ): TaskWrites {
-  const tracked = updates.filter(([channel]) => plan.channels.get(channel)?.kind !== "untracked");
-  const data: Data = handled ? [tracked, goto, sends, true] : [tracked, goto, sends];
+  const { updates, goto, sends, handled } = trackedResult(plan, result);
+  const data: Data = handled ? [updates, goto, sends, true] : [updates, goto, sends];
   try {
     return { ...place, kind: "done", data: encodeValue(data, node) };
   } catch (thrown) {

@@ -32,6 +32,7 @@ import { migrated, tasksOf } from "./migrate.ts";
 import { emptySnapshot, type Snapshot } from "./snapshot.ts";
 import type { TaskResult } from "./step.ts";
 import { peeked } from "./unread.ts";
+import { trackedSends } from "./untracked.ts";
 
 interface Entry {
   /** The commit with the full value. */
@@ -126,7 +127,7 @@ export class Ledger {
         output,
         taken,
         next,
-        sends,
+        sends: trackedSends(this.#plan, sends),
         joins,
         deferred: waiting,
         caller: caller?.id,

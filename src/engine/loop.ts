@@ -142,10 +142,10 @@ export class GraphLoop implements Waiting {
     return this.#ledger;
   }
 
-  /** Writes that were just stored beside the current checkpoint. */
-  add(writes: readonly TaskWrites[]): void {
+  /** Writes that were just stored beside the current checkpoint; `commands`: theirs, with what is not stored of them. */
+  add(writes: readonly TaskWrites[], commands = commandsOf(this.#snapshot.checkpointId, writes)): void {
     this.#beside = withWrites(this.#beside, writes);
-    this.#apply(commandsOf(this.#snapshot.checkpointId, writes));
+    this.#apply(commands);
   }
 
   /** Tasks of the superstep that is due which have finished before, but for those whose writes are refused. */

@@ -64,6 +64,8 @@ export interface RunOptions {
   readonly trace?: TraceContext;
   /** The end carries what it brings as it is: for whoever started the run in this process. */
   readonly live?: boolean;
+  /** In place of the record's input, which has no values of untracked channels. */
+  readonly whole?: unknown;
 }
 
 /**
@@ -218,7 +220,12 @@ class Attempt {
     const isNew = head.commitId === null && !record.state.base;
     if (!isNew || record.spec.kind !== "input") return this.#goOn();
     this.#loop.open();
-    return this.#loop.input(decodeValue(record.spec.input));
+    return this.#loop.input(this.#input());
+  }
+
+  #input(): unknown {
+    const { whole, claim } = this.#options;
+    return whole ?? decodeValue(claim.record.spec.input);
   }
 
   async #goOn(): Promise<Rest | undefined> {
@@ -240,15 +247,15 @@ class Attempt {
     if (spec.kind === "input") {
       // A fork leaves what was done at its checkpoint to the other branch.
       const keeps = from === claim.head.checkpointId && this.#options.plan.channels.get("messages")?.keepsFinished;
-      return await this.#loop.input(decodeValue(spec.input), keeps || spec.displaces?.how === "interrupt");
+      return await this.#loop.input(this.#input(), keeps || spec.displaces?.how === "interrupt");
     }
     return spec.kind === "resume" ? await this.#resume(stored, rolledBack !== undefined) : await this.#update(stored);
   }
 
   async #resume(stored: StoredCheckpoint | undefined, rolledBack: boolean): Promise<Rest | undefined> {
     const { claim, plan } = this.#options;
-    const { runId, fromCheckpointId, input } = claim.record.spec;
-    const resumption = readResumption(decodeValue(input));
+    const { runId, fromCheckpointId } = claim.record.spec;
+    const resumption = readResumption(this.#input());
     const { update, goto = [] } = resumption;
     const commanded = update !== undefined || goto.length > 0;
     if (!stored) {
@@ -262,12 +269,12 @@ class Attempt {
       return await this.#fork(stored, resumption);
     }
     const writes = resumeWrites(stored, resumption.answers, runId);
-    if (commanded) {
-      writes.push(...(await callerWrites(plan, stored, this.#loop.snapshot, fieldsOf(update, goto), runId)));
-    }
+    const { snapshot } = this.#loop;
+    const given = commanded ? await callerWrites(plan, stored, snapshot, fieldsOf(update, goto), runId) : undefined;
+    if (given) writes.push(...given.writes);
     if (writes.length === 0) return undefined;
     await this.#scope.journal.save(writes);
-    this.#loop.add(writes);
+    this.#loop.add(writes, given?.commands);
     this.#learn(writes);
     return undefined;
   }
@@ -288,7 +295,7 @@ class Attempt {
 
   /** An edit from outside: one checkpoint, and the run is at its end. */
   async #update(stored: StoredCheckpoint | undefined): Promise<Rest> {
-    const edit = readEdit(decodeValue(this.#options.claim.record.spec.input));
+    const edit = readEdit(this.#input());
     return await applyEdit(edit, stored, this.#loop, this.#scope, this.#options.plan);
   }
 

@@ -5,6 +5,7 @@ import type { Interrupt } from "../graph/context.ts";
 import type { Plan } from "../graph/plan.ts";
 import type { Values } from "./state.ts";
 import type { TaskOutcome, TaskResult } from "./step.ts";
+import { trackedResult } from "./untracked.ts";
 
 /** A value that may be the one, and who wrote it. */
 type Suspect = readonly [nodes: readonly string[], path: string, value: unknown];
@@ -23,7 +24,7 @@ export function unstorableState(
       const writers = outcomes.filter(({ result }) => result.updates.some(([channel]) => channel === name));
       yield [[...new Set(writers.map(({ task }) => task.node.name))], name, values[name]];
     }
-    for (const { task, result } of outcomes) yield* sendsOf(task.node.name, result);
+    for (const { task, result } of outcomes) yield* sendsOf(task.node.name, trackedResult(plan, result));
   });
 }
 

@@ -15,6 +15,7 @@ import { checkpointIdOf, type Snapshot } from "./snapshot.ts";
 import { standingOf } from "./standing.ts";
 import { advance, applyCommands, emptyResult, type TaskResult, withOutcomes } from "./step.ts";
 import { outcomeOf, readReturn, runEntry } from "./task.ts";
+import { tracked, trackedResult } from "./untracked.ts";
 
 /**
  * `update`: as if `asNode` had returned `values`, or a Command with `goto` besides; END drops what is due, nothing at all
@@ -51,7 +52,7 @@ export function readEdit(input: unknown): Edit {
 /** The state of another thread's checkpoint, as the beginning of a new thread. */
 export function editOfCopy(plan: Plan, stored: StoredCheckpoint): Edit {
   const { values, next, sends, joins, deferred, step } = standingOf(plan, stored).snapshot;
-  return { kind: "branch", values, next, sends, joins, deferred, step };
+  return { kind: "branch", values: tracked(plan, values), next, sends, joins, deferred, step };
 }
 
 async function copied(
@@ -161,7 +162,7 @@ async function applyInside(
   }
   const graph = new GraphLoop({ scope, plan: inner, ns, trace: scope.trace });
   graph.load(stored, false);
-  const writes = await callerWrites(
+  const { writes } = await callerWrites(
     inner,
     stored,
     graph.snapshot,
@@ -190,7 +191,7 @@ async function standing(ns: string, loop: GraphLoop, { journal }: RunScope): Pro
 
 /**
  * The write that gives a graph which waits what a caller wants in its state, and where it is to go on besides. None where
- * a first attempt of the run has stored it.
+ * a first attempt of the run has stored it. `commands`: the same, with the values of untracked channels.
  */
 export async function callerWrites(
   plan: Plan,
@@ -198,13 +199,17 @@ export async function callerWrites(
   snapshot: Snapshot,
   fields: CommandFields,
   runId: string,
-): Promise<TaskWrites[]> {
+): Promise<{ readonly writes: readonly TaskWrites[]; readonly commands: readonly TaskResult[] }> {
   const { checkpointId, ns } = checkpoint;
-  if (writes.some(({ taskId }) => taskId === `${checkpointId}||${runId}`)) return [];
+  if (writes.some(({ taskId }) => taskId === `${checkpointId}||${runId}`)) return { writes: [], commands: [] };
   const result = await readCommand(plan, fields, `${checkpointId}|${runId}`);
   // Tried before it is stored: what a reducer refuses would be refused again whenever the thread is read.
   applyCommands(plan, snapshot, [result]);
-  return [commandWrite({ ns, checkpointId }, result, runId, commandsOf(checkpointId, writes).length)];
+  const before = commandsOf(checkpointId, writes).length;
+  return {
+    writes: [commandWrite({ ns, checkpointId }, trackedResult(plan, result), runId, before)],
+    commands: [result],
+  };
 }
 
 /** What a new thread begins with where a caller gives it a Command: its targets are due in place of START's. */

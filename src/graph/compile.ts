@@ -36,11 +36,13 @@ export function compilePlan(drafted: Draft, options: CompileOptions): Plan {
   const interruptAfter = breakpoints("interruptAfter", options.interruptAfter, names, graph);
   const { maxSteps = maxStepsDefault, fanOutMax = fanOutMaxDefault, maxConcurrency, migrate, cache } = options;
   const { input, output, contextSchema } = draft;
+  const untracked = [...channels.keys()].filter((name) => channels.get(name)!.kind === "untracked");
   return {
     name: graph,
     version: options.version ?? versionOf(draft, ways.joins, interruptBefore, interruptAfter, options),
     channels,
     resting: restingOf(channels),
+    ...(untracked.length > 0 ? { untracked } : {}),
     nodes: new Map(draft.nodes.map((node) => [node.name, planNode(node, draft.defaults, ways)])),
     entry: entryNode(outgoing(START, ways)),
     joins: ways.joins,

@@ -113,6 +113,8 @@ export interface Plan {
   readonly channels: ReadonlyMap<string, Channel<unknown, unknown>>;
   /** Those of them that let go of a value which nobody wrote in a superstep. */
   readonly resting: readonly string[];
+  /** Those that are never stored; absent where there is none. */
+  readonly untracked?: readonly string[];
   readonly nodes: ReadonlyMap<string, PlanNode>;
   /** What follows the input, in the shape of a node. */
   readonly entry: PlanNode;

@@ -1,5 +1,4 @@
 /** A graph that can be run: in this process, or on a cluster where one is bound. */
-import { encodeValue } from "../checkpoint/codec.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { type DirectOptions, runDirect } from "../engine/direct.ts";
 import { planAt } from "../engine/scope.ts";
@@ -19,7 +18,7 @@ import type { EventKind } from "../run/events.ts";
 import { checkCopy, checkId } from "../run/ids.ts";
 import type { GraphRef } from "../run/link.ts";
 import type { Made } from "../run/list.ts";
-import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner.ts";
+import type { BoundRequest, RunHandle, Runner } from "../run/runner.ts";
 import { installedSpans } from "../telemetry/spans.ts";
 import {
   beforeOf,
@@ -33,6 +32,7 @@ import {
   type ThreadConfig,
   threadOf,
 } from "./config.ts";
+import { type Handed, handed } from "./handed.ts";
 import { checkInput, editOf, encodeInput } from "./input.ts";
 import { aroundOf, checkOwnThread, rootOf, withOwn } from "./inside.ts";
 import { Outlet } from "./outlet.ts";
@@ -170,7 +170,7 @@ export class CompiledGraph<
     const subgraphs = (config as StreamConfig).subgraphs === true;
     const given = settingsOf(this.plan, config, subgraphs);
     const settings = encodeSettings(given instanceof Promise ? await given : given);
-    const request = this.#request(encodeInput(this.plan, input), config, events);
+    const request = this.#request(encodeInput(this.plan, input, !this.#cluster), config, events);
     if (config.control && this.#cluster)
       throw new AgentmaticError("Unsupported", "control: on a cluster it is the workers that drain");
     const runner = this.#runner ?? (await this.#openRunner());
@@ -233,9 +233,8 @@ export class CompiledGraph<
     const place = placeOf(config);
     const edit = editOf(this.plan, place, values, asNode);
     if (edit.kind !== "inside") return await this.#edit(config, edit);
-    this.#planAt(place.ns);
     const threadId = threadOf(config);
-    await this.#edit({ threadId }, edit);
+    await this.#edit({ threadId }, edit, this.#planAt(place.ns));
     return configAt(threadId, place.ns);
   }
 
@@ -260,9 +259,9 @@ export class CompiledGraph<
     return new DrawableGraph(this.plan, options);
   }
 
-  async #edit(config: InvokeConfig, edit: Edit): Promise<CheckpointConfig> {
+  async #edit(config: InvokeConfig, edit: Edit, plan = this.plan): Promise<CheckpointConfig> {
     this.#saver();
-    const request = this.#request({ kind: "update", input: encodeValue(edit, "values") }, config, []);
+    const request = this.#request(handed(plan, "update", edit, !this.#cluster), config, []);
     const runner = this.#runner ?? (await this.#openRunner());
     const { end } = await runner.start({ ...request, whenBusy: "reject" });
     const { checkpointId } = ended(await end);
@@ -273,7 +272,7 @@ export class CompiledGraph<
     return this.checkpointer !== undefined;
   }
 
-  #request(what: Pick<RunRequest, "kind" | "input">, config: InvokeConfig, events: readonly EventKind[]): BoundRequest {
+  #request(what: Handed, config: InvokeConfig, events: readonly EventKind[]): BoundRequest {
     const { plan } = this;
     const { threadId, checkpointId } = rootOf(config);
     if (threadId === undefined && this.#keeps) throw invalid("threadId", "is needed with a checkpointer");
@@ -286,6 +285,7 @@ export class CompiledGraph<
       input: what.input,
       ...contextOf(config, plan, this.#zones),
     };
+    if (what.whole) request.whole = what.whole;
     if (config.runId !== undefined) request.runId = config.runId;
     if (checkpointId !== undefined) request.fromCheckpointId = checkpointId;
     if (config.maxAttempts !== undefined) request.maxAttempts = config.maxAttempts;

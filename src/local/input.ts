@@ -1,5 +1,4 @@
 /** What a caller hands in, checked before a run is made of it. */
-import { encodeValue } from "../checkpoint/codec.ts";
 import { type Answers, answersOf, type Resumption } from "../engine/answers.ts";
 import type { Edit } from "../engine/update.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
@@ -7,15 +6,15 @@ import { type Command, isCommand, isSend, plainUpdate } from "../graph/command.t
 import { finalWrites } from "../graph/final.ts";
 import { END, type Plan, START } from "../graph/plan.ts";
 import { isPlainObject } from "../run/check.ts";
-import type { RunRequest } from "../run/runner.ts";
 import type { Place } from "./config.ts";
+import { type Handed, handed } from "./handed.ts";
 
 /** Throws `InvalidArgument`, naming the field. */
-export function encodeInput(plan: Plan, input: unknown): Pick<RunRequest, "kind" | "input"> {
-  if (input === null) return { kind: "resume", input: encodeValue({ kind: "none" } satisfies Answers) };
-  if (isCommand(input)) return { kind: "resume", input: encodeValue(resumptionOf(plan, input), "resume") };
+export function encodeInput(plan: Plan, input: unknown, isHere = true): Handed {
+  if (input === null) return handed(plan, "resume", { kind: "none" } satisfies Answers, isHere);
+  if (isCommand(input)) return handed(plan, "resume", resumptionOf(plan, input), isHere);
   checkInput(plan, input);
-  return { kind: "input", input: encodeValue(plan.functional ? input : plainValues(input), "input") };
+  return handed(plan, "input", plan.functional ? input : plainValues(input), isHere);
 }
 
 /** Throws `InvalidArgument`, naming the field. */

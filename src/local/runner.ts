@@ -214,7 +214,7 @@ export class LocalRunner implements Runner {
   /** Takes a run that is before this one to its end. */
   async #help(record: RunRecord, request: RunRequest): Promise<void> {
     const held = await this.#take(record);
-    if (held) await this.#execute(held, request);
+    if (held) await this.#execute(held, { ...request, whole: undefined });
   }
 
   /** Undefined where somebody else was quicker, or nothing is left to execute: look again. */
@@ -259,6 +259,7 @@ export class LocalRunner implements Runner {
         stop,
         draining: no,
         live: true,
+        whole: request.whole,
         spans: installedSpans(),
         residency,
         control,

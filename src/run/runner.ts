@@ -20,6 +20,8 @@ export interface RunRequest {
   readonly kind: RunKind;
   /** Encoded by the state codec. */
   readonly input: Uint8Array;
+  /** The input with its values of untracked channels, where it has any: for a runner that executes it in this process. */
+  readonly whole?: unknown;
   readonly fromCheckpointId?: string;
   readonly context?: Partial<RunContext>;
   /** The graph's own number where it is absent. */

@@ -10,12 +10,12 @@ import { AgentmaticError } from "../errors.ts";
 import { Command } from "../graph/command.ts";
 import type { Plan } from "../graph/plan.ts";
 import { encodeSettings } from "../local/config.ts";
+import type { Handed } from "../local/handed.ts";
 import { encodeInput } from "../local/input.ts";
 import { readSnapshot } from "../local/snapshot.ts";
 import type { Ports } from "../ports.ts";
 import type { RunEvent } from "../run/events.ts";
 import { isTerminal, type RunRecord } from "../run/record.ts";
-import type { RunRequest } from "../run/runner.ts";
 import type { RunSettings } from "../run/settings.ts";
 import { makeSpec } from "../run/spec.ts";
 import { handOff } from "../run/transitions.ts";
@@ -35,7 +35,7 @@ export interface ScenarioOptions {
   readonly ports: Ports;
   readonly cut: Cut | undefined;
   readonly settings: RunSettings;
-  readonly input: Pick<RunRequest, "kind" | "input">;
+  readonly input: Handed;
   readonly maxSteps: number;
   readonly answer: (questions: readonly Question[], round: number) => unknown;
 }
@@ -72,7 +72,7 @@ export class Scenario {
 
   async run(): Promise<Omit<Outcome, "effects">> {
     await this.#front.setup();
-    let what: Pick<RunRequest, "kind" | "input"> | undefined = this.#options.input;
+    let what: Handed | undefined = this.#options.input;
     let answered = 0;
     let record: RunRecord | undefined;
     for (let round = 0; what; round++) {
@@ -119,7 +119,7 @@ export class Scenario {
   }
 
   /** Brings a run to its end, on a second process where the first one dies. */
-  async #runToEnd(runId: string, what: Pick<RunRequest, "kind" | "input">): Promise<RunRecord> {
+  async #runToEnd(runId: string, what: Handed): Promise<RunRecord> {
     const { ports, settings, maxSteps } = this.#options;
     const encoded = encodeSettings(settings);
     const spec = makeSpec(
@@ -129,7 +129,8 @@ export class Scenario {
     let { record } = await this.#front.admit({ spec, coordinator: null, whenBusy: "reject" });
     for (let attempt = 1; ; attempt++) {
       const dying = this.died === undefined;
-      const error = await this.#attempt(record);
+      // Untracked values die with the process that was given them.
+      const error = await this.#attempt(record, dying ? what.whole : undefined);
       record = (await this.#front.getRun(runId))!;
       if (dying && this.died !== undefined) {
         await this.#watch.quiet(ports.timers);
@@ -142,7 +143,7 @@ export class Scenario {
     }
   }
 
-  async #attempt({ spec, state }: RunRecord): Promise<AgentmaticError | undefined> {
+  async #attempt({ spec, state }: RunRecord, whole: unknown): Promise<AgentmaticError | undefined> {
     const { ports } = this.#options;
     const saver = this.#process;
     const { runId } = spec;
@@ -159,6 +160,7 @@ export class Scenario {
     const lease = leases.hold(claim, claimedMs, stop);
     try {
       const end = await executeRun({
+        whole,
         plan: this.#plan,
         saver,
         documents: saver,

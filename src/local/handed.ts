@@ -1,0 +1,49 @@
+/** What a caller hands in, as the run's record has it: values of untracked channels go beside that, in memory. */
+import { decodeValue, encodeValue } from "../checkpoint/codec.ts";
+import { tracked } from "../engine/untracked.ts";
+import { invalid } from "../errors.ts";
+import type { Plan } from "../graph/plan.ts";
+import { isObject } from "../run/check.ts";
+import type { RunKind } from "../run/record.ts";
+import type { RunRequest } from "../run/runner.ts";
+
+export type Handed = Pick<RunRequest, "kind" | "input" | "whole">;
+
+/**
+ * `value`: an input, a resumption or an edit. Throws `InvalidArgument` for an untracked value unless the run `isHere`, in
+ * this process.
+ */
+export function handed(plan: Plan, kind: RunKind, value: unknown, isHere: boolean): Handed {
+  const root = kind === "update" ? "values" : kind;
+  if (!plan.untracked) return { kind, input: encodeValue(value, root) };
+  const given = new Map<string, object>();
+  const stored = withParts(kind, value, (part, field) => {
+    const left = tracked(plan, part);
+    if (left === part) return part;
+    if (!isHere) {
+      const name = plan.untracked!.find((one) => Object.hasOwn(part as object, one));
+      throw invalid(`${field}.${name}`, "is untracked, and workers get it by the store alone; let a node fetch it");
+    }
+    given.set(field, part as object);
+    return left;
+  });
+  const input = encodeValue(stored, root);
+  if (given.size === 0) return { kind, input };
+  // All else is a copy, as with any input that is stored: what the caller changes later is not the run's.
+  const whole = withParts(kind, decodeValue(input), (part, field) =>
+    given.has(field) ? { ...given.get(field), ...(part as object) } : part,
+  );
+  return { kind, input, whole };
+}
+
+/** With what `change` makes of each part whose keys may be channels. */
+function withParts(kind: RunKind, value: unknown, change: (part: unknown, field: string) => unknown): unknown {
+  if (kind === "input") return change(value, kind);
+  const all = { ...(value as { update?: unknown; values?: unknown; goto?: readonly unknown[] }) };
+  if (all.update) all.update = change(all.update, "input.update");
+  if (all.values) all.values = change(all.values, "values");
+  if (all.goto) {
+    all.goto = all.goto.map((to, at) => (isObject(to) ? { ...to, args: change(to.args, `goto[${at}].args`) } : to));
+  }
+  return all;
+}
