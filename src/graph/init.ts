@@ -142,6 +142,13 @@ function isChannel(value: object): boolean {
 
 /** The fields of an object schema. Throws `InvalidArgument` where they cannot be told apart. */
 function fieldsOf(place: string, schema: StandardSchema): Fields {
+  // Updates are partial, so only an input is ever checked as a whole: elsewhere zod's rules of the object would be dropped.
+  if (place !== "input" && (schema as { readonly def?: { readonly checks?: unknown[] } }).def?.checks?.length) {
+    throw invalid(
+      place,
+      "a refine of the whole object would never be checked; refine its fields, or the `input` schema",
+    );
+  }
   for (const key of ["shape", "entries"] as const) {
     const fields = (schema as { readonly shape?: unknown; readonly entries?: unknown })[key];
     if (typeof fields === "object" && fields !== null && Object.values(fields).every(isStandardSchema)) {

@@ -120,6 +120,14 @@ describe("an input", () => {
     await expect(graph.invoke({ c: 5 } as never)).rejects.toThrow(/input\.c/);
     await expect(graph.invoke({} as never)).rejects.toThrow(/^input\.a: /);
   });
+
+  test.each(["state", "output"])("is all that is checked as a whole: a refined object as %s is refused", (field) => {
+    const plain = z.object({ a: z.number(), b: z.number().refine((b) => b > 0) });
+    expect(() => one({ state: plain, [field]: plain } as never, {})).not.toThrow();
+    expect(() => one({ state: plain, [field]: plain.refine(({ a, b }) => a < b) } as never, {})).toThrow(
+      expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(`^${field}: .*refine`) }),
+    );
+  });
 });
 
 describe("what a node returns", () => {
