@@ -176,7 +176,8 @@ function onlyOne(open: readonly OpenInterrupt[], value: unknown, given: Readonly
   if (given.size > 0) return {};
   if (open.length === 1) return { [open[0]!.id]: value };
   if (open.length === 0) {
-    const text = "resume: no interrupt is open on the thread; from a breakpoint or a failure null goes on";
+    const text =
+      "resume: no interrupt is open on the thread; from a breakpoint, a failure or an edit null goes on, and Command({ update, resume }) edits and answers at once";
     throw new AgentmaticError("FailedPrecondition", text);
   }
   const ids = open.map(({ id }) => id).join(", ");

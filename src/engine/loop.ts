@@ -143,9 +143,9 @@ export class GraphLoop implements Waiting {
   }
 
   /** Writes that were just stored beside the current checkpoint; `commands`: theirs, with what is not stored of them. */
-  add(writes: readonly TaskWrites[], commands = commandsOf(this.#snapshot.checkpointId, writes)): void {
+  add(writes: readonly TaskWrites[], commands?: readonly TaskResult[]): void {
     this.#beside = withWrites(this.#beside, writes);
-    this.#apply(commands);
+    this.#apply(commands ?? commandsOf(this.#snapshot.checkpointId, writes));
   }
 
   /** Tasks of the superstep that is due which have finished before, but for those whose writes are refused. */

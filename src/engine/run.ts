@@ -17,8 +17,9 @@ import { type RunSettings, readSettings } from "../run/settings.ts";
 import { isClosed, traceTold } from "../telemetry/ids.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics.ts";
 import { noSpan, noSpans, type Span, type Spans } from "../telemetry/spans.ts";
-import { answersIn, forkWrites, type Resumption, readResumption, resumeWrites } from "./answers.ts";
-import { fieldsOf } from "./commands.ts";
+import { type Answers, answersIn, forkWrites, readResumption, resumeWrites } from "./answers.ts";
+import { fieldsOf, withWrites } from "./commands.ts";
+import { carried } from "./edited.ts";
 import { type Journal, openJournal } from "./journal.ts";
 import type { HeldLease } from "./lease.ts";
 import { timeLimit } from "./limit.ts";
@@ -263,12 +264,14 @@ class Attempt {
         return await this.#loop.begin(await callerInput(plan, fieldsOf(update, goto), runId), false);
       throw new AgentmaticError("FailedPrecondition", "input: the thread has no checkpoint to go on from");
     }
+    const { answers, writes: asked } = await carried(stored, resumption.answers, this.#scope.journal);
+    const waiting = asked.length > 0 ? { ...stored, writes: asked } : stored;
     if (rolledBack || (fromCheckpointId !== undefined && fromCheckpointId !== claim.head.checkpointId)) {
       if (commanded)
         throw new AgentmaticError("Unsupported", "input.update: cannot stand beside a fork; use updateState");
-      return await this.#fork(stored, resumption);
+      return await this.#fork(waiting, answers);
     }
-    const writes = resumeWrites(stored, resumption.answers, runId);
+    const writes = [...withWrites(asked, resumeWrites(waiting, answers, runId))];
     const { snapshot } = this.#loop;
     const given = commanded ? await callerWrites(plan, stored, snapshot, fieldsOf(update, goto), runId) : undefined;
     if (given) writes.push(...given.writes);
@@ -283,7 +286,7 @@ class Attempt {
    * A checkpoint of the run's own before its first superstep: its tasks then have ids, keys, writes and answers of their
    * own, and those of the branch that it leaves stay as they are.
    */
-  async #fork(stored: StoredCheckpoint, { answers }: Resumption): Promise<undefined> {
+  async #fork(stored: StoredCheckpoint, answers: Answers): Promise<undefined> {
     const { runId } = this.#scope;
     const { snapshot: from } = this.#loop;
     const snapshot: Snapshot = { ...from, checkpointId: checkpointIdOf(runId, from.step) };
