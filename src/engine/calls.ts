@@ -1,15 +1,14 @@
 /** Durable calls inside a task: `ctx.task`. Each one's result is stored, and not computed again when the task is. */
-import { decodeValue, encodeValue } from "../checkpoint/codec.ts";
+import { decodeValue, encodeValue, jsonOf } from "../checkpoint/codec.ts";
 import type { TaskWrites } from "../checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../errors.ts";
 import type { CallOptions } from "../graph/call.ts";
 import { asyncContext, isGraphInterrupt } from "../graph/context.ts";
+import { hash } from "../graph/version.ts";
 import type { TraceContext } from "../run/record.ts";
-import { type CallFailure, decodeFailure, encodeFailure, noteFailure, takeBackFailures } from "./caught.ts";
+import { Fallible, failuresOf, save, storing, takeBackFailures } from "./caught.ts";
 import { type ContextTask, type DurableCalls, TaskContext } from "./context.ts";
-import { undoneWrite } from "./done.ts";
 import type { Tries } from "./failures.ts";
-import { Outside } from "./outside.ts";
 import { underPolicies } from "./policies.ts";
 import { eventOf, followed } from "./report.ts";
 import type { Place, RunScope } from "./scope.ts";
@@ -31,14 +30,14 @@ const callsMax = 10_000;
 interface StoredCall {
   readonly name: string;
   readonly result: unknown;
+  /** Where it followed failures that were caught: how many, and a hash of its arguments. */
+  readonly after?: readonly [failures: number, args: string];
 }
 
 /** What the calls of a superstep have come to: in earlier attempts and runs, and in this one's earlier tries. */
 export class CallResults {
   readonly #stored: ReadonlyMap<string, TaskWrites>;
   #made: Map<string, () => StoredCall> | undefined;
-  /** Undefined for a failure that was taken back. */
-  #failed: Map<string, CallFailure | undefined> | undefined;
 
   constructor(stored: ReadonlyMap<string, TaskWrites>) {
     this.#stored = stored;
@@ -55,26 +54,12 @@ export class CallResults {
     this.#made ??= new Map();
     this.#made.set(id, read);
   }
-
-  findFailure(id: string): CallFailure | undefined {
-    if (this.#failed?.has(id)) return this.#failed.get(id);
-    const stored = this.#stored.get(id + failedMark);
-    return stored && decodeFailure(stored.data);
-  }
-
-  keepFailure(id: string, failure: CallFailure | undefined): void {
-    this.#failed ??= new Map();
-    this.#failed.set(id, failure);
-  }
 }
-
-/** Behind a call's id: a version that knows no stored failures must not take one for a result. */
-const failedMark = "~failed";
 
 /** Those of tasks in one place. */
 export function durableCalls(options: Pick<CallsOptions, "scope" | "place" | "results" | "tries">): DurableCalls {
   return {
-    failures: (id) => options.tries.of(id),
+    tries: options.tries,
     countFailure: (task) => countFailure(options, task),
     isOver: () => false,
     call: ({ task, trace }, context, index, given, args, work) =>
@@ -92,23 +77,14 @@ export async function countFailure(
   if (scope.journal.keeps && count.length > 0) await save(scope, count);
 }
 
-async function save({ journal, stop }: RunScope, writes: readonly TaskWrites[]): Promise<void> {
-  try {
-    await journal.save(writes);
-  } catch (thrown) {
-    // The store's word ends the attempt, whatever the caller would make of it.
-    if (thrown instanceof Outside) stop.root.stop(thrown);
-    throw thrown;
-  }
-}
-
 class Call {
   readonly #options: CallsOptions;
   readonly #given: CallOptions;
   readonly #args: readonly unknown[];
   readonly #around: TaskContext;
   readonly #index: number;
-  readonly #id: string;
+  readonly #after: StoredCall["after"];
+  #id: string;
   readonly #told: boolean;
 
   constructor(options: CallsOptions, around: TaskContext, index: number, given: CallOptions, args: readonly unknown[]) {
@@ -119,18 +95,23 @@ class Call {
     this.#args = args;
     this.#id = `${around.taskId}/${index}`;
     this.#told = followed(options.scope, options.place);
+    const failures = failuresOf(around);
+    this.#after = failures > 0 ? [failures, hashOf(args)] : undefined;
   }
 
   async run(work: () => unknown): Promise<unknown> {
-    const { scope, results } = this.#options;
+    const { scope, tries } = this.#options;
     const { name } = this.#given;
     if (this.#index >= callsMax) {
       throw new AgentmaticError("ResourceExhausted", `task "${name}": over ${callsMax} calls`);
     }
-    const before = results.find(this.#id);
+    const before = this.#find();
+    const fallible = new Fallible({ scope, tries, catcher: this.#around, place: this.#place(), name });
+    // Before a result: that may have come later, from a try that a timeout had left to itself.
+    const failure = fallible.before();
+    if (failure) throw fromCall((await failure).thrown, name);
     if (before) return this.#again(before);
-    const failure = results.findFailure(this.#id);
-    if (failure) return await this.#failAgain(failure);
+    if (fallible.ready) await fallible.ready;
     const flow = scope.flow();
     if (flow) await this.#waitFor(flow);
     const check = scope.check();
@@ -145,10 +126,21 @@ class Call {
       const asked = isGraphInterrupt(thrown) ? thrown.interrupts.map(({ id, value }) => ({ id, value })) : undefined;
       const error = asked ? null : errorValue(AgentmaticError.from(thrown));
       this.#tell({ result: {}, interrupts: asked ?? [], error });
-      if (!passes(thrown) && !scope.stop.stopped && !this.#around.isAbandoned) {
-        await Promise.all([this.#countFailure(), this.#keepFailure(thrown)]);
-      }
+      if (!passes(thrown) && !scope.stop.stopped && !this.#around.isAbandoned) await this.#noteFailure();
+      if (!passes(thrown)) fallible.failed(thrown);
       throw asked ? thrown : fromCall(thrown, name);
+    }
+  }
+
+  /**
+   * What is stored at its place. Where that had cleaned up after a failure which has not come again, and is another call, this
+   * one has a place beside it, with an idempotency key of its own.
+   */
+  #find(): StoredCall | undefined {
+    for (; ; this.#id += "+") {
+      const stored = this.#options.results.find(this.#id);
+      if (!stored?.after || stored.after[0] === this.#after?.[0]) return stored;
+      if (stored.name === this.#given.name && stored.after[1] === hashOf(this.#args)) return stored;
     }
   }
 
@@ -159,32 +151,6 @@ class Call {
     this.#around.excuse(flow);
     await stop.race(waiting, flow).finally(() => stop.leave(waiting));
     if (this.#around.isAbandoned) throw tryIsOver();
-  }
-
-  async #keepFailure(thrown: unknown): Promise<void> {
-    const { scope, results } = this.#options;
-    const { promise: kept, resolve } = Promise.withResolvers<void>();
-    // What fails because its caller's time is over says nothing of the call.
-    if (this.#around.signal.aborted) return;
-    if (!noteFailure(this.#around, thrown, () => kept.then(() => this.#takeBack()))) return;
-    const failure = { name: this.#given.name, thrown };
-    results.keepFailure(this.#id, failure);
-    if (!scope.journal.keeps) return resolve();
-    await save(scope, [{ ...this.#place(failedMark), kind: "done", data: encodeFailure(failure) }]).finally(resolve);
-  }
-
-  async #takeBack(): Promise<void> {
-    const { scope, results } = this.#options;
-    results.keepFailure(this.#id, undefined);
-    if (scope.journal.keeps && !scope.stop.stopped) await save(scope, [undoneWrite(this.#place(failedMark))]);
-  }
-
-  async #failAgain({ name, thrown }: CallFailure): Promise<never> {
-    this.#checkName(name);
-    // Calls that are begun side by side with this one do not follow its failure.
-    await undefined;
-    noteFailure(this.#around, thrown, () => this.#takeBack());
-    throw fromCall(thrown, name);
   }
 
   async #perform(work: () => unknown): Promise<unknown> {
@@ -206,7 +172,7 @@ class Call {
       async (attempt, timed) => {
         if (tried) {
           await tried.abandon();
-          await this.#countFailure();
+          await this.#noteFailure();
         }
         const context = this.#context(attempt);
         tried = context;
@@ -215,7 +181,7 @@ class Call {
         try {
           return await (async ? async.run(context, work) : work());
         } catch (thrown) {
-          if (!passes(thrown)) await takeBackFailures(context, thrown);
+          await (passes(thrown) ? storing(context) : takeBackFailures(context, thrown));
           throw thrown;
         }
       },
@@ -224,7 +190,7 @@ class Call {
     // One that a timeout had left to itself, and another try has made again: whoever comes first counts.
     const first = results.find(this.#id);
     if (first) return first.result;
-    const call: StoredCall = { name, result };
+    const call: StoredCall = this.#after ? { name, result, after: this.#after } : { name, result };
     if (scope.journal.keeps) await this.#save(call);
     else results.keep(this.#id, () => call);
     this.#tellUpdate(result, false);
@@ -238,14 +204,14 @@ class Call {
     await save(this.#options.scope, [{ ...this.#place(), kind: "done", data }]);
   }
 
-  #countFailure(): Promise<void> {
+  #noteFailure(): Promise<void> {
     return countFailure(this.#options, { id: this.#id, path: this.#place().path });
   }
 
-  #place(mark = ""): Omit<TaskWrites, "kind" | "data"> {
+  #place(): Omit<TaskWrites, "kind" | "data"> {
     const { place, task } = this.#options;
     const path = `${task.path}/${String(this.#index).padStart(5, "0")}`;
-    return { ns: place.ns, checkpointId: place.checkpointId, taskId: this.#id + mark, path };
+    return { ns: place.ns, checkpointId: place.checkpointId, taskId: this.#id, path };
   }
 
   #context(retryAttempt: number): TaskContext {
@@ -273,18 +239,15 @@ class Call {
     return context;
   }
 
-  #again({ name, result }: StoredCall): unknown {
-    this.#checkName(name);
+  /** Calls are told apart by their order: another name at this place means that the task did not go the way it went. */
+  #again({ name: storedName, result }: StoredCall): unknown {
+    const { name } = this.#given;
+    if (storedName !== name) {
+      const text = `its call "${name}" was "${storedName}" when it ran before; calls must come in the same order each time`;
+      throw new AgentmaticError("FailedPrecondition", text);
+    }
     this.#tellUpdate(result, true);
     return result;
-  }
-
-  /** Calls are told apart by their order: another name at this place means that the task did not go the way it went. */
-  #checkName(storedName: string): void {
-    const { name } = this.#given;
-    if (storedName === name) return;
-    const text = `its call "${name}" was "${storedName}" when it ran before; calls must come in the same order each time`;
-    throw new AgentmaticError("FailedPrecondition", text);
   }
 
   #tell(what: object): void {
@@ -300,6 +263,15 @@ class Call {
     if (!this.#told || !scope.wants("updates")) return;
     const data = cached ? { result, cached } : { result };
     scope.emit(eventOf(scope, place.ns, "updates", { node: this.#given.name, taskId: this.#id, data }));
+  }
+}
+
+/** The same for all that cannot be stored. */
+function hashOf(args: readonly unknown[]): string {
+  try {
+    return hash(jsonOf(args, "args"));
+  } catch {
+    return "";
   }
 }
 

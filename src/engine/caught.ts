@@ -1,47 +1,60 @@
 /**
- * Durable calls that failed. Whoever caught that and went on has to go the same way when it runs again, or its later calls would
- * be given each other's results: so a failure is stored like a result, and is taken back where it has ended its caller's try
- * (docs/decisions/0006).
+ * Durable calls and called graphs that failed. Whoever caught that and went on has to go the same way when it runs again, or what
+ * it began later would be given each other's results and answers. So a failure is stored once something follows it, and is taken
+ * back where it ends its catcher's try after all (docs/decisions/0006).
  */
-import { decodeValue, encodeValue } from "../checkpoint/codec.ts";
-import { AgentmaticError, type ErrorValue, errorValue, fromErrorValue } from "../errors.ts";
+import type { TaskWrites } from "../checkpoint/saver.ts";
 import { property } from "../policy/thrown.ts";
+import type { CallFailure, Tries } from "./failures.ts";
+import { Outside } from "./outside.ts";
+import type { RunScope } from "./scope.ts";
 
 /** One try of a node, of a call or of a tool. */
 export interface Catcher {
-  /** Calls, graphs and questions that it has begun. */
-  readonly begun: number;
+  readonly signal: AbortSignal;
+  readonly isAbandoned: boolean;
 }
 
 interface Failure {
   readonly thrown: unknown;
-  /** Of its catcher, by then. */
-  readonly begun: number;
-  /** Lets the call be made again. */
-  readonly takeBack: () => Promise<void>;
+  /** With false it is taken back. */
+  readonly store: (stands: boolean) => Promise<void>;
+  stored: Promise<void> | undefined;
+  isFollowed: boolean;
 }
 
-/** Null once a try has failed. */
+/** In their order; null once the try has failed. */
 const failures: WeakMap<Catcher, Failure[] | null> = new WeakMap();
 
-/** False where the try has failed already, so that nobody is left to catch it. */
-export function noteFailure(catcher: Catcher, thrown: unknown, takeBack: Failure["takeBack"]): boolean {
-  const known = failures.get(catcher);
-  if (known === null) return false;
-  const failure = { thrown, begun: catcher.begun, takeBack };
-  if (known) known.push(failure);
-  else failures.set(catcher, [failure]);
-  return true;
+export function failuresOf(catcher: Catcher): number {
+  return failures.get(catcher)?.length ?? 0;
 }
 
-/** The try has failed by `thrown`. The next one makes the calls again that it tells of, and those that nothing has followed. */
+/** It begins a call, a graph or a question: that waits until the failures before it are stored. */
+export function goOn(catcher: Catcher): Promise<unknown> | undefined {
+  const known = failures.get(catcher);
+  for (let at = (known?.length ?? 0) - 1; at >= 0 && !known![at]!.isFollowed; at--) {
+    const failure = known![at]!;
+    failure.isFollowed = true;
+    failure.stored ??= failure.store(true);
+  }
+  return storing(catcher);
+}
+
+/** Until what was followed is stored. */
+export function storing(catcher: Catcher): Promise<unknown> | undefined {
+  const known = failures.get(catcher);
+  return known ? Promise.all(known.map(({ stored }) => stored)) : undefined;
+}
+
+/** The try has failed by `thrown`. The next one does again what that tells of, and what nothing has followed. */
 export async function takeBackFailures(catcher: Catcher, thrown: unknown): Promise<void> {
   const known = failures.get(catcher);
   failures.set(catcher, null);
   if (!known) return;
   const causes = causesOf(thrown);
-  const open = known.filter((failure) => failure.begun === catcher.begun || causes.has(failure.thrown));
-  await Promise.all(open.map(({ takeBack }) => takeBack()));
+  const stands = (failure: Failure) => failure.isFollowed && !causes.has(failure.thrown);
+  await Promise.all(known.map((one) => (stands(one) ? one.stored : one.stored?.then(() => one.store(false)))));
 }
 
 /** Twice the calls that a task may make. */
@@ -58,27 +71,66 @@ function causesOf(thrown: unknown): ReadonlySet<unknown> {
   return causes;
 }
 
-export interface CallFailure {
+export interface FallibleOptions {
+  readonly scope: RunScope;
+  readonly tries: Tries;
+  readonly catcher: Catcher;
+  readonly place: Omit<TaskWrites, "kind" | "data">;
   readonly name: string;
-  readonly thrown: unknown;
 }
 
-type Stored = CallFailure | { readonly name: string; readonly own: ErrorValue };
+/** A call or a graph that its catcher begins. */
+export class Fallible {
+  readonly #options: FallibleOptions;
+  /** To be awaited before it does anything. */
+  readonly ready: Promise<unknown> | undefined;
 
-/** Never throws. Of an error only the plain fields are kept: in the others clients have sockets, and requests with their keys. */
-export function encodeFailure({ name, thrown }: CallFailure): Uint8Array {
-  try {
-    if (AgentmaticError.is(thrown)) return encodeValue({ name, own: errorValue(thrown) });
-    if (!(thrown instanceof Error)) return encodeValue({ name, thrown });
-    const plain = Object.entries(thrown).filter(([, value]) => Object(value) !== value);
-    const error = Object.assign(new Error(thrown.message), { name: thrown.name }, Object.fromEntries(plain));
-    return encodeValue({ name, thrown: error });
-  } catch {
-    return encodeValue({ name, thrown: new Error(`what task "${name}" threw could not be stored`) });
+  constructor(options: FallibleOptions) {
+    this.#options = options;
+    this.ready = goOn(options.catcher);
+    // Who finds a result does not wait; a store that fails ends the attempt by itself.
+    this.ready?.catch(() => undefined);
+  }
+
+  /** What it threw when its catcher ran before, and is to throw again; undefined where it is to run. */
+  before(): Promise<CallFailure> | undefined {
+    const { tries, place, name } = this.#options;
+    const failure = tries.caught(place.taskId);
+    if (failure?.name !== name) return undefined;
+    // A moment later: what is begun side by side with it does not follow its failure.
+    const stored = Promise.resolve();
+    return stored.then(() => {
+      this.#note(failure.thrown, stored);
+      return failure;
+    });
+  }
+
+  /** What fails because its catcher is over says nothing of itself. */
+  failed(thrown: unknown): void {
+    const { catcher, scope } = this.#options;
+    if (!scope.stop.stopped && !catcher.isAbandoned && !catcher.signal.aborted) this.#note(thrown, undefined);
+  }
+
+  #note(thrown: unknown, stored: Failure["stored"]): void {
+    const { scope, tries, catcher, place, name } = this.#options;
+    const store = async (stands: boolean) => {
+      const write = tries.keepCaught(place, stands ? { name, thrown } : undefined);
+      if (scope.journal.keeps && !scope.stop.root.stopped) await save(scope, [write]);
+    };
+    const known = failures.get(catcher);
+    const failure = { thrown, store, stored, isFollowed: false };
+    if (known === undefined) failures.set(catcher, [failure]);
+    else known?.push(failure);
   }
 }
 
-export function decodeFailure(data: Uint8Array): CallFailure {
-  const stored = decodeValue(data) as Stored;
-  return "own" in stored ? { name: stored.name, thrown: fromErrorValue(stored.own) } : stored;
+/** Of a task that is under way. */
+export async function save({ journal, stop }: RunScope, writes: readonly TaskWrites[]): Promise<void> {
+  try {
+    await journal.save(writes);
+  } catch (thrown) {
+    // The store's word ends the attempt, whatever the caller would make of it.
+    if (thrown instanceof Outside) stop.root.stop(thrown);
+    throw thrown;
+  }
 }

@@ -6,7 +6,8 @@ import type { Plan } from "../graph/plan.ts";
 import type { TimeoutScope } from "../policy/timeout.ts";
 import { checkCall } from "../residency/calls.ts";
 import type { TraceContext } from "../run/record.ts";
-import { takeBackFailures } from "./caught.ts";
+import { Fallible, goOn, takeBackFailures } from "./caught.ts";
+import type { Tries } from "./failures.ts";
 import type { Host } from "./host.ts";
 import { nestApart } from "./own.ts";
 import { answerTo } from "./question.ts";
@@ -31,9 +32,8 @@ export interface DurableCalls {
     args: readonly unknown[],
     work: () => unknown,
   ): Promise<unknown>;
-  /** Tries of a task, or of a call in it, that have failed: asked before a graph runs there. */
-  failures(id: string): number;
-  /** Counts one more of them, for later processes as well. */
+  readonly tries: Tries;
+  /** Counts a try of a task, or of a call in it, that has failed, for later processes as well. */
   countFailure(task: ContextTask): Promise<void>;
   /** True once the task has come to its end. */
   isOver(task: ContextTask): boolean;
@@ -84,10 +84,6 @@ export class TaskContext implements NodeContext {
   /** Questions that were answered, here and inside. */
   get answered(): number {
     return this.#answered;
-  }
-  /** As of `Catcher`. */
-  get begun(): number {
-    return this.#calls + this.#nested + this.#asked;
   }
   /** Calls and graphs that were started inside this task. */
   get children(): readonly Promise<unknown>[] | undefined {
@@ -186,6 +182,8 @@ export class TaskContext implements NodeContext {
 
   get interrupt(): NodeContext["interrupt"] {
     return (value, options) => {
+      const kept = goOn(this);
+      if (kept) this.#child(kept);
       const asker = { firstId: this.#firstId, taskId: this.taskId, node: this.node, index: this.#asked++ };
       return answerTo(asker, value, options, this.#fields.scope.answers, () => this.#hear());
     };
@@ -252,7 +250,7 @@ export class TaskContext implements NodeContext {
     this.#abandoned = true;
     this.#inner?.stop(tryIsOver());
     if (this.#graphs) await Promise.allSettled(this.#graphs);
-    if (this.#calls > 0) await takeBackFailures(this, thrown);
+    if (this.#children) await takeBackFailures(this, thrown);
   }
 
   /** The same, and another try follows: graphs that had finished are asked again there. */
@@ -286,12 +284,12 @@ export class TaskContext implements NodeContext {
   /** How often the task has failed, with the durable calls that this place stands in. */
   get #failures(): number {
     const { calls, within } = this.#fields;
-    return calls.failures(this.taskId) + (within ? within.context.#failures : 0);
+    return calls.tries.of(this.taskId) + (within ? within.context.#failures : 0);
   }
 
   /** The place of a subgraph that stands for the whole node. */
   nested(plan: Plan, state: Nestable["subgraphState"], input: unknown, settings?: Nestable["own"]): Promise<unknown> {
-    const { scope, place, task, trace, retryAttempt, within } = this.#fields;
+    const { scope, place, task, trace, retryAttempt, within, calls } = this.#fields;
     const position = this.positionOf(this.#nested++);
     const node = within?.node ?? this.node;
     // What nobody keeps has no line over all calls: two of them there would be taken for one.
@@ -308,7 +306,9 @@ export class TaskContext implements NodeContext {
     const tried = place.known?.tried ? `${place.known.tried}.${this.#failures}` : this.#failures;
     const line = lineOf(place.checkpointId) || scope.runId;
     const where = { plan, state, input, ...names, caller: this.#firstId, line, tried, fresh, trace };
-    const call = { scope: own, ...where };
+    const at = { ns: place.ns, checkpointId: place.checkpointId, taskId: `${task.id}/g${position}`, path: task.path };
+    const fallible = new Fallible({ scope, tries: calls.tries, catcher: this, place: at, name: plan.name });
+    const call = { scope: own, ...where, fallible };
     const work = settings ? nestApart(call, settings) : scope.nest(call);
     const leave = () => this.leave();
     work.then(leave, leave);

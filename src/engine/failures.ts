@@ -1,7 +1,7 @@
 /** What is stored of tasks that failed. */
 import { decodeValue, encodeValue } from "../checkpoint/codec.ts";
 import type { TaskWrites } from "../checkpoint/saver.ts";
-import type { ErrorValue } from "../errors.ts";
+import { AgentmaticError, type ErrorValue, errorValue, fromErrorValue } from "../errors.ts";
 
 /** `attempts`: 0 where it is there to be seen only, and the node runs again. */
 export interface StoredFailure {
@@ -30,11 +30,25 @@ export function finalFailure(beside: readonly TaskWrites[], taskId: string): Sto
 /** Behind the id of a task or a durable call: its count is stored beside what the failure left. */
 const mark = "~tries";
 
-/** How often tasks have failed that run graphs: what had finished in a try that failed runs anew in the next one. */
+/** The same for a failure that was caught. */
+const caughtMark = "~caught";
+
+/** Of a durable call, or of a graph that was called. */
+export interface CallFailure {
+  readonly name: string;
+  readonly thrown: unknown;
+}
+
+/**
+ * What has failed inside the tasks of a superstep. How often, for those that run graphs: what had finished in a try that failed
+ * runs anew in the next one. And by what, where that was caught.
+ */
 export class Tries {
   readonly #beside: readonly TaskWrites[];
   /** Of all that have run a graph. */
   readonly #counts: Map<string, number> = new Map();
+  /** As they were thrown, or as they are stored; undefined for one that was taken back. */
+  #caught: Map<string, CallFailure | Uint8Array | undefined> | undefined;
 
   /** `beside`: what earlier attempts or runs stored beside the superstep's checkpoint. */
   constructor(beside: readonly TaskWrites[]) {
@@ -61,6 +75,26 @@ export class Tries {
     return [place.taskId, handlerOf(place.taskId)].flatMap((taskId) => this.failed({ ...place, taskId }));
   }
 
+  caught(taskId: string): CallFailure | undefined {
+    if (!this.#caught && this.#beside.length === 0) return undefined;
+    const found = this.#allCaught().get(taskId + caughtMark);
+    return found instanceof Uint8Array ? decodeFailure(found) : found;
+  }
+
+  /** Undefined takes it back. The write that tells later processes. */
+  keepCaught(where: Where, failure: CallFailure | undefined): TaskWrites {
+    const taskId = where.taskId + caughtMark;
+    this.#allCaught().set(taskId, failure);
+    return { ...where, taskId, kind: "error", data: failure ? encodeFailure(failure) : encodeValue(undefined) };
+  }
+
+  #allCaught(): Map<string, CallFailure | Uint8Array | undefined> {
+    this.#caught ??= new Map(
+      this.#beside.filter(({ taskId }) => taskId.endsWith(caughtMark)).map(({ taskId, data }) => [taskId, data]),
+    );
+    return this.#caught;
+  }
+
   #stored(taskId: string): number {
     const errors = this.#beside.filter(({ kind }) => kind === "error");
     const own = errors.find((write) => write.taskId === taskId + mark);
@@ -68,4 +102,22 @@ export class Tries {
     // The first format had the failure alone.
     return errors.some((write) => write.taskId === taskId) ? 1 : 0;
   }
+}
+
+/** Never throws. Of an error only the plain fields are kept: in the others clients have sockets, and requests with their keys. */
+function encodeFailure({ name, thrown }: CallFailure): Uint8Array {
+  try {
+    if (AgentmaticError.is(thrown)) return encodeValue({ name, own: errorValue(thrown) });
+    if (!(thrown instanceof Error)) return encodeValue({ name, thrown });
+    const plain = Object.entries(thrown).filter(([, value]) => Object(value) !== value);
+    const error = Object.assign(new Error(thrown.message), { name: thrown.name }, Object.fromEntries(plain));
+    return encodeValue({ name, thrown: error });
+  } catch {
+    return encodeValue({ name, thrown: new Error(`what "${name}" threw could not be stored`) });
+  }
+}
+
+function decodeFailure(data: Uint8Array): CallFailure | undefined {
+  const stored = decodeValue(data) as (CallFailure & { readonly own?: ErrorValue }) | undefined;
+  return stored?.own ? { name: stored.name, thrown: fromErrorValue(stored.own) } : stored;
 }

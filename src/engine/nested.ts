@@ -9,7 +9,7 @@ import { GraphLoop, type Rest } from "./loop.ts";
 import { Outside } from "./outside.ts";
 import type { NestedCall, RunScope } from "./scope.ts";
 import { shownOf } from "./snapshot.ts";
-import { fromGraph, ParentCommand } from "./task.ts";
+import { fromGraph, ParentCommand, passes } from "./task.ts";
 import { dropUnstored, keepUnstored, withUnstored } from "./unstored.ts";
 
 /** Graphs inside graphs; deeper than this is a recursion without an end. */
@@ -51,12 +51,18 @@ function hold({ scope, plan, ns }: NestedCall): () => void {
  * that try failed. Rejects with `GraphInterrupt` where it waits.
  */
 export async function runNested(call: NestedCall): Promise<unknown> {
-  if (call.state !== "thread" || !call.scope.journal.keeps) return await runCall(call);
-  const release = hold(call);
+  const { fallible, state, scope } = call;
+  const failure = fallible.before();
+  if (failure) throw fromGraph((await failure).thrown);
+  const release = state === "thread" && scope.journal.keeps ? hold(call) : undefined;
   try {
+    if (fallible.ready) await fallible.ready;
     return await runCall(call);
+  } catch (thrown) {
+    if (!passes(thrown)) fallible.failed(thrown);
+    throw thrown;
   } finally {
-    release();
+    release?.();
   }
 }
 

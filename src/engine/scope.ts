@@ -99,6 +99,12 @@ export interface NestedCall {
   /** True where nothing can have been stored of this call before. */
   readonly fresh: boolean;
   readonly trace: TraceContext | undefined;
+  /** As of `Fallible`. */
+  readonly fallible: {
+    readonly ready: Promise<unknown> | undefined;
+    before(): Promise<{ readonly thrown: unknown }> | undefined;
+    failed(thrown: unknown): void;
+  };
 }
 
 /**

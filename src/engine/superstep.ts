@@ -120,15 +120,14 @@ export class Superstep implements DurableCalls {
   /** As of `DurableCalls`. */
   call(...[from, context, index, options, args, work]: Parameters<DurableCalls["call"]>): Promise<unknown> {
     const { scope, place } = this.#options;
-    this.#tries ??= new Tries(this.#options.beside);
-    this.#calls ??= durableCalls({ scope, place, results: new CallResults(this.#done), tries: this.#tries });
+    this.#calls ??= durableCalls({ scope, place, results: new CallResults(this.#done), tries: this.tries });
     return this.#calls.call(from, context, index, options, args, work);
   }
 
   /** As of `DurableCalls`. */
-  failures(id: string): number {
+  get tries(): Tries {
     this.#tries ??= new Tries(this.#options.beside);
-    return this.#tries.of(id);
+    return this.#tries;
   }
 
   /** As of `DurableCalls`. */

@@ -8,6 +8,7 @@ import { END, type Plan } from "../graph/plan.ts";
 import { isObject } from "../run/check.ts";
 import { commandsOf, commandWrite, fieldsOf } from "./commands.ts";
 import { TaskContext } from "./context.ts";
+import { Tries } from "./failures.ts";
 import { checkedChannels, identified } from "./intake.ts";
 import { GraphLoop, type Rest } from "./loop.ts";
 import { isOf, planAt, type RunScope } from "./scope.ts";
@@ -105,7 +106,7 @@ export async function applyEdit(
   const place = { plan, ns: "", checkpointId: from.checkpointId, step, fresh: false };
   const calls = {
     call: () => Promise.reject(new AgentmaticError("Unsupported", "a conditional edge makes no durable calls")),
-    failures: () => 0,
+    tries: new Tries([]),
     countFailure: () => Promise.resolve(),
     isOver: () => false,
   };

@@ -53,8 +53,8 @@ function canonical(values: Iterable<unknown>): readonly string[] {
   return [...new Set(Array.from(values, (value) => JSON.stringify(value)))].sort();
 }
 
-/** FNV-1a with two 32-bit lanes: tells graph versions apart, guards nothing. */
-function hash(text: string): string {
+/** FNV-1a with two 32-bit lanes: tells texts apart, guards nothing. */
+export function hash(text: string): string {
   let a = 0x811c9dc5;
   let b = 0x01000193;
   for (let i = 0; i < text.length; i++) {

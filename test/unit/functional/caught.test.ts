@@ -43,7 +43,61 @@ describe.each(["sync", "async", "exit"] as const)("%s", (durability) => {
   });
 });
 
+test("a graph that failed does so again, and an answer reaches the question that it was given to", async () => {
+  const { asked, ask } = flaky("a");
+  const inner = entrypoint("inner", (prompt: string, ctx) => ask(ctx, prompt));
+  const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
+    const code = await ctx.invoke(inner, "a").then(
+      () => undefined,
+      (error: AgentmaticError) => error.code,
+    );
+    return code ? { code, giveUp: ctx.interrupt("give up?") } : { pay: ctx.interrupt("pay?") };
+  });
+  await graph.invoke(1, thread);
+  expect(await graph.invoke(new Command({ resume: "yes" }), thread)).toEqual({ code: "NodeFailed", giveUp: "yes" });
+  expect(asked).toEqual(["a"]);
+});
+
+test("a failure beside a question, which nobody has caught, is not kept", async () => {
+  const { ask } = flaky("a");
+  const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, (_: number, ctx) =>
+    Promise.all([ctx.task("question", () => ctx.interrupt("well?")), ask(ctx, "a")]),
+  );
+  await graph.invoke(1, thread);
+  expect(await graph.invoke(new Command({ resume: "yes" }), thread)).toEqual(["yes", "A"]);
+});
+
+test("a failure counts before what an earlier try's call has come to later", async () => {
+  const ports = virtualPorts();
+  const late = Promise.withResolvers<boolean>();
+  const options = { name: "g", checkpointer: new MemorySaver(), ports, retryPolicy, timeout: 100 };
+  let calls = 0;
+  const graph = entrypoint(options, async (_: number, ctx) => {
+    const paid = await ctx.task("pay", () => (calls++ === 0 ? late.promise : Promise.reject(1))).catch(() => false);
+    late.resolve(true);
+    await new Promise<void>((resolve) => ports.timers.after(10, resolve));
+    return [paid, paid || ctx.interrupt("give up?")];
+  });
+  await ports.settle(graph.invoke(1, thread));
+  expect(await ports.settle(graph.invoke(new Command({ resume: "yes" }), thread))).toEqual([false, "yes"]);
+});
+
 describe.each(ways)("a retry $way", ({ kept }) => {
+  test.each(["report", "mail"])("does not take the %s that cleaned up for the call that follows now", async (name) => {
+    const { ask } = flaky("a");
+    const sent: string[] = [];
+    const graph = entrypoint({ name: "g", retryPolicy, ...kept() }, async (_: number, ctx) => {
+      const send = (text: string) => sent.push(text);
+      await ask(ctx, "a").catch(async (error: unknown) => {
+        await ctx.task(name, send, "sorry");
+        throw error;
+      });
+      await ctx.task("mail", send, "receipt");
+    });
+    await graph.invoke(1, thread);
+    expect(sent).toEqual(["sorry", "receipt"]);
+  });
+
   test.each([
     { how: "as it is", wrap: (error: unknown) => error },
     { how: "as a cause", wrap: (cause: unknown) => new Error("gave up", { cause }) },
@@ -102,4 +156,17 @@ test("killed at every write, no call is given another one's result", async () =>
   };
   const { values } = await checkCrashes({ graph, input: 1, ports: () => virtualPorts(), reset });
   expect(values).toEqual(["A", "B", "C"]);
+});
+
+test("killed at every write, a failure that nobody caught is retried by its class", async () => {
+  class Busy extends Error {}
+  let calls = 0;
+  const retryOn = (error: unknown) => error instanceof Busy;
+  const graph = entrypoint({ name: "g", retryPolicy: { ...retryPolicy, retryOn } }, (_: number, ctx) =>
+    ctx.task("call", () => (calls++ === 0 ? Promise.reject(new Busy()) : "done")),
+  );
+  const reset = () => {
+    calls = 0;
+  };
+  expect((await checkCrashes({ graph, input: 1, ports: () => virtualPorts(), reset })).values).toBe("done");
 });
