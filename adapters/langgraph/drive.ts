@@ -1,11 +1,14 @@
 /** Drives a compiled LangGraph.js graph on a worker: from where its own last checkpoint is, to its end or until it asks. */
 import type { RunnableConfig } from "@langchain/core/runnables";
 import type { Pregel, RunControl } from "@langchain/langgraph";
+import { type CheckpointTuple, INTERRUPT } from "@langchain/langgraph-checkpoint";
 import { type Host, hostOf } from "../../src/engine/host.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { NodeContext } from "../../src/graph/context.ts";
+import { AttemptSaver, isOfDrive } from "./attempt.ts";
+import { stopsAfter } from "./breakpoints.ts";
 import { AgentmaticSaver } from "./checkpointer.ts";
-import { prefixed, storedThread } from "./names.ts";
+import { storedThread } from "./names.ts";
 import { plainOf, type Wire, wired, wireOf } from "./wire.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: a graph's nodes, state and context are its own affair
@@ -23,7 +26,8 @@ export type Feed =
   | ({ readonly kind: "command" } & Turn)
   /** With what callers gave beside their answers. */
   | { readonly kind: "resume"; readonly turns?: readonly Turn[] }
-  | { readonly kind: "go" };
+  /** `drained`: the drive that this one is the rest of. */
+  | { readonly kind: "go"; readonly drained?: { readonly label: string; readonly feed: Feed } };
 
 /** Answers may come one by one: the graph goes on once it has them all. */
 export function nextFeed(before: Feed, next: Feed): Feed {
@@ -50,7 +54,7 @@ export type Driven =
   | { readonly end: "done"; readonly output: Wire }
   | { readonly end: "asked"; readonly output: Wire; readonly questions: readonly Question[] }
   | { readonly end: "paused"; readonly output: Wire }
-  | { readonly end: "drained" };
+  | { readonly end: "drained"; readonly feed: Feed };
 
 /** A part of LangGraph's stream on its way to whoever follows the run. */
 export interface StreamPart {
@@ -59,7 +63,7 @@ export interface StreamPart {
 
 export async function drive(
   compiled: Compiled,
-  feed: Feed,
+  given: Feed,
   answers: Readonly<Record<string, unknown>>,
   context: NodeContext,
 ): Promise<Driven> {
@@ -71,21 +75,24 @@ export async function drive(
     );
   }
   const settings = (context.context.langgraph ?? {}) as DriveSettings;
-  const label = await labelOf(context);
-  const head = await host.saver.head(storedThread(context.threadId));
-  // An earlier attempt has applied the input: the thread goes on from there.
-  const begun = head?.runId?.startsWith(`${prefixed(label, context.threadId)}/`) ?? false;
+  const { label, feed } = (given.kind === "go" && given.drained) || { label: await labelOf(context), feed: given };
   const { residency, saver } = host;
+  const head = await saver.head(storedThread(context.threadId));
+  // Until the outermost graph has a checkpoint of this drive's, a node or a graph inside may still wait for its answer.
+  const isApplied = isOfDrive(head?.runId, label, context.threadId);
   const invoke = { label, base: head?.checkpointId ?? null, ...(residency ? { residency } : {}) };
-  await using checkpointer = new AgentmaticSaver(saver, { invoke });
-  const config = await configOf(context, checkpointer, settings);
-  const { isGraphDrained } = await langgraph();
+  const reader = new AgentmaticSaver(saver, { invoke });
+  const { GraphInterrupt, isGraphDrained, isGraphInterrupt } = await langgraph();
+  const check = async (tuple: CheckpointTuple) => {
+    if (await stopsAfter(compiled, undefined, tuple, reader)) throw new GraphInterrupt();
+  };
+  await using checkpointer = new AttemptSaver(saver, { invoke, isApplied, check });
   const control = await drainOf(host);
   try {
-    const input = begun ? null : await inputOf(compiled, feed, answers);
+    const input = isApplied ? null : await inputOf(compiled, feed, answers);
     const modes = [...new Set(["values", ...(settings.modes ?? [])])];
     const options = {
-      ...config,
+      ...(await configOf(context, checkpointer, settings)),
       control,
       streamMode: modes,
       subgraphs: true,
@@ -96,16 +103,19 @@ export async function drive(
       await tell(part as unknown as [string[], string, unknown], settings, context);
     }
   } catch (thrown) {
-    if (isGraphDrained(thrown)) return { end: "drained" };
-    throw thrown;
+    if (isGraphDrained(thrown)) return { end: "drained", feed: { kind: "go", drained: { label, feed } } };
+    if (!isGraphInterrupt(thrown)) throw thrown;
+    // `check` has stopped the outermost graph before its loop could say so.
+    for (const mode of ["updates", "values"]) await tell([[], mode, { [INTERRUPT]: [] }], settings, context);
   }
-  return await rest(compiled, config);
+  checkpointer.checkWrites();
+  return await rest(compiled, await configOf(context, reader, settings), checkpointer.asked);
 }
 
-async function rest(compiled: Compiled, config: RunnableConfig): Promise<Driven> {
+async function rest(compiled: Compiled, config: RunnableConfig, ids: ReadonlySet<unknown>): Promise<Driven> {
   const state = await compiled.getState(config);
   const output = await wireOf(outputOf(compiled, state.values));
-  const open = state.tasks.flatMap(({ interrupts }) => interrupts);
+  const open = state.tasks.flatMap(({ interrupts }) => interrupts).filter(({ id }) => ids.has(id));
   if (open.length === 0) return { end: state.next.length > 0 ? "paused" : "done", output };
   const asked = open.map(async ({ id, value }, index): Promise<Question> => {
     return { id: id ?? String(index), value: await plainOf(value) };

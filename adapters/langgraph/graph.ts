@@ -191,10 +191,10 @@ function planOf(compiled: Compiled, name: string, version: string | undefined): 
       "drive",
       async ({ feed, answers }, context) => {
         const driven = await drive(compiled, feed, answers, context);
+        // The answers stay: LangGraph may have drained before it came to them.
+        if (driven.end === "drained") return new Command({ update: { feed: driven.feed }, goto: "drive" });
         // What is stored now has been applied: whatever comes next goes on from there.
-        const applied = { feed: { kind: "go" }, answers: {} } as const;
-        if (driven.end === "drained") return new Command({ update: applied, goto: "drive" });
-        const update = { ...applied, output: driven.output };
+        const update = { feed: { kind: "go" }, answers: {}, output: driven.output } as const;
         if (driven.end !== "asked") return new Command({ update, goto: END });
         return new Command({ update, goto: driven.questions.map((asked) => new Send("ask", asked)) });
       },

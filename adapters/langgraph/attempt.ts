@@ -1,0 +1,115 @@
+/**
+ * The checkpointer of one attempt at a drive. LangGraph takes every call on a thread for its caller's word: to go on from the
+ * breakpoint that it stands at, to give an answer to whatever a node asks next. A drive that is repeated, after a failure,
+ * a kill or a drain, has no new word of the caller's, and must end where the first attempt would have.
+ */
+import type { RunnableConfig } from "@langchain/core/runnables";
+import {
+  type ChannelVersions,
+  type Checkpoint,
+  type CheckpointMetadata,
+  type CheckpointTuple,
+  INTERRUPT,
+  type PendingWrite,
+  RESUME,
+} from "@langchain/langgraph-checkpoint";
+import type { Saver } from "../../src/checkpoint/saver.ts";
+import { armed, disarmed } from "./breakpoints.ts";
+import { AgentmaticSaver, type Invoke } from "./checkpointer.ts";
+import { prefixed, storedNs, storedThread } from "./names.ts";
+
+export interface AttemptOptions {
+  readonly invoke: Invoke;
+  /** The outermost graph stands at a checkpoint of an earlier attempt's. */
+  readonly isApplied: boolean;
+  /** Is shown each checkpoint of an earlier attempt's that a graph is about to go on from, and throws where it must not. */
+  readonly check: (tuple: CheckpointTuple) => Promise<void>;
+}
+
+export class AttemptSaver extends AgentmaticSaver {
+  /** The ids of the questions of this attempt. Those that were answered stay in a checkpoint, and look the same there. */
+  readonly asked: Set<string | undefined> = new Set();
+  readonly #saver: Saver;
+  readonly #options: AttemptOptions;
+  /** Tasks that had an answer before this drive. */
+  readonly #answered: Set<string> = new Set();
+  #failure: { readonly thrown: unknown } | undefined;
+
+  constructor(saver: Saver, options: AttemptOptions) {
+    super(saver, { invoke: options.invoke });
+    this.#saver = saver;
+    this.#options = options;
+  }
+
+  override async getTuple(config: RunnableConfig): Promise<CheckpointTuple | undefined> {
+    const found = await super.getTuple(config);
+    if (!found) return undefined;
+    const tuple = this.#withoutOwnAnswers(found);
+    // A loop asks for the newest of its namespace.
+    if (config.configurable?.checkpoint_id !== undefined || !(await this.#isOwn(tuple))) return tuple;
+    await this.#options.check(tuple);
+    return { ...tuple, checkpoint: armed(tuple.checkpoint) };
+  }
+
+  override async put(
+    config: RunnableConfig,
+    checkpoint: Checkpoint,
+    metadata: CheckpointMetadata,
+    newVersions: ChannelVersions,
+  ): Promise<RunnableConfig> {
+    return await this.#noted(super.put(config, disarmed(checkpoint), metadata, newVersions));
+  }
+
+  override async putWrites(config: RunnableConfig, writes: PendingWrite[], taskId: string, path = ""): Promise<void> {
+    for (const [channel, value] of writes) {
+      if (channel === INTERRUPT) for (const { id } of [value].flat() as { id?: string }[]) this.asked.add(id);
+    }
+    // What has no path is of the Command, and of no task.
+    const isFirstAnswer = path !== "" && !this.#answered.has(taskId) && writes.some(([channel]) => channel === RESUME);
+    if (isFirstAnswer) await this.#noted(super.putWrites(config, [[RESUME, []]], this.#markOf(taskId)));
+    await this.#noted(super.putWrites(config, writes, taskId, path));
+  }
+
+  /** Throws what a write has failed with: a graph inside that asks or stops keeps that to itself. */
+  checkWrites(): void {
+    if (this.#failure) throw this.#failure.thrown;
+  }
+
+  async #noted<T>(write: Promise<T>): Promise<T> {
+    try {
+      return await write;
+    } catch (thrown) {
+      this.#failure ??= { thrown };
+      throw thrown;
+    }
+  }
+
+  async #isOwn({ config, checkpoint }: CheckpointTuple): Promise<boolean> {
+    const { thread_id: threadId, checkpoint_ns: ns } = config.configurable ?? {};
+    if (!ns) return this.#options.isApplied;
+    const stored = await this.#saver.get(storedThread(threadId), storedNs(ns), checkpoint.id);
+    return isOfDrive(stored?.checkpoint.runId, this.#options.invoke.label, threadId);
+  }
+
+  /**
+   * LangGraph gives an answer by the id of a task's first question to whichever the task asks next. So a first answer that
+   * this drive has stored is left out, and given anew.
+   */
+  #withoutOwnAnswers(tuple: CheckpointTuple): CheckpointTuple {
+    const all = tuple.pendingWrites ?? [];
+    const ids = new Set(all.map(([taskId]) => taskId));
+    const pendingWrites = all.filter(([taskId, channel]) => channel !== RESUME || !ids.has(this.#markOf(taskId)));
+    for (const [taskId, channel] of pendingWrites) if (channel === RESUME) this.#answered.add(taskId);
+    return { ...tuple, pendingWrites };
+  }
+
+  /** A task that no graph has: its write says that this drive gives the other its first answer. */
+  #markOf(taskId: string): string {
+    return `${this.#options.invoke.label}/${taskId}`;
+  }
+}
+
+/** True for the claims of every attempt at the drive of that label. */
+export function isOfDrive(runId: string | null | undefined, label: string, threadId: string): boolean {
+  return runId?.startsWith(`${prefixed(label, threadId)}/`) ?? false;
+}

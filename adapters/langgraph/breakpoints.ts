@@ -1,0 +1,54 @@
+/** Static breakpoints at a checkpoint that no caller has seen. LangGraph stores nothing of them, and passes them on loading. */
+import type { BaseCheckpointSaver, Checkpoint, CheckpointTuple } from "@langchain/langgraph-checkpoint";
+import type { Compiled } from "./drive.ts";
+
+export type Breakpoints = readonly string[] | "*";
+
+/** No graph has such a channel. */
+const unseen = "__agentmatic_unseen__";
+
+/**
+ * LangGraph stops before a node only if a channel has changed since it last went on, and on loading takes all of the
+ * graph's channels as seen. One that is not the graph's keeps `interruptBefore` in force, of whatever graph this is.
+ */
+export function armed(checkpoint: Checkpoint): Checkpoint {
+  const version = unseenVersion(checkpoint);
+  if (version === undefined) return checkpoint;
+  return { ...checkpoint, channel_versions: { ...checkpoint.channel_versions, [unseen]: version } };
+}
+
+export function disarmed(checkpoint: Checkpoint): Checkpoint {
+  if (!Object.hasOwn(checkpoint.channel_versions, unseen)) return checkpoint;
+  const { [unseen]: _, ...versions } = checkpoint.channel_versions;
+  return { ...checkpoint, channel_versions: versions };
+}
+
+/** True where a node of `interruptAfter` has led to the checkpoint. `given`: the call's, which are for the outermost graph. */
+export async function stopsAfter(
+  compiled: Compiled,
+  given: Breakpoints | undefined,
+  { config, metadata, parentConfig }: CheckpointTuple,
+  reader: BaseCheckpointSaver,
+): Promise<boolean> {
+  if (metadata?.source !== "loop" || !parentConfig) return false;
+  const ns: string = config.configurable?.checkpoint_ns ?? "";
+  const graph = ns === "" ? compiled : await subgraphAt(compiled, ns);
+  const names = (ns === "" ? given : undefined) ?? graph?.interruptAfter;
+  if (!graph || !names?.length) return false;
+  const { tasks } = await graph.getState({
+    configurable: { ...parentConfig.configurable, __pregel_checkpointer: reader },
+  });
+  return tasks.some(({ name }) => (names === "*" ? name !== "__start__" : names.includes(name)));
+}
+
+function unseenVersion({ channel_versions: versions, versions_seen: seen }: Checkpoint): number | string | undefined {
+  return Object.entries(versions).find(([name, version]) => version !== seen.__interrupt__?.[name])?.[1];
+}
+
+/** Undefined for a graph that a node calls without having named it in `subgraphs`. */
+async function subgraphAt(compiled: Compiled, ns: string): Promise<Compiled | undefined> {
+  const nodes = ns.split("|").filter((part) => !/^\d+$/.test(part));
+  const path = nodes.map((part) => part.split(":")[0]).join("|");
+  for await (const [name, graph] of compiled.getSubgraphsAsync(path, true)) if (name === path) return graph;
+  return undefined;
+}

@@ -1,0 +1,163 @@
+// A drive that is cut off at any of its store calls, or drained at any of its supersteps, ends as an undisturbed one does.
+import { Command, interrupt, START, StateGraph } from "@langchain/langgraph";
+import { describe, expect, it } from "vitest";
+import { endClaims } from "../../adapters/langgraph/claim.ts";
+import { type Compiled, type Driven, drive, type Feed } from "../../adapters/langgraph/drive.ts";
+import { AgentmaticSaver, fromLangGraph } from "../../adapters/langgraph/mod.ts";
+import { wired, wireOf } from "../../adapters/langgraph/wire.ts";
+import { MemorySaver as Store } from "../../src/checkpoint/memory.ts";
+import type { Saver } from "../../src/checkpoint/saver.ts";
+import { AgentmaticError } from "../../src/errors.ts";
+import type { NodeContext } from "../../src/graph/context.ts";
+import { type Graph, State } from "./graphs.ts";
+
+type Stops = { interruptBefore?: string[] | "*"; interruptAfter?: string[] | "*" };
+type Node = Graph | ((state: typeof State.State) => unknown);
+
+/** One node after the other. */
+function line(nodes: Record<string, Node>, stops: Stops = {}, subgraphs: Graph[] = []): Graph {
+  const builder = new StateGraph(State);
+  let before: string = START;
+  for (const [name, node] of Object.entries(nodes)) {
+    builder.addNode(name, node as never, subgraphs.length > 0 ? { subgraphs } : {});
+    builder.addEdge(before as never, name as never);
+    before = name;
+  }
+  return builder.compile(stops as never);
+}
+
+const says = (word: string) => () => ({ log: [word] });
+const asks = (question: string) => () => ({ log: [`${question} ${interrupt(question)}`] });
+const asksThrice = () => ({ log: ["look?", "delete?", "sure?"].map((one) => `${one} ${interrupt(one)}`) });
+const calls = (graph: Graph) => () => graph.invoke({ log: [] });
+const paying = (stops: Stops) => line({ draft: says("draft"), pay: says("paid"), mail: says("mail") }, stops);
+const before = { interruptBefore: ["pay", "mail"] };
+const after = { interruptAfter: ["draft", "mail"] };
+const named = paying(after);
+const asksInside = line({ first: says("first"), ask: asksThrice, end: says("end") });
+
+/** With how many calls each takes to its end. */
+const graphs: Record<string, readonly [Graph, number]> = {
+  "breakpoints before nodes": [paying(before), 3],
+  "breakpoints after nodes": [paying(after), 2],
+  "breakpoints after all nodes": [paying({ interruptAfter: "*" }), 3],
+  "breakpoints before nodes of a subgraph": [line({ inner: paying(before), end: says("end") }), 3],
+  "breakpoints after nodes of a subgraph": [line({ outer: line({ inner: paying(after) }), end: says("end") }), 3],
+  "breakpoints before nodes of a graph that a node calls": [line({ outer: calls(paying(before)) }), 3],
+  "breakpoints after nodes of a graph that a node calls and names": [line({ outer: calls(named) }, {}, [named]), 3],
+  "questions of one node": [line({ ask: asksThrice, end: says("end") }), 4],
+  "questions of one node in a subgraph": [line({ inner: asksInside }), 4],
+  "questions around a graph that a node calls": [
+    line({
+      outer: async () => {
+        const first = interrupt("begin?");
+        const { log } = await line({ a: says("a"), b: asks("inside?") }).invoke({ log: [] });
+        return { log: [`${first}`, ...(log as string[]), `${interrupt("end?")}`] };
+      },
+    }),
+    4,
+  ],
+  "a question, then a breakpoint, in a subgraph": [
+    line({ inner: line({ ask: asks("pay?"), pay: says("paid") }, { interruptBefore: ["pay"] }) }),
+    3,
+  ],
+  "questions side by side": [
+    new StateGraph(State)
+      .addNode("one", asks("one?"))
+      .addNode("more", asksThrice)
+      .addEdge(START, "one")
+      .addEdge(START, "more")
+      .compile(),
+    4,
+  ],
+};
+
+/** `failed`: one call is refused. `killed`: none reaches the store from then on. `drained`: from one superstep on. */
+type Fault = "failed" | "killed" | "drained";
+const callsMax = 6;
+
+/** Calls the graph until it is done, with a fault at the `at`th occasion; gives what each call ended with. */
+async function played(graph: Graph, fault?: Fault, at = 0): Promise<{ ends: unknown[]; occasions: number }> {
+  const store = new Store();
+  const ends: unknown[] = [];
+  let occasions = 0;
+  let steps = 0;
+  const attempt = async (feed: Feed, answers: Record<string, unknown>): Promise<Driven | undefined> => {
+    let isHit = false;
+    const hits = () => {
+      const isNow = ++occasions === at;
+      isHit ||= isNow;
+      return fault === "failed" ? isNow : isHit;
+    };
+    const saver = fault === "failed" || fault === "killed" ? failing(store, hits) : store;
+    const host = { saver, draining: () => fault === "drained" && hits() };
+    const context = { host, threadId: "t", idempotencyKey: `${steps}`, context: {}, heartbeat: () => {} };
+    try {
+      return await drive(graph as Compiled, feed, answers, context as unknown as NodeContext);
+    } catch (thrown) {
+      if (!isHit) throw thrown;
+      return undefined;
+    } finally {
+      // The next attempt would do so too, after a wait.
+      await endClaims(store, "lg/t");
+    }
+  };
+  let feed: Feed = { kind: "input", input: await wireOf({ log: ["in"] }) };
+  let answers = {};
+  while (ends.length < callsMax) {
+    const driven = await attempt(feed, answers);
+    if (!driven) continue;
+    steps += 1;
+    if (driven.end === "drained") {
+      feed = driven.feed;
+      continue;
+    }
+    const questions = driven.end === "asked" ? driven.questions : [];
+    ends.push([driven.end, await wired(driven.output), questions.map(({ value }) => value)]);
+    if (driven.end === "done") break;
+    answers = Object.fromEntries(questions.map(({ id, value }) => [id, `to ${value}`]));
+    const turns = [{ update: await wireOf({ log: [`told ${ends.length}`] }) }];
+    feed = driven.end === "asked" ? { kind: "resume", turns } : { kind: "go" };
+  }
+  const last = await new AgentmaticSaver(store).getTuple({ configurable: { thread_id: "t" } });
+  return { ends: [...ends, Object.keys(last!.checkpoint.channel_versions).sort()], occasions };
+}
+
+function failing(store: Store, hits: () => boolean): Saver {
+  return new Proxy(store, {
+    get: (target, name) => {
+      const value: unknown = Reflect.get(target, name, target);
+      if (typeof value !== "function") return value;
+      // Not `Unavailable`, with which a write is issued again.
+      return (...args: unknown[]) =>
+        hits() ? Promise.reject(new AgentmaticError("Internal", "cut off")) : value.apply(target, args);
+    },
+  });
+}
+
+describe.each(Object.entries(graphs))("%s", (_name, [graph, count]) => {
+  it.each(["failed", "killed", "drained"] as const)(
+    "are the same wherever a drive is %s",
+    async (fault) => {
+      const { ends, occasions } = await played(graph, fault);
+      expect(ends).toHaveLength(count + 1);
+      for (let at = 1; at <= occasions; at++) expect((await played(graph, fault, at)).ends, `at ${at}`).toEqual(ends);
+    },
+    60_000,
+  );
+});
+
+it("keeps an answer that a drain came before", async () => {
+  const compiled = line({ ask: asks("pay?") });
+  const stream = compiled.stream.bind(compiled);
+  let drives = 0;
+  compiled.stream = ((input, options) => {
+    if (++drives === 2) options?.control?.requestDrain();
+    return stream(input, options);
+  }) as typeof stream;
+  const graph = fromLangGraph(compiled, { checkpointer: new Store() });
+  await graph.invoke({ log: [] }, { threadId: "t" });
+  const answer = new Command({ resume: "yes", update: { log: ["told"] } });
+  expect(await graph.invoke(answer, { threadId: "t" })).toEqual({ log: ["told", "pay? yes"] });
+  expect(drives).toBe(3);
+});
