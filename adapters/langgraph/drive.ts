@@ -114,7 +114,10 @@ export async function drive(
 
 async function rest(compiled: Compiled, config: RunnableConfig, ids: ReadonlySet<unknown>): Promise<Driven> {
   const state = await compiled.getState(config);
-  const output = await wireOf(outputOf(compiled, state.values));
+  // An entrypoint that is not at its end has only the result of the call before.
+  const isStale = (compiled.outputChannels as unknown) === "__end__" && state.tasks.length > 0;
+  const values = isStale ? {} : outputOf(compiled, state.values);
+  const output = await wireOf(values);
   const open = state.tasks.flatMap(({ interrupts }) => interrupts).filter(({ id }) => ids.has(id));
   if (open.length === 0) return { end: state.next.length > 0 ? "paused" : "done", output };
   const asked = open.map(async ({ id, value }, index): Promise<Question> => {
