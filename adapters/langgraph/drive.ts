@@ -6,7 +6,7 @@ import { type Host, hostOf } from "../../src/engine/host.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { NodeContext } from "../../src/graph/context.ts";
 import { AttemptSaver, isOfDrive } from "./attempt.ts";
-import { stopsAfter } from "./breakpoints.ts";
+import { type Breakpoints, stopsAfter } from "./breakpoints.ts";
 import { AgentmaticSaver } from "./checkpointer.ts";
 import { storedThread } from "./names.ts";
 import { plainOf, type Wire, wired, wireOf } from "./wire.ts";
@@ -40,6 +40,8 @@ export interface DriveSettings {
   readonly modes?: readonly string[];
   readonly subgraphs?: boolean;
   readonly recursionLimit?: number;
+  readonly interruptBefore?: Breakpoints;
+  readonly interruptAfter?: Breakpoints;
   readonly context?: Wire;
   readonly configurable?: Wire;
 }
@@ -82,17 +84,20 @@ export async function drive(
   const isApplied = isOfDrive(head?.runId, label, context.threadId);
   const invoke = { label, base: head?.checkpointId ?? null, ...(residency ? { residency } : {}) };
   const reader = new AgentmaticSaver(saver, { invoke });
-  const { GraphInterrupt, isGraphDrained, isGraphInterrupt } = await langgraph();
+  const { GraphInterrupt, isGraphDrained, isGraphInterrupt, isInterrupted } = await langgraph();
   const check = async (tuple: CheckpointTuple) => {
-    if (await stopsAfter(compiled, undefined, tuple, reader)) throw new GraphInterrupt();
+    if (await stopsAfter(compiled, settings.interruptAfter, tuple, reader)) throw new GraphInterrupt();
   };
   await using checkpointer = new AttemptSaver(saver, { invoke, isApplied, check });
   const control = await drainOf(host);
+  let isStopped = false;
   try {
     const input = isApplied ? null : await inputOf(compiled, feed, answers);
     const modes = [...new Set(["values", ...(settings.modes ?? [])])];
     const options = {
       ...(await configOf(context, checkpointer, settings)),
+      interruptBefore: settings.interruptBefore,
+      interruptAfter: settings.interruptAfter,
       control,
       streamMode: modes,
       subgraphs: true,
@@ -100,26 +105,39 @@ export async function drive(
       signal: context.signal,
     };
     for await (const part of await compiled.stream(input as never, options as never)) {
-      await tell(part as unknown as [string[], string, unknown], settings, context);
+      const [path, mode, data] = part as unknown as [string[], string, unknown];
+      isStopped ||= path.length === 0 && mode === "values" && isInterrupted(data);
+      await tell([path, mode, data], settings, context);
     }
   } catch (thrown) {
     if (isGraphDrained(thrown)) return { end: "drained", feed: { kind: "go", drained: { label, feed } } };
     if (!isGraphInterrupt(thrown)) throw thrown;
     // `check` has stopped the outermost graph before its loop could say so.
+    isStopped = true;
     for (const mode of ["updates", "values"]) await tell([[], mode, { [INTERRUPT]: [] }], settings, context);
   }
   checkpointer.checkWrites();
-  return await rest(compiled, await configOf(context, reader, settings), checkpointer.asked);
+  return await rest(compiled, await configOf(context, reader, settings), checkpointer.asked, isStopped);
 }
 
-async function rest(compiled: Compiled, config: RunnableConfig, ids: ReadonlySet<unknown>): Promise<Driven> {
+/** `isStopped`: a breakpoint after the last node leaves nothing to see in the state. */
+async function rest(
+  compiled: Compiled,
+  config: RunnableConfig,
+  ids: ReadonlySet<unknown>,
+  isStopped: boolean,
+): Promise<Driven> {
   const state = await compiled.getState(config);
   // An entrypoint that is not at its end has only the result of the call before.
   const isStale = (compiled.outputChannels as unknown) === "__end__" && state.tasks.length > 0;
   const values = isStale ? {} : outputOf(compiled, state.values);
-  const output = await wireOf(values);
   const open = state.tasks.flatMap(({ interrupts }) => interrupts).filter(({ id }) => ids.has(id));
-  if (open.length === 0) return { end: state.next.length > 0 ? "paused" : "done", output };
+  if (open.length === 0 && (isStopped || state.next.length > 0)) {
+    const shown = typeof values === "object" ? { ...values, [INTERRUPT]: [] } : values;
+    return { end: "paused", output: await wireOf(shown) };
+  }
+  const output = await wireOf(values);
+  if (open.length === 0) return { end: "done", output };
   const asked = open.map(async ({ id, value }, index): Promise<Question> => {
     return { id: id ?? String(index), value: await plainOf(value) };
   });

@@ -160,9 +160,10 @@ export class LangGraphGraph {
   }
 
   async #configOf(config: LangGraphConfig, modes: readonly string[], subgraphs = false): Promise<InvokeConfig> {
-    const { context, configurable, recursionLimit, ...rest } = config as LangGraphConfig & {
-      configurable?: Readonly<Record<string, unknown>>;
-    };
+    const { context, configurable, recursionLimit, interruptBefore, interruptAfter, ...rest } =
+      config as LangGraphConfig & {
+        configurable?: Readonly<Record<string, unknown>>;
+      };
     const given = Object.entries(configurable ?? {});
     const place = Object.fromEntries(given.filter(([key]) => ownKeys.has(key)));
     const others = given.filter(([key]) => !ownKeys.has(key));
@@ -176,6 +177,8 @@ export class LangGraphGraph {
       modes,
       subgraphs,
       ...(recursionLimit === undefined ? {} : { recursionLimit }),
+      ...(interruptBefore === undefined ? {} : { interruptBefore }),
+      ...(interruptAfter === undefined ? {} : { interruptAfter }),
       ...(context === undefined ? {} : { context: await wireOf(context) }),
       ...(others.length === 0 ? {} : { configurable: await wireOf(Object.fromEntries(others)) }),
     };

@@ -39,8 +39,8 @@ const asksInside = line({ first: says("first"), ask: asksThrice, end: says("end"
 /** With how many calls each takes to its end. */
 const graphs: Record<string, readonly [Graph, number]> = {
   "breakpoints before nodes": [paying(before), 3],
-  "breakpoints after nodes": [paying(after), 2],
-  "breakpoints after all nodes": [paying({ interruptAfter: "*" }), 3],
+  "breakpoints after nodes": [paying(after), 3],
+  "breakpoints after all nodes": [paying({ interruptAfter: "*" }), 4],
   "breakpoints before nodes of a subgraph": [line({ inner: paying(before), end: says("end") }), 3],
   "breakpoints after nodes of a subgraph": [line({ outer: line({ inner: paying(after) }), end: says("end") }), 3],
   "breakpoints before nodes of a graph that a node calls": [line({ outer: calls(paying(before)) }), 3],
