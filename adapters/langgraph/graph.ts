@@ -143,7 +143,10 @@ export class LangGraphGraph {
     const { threadId, configurable = {} } = config;
     const reader = new AgentmaticSaver(store, this.#region === undefined ? {} : { region: this.#region });
     const own = { thread_id: threadId, ...configurable, __pregel_checkpointer: reader };
-    return await this.#compiled.getState({ configurable: own });
+    const snapshot = await this.#compiled.getState({ configurable: own });
+    // Where reading keeps a thread from expiry, the half with its runs must stay as long as the state.
+    if (snapshot.createdAt !== undefined) await store.get(own.thread_id as string, "");
+    return snapshot;
   }
 
   /** Both of a thread: its runs, and LangGraph's state. Throws `ThreadBusy` while a run is not over. */

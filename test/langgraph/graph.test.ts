@@ -9,12 +9,13 @@ import {
   START,
   StateGraph,
 } from "@langchain/langgraph";
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, vi } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../adapters/langgraph/mod.ts";
 import { MemorySaver as Store } from "../../src/checkpoint/memory.ts";
 import { Coordinator } from "../../src/coordinator/coordinator.ts";
 import { Annotation as OurAnnotation, StateGraph as OurGraph } from "../../src/mod.ts";
 import { systemPorts } from "../../src/ports.ts";
+import { refreshed } from "../../src/savers/mod.ts";
 import { RunsService } from "../../src/service/runs-service.ts";
 import { copyThread } from "../../src/transfer/mod.ts";
 import { asking, chain, rich } from "./graphs.ts";
@@ -59,6 +60,14 @@ describe("fromLangGraph", () => {
     await graph.deleteThread("t");
     expect(await store.threads({ limit: 10 })).toEqual(["lg/copy", "lg/taken"]);
     expect(await graph.invoke({ log: ["new"] }, at("t"))).toMatchObject({ log: ["new", "xa", "xb", "xc"] });
+  });
+
+  it("is kept from expiry as a whole by getState", async () => {
+    const store = new Store();
+    await fromLangGraph(asking(), { checkpointer: store }).invoke({ log: [] }, at("t"));
+    const touch = vi.spyOn(store, "touch");
+    await fromLangGraph(asking(), { checkpointer: refreshed(store) }).getState(at("t"));
+    expect(touch.mock.calls.map(([threadId]) => threadId)).toEqual(["lg/t", "t"]);
   });
 
   it("is not forked without its state", async () => {
