@@ -1,7 +1,7 @@
 /** Drives a compiled LangGraph.js graph on a worker: from where its own last checkpoint is, to its end or until it asks. */
 import type { RunnableConfig } from "@langchain/core/runnables";
 import type { Pregel, RunControl } from "@langchain/langgraph";
-import { type CheckpointTuple, INTERRUPT } from "@langchain/langgraph-checkpoint";
+import { type CheckpointTuple, ERROR, INTERRUPT, RESUME } from "@langchain/langgraph-checkpoint";
 import { type Host, hostOf } from "../../src/engine/host.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { NodeContext } from "../../src/graph/context.ts";
@@ -26,6 +26,8 @@ export type Feed =
   | ({ readonly kind: "command" } & Turn)
   /** With what callers gave beside their answers. */
   | { readonly kind: "resume"; readonly turns?: readonly Turn[] }
+  /** Nothing runs: the questions that are open in LangGraph's state become the run's. */
+  | { readonly kind: "look" }
   /** `drained`: the drive that this one is the rest of. */
   | { readonly kind: "go"; readonly drained?: { readonly label: string; readonly feed: Feed } };
 
@@ -63,6 +65,10 @@ export interface StreamPart {
   readonly langgraph: readonly [path: readonly string[], mode: string, data: Wire];
 }
 
+const noResults: ReadonlySet<string> = new Set([INTERRUPT, RESUME, ERROR, "__error_source_node__"]);
+/** By an id that no question has: a Command without any answer would begin the graphs inside of nodes anew. */
+const noAnswer = { ["0".repeat(32)]: null };
+
 export async function drive(
   compiled: Compiled,
   given: Feed,
@@ -84,6 +90,10 @@ export async function drive(
   const isApplied = isOfDrive(head?.runId, label, context.threadId);
   const invoke = { label, base: head?.checkpointId ?? null, ...(residency ? { residency } : {}) };
   const reader = new AgentmaticSaver(saver, { invoke });
+  if (feed.kind === "look") {
+    const config = await configOf(context, reader, settings);
+    return await rest(compiled, config, openIn(await reader.getTuple(config)), false);
+  }
   const { GraphInterrupt, isGraphDrained, isGraphInterrupt, isInterrupted } = await langgraph();
   const check = async (tuple: CheckpointTuple) => {
     if (await stopsAfter(compiled, settings.interruptAfter, tuple, reader)) throw new GraphInterrupt();
@@ -144,6 +154,14 @@ async function rest(
   return { end: "asked", output, questions: await Promise.all(asked) };
 }
 
+/** The ids of the questions of tasks that have no result yet. */
+function openIn(tuple: CheckpointTuple | undefined): ReadonlySet<unknown> {
+  const writes = tuple?.pendingWrites ?? [];
+  const done = new Set(writes.filter(([, channel]) => !noResults.has(channel)).map(([taskId]) => taskId));
+  const open = writes.filter(([taskId, channel]) => channel === INTERRUPT && !done.has(taskId));
+  return new Set(open.flatMap(([, , asked]) => asked as Question[]).map(({ id }) => id));
+}
+
 /** A graph may let callers see less of its state than it has. */
 function outputOf(compiled: Compiled, values: Readonly<Record<string, unknown>>): unknown {
   const names = compiled.outputChannels as unknown as string | readonly string[];
@@ -163,13 +181,13 @@ async function tell(
 
 async function inputOf(compiled: Compiled, feed: Feed, answers: Readonly<Record<string, unknown>>): Promise<unknown> {
   if (feed.kind === "input") return await wired(feed.input);
-  if (feed.kind === "go") return null;
+  if (feed.kind === "go" || feed.kind === "look") return null;
   const { Command } = await langgraph();
   const turns = feed.kind === "command" ? [feed] : (feed.turns ?? []);
   const update = await updateOf(compiled, turns);
   const goto = turns.flatMap((turn) => turn.goto ?? []);
   return new Command({
-    ...(feed.kind === "resume" ? { resume: answers } : {}),
+    ...(feed.kind === "resume" ? { resume: Object.keys(answers).length > 0 ? answers : noAnswer } : {}),
     ...(update.length > 0 ? { update } : {}),
     ...(goto.length > 0 ? { goto } : {}),
   });

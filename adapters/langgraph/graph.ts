@@ -117,7 +117,8 @@ export class LangGraphGraph {
       throw invalid("streamMode", "is for stream; invoke gives the values");
     }
     this.#needStore("invoke");
-    const result = await this.#graph.invoke(await inputOf(input), await this.#configOf(rest, []));
+    const own = await this.#configOf(rest, []);
+    const result = await this.#graph.invoke(await inputOf(input, () => this.#readyToAnswer(rest)), own);
     return await outputOf(result as Readonly<Record<string, unknown>>);
   }
 
@@ -128,7 +129,7 @@ export class LangGraphGraph {
     const many = typeof streamMode !== "string" && (streamMode.length > 1 || config.streamMode !== undefined);
     const modes = typeof streamMode === "string" ? [streamMode] : streamMode;
     const own = { ...(await this.#configOf(rest, modes, subgraphs)), streamMode: "custom" } as const;
-    for await (const part of this.#graph.stream(await inputOf(input), own)) {
+    for await (const part of this.#graph.stream(await inputOf(input, () => this.#readyToAnswer(rest)), own)) {
       const [path, mode, wire] = (part as StreamPart).langgraph ?? [];
       if (!path || !mode || !wire) continue;
       const data = await wired(wire);
@@ -154,6 +155,33 @@ export class LangGraphGraph {
     const store = this.#needStore("deleteThread");
     await store.deleteThread(threadId);
     await new AgentmaticSaver(store).deleteThread(threadId);
+  }
+
+  /**
+   * Before a `resume`: a run takes over questions that only LangGraph's state has, as on a thread that began without
+   * workers. False where the thread stands at a breakpoint, and nothing is to be answered.
+   */
+  async #readyToAnswer({ runId, ...config }: LangGraphConfig): Promise<boolean> {
+    // A call that is repeated must be the same run, wherever the thread stands by now.
+    const earlier = runId === undefined ? undefined : await this.#needStore("resume").getRun(runId);
+    if (earlier) return earlier.spec.kind === "resume";
+    const threadId = config.threadId ?? config.configurable?.thread_id;
+    const tasks = threadId === undefined ? [] : await this.#tasksWithoutRun(threadId);
+    if (tasks.length === 0) return true;
+    const look = { feed: { kind: "look" } satisfies Feed };
+    return INTERRUPT in (await this.#graph.invoke(look, await this.#configOf(config, [])));
+  }
+
+  /** What LangGraph has yet to do on a thread where no run of ours has anything left. */
+  async #tasksWithoutRun(threadId: string): Promise<StateSnapshot["tasks"]> {
+    try {
+      if ((await this.#graph.getState({ threadId }))?.tasks.length) return [];
+      return (await this.getState({ threadId })).tasks;
+    } catch (thrown) {
+      // Who may not read a thread may still answer what its runs have asked.
+      if (AgentmaticError.is(thrown, "ResidencyViolation")) return [];
+      throw thrown;
+    }
   }
 
   #needStore(call: string): Saver {
@@ -230,7 +258,7 @@ function ask(context: NodeContext, alias: string, value: unknown): unknown {
 }
 
 /** `null`, a `Command` of LangGraph's, or an input. */
-async function inputOf(input: unknown): Promise<never> {
+async function inputOf(input: unknown, readyToAnswer: () => Promise<boolean>): Promise<never> {
   if (input === null) return { feed: { kind: "go" } satisfies Feed } as never;
   const command = input as {
     readonly lg_name?: unknown;
@@ -250,8 +278,10 @@ async function inputOf(input: unknown): Promise<never> {
     ...(goto.length > 0 ? { goto: goto as string[] } : {}),
   };
   if (resume === undefined) return { feed: { kind: "command", ...turn } satisfies Feed } as never;
+  const feed: Feed = { kind: "resume", turns: [turn] };
+  if (!(await readyToAnswer())) return { feed } as never;
   if (Object.keys(turn).length === 0) return new Command({ resume }) as never;
-  return new Command({ resume, update: { feed: { kind: "resume", turns: [turn] } satisfies Feed } }) as never;
+  return new Command({ resume, update: { feed } }) as never;
 }
 
 async function outputOf(result: Readonly<Record<string, unknown>>): Promise<unknown> {
