@@ -1,5 +1,6 @@
 /** Where a store lies, as said in a URL or in the environment. */
 import { invalid } from "../../src/errors.ts";
+import { checkCredentials } from "../_shared/credentials.ts";
 
 export interface Location {
   /** For the driver, without our own parameters; undefined: the driver takes the PG* variables. */
@@ -27,6 +28,7 @@ export function parseUrl(url: string, field = "url"): Location {
   if (!/^postgres(ql)?:\/\/./.test(url)) {
     throw invalid(field, 'must look like "postgres://user:password@host:5432/database"');
   }
+  checkCredentials(url, field);
   const [address = "", query = ""] = split(url, "?");
   const ours: Record<string, string> = {};
   const tls: Record<string, string> = {};

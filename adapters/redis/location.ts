@@ -1,5 +1,6 @@
 /** Where a store lies, as said in a URL or in the environment. */
 import { invalid } from "../../src/errors.ts";
+import { checkCredentials } from "../_shared/credentials.ts";
 
 export interface Location {
   /** Without our own parameters, and for REST without the token. */
@@ -25,6 +26,7 @@ const form =
 export function parseUrl(given: string, field = "url"): Location {
   const url = URL.canParse(given) ? new URL(given) : undefined;
   if (!url || !/^(rediss?|upstash\+https?):\/\/./.test(given) || url.hostname === "") throw invalid(field, form);
+  checkCredentials(given, field);
   const [user, password] = [decode(url.username, field), decode(url.password, field)];
   const found: Record<string, string> = {};
   for (const [name, value] of [...url.searchParams]) {
