@@ -7,6 +7,7 @@ import process from "node:process";
 import { createInterface } from "node:readline";
 import type { Command } from "commander";
 import { formatAddress, isLoopback, parseAddress } from "../../adapters/_shared/address.ts";
+import { layersOf } from "../../adapters/_shared/layers.ts";
 import { openStore } from "../../adapters/_shared/store-url.ts";
 import { ClusterConfig, Coordinator, serveRuns } from "../../adapters/cluster/mod.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
@@ -77,7 +78,9 @@ class Dev {
 
   async run(): Promise<void> {
     const { listen, store, path } = this.#options;
-    const saver = await openStore(store);
+    // The workers have this environment too, and put the same around the store.
+    const around = await layersOf(process.env);
+    const saver = around(await openStore(store));
     await saver.setup();
     this.#workers = await this.#start();
     const config = new ClusterConfig({

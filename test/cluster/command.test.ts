@@ -112,3 +112,17 @@ test("graphs are drawn, and shells complete the commands", async () => {
   expect(await readFile(join(folder, "mail.svg"), "utf8")).toContain("<svg");
   expect((await agentmatic("complete", "--", "runs", "re")).output).toMatch(/retry[\s\S]*resume|resume[\s\S]*retry/);
 });
+
+test("dev serves runs over a store that the environment has encrypted", async () => {
+  const env = { AGENTMATIC_ENCRYPTION_KEYS: `k:${Buffer.alloc(32, 7).toString("base64")}` };
+  const flags = ["--listen", "127.0.0.1:0", "--workers", "1", "--store", "sqlite:./encrypted.db"];
+  const own = await start(command[0], [...command.slice(1), "dev", "graphs.ts", ...flags], { cwd: folder, env });
+  try {
+    const [, names, address] = await own.line(/^serving (.*) on (\S+),/, { timeoutMs: 60_000 });
+    expect(names).toBe("mail");
+    const submit = ["--server", address!, "runs", "submit", "mail", "--input", '{"text":"hello"}', "--wait"];
+    expect((await run(command[0], [...command.slice(1), ...submit], { cwd: folder })).output).toContain('"send it?"');
+  } finally {
+    await own.stop();
+  }
+});
