@@ -1,6 +1,6 @@
 /** Static breakpoints at a checkpoint that no caller has seen. LangGraph stores nothing of them, and passes them on loading. */
 import type { BaseCheckpointSaver, Checkpoint, CheckpointTuple } from "@langchain/langgraph-checkpoint";
-import type { Compiled } from "./drive.ts";
+import type { Compiled } from "./compiled.ts";
 
 export type Breakpoints = readonly string[] | "*";
 

@@ -1,6 +1,6 @@
 /** Drives a compiled LangGraph.js graph on a worker: from where its own last checkpoint is, to its end or until it asks. */
 import type { RunnableConfig } from "@langchain/core/runnables";
-import type { Pregel, RunControl } from "@langchain/langgraph";
+import type { RunControl } from "@langchain/langgraph";
 import { type CheckpointTuple, ERROR, INTERRUPT, RESUME } from "@langchain/langgraph-checkpoint";
 import { type Host, hostOf } from "../../src/engine/host.ts";
 import { AgentmaticError } from "../../src/errors.ts";
@@ -8,11 +8,9 @@ import type { NodeContext } from "../../src/graph/context.ts";
 import { AttemptSaver, isOfDrive } from "./attempt.ts";
 import { type Breakpoints, stopsAfter } from "./breakpoints.ts";
 import { AgentmaticSaver } from "./checkpointer.ts";
+import type { Compiled } from "./compiled.ts";
 import { storedThread } from "./names.ts";
 import { plainOf, type Wire, wired, wireOf } from "./wire.ts";
-
-// biome-ignore lint/suspicious/noExplicitAny: a graph's nodes, state and context are its own affair
-export type Compiled = Pregel<any, any, any, any, any, any>;
 
 /** What a caller's Command says besides answers. */
 export interface Turn {

@@ -11,16 +11,8 @@ import type { InvokeConfig } from "../../src/local/config.ts";
 import { StateGraph } from "../../src/local/state-graph.ts";
 import { langgraphFeed } from "../../src/run/langgraph.ts";
 import { AgentmaticSaver } from "./checkpointer.ts";
-import {
-  type Compiled,
-  type DriveSettings,
-  drive,
-  type Feed,
-  nextFeed,
-  type Question,
-  type StreamPart,
-  type Turn,
-} from "./drive.ts";
+import type { Compiled } from "./compiled.ts";
+import { type DriveSettings, drive, type Feed, nextFeed, type Question, type StreamPart, type Turn } from "./drive.ts";
 import { type Wire, wired, wireOf } from "./wire.ts";
 
 export interface FromLangGraphOptions extends Omit<CompiledGraphOptions, "checkpointer"> {

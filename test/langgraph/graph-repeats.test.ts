@@ -2,7 +2,8 @@
 import { Command, interrupt, START, StateGraph } from "@langchain/langgraph";
 import { describe, expect, it } from "vitest";
 import { endClaims } from "../../adapters/langgraph/claim.ts";
-import { type Compiled, type Driven, drive, type Feed } from "../../adapters/langgraph/drive.ts";
+import type { Compiled } from "../../adapters/langgraph/compiled.ts";
+import { type Driven, drive, type Feed } from "../../adapters/langgraph/drive.ts";
 import { AgentmaticSaver, fromLangGraph } from "../../adapters/langgraph/mod.ts";
 import { wired, wireOf } from "../../adapters/langgraph/wire.ts";
 import { MemorySaver as Store } from "../../src/checkpoint/memory.ts";
