@@ -40,8 +40,10 @@ export async function underPolicies<T>(subject: Cached<T>, policies: Policies, w
     if (!timeout) return work(attempt, undefined);
     return withTimeout(timeout, { ports, signal: stop.signal, name: subject.node }, (time) => work(attempt, time));
   };
+  // A client whose request is aborted throws errors of its own, such as "socket hang up": the service is not to blame.
+  const neutral = (thrown: unknown): boolean => stop.stopped || isFinal(thrown);
   const guarded = (attempt: number): Promise<T> =>
-    breaker ? defaultBreakers.run(breaker, () => timed(attempt), { ports, neutral: isFinal }) : timed(attempt);
+    breaker ? defaultBreakers.run(breaker, () => timed(attempt), { ports, neutral }) : timed(attempt);
   // Its wait says nothing of the service, and is not the node's own time.
   const limited = async (attempt: number): Promise<T> => {
     if (limit) await takeLimit(scope, limit, stop.signal, heartbeat);

@@ -311,6 +311,26 @@ describe.each(ways)("$way", ({ kept }) => {
       stop();
     });
 
+    it("does not count what a node throws because its run was cancelled", async () => {
+      const { ports } = virtual();
+      const cancel = new AbortController();
+      const graph = one(
+        async (_state, { signal }) => {
+          if (cancel.signal.aborted) return;
+          await new Promise((_resolve, reject) => {
+            signal.addEventListener("abort", () => reject(new Error("socket hang up")));
+            cancel.abort();
+          });
+        },
+        { circuitBreaker: { service: service(), failures: 1 } },
+        { ports, ...kept() },
+      );
+      const cancelled = graph.invoke({}, { threadId: "a", signal: cancel.signal });
+      await expect(cancelled).rejects.toMatchObject({ code: "Cancelled" });
+      await settle();
+      await expect(graph.invoke({}, { threadId: "b" })).resolves.toBeDefined();
+    });
+
     it("an open circuit names service, graph and node, and when to come back", async () => {
       const { ports } = virtual();
       const name = service();
