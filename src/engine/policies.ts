@@ -1,6 +1,6 @@
 /** A piece of work under a node's policies: cache around retries, each try in its turn under a shared limit, through its breaker and with its own time. */
 import type { PlanNode } from "../graph/plan.ts";
-import { type BreakerPolicy, defaultBreakers } from "../policy/breaker.ts";
+import { type BreakerPolicy, breakersOf } from "../policy/breaker.ts";
 import type { CachePolicy } from "../policy/cache.ts";
 import type { LimitPolicy } from "../policy/limit-policy.ts";
 import { type RetryPolicy, withRetry } from "../policy/retry.ts";
@@ -43,7 +43,7 @@ export async function underPolicies<T>(subject: Cached<T>, policies: Policies, w
   // A client whose request is aborted throws errors of its own, such as "socket hang up": the service is not to blame.
   const neutral = (thrown: unknown): boolean => stop.stopped || isFinal(thrown);
   const guarded = (attempt: number): Promise<T> =>
-    breaker ? defaultBreakers.run(breaker, () => timed(attempt), { ports, neutral }) : timed(attempt);
+    breaker ? breakersOf(ports.clock).run(breaker, () => timed(attempt), { ports, neutral }) : timed(attempt);
   // Its wait says nothing of the service, and is not the node's own time.
   const limited = async (attempt: number): Promise<T> => {
     if (limit) await takeLimit(scope, limit, stop.signal, heartbeat);

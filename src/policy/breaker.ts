@@ -3,7 +3,7 @@
  * closed → open after so many failures → half-open after a pause, for one probe → closed, or open for longer.
  */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../errors.ts";
-import type { Logger, Ports } from "../ports.ts";
+import type { Clock, Logger, Ports } from "../ports.ts";
 import { codeOf, isPromised, mayPass, original } from "./thrown.ts";
 
 export interface BreakerPolicy {
@@ -196,8 +196,16 @@ export class Breakers {
   }
 }
 
-/** Of all graphs of this process that are not handed others. */
+/** Of all graphs of this process whose clock brings no others. */
 export const defaultBreakers: Breakers = new Breakers();
+
+/**
+ * A breaker's times mean nothing on another clock, so a test's clock brings its own. Any other is taken for the system's,
+ * however it is wrapped: listeners and metrics look at `defaultBreakers`.
+ */
+export function breakersOf(clock: Clock): Breakers {
+  return "breakers" in clock && clock.breakers instanceof Breakers ? clock.breakers : defaultBreakers;
+}
 
 function figuresOf(policy: BreakerPolicy): Figures {
   const { service, failures = 5, windowMs, resetMs = 30_000 } = policy;

@@ -1,5 +1,6 @@
 /** Time, timers, randomness and ids that do as a test says: the same each time, and without waiting. */
 import { AgentmaticError, invalid } from "../errors.ts";
+import { Breakers } from "../policy/breaker.ts";
 import type { Clock, Logger, Ports, Timers } from "../ports.ts";
 
 interface Timer {
@@ -22,6 +23,8 @@ const looksMax = 500;
 
 /** Stands still but when it is told to go on; timers fire at their very moment, and promises settle between them. */
 export class VirtualClock implements Clock, Timers {
+  /** Of the graphs that go by this clock, instead of `defaultBreakers`. */
+  readonly breakers: Breakers = new Breakers();
   #nowMs = startMonotonicMs;
   #made = 0;
   readonly #timers: Set<Timer> = new Set();

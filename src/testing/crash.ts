@@ -5,6 +5,7 @@ import { AgentmaticError, type ErrorValue, invalid } from "../errors.ts";
 import type { Plan } from "../graph/plan.ts";
 import { settingsOf } from "../local/config.ts";
 import { encodeInput } from "../local/input.ts";
+import { Breakers } from "../policy/breaker.ts";
 import { type Ports, systemPorts } from "../ports.ts";
 import { checkCount } from "../run/check.ts";
 import type { Durability } from "../run/settings.ts";
@@ -125,7 +126,7 @@ interface Ran {
 async function run(options: CrashOptions, plan: Plan, cut: Cut | undefined): Promise<Ran> {
   const { context, durability, answers = [], store = inMemory, select = (values: unknown) => values } = options;
   await options.reset?.();
-  const ports = options.ports?.() ?? systemPorts;
+  const ports = options.ports?.() ?? freshPorts();
   const settings = await settingsOf(
     plan,
     { ...(context ? { context } : {}), ...(durability ? { durability } : {}) },
@@ -162,6 +163,12 @@ function planOf({ graph }: CrashOptions): Plan {
   const plan = (typeof graph === "function" ? graph() : graph)?.plan;
   if (!(plan?.nodes instanceof Map)) throw invalid("graph", "must be a compiled graph");
   return plan;
+}
+
+/** The system's, with breakers that know nothing of the times that the graph was run before. */
+function freshPorts(): Ports {
+  const clock = { ...systemPorts.clock, breakers: new Breakers() };
+  return { ...systemPorts, clock };
 }
 
 function isVirtual(ports: Ports): ports is VirtualPorts {

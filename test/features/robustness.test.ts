@@ -43,7 +43,7 @@ const down = () => {
 };
 
 let services = 0;
-/** Breakers are of the process: each test has a service of its own. */
+/** But for those of virtual clocks, breakers are of the process: each test has a service of its own. */
 const service = () => `robustness-${++services}`;
 
 describe.each(ways)("$way", ({ kept }) => {
@@ -266,7 +266,7 @@ describe.each(ways)("$way", ({ kept }) => {
       const { clock, ports } = virtual();
       const name = service();
       const states: string[] = [];
-      const stop = defaultBreakers.onChange((status) => {
+      const stop = clock.breakers.onChange((status) => {
         if (status.service === name) states.push(status.state);
       });
       let calls = 0;
@@ -329,6 +329,20 @@ describe.each(ways)("$way", ({ kept }) => {
       await expect(cancelled).rejects.toMatchObject({ code: "Cancelled" });
       await settle();
       await expect(graph.invoke({}, { threadId: "b" })).resolves.toBeDefined();
+    });
+
+    it("a virtual clock has breakers of its own, and all other clocks share those of the process", async () => {
+      const circuitBreaker = { service: service(), failures: 1 };
+      const codeOn = (ports: Ports) =>
+        one(down, { circuitBreaker }, { ports, ...kept() })
+          .invoke({}, { threadId: "t" })
+          .catch((error: AgentmaticError) => error.code);
+      const { ports } = virtual();
+      expect([await codeOn(ports), await codeOn({ ...ports })]).toEqual(["NodeFailed", "CircuitOpen"]);
+      expect(await codeOn(virtual().ports)).toBe("NodeFailed");
+      const wrapped = { ...systemPorts, clock: { ...systemPorts.clock } };
+      expect([await codeOn(wrapped), await codeOn(systemPorts)]).toEqual(["NodeFailed", "CircuitOpen"]);
+      expect(defaultBreakers.states()).toContainEqual({ ...circuitBreaker, state: "open" });
     });
 
     it("an open circuit names service, graph and node, and when to come back", async () => {

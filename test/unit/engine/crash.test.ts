@@ -1,7 +1,7 @@
 /** A run is cut off before or after every single write to the store, and another owner goes on. */
 import { expect, test } from "vitest";
 import { Annotation, Send, START, StateGraph } from "../../../src/mod.ts";
-import { checkCrashes } from "../../../src/testing/mod.ts";
+import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 const executions = new Map<string, number>();
@@ -50,4 +50,19 @@ test("at each write in turn: same state, same checkpoints, no stored task run ag
   expect(report).toMatchObject({ status: "succeeded", checkpoints: 4, tasks: 7 });
   expect(report.cuts).toBeGreaterThanOrEqual(8);
   expect(Math.max(...most)).toBe(2);
+});
+
+test.each([
+  ["the system's", {}],
+  ["virtual", { ports: () => virtualPorts() }],
+])("each time that a graph is run its breakers are closed: on %s ports", async (name, ports) => {
+  const graph = new StateGraph({ why: Annotation<string>() })
+    .addNode("call", (): Promise<never> => Promise.reject(new Error("down")), {
+      circuitBreaker: { service: `crashes on ${name} ports`, failures: 3 },
+      errorHandler: (_state, { error }) => ({ why: error.message }),
+    })
+    .addEdge(START, "call")
+    .compile();
+  const report = await checkCrashes({ graph, input: {}, ...ports });
+  expect(report.values).toEqual({ why: expect.stringContaining("down") });
 });
