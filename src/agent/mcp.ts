@@ -89,7 +89,7 @@ const requestMsMax = 2 ** 31 - 1;
  * `Unsupported` for a tool that runs only as a task; `ResourceExhausted` for a list without end; and the client's error.
  */
 export async function mcpTools(client: McpClient, options: McpToolsOptions = {}): Promise<readonly Tool[]> {
-  const { prefix = "", filter, approval, signal } = options;
+  const { prefix = "", filter, approval, signal, timeoutMs = timeoutMsDefault } = options;
   if (typeof client?.listTools !== "function" || typeof client.callTool !== "function") {
     throw invalid("client", "must be a connected client, of @modelcontextprotocol/client or @modelcontextprotocol/sdk");
   }
@@ -100,7 +100,7 @@ export async function mcpTools(client: McpClient, options: McpToolsOptions = {})
     throw invalid("filter", "must be a list of names or a function");
   }
   checkNames("", options, names, elsewhere);
-  const policies = readPolicies({ timeoutMs: timeoutMsDefault, ...options }, (of) => of);
+  const policies = readPolicies({ ...options, timeoutMs }, (of) => of);
   const named = new Map<string, McpTool>();
   for (const one of chosen(await list(client, signal), filter)) {
     const name = nameOf(prefix, one.name);

@@ -88,6 +88,7 @@ export function createSupervisor(options: SupervisorOptions): CompiledGraph<Supe
   if (typeof name !== "string" || name === "") throw invalid("name", "must be text");
   checkOneOf("outputMode", outputMode, ["last_message", "full_history"]);
   checkCount("maxRounds", maxRounds, 1, roundsMost);
+  const { maxSteps = Math.max(maxStepsDefault, 2 * maxRounds + 5) } = compile;
   const { turn: asking, policies } = readSettings(options);
   const team = readTeam(agents, outputMode);
   checkDepth(name, team, maxDepth);
@@ -120,7 +121,7 @@ export function createSupervisor(options: SupervisorOptions): CompiledGraph<Supe
       END,
       ...names,
     ])
-    .compile({ maxSteps: Math.max(maxStepsDefault, 2 * maxRounds + 5), ...compile });
+    .compile({ ...compile, maxSteps });
 }
 
 function ownTools(given: unknown, team: readonly Member[]): readonly Tool[] {

@@ -268,6 +268,11 @@ test("bad options name the option, and a tool that runs only as a task is refuse
   await expect(mcpTools({} as never)).rejects.toMatchObject({ message: expect.stringMatching(/^client: /) });
 });
 
+test("a timeoutMs that is undefined is one that was not given", async () => {
+  const client = await inMemory({ tools: [{ name: "work", inputSchema: anyObject }], onCall: () => text("") });
+  expect(await mcpTools(client, { timeoutMs: undefined } as never)).toMatchObject([{ timeoutMs: 60_000 }]);
+});
+
 test("a person is asked by what the server says of its tool", async () => {
   const done: string[] = [];
   const client = await inMemory({

@@ -41,6 +41,12 @@ test("an agent's own maxSteps holds alone and under a supervisor", async () => {
   }
 });
 
+test("a supervisor has the supersteps that its rounds take, also where maxSteps is undefined", () => {
+  const agents = [createReactAgent({ name: "seeker", llm: scripted([]), tools: [look] })];
+  const options = { name: "lead", llm: scripted([]), agents, maxRounds: 100 };
+  expect(createSupervisor({ ...options, maxSteps: undefined as never }).plan.maxSteps).toBe(205);
+});
+
 const channels = { left: Annotation<number>() };
 type Counter = CompiledGraph<typeof channels>;
 
