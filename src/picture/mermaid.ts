@@ -52,7 +52,8 @@ function drawChart(chart: Chart, drawing: Drawing, out: string[]): void {
   }
   for (const { from, to, isDashed, label } of chart.lines) {
     const arrow = isDashed ? "-.->" : chart.shapes[to]!.kind === "join" ? "---" : "-->";
-    const text = label === undefined ? "" : `|"${escapeLabel(shorten(label, nameColumnsMax))}"|`;
+    // Mermaid's grammar has no empty label.
+    const text = label ? `|"${escapeLabel(shorten(label, nameColumnsMax))}"|` : "";
     out.push(`${indent}${ids.get(chart.shapes[from]!)} ${arrow}${text} ${ids.get(chart.shapes[to]!)}`);
   }
 }
@@ -110,7 +111,7 @@ function idsOf(chart: Chart): Map<Shape, string> {
 
 /** Words that Mermaid's grammar reads as something else, at the beginning of an id or alone. */
 const keyword =
-  /^(?:end|graph|flowchart|subgraph|style|linkStyle|classDef|class|click|call|href|default|direction|accTitle|accDescr|interpolate|TB|TD|BT|RL|LR)/i;
+  /^(?:end|graph|flowchart|subgraph|style|linkStyle|classDef|class|click|call|href|default|direction|accTitle|accDescr|interpolate|_self|_parent|_top|_blank|TB|TD|BT|RL|LR)/i;
 
 function baseOf({ id }: Shape): string {
   const plain = clean(id.slice(0, nameColumnsMax)).replace(/[^A-Za-z0-9_]+/g, "_");

@@ -127,6 +127,14 @@ describe("Mermaid's parser", () => {
     expect(read.description).toMatch(/^Graph "graph", 1 node. Next: /);
   });
 
+  it.each(["", " "])("takes an edge for the answer %j", async (answer) => {
+    const graph = new StateGraph(state)
+      .addNode("a", nothing)
+      .addConditionalEdges(START, () => answer, { [answer]: "a" });
+    const { edges } = await peer.readMermaid(drawMermaid(graph.compile()));
+    expect(edges).toContainEqual({ from: START, to: "a", text: "", stroke: "dotted" });
+  });
+
   it("finds graphs inside graphs, and marks on them", async () => {
     const waits = { next: ["search"], tasks: [{ name: "search", interrupts: [{ value: 1 }] }] };
     const text = drawMermaid(nestedGraph(), {
