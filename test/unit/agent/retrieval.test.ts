@@ -208,6 +208,10 @@ test.each<[string, string, string, number[], number[]]>([
   ["nought", "a [0] b", "a b", [], [0]],
   ["code", "`list[9]` and\n```\nx[8] = [7]\n```\n[1]", "`list[9]` and\n```\nx[8] = [7]\n```\n[1]", [1], []],
   ["code that does not end", "[1] ``` [9]", "[1] ``` [9]", [1], []],
+  ["code between tildes", "~~~\nx = [7]\n~~~\n[1] [9]", "~~~\nx = [7]\n~~~\n[1]", [1], [9]],
+  ["tildes that are no fence", "a ~~~ b [9]", "a ~~~ b", [], [9]],
+  ["what may be an index", "items[0], m[7][1, 8] [9]", "items[0], m[7][1, 8]", [1], [0, 7, 8, 9]],
+  ["marks without a blank", "hot[2].[9] 度[8]", "hot[2]. 度", [2], [9, 8]],
   ["no marks", "[a] [] [1a] [-1]", "[a] [] [1a] [-1]", [], []],
   ["only unknown ones in a list", "a [8, 9].", "a.", [], [8, 9]],
 ])("reads marks: %s", (_name, text, shown, marks, unknown) => {
