@@ -144,6 +144,8 @@ function underPolicies(tool: Tool, input: unknown, own: CallContext, context: No
     } catch (thrown) {
       // Another try, or the model, goes on from here: nothing of this one may be at work beside it.
       if (!signal.aborted && !concernsRun(thrown)) await part.fail(thrown);
+      // So does a run that is given a larger budget.
+      else if (AgentmaticError.is(thrown, "BudgetExceeded", "ResidencyViolation")) await part.abandon(thrown);
       throw thrown;
     }
   };

@@ -6,9 +6,9 @@ import type { CallOptions } from "../graph/call.ts";
 import { asyncContext, isGraphInterrupt } from "../graph/context.ts";
 import { hash } from "../graph/version.ts";
 import type { TraceContext } from "../run/record.ts";
-import { Fallible, failuresOf, save, storing, takeBackFailures } from "./caught.ts";
+import { Fallible, lastFailure, save, storing, takeBackFailures } from "./caught.ts";
 import { type ContextTask, type DurableCalls, TaskContext } from "./context.ts";
-import type { Tries } from "./failures.ts";
+import type { After, Tries } from "./failures.ts";
 import { underPolicies } from "./policies.ts";
 import { eventOf, followed } from "./report.ts";
 import type { Place, RunScope } from "./scope.ts";
@@ -30,8 +30,7 @@ const callsMax = 10_000;
 interface StoredCall {
   readonly name: string;
   readonly result: unknown;
-  /** Where it followed failures that were caught: how many, and a hash of its arguments. */
-  readonly after?: readonly [failures: number, args: string];
+  readonly after?: After;
 }
 
 /** What the calls of a superstep have come to: in earlier attempts and runs, and in this one's earlier tries. */
@@ -83,7 +82,7 @@ class Call {
   readonly #args: readonly unknown[];
   readonly #around: TaskContext;
   readonly #index: number;
-  readonly #after: StoredCall["after"];
+  readonly #after: After | undefined;
   #id: string;
   readonly #told: boolean;
 
@@ -95,8 +94,8 @@ class Call {
     this.#args = args;
     this.#id = `${around.taskId}/${index}`;
     this.#told = followed(options.scope, options.place);
-    const failures = failuresOf(around);
-    this.#after = failures > 0 ? [failures, hashOf(args)] : undefined;
+    const failed = lastFailure(around);
+    this.#after = failed === undefined ? undefined : [failed, hashOf(args)];
   }
 
   async run(work: () => unknown): Promise<unknown> {
@@ -106,7 +105,14 @@ class Call {
       throw new AgentmaticError("ResourceExhausted", `task "${name}": over ${callsMax} calls`);
     }
     const before = this.#find();
-    const fallible = new Fallible({ scope, tries, catcher: this.#around, place: this.#place(), name });
+    const fallible = new Fallible({
+      scope,
+      tries,
+      catcher: this.#around,
+      place: this.#place(),
+      name,
+      after: this.#after,
+    });
     // Before a result: that may have come later, from a try that a timeout had left to itself.
     const failure = fallible.before();
     if (failure) throw fromCall((await failure).thrown, name);
@@ -133,14 +139,16 @@ class Call {
   }
 
   /**
-   * What is stored at its place. Where that had cleaned up after a failure which has not come again, and is another call, this
+   * The result that is stored at its place. Where what stands there had cleaned up after a failure which has not come again, and is another call, this
    * one has a place beside it, with an idempotency key of its own.
    */
   #find(): StoredCall | undefined {
+    const { results, tries } = this.#options;
     for (; ; this.#id += "+") {
-      const stored = this.#options.results.find(this.#id);
-      if (!stored?.after || stored.after[0] === this.#after?.[0]) return stored;
-      if (stored.name === this.#given.name && stored.after[1] === hashOf(this.#args)) return stored;
+      const result = results.find(this.#id);
+      const stored = tries.caught(this.#id) ?? result;
+      if (!stored?.after || stored.after[0] === this.#after?.[0]) return result;
+      if (stored.name === this.#given.name && stored.after[1] === hashOf(this.#args)) return result;
     }
   }
 

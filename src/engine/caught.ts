@@ -5,7 +5,7 @@
  */
 import type { TaskWrites } from "../checkpoint/saver.ts";
 import { property } from "../policy/thrown.ts";
-import type { CallFailure, Tries } from "./failures.ts";
+import type { After, CallFailure, Tries } from "./failures.ts";
 import { Outside } from "./outside.ts";
 import type { RunScope } from "./scope.ts";
 
@@ -16,35 +16,46 @@ export interface Catcher {
 }
 
 interface Failure {
+  /** Of the call or the graph. */
+  readonly id: string;
   readonly thrown: unknown;
   /** With false it is taken back. */
   readonly store: (stands: boolean) => Promise<void>;
-  stored: Promise<void> | undefined;
-  isFollowed: boolean;
+  /** By an earlier try. */
+  readonly wasStored: boolean;
 }
 
-/** In their order; null once the try has failed. */
-const failures: WeakMap<Catcher, Failure[] | null> = new WeakMap();
+interface Failures {
+  /** In their order. */
+  readonly all: Failure[];
+  /** So many of them were followed by something. */
+  followed: number;
+  /** Until those are stored. */
+  storing: Promise<unknown> | undefined;
+}
 
-export function failuresOf(catcher: Catcher): number {
-  return failures.get(catcher)?.length ?? 0;
+/** Null once the try has failed. */
+const failures: WeakMap<Catcher, Failures | null> = new WeakMap();
+
+/** The id of what has failed last. */
+export function lastFailure(catcher: Catcher): string | undefined {
+  return failures.get(catcher)?.all.at(-1)?.id;
 }
 
 /** It begins a call, a graph or a question: that waits until the failures before it are stored. */
 export function goOn(catcher: Catcher): Promise<unknown> | undefined {
   const known = failures.get(catcher);
-  for (let at = (known?.length ?? 0) - 1; at >= 0 && !known![at]!.isFollowed; at--) {
-    const failure = known![at]!;
-    failure.isFollowed = true;
-    failure.stored ??= failure.store(true);
+  if (known && known.followed < known.all.length) {
+    const fresh = known.all.slice(known.followed).filter(({ wasStored }) => !wasStored);
+    known.followed = known.all.length;
+    known.storing = Promise.all([known.storing, ...fresh.map(({ store }) => store(true))]);
   }
-  return storing(catcher);
+  return known?.storing;
 }
 
 /** Until what was followed is stored. */
 export function storing(catcher: Catcher): Promise<unknown> | undefined {
-  const known = failures.get(catcher);
-  return known ? Promise.all(known.map(({ stored }) => stored)) : undefined;
+  return failures.get(catcher)?.storing;
 }
 
 /** The try has failed by `thrown`. The next one does again what that tells of, and what nothing has followed. */
@@ -53,8 +64,9 @@ export async function takeBackFailures(catcher: Catcher, thrown: unknown): Promi
   failures.set(catcher, null);
   if (!known) return;
   const causes = causesOf(thrown);
-  const stands = (failure: Failure) => failure.isFollowed && !causes.has(failure.thrown);
-  await Promise.all(known.map((one) => (stands(one) ? one.stored : one.stored?.then(() => one.store(false)))));
+  const open = known.all.filter((one, at) => (at < known.followed ? causes.has(one.thrown) : one.wasStored));
+  await known.storing;
+  await Promise.all(open.map(({ store }) => store(false)));
 }
 
 /** Twice the calls that a task may make. */
@@ -77,6 +89,7 @@ export interface FallibleOptions {
   readonly catcher: Catcher;
   readonly place: Omit<TaskWrites, "kind" | "data">;
   readonly name: string;
+  readonly after?: After | undefined;
 }
 
 /** A call or a graph that its catcher begins. */
@@ -98,9 +111,8 @@ export class Fallible {
     const failure = tries.caught(place.taskId);
     if (failure?.name !== name) return undefined;
     // A moment later: what is begun side by side with it does not follow its failure.
-    const stored = Promise.resolve();
-    return stored.then(() => {
-      this.#note(failure.thrown, stored);
+    return Promise.resolve().then(() => {
+      this.#note(failure.thrown, true);
       return failure;
     });
   }
@@ -108,19 +120,19 @@ export class Fallible {
   /** What fails because its catcher is over says nothing of itself. */
   failed(thrown: unknown): void {
     const { catcher, scope } = this.#options;
-    if (!scope.stop.stopped && !catcher.isAbandoned && !catcher.signal.aborted) this.#note(thrown, undefined);
+    if (!scope.stop.stopped && !catcher.isAbandoned && !catcher.signal.aborted) this.#note(thrown, false);
   }
 
-  #note(thrown: unknown, stored: Failure["stored"]): void {
-    const { scope, tries, catcher, place, name } = this.#options;
+  #note(thrown: unknown, wasStored: boolean): void {
+    const { scope, tries, catcher, place, name, after } = this.#options;
     const store = async (stands: boolean) => {
-      const write = tries.keepCaught(place, stands ? { name, thrown } : undefined);
+      const write = tries.keepCaught(place, stands ? { name, after, thrown } : undefined);
       if (scope.journal.keeps && !scope.stop.root.stopped) await save(scope, [write]);
     };
     const known = failures.get(catcher);
-    const failure = { thrown, store, stored, isFollowed: false };
-    if (known === undefined) failures.set(catcher, [failure]);
-    else known?.push(failure);
+    const failure = { id: place.taskId, thrown, store, wasStored };
+    if (known === undefined) failures.set(catcher, { all: [failure], followed: 0, storing: undefined });
+    else known?.all.push(failure);
   }
 }
 

@@ -33,9 +33,13 @@ const mark = "~tries";
 /** The same for a failure that was caught. */
 const caughtMark = "~caught";
 
+/** Of a call that followed a caught failure: the id of what had failed last, and a hash of its own arguments. */
+export type After = readonly [failed: string, args: string];
+
 /** Of a durable call, or of a graph that was called. */
 export interface CallFailure {
   readonly name: string;
+  readonly after?: After | undefined;
   readonly thrown: unknown;
 }
 
@@ -105,19 +109,19 @@ export class Tries {
 }
 
 /** Never throws. Of an error only the plain fields are kept: in the others clients have sockets, and requests with their keys. */
-function encodeFailure({ name, thrown }: CallFailure): Uint8Array {
+function encodeFailure({ thrown, ...call }: CallFailure): Uint8Array {
   try {
-    if (AgentmaticError.is(thrown)) return encodeValue({ name, own: errorValue(thrown) });
-    if (!(thrown instanceof Error)) return encodeValue({ name, thrown });
+    if (AgentmaticError.is(thrown)) return encodeValue({ ...call, own: errorValue(thrown) });
+    if (!(thrown instanceof Error)) return encodeValue({ ...call, thrown });
     const plain = Object.entries(thrown).filter(([, value]) => Object(value) !== value);
     const error = Object.assign(new Error(thrown.message), { name: thrown.name }, Object.fromEntries(plain));
-    return encodeValue({ name, thrown: error });
+    return encodeValue({ ...call, thrown: error });
   } catch {
-    return encodeValue({ name, thrown: new Error(`what "${name}" threw could not be stored`) });
+    return encodeValue({ ...call, thrown: new Error(`what "${call.name}" threw could not be stored`) });
   }
 }
 
 function decodeFailure(data: Uint8Array): CallFailure | undefined {
   const stored = decodeValue(data) as (CallFailure & { readonly own?: ErrorValue }) | undefined;
-  return stored?.own ? { name: stored.name, thrown: fromErrorValue(stored.own) } : stored;
+  return stored?.own ? { ...stored, thrown: fromErrorValue(stored.own) } : stored;
 }

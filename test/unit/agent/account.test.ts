@@ -128,3 +128,21 @@ test("an agent inside a graph of one's own that goes on after a crash brings alo
   });
   expect(report.values).toMatchObject({ usage: { calls: 4 } });
 });
+
+test("a larger budget goes on where a tool with policies had cleaned up after the spent one", async () => {
+  const inner = worker(modelOf("look", 3));
+  const helps = helper(
+    async (_input, { invoke, task }) => {
+      await invoke(inner, go).finally(() => task("release", () => undefined));
+      return "helped";
+    },
+    { timeoutMs: 60_000 },
+  );
+  const llm = modelOf("transfer_to_w", 1);
+  const lead = createReactAgent({ name: "lead", llm, tools: [helps], checkpointer: new MemorySaver() });
+  await expect(lead.invoke(go, { threadId: "t", budget: { tokens: 5 } })).rejects.toMatchObject({
+    code: "BudgetExceeded",
+  });
+  const { messages } = await lead.invoke(null, { threadId: "t", budget: { tokens: 1_000 } });
+  expect(JSON.stringify(messages)).toContain("helped");
+});

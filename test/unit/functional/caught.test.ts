@@ -115,6 +115,21 @@ describe.each(ways)("a retry $way", ({ kept }) => {
     expect(asked).toEqual(["a", "b", "c", "b"]);
   });
 
+  test("does not give a call the failure of one that cleaned up, nor its result after a failure of its own", async () => {
+    const down = new Set(["order", "undo", "price"]);
+    const http = (path: string) => (down.delete(path) ? Promise.reject(new Error(`no ${path}`)) : path);
+    const graph = entrypoint({ name: "g", retryPolicy, ...kept() }, async (_: number, ctx) => {
+      const get = (path: string) => ctx.task("http", http, path);
+      await get("order").catch(async (error: unknown) => {
+        await get("undo").catch(() => undefined);
+        await get("log");
+        throw error;
+      });
+      return await get("price").catch(async (error: Error) => [error.message, await get("estimate")]);
+    });
+    expect(await graph.invoke(1, thread)).toEqual(["no price", "estimate"]);
+  });
+
   test("makes the calls again that nothing has followed, whatever was thrown", async () => {
     const { ask } = flaky("a", "b");
     const graph = entrypoint({ name: "g", retryPolicy, ...kept() }, (_: number, ctx) =>
