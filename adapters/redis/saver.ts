@@ -45,8 +45,9 @@ export class RedisSaver extends ScriptedSaver {
   static fromEnv(options: Omit<RedisSaverOptions, "url" | "token"> = {}): RedisSaver {
     const env = environment();
     const location = fromEnvironment(env);
-    if (location.token === undefined) return new RedisSaver({ ...options, url: env.REDIS_URL! });
-    return new RedisSaver({ ...options, url: location.url, token: location.token });
+    // Whole, for the options in its query: it may name a REST service too.
+    if (!env.UPSTASH_REDIS_REST_URL) return new RedisSaver({ ...options, url: env.REDIS_URL! });
+    return new RedisSaver({ ...options, url: location.url, token: location.token! });
   }
 }
 
