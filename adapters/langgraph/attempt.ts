@@ -26,6 +26,9 @@ export interface AttemptOptions {
   readonly check: (tuple: CheckpointTuple) => Promise<void>;
 }
 
+/** Under this id LangGraph stores what a Command says to no task in particular. */
+const noTask = "00000000-0000-0000-0000-000000000000";
+
 export class AttemptSaver extends AgentmaticSaver {
   /** The ids of the questions of this attempt. Those that were answered stay in a checkpoint, and look the same there. */
   readonly asked: Set<string | undefined> = new Set();
@@ -44,7 +47,7 @@ export class AttemptSaver extends AgentmaticSaver {
   override async getTuple(config: RunnableConfig): Promise<CheckpointTuple | undefined> {
     const found = await super.getTuple(config);
     if (!found) return undefined;
-    const tuple = this.#withoutOwnAnswers(found);
+    const tuple = this.#withoutSpentAnswers(found);
     // A loop asks for the newest of its namespace.
     if (config.configurable?.checkpoint_id !== undefined || !(await this.#isOwn(tuple))) return tuple;
     await this.#options.check(tuple);
@@ -93,12 +96,14 @@ export class AttemptSaver extends AgentmaticSaver {
 
   /**
    * LangGraph gives an answer by the id of a task's first question to whichever the task asks next. So a first answer that
-   * this drive has stored is left out, and given anew.
+   * this drive has stored is left out, and given anew. So is, for good, a plain `resume` from before the thread came to
+   * workers: the task that it was for has it, and LangGraph would give it once more, to a question that nobody has seen.
    */
-  #withoutOwnAnswers(tuple: CheckpointTuple): CheckpointTuple {
+  #withoutSpentAnswers(tuple: CheckpointTuple): CheckpointTuple {
     const all = tuple.pendingWrites ?? [];
     const ids = new Set(all.map(([taskId]) => taskId));
-    const pendingWrites = all.filter(([taskId, channel]) => channel !== RESUME || !ids.has(this.#markOf(taskId)));
+    const isLeftOut = (taskId: string) => taskId === noTask || ids.has(this.#markOf(taskId));
+    const pendingWrites = all.filter(([taskId, channel]) => channel !== RESUME || !isLeftOut(taskId));
     for (const [taskId, channel] of pendingWrites) if (channel === RESUME) this.#answered.add(taskId);
     return { ...tuple, pendingWrites };
   }

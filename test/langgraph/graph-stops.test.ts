@@ -70,6 +70,21 @@ it("answers a question of a thread that began without workers", async () => {
   expect(await graph.invoke(yes(), at)).toMatchObject({ log: expect.arrayContaining(["told yes"]), last: "end" });
 });
 
+it.each(["graph", "subgraph"])("gives no later question of a %s an answer from before the workers", async (where) => {
+  const around = (node: unknown) => new StateGraph(State).addNode("ask", node as never).addEdge(START, "ask");
+  const asks = () => ({ log: ["draft?", "send?", "pay?"].map((one) => `${one} ${interrupt(one)}`) });
+  const builder = around(where === "graph" ? asks : around(asks).compile());
+  const store = new Store();
+  await using checkpointer = new AgentmaticSaver(store);
+  const own = builder.compile({ checkpointer });
+  await own.invoke({ log: [] }, at);
+  await own.invoke(yes(), at);
+  const graph = fromLangGraph(builder.compile(), { checkpointer: store });
+  const no = () => new Command({ resume: "no" });
+  expect(await graph.invoke(no(), at)).toMatchObject({ __interrupt__: [{ value: "pay?" }] });
+  expect(await graph.invoke(no(), at)).toEqual({ log: ["draft? yes", "send? no", "pay? no"] });
+});
+
 it("answers the questions of a thread whose runs have expired, one by one", async () => {
   const store = new Store();
   const graph = fromLangGraph(asking(), { checkpointer: store });
