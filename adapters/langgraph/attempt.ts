@@ -36,6 +36,8 @@ export class AttemptSaver extends AgentmaticSaver {
   readonly #options: AttemptOptions;
   /** Tasks that had an answer before this drive. */
   readonly #answered: Set<string> = new Set();
+  /** The ids of the checkpoints of earlier attempts that graphs have gone on from. */
+  readonly #repeated: Set<string> = new Set();
   #failure: { readonly thrown: unknown } | undefined;
 
   constructor(saver: Saver, options: AttemptOptions) {
@@ -49,7 +51,14 @@ export class AttemptSaver extends AgentmaticSaver {
     if (!found) return undefined;
     const tuple = this.#withoutSpentAnswers(found);
     // A loop asks for the newest of its namespace.
-    if (config.configurable?.checkpoint_id !== undefined || !(await this.#isOwn(tuple))) return tuple;
+    if (!config.configurable || config.configurable.checkpoint_id !== undefined) return tuple;
+    if (this.#isOfCallBefore(tuple, config.configurable.checkpoint_map)) {
+      // The config is the loop's own. Told to resume, it would pass over its input and give the last call's result.
+      config.configurable.__pregel_resuming = false;
+      return tuple;
+    }
+    if (!(await this.#isOwn(tuple))) return tuple;
+    this.#repeated.add(tuple.checkpoint.id);
     await this.#options.check(tuple);
     return { ...tuple, checkpoint: armed(tuple.checkpoint) };
   }
@@ -85,6 +94,14 @@ export class AttemptSaver extends AgentmaticSaver {
       this.#failure ??= { thrown };
       throw thrown;
     }
+  }
+
+  /**
+   * A subgraph with `checkpointer: true` finds what its last call left. Where a graph around it stands at a checkpoint of
+   * this drive's, the present call began there: what was not written under that checkpoint is not of it.
+   */
+  #isOfCallBefore({ metadata }: CheckpointTuple, around: Readonly<Record<string, string>> = {}): boolean {
+    return Object.entries(around).some(([ns, id]) => this.#repeated.has(id) && metadata?.parents?.[ns] !== id);
   }
 
   async #isOwn({ config, checkpoint }: CheckpointTuple): Promise<boolean> {

@@ -1,5 +1,5 @@
 // A drive that is cut off at any of its store calls, or drained at any of its supersteps, ends as an undisturbed one does.
-import { Command, interrupt, START, StateGraph } from "@langchain/langgraph";
+import { Command, END, interrupt, START, StateGraph } from "@langchain/langgraph";
 import { describe, expect, it } from "vitest";
 import { endClaims } from "../../adapters/langgraph/claim.ts";
 import type { Compiled } from "../../adapters/langgraph/compiled.ts";
@@ -36,6 +36,17 @@ const before = { interruptBefore: ["pay", "mail"] };
 const after = { interruptAfter: ["draft", "mail"] };
 const named = paying(after);
 const asksInside = line({ first: says("first"), ask: asksThrice, end: says("end") });
+/** Its checkpoints lie in one namespace, whichever call they are of. */
+const remembering = (nodes: Record<string, Node>, stops: Stops = {}) =>
+  line(nodes, { ...stops, checkpointer: true } as Stops);
+const twice = (inner: Graph): Graph =>
+  new StateGraph(State)
+    .addNode("inner", inner as never)
+    .addNode("again", says("again"))
+    .addEdge(START, "inner")
+    .addConditionalEdges("inner", ({ log }) => (log.includes("again") ? END : "again"))
+    .addEdge("again", "inner")
+    .compile();
 
 /** With how many calls each takes to its end. */
 const graphs: Record<string, readonly [Graph, number]> = {
@@ -62,6 +73,7 @@ const graphs: Record<string, readonly [Graph, number]> = {
     line({ inner: line({ ask: asks("pay?"), pay: says("paid") }, { interruptBefore: ["pay"] }) }),
     3,
   ],
+  "calls of a subgraph that remembers": [twice(remembering({ a: says("a") }, { interruptAfter: ["a"] })), 3],
   "questions side by side": [
     new StateGraph(State)
       .addNode("one", asks("one?"))
@@ -136,16 +148,22 @@ function failing(store: Store, hits: () => boolean): Saver {
   });
 }
 
+async function sameWherever(graph: Graph, count: number, fault: Fault): Promise<void> {
+  const { ends, occasions } = await played(graph, fault);
+  expect(ends).toHaveLength(count + 1);
+  for (let at = 1; at <= occasions; at++) expect((await played(graph, fault, at)).ends, `at ${at}`).toEqual(ends);
+}
+
 describe.each(Object.entries(graphs))("%s", (_name, [graph, count]) => {
   it.each(["failed", "killed", "drained"] as const)(
     "are the same wherever a drive is %s",
-    async (fault) => {
-      const { ends, occasions } = await played(graph, fault);
-      expect(ends).toHaveLength(count + 1);
-      for (let at = 1; at <= occasions; at++) expect((await played(graph, fault, at)).ends, `at ${at}`).toEqual(ends);
-    },
+    (fault) => sameWherever(graph, count, fault),
     60_000,
   );
+});
+
+it("gives a subgraph that remembers its next input inside another one too, wherever a drive is drained", async () => {
+  await sameWherever(line({ outer: twice(remembering({ ask: asks("pay?") })) }), 3, "drained");
 });
 
 it("keeps an answer that a drain came before", async () => {
