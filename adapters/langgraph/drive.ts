@@ -98,6 +98,7 @@ export async function drive(
   };
   await using checkpointer = new AttemptSaver(saver, { invoke, isApplied, check });
   const control = await drainOf(host);
+  const drained: Driven = { end: "drained", feed: { kind: "go", drained: { label, feed } } };
   let isStopped = false;
   try {
     const input = isApplied ? null : await inputOf(compiled, feed, answers);
@@ -118,13 +119,15 @@ export async function drive(
       await tell([path, mode, data], settings, context);
     }
   } catch (thrown) {
-    if (isGraphDrained(thrown)) return { end: "drained", feed: { kind: "go", drained: { label, feed } } };
+    if (isGraphDrained(thrown)) return drained;
     if (!isGraphInterrupt(thrown)) throw thrown;
     // `check` has stopped the outermost graph before its loop could say so.
     isStopped = true;
     for (const mode of ["updates", "values"]) await tell([[], mode, { [INTERRUPT]: [] }], settings, context);
   }
   checkpointer.checkWrites();
+  // Where one task stops and a graph beside it drains, LangGraph tells of the stop alone, and the other is left half way.
+  if (isStopped && control.hasDrained) return drained;
   return await rest(compiled, await configOf(context, reader, settings), checkpointer.asked, isStopped);
 }
 
@@ -223,11 +226,15 @@ async function labelOf({ idempotencyKey }: NodeContext): Promise<string> {
 }
 
 /** LangGraph asks at each superstep boundary: the answer is the worker's own, at that moment. */
-async function drainOf(host: Host): Promise<RunControl> {
+async function drainOf(host: Host): Promise<RunControl & { readonly hasDrained: boolean }> {
   const { RunControl } = await langgraph();
   class WorkerControl extends RunControl {
+    hasDrained = false;
+
     override get drainRequested(): boolean {
-      return host.draining() || super.drainRequested;
+      const isRequested = host.draining() || super.drainRequested;
+      this.hasDrained ||= isRequested;
+      return isRequested;
     }
   }
   return new WorkerControl();

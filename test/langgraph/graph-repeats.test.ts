@@ -166,6 +166,16 @@ it("gives a subgraph that remembers its next input inside another one too, where
   await sameWherever(line({ outer: twice(remembering({ ask: asks("pay?") })) }), 3, "drained");
 });
 
+it("asks the questions of subgraphs side by side at once, wherever a drive is drained", async () => {
+  const graph = new StateGraph(State)
+    .addNode("one", line({ ask: asks("one?") }) as never)
+    .addNode("other", line({ first: says("first"), ask: asks("other?") }) as never)
+    .addEdge(START, "one")
+    .addEdge(START, "other")
+    .compile();
+  await sameWherever(graph, 2, "drained");
+});
+
 it("keeps an answer that a drain came before", async () => {
   const compiled = line({ ask: asks("pay?") });
   const stream = compiled.stream.bind(compiled);
