@@ -6,7 +6,12 @@ import { invalid } from "../../src/errors.ts";
  * a piece of the password then, which would be looked up in the DNS and named in errors.
  */
 export function checkCredentials(url: string, field: string): void {
-  const behind = url.replace(/^[^/]*\/\/[^/?#]*/, "").replace(/([?&][^=&]*=)[^&]*/g, "$1");
+  const behind = url
+    .replace(/^[^/]*\/\/[^/?#]*/, "")
+    // Before the first `?`, an `&` begins no parameter.
+    .replace(/\?.*/s, (query) => query.replace(/([?&][^=&]*=)[^&]*/g, "$1"));
   if (!behind.includes("@")) return;
-  throw invalid(field, "has an @ behind its host: in a password, write @ as %40, / as %2F, ? as %3F and # as %23");
+  const advice =
+    "in a password, write @ as %40, / as %2F, ? as %3F and # as %23; in the name of a database, @ as %40 too";
+  throw invalid(field, `has an @ behind its host: ${advice}`);
 }

@@ -29,7 +29,9 @@ export function parseUrl(url: string, field = "url"): Location {
     throw invalid(field, 'must look like "postgres://user:password@host:5432/database"');
   }
   checkCredentials(url, field);
-  const [address = "", query = ""] = split(url, "?");
+  const [written = "", query = ""] = split(url, "?");
+  // The driver decodes nothing in the name of a database, where an @ must be written as %40.
+  const address = written.replace(/(?<=\/\/[^/]*\/.*)%40/g, "@");
   const ours: Record<string, string> = {};
   const tls: Record<string, string> = {};
   const rest: string[] = [];
