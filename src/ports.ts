@@ -78,8 +78,8 @@ export const systemPorts: Ports = {
   logger: silentLogger,
 };
 
-/** So many go on side by side: of thousands what each has in memory would no longer be at hand. */
-const togetherMax = 128;
+/** So many go on side by side: of more, the first would wait for the last before they ask their models again. */
+const togetherMax = 32;
 
 /** By `setImmediate`, which Node, Deno and Bun have and browsers do not. */
 function turns(): Pick<Timers, "turn"> {

@@ -43,10 +43,10 @@ test("those who ask in one turn of the event loop go on together, also under som
   expect(turn!()).not.toBe(first);
 });
 
-test("no more than 128 of them go on side by side, and none is forgotten", async () => {
+test("no more than 32 of them go on side by side, and none is forgotten", async () => {
   await systemPorts.timers.turn!();
   const all = Array.from({ length: 300 }, () => systemPorts.timers.turn!());
-  expect(new Set(all).size).toBe(3);
+  expect(new Set(all).size).toBe(10);
   await Promise.all(all);
 });
 
