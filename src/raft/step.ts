@@ -14,7 +14,7 @@ type FromLeader = Message & { readonly type: "append" | "heartbeat" | "snapshot"
 export function step(state: State, message: Message): void {
   checkMessage(message);
   // Answers of a member that was removed in the meantime: its term must not depose anybody.
-  if (message.type.endsWith("-response") && !state.replicas.has(message.from)) return;
+  if (isAnswerOfMember(message) && !state.replicas.has(message.from)) return;
   if (message.type === "propose" || message.type === "read-index") {
     // From followers of any term: all that matters is who leads now. Not passed on again, or it might go in circles.
     if (state.role === "leader") hearRequest(state, message);
@@ -23,6 +23,11 @@ export function step(state: State, message: Message): void {
   } else if (message.term === state.term || beginsTerm(state, message)) {
     hear(state, message);
   }
+}
+
+/** Not the answer to a read: that is a leader's, whom a follower that is behind may not know as a member yet. */
+function isAnswerOfMember({ type }: Message): boolean {
+  return type.endsWith("-response") && type !== "read-index-response";
 }
 
 function hearRequest(state: State, message: Message & { readonly type: "propose" | "read-index" }): void {

@@ -1,5 +1,5 @@
 // Plays events to both sides and finds the first after which they differ.
-import type { ReadState } from "../../../src/raft/types.ts";
+import type { MemberId, ReadState } from "../../../src/raft/types.ts";
 import { Cluster } from "./cluster.ts";
 import type { Event } from "./event.ts";
 import type { Hints } from "./known.ts";
@@ -47,9 +47,13 @@ export class History {
 
   async compare(oracle: Oracle): Promise<Difference | undefined> {
     const answers = await oracle.play(this.#told);
-    const reads = new Map<string, ReadState>();
+    // For each member: that a leader has answered a read does not say that its follower took the answer.
+    const readsAt = new Map<MemberId, Map<string, ReadState>>();
     for (const [at, ours] of this.#views.entries()) {
       const theirs = viewOfTheirs(answers[at]!);
+      const { id } = this.events[at]!;
+      const reads = readsAt.get(id) ?? new Map<string, ReadState>();
+      readsAt.set(id, reads);
       for (const read of ours.reads) reads.set(read.context, read);
       const problem = theirs.text !== ours.text ? theirs.text : readProblem(theirs.reads, reads);
       if (problem) return { events: this.events.slice(0, at + 1), ours: ours.text, theirs: problem };
