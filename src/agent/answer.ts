@@ -1,5 +1,5 @@
 /** A model's answer as a message of the conversation. */
-import type { LanguageModelV4Content, LanguageModelV4GenerateResult, SharedV4ProviderMetadata } from "@ai-sdk/provider";
+import type { LanguageModelV4Content, LanguageModelV4GenerateResult } from "@ai-sdk/provider";
 import { AgentmaticError } from "../errors.ts";
 import { isObject } from "../run/check.ts";
 import { added } from "../run/list.ts";
@@ -16,7 +16,7 @@ export function messageOf(result: LanguageModelV4GenerateResult, id: string): As
   let content: Part[] = [];
   for (const one of result.content) {
     const part = says(one) ? partOf(one) : undefined;
-    if (part) content = added(content, part);
+    if (part) content = added(content, withOptions(part, one));
   }
   return { role: "assistant", content, id };
 }
@@ -50,25 +50,25 @@ export function says(part: LanguageModelV4Content): boolean {
 function partOf(content: LanguageModelV4Content): Part | undefined {
   switch (content.type) {
     case "text":
-      return { type: "text", text: content.text, ...optionsOf(content) };
+      return { type: "text", text: content.text };
     case "reasoning":
-      return { type: "reasoning", text: content.text, ...optionsOf(content) };
+      return { type: "reasoning", text: content.text };
     case "file":
     case "reasoning-file":
-      return { type: content.type, mediaType: content.mediaType, data: content.data, ...optionsOf(content) };
+      return { type: content.type, mediaType: content.mediaType, data: content.data };
     case "custom":
-      return { type: "custom", kind: content.kind, ...optionsOf(content) };
+      return { type: "custom", kind: content.kind };
     case "tool-call": {
       const { toolCallId, toolName, providerExecuted } = content;
       const input = inputOf(content.input);
-      const ran = providerExecuted === undefined ? {} : { providerExecuted };
-      return { type: "tool-call", toolCallId, toolName, input, ...ran, ...optionsOf(content) };
+      const call = { type: "tool-call", toolCallId, toolName, input } as const;
+      return providerExecuted === undefined ? call : { ...call, providerExecuted };
     }
     case "tool-result": {
       if (content.preliminary) return undefined;
       const { toolCallId, toolName, result, isError } = content;
       const output = { type: isError ? "error-json" : "json", value: result } as const;
-      return { type: "tool-result", toolCallId, toolName, output, ...optionsOf(content) };
+      return { type: "tool-result", toolCallId, toolName, output };
     }
     case "source":
       return undefined;
@@ -92,8 +92,6 @@ function inputOf(text: string): unknown {
 }
 
 /** What a provider says of a part is what it wants to hear with it the next time. */
-function optionsOf({ providerMetadata }: { providerMetadata?: SharedV4ProviderMetadata }): {
-  providerOptions?: SharedV4ProviderMetadata;
-} {
-  return providerMetadata ? { providerOptions: providerMetadata } : {};
+function withOptions(part: Part, { providerMetadata }: LanguageModelV4Content): Part {
+  return providerMetadata ? { ...part, providerOptions: providerMetadata } : part;
 }

@@ -45,8 +45,7 @@ export async function ask(
   id: string,
   context: NodeContext,
 ): Promise<Answer> {
-  const hint = region === undefined ? " (say where it is with llmRegion, or llm(model, { region }))" : "";
-  context.checkRegion(region, `model "${model.modelId}"${hint}`);
+  if (context.residency) checkRegion(model, region, context);
   const streams = !quiet && (alwaysStream || context.streamsMessages);
   let waitedMs = 0;
   for (let attempt = 1; ; attempt++) {
@@ -57,10 +56,12 @@ export async function ask(
       const result =
         span === noSpan && !streams
           ? readAnswer(model, await callModel(model, options))
-          : await traced(span, options.prompt, async () =>
+          : await traced(
+              span,
+              options.prompt,
               streams
-                ? await streamed(model, options, context, id, attempt)
-                : readAnswer(model, await callModel(model, options)),
+                ? streamed.bind(undefined, model, options, context, id, attempt)
+                : whole.bind(undefined, model, options),
             );
       // Hundreds of answers may come at once. Where their runs go on together, each step is done for all of them while its
       // code is at hand: a third less time than run after run.
@@ -75,6 +76,11 @@ export async function ask(
       waitedMs += await waitOut(context, rateLimit, { attempt, waitedMs, thrown });
     }
   }
+}
+
+function checkRegion({ modelId }: LanguageModel, region: string | undefined, context: NodeContext): void {
+  const hint = region === undefined ? " (say where it is with llmRegion, or llm(model, { region }))" : "";
+  context.checkRegion(region, `model "${modelId}"${hint}`);
 }
 
 function spanOf({ modelId, provider }: LanguageModel, streams: boolean, context: NodeContext): CallSpan {
@@ -112,6 +118,13 @@ async function traced(
   }
 }
 
+async function whole(
+  model: LanguageModel,
+  options: LanguageModelV4CallOptions,
+): Promise<LanguageModelV4GenerateResult> {
+  return readAnswer(model, await callModel(model, options));
+}
+
 async function streamed(
   model: LanguageModel,
   options: LanguageModelV4CallOptions,
@@ -124,7 +137,7 @@ async function streamed(
   const metadata = { model: model.modelId, provider: model.provider, retryAttempt: context.retryAttempt, try: attempt };
   const stream = await openStream(model, options);
   if (!stream) {
-    const result = readAnswer(model, await callModel(model, options));
+    const result = await whole(model, options);
     for (const chunk of chunksOf(result.content, id)) streamMessage(chunk, metadata);
     return result;
   }

@@ -3,6 +3,7 @@ import type { LanguageModelV4ToolCallPart, LanguageModelV4ToolResultOutput } fro
 import type { TaskContext } from "../engine/context.ts";
 import { AgentmaticError } from "../errors.ts";
 import { asyncContext, type Budget, type CallSpan, isGraphInterrupt, type NodeContext } from "../graph/context.ts";
+import { isThenable } from "../graph/schema.ts";
 import { withRetry } from "../policy/retry.ts";
 import { withTimeout } from "../policy/timeout.ts";
 import { genAi } from "../telemetry/gen-ai.ts";
@@ -42,44 +43,50 @@ export async function runCall(
 ): Promise<Called> {
   const { toolCallId, toolName } = call;
   const account = new Account(context, call, budget);
-  const output = await outputOf(tools, call, context, account);
+  let output: LanguageModelV4ToolResultOutput;
+  try {
+    const given = outputOf(tools, call, context, account);
+    output = given instanceof Promise ? await given : given;
+  } catch (thrown) {
+    if (thrown instanceof Untold) throw thrown.error;
+    if (context.signal.aborted || concernsRun(thrown)) throw thrown;
+    output = { type: "error-text", value: shortened(AgentmaticError.from(thrown).message) };
+  }
   const part = { type: "tool-result", toolCallId, toolName, output } as const;
   const messages: AgentMessage = { role: "tool", content: [part], id: `${context.taskId}/${toolCallId}` };
   const usage = account.close();
   return usage ? { messages, usage } : { messages };
 }
 
-async function outputOf(
+/** A promise only where there is something to wait for. */
+function outputOf(
   tools: ReadonlyMap<string, Tool>,
   call: ToolCall,
   context: NodeContext,
   account: Account,
-): Promise<LanguageModelV4ToolResultOutput> {
-  try {
-    const tool = tools.get(call.toolName);
-    if (!tool) throw unknownTool(call.toolName, tools.keys());
-    if (tool.region !== undefined) context.checkRegion(tool.region, placed(tool));
-    const given = readInput(call.input);
-    const input = tool.read(given);
-    const own = new CallContext(call, context, account);
-    const read = input instanceof Promise ? await input : input;
-    if (tool.approval !== undefined) return await approved(tool, tool.approval, given, read, own, context);
-    return told(tool, await perform(tool, read, own, context));
-  } catch (thrown) {
-    if (thrown instanceof Untold) throw thrown.error;
-    if (context.signal.aborted || concernsRun(thrown)) throw thrown;
-    return { type: "error-text", value: shortened(AgentmaticError.from(thrown).message) };
+): LanguageModelV4ToolResultOutput | Promise<LanguageModelV4ToolResultOutput> {
+  const tool = tools.get(call.toolName);
+  if (!tool) throw unknownTool(call.toolName, tools.keys());
+  if (tool.region !== undefined) context.checkRegion(tool.region, placed(tool));
+  const given = readInput(call.input);
+  const input = tool.read(given);
+  const own = new CallContext(call, context, account);
+  if (tool.approval !== undefined || input instanceof Promise) {
+    return approved(tool, tool.approval ?? false, given, input, own, context);
   }
+  const result = perform(tool, input, own, context);
+  return isThenable(result) ? Promise.resolve(result).then(told.bind(undefined, tool)) : told(tool, result);
 }
 
 async function approved(
   tool: Tool,
   approval: NonNullable<Tool["approval"]>,
   given: unknown,
-  input: unknown,
+  read: unknown,
   own: CallContext,
   context: NodeContext,
 ): Promise<LanguageModelV4ToolResultOutput> {
+  const input = read instanceof Promise ? await read : read;
   if (!(await isAsked(approval, input, own, context))) return told(tool, await perform(tool, input, own, context));
   const verdict = askApproval(own, { tool: tool.name, input: given, toolCallId: own.toolCallId }, tool.read);
   if (!verdict.approved) return { type: "execution-denied", reason: shortened(verdict.reason) };

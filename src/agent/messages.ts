@@ -62,7 +62,7 @@ function readMessage(value: unknown, path: string): AgentMessage {
   if (role === "system") {
     throw invalid(`${path}.role`, "must be user, assistant or tool; the system prompt is a setting of the agent");
   }
-  if (typeof role !== "string" || !Object.hasOwn(partsOf, role)) {
+  if (role !== "user" && role !== "assistant" && role !== "tool") {
     throw invalid(`${path}.role`, "must be user, assistant or tool");
   }
   if (id !== undefined && typeof id !== "string") throw invalid(`${path}.id`, "must be text");
@@ -72,7 +72,7 @@ function readMessage(value: unknown, path: string): AgentMessage {
   if (!Array.isArray(content)) {
     throw invalid(`${path}.content`, role === "tool" ? "must be a list of parts" : "must be text or a list of parts");
   }
-  const kinds = partsOf[role as AgentMessage["role"]];
+  const kinds = partsOf[role];
   let parts: unknown[] | undefined;
   for (let index = 0; index < content.length; index++) {
     const part = readPart(content[index], kinds, path, index);
@@ -90,18 +90,21 @@ function readPart(
   message: string,
   index: number,
 ): Fields {
-  const path = (field: string) => `${message}.content[${index}].${field}`;
   const type = isObject(part) ? part.type : undefined;
   if (!isObject(part) || typeof type !== "string" || !Object.hasOwn(kinds, type)) {
-    throw invalid(path("type"), `must be one of ${Object.keys(kinds).join(", ")}`);
+    throw invalid(pathOf(message, index, "type"), `must be one of ${Object.keys(kinds).join(", ")}`);
   }
   for (const field of kinds[type]!) {
-    if (typeof part[field] !== "string") throw invalid(path(field), "must be text");
+    if (typeof part[field] !== "string") throw invalid(pathOf(message, index, field), "must be text");
   }
   if (type === "tool-result" && !(isObject(part.output) && typeof part.output.type === "string")) {
-    throw invalid(path("output"), 'must be an output such as { type: "text", value: "…" }');
+    throw invalid(pathOf(message, index, "output"), 'must be an output such as { type: "text", value: "…" }');
   }
-  return kinds[type]!.includes("mediaType") ? withData(part, path("data")) : part;
+  return type === "file" || type === "reasoning-file" ? withData(part, pathOf(message, index, "data")) : part;
+}
+
+function pathOf(message: string, index: number, field: string): string {
+  return `${message}.content[${index}].${field}`;
 }
 
 function withData(part: Fields, path: string): Fields {

@@ -26,9 +26,9 @@ export function promptOf(system: string | undefined, messages: readonly AgentMes
       let { content } = message;
       for (const part of message.content) {
         if (part.type !== "tool-result") continue;
-        const call = open.find(({ toolCallId }) => toolCallId === part.toolCallId);
-        if (call) open = open.filter((other) => other !== call);
-        else if (!isProviders(asker, part.toolCallId)) content = content.filter((other) => other !== part);
+        const call = callOf(open, part.toolCallId);
+        if (call) open = open.length === 1 ? none : without(open, call);
+        else if (!isProviders(asker, part.toolCallId)) content = without(content, part);
       }
       if (content.length > 0) addResults(prompt, plain(message, content) as ToolMessage);
       continue;
@@ -47,6 +47,14 @@ export function promptOf(system: string | undefined, messages: readonly AgentMes
 }
 
 const none: readonly LanguageModelV4ToolCallPart[] = [];
+
+function callOf(calls: readonly LanguageModelV4ToolCallPart[], id: string): LanguageModelV4ToolCallPart | undefined {
+  return calls.find(({ toolCallId }) => toolCallId === id);
+}
+
+function without<T>(list: readonly T[], one: T): T[] {
+  return list.filter((other) => other !== one);
+}
 
 /** The calls of a message that are ours to run and have no result yet. */
 export function callsOf(message: AgentMessage | undefined): readonly LanguageModelV4ToolCallPart[] {

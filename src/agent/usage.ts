@@ -5,6 +5,7 @@ import { AgentmaticError, checkNames, invalid, type OptionNames } from "../error
 import { Annotation, type Channel } from "../graph/channels.ts";
 import type { Budget, NodeContext } from "../graph/context.ts";
 import { isObject } from "../run/check.ts";
+import type { Made } from "../run/list.ts";
 import { budgetNames } from "../run/settings.ts";
 
 /** What the models of one run have used: each run of a thread begins at nothing. */
@@ -55,15 +56,16 @@ export function addUsage(current: Usage, update: Usage): Usage {
   if (!isUsage(update)) throw invalid("usage", "must be the usage of a run, as an agent's state has it");
   if (current.runId !== update.runId) return isEarlier(update, current) ? current : update;
   const { place = update.place } = current;
-  return {
+  const sum: Made<Usage> = {
     runId: current.runId,
     calls: current.calls + update.calls,
     inputTokens: current.inputTokens + update.inputTokens,
     outputTokens: current.outputTokens + update.outputTokens,
     cost: current.cost + update.cost,
     lastInputTokens: update.lastInputTokens > 0 ? update.lastInputTokens : current.lastInputTokens,
-    ...(place ? { place } : {}),
   };
+  if (place) sum.place = place;
+  return sum;
 }
 
 function isEarlier({ place: one }: Usage, { place: other }: Usage): boolean {

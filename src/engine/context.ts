@@ -12,7 +12,7 @@ import type { Host } from "./host.ts";
 import { nestApart } from "./own.ts";
 import { answerTo } from "./question.ts";
 import { takeLimit } from "./quota.ts";
-import { callSpan, eventOf } from "./report.ts";
+import { callSpans, eventOf } from "./report.ts";
 import { callNames, firstId, noContext, type Place, type RunScope, type Signs } from "./scope.ts";
 import { lineOf } from "./snapshot.ts";
 import type { Task } from "./step.ts";
@@ -212,7 +212,7 @@ export class TaskContext implements NodeContext {
   }
   get callSpan(): NodeContext["callSpan"] {
     const { scope, place, trace } = this.#fields;
-    return (kind, attributes) => callSpan(scope, place, this.node, kind, attributes, trace);
+    return callSpans(scope, place, this.node, trace);
   }
   get invoke(): NodeContext["invoke"] {
     return (graph, input) => this.#child(this.#invoke(graph, input));

@@ -128,16 +128,20 @@ export function nodeAttributes(scope: RunScope, place: Place, node: string): Att
 }
 
 /** Of a tool's or a model's call inside a node. */
-export function callSpan(
+export function callSpans(
   scope: RunScope,
   { plan }: Place,
   node: string,
-  ...[kind, attributes, trace]: [...Parameters<NodeContext["callSpan"]>, trace: TraceContext | undefined]
-): CallSpan {
-  if (scope.spans === noSpans) return noSpan;
-  const all = { ...attributes, ...idsOf(scope), "agentmatic.node": node, "agentmatic.graph": plan.name };
-  return scope.spans.start(`agentmatic.${kind}.call`, all, trace, scope.content);
+  trace: TraceContext | undefined,
+): NodeContext["callSpan"] {
+  if (scope.spans === noSpans) return untraced;
+  return (kind, attributes) => {
+    const all = { ...attributes, ...idsOf(scope), "agentmatic.node": node, "agentmatic.graph": plan.name };
+    return scope.spans.start(`agentmatic.${kind}.call`, all, trace, scope.content);
+  };
 }
+
+const untraced = (): CallSpan => noSpan;
 
 /** A functional graph is given its input alone. */
 export function shownInput({ plan }: Place, input: unknown): unknown {

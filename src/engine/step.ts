@@ -62,7 +62,14 @@ export function planTasks(plan: Plan, snapshot: Snapshot, ns: string): Task[] {
   return tasks;
 }
 
+/** Kept: most supersteps with Sends have few. */
+const firstPaths: readonly string[] = Array.from({ length: 16 }, (_, index) => padded(index));
+
 export function packetPath(index: number): string {
+  return firstPaths[index] ?? padded(index);
+}
+
+function padded(index: number): string {
   return `1|${String(index).padStart(5, "0")}`;
 }
 

@@ -20,7 +20,7 @@ import { eventOf, followed, nodeAttributes, shownInput, shownResult } from "./re
 import type { Place, RunScope } from "./scope.ts";
 import type { Snapshot } from "./snapshot.ts";
 import type { Task, TaskOutcome } from "./step.ts";
-import { call, handledOutcome, inputOf, ofPolicy, passes, runTask } from "./task.ts";
+import { call, handledOutcome, inputOf, ofPolicy, passes, rethrown, runTask } from "./task.ts";
 import { copyOf } from "./unread.ts";
 import { unstorableQuestion } from "./unstorable.ts";
 
@@ -49,10 +49,6 @@ export interface SuperstepResult {
 }
 
 type Outcome = Pick<TaskOutcome, "result" | "preview">;
-
-const rethrown = (thrown: unknown): never => {
-  throw thrown;
-};
 
 const none: ReadonlyMap<string, TaskWrites> = new Map();
 /** For tasks beside one that failed, to come to their end. */

@@ -4,20 +4,21 @@ import type { Packet } from "../checkpoint/body.ts";
 import { AgentmaticError } from "../errors.ts";
 import { Command, type CommandFields, isCommand, isSend } from "../graph/command.ts";
 import { asyncContext, isGraphInterrupt, type NodeContext } from "../graph/context.ts";
-import { type Branch, END, type Plan, type PlanNode } from "../graph/plan.ts";
+import type { Branch, Plan, PlanNode } from "../graph/plan.ts";
 import type { StandardSchema } from "../graph/schema.ts";
-import { checkUpdate } from "../graph/schema.ts";
+import { checkUpdate, isThenable } from "../graph/schema.ts";
 import { readable } from "../policy/thrown.ts";
 import { isObject, isPlainObject } from "../run/check.ts";
-import { added, entriesOf } from "../run/list.ts";
+import { added, empty, entriesOf } from "../run/list.ts";
 import { takeBackFailures } from "./caught.ts";
 import type { TaskContext } from "./context.ts";
 import { checkedBy, hasSchema, identified, literal, shared, updateOf } from "./intake.ts";
 import { Outside } from "./outside.ts";
 import { gathered, RefusedAnswer } from "./refused.ts";
 import type { Snapshot } from "./snapshot.ts";
-import { unknownChannel } from "./state.ts";
+import { type StateWriter, unknownChannel } from "./state.ts";
 import { emptyResult, type Task, type TaskOutcome, type TaskResult, withUpdates } from "./step.ts";
+import { isTarget, packetOf, routed } from "./targets.ts";
 import { copyOf } from "./unread.ts";
 
 type Call = (state: unknown, context: NodeContext) => unknown;
@@ -33,10 +34,6 @@ export class ParentCommand {
 }
 
 type MaybePromise<T> = T | Promise<T>;
-
-function then<A, B>(value: MaybePromise<A>, next: (value: A) => MaybePromise<B>): MaybePromise<B> {
-  return value instanceof Promise ? value.then(next) : next(value);
-}
 
 /** What leaves a node as it is, and is never wrapped, retried or handled as an error. */
 export function passes(thrown: unknown): boolean {
@@ -102,11 +99,9 @@ export function outcomeOf(
   context: NodeContext,
 ): MaybePromise<Outcome> {
   const result = validated(plan, node.name, identified(plan, returned, context.taskId));
-  if (node.branches.length === 0) return then(result, unbranched);
-  return then(result, (checked) => addBranches(plan, snapshot, node, checked, context));
+  if (!(result instanceof Promise)) return addBranches(plan, snapshot, node, context, result);
+  return result.then(addBranches.bind(undefined, plan, snapshot, node, context));
 }
-
-const unbranched = (result: TaskResult): Outcome => ({ result });
 
 /** What an error handler's return value comes to: the node's own edges are not followed. */
 export async function handledOutcome(plan: Plan, { node, id }: Task, returned: unknown): Promise<Outcome> {
@@ -122,7 +117,7 @@ export async function runEntry(
   updates: TaskResult["updates"],
   context: NodeContext,
 ): Promise<TaskResult> {
-  return (await addBranches(plan, snapshot, entry, { ...emptyResult, updates }, context)).result;
+  return (await addBranches(plan, snapshot, entry, context, { ...emptyResult, updates })).result;
 }
 
 /** The state that a task is given: its own copy, so that what it changes in place is nobody else's. */
@@ -133,10 +128,13 @@ export function inputOf(snapshot: Snapshot, { packet, node }: Task): unknown {
 
 /** Calls a user's function: its error comes out as `NodeFailed`, whatever it threw. */
 export function call(plan: Plan, node: string, run: Call, input: unknown, context: NodeContext): MaybePromise<unknown> {
-  const fail = (thrown: unknown) => {
-    throw thrown;
-  };
-  return callThen(plan, node, run, input, context, (returned) => returned, fail);
+  return callThen(plan, node, run, input, context, asItIs, rethrown);
+}
+
+const asItIs = (returned: unknown): unknown => returned;
+
+export function rethrown(thrown: unknown): never {
+  throw thrown;
 }
 
 /** The same, and `next` with what it returned, or `fail` with its error. Errors of these are their own. */
@@ -154,7 +152,7 @@ function callThen<T>(
   let waits: boolean;
   try {
     returned = scope ? scope.run(context, () => run(input, context)) : run(input, context);
-    waits = isPromise(returned);
+    waits = isThenable(returned);
   } catch (thrown) {
     return failed(plan, node, thrown, context).then(next, fail);
   }
@@ -244,55 +242,59 @@ function addBranches(
   plan: Plan,
   from: Snapshot,
   node: PlanNode,
-  result: TaskResult,
   context: NodeContext,
+  result: TaskResult,
 ): MaybePromise<Outcome> {
-  let goto = [...result.goto];
-  let sends = [...result.sends];
+  if (node.branches.length === 0) return { result };
   const preview = withUpdates(plan, from, node.name, result.updates);
-  const follow = (index: number): MaybePromise<Outcome> => {
-    const branch = node.branches[index];
-    if (!branch) return { result: { updates: result.updates, goto, sends }, preview };
-    const answer = call(plan, node.name, branch.path as Call, copyOf(preview.values), context);
-    return then(answer, (value) => {
-      for (const target of Array.isArray(value) ? value : [value]) {
-        if (isSend(target)) sends = added(sends, packetOf(plan, node.name, target));
-        else {
-          const name = routed(plan, node.name, branch, target);
-          if (isTarget(plan, node.name, name)) goto = added(goto, name);
-        }
-      }
-      return follow(index + 1);
+  return new Routing(plan, node, result, preview).follow(context, 0);
+}
+
+/** Asks a node's conditional edges, one after the other, and gathers where they lead. */
+class Routing {
+  readonly #plan: Plan;
+  readonly #node: PlanNode;
+  readonly #updates: TaskResult["updates"];
+  readonly #preview: StateWriter;
+  #goto: string[];
+  #sends: Packet[];
+
+  constructor(plan: Plan, node: PlanNode, { updates, goto, sends }: TaskResult, preview: StateWriter) {
+    this.#plan = plan;
+    this.#node = node;
+    this.#updates = updates;
+    this.#preview = preview;
+    this.#goto = goto.length > 0 ? [...goto] : empty;
+    this.#sends = sends.length > 0 ? [...sends] : empty;
+  }
+
+  follow(context: NodeContext, first: number): MaybePromise<Outcome> {
+    const { name, branches } = this.#node;
+    for (let index = first; index < branches.length; index++) {
+      const answer = call(this.#plan, name, branches[index]!.path as Call, copyOf(this.#preview.values), context);
+      if (answer instanceof Promise) return this.#awaited(context, index, answer);
+      this.#take(branches[index]!, answer);
+    }
+    return { result: { updates: this.#updates, goto: this.#goto, sends: this.#sends }, preview: this.#preview };
+  }
+
+  #awaited(context: NodeContext, index: number, answer: Promise<unknown>): Promise<Outcome> {
+    return answer.then((value) => {
+      this.#take(this.#node.branches[index]!, value);
+      return this.follow(context, index + 1);
     });
-  };
-  return follow(0);
-}
-
-function routed(plan: Plan, from: string, branch: Branch, answer: unknown): string {
-  const key = String(answer);
-  if (branch.targets && !Object.hasOwn(branch.targets, key)) {
-    const allowed = Object.keys(branch.targets).join(", ");
-    throw unknownTarget(plan, from, `its conditional edge answered "${key}"; it may answer ${allowed}`);
   }
-  return branch.targets?.[key] ?? key;
-}
 
-/** False for END, after which nothing comes. */
-function isTarget(plan: Plan, from: string, name: unknown): name is string {
-  if (name === END) return false;
-  if (typeof name !== "string" || !plan.nodes.has(name)) {
-    throw unknownTarget(plan, from, `it leads to "${String(name)}", which is no node of the graph`);
+  #take(branch: Branch, answer: unknown): void {
+    const from = this.#node.name;
+    for (const target of Array.isArray(answer) ? answer : [answer]) {
+      if (isSend(target)) this.#sends = added(this.#sends, packetOf(this.#plan, from, target));
+      else {
+        const name = routed(this.#plan, from, branch, target);
+        if (isTarget(this.#plan, from, name)) this.#goto = added(this.#goto, name);
+      }
+    }
   }
-  return true;
-}
-
-function packetOf(plan: Plan, from: string, { node, args, timeout }: Packet): Packet {
-  if (!plan.nodes.has(node)) throw unknownTarget(plan, from, `it sends to "${node}", which is no node of the graph`);
-  return timeout ? { node, args, timeout } : { node, args };
-}
-
-function isPromise(value: unknown): value is PromiseLike<unknown> {
-  return typeof (value as PromiseLike<unknown> | undefined)?.then === "function";
 }
 
 /** Throws `ParentCommand` where the node speaks to the graph around this one. */
@@ -379,8 +381,4 @@ async function checked(
     const details = { ...error.details, node, channel };
     throw new AgentmaticError("NodeFailed", error.message, { cause: thrown, details });
   }
-}
-
-function unknownTarget(plan: Plan, node: string, problem: string): AgentmaticError {
-  return new AgentmaticError("InvalidGraph", `graph "${plan.name}", node "${node}": ${problem}`, { details: { node } });
 }

@@ -99,10 +99,17 @@ class Given {
  * field, and weak sets of them took a third of a step.
  */
 class Having extends Given {
+  /** Most processes have none, and to look for what an object lacks is slow where objects have many shapes. */
+  static #isAny = false;
   readonly #marked = true;
 
+  constructor(values: Values) {
+    super(values);
+    Having.#isAny = true;
+  }
+
   static has(values: Values): boolean {
-    return #marked in values;
+    return Having.#isAny && #marked in values;
   }
 }
 

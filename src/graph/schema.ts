@@ -82,7 +82,7 @@ function schemaThrew(place: string, thrown: unknown): AgentmaticError {
 }
 
 export function isThenable<T>(value: T | PromiseLike<T>): value is PromiseLike<T> {
-  return typeof value === "object" && value !== null && typeof (value as PromiseLike<T>).then === "function";
+  return typeof (value as PromiseLike<T> | undefined)?.then === "function";
 }
 
 function below({ path = [] }: StandardIssue): string {

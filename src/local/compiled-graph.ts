@@ -316,7 +316,7 @@ export class CompiledGraph<
     if (threadId !== undefined) checkId("threadId", threadId);
     const runId = config.runId ?? ids.next();
     const settings = settingsOf(this.plan, config, subgraphs);
-    const options = {
+    const options: Made<DirectOptions> = {
       plan: this.plan,
       input,
       ports: this.#ports,
@@ -326,12 +326,12 @@ export class CompiledGraph<
       maxSteps,
       settings: settings instanceof Promise ? {} : settings,
       spans: installedSpans(),
-      ...(config.signal ? { cancel: config.signal } : {}),
-      ...(config.control ? { control: config.control } : {}),
-      ...(config.timeout === undefined ? {} : { deadlineMs: config.timeout }),
-      ...(config.trace ? { trace: config.trace } : {}),
-      ...(residency ? { residency } : {}),
     };
+    if (config.signal) options.cancel = config.signal;
+    if (config.control) options.control = config.control;
+    if (config.timeout !== undefined) options.deadlineMs = config.timeout;
+    if (config.trace) options.trace = config.trace;
+    if (residency) options.residency = residency;
     return settings instanceof Promise ? settings.then((checked) => ({ ...options, settings: checked })) : options;
   }
 
@@ -372,7 +372,9 @@ export class CompiledGraph<
       this.#runner ??= this.#cluster.runner({ saver: checkpointer, graph });
       return this.#runner;
     }
-    const { LocalRunner } = await import("./runner.ts");
+    // Once: each `import` goes through the runtime's loader, which costs more than a short run.
+    runnerModule ??= import("./runner.ts").catch(forget);
+    const { LocalRunner } = await runnerModule;
     const local = { plan, ports: this.#ports, region: this.#region, ...(this.#zones ? { zones: this.#zones } : {}) };
     if (!checkpointer) return new LocalRunner(local);
     // Of several that wait here at once the first one makes it.
@@ -388,3 +390,11 @@ export interface DirectHandle {
 }
 
 const historyPage = 100;
+
+let runnerModule: Promise<typeof import("./runner.ts")> | undefined;
+
+/** A web page may get it at the next try. */
+function forget(thrown: unknown): never {
+  runnerModule = undefined;
+  throw thrown;
+}

@@ -1,0 +1,31 @@
+/** Where nodes and conditional edges lead. Each throws `InvalidGraph` for what the graph does not have, naming the node. */
+import type { Packet } from "../checkpoint/body.ts";
+import { AgentmaticError } from "../errors.ts";
+import { type Branch, END, type Plan } from "../graph/plan.ts";
+
+export function routed(plan: Plan, from: string, branch: Branch, answer: unknown): string {
+  const key = String(answer);
+  if (branch.targets && !Object.hasOwn(branch.targets, key)) {
+    const allowed = Object.keys(branch.targets).join(", ");
+    throw unknownTarget(plan, from, `its conditional edge answered "${key}"; it may answer ${allowed}`);
+  }
+  return branch.targets?.[key] ?? key;
+}
+
+/** False for END, after which nothing comes. */
+export function isTarget(plan: Plan, from: string, name: unknown): name is string {
+  if (name === END) return false;
+  if (typeof name !== "string" || !plan.nodes.has(name)) {
+    throw unknownTarget(plan, from, `it leads to "${String(name)}", which is no node of the graph`);
+  }
+  return true;
+}
+
+export function packetOf(plan: Plan, from: string, { node, args, timeout }: Packet): Packet {
+  if (!plan.nodes.has(node)) throw unknownTarget(plan, from, `it sends to "${node}", which is no node of the graph`);
+  return timeout ? { node, args, timeout } : { node, args };
+}
+
+function unknownTarget(plan: Plan, node: string, problem: string): AgentmaticError {
+  return new AgentmaticError("InvalidGraph", `graph "${plan.name}", node "${node}": ${problem}`, { details: { node } });
+}
