@@ -1,20 +1,34 @@
 /**
  * Group commit without waiting: while statements are in flight new entries collect, and go together in the next. An idle
  * store sends an entry at once.
+ *
+ * Those who were answered together come back together, and are kept so: a statement costs both ends as much as eight
+ * entries do, and groups that a free lane has split stay split.
  */
+import process from "node:process";
 import { AgentmaticError } from "../../src/errors.ts";
+import type { Timers } from "../../src/ports.ts";
 import { turn } from "../_shared/turn.ts";
 
 /** How often an entry may be told `again` before it is given up. */
 const againMax = 64;
 /** Lines from which two statements are quicker than one: below that a second one costs more than it brings. */
-const halvedMin = 48;
+const dividedMin = 48;
+/** What is divided is not made smaller than this. */
+const shareMin = 32;
+/** The part of its share that a statement must have to go beside others. */
+const enough = 0.75;
+/** How long too few wait for more where no statement is answered: those in flight may wait for a lock. */
+export const holdMaxMs = 10;
 
 export const again: unique symbol = Symbol("again");
 
 export interface BatchOptions<E, A> {
   /** Statements in flight at the same time. */
   readonly lanes: number;
+  /** Among so many statements the lines are shared under load; `lanes` at most. The other lanes are for when one is slow. */
+  readonly abreast: number;
+  readonly timers: Pick<Timers, "after">;
   readonly entriesMax: number;
   /** A batch ends with the entry that passes this, so that one large entry still goes. */
   readonly bytesMax: number;
@@ -55,9 +69,15 @@ export class Batcher<E, A> {
     this.#scheduled = false;
     this.#pump();
   };
+  readonly #impatientPump: () => void = () => {
+    this.#cancelHold = undefined;
+    if (this.#inFlight < this.#options.lanes && this.#ready.length > 0) this.#send();
+    this.#pump();
+  };
   #queued = 0;
   #inFlight = 0;
   #scheduled = false;
+  #cancelHold: (() => void) | undefined;
   /** The last statement had one entry: who comes alone need not wait for others. */
   #isAlone = true;
 
@@ -100,24 +120,48 @@ export class Batcher<E, A> {
 
   #pump(): void {
     while (this.#inFlight < this.#options.lanes && this.#ready.length > 0) {
-      const { lines, batch } = this.#take();
-      this.#inFlight += 1;
-      void this.#finish(lines, batch);
+      if (this.#isTooFew()) {
+        this.#cancelHold ??= this.#options.timers.after(holdMaxMs, this.#impatientPump);
+        return;
+      }
+      this.#send();
     }
+  }
+
+  /** The server has work, and what waits is little beside it. */
+  #isTooFew(): boolean {
+    if (this.#inFlight < Math.min(this.#options.abreast, 2) || this.#lines.size < shareMin) return false;
+    return this.#ready.length < Math.min(this.#share() * enough, this.#options.entriesMax);
+  }
+
+  #share(): number {
+    return Math.ceil(this.#lines.size / this.#options.abreast);
+  }
+
+  #send(): void {
+    this.#cancelHold?.();
+    this.#cancelHold = undefined;
+    const { lines, batch } = this.#take();
+    this.#inFlight += 1;
+    void this.#finish(lines, batch);
   }
 
   async #finish(lines: readonly Line<E, A>[], batch: readonly Waiting<E, A>[]): Promise<void> {
     const later = await this.#issue(batch);
     this.#inFlight -= 1;
     this.#putBack(lines, later);
-    this.#pump();
+    if (batch.length === 1) this.#pump();
+    else {
+      // After all promises that follow from these answers, and before the answers of other connections are read.
+      this.#scheduled = true;
+      process.nextTick(this.#scheduledPump);
+    }
   }
 
-  /** With all runs in one statement this process and the server would take turns to wait; with two halves both have work. */
+  /** With all runs in one statement this process and the server would take turns to wait; with shares both have work. */
   #nextSize(): number {
-    const { entriesMax, lanes } = this.#options;
-    const isHalved = lanes > 1 && this.#inFlight === 0 && this.#ready.length >= halvedMin;
-    return isHalved ? Math.min(entriesMax, Math.ceil(this.#queued / 2)) : entriesMax;
+    const { entriesMax } = this.#options;
+    return this.#ready.length < dividedMin ? entriesMax : Math.min(entriesMax, Math.max(shareMin, this.#share()));
   }
 
   #take(): { lines: Line<E, A>[]; batch: Waiting<E, A>[] } {

@@ -1,11 +1,12 @@
 /** What goes in batches: each kind of entry, its statement, and what the answers mean. */
 import type { Claim, ClaimRequest, Commit, Fence, TaskWritesRequest, WriteResult } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
+import type { Timers } from "../../src/ports.ts";
 import type { Taken } from "../../src/run/claim.ts";
 import type { RunRecord } from "../../src/run/record.ts";
 import type { Admission, Admitted } from "../../src/run/store.ts";
 import { claimedState } from "../../src/run/transitions.ts";
-import { again, Batcher } from "./batch.ts";
+import { again, Batcher, type BatchOptions } from "./batch.ts";
 import {
   type AdmitEntry,
   admitParameters,
@@ -33,6 +34,8 @@ export type AdmitAnswer = Admitted | "known" | "busy";
 
 export type AdmitBatcher = Batcher<AdmitEntry, AdmitAnswer>;
 
+type Lanes = Pick<BatchOptions<never, never>, "lanes" | "abreast" | "timers">;
+
 export interface Batches {
   /** Each answers with the results of a batch of one, as the saver gives them. */
   readonly commits: Batcher<CommitEntry, readonly WriteResult[]>;
@@ -45,17 +48,18 @@ export interface Batches {
  * `isPlanned`: sessions have the settings of `plans`. Without them a statement that joins the heads may read that table whole
  * while it is small, and would lock them in another order than all the others (P18).
  */
-export function makeBatches(store: Store, lanes: number, isPlanned: boolean): Batches {
-  const small = Math.min(lanes, smallLanes);
+export function makeBatches(store: Store, lanes: number, isPlanned: boolean, timers: Timers): Batches {
+  const wide = { lanes, abreast: lanes > 2 ? lanes - 1 : lanes, timers };
+  const small = { lanes: Math.min(lanes, smallLanes), abreast: 1, timers };
   return {
-    commits: commitBatcher(store, lanes, isPlanned),
-    writes: writesBatcher(store, lanes),
+    commits: commitBatcher(store, wide, isPlanned),
+    writes: writesBatcher(store, wide),
     claims: claimBatcher(store, small),
     admits: { enqueue: admitBatcher(store, small, "enqueue"), reject: admitBatcher(store, small, "reject") },
   };
 }
 
-function commitBatcher(store: Store, lanes: number, isPlanned: boolean): Batcher<CommitEntry, readonly WriteResult[]> {
+function commitBatcher(store: Store, lanes: Lanes, isPlanned: boolean): Batcher<CommitEntry, readonly WriteResult[]> {
   return new Batcher<CommitEntry, readonly WriteResult[]>({
     ...limits(lanes),
     line: ({ commit }) => commit.fence.threadId,
@@ -113,7 +117,7 @@ function judge({ fence, finish }: Commit, verdict: unknown): readonly WriteResul
   return [refused(fence)];
 }
 
-function writesBatcher(store: Store, lanes: number): Batcher<TaskWritesRequest, WriteResult> {
+function writesBatcher(store: Store, lanes: Lanes): Batcher<TaskWritesRequest, WriteResult> {
   return new Batcher<TaskWritesRequest, WriteResult>({
     ...limits(lanes),
     line: ({ fence }) => fence.threadId,
@@ -128,7 +132,7 @@ function writesBatcher(store: Store, lanes: number): Batcher<TaskWritesRequest, 
   });
 }
 
-function claimBatcher(store: Store, lanes: number): Batcher<ClaimRequest, Claim> {
+function claimBatcher(store: Store, lanes: Lanes): Batcher<ClaimRequest, Claim> {
   return new Batcher<ClaimRequest, Claim>({
     ...limits(lanes),
     line: ({ threadId }) => threadId,
@@ -154,7 +158,7 @@ function toClaim(request: ClaimRequest, row: Row | undefined): Claim | Agentmati
   return { fence, head: toHead(commitId, record.headSeq, checkpointId, headRun), record };
 }
 
-function admitBatcher(store: Store, lanes: number, whenBusy: Admission["whenBusy"]): AdmitBatcher {
+function admitBatcher(store: Store, lanes: Lanes, whenBusy: Admission["whenBusy"]): AdmitBatcher {
   return new Batcher<AdmitEntry, AdmitAnswer>({
     ...limits(lanes),
     line: ({ spec }) => spec.threadId,
@@ -186,9 +190,9 @@ export function toTaken(threadId: string, nonce: string, [epoch, ...head]: Row):
   return { fence: { threadId, epoch: Number(epoch), nonce }, head: toHead(commitId, seq, checkpointId, runId) };
 }
 
-function limits(lanes: number) {
+function limits(lanes: Lanes) {
   return {
-    lanes,
+    ...lanes,
     entriesMax: batchEntriesMax,
     bytesMax: batchBytesMax,
     queueMax,

@@ -36,7 +36,7 @@ export class Store {
   readonly statements: Statements;
   readonly #options: StoreOptions;
   #known: Promise<StoreIdentity> | undefined;
-  #isReady = false;
+  #found: StoreIdentity | undefined;
 
   constructor(options: StoreOptions) {
     this.#options = options;
@@ -86,14 +86,24 @@ export class Store {
 
   /** `ready` has been resolved. */
   get isReady(): boolean {
-    return this.#isReady;
+    return this.#found !== undefined;
+  }
+
+  /** As `checkIds`, and the identity; without a promise once the store is ready. */
+  checkRun(threadId: string, runId: string): StoreIdentity | Promise<StoreIdentity> {
+    const found = this.#found;
+    if (!found) return this.checkIds({ threadId, runId }).then(() => this.ready());
+    checkId("threadId", threadId);
+    checkId("runId", runId);
+    checkZone(found.zone, `threadId ${threadId}`, threadId);
+    checkZone(found.zone, `runId ${runId}`, runId);
+    return found;
   }
 
   async #identify(): Promise<StoreIdentity> {
     try {
-      const found = await this.identity(startTries);
-      this.#isReady = true;
-      return found;
+      this.#found = await this.identity(startTries);
+      return this.#found;
     } catch (error) {
       this.#known = undefined;
       throw error;

@@ -1,12 +1,20 @@
 import { expect, test } from "vitest";
 import { turn } from "../../../adapters/_shared/turn.ts";
-import { Batcher } from "../../../adapters/postgres/batch.ts";
+import { Batcher, holdMaxMs } from "../../../adapters/postgres/batch.ts";
 
-/** What goes into each statement; each takes a turn. */
-function batcher(lanes = 2) {
+/** What goes into each statement; each takes a turn, or until `answered` resolves. */
+function batcher(lanes = 2, abreast = lanes, answered: () => Promise<void> = turn) {
   const sent: number[][] = [];
+  const alarms = new Map<() => void, number>();
   const entries = new Batcher<number, number>({
     lanes,
+    abreast,
+    timers: {
+      after(delayMs, run) {
+        alarms.set(run, delayMs);
+        return () => void alarms.delete(run);
+      },
+    },
     entriesMax: 100,
     bytesMax: 1_000,
     queueMax: 1_000,
@@ -15,12 +23,12 @@ function batcher(lanes = 2) {
     joins: () => false,
     async send(batch) {
       sent.push([...batch]);
-      await turn();
+      await answered();
       return batch;
     },
     divisible: () => false,
   });
-  return { sent, entries };
+  return { sent, entries, alarms };
 }
 
 /** As runs do that were dispatched together: each is some promises further than the one before. */
@@ -54,4 +62,54 @@ test.each([
   const all = Array.from({ length: count }, (_, entry) => entry);
   expect(await Promise.all(all.map((entry) => entries.add(entry)))).toEqual(all);
   expect(sent.map((batch) => batch.length)).toEqual(sizes);
+});
+
+test("those who were answered together go on together, however many promises each is behind the first", async () => {
+  const { sent, entries } = batcher(4, 3);
+  const run = async (entry: number) => {
+    for (let step = 0; step < 20; step++) {
+      await entries.add(entry);
+      for (let at = 0; at < entry % 7; at++) await undefined;
+    }
+  };
+  await Promise.all(Array.from({ length: 240 }, (_, entry) => run(entry)));
+  expect(sent.map((batch) => batch.length)).toEqual(new Array(60).fill(80));
+});
+
+/** Two statements of many are in flight, and are answered when the test says so. */
+async function busy() {
+  const answers: (() => void)[] = [];
+  const made = batcher(4, 3, () => new Promise((resolve) => answers.push(resolve)));
+  for (let entry = 0; entry < 64; entry++) void made.entries.add(entry);
+  await turn();
+  expect(made.sent.splice(0).map((batch) => batch.length)).toEqual([32, 32]);
+  void made.entries.add(100);
+  await turn();
+  await turn();
+  expect(made.sent).toEqual([]);
+  return { ...made, answers };
+}
+
+test("one that comes beside two large statements goes once either is answered", async () => {
+  const { sent, answers, alarms } = await busy();
+  answers[0]!();
+  await turn();
+  expect(sent).toEqual([[100]]);
+  expect(alarms.size).toBe(0);
+});
+
+test("where neither is answered it takes a free lane after a bounded time", async () => {
+  const { sent, alarms } = await busy();
+  expect([...alarms.values()]).toEqual([holdMaxMs]);
+  for (const ring of alarms.keys()) ring();
+  expect(sent).toEqual([[100]]);
+});
+
+test("a few do not wait while a lane is free", async () => {
+  const { sent, entries } = batcher(4, 3, () => new Promise(() => undefined));
+  for (let entry = 0; entry < 5; entry++) {
+    void entries.add(entry);
+    await turn();
+  }
+  expect(sent).toEqual([[0], [1], [2], [3]]);
 });
