@@ -159,18 +159,19 @@ export class Batcher<E, A> {
   }
 
   /** With all runs in one statement this process and the server would take turns to wait; with shares both have work. */
-  #nextSize(): number {
-    const { entriesMax } = this.#options;
-    return this.#ready.length < dividedMin ? entriesMax : Math.min(entriesMax, Math.max(shareMin, this.#share()));
+  #nextLines(): number {
+    const ready = this.#ready.length;
+    return ready < dividedMin ? ready : Math.min(ready, Math.max(shareMin, this.#share()));
   }
 
   #take(): { lines: Line<E, A>[]; batch: Waiting<E, A>[] } {
-    const entriesMax = this.#nextSize();
+    const { entriesMax } = this.#options;
+    const linesMax = this.#nextLines();
     const batch: Waiting<E, A>[] = [];
     let bytes = 0;
     const isFull = () => batch.length >= entriesMax || bytes > this.#options.bytesMax;
     let count = 0;
-    while (count < this.#ready.length && !isFull()) {
+    while (count < linesMax && !isFull()) {
       const { waiting } = this.#ready[count++]!;
       const first = waiting[0]!.entry;
       do {

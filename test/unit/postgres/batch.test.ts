@@ -1,9 +1,14 @@
 import { expect, test } from "vitest";
 import { turn } from "../../../adapters/_shared/turn.ts";
-import { Batcher, holdMaxMs } from "../../../adapters/postgres/batch.ts";
+import { Batcher, type BatchOptions, holdMaxMs } from "../../../adapters/postgres/batch.ts";
 
 /** What goes into each statement; each takes a turn, or until `answered` resolves. */
-function batcher(lanes = 2, abreast = lanes, answered: () => Promise<void> = turn) {
+function batcher(
+  lanes = 2,
+  abreast = lanes,
+  answered: () => Promise<void> = turn,
+  more: Partial<BatchOptions<number, number>> = {},
+) {
   const sent: number[][] = [];
   const alarms = new Map<() => void, number>();
   const entries = new Batcher<number, number>({
@@ -27,6 +32,7 @@ function batcher(lanes = 2, abreast = lanes, answered: () => Promise<void> = tur
       return batch;
     },
     divisible: () => false,
+    ...more,
   });
   return { sent, entries, alarms };
 }
@@ -62,6 +68,15 @@ test.each([
   const all = Array.from({ length: count }, (_, entry) => entry);
   expect(await Promise.all(all.map((entry) => entries.add(entry)))).toEqual(all);
   expect(sent.map((batch) => batch.length)).toEqual(sizes);
+});
+
+test.each([
+  { lanes: 1, abreast: 1 },
+  { lanes: 4, abreast: 3 },
+])("a share is of lines: those with many entries fill the statements of $lanes lanes", async ({ lanes, abreast }) => {
+  const { sent, entries } = batcher(lanes, abreast, turn, { line: (entry) => String(entry % 60), joins: () => true });
+  await Promise.all(Array.from({ length: 600 }, (_, entry) => entries.add(entry)));
+  expect(sent.map((batch) => batch.length)).toEqual(new Array(6).fill(100));
 });
 
 test("those who were answered together go on together, however many promises each is behind the first", async () => {
