@@ -63,7 +63,7 @@ export async function takeTurn(options: TurnOptions, state: Conversation, contex
     const { used, budget } = standingOf(context, own, options.budget);
     if (budget) checkBudget(budget, used, price);
     const id = attempt === 1 ? context.taskId : `${context.taskId}/${attempt}`;
-    const answer = await ask(options, { ...offered, prompt, abortSignal }, id, context);
+    const answer = await ask(options, { prompt, ...offered, abortSignal }, id, context);
     if (budget) checkTold(answer.result.usage);
     usage = usage ? addUsage(usage, answer.usage) : answer.usage;
     own = addUsage(own, answer.usage);

@@ -215,3 +215,9 @@ test("bad input is refused before a run is stored", async () => {
   await refused({ messages: [{ role: "user", content: "x" }, { role: "boss" }] }, /^messages\[1\]\.role: /);
   await refused({ messages: [], other: 1 }, /^input\.other: .* no such channel/);
 });
+
+test("a model's call has its fields in one order: caches and recordings take its JSON for the key", async () => {
+  const llm = scripted(["5"]);
+  await Agent.builder("prod").llm(llm).tools([add]).build().invoke("2 + 3?");
+  expect(Object.keys(llm.calls[0]!).slice(0, 3)).toEqual(["prompt", "tools", "toolChoice"]);
+});
