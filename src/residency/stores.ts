@@ -18,6 +18,8 @@ export interface PlacedStore {
 export class Stores {
   readonly #store: PlacedStore;
   readonly #known: Map<string, Place> = new Map();
+  /** Questions under way: runs that begin together share one. */
+  readonly #asked: Map<string, Promise<Place>> = new Map();
 
   constructor(store: PlacedStore) {
     this.#store = store;
@@ -27,6 +29,15 @@ export class Stores {
   async of(id: string): Promise<Place> {
     const known = this.known(id);
     if (known) return known;
+    const zone = this.#zoneOf(id);
+    // The refusal names the id, which is nothing for other runs to hear.
+    if (this.#store.zones?.has(zone) === false) return await this.#ask(id);
+    const asked = this.#asked.get(zone) ?? this.#ask(id).finally(() => this.#asked.delete(zone));
+    this.#asked.set(zone, asked);
+    return await asked;
+  }
+
+  async #ask(id: string): Promise<Place> {
     // One store needs no name to say who it is, and it may be abroad.
     const { id: name, region } = await (this.#store.zones ? this.#store.identity(id) : this.#store.identity());
     const found = { id: name, region };

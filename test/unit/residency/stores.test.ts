@@ -1,0 +1,16 @@
+import { expect, test } from "vitest";
+import { Stores } from "../../../src/residency/stores.ts";
+
+test("runs that begin together ask their store once, and a failure is not kept", async () => {
+  let asked = 0;
+  const stores = new Stores({
+    async identity() {
+      if (++asked === 1) throw new Error("away");
+      return { id: "store", region: "eu-west-1" };
+    },
+  });
+  const all = () => Promise.allSettled(["a", "b", "c"].map((id) => stores.of(id)));
+  expect((await all()).map(({ status }) => status)).toEqual(["rejected", "rejected", "rejected"]);
+  expect(await all()).toEqual(new Array(3).fill({ status: "fulfilled", value: { id: "store", region: "eu-west-1" } }));
+  expect(asked).toBe(2);
+});
