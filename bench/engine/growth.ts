@@ -5,8 +5,8 @@
  * - after 10, 100, 1,000 and 10,000 steps of one run (the last tenth of a run of so many steps);
  * - on a thread that has so many checkpoints, in runs of two steps (each of which begins by reading the newest);
  * - in a chain of so many nodes, once through;
- * - with so many messages in the state, each step adding one; the same where its node reads the last twenty first, and where it
- *   takes their whole list (to look at the last one).
+ * - with so many messages in the state, each step adding one; the same where its node reads the last twenty first, where it
+ *   takes their list to look at the last one, and where it goes through all of them (which cannot but grow).
  * Not measured: making the messages that are there, which the collector has moved to its old space before the steps count; other
  * savers, lists that are made anew by their reducers, whose copying is theirs.
  */
@@ -30,7 +30,8 @@ export const growths: readonly Workload[] = [
   of("nodes", "a step through a graph of so many nodes", throughNodes),
   of("messages", "a step that adds to so many messages", addingMessages),
   of("messages-last", "a step that reads the last twenty of so many messages, and adds one", answeringLast),
-  of("messages-read", "a step that takes the whole list of so many messages, and adds one", answeringMessages),
+  of("messages-read", "a step that looks at the end of a list of so many messages, and adds one", answeringMessages),
+  of("messages-all", "a step that goes through so many messages, and adds one", answeringAll),
 ];
 
 function of(name: string, title: string, measure: Measure): Workload {
@@ -121,6 +122,10 @@ function answeringLast(mode: Mode, messages: number): Promise<number> {
 
 function answeringMessages(mode: Mode, messages: number): Promise<number> {
   return talking(mode, messages, (state) => state.messages.at(-1));
+}
+
+function answeringAll(mode: Mode, messages: number): Promise<number> {
+  return talking(mode, messages, (state) => state.messages.every(Boolean));
 }
 
 type Talk = { readonly messages: readonly unknown[] };

@@ -47,7 +47,7 @@ function asks(
   names: readonly string[],
 ): boolean {
   try {
-    const answer: unknown = predicate(copyOf(snapshot.values) as never, names);
+    const answer: unknown = predicate(copyOf(snapshot.values, undefined, predicate) as never, names);
     if (!isThenable(answer)) return answer === true;
     answer.then(undefined, () => undefined);
     throw new TypeError("it gave a promise, and must answer at once");

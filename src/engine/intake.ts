@@ -6,6 +6,7 @@ import type { Plan } from "../graph/plan.ts";
 import { checkUpdate, type StandardSchema } from "../graph/schema.ts";
 import { isObject } from "../run/check.ts";
 import type { TaskResult } from "./step.ts";
+import { filled } from "./view.ts";
 
 type Updates = TaskResult["updates"];
 
@@ -59,14 +60,15 @@ export function hasSchema({ channels }: Plan, updates: Updates): boolean {
 
 /** An update in the form that its channel takes: where nothing is folded, an Overwrite is the value and no more. */
 export function updateOf(plan: Plan, writer: string, name: string, value: unknown): unknown {
-  const update = plainUpdate(value);
+  const update = plainUpdate(filled(value));
   if (!isOverwrite(update)) return update;
   const kind = plan.channels.get(name)?.kind;
   if (kind === "topic" || kind === "barrier") {
     const text = `graph "${plan.name}", node "${writer}": overwrote "${name}", a ${kind}; it takes what is to be added`;
     throw new AgentmaticError("InvalidGraph", text, { details: { channel: name, node: writer } });
   }
-  return kind === "reduce" ? update : update.__overwrite__;
+  const whole = filled(update.__overwrite__);
+  return kind === "reduce" ? { __overwrite__: whole } : whole;
 }
 
 /** A subgraph's value as an update: one that looks like an overwrite, as a model's answer may, is none. */

@@ -20,6 +20,7 @@ import { type StateWriter, unknownChannel } from "./state.ts";
 import { emptyResult, type Task, type TaskOutcome, type TaskResult, withUpdates } from "./step.ts";
 import { isTarget, packetOf, routed } from "./targets.ts";
 import { copyOf } from "./unread.ts";
+import { cloneHint } from "./view.ts";
 
 type Call = (state: unknown, context: NodeContext) => unknown;
 type Outcome = Pick<TaskOutcome, "result" | "preview">;
@@ -67,7 +68,7 @@ export function runTask<R>(
     const whole = givenBy(plan, snapshot, task, context);
     return whole.then((returned) => outcomeOf(plan, snapshot, node, returned, context)).then(done, failed);
   }
-  context.input = inputOf(snapshot, task);
+  context.input = inputOf(snapshot, task, node);
   const next = (value: unknown): R | Promise<R> => {
     let outcome: MaybePromise<Outcome>;
     try {
@@ -83,7 +84,7 @@ export function runTask<R>(
 /** What a node gives back, before anything is made of it. */
 export async function givenBy(plan: Plan, snapshot: Snapshot, task: Task, context: TaskContext): Promise<TaskResult> {
   const { node } = task;
-  const given = inputOf(snapshot, task);
+  const given = inputOf(snapshot, task, node.inputSchema || node.subgraph ? undefined : node);
   const input = node.inputSchema ? await checkInput(plan, node, given) : given;
   const run = node.subgraph && !node.subgraph.called ? nestedCall(plan, node) : (node.run as Call);
   context.input = input;
@@ -121,9 +122,8 @@ export async function runEntry(
 }
 
 /** The state that a task is given: its own copy, so that what it changes in place is nobody else's. */
-export function inputOf(snapshot: Snapshot, { packet, node }: Task): unknown {
-  if (packet) return packet.args;
-  return copyOf(snapshot.values, node.input);
+export function inputOf(snapshot: Snapshot, { packet, node }: Task, reader?: PlanNode): unknown {
+  return packet ? packet.args : copyOf(snapshot.values, node.input, reader);
 }
 
 /** Calls a user's function: its error comes out as `NodeFailed`, whatever it threw. */
@@ -217,7 +217,7 @@ export function nodeFailed(plan: Plan, node: string, thrown: unknown): Agentmati
       ...(thrown.retryAfterMs === undefined ? {} : { retryAfterMs: thrown.retryAfterMs }),
     });
   }
-  const message = `${place}: ${AgentmaticError.from(thrown).message}`;
+  const message = `${place}: ${AgentmaticError.from(thrown).message}${cloneHint(thrown)}`;
   return new AgentmaticError("NodeFailed", message, { cause: thrown, details: where });
 }
 
@@ -271,9 +271,11 @@ class Routing {
   follow(context: NodeContext, first: number): MaybePromise<Outcome> {
     const { name, branches } = this.#node;
     for (let index = first; index < branches.length; index++) {
-      const answer = call(this.#plan, name, branches[index]!.path as Call, copyOf(this.#preview.values), context);
+      const branch = branches[index]!;
+      const state = copyOf(this.#preview.values, undefined, branch);
+      const answer = call(this.#plan, name, branch.path as Call, state, context);
       if (answer instanceof Promise) return this.#awaited(context, index, answer);
-      this.#take(branches[index]!, answer);
+      this.#take(branch, answer);
     }
     return { result: { updates: this.#updates, goto: this.#goto, sends: this.#sends }, preview: this.#preview };
   }

@@ -4,9 +4,12 @@
  */
 import { madeLate } from "../checkpoint/codec/walk.ts";
 import { isAddition, keepPlaces, messagesReducer, placesOf, type WithId } from "../graph/messages.ts";
+import { thorough, View } from "./view.ts";
 
 /** Below this length a list is copied at each step: to put that off would take longer. */
 const longMin = 512;
+/** From this length on nodes and edges are given a view. A shorter list is copied for them, in no more time than a step takes. */
+export const viewMin = 2_000;
 
 interface Log {
   /** Only added to. Nobody else has it: who reads a list gets a copy, to change as they like. */
@@ -28,16 +31,17 @@ type Getter = (() => unknown) & { [madeLate]?: Unread };
 class Unread {
   readonly #log: Log;
   readonly #length: number;
-  #list: readonly WithId[] | undefined;
+  #copy: readonly WithId[] | undefined;
+  #view: View | undefined;
   /** Of the state's property. Here, as each state that has the conversation has the same. */
   readonly get = (): readonly WithId[] => {
-    if (!this.#list) {
-      const { items, known, read } = this.#log;
-      this.#list = items.slice(0, this.#length);
-      keepPlaces(this.#list, known);
-      if (items.length === this.#length && read.push(this) > readMax) read.shift()!.#list = undefined;
+    if (!this.#copy) {
+      if (this.#view) this.#view.lendTo(undefined);
+      else this.#noteRead();
+      this.#copy = (this.#view?.fill() as WithId[] | undefined) ?? this.#log.items.slice(0, this.#length);
+      keepPlaces(this.#copy, this.#log.known, this.#length);
     }
-    return this.#list;
+    return this.#copy;
   };
 
   constructor(log: Log) {
@@ -46,11 +50,42 @@ class Unread {
     (this.get as Getter)[madeLate] = this;
   }
 
+  /** As `get`, for the state of a node, an edge or a predicate. */
+  getFor(reader: object): Getter {
+    if (this.#length < viewMin || thorough.has(reader)) return this.get;
+    const get: Getter = () => this.#viewed(reader);
+    get[madeLate] = this;
+    return get;
+  }
+
+  /** The list that somebody has, and may have changed. */
+  get #list(): readonly WithId[] | undefined {
+    return this.#copy ?? (this.#view?.made as WithId[] | undefined);
+  }
+
+  #viewed(reader: object): unknown {
+    if (!this.#view) {
+      if (this.#copy) return this.#copy;
+      this.#noteRead();
+      this.#view = new View(this.#log.items, this.#length);
+    }
+    this.#view.lendTo(reader);
+    return this.#view.proxy;
+  }
+
+  #noteRead(): void {
+    const { items, read } = this.#log;
+    if (items.length !== this.#length || read.push(this) <= readMax) return;
+    const oldest = read.shift()!;
+    oldest.#copy = oldest.#view = undefined;
+  }
+
   /** Undefined where another list must be made. */
   with(added: readonly WithId[]): Unread | undefined {
     const { items, known } = this.#log;
+    const list = this.#list;
     // What was read may have been changed in place since.
-    if (items.length !== this.#length || (this.#list && !isSame(this.#list, items))) return undefined;
+    if (items.length !== this.#length || (list && !isSame(list, items))) return undefined;
     if (!isAddition(added, known, this.#length)) return undefined;
     for (const message of added) items.push(message);
     return new Unread(this.#log);
@@ -119,13 +154,16 @@ function unreadIn(values: Values, name: string): Unread | undefined {
   return get?.[madeLate];
 }
 
-/** A copy of the state, or of some of it, in which nothing is read that was not read before. */
-export function copyOf(values: Values, names?: readonly string[]): Record<string, unknown> {
+/**
+ * A copy of the state, or of some of it, in which nothing is read that was not read before. With a `reader`, the node, edge or
+ * predicate that it is for, a very long conversation is a view.
+ */
+export function copyOf(values: Values, names?: readonly string[], reader?: object): Record<string, unknown> {
   if (!names && !Having.has(values)) return { ...values };
   const copy: Record<string, unknown> = {};
   for (const name of names ?? Object.keys(values)) {
     const unread = unreadIn(values, name);
-    if (unread) put(copy, name, unread);
+    if (unread) put(copy, name, reader ? unread.getFor(reader) : unread.get);
     else if (Object.hasOwn(values, name)) copy[name] = values[name];
   }
   return copy;
@@ -158,7 +196,7 @@ export function addTo(values: Record<string, unknown>, name: string, reducer: un
   // What is wrong with an update is for the reducer to say, too.
   if (!added.every(isMessage)) return false;
   const longer = unread ? unread.with(added) : begun(values[name] as readonly WithId[], added);
-  if (longer) put(values, name, longer);
+  if (longer) put(values, name, longer.get);
   return longer !== undefined;
 }
 
@@ -177,9 +215,9 @@ function begun(list: readonly WithId[], added: readonly WithId[]): Unread | unde
   return isAddition(added, known, list.length) ? new Unread({ items: list.concat(added), known, read: [] }) : undefined;
 }
 
-function put(values: Record<string, unknown>, name: string, unread: Unread): void {
+function put(values: Record<string, unknown>, name: string, get: Getter): void {
   if (!Having.has(values)) new Having(values);
-  Object.defineProperty(values, name, { get: unread.get, set: setterOf(name), enumerable: true, configurable: true });
+  Object.defineProperty(values, name, { get, set: setterOf(name), enumerable: true, configurable: true });
 }
 
 /** Puts a value in the property's place, of the state or of what was derived from it. */

@@ -204,8 +204,13 @@ export function placesOf(list: readonly WithId[]): Map<string, number> {
   return found?.length === list.length ? found.known : keepPlaces(list, indexed(list));
 }
 
-export function keepPlaces(list: readonly WithId[], known: Map<string, number>): Map<string, number> {
-  places.set(list, { known, length: list.length });
+/** `length`: of the list when these were its places. */
+export function keepPlaces(
+  list: readonly WithId[],
+  known: Map<string, number>,
+  length: number = list.length,
+): Map<string, number> {
+  places.set(list, { known, length });
   return known;
 }
 

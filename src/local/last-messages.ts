@@ -4,7 +4,7 @@ import { checkCount, checkObject } from "../run/check.ts";
 
 /**
  * The last `count` messages of a state, oldest first, in a new list; all where it has fewer. It costs the same however long the
- * conversation is, whereas `state.messages` has a list of all of them made. `channel` is "messages" if not given. Throws
+ * conversation is, and is a plain list. `channel` is "messages" if not given. Throws
  * `InvalidArgument`, naming the field.
  */
 export function lastMessages<M>(state: { readonly messages: readonly M[] }, count: number): M[];

@@ -99,11 +99,11 @@ describe("the packed package", () => {
     ["a name", 15_000, 'export { START } from "agentmatic";'],
     [
       "a graph",
-      67_000,
+      68_000,
       `import { Annotation, START, StateGraph } from "agentmatic";
        export const graph = new StateGraph({ a: Annotation() }).addNode("n", () => ({})).addEdge(START, "n").compile({ name: "g" });`,
     ],
-    ["an agent", 79_500, 'export { Agent, tool } from "agentmatic";'],
+    ["an agent", 80_500, 'export { Agent, tool } from "agentmatic";'],
     ["a client for web pages", 55_000, 'export { connectRuns } from "agentmatic/edge";'],
     [
       "an edge worker",
@@ -115,7 +115,7 @@ describe("the packed package", () => {
          .addNode("n", () => ({})).addNode("m", () => ({})).addEdge(START, "n").addEdge("n", "m").compile({ name: "g" });
        export default edgeWorker((env) => ({ graphs: [graph], store: UpstashSaver.fromEnv(env) }));`,
     ],
-    ["all of agentmatic", 87_000, 'export * from "agentmatic";'],
+    ["all of agentmatic", 88_000, 'export * from "agentmatic";'],
   ])(
     "weighs little in a bundle: %s, at most %i bytes minified and gzipped, and nothing of Node",
     async (what, bytesMax, text) => {

@@ -71,7 +71,7 @@ async function compareWithStore(steps: number, random: () => number, before = 80
     }),
   })
     .addNode("change", (state) => {
-      seen.push(structuredClone(state));
+      seen.push(structuredClone({ ...state, said: state.said.slice() }));
       const { whole, byId, n } = state;
       // A node that changes what it was given, and hands it in again.
       const some = byId[Math.floor(random() * byId.length)]!;
@@ -105,8 +105,9 @@ async function compareWithStore(steps: number, random: () => number, before = 80
 test("what is stored of lists in pieces is what the nodes saw, however it was changed, in place as well", async () => {
   await replayable(async (random) => {
     for (let round = 0; round < 15; round++) await compareWithStore(1 + Math.floor(random() * 120), random);
-    // A conversation whose list is made when a node reads it.
-    for (let round = 0; round < 5; round++) await compareWithStore(1 + Math.floor(random() * 20), random, 5_000);
+    // Conversations whose list is made when a node reads it, and those of which it has a view.
+    for (const before of [600, 600, 600, 1_995, 5_000, 5_000, 5_000, 5_000])
+      await compareWithStore(1 + Math.floor(random() * 20), random, before);
   });
 });
 

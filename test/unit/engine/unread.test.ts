@@ -1,13 +1,15 @@
 // Conversations so long that their lists are only made where they are read: nobody may be able to tell, so each graph runs a
 // second time with a reducer that always makes the list.
+import { isProxy } from "node:util/types";
 import { expect, test } from "vitest";
-import { peeked } from "../../../src/engine/unread.ts";
+import { peeked, viewMin } from "../../../src/engine/unread.ts";
 import { type Message, type MessagesOf, messagesReducer, REMOVE_ALL_MESSAGES } from "../../../src/graph/messages.ts";
 import {
   Annotation,
   END,
   lastMessages,
   MemorySaver,
+  Overwrite,
   RemoveMessage,
   Send,
   START,
@@ -17,6 +19,7 @@ import {
 type State = { messages: Message[]; other: unknown };
 
 const said = (id: string): Message => ({ id, role: "user", content: id });
+const talk = (length: number): Message[] => Array.from({ length }, (_, id) => said(`${id}`));
 
 function graphOf(reducer: typeof messagesReducer<Message>) {
   const messages = Annotation<readonly Message[], MessagesOf<Message>>({ reducer, default: () => [] });
@@ -41,6 +44,8 @@ const cases: readonly (readonly [string, (graph: Graph) => Pick<Graph, "compile"
   ["a node that keeps the list that it has read", using((messages) => messages)],
   ["a node that replaces a message in place", using((messages) => messages.splice(7, 1, said("redacted")))],
   ["a node that takes the last message away in place", using((messages) => messages.pop())],
+  ["a node that sets a message in place", using((messages) => Object.assign(messages, { 7: said("set") }).length)],
+  ["a node that keeps its list within another value", using((messages) => ({ kept: [messages] }))],
   ["a node that reduces the list by itself", using((messages) => messagesReducer(messages, said("last")).length)],
   [
     "nodes that look at the last messages, before and after they change the list",
@@ -105,14 +110,16 @@ const cases: readonly (readonly [string, (graph: Graph) => Pick<Graph, "compile"
   ],
 ];
 
-test.each(cases)("%s", async (_, build) => {
+const copiedAndViewed = [600, 5_000].flatMap((length) => cases.map(([name, build]) => ({ name, build, length })));
+
+test.each(copiedAndViewed)("$name, of $length messages", async ({ build, length }) => {
   const outcomes = [];
   for (const reducer of [
     messagesReducer<Message>,
     (...all: Parameters<typeof messagesReducer<Message>>) => messagesReducer(...all),
   ]) {
     const graph = build(graphOf(reducer)).compile({ checkpointer: new MemorySaver() });
-    const messages = Array.from({ length: 5_000 }, (_item, index) => said(`m-${index}`));
+    const messages = Array.from({ length }, (_item, index) => said(`m-${index}`));
     const result = await graph.invoke({ messages }, { threadId: "t" });
     const history = [];
     for await (const { values, next } of graph.getStateHistory({ threadId: "t" })) history.push({ values, next });
@@ -146,20 +153,90 @@ test("the last messages of another channel, of too few, and of what is no list",
   expect(() => lastMessages(null as never, 1)).toThrow(/^state/);
 });
 
-test("a node keeps its list while the edge of another one reads a longer list", async () => {
-  const { promise: edgeHasRead, resolve } = Promise.withResolvers<number>();
+test.each([600, 5_000])(
+  "a node keeps its list of %i while the edge of another one reads a longer list",
+  async (length) => {
+    const { promise: edgeHasRead, resolve } = Promise.withResolvers<number>();
+    const graph = graphOf(messagesReducer)
+      .addNode("a", async (state) => {
+        const before = state.messages;
+        return { other: [await edgeHasRead, state.messages === before] };
+      })
+      .addNode("b", () => ({ messages: said("b") }))
+      .addEdge("first", "a")
+      .addEdge("first", "b")
+      .addConditionalEdges("b", ({ messages }) => {
+        resolve(messages.length);
+        return END;
+      });
+    const { other } = await graph.compile().invoke({ messages: talk(length) });
+    expect(other).toEqual([length + 2, true]);
+  },
+);
+
+test("nodes, edges and breakpoints that look at the end of the list have none made, and what they keep stays as it was", async () => {
+  const kept: (readonly Message[])[] = [];
+  const made: boolean[] = [];
+  const look = (state: { readonly messages: readonly Message[] }) => {
+    kept.push(state.messages);
+    const isLast = state.messages.at(-1)?.id === "again";
+    made.push(peeked(state, "messages").log === undefined);
+    return isLast;
+  };
   const graph = graphOf(messagesReducer)
-    .addNode("a", async (state) => {
-      const before = state.messages;
-      return { other: [await edgeHasRead, state.messages === before] };
-    })
-    .addNode("b", () => ({ messages: said("b") }))
-    .addEdge("first", "a")
-    .addEdge("first", "b")
-    .addConditionalEdges("b", ({ messages }) => {
-      resolve(messages.length);
-      return END;
+    .addNode("look", (state) => ({ other: look(state), messages: said("looked") }))
+    .addNode("again", (state) => ({ other: look(state), messages: said("again") }), { retryPolicy: { maxAttempts: 2 } })
+    .addEdge("first", "look")
+    .addConditionalEdges("look", (state) => (look(state) ? END : "again"))
+    .compile({
+      checkpointer: new MemorySaver(),
+      interruptBeforeWhen: (state, next) => next[0] === "again" && look(state),
     });
-  const { other } = await graph.compile().invoke({ messages: Array.from({ length: 600 }, (_, id) => said(`${id}`)) });
-  expect(other).toEqual([602, true]);
+  await graph.invoke({ messages: talk(viewMin) }, { threadId: "t" });
+  expect(made).toEqual([false, false, false, false]);
+  expect(kept.map((list) => [...list].length - viewMin)).toEqual([1, 2, 2, 2]);
+});
+
+test.each([
+  ["as it is", (messages: readonly Message[]) => messages],
+  ["as an overwrite", (messages: readonly Message[]) => new Overwrite(messages)],
+])("callers get plain lists, also of one that a node has returned %s", async (_, returned) => {
+  const graph = graphOf(messagesReducer)
+    .addNode("keep", ({ messages }) => ({ other: returned(messages), messages: said("kept") }))
+    .addEdge("first", "keep")
+    .compile();
+  expect(structuredClone(await graph.invoke({ messages: talk(viewMin) })).other).toHaveLength(viewMin + 1);
+  const streamMode = ["values", "updates", "tasks", "debug"] as const;
+  for await (const event of graph.stream({ messages: talk(viewMin) }, { streamMode })) structuredClone(event);
+});
+
+test.each([
+  ["by a method", (messages: readonly Message[]) => messages.map(({ id }) => id)],
+  ["by an index", (messages: readonly Message[]) => Array.from({ length: 500 }, (_, index) => messages[index])],
+])(
+  "a node that has gone through a view %s gets plain lists from then on, and its edge still views",
+  async (_, read) => {
+    const viewed: Record<string, boolean[]> = { node: [], edge: [] };
+    const graph = graphOf(messagesReducer)
+      .addNode("read", ({ messages }) => {
+        read(messages);
+        return { messages: said(`read-${viewed.node!.push(isProxy(messages))}`) };
+      })
+      .addEdge("first", "read")
+      .addConditionalEdges("read", ({ messages }) => (viewed.edge!.push(isProxy(messages)) < 3 ? "read" : END));
+    await graph.compile().invoke({ messages: talk(viewMin) });
+    expect(viewed).toEqual({ node: [true, false, false], edge: [true, true, true] });
+  },
+);
+
+test("who clones a view is told what to clone in its place", async () => {
+  const run = (length: number, clone: (messages: Message[]) => Message[]) =>
+    using((messages) => clone(messages).length)(graphOf(messagesReducer))
+      .compile()
+      .invoke({ messages: talk(length - 1) });
+  expect((await run(viewMin - 1, (messages) => structuredClone(messages))).other).toBe(viewMin - 1);
+  expect((await run(viewMin, (messages) => structuredClone([...messages]))).other).toBe(viewMin);
+  await expect(run(viewMin, (messages) => structuredClone(messages))).rejects.toThrow(
+    /node "use": .*\[\.\.\.state\.messages\]/,
+  );
 });
