@@ -1,6 +1,6 @@
 /**
- * Group commit without waiting: while statements are in flight new entries collect, and go together in the next. An idle
- * store sends an entry at once.
+ * Group commit: while statements are in flight new entries collect, and go together in the next. An idle store sends an
+ * entry at once; beside two large statements a few wait for more, `holdMaxMs` at most.
  *
  * Those who were answered together come back together, and are kept so: a statement costs both ends as much as eight
  * entries do, and groups that a free lane has split stay split.

@@ -23,8 +23,8 @@ export const againMax = 64;
 
 export async function admit(store: Store, admits: AdmitBatcher, admission: Admission): Promise<Admitted> {
   const { runId, threadId, inputHash } = admission.spec;
-  const identity = store.checkRun(threadId, runId);
-  checkStored(admission.spec.residency, (identity instanceof Promise ? await identity : identity).region);
+  const { region } = await store.checkIds({ threadId, runId });
+  checkStored(admission.spec.residency, region);
   const entry = admitEntry(admission);
   for (let tries = 0; tries < againMax; tries++) {
     const answer = await admits.add(entry).catch(knownByKey);

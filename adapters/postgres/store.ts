@@ -89,17 +89,6 @@ export class Store {
     return this.#found !== undefined;
   }
 
-  /** As `checkIds`, and the identity; without a promise once the store is ready. */
-  checkRun(threadId: string, runId: string): StoreIdentity | Promise<StoreIdentity> {
-    const found = this.#found;
-    if (!found) return this.checkIds({ threadId, runId }).then(() => this.ready());
-    checkId("threadId", threadId);
-    checkId("runId", runId);
-    checkZone(found.zone, `threadId ${threadId}`, threadId);
-    checkZone(found.zone, `runId ${runId}`, runId);
-    return found;
-  }
-
   async #identify(): Promise<StoreIdentity> {
     try {
       this.#found = await this.identity(startTries);
@@ -110,11 +99,12 @@ export class Store {
     }
   }
 
-  /** Throws `InvalidArgument` or `ResidencyViolation` for ids that this store cannot hold. */
-  async checkIds(ids: Readonly<Record<string, string>>): Promise<void> {
+  /** As `ready`. Throws `InvalidArgument` or `ResidencyViolation` for ids that this store cannot hold. */
+  async checkIds(ids: Readonly<Record<string, string>>): Promise<StoreIdentity> {
     for (const [field, id] of Object.entries(ids)) checkId(field, id);
-    const { zone } = await this.ready();
-    for (const [field, id] of Object.entries(ids)) checkZone(zone, `${field} ${id}`, id);
+    const identity = this.#found ?? (await this.ready());
+    for (const [field, id] of Object.entries(ids)) checkZone(identity.zone, `${field} ${id}`, id);
+    return identity;
   }
 
   /** A table or column that is not there any more: the store was taken to another format while this process ran. */

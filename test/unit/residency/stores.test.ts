@@ -14,3 +14,13 @@ test("runs that begin together ask their store once, and a failure is not kept",
   expect(await all()).toEqual(new Array(3).fill({ status: "fulfilled", value: { id: "store", region: "eu-west-1" } }));
   expect(asked).toBe(2);
 });
+
+test("of runs in a zone that no store keeps, none hears the refusal that names another", async () => {
+  const stores = new Stores({
+    zones: new Map([["eu", {}]]),
+    identity: (id) => Promise.reject(new Error(`no store for ${id}`)),
+  });
+  const ids = ["us::a", "us::b"];
+  const refusals = await Promise.all(ids.map((id) => stores.of(id).catch((error: Error) => error.message)));
+  expect(refusals).toEqual(ids.map((id) => `no store for ${id}`));
+});
