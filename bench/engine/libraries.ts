@@ -11,7 +11,7 @@ export interface Compiled {
 }
 
 export interface Builder {
-  addNode(name: string, run: (state: never) => unknown): Builder;
+  addNode(name: string, run: (state: never) => unknown, options?: object): Builder;
   addEdge(from: string | readonly string[], to: string): Builder;
   addConditionalEdges(from: string, path: (state: never) => unknown, targets?: readonly string[]): Builder;
   compile(options?: object): Compiled;

@@ -269,7 +269,7 @@ export class Superstep implements DurableCalls {
           scope,
           plan,
           node: node.name,
-          input: () => inputOf(snapshot, task),
+          input: () => inputOf(snapshot, task, node),
           own: () => tried !== undefined && tried.answered > 0,
           ...(node.cache ? keptBy(plan, snapshot, task, beside, () => (tried = this.context(task, trace))) : {}),
         };

@@ -3,8 +3,9 @@
  * beginning of a log, which it shares with those that grow out of it.
  */
 import { madeLate } from "../checkpoint/codec/walk.ts";
-import { isAddition, keepPlaces, messagesReducer, placesOf, type WithId } from "../graph/messages.ts";
-import { thorough, View } from "./view.ts";
+import { isAddition, isRemoval, keepPlaces, messagesReducer, placesOf, type WithId } from "../graph/messages.ts";
+import { empty } from "../run/list.ts";
+import { sliceOf, View } from "./view.ts";
 
 /** Below this length a list is copied at each step: to put that off would take longer. */
 const longMin = 512;
@@ -17,6 +18,8 @@ interface Log {
   readonly known: Map<string, number>;
   /** The last ones that were read while they were the longest, oldest first. */
   readonly read: Unread[];
+  /** Nodes, edges and predicates of whose view the whole list was needed: a copy serves them better. */
+  readonly thorough: Set<object>;
 }
 
 /**
@@ -27,33 +30,37 @@ const readMax = 2;
 
 type Getter = (() => unknown) & { [madeLate]?: Unread };
 
-/** A conversation as a value of the state, at one length of its log. */
+/** A conversation as a value of the state: the beginning of a log, and what the last update has added. */
 class Unread {
   readonly #log: Log;
-  readonly #length: number;
+  /** Of the log's items, so many are this conversation's. */
+  #logged: number;
+  /** Not in the log before something builds on it: what the edges of retried or parallel nodes are shown never becomes the state. */
+  #added: readonly WithId[];
   #copy: readonly WithId[] | undefined;
   #view: View | undefined;
   /** Of the state's property. Here, as each state that has the conversation has the same. */
   readonly get = (): readonly WithId[] => {
     if (!this.#copy) {
-      if (this.#view) this.#view.lendTo(undefined);
-      else this.#noteRead();
-      this.#copy = (this.#view?.fill() as WithId[] | undefined) ?? this.#log.items.slice(0, this.#length);
-      keepPlaces(this.#copy, this.#log.known, this.#length);
+      this.#copy = (this.#view?.fill() ?? sliceOf(this.#log.items, this.#logged, this.#added)) as WithId[];
+      this.#noteRead();
     }
     return this.#copy;
   };
 
-  constructor(log: Log) {
+  constructor(log: Log, added: readonly WithId[]) {
     this.#log = log;
-    this.#length = log.items.length;
+    this.#logged = log.items.length;
+    this.#added = added;
     (this.get as Getter)[madeLate] = this;
   }
 
-  /** As `get`, for the state of a node, an edge or a predicate. */
+  /** As `get`, for one call of a node, an edge or a predicate. */
   getFor(reader: object): Getter {
-    if (this.#length < viewMin || thorough.has(reader)) return this.get;
-    const get: Getter = () => this.#viewed(reader);
+    const { thorough } = this.#log;
+    if (this.#logged + this.#added.length < viewMin || thorough.has(reader)) return this.get;
+    const onWhole = () => thorough.add(reader);
+    const get: Getter = () => this.#viewed(onWhole);
     get[madeLate] = this;
     return get;
   }
@@ -63,45 +70,63 @@ class Unread {
     return this.#copy ?? (this.#view?.made as WithId[] | undefined);
   }
 
-  #viewed(reader: object): unknown {
+  #viewed(onWhole: () => void): unknown {
     if (!this.#view) {
       if (this.#copy) return this.#copy;
+      this.#view = new View(this.#log.items, this.#logged, this.#added);
       this.#noteRead();
-      this.#view = new View(this.#log.items, this.#length);
     }
-    this.#view.lendTo(reader);
-    return this.#view.proxy;
+    return this.#view.lend(onWhole);
   }
 
+  /** Of a list or a view that was made, once the log has all of it. */
   #noteRead(): void {
-    const { items, read } = this.#log;
-    if (items.length !== this.#length || read.push(this) <= readMax) return;
+    if (this.#added.length > 0) return;
+    const { items, known, read } = this.#log;
+    if (this.#copy) keepPlaces(this.#copy, known, this.#logged);
+    if (items.length !== this.#logged || read.includes(this) || read.push(this) <= readMax) return;
     const oldest = read.shift()!;
     oldest.#copy = oldest.#view = undefined;
   }
 
+  /** Makes the log this very conversation; false where it has gone another way. */
+  #settle(): boolean {
+    const { items, known } = this.#log;
+    if (items.length !== this.#logged) return false;
+    if (this.#added.length === 0) return true;
+    if (!isAddition(this.#added, known, this.#logged)) return false;
+    for (const message of this.#added) items.push(message);
+    this.#logged = items.length;
+    this.#added = empty;
+    if (this.#copy || this.#view) this.#noteRead();
+    return true;
+  }
+
   /** Undefined where another list must be made. */
   with(added: readonly WithId[]): Unread | undefined {
-    const { items, known } = this.#log;
     const list = this.#list;
     // What was read may have been changed in place since.
-    if (items.length !== this.#length || (list && !isSame(list, items))) return undefined;
-    if (!isAddition(added, known, this.#length)) return undefined;
-    for (const message of added) items.push(message);
-    return new Unread(this.#log);
+    if (!this.#settle() || (list && !isSame(list, this.#log.items))) return undefined;
+    return areNew(added, this.#log.known) ? new Unread(this.#log, [...added]) : undefined;
   }
 
-  last(count: number): WithId[] {
-    const length = this.#list?.length ?? this.#length;
-    return (this.#list ?? this.#log.items).slice(Math.max(0, length - count), length);
+  last(count: number): unknown[] {
+    const list = this.#list;
+    if (list) return list.slice(Math.max(0, list.length - count));
+    return sliceOf(this.#log.items, this.#logged, this.#added, Math.max(0, this.#logged + this.#added.length - count));
   }
 
-  /** For who neither keeps the list nor changes it. */
+  /** For who neither keeps the list nor changes it, of a state that the run goes on with. */
   peek(): Peeked {
     const { items } = this.#log;
-    if (this.#list || items.length !== this.#length) return { list: this.get() };
-    return { list: items, log: items };
+    return this.#settle() && !this.#list ? { list: items, log: items } : { list: this.get() };
   }
+}
+
+/** As `isAddition`, without taking their places. */
+function areNew(added: readonly WithId[], known: ReadonlyMap<string, number>): boolean {
+  if (added.some((message) => isRemoval(message) || known.has(message.id as string))) return false;
+  return added.length < 2 || isAddition(added, new Map(), 0);
 }
 
 function isSame(list: readonly WithId[], items: readonly WithId[]): boolean {
@@ -212,7 +237,8 @@ function isMessage(value: unknown): boolean {
 
 function begun(list: readonly WithId[], added: readonly WithId[]): Unread | undefined {
   const known = placesOf(list);
-  return isAddition(added, known, list.length) ? new Unread({ items: list.concat(added), known, read: [] }) : undefined;
+  if (!areNew(added, known)) return undefined;
+  return new Unread({ items: list.slice(), known, read: [], thorough: new Set() }, [...added]);
 }
 
 function put(values: Record<string, unknown>, name: string, get: Getter): void {

@@ -14,9 +14,6 @@ const methods: Map<string | symbol, Method> = new Map();
 /** To read an item through a proxy takes as long as to copy so many. */
 const copiedPerRead = 64;
 
-/** Nodes, edges and predicates that have gone through a view: a plain list serves them better. */
-export const thorough: WeakSet<object> = new WeakSet();
-
 /** Consoles look past a proxy, and would show an empty list. By a class: a list that has lost a property is slow for ever. */
 class Unfilled extends Array<unknown> {
   readonly #view: View;
@@ -34,25 +31,30 @@ class Unfilled extends Array<unknown> {
 /** A proxy's handler: the methods that take the list first are its traps. */
 export class View implements ProxyHandler<List> {
   readonly proxy: List;
-  #reader: object | undefined;
-  #reads = 0;
   readonly #list: List = new Unfilled(this);
-  readonly #length: number;
   /** Undefined once the list is filled. */
   #log: readonly unknown[] | undefined;
+  readonly #logged: number;
+  readonly #added: readonly unknown[];
+  readonly #length: number;
+  #onWhole: (() => void) | undefined;
+  #reads = 0;
 
-  /** `log` may grow, and must not be changed otherwise. */
-  constructor(log: readonly unknown[], length: number) {
+  /** Of the first `logged` items of `log`, which may grow and must not be changed otherwise, and then of `added`. */
+  constructor(log: readonly unknown[], logged: number, added: readonly unknown[] = []) {
     this.#log = log;
-    this.#length = length;
+    this.#logged = logged;
+    this.#added = added;
+    this.#length = logged + added.length;
     this.proxy = new Proxy(this.#list, this);
     if (methods.size === 0) noteMethods();
   }
 
-  /** From now on what is done with it is taken for the work of this one, or of nobody. */
-  lendTo(reader: object | undefined): void {
-    if (reader !== this.#reader) this.#reads = 0;
-    this.#reader = reader;
+  /** The proxy. Who has last asked for it is told where a copy would have been quicker. */
+  lend(onWhole: () => void): List {
+    if (onWhole !== this.#onWhole) this.#reads = 0;
+    this.#onWhole = onWhole;
+    return this.proxy;
   }
 
   /** The list, where it has been filled: it may have been changed since. */
@@ -64,28 +66,28 @@ export class View implements ProxyHandler<List> {
   fill(): unknown[] {
     const list = this.#list;
     const log = this.#log;
-    this.#noteThorough();
+    this.#noteWhole();
     if (!log) return list;
     this.#log = undefined;
     Object.setPrototypeOf(list, Array.prototype);
     list.length = this.#length;
-    for (let index = 0; index < list.length; index++) list[index] = log[index];
+    for (let index = 0; index < this.#length; index++) list[index] = this.#itemOf(log, index);
     return list;
   }
 
   slice(start: unknown = 0, end: unknown = Number.POSITIVE_INFINITY): unknown[] {
+    if (!this.#log || !Number.isInteger(start) || typeof end !== "number" || Math.trunc(end) !== end)
+      return this.fill().slice(start as number, end as number);
     const length = this.#length;
-    if (this.#log && Number.isInteger(start) && typeof end === "number" && Math.trunc(end) === end)
-      return this.#log.slice(placeOf(start as number, length), placeOf(end, length));
-    return this.fill().slice(start as number, end as number);
+    return sliceOf(this.#log, this.#logged, this.#added, placeOf(start as number, length), placeOf(end, length));
   }
 
   get(list: List, key: string | symbol): unknown {
     if (key === own) return this;
-    if (++this.#reads * copiedPerRead > this.#length) this.#noteThorough();
+    if (++this.#reads * copiedPerRead > this.#length) this.#noteWhole();
     if (this.#log) {
       if (key === "length") return this.#length;
-      if (this.#isIndex(key)) return this.#log[key as never];
+      if (this.#isIndex(key)) return this.#itemOf(this.#log, Number(key));
       return methods.get(key) ?? Reflect.get(Array.prototype, key, this.proxy);
     }
     // What the list has as its own may be frozen, and must then be given as it is.
@@ -128,9 +130,13 @@ export class View implements ProxyHandler<List> {
     return Reflect.preventExtensions(this.fill());
   }
 
-  #noteThorough(): void {
-    if (this.#reader) thorough.add(this.#reader);
-    this.#reader = undefined;
+  #noteWhole(): void {
+    this.#onWhole?.();
+    this.#onWhole = undefined;
+  }
+
+  #itemOf(log: readonly unknown[], index: number): unknown {
+    return index < this.#logged ? log[index] : this.#added[index - this.#logged];
   }
 
   #isIndex(key: string | symbol): boolean {
@@ -138,6 +144,21 @@ export class View implements ProxyHandler<List> {
     const index = Number(key) >>> 0;
     return index < this.#length && `${index}` === key;
   }
+}
+
+/** A new list: from `start` to `end` of what the first `logged` items of `log` and `added` are together. */
+export function sliceOf(
+  log: readonly unknown[],
+  logged: number,
+  added: readonly unknown[],
+  start = 0,
+  end: number = logged + added.length,
+): unknown[] {
+  const more = added.slice(Math.max(0, start - logged), Math.max(0, end - logged));
+  // One copy, where to slice and then to add takes two.
+  if (start === 0 && end >= logged && log.length === logged) return log.concat(more);
+  const some = log.slice(start, Math.min(end, logged));
+  return more.length === 0 ? some : some.concat(more);
 }
 
 function placeOf(index: number, length: number): number {

@@ -88,7 +88,7 @@ export function scriptedModel(script: Script, options: ScriptedModelOptions = {}
     const index = calls.length;
     const call: ScriptedCall = { ...given, streamed, turn };
     // What callers change afterwards is not what was asked.
-    calls.push(structuredClone({ ...call, abortSignal: undefined }));
+    calls.push(structuredClone({ ...call, prompt: [...call.prompt], abortSignal: undefined }));
     given.abortSignal?.throwIfAborted();
     await onCall?.(call);
     const at = options.by === "call" ? index : turn;

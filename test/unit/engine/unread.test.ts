@@ -72,6 +72,33 @@ const cases: readonly (readonly [string, (graph: Graph) => Pick<Graph, "compile"
         }),
   ],
   [
+    "an edge that throws after it was shown a message, which the next try does not say",
+    (graph) => {
+      let tries = 0;
+      return graph
+        .addNode("say", () => ({ messages: said(`try-${++tries}`) }), {
+          retryPolicy: { maxAttempts: 2, initialInterval: 1, retryOn: () => true },
+        })
+        .addNode("again", () => ({ messages: [said("try-1"), { ...said("try-2"), content: "replaced" }] }))
+        .addEdge("first", "say")
+        .addConditionalEdges("say", ({ messages }) => {
+          if (messages.at(-1)?.id === "try-1") throw new Error("once more");
+          return "again";
+        });
+    },
+  ],
+  [
+    "a node that reduces the list with the message of the step before",
+    using((messages) => messagesReducer(messages, said("first")).length),
+  ],
+  [
+    "an update with one id twice",
+    (graph) =>
+      graph
+        .addNode("twice", () => ({ messages: [said("twice"), { ...said("twice"), content: "second" }] }))
+        .addEdge("first", "twice"),
+  ],
+  [
     "a state that is sent on as a node's input",
     (graph) =>
       graph
@@ -214,7 +241,7 @@ test.each([
   ["by a method", (messages: readonly Message[]) => messages.map(({ id }) => id)],
   ["by an index", (messages: readonly Message[]) => Array.from({ length: 500 }, (_, index) => messages[index])],
 ])(
-  "a node that has gone through a view %s gets plain lists from then on, and its edge still views",
+  "a node that has gone through a view %s gets plain lists for the rest of the run, as does the edge before it",
   async (_, read) => {
     const viewed: Record<string, boolean[]> = { node: [], edge: [] };
     const graph = graphOf(messagesReducer)
@@ -224,10 +251,51 @@ test.each([
       })
       .addEdge("first", "read")
       .addConditionalEdges("read", ({ messages }) => (viewed.edge!.push(isProxy(messages)) < 3 ? "read" : END));
-    await graph.compile().invoke({ messages: talk(viewMin) });
-    expect(viewed).toEqual({ node: [true, false, false], edge: [true, true, true] });
+    const compiled = graph.compile();
+    for (let run = 0; run < 2; run++) {
+      await compiled.invoke({ messages: talk(viewMin) });
+      expect([viewed.node!.splice(0), viewed.edge!.splice(0)]).toEqual(new Array(2).fill([true, false, false]));
+    }
   },
 );
+
+test("a node that looks again and again at the same conversation keeps its view", async () => {
+  const viewed: boolean[] = [];
+  const graph = graphOf(messagesReducer)
+    .addNode("poll", ({ messages }) => ({ other: viewed.push(isProxy(messages) && messages.at(-1) !== undefined) }))
+    .addEdge("first", "poll")
+    .addConditionalEdges("poll", () => (viewed.length < 50 ? "poll" : END));
+  await graph.compile({ maxSteps: 60 }).invoke({ messages: talk(viewMin) });
+  expect(viewed).toEqual(new Array(50).fill(true));
+});
+
+test.each([
+  { name: "a retry policy", options: { retryPolicy: { maxAttempts: 2 } }, nodes: ["a"] },
+  { name: "a time limit", options: { timeout: 60_000 }, nodes: ["a"] },
+  { name: "others beside it", options: {}, nodes: ["a", "b", "c", "d"] },
+])("a conversation stays on its log where a node with an edge has $name", async ({ options, nodes }) => {
+  const logs = new Set<unknown>();
+  const shown: unknown[] = [];
+  const graph = graphOf(messagesReducer)
+    .addNode("round", (state) => {
+      logs.add(peeked(state, "messages").log);
+      return { other: Number(state.other ?? 0) + 1 };
+    })
+    .addEdge("first", "round");
+  for (const node of nodes) {
+    graph
+      .addNode(node, ({ other }) => ({ messages: said(`${node}${other}`) }), options)
+      .addEdge("round", node)
+      .addConditionalEdges(node, ({ messages, other }) => {
+        shown.push(messages.at(-1));
+        return other === 3 ? END : "round";
+      });
+  }
+  const { messages } = await graph.compile().invoke({ messages: talk(viewMin) });
+  const all = [1, 2, 3].flatMap((round) => nodes.map((node) => said(`${node}${round}`)));
+  expect([messages.slice(viewMin + 1), shown]).toEqual([all, all]);
+  expect([...logs].map((log) => typeof log)).toEqual(["object"]);
+});
 
 test("who clones a view is told what to clone in its place", async () => {
   const run = (length: number, clone: (messages: Message[]) => Message[]) =>

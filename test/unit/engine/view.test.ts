@@ -85,17 +85,18 @@ test("whatever is done with a view gives what it gives with a list, and leaves t
   const property = fc.property(
     fc.array(fc.nat(9), { maxLength: 8 }),
     fc.array(step, { maxLength: 5 }),
-    (items, steps) => {
-      const log = [...items];
+    fc.nat(8),
+    (items, steps, split) => {
+      const log = items.slice(0, split);
       const list = [...items];
-      const { proxy } = new View(log, items.length);
+      const { proxy } = new View(log, log.length, items.slice(split));
       for (const [name, a, b] of steps) {
-        log.push(-1);
+        if (split % 2 === 0) log.push(-1);
         const [ofView, ofList] = [proxy, list].map((one) => outcome(() => uses[name]!(one, a, b)));
         deepStrictEqual(ofView, ofList);
       }
       deepStrictEqual(Object.entries(filled(proxy)), Object.entries(list));
-      deepStrictEqual(log, [...items, ...steps.map(() => -1)]);
+      deepStrictEqual(log, [...items.slice(0, split), ...(split % 2 === 0 ? steps.map(() => -1) : [])]);
     },
   );
   fc.assert(property, { numRuns: 20_000, seed: givenSeed() ?? Math.floor(Math.random() * 2 ** 31) });
