@@ -3,7 +3,15 @@
  * beginning of a log, which it shares with those that grow out of it.
  */
 import { madeLate } from "../checkpoint/codec/walk.ts";
-import { isAddition, isRemoval, keepPlaces, messagesReducer, placesOf, type WithId } from "../graph/messages.ts";
+import {
+  isAddition,
+  isRemoval,
+  isSame,
+  keepPlaces,
+  messagesReducer,
+  placesOf,
+  type WithId,
+} from "../graph/messages.ts";
 import { empty } from "../run/list.ts";
 import { sliceOf, View } from "./view.ts";
 
@@ -83,7 +91,7 @@ class Unread {
   #noteRead(): void {
     if (this.#added.length > 0) return;
     const { items, known, read } = this.#log;
-    if (this.#copy) keepPlaces(this.#copy, known, this.#logged);
+    if (this.#copy) keepPlaces(this.#copy, known, items, this.#logged);
     if (items.length !== this.#logged || read.includes(this) || read.push(this) <= readMax) return;
     const oldest = read.shift()!;
     oldest.#copy = oldest.#view = undefined;
@@ -104,9 +112,10 @@ class Unread {
 
   /** Undefined where another list must be made. */
   with(added: readonly WithId[]): Unread | undefined {
+    if (!this.#settle()) return undefined;
     const list = this.#list;
     // What was read may have been changed in place since.
-    if (!this.#settle() || (list && !isSame(list, this.#log.items))) return undefined;
+    if (list && !isSame(list, this.#log.items, this.#logged)) return undefined;
     return areNew(added, this.#log.known) ? new Unread(this.#log, [...added]) : undefined;
   }
 
@@ -127,12 +136,6 @@ class Unread {
 function areNew(added: readonly WithId[], known: ReadonlyMap<string, number>): boolean {
   if (added.some((message) => isRemoval(message) || known.has(message.id as string))) return false;
   return added.length < 2 || isAddition(added, new Map(), 0);
-}
-
-function isSame(list: readonly WithId[], items: readonly WithId[]): boolean {
-  if (list.length !== items.length) return false;
-  for (let index = 0; index < list.length; index++) if (list[index] !== items[index]) return false;
-  return true;
 }
 
 export interface Peeked {

@@ -54,7 +54,8 @@ const places: WeakMap<readonly unknown[], Places> = new WeakMap();
 
 interface Places {
   readonly known: Map<string, number>;
-  /** Of the list when that was written: a node may have pushed to it since. */
+  /** The list was the first `length` of these when that was written: a node may have changed it in place since. */
+  readonly items: readonly WithId[];
   readonly length: number;
 }
 
@@ -201,17 +202,25 @@ function listOf<T>(given: T | readonly T[]): readonly T[] {
 
 export function placesOf(list: readonly WithId[]): Map<string, number> {
   const found = places.get(list);
-  return found?.length === list.length ? found.known : keepPlaces(list, indexed(list));
+  return found && isSame(list, found.items, found.length) ? found.known : keepPlaces(list, indexed(list));
 }
 
-/** `length`: of the list when these were its places. */
+/** `known` are the places of the first `length` of `items`, which nobody changes. */
 export function keepPlaces(
   list: readonly WithId[],
   known: Map<string, number>,
-  length: number = list.length,
+  items: readonly WithId[] = list.slice(),
+  length: number = items.length,
 ): Map<string, number> {
-  places.set(list, { known, length });
+  places.set(list, { known, items, length });
   return known;
+}
+
+/** True where the list is the first `length` of `items`. */
+export function isSame(list: readonly WithId[], items: readonly WithId[], length: number): boolean {
+  if (list.length !== length) return false;
+  for (let index = 0; index < length; index++) if (list[index] !== items[index]) return false;
+  return true;
 }
 
 function indexed(list: readonly WithId[]): Map<string, number> {

@@ -259,6 +259,15 @@ test.each([
   },
 );
 
+test.each([100, 600, viewMin])(
+  "a message that a node has set in place among %i is replaced by its id later",
+  async (length) => {
+    const graph = using((messages) => void messages.splice(7, 1, said("last")))(graphOf(messagesReducer));
+    const { messages } = await graph.compile().invoke({ messages: talk(length) });
+    expect(messages.flatMap(({ id }, index) => (id === "last" ? [index] : []))).toEqual([7]);
+  },
+);
+
 test("a node that looks again and again at the same conversation keeps its view", async () => {
   const viewed: boolean[] = [];
   const graph = graphOf(messagesReducer)
