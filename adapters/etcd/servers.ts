@@ -57,6 +57,7 @@ export class Servers {
   async ask<Answer>(patienceMs: number, call: Call<Answer>): Promise<Answer> {
     const { clock, timers, random } = this.#ports;
     const startMs = clock.monotonicMs();
+    let before: string | undefined;
     for (let tries = 1; ; tries++) {
       const server = this.#current;
       try {
@@ -71,8 +72,11 @@ export class Servers {
         if (tries > this.#servers.length) this.#onProblem(error.message);
         const pauseMs = Math.min(pauseMsMax, pauseFirstMs * 2 ** (tries - 1)) * (0.5 + random.next());
         if (clock.monotonicMs() - startMs + pauseMs >= patienceMs) {
-          throw new AgentmaticError("Unavailable", `etcd: ${error.message}`, { cause: error });
+          // The last try may have had next to no time, and then says nothing of what is wrong.
+          const more = before === undefined || before === error.message ? "" : `; before that: ${before}`;
+          throw new AgentmaticError("Unavailable", `etcd: ${error.message}${more}`, { cause: error });
         }
+        before = error.message;
         await sleep(timers, pauseMs, this.#closing.signal);
       }
     }

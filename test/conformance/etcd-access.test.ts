@@ -1,8 +1,12 @@
 // Who is let in to an etcd: users, passwords and certificates, as its members ask for them.
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { type EtcdOptions, openEtcdOwnership } from "../../adapters/etcd/mod.ts";
+import { Servers } from "../../adapters/etcd/servers.ts";
+import { AgentmaticError } from "../../src/errors.ts";
+import { systemPorts } from "../../src/ports.ts";
 import { type EtcdServer, startEtcd } from "../support/etcd.ts";
 
 const process = { coordinatorId: "coordinator", workerId: "worker" };
@@ -76,3 +80,14 @@ async function allow(server: EtcdServer, name: string, password: string, prefix:
   await server.post("auth/user/grant", { user: name, role: name });
   await server.post("auth/enable", {});
 }
+
+test("a last try that runs out of time does not hide why the others failed", async () => {
+  const servers = new Servers({ endpoints: ["http://127.0.0.1:1"], peer: "a" }, systemPorts, () => {});
+  let tries = 0;
+  const asked = servers.ask(200, async (_, signal) => {
+    if (++tries === 1) throw new AgentmaticError("Unavailable", "self-signed certificate");
+    await once(signal, "abort");
+    throw signal.reason;
+  });
+  await expect(asked.finally(() => servers.close())).rejects.toThrow(/self-signed certificate/);
+});

@@ -69,7 +69,10 @@ describe("peers over loopback", () => {
     const others = peers.filter((peer) => peer !== leader);
     await until(() => others.some(({ taken }) => taken.includes(`run-${leading}`)), { what: "its runs to be taken" });
     await stop(leader);
-    expect(others.map(({ peer }) => peer.status().role).sort()).toEqual(["follower", "leader"]);
+    // It waits a bounded time for its successor, whose election a slow disk may make longer: that has begun, at least.
+    const roles = () => others.map(({ peer }) => peer.status().role).sort();
+    expect(roles()).not.toEqual(["follower", "follower"]);
+    await until(() => roles().join() === "follower,leader", { what: "its successor" });
     await others[0]!.peer.ownership.admit("run-next");
   });
 
