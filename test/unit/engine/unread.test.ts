@@ -7,6 +7,7 @@ import { type Message, type MessagesOf, messagesReducer, REMOVE_ALL_MESSAGES } f
 import {
   Annotation,
   END,
+  InMemoryCache,
   lastMessages,
   MemorySaver,
   Overwrite,
@@ -316,4 +317,20 @@ test("who clones a view is told what to clone in its place", async () => {
   await expect(run(viewMin, (messages) => structuredClone(messages))).rejects.toThrow(
     /node "use": .*\[\.\.\.state\.messages\]/,
   );
+});
+
+test("the key of a cached node is made of a view, by its function or of all of it", async () => {
+  const viewed: boolean[] = [];
+  const keyFunc = ([state]: readonly unknown[]) => String(viewed.push(isProxy((state as State).messages)) > 0);
+  let calls = 0;
+  const graph = graphOf(messagesReducer)
+    .addNode("whole", () => ({ other: ++calls }), { cachePolicy: {} })
+    .addNode("keyed", () => ({}), { cachePolicy: { keyFunc } })
+    .addEdge("first", "keyed")
+    .addEdge("keyed", "whole")
+    .compile({ cache: new InMemoryCache() });
+  const others = [];
+  for (const length of [viewMin, viewMin, viewMin + 1])
+    others.push((await graph.invoke({ messages: talk(length) })).other);
+  expect({ viewed, others }).toEqual({ viewed: [true, true, true], others: [1, 1, 2] });
 });
