@@ -4,11 +4,12 @@ import { mkdtemp, rm, stat } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { ListObjectsV2Command } from "@aws-sdk/client-s3";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { S3Saver } from "../../adapters/s3/mod.ts";
 import { SqliteSaver } from "../../adapters/sqlite/mod.ts";
 import type { Commit, Saver } from "../../src/checkpoint/saver.ts";
 import { Annotation, END, START, StateGraph } from "../../src/mod.ts";
+import { startPostgres } from "../support/postgres.ts";
 import { createBucket } from "../support/s3.ts";
 import { Stage } from "./postgres-fixture.ts";
 
@@ -71,7 +72,10 @@ test("SQLite keeps at most twice the payload", async () => {
 });
 
 test("Postgres keeps at most twice the payload, indexes and all", async () => {
-  await using stage = await Stage.open();
+  // A server of its own: a transaction that another test keeps open, in any database, keeps all old versions of the head.
+  const server = await startPostgres();
+  onTestFinished(server.stop);
+  await using stage = await Stage.open(server.url);
   const saver = await stage.saver();
   const size = async () => {
     const [row] = await stage.admin<{ bytes: string }[]>`
