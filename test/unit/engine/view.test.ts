@@ -92,6 +92,7 @@ test("whatever is done with a view gives what it gives with a list, and leaves t
       const { proxy } = new View(log, log.length, items.slice(split));
       for (const [name, a, b] of steps) {
         if (split % 2 === 0) log.push(-1);
+        fc.pre(!(name === "define" && a === "length" && typeof b === "string" && Object.isFrozen(list)));
         const [ofView, ofList] = [proxy, list].map((one) => outcome(() => uses[name]!(one, a, b)));
         deepStrictEqual(ofView, ofList);
       }
@@ -100,6 +101,15 @@ test("whatever is done with a view gives what it gives with a list, and leaves t
     },
   );
   fc.assert(property, { numRuns: 20_000, seed: givenSeed() ?? Math.floor(Math.random() * 2 ** 31) });
+});
+
+// The case that is left out above. A list makes a number of the text first; what a proxy's trap has accepted is compared as it
+// was given (ECMA-262, 10.5.6).
+test("a frozen view refuses its own length as a text, and stays as it is", () => {
+  const proxy = Object.freeze(new View([1, 2, 3], 2).proxy);
+  expect(() => Reflect.defineProperty(proxy, "length", { value: "2" })).toThrow(TypeError);
+  expect(Reflect.defineProperty(proxy, "length", { value: 2 })).toBe(true);
+  expect(proxy).toStrictEqual([1, 2]);
 });
 
 test.each(Object.keys(looks))("%s makes no list", (name) => {
