@@ -266,3 +266,37 @@ describe("members", () => {
     expect(names.some((name) => name.startsWith("snapshot-") && Number(name.slice("snapshot-".length)) > 1)).toBe(true);
   });
 });
+
+describe("a leader that closes", () => {
+  /** It asks only those that have told it their load. */
+  async function acquainted(size: number): Promise<Cluster> {
+    const cluster = new Cluster(size);
+    await cluster.startAll();
+    await cluster.ports.advance(2000);
+    return cluster;
+  }
+
+  it("has a successor by then, which is not a member that has died", async () => {
+    const cluster = await acquainted(5);
+    const leader = cluster.leader!;
+    // Of members with equal logs the first would be asked.
+    cluster.kill(cluster.followers[0]!);
+    await cluster.ports.advance(100);
+    const others = cluster.followers;
+
+    await cluster.settle(leader.peer.close());
+    expect(others.map(({ peer }) => peer.status.role).sort()).toEqual(["follower", "follower", "leader"]);
+  });
+
+  it("waits a second at most for one that does not answer", async () => {
+    const cluster = await acquainted(3);
+    const leader = cluster.leader!;
+    for (const { timers } of cluster.followers) timers.state = "frozen";
+
+    let isClosed = false;
+    const closing = leader.peer.close().then(() => (isClosed = true));
+    expect(await cluster.until(() => isClosed, 900)).toBe(false);
+    expect(await cluster.until(() => isClosed, 300)).toBe(true);
+    await closing;
+  });
+});
