@@ -5,11 +5,14 @@
 
 import { AgentmaticError } from "../../src/errors.ts";
 import { checkStored } from "../../src/residency/gates.ts";
-import { isTerminal, type RunSpec } from "../../src/run/record.ts";
+import type { Taken } from "../../src/run/claim.ts";
+import { isTerminal, type RunRecord, type RunSpec } from "../../src/run/record.ts";
 import type { Admission, Admitted } from "../../src/run/store.ts";
-import { initialState } from "../../src/run/transitions.ts";
+import { claimedState, initialState } from "../../src/run/transitions.ts";
+import { checkClaimer } from "./checkpoints.ts";
 import { reserve, touched, withdraw } from "./indexes.ts";
 import { specText, stateText, tokenOf, toRecord } from "./records.ts";
+import { toTaken } from "./rows.ts";
 import { clean, recordOf, settleLater } from "./runs.ts";
 import { admit as admitScript } from "./scripts.ts";
 import type { Store } from "./store.ts";
@@ -19,13 +22,17 @@ import type { Reply } from "./transport.ts";
 /** An entry may be cleaned away where its record does not come within an hour: one written before this is written again. */
 const entryAgeMaxMs = 60_000;
 
-export async function admit(store: Store, { spec, coordinator, whenBusy }: Admission): Promise<Admitted> {
+export async function admit(store: Store, admission: Admission): Promise<Admitted> {
+  const { spec, coordinator, whenBusy, claimer } = admission;
   const { runId, threadId } = spec;
   await store.checkIds({ threadId, runId });
   checkStored(spec.residency, (await store.ready()).region);
   checkText("fromCheckpointId", spec.fromCheckpointId ?? "");
-  const args = [runId, whenBusy, specText(spec), stateText(initialState(coordinator), spec.fromCheckpointId)];
+  if (claimer) checkClaimer(claimer);
+  const state = stateText(initialState(coordinator), spec.fromCheckpointId);
   const token = store.ports.ids.next();
+  const args = [runId, whenBusy, specText(spec), state, String(spec.createdAtMs), token];
+  if (claimer) args.push(claimer.owner, claimer.nonce);
   const entry = [runId, threadId, token, String(spec.createdAtMs)];
   let looked: string | undefined;
   for (;;) {
@@ -43,22 +50,30 @@ export async function admit(store: Store, { spec, coordinator, whenBusy }: Admis
     const onLost = () => {
       lost = true;
     };
-    const reply = await store.onThread(admitScript, threadId, [...args, String(spec.createdAtMs), token], { onLost });
-    const [verdict, found] = reply as readonly Reply[];
+    const [verdict, found, head] = (await store.onThread(admitScript, threadId, args, { onLost })) as readonly Reply[];
     if (verdict === "busy") {
       await takeBack(store, entry);
       throw new AgentmaticError("ThreadBusy", `thread ${threadId} has the active run ${String(found)}`);
     }
     if (store.ports.clock.monotonicMs() - startedMs > entryAgeMaxMs) continue;
     store.places.set(runId, threadId);
-    const record = toRecord(found!);
+    const claim = claimer && head ? toTaken(threadId, claimer.nonce, head) : undefined;
     // Who deleted the thread may have taken it out of the index since it was put there, and have found no record yet.
     if (verdict === "anew" || lost) await store.onIndex(touched, [threadId, String(spec.createdAtMs)]);
-    if (verdict !== "there") return { record, created: true };
+    if (verdict !== "there") return made(admission, found!, claim);
+    const record = toRecord(found!);
     const own = tokenOf(found!) === token;
     if (!own) settleLater(store, runId, threadId, token, isTerminal(record.state.status));
-    return sameRun(spec, { record, created: own });
+    return sameRun(spec, { record, created: own, ...(claim && { claim }) });
   }
+}
+
+/** The script answers only what it has decided: the input is not sent back. */
+function made({ spec, coordinator, claimer }: Admission, reply: Reply, claim: Taken | undefined): Admitted {
+  const [ticket, active, headSeq] = (reply as readonly string[]).map(Number) as [number, number, number];
+  const record: RunRecord = { spec, state: initialState(coordinator), ticket, active: active === 1, headSeq };
+  if (!claimer || !claim) return { record, created: true };
+  return { record: { ...record, state: claimedState(record, claimer.owner, claim.head) }, created: true, claim };
 }
 
 function underWay(runId: string): AgentmaticError {

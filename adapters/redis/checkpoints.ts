@@ -20,9 +20,10 @@ import {
   type WriteResult,
 } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
+import type { Claimer } from "../../src/run/claim.ts";
 import * as reads from "./reads.ts";
 import { toRecord } from "./records.ts";
-import { metaText, nameOf, toCheckpoints, toHead, writeName, writeText } from "./rows.ts";
+import { metaText, nameOf, toCheckpoints, toHead, toTaken, writeName, writeText } from "./rows.ts";
 import { settleLater } from "./runs.ts";
 import * as scripts from "./scripts.ts";
 import type { Store } from "./store.ts";
@@ -36,18 +37,21 @@ const pageMax = 100;
 export async function claim(store: Store, request: ClaimRequest): Promise<Claim> {
   const { threadId, runId, attempt, nonce, owner, proposedEpoch = 0 } = request;
   await store.checkIds({ threadId, runId });
-  if (nonce === "") throw invalid("nonce", "must not be empty");
-  checkText("nonce", nonce);
-  checkText("owner", owner);
+  checkClaimer(request);
   const args = [runId, String(attempt), nonce, String(proposedEpoch), owner];
   const [verdict, found, head] = (await store.onThread(scripts.claim, threadId, args)) as readonly Reply[];
   if (verdict === "inactive") throw stale(request, "it is not the thread's active run");
   if (verdict === "ended") throw stale(request, `it is ${String(found)}`);
   if (verdict === "attempt") throw stale(request, `its attempt is ${String(found)}`);
   store.places.set(runId, threadId);
-  const [epoch, commitId, seq, checkpointId, headRun] = head as readonly Reply[];
-  const fence: Fence = { threadId, epoch: Number(epoch), nonce };
-  return { fence, head: toHead(commitId!, seq!, checkpointId!, headRun!), record: toRecord(found!) };
+  return { ...toTaken(threadId, nonce, head!), record: toRecord(found!) };
+}
+
+/** Throws `InvalidArgument`, naming the field. */
+export function checkClaimer({ owner, nonce }: Claimer): void {
+  if (nonce === "") throw invalid("nonce", "must not be empty");
+  checkText("nonce", nonce);
+  checkText("owner", owner);
 }
 
 export async function renew(store: Store, { fence, runId }: RenewRequest): Promise<RenewResult> {
@@ -66,7 +70,7 @@ export async function putWrites(store: Store, { fence, writes }: TaskWritesReque
 
 export async function commit(store: Store, entry: Commit, args: readonly string[]): Promise<WriteResult> {
   const { fence, finish } = entry;
-  const verdict = await store.onThread(scripts.commit, fence.threadId, args);
+  const verdict = await store.onThread(store.unfenced ? scripts.commitUnfenced : scripts.commit, fence.threadId, args);
   if (verdict === "fenced") return refused(fence);
   if (verdict === "conflict") {
     return { ok: false, error: new AgentmaticError("Conflict", `thread ${fence.threadId}: the head is another`) };
@@ -81,36 +85,30 @@ export async function commit(store: Store, entry: Commit, args: readonly string[
 }
 
 /** Throws `InvalidArgument`, naming the field, and `StateNotSerializable` for what is too big. */
-export function commitArguments(store: Pick<Store, "unfenced">, entry: Commit): readonly string[] {
+export function commitArguments(entry: Commit): readonly string[] {
   const { fence, expectedHead, commitId, seq, checkpoint, writes = [], finish } = entry;
   if (commitId === "") throw invalid("commitId", "must not be empty");
   checkText("commitId", commitId);
   const tooBig = checkSizes(entry);
   if (tooBig) throw tooBig;
-  return [
-    String(fence.epoch),
-    fence.nonce,
-    expectedHead ?? "",
-    commitId,
-    String(seq),
-    String(seq - 1),
-    store.unfenced ? "1" : "",
-    ...(checkpoint ? checkpointArguments(entry, checkpoint) : ["", "", "", "", "", "", ""]),
-    ...(finish ? [finish.runId, finish.status, JSON.stringify(finish.outcome)] : ["", "", ""]),
-    ...writeArguments(writes),
-  ];
+  const args = [String(fence.epoch), fence.nonce, expectedHead ?? "", commitId, String(seq)];
+  args.push(...(checkpoint ? checkpointArguments(entry, checkpoint) : ["", "", "", "", "", "", ""]));
+  if (!finish && writes.length === 0) return args;
+  const end = finish ? [finish.runId, finish.status, JSON.stringify(finish.outcome)] : ["", "", ""];
+  return [...args, ...end, ...writeArguments(writes)];
 }
 
 function checkpointArguments({ fence, seq }: Commit, checkpoint: NonNullable<Commit["checkpoint"]>): string[] {
   const { ns, checkpointId, parentId, runId, values, changes = {}, atMs = 0 } = checkpoint;
   const wrong = checkPieces(checkpoint, seq);
   if (wrong) throw wrong;
-  for (const [field, text] of Object.entries({ ns, checkpointId, parentId: parentId ?? "", runId })) {
-    checkText(`checkpoint.${field}`, text);
-  }
+  checkText("checkpoint.ns", ns);
+  checkText("checkpoint.checkpointId", checkpointId);
+  checkText("checkpoint.parentId", parentId ?? "");
+  checkText("checkpoint.runId", runId);
   const empty = Object.keys(values).length === 0 && Object.keys(changes).length === 0;
   return [
-    nameOf(checkpoint),
+    `n:${nameOf(checkpoint)}`,
     `c${ns}\0${String(seq).padStart(16, "0")}\0${runId}`,
     checkpointId,
     ns === "" ? runId : "",

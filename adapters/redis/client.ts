@@ -22,7 +22,7 @@ export class Client {
   readonly transport: Transport;
   readonly #ports: Ports;
   readonly #closing: AbortController = new AbortController();
-  readonly #shas: Map<string, Promise<string>> = new Map();
+  readonly #shas: Map<string, string | Promise<unknown>> = new Map();
   #calls = 0;
 
   constructor(transport: Transport, ports: Ports) {
@@ -34,22 +34,12 @@ export class Client {
    * A lost answer is settled by issuing the very same call again (P7), so every script must be harmless when it is
    * carried out twice. Throws `AgentmaticError`s only.
    */
-  async run(
-    source: string,
-    keys: readonly string[],
-    args: readonly string[],
-    options: RunOptions = {},
-  ): Promise<Reply> {
+  run(source: string, keys: readonly string[], args: readonly string[], options: RunOptions = {}): Promise<Reply> {
     if (this.#calls >= callsMax) {
       const message = `${this.transport.name}: ${callsMax} calls wait for an answer already`;
-      throw new AgentmaticError("ResourceExhausted", message, { retryAfterMs: 100 });
+      return Promise.reject(new AgentmaticError("ResourceExhausted", message, { retryAfterMs: 100 }));
     }
-    this.#calls += 1;
-    try {
-      return await this.#settled(() => this.#script(source, keys, args, options.lane ?? "writes"), options);
-    } finally {
-      this.#calls -= 1;
-    }
+    return this.#settled(() => this.#script(source, keys, args, options.lane ?? "writes"), options);
   }
 
   /** As `run`, for a command without a script. Undefined where this server offers no such command. */
@@ -71,33 +61,38 @@ export class Client {
 
   async #settled(call: () => Promise<Reply>, options: RunOptions): Promise<Reply> {
     const lostMax = options.lostTries ?? lostTriesMax;
-    for (let lost = 0; ; lost++) {
-      if (this.#closing.signal.aborted) throw this.#closing.signal.reason;
-      try {
-        return await call();
-      } catch (thrown) {
-        if (!isLost(thrown) || lost >= lostMax) throw failure(this.transport.name, thrown);
-        options.onLost?.();
-        await this.#wait(lost);
+    this.#calls += 1;
+    try {
+      for (let lost = 0; ; lost++) {
+        if (this.#closing.signal.aborted) throw this.#closing.signal.reason;
+        try {
+          return await call();
+        } catch (thrown) {
+          if (!isLost(thrown) || lost >= lostMax) throw failure(this.transport.name, thrown);
+          options.onLost?.();
+          await this.#wait(lost);
+        }
       }
+    } finally {
+      this.#calls -= 1;
     }
   }
 
   /** By its hash; with its text where the server has been restarted, or never saw it. */
-  async #script(source: string, keys: readonly string[], args: readonly string[], lane: Lane): Promise<Reply> {
-    const sha = await this.#shaOf(source);
-    try {
-      return await this.transport.script({ sha, source: undefined, keys, args }, lane);
-    } catch (thrown) {
+  #script(source: string, keys: readonly string[], args: readonly string[], lane: Lane): Promise<Reply> {
+    const sha = this.#shaOf(source);
+    if (typeof sha !== "string") return sha.then(() => this.#script(source, keys, args, lane));
+    return this.transport.script({ sha, source: undefined, keys, args }, lane).catch((thrown: unknown) => {
       if (!(thrown instanceof Refusal) || thrown.word !== "NOSCRIPT") throw thrown;
       return this.transport.script({ sha, source, keys, args }, lane);
-    }
+    });
   }
 
-  #shaOf(source: string): Promise<string> {
+  /** A promise until it is known. */
+  #shaOf(source: string): string | Promise<unknown> {
     let sha = this.#shas.get(source);
     if (!sha) {
-      sha = sha1(source);
+      sha = sha1(source).then((found) => this.#shas.set(source, found));
       this.#shas.set(source, sha);
     }
     return sha;

@@ -14,7 +14,7 @@ const index = `${numbers}
 local RUNS, LIVE, OPEN, THREADS, TOUCHED = unpack(KEYS)
 local function memberOf(run, thread) return run .. '\\0' .. thread end
 local function threadOf(run)
-  local found = redis.call('ZRANGEBYLEX', RUNS, '[' .. run .. '\\0', '(' .. run .. '\\1', 'LIMIT', 0, 1)[1]
+  local found = redis.call('ZRANGEBYLEX', RUNS, '[' .. run .. '\\0', '(' .. run .. '\\1', 'LIMIT', '0', '1')[1]
   return found and string.sub(found, #run + 2)
 end
 local function isOld(open)
@@ -35,9 +35,9 @@ local tokens = string.match(redis.call('HGET', OPEN, run) or '', ' .*') or ''
 if not string.find(tokens, ' ' .. token, 1, true) then tokens = tokens .. ' ' .. token end
 if #tokens > ${openCharsMax} then tokens = ' *' end
 redis.call('HSET', OPEN, run, redis.call('TIME')[1] .. tokens)
-redis.call('ZADD', RUNS, 0, memberOf(run, thread))
-redis.call('ZADD', LIVE, 0, memberOf(run, thread))
-redis.call('ZADD', THREADS, 0, thread)
+redis.call('ZADD', RUNS, '0', memberOf(run, thread))
+redis.call('ZADD', LIVE, '0', memberOf(run, thread))
+redis.call('ZADD', THREADS, '0', thread)
 redis.call('ZADD', TOUCHED, 'NX', at, thread)
 return false
 `;
@@ -111,8 +111,8 @@ return 1
 
 /** Puts back what was taken away too early. ARGV: run, thread, "1" while it is not over. */
 export const restore: string = `${index}
-redis.call('ZADD', RUNS, 0, memberOf(ARGV[1], ARGV[2]))
-if ARGV[3] == '1' then redis.call('ZADD', LIVE, 0, memberOf(ARGV[1], ARGV[2])) end
+redis.call('ZADD', RUNS, '0', memberOf(ARGV[1], ARGV[2]))
+if ARGV[3] == '1' then redis.call('ZADD', LIVE, '0', memberOf(ARGV[1], ARGV[2])) end
 return 1
 `;
 
@@ -131,7 +131,7 @@ return redis.call('ZRANGEBYSCORE', TOUCHED, '-inf', '(' .. ARGV[1], 'LIMIT', ARG
 
 /** ARGV: thread, time. */
 export const touched: string = `${index}
-redis.call('ZADD', THREADS, 0, ARGV[1])
+redis.call('ZADD', THREADS, '0', ARGV[1])
 redis.call('ZADD', TOUCHED, 'GT', ARGV[2], ARGV[1])
 return 1
 `;

@@ -21,7 +21,10 @@ export interface Keys {
 export function makeKeys(prefix: string): Keys {
   const under = (tag: string, ...names: string[]) => names.map((name) => `${prefix}:{${tag}}:${name}`);
   return {
-    thread: (threadId) => under(`t:${tagOf(threadId)}`, "head", "data", "order"),
+    thread(threadId) {
+      const tagged = `${prefix}:{t:${tagOf(threadId)}}:`;
+      return [`${tagged}head`, `${tagged}data`, `${tagged}order`];
+    },
     index: under("index", "runs", "live", "open", "threads", "touched"),
     members: under("members", "beats", "turns"),
     documents: under("documents", "values", "order"),

@@ -5,14 +5,11 @@ export class Lines {
   run<T>(line: string, work: () => Promise<T>): Promise<T> {
     const before = this.#tails.get(line);
     const result = before ? before.then(work) : work();
-    const tail = result.then(
-      () => {},
-      () => {},
-    );
-    this.#tails.set(line, tail);
-    void tail.then(() => {
+    const leave = () => {
       if (this.#tails.get(line) === tail) this.#tails.delete(line);
-    });
+    };
+    const tail = result.then(leave, leave);
+    this.#tails.set(line, tail);
     return result;
   }
 }

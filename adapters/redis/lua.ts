@@ -51,7 +51,7 @@ local function release(run, ticket, fenceOut)
 end
 local function putWrite(name, value)
   redis.call('HSET', D, 'w:' .. name, value)
-  redis.call('ZADD', Z, 0, 'w' .. name)
+  redis.call('ZADD', Z, '0', 'w' .. name)
 end
 local function dropWrites(name)
   for _, write in ipairs(namesUnder('w' .. name .. '\\0')) do

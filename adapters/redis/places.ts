@@ -1,5 +1,7 @@
 /** Which thread a run is of. That never changes while the run is in the store, so that most look-ups need no call. */
 const placesMax = 10_000;
+/** Many go at once: to find its oldest entry a map walks over all that were deleted before. */
+const placesKept = 9_000;
 
 export class Places {
   readonly #threads: Map<string, string> = new Map();
@@ -12,8 +14,10 @@ export class Places {
     this.#threads.delete(runId);
     this.#threads.set(runId, threadId);
     if (this.#threads.size <= placesMax) return;
-    const [oldest] = this.#threads.keys();
-    if (oldest !== undefined) this.#threads.delete(oldest);
+    for (const oldest of this.#threads.keys()) {
+      if (this.#threads.size <= placesKept) return;
+      this.#threads.delete(oldest);
+    }
   }
 
   delete(runId: string): void {

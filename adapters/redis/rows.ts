@@ -18,6 +18,7 @@ import type {
   TaskWrites,
   ThreadHead,
 } from "../../src/checkpoint/saver.ts";
+import type { Taken } from "../../src/run/claim.ts";
 import { decodeBytes, encodeBytes, unpackText } from "./text.ts";
 import type { Reply } from "./transport.ts";
 
@@ -125,6 +126,12 @@ export function toCheckpoints(threadId: string, reply: Reply): StoredCheckpoint[
 
 export function toHead(commitId: Reply, seq: Reply, checkpointId: Reply, runId: Reply): ThreadHead {
   return { commitId: text(commitId), seq: Number(seq ?? 0), checkpointId: text(checkpointId), runId: text(runId) };
+}
+
+/** From the epoch and the head, as the scripts answer a claim. */
+export function toTaken(threadId: string, nonce: string, reply: Reply): Taken {
+  const [epoch, commitId, seq, checkpointId, runId] = reply as readonly Reply[];
+  return { fence: { threadId, epoch: Number(epoch), nonce }, head: toHead(commitId!, seq!, checkpointId!, runId!) };
 }
 
 function text(value: Reply): string | null {

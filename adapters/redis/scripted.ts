@@ -172,16 +172,19 @@ export class ScriptedSaver implements Saver {
 
   async commit(batch: readonly Commit[]): Promise<readonly WriteResult[]> {
     await this.#store.ready();
+    if (batch.length === 1) return [await this.#commit(batch[0]!)];
     const results: Promise<WriteResult>[] = new Array(batch.length);
     const order = batch.map((_, index) => index).sort((a, b) => batch[a]!.seq - batch[b]!.seq);
-    for (const index of order) results[index] = settle(() => this.#commit(batch[index]!));
+    for (const index of order) results[index] = this.#commit(batch[index]!);
     return Promise.all(results);
   }
 
   /** Made ready at once: what the caller does to its bytes afterwards changes nothing. */
-  async #commit(entry: Commit): Promise<WriteResult> {
-    const args = checkpoints.commitArguments(this.#store, entry);
-    return this.#lines.run(entry.fence.threadId, () => checkpoints.commit(this.#store, entry, args));
+  #commit(entry: Commit): Promise<WriteResult> {
+    return settle(() => {
+      const args = checkpoints.commitArguments(entry);
+      return this.#lines.run(entry.fence.threadId, () => checkpoints.commit(this.#store, entry, args));
+    });
   }
 
   // Reads.

@@ -4,19 +4,45 @@
  */
 import { reading, thread } from "./lua.ts";
 
-/** ARGV: run, "reject" or "enqueue", spec, state, time of admission, token of the index. `anew` where the thread had been deleted before. */
-export const admit: string = `${thread}
-local run, busy, spec, state, at, token = unpack(ARGV)
-if redis.call('HEXISTS', D, 'state:' .. run) == 1 then return {'there', record(run)} end
-local h = redis.call('HMGET', H, 'active', 'tickets', 'touched', 'was')
-if h[1] and busy == 'reject' then return {'busy', h[1]} end
-local ticket = (tonumber(h[2]) or 0) + 1
+/** What a claim makes of a run's state `s`, on a head with that number and checkpoint: as `claimedState` (P1, P8). */
+const claiming = `${thread}
+local function claimed(s, owner, seq, checkpoint)
+  s[1], s[2], s[5], s[7] = 'running', int(tonumber(s[2]) + 1), owner, seq or '0'
+  if s[8] ~= '' then return end
+  if s[13] ~= '' then s[8] = s[13]
+  elseif checkpoint then s[8] = '=' .. checkpoint
+  else s[8] = '-' end
+end
+`;
+
+/**
+ * ARGV: run, "reject" or "enqueue", spec, state, time of admission, token of the index; owner and nonce where it is for a
+ * claimer. Answers the verdict (`anew` where the thread had been deleted before), what it found or made, and the head with
+ * the epoch before it where the claimer holds the thread.
+ */
+export const admit: string = `${claiming}
+local run, busy, spec, state, at, token, owner, nonce = unpack(ARGV)
+local epoch, commit, seq, checkpoint, headRun, holder, active, tickets, touched, was = unpack(redis.call('HMGET', H,
+  'epoch', 'commit', 'seq', 'checkpoint', 'run', 'nonce', 'active', 'tickets', 'touched', 'was'))
+if tickets and redis.call('HEXISTS', D, 'state:' .. run) == 1 then
+  return {'there', record(run), active == run and holder == nonce and {epoch, commit, seq, checkpoint, headRun}}
+end
+if active and busy == 'reject' then return {'busy', active} end
+local ticket = int((tonumber(tickets) or 0) + 1)
+local takes = nonce ~= nil and not active
+local head = {'tickets', ticket, 'touched', larger(larger(touched, was), at), 'active', active or run}
 state = cjson.decode(state)
-state[12], state[14] = int(ticket), token
-redis.call('HSET', D, 'spec:' .. run, spec, 'state:' .. run, cjson.encode(state), 'lease:' .. run, '0')
-redis.call('HSET', H, 'tickets', int(ticket), 'touched', larger(larger(h[3], h[4]), at), 'active', h[1] or run)
-redis.call('ZADD', Z, 0, 'q' .. padded(ticket) .. '\\0' .. run, 0, 'r' .. run)
-return {h[2] and not h[3] and 'anew' or 'made', record(run)}
+state[12], state[14] = ticket, token
+if takes then
+  epoch = int((tonumber(epoch) or 0) + 1)
+  head[7], head[8], head[9], head[10] = 'epoch', epoch, 'nonce', nonce
+  claimed(state, owner, seq, checkpoint)
+end
+redis.call('HSET', D, 'spec:' .. run, spec, 'state:' .. run, cjson.encode(state), 'lease:' .. run, takes and '1' or '0')
+redis.call('HSET', H, unpack(head))
+redis.call('ZADD', Z, '0', 'q' .. padded(ticket) .. '\\0' .. run, '0', 'r' .. run)
+local verdict = tickets and not touched and 'anew' or 'made'
+return {verdict, {ticket, active and '0' or '1', seq or '0'}, takes and {epoch, commit, seq, checkpoint, headRun}}
 `;
 
 /** ARGV: run, revision, state. The lease is a field of its own, which only its holder counts up. */
@@ -33,7 +59,7 @@ return {'ok', record(run)}
 `;
 
 /** ARGV: run, attempt, nonce, proposed epoch, owner. */
-export const claim: string = `${thread}
+export const claim: string = `${claiming}
 local run, attempt, nonce, proposed, owner = unpack(ARGV)
 local h = redis.call('HMGET', H, 'epoch', 'nonce', 'seq', 'checkpoint', 'active')
 local s = stateOf(run)
@@ -43,12 +69,7 @@ if s[3] ~= attempt then return {'attempt', s[3]} end
 if h[2] ~= nonce then
   local epoch = math.max((tonumber(h[1]) or 0) + 1, tonumber(proposed))
   redis.call('HSET', H, 'epoch', int(epoch), 'nonce', nonce)
-  s[1], s[2], s[5], s[7] = 'running', int(tonumber(s[2]) + 1), owner, h[3] or '0'
-  if s[8] == '' then
-    if s[13] ~= '' then s[8] = s[13]
-    elseif h[4] then s[8] = '=' .. h[4]
-    else s[8] = '-' end
-  end
+  claimed(s, owner, h[3], h[4])
   redis.call('HSET', D, 'state:' .. run, cjson.encode(s))
   redis.call('HINCRBY', D, 'lease:' .. run, 1)
 end
@@ -72,47 +93,64 @@ for i = 4, #ARGV, 2 do putWrite(ARGV[i], ARGV[i + 1]) end
 return 'ok'
 `;
 
+const fence = `
+if h[1] ~= epoch or h[2] ~= nonce or nonce == '' then return 'fenced' end
+if (h[3] or '') ~= expected or (tonumber(h[4]) or 0) + 1 ~= tonumber(seq) then return 'conflict' end
+`;
+
+const replacing = `${reading}
+local old = meta ~= '' and redis.call('HGET', D, 'm:' .. seq)
+if old then
+  redis.call('ZREM', Z, orderOf(headOf(old), seq))
+  redis.call('HDEL', D, 'n:' .. nameOf(headOf(old)))
+end
+`;
+
 /**
- * ARGV: epoch, nonce, expected head, commit id, seq, expected seq, "1" to take it whatever the fence; name, order,
- * checkpoint and run where it is of the root graph, meta, values, time (all empty where it has no checkpoint); run,
- * status and outcome that it ends; then a name and a value for each write.
+ * ARGV: epoch, nonce, expected head, commit id, seq; field of its name, order, checkpoint and run where it is of the root
+ * graph, meta, values, time (all empty where it has no checkpoint). Only where it has an end or writes: run, status and
+ * outcome that it ends; then a name and a value for each write.
+ *
+ * Most of what this costs the server is Lua's: each function that is defined and each call of a command, at every step.
+ * So the shared functions come only after a plain superstep has been answered.
  */
-export const commit: string = `${reading}
-local epoch, nonce, expected, id, seq, expectedSeq, unfenced = unpack(ARGV, 1, 7)
-local name, order, checkpoint, rootRun, meta, values, at, run, status, outcome = unpack(ARGV, 8, 17)
+function committing(isFenced: boolean): string {
+  return `
+local H, D, Z = KEYS[1], KEYS[2], KEYS[3]
+local epoch, nonce, expected, id, seq, name, order, checkpoint, rootRun, meta, values, at, run = unpack(ARGV, 1, 13)
 local h = redis.call('HMGET', H, 'epoch', 'nonce', 'commit', 'seq', 'active', 'touched', 'tickets')
 if not h[7] then return 'fenced' end
 -- A finishing commit leaves no holder behind, so its repetition is known by the commit id alone: ids are random.
 if h[3] == id and (h[1] or '0') == epoch then return 'ok' end
-if unfenced ~= '1' then
-  if h[1] ~= epoch or h[2] ~= nonce or nonce == '' then return 'fenced' end
-  if (h[3] or '') ~= expected or (h[4] or '0') ~= expectedSeq then return 'conflict' end
-end
-if run ~= '' and h[5] ~= run then return 'ends' end
-if meta ~= '' then
-  local old = unfenced == '1' and redis.call('HGET', D, 'm:' .. seq)
-  if old then
-    redis.call('ZREM', Z, orderOf(headOf(old), seq))
-    redis.call('HDEL', D, 'n:' .. nameOf(headOf(old)))
-  end
-  redis.call('HSET', D, 'm:' .. seq, meta, 'n:' .. name, seq)
-  if values ~= '' then redis.call('HSET', D, 'v:' .. seq, values) end
-  redis.call('ZADD', Z, 0, order)
-  redis.call('HSET', H, 'commit', id, 'seq', seq, 'touched', larger(h[6], at))
-  if rootRun ~= '' then redis.call('HSET', H, 'checkpoint', checkpoint, 'run', rootRun) end
-else
+${isFenced ? fence : ""}
+if run and run ~= '' and h[5] ~= run then return 'ends' end
+${isFenced ? "" : replacing}
+if meta == '' then
   redis.call('HSET', H, 'commit', id, 'seq', seq)
+else
+  if values == '' then redis.call('HSET', D, 'm:' .. seq, meta, name, seq)
+  else redis.call('HSET', D, 'm:' .. seq, meta, name, seq, 'v:' .. seq, values) end
+  redis.call('ZADD', Z, '0', order)
+  if h[6] and tonumber(h[6]) >= tonumber(at) then at = h[6] end
+  if rootRun == '' then redis.call('HSET', H, 'commit', id, 'seq', seq, 'touched', at)
+  else redis.call('HSET', H, 'commit', id, 'seq', seq, 'touched', at, 'checkpoint', checkpoint, 'run', rootRun) end
 end
-for i = 18, #ARGV, 2 do putWrite(ARGV[i], ARGV[i + 1]) end
-if run ~= '' then
-  local s = stateOf(run)
-  s[1], s[2], s[10] = status, int(tonumber(s[2]) + 1), outcome
-  redis.call('HSET', D, 'state:' .. run, cjson.encode(s))
-  release(run, s[12], false)
-  return {'ended', s[14] or ''}
-end
-return 'ok'
+if not run then return 'ok' end
+${thread}
+for i = 16, #ARGV, 2 do putWrite(ARGV[i], ARGV[i + 1]) end
+if run == '' then return 'ok' end
+local s = stateOf(run)
+s[1], s[2], s[10] = ARGV[14], int(tonumber(s[2]) + 1), ARGV[15]
+redis.call('HSET', D, 'state:' .. run, cjson.encode(s))
+release(run, s[12], false)
+return {'ended', s[14] or ''}
 `;
+}
+
+export const commit: string = committing(true);
+
+/** For the test hook: takes a commit whatever its fence and head, in the place of what is there. */
+export const commitUnfenced: string = committing(false);
 
 /**
  * Leaves the epoch, raised, the count of tickets, and when the thread was touched last behind (P2). Begins by a removal, so

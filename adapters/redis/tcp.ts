@@ -10,12 +10,12 @@ type Driver = typeof import("@redis/client");
 /** What a single server's client and a cluster's have in common. */
 interface Connection {
   connect(): Promise<unknown>;
-  /** Rejects with a `Refusal` where the server answered with an error. */
   send(key: string, args: readonly string[]): Promise<unknown>;
   destroy(): void;
 }
 
 interface Line {
+  readonly driver: Driver;
   readonly connection: Connection;
   readonly watch: Watch;
 }
@@ -59,11 +59,12 @@ export class TcpTransport implements Transport {
 
   async #send(lane: Lane, key: string, args: readonly string[]): Promise<Reply> {
     const opening = this.#open(lane);
-    const { connection, watch } = await opening;
+    const { driver, connection, watch } = await opening;
     const settled = watch.begin();
     try {
       return (await connection.send(key, args)) as Reply;
-    } catch (thrown) {
+    } catch (rejection) {
+      const thrown = refusalOr(driver, rejection);
       // Another connection may lead to the server that takes writes now.
       if (!(thrown instanceof Refusal) || isMoved(thrown)) this.#drop(lane, opening, connection);
       throw thrown;
@@ -87,14 +88,16 @@ export class TcpTransport implements Transport {
     // Loaded only where it is used: most stores are others.
     const driver = await import("@redis/client");
     const connection = cluster ? clusterOf(driver, url) : serverOf(driver, url, onEnd);
-    await this.#inTime(connection);
+    await this.#inTime(connection).catch((thrown: unknown) => {
+      throw refusalOr(driver, thrown);
+    });
     const watch = new Watch(ports.timers, timeoutMs, () => {
       // A silent server is not told from one that is gone: what waits here is issued again on another connection.
       ports.logger.log("warn", "Redis is silent: opening a new connection", { lane });
       onEnd();
       connection.destroy();
     });
-    return { connection, watch };
+    return { driver, connection, watch };
   }
 
   /** A server that is frozen still accepts connections, and then says nothing. */
@@ -128,8 +131,8 @@ function serverOf(driver: Driver, url: string, onEnd: () => void): Connection {
   const client = made(() => create({ url, ...settings }));
   client.on("error", onEnd);
   return {
-    connect: () => answered(driver, client.connect()),
-    send: (_key, args) => answered(driver, client.sendCommand([...args])),
+    connect: () => client.connect(),
+    send: (_key, args) => client.sendCommand(args),
     destroy: () => {
       if (client.isOpen) client.destroy();
     },
@@ -139,31 +142,33 @@ function serverOf(driver: Driver, url: string, onEnd: () => void): Connection {
 function clusterOf(driver: Driver, url: string): Connection {
   const defaults = { ...settings, ...credentialsOf(url) };
   const rootNodes = [{ url }];
-  const client = made(() => driver.createCluster({ rootNodes, defaults, maxCommandRedirections: 4, RESP: 2 }));
+  const { RESP, commandOptions } = settings;
+  const client = made(() =>
+    driver.createCluster({ rootNodes, defaults, maxCommandRedirections: 4, RESP, commandOptions }),
+  );
   client.on("error", () => {});
   return {
-    connect: () => answered(driver, client.connect()),
-    send: (key, args) => answered(driver, client.sendCommand(key === "" ? undefined : key, false, [...args])),
+    connect: () => client.connect(),
+    send: (key, args) => client.sendCommand(key === "" ? undefined : key, false, [...args]),
     destroy: () => {
       if (client.isOpen) client.destroy();
     },
   };
 }
 
-async function answered<T>(driver: Driver, answer: Promise<T>): Promise<T> {
-  try {
-    return await answer;
-  } catch (thrown) {
-    throw thrown instanceof driver.ErrorReply ? new Refusal(thrown.message) : thrown;
-  }
+/** A `Refusal` where the server answered with an error. */
+function refusalOr(driver: Driver, thrown: unknown): unknown {
+  return thrown instanceof driver.ErrorReply ? new Refusal(thrown.message) : thrown;
 }
 
 /** Nothing is sent a second time by the client: which calls may be is decided in one place (client.ts). */
-const settings = {
+export const settings = {
   RESP: 2 as const,
   name: "agentmatic",
   disableOfflineQueue: true,
   maintNotifications: "disabled" as const,
+  // The client would make a signal and a timer of five seconds for each call. One `Watch` does for all.
+  commandOptions: { timeout: 0 },
   socket: { connectTimeout: connectTimeoutMs, reconnectStrategy: false as const, noDelay: true },
 };
 

@@ -8,6 +8,7 @@
 import postgres from "postgres";
 import { PostgresSaver } from "../../adapters/postgres/mod.ts";
 import { SharedServer } from "../../test/support/postgres.ts";
+import { partAim, stepsAim, writeAim } from "./aims.ts";
 import { dbosRuns, langgraphRuns } from "./peers.ts";
 import { bareCommits, bareRows, bareRuns, bareSteps } from "./postgres-bare.ts";
 import type { Place, Race } from "./race.ts";
@@ -47,15 +48,18 @@ export const postgresRace: Race = {
     { name: "one row a transaction, 64 connections", unit: "rows", open: (url) => bareRows(64, url) },
   ],
   aims: [
-    { what: "durable steps a second, 256 runs at once", least: 10_000, of: (median) => median(names.most).perSecond },
-    { what: "… as a part of what a bare loop of the same statement reaches", least: 0.7, of: partOf(names.steps) },
-    { what: "… of full batches of all their statements", least: 0.7, of: partOf(names.life) },
+    stepsAim(names.most),
+    partAim("… as a part of what a bare loop of the same statement reaches", names.most, names.steps),
+    partAim("… of full batches of all their statements", names.most, names.life),
     {
       what: "… the same by processor time, the server's included",
       least: 0.7,
       of: (median) => timeOf(median(names.life)) / timeOf(median(names.most)),
     },
-    { what: "… of full batches of a step's statement, where no run begins or ends", of: partOf(names.full) },
+    {
+      what: "… of full batches of a step's statement, where no run begins or ends",
+      of: (median) => median(names.most).perSecond / median(names.full).perSecond,
+    },
   ],
 };
 
@@ -75,11 +79,7 @@ export const postgresWrites: Race = {
     { name: names.row, unit: "rows", open: (url) => bareRows(1, url) },
   ],
   aims: [
-    {
-      what: "a checkpoint's write at one connection, p50, times a bare row's",
-      most: 1.5,
-      of: (median) => median(names.commit).p50Ms / median(names.row).p50Ms,
-    },
+    writeAim("a checkpoint's write at one connection, p50, times a bare row's", names.commit, names.row),
     {
       what: "… the same by processor time, the server's included",
       most: 1.5,
@@ -99,8 +99,4 @@ async function serverOf(url: string): Promise<number> {
 /** Processor time of one step or commit, the server's included. */
 function timeOf({ cpuUs = Number.NaN, serverUs = Number.NaN }: Sample): number {
   return cpuUs + serverUs;
-}
-
-function partOf(name: string): (median: (name: string) => Sample) => number {
-  return (median) => median(names.most).perSecond / median(name).perSecond;
 }

@@ -13,9 +13,12 @@ import { commitArguments } from "../../adapters/redis/checkpoints.ts";
 import { makeKeys } from "../../adapters/redis/keys.ts";
 import { RedisSaver } from "../../adapters/redis/mod.ts";
 import { commit as script } from "../../adapters/redis/scripts.ts";
+import { settings } from "../../adapters/redis/tcp.ts";
 import { findProgram } from "../../scripts/debs.ts";
 import { startRedis } from "../../test/support/redis.ts";
+import { partAim, stepsAim, writeAim } from "./aims.ts";
 import type { Race } from "./race.ts";
+import { serverTime } from "./server-time.ts";
 import { commits, Line, lanes, runs, type Sampler } from "./work.ts";
 
 const tool = join(import.meta.dirname, "..", "..", "tools", "redis");
@@ -25,6 +28,14 @@ const valueBytes = 600;
 
 const saverAt = (url: string) => new RedisSaver({ url, prefix });
 
+const names = {
+  most: "agentmatic, 256 runs at once",
+  script: "the same script in a bare loop, 256 threads",
+  sets: "redis-benchmark SET, 64 connections",
+  commit: "one commit of the saver after the other",
+  set: "redis-benchmark SET, 1 connection",
+};
+
 export const redisRace: Race = {
   name: "redis",
   title: "Redis",
@@ -32,29 +43,42 @@ export const redisRace: Race = {
     const server = await startRedis({ maxmemory: "12gb" });
     await using saver = saverAt(server.url);
     await saver.setup();
-    return { place: server.url, stop: () => server[Symbol.asyncDispose]() };
+    const pid = await serverOf(server.url);
+    return { place: server.url, stop: () => server[Symbol.asyncDispose](), serverTime: () => serverTime(pid) };
   },
   racers: [
     { name: "agentmatic, 64 runs at once", unit: "steps", open: async (url) => runs(64, saverAt(url)) },
-    { name: "agentmatic, 256 runs at once", unit: "steps", open: async (url) => runs(256, saverAt(url)) },
-    { name: "the same script in a bare loop, 256 threads", unit: "commits", open: (url) => bareCommits(256, url) },
-    { name: "redis-benchmark SET, 64 connections", unit: "values", open: async (url) => sets(64, url) },
-    { name: "one commit of the saver after the other", unit: "commits", open: (url) => commits(1, saverAt(url)) },
-    { name: "redis-benchmark SET, 1 connection", unit: "values", open: async (url) => sets(1, url) },
+    { name: names.most, unit: "steps", open: async (url) => runs(256, saverAt(url)) },
+    { name: names.script, unit: "commits", open: (url) => bareCommits(256, url) },
+    { name: names.sets, unit: "values", open: async (url) => sets(64, url) },
+    { name: names.commit, unit: "commits", open: (url) => commits(1, saverAt(url)) },
+    { name: names.set, unit: "values", open: async (url) => sets(1, url) },
   ],
-  aims: [],
+  aims: [
+    stepsAim(names.most),
+    partAim("… as a part of what a bare loop of the same script reaches", names.most, names.script),
+    partAim("… of redis-benchmark's SETs", names.most, names.sets),
+    writeAim("a checkpoint's write at one connection, p50, times a SET's", names.commit, names.set),
+  ],
 };
+
+async function serverOf(url: string): Promise<number> {
+  const client = await createClient({ url, ...settings }).connect();
+  const info = await client.info("server");
+  client.destroy();
+  return Number(/^process_id:(\d+)/m.exec(info)![1]);
+}
 
 async function bareCommits(threads: number, url: string): Promise<Sampler> {
   const saver = saverAt(url);
   const lines = await Promise.all(Array.from({ length: threads }, () => Line.on(saver)));
-  const client = await createClient({ url, RESP: 2, maintNotifications: "disabled" }).connect();
+  const client = await createClient({ url, ...settings }).connect();
   const sha = await client.scriptLoad(script);
   const keys = makeKeys(prefix);
   return lanes(threads, 1, async (lane) => {
     const commit = lines[lane]!.next();
     const names = keys.thread(commit.fence.threadId);
-    const args = commitArguments({ unfenced: false }, commit);
+    const args = commitArguments(commit);
     const verdict = String(await client.sendCommand(["EVALSHA", sha, String(names.length), ...names, ...args]));
     if (verdict !== "ok") throw new Error(`a commit was refused: ${verdict}`);
   });

@@ -12,9 +12,11 @@ import {
   committed,
   finished,
   finishOf,
+  freshId,
   type Holding,
   held,
   holdingOf,
+  newSpec,
   nextCommit,
   pageMax,
   stored,
@@ -147,6 +149,29 @@ test.each(Object.entries(ways))(
       expect(await withLoss(() => saver.expire({ beforeMs: 2, limit: 10 }))).toEqual([old.threadId]);
     }
     expect(await saver.listRuns({ limit: 10 })).toEqual([]);
+  },
+);
+
+test.each(Object.entries(ways))(
+  "P2, P7, P12: an admission for its claimer whose answer is lost over %s is one run and one claim",
+  async (_, open) => {
+    await using stage = await Stage.open();
+    await using way = await open(stage);
+    const { saver, losing } = way;
+    const admit = () => {
+      const claimer = { owner: "worker", nonce: freshId("nonce") };
+      return saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "reject", claimer });
+    };
+    await admit();
+    // The first answer is the index's.
+    let answers = 0;
+    losing.onAnswer = () => ++answers !== 2;
+    const { record, created, claim } = await admit();
+    expect(answers).toBeGreaterThan(2);
+    expect([created, record]).toEqual([true, await stored(saver, record.spec.runId)]);
+    expect(record.state).toMatchObject({ status: "running", revision: 2, lease: 1, owner: "worker" });
+    expect(claim).toMatchObject({ fence: { epoch: 1 }, head: { seq: 0 } });
+    await finished(saver, holdingOf({ ...claim!, record }));
   },
 );
 

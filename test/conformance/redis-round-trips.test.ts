@@ -8,7 +8,9 @@ import {
   claimRequest,
   committed,
   finishOf,
+  freshId,
   held,
+  newSpec,
   nextCommit,
   stored,
   taskWrites,
@@ -51,6 +53,11 @@ test.each(Object.entries(ways))("P21: what a step costs over %s, in round trips"
   const record = await stored(other, runId);
   const costs = {
     admission: await turnsOf(() => admitted(saver)),
+    "admission with claim": await turnsOf(async () => {
+      const claimer = { owner: "worker", nonce: freshId("nonce") };
+      const { claim } = await saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "enqueue", claimer });
+      expect(claim?.fence.nonce).toBe(claimer.nonce);
+    }),
     commit: await turnsOf(() => committed(saver, holding)),
     "commit with writes": await turnsOf(() => committed(saver, holding, { writes: [taskWrites(holding, "t")] })),
     writes: await turnsOf(() => saver.putWrites([{ fence: holding.fence, writes: [taskWrites(holding, "t")] }])),
@@ -68,6 +75,7 @@ test.each(Object.entries(ways))("P21: what a step costs over %s, in round trips"
   };
   expect(costs).toEqual({
     admission: 2,
+    "admission with claim": 2,
     commit: 1,
     "commit with writes": 1,
     writes: 1,
