@@ -20,6 +20,7 @@ import type {
 } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { Session } from "./connection.ts";
+import type { SqlValue } from "./driver.ts";
 import { finish } from "./runs.ts";
 import {
   deleteCheckpoints,
@@ -40,6 +41,7 @@ import {
   selectRemain,
   selectTaskWrites,
   setHead,
+  setHeldHead,
 } from "./statements.ts";
 import { checkText } from "./text.ts";
 import { checkIdle, fencedOut, findThread, holds, type ThreadRow } from "./threads.ts";
@@ -100,6 +102,11 @@ const ok: WriteResult = { ok: true };
 /** `unfenced` is the test hook that takes every commit and puts it in the place of what is there. */
 export function writeCommit(session: Session, prepared: PreparedCommit, unfenced: boolean): WriteResult {
   const { fence, checkpoint, commitId, expectedHead, seq, writes = [], finish: end } = prepared.commit;
+  // Most are a checkpoint and no more. To read the thread's row for it would take a quarter of its time.
+  if (checkpoint && writes.length === 0 && !end && !unfenced && moveHeldHead(session, prepared.commit)) {
+    storeCheckpoint(session, prepared, unfenced);
+    return ok;
+  }
   const thread = findThread(session, fence.threadId);
   if (!thread) throw fencedOut(fence);
   // A finishing commit leaves no holder behind, so its repetition is known by the commit id alone: ids are random.
@@ -111,8 +118,8 @@ export function writeCommit(session: Session, prepared: PreparedCommit, unfenced
     }
     if (end && end.runId !== thread.active) throw invalid("finish.runId", `${end.runId} does not hold the thread`);
   }
-  moveHead(session, thread, prepared.commit);
-  if (checkpoint) storeCheckpoint(session, thread, prepared, unfenced);
+  session.sql(setHead).run(...headColumns(prepared.commit));
+  if (checkpoint) storeCheckpoint(session, prepared, unfenced);
   for (const write of writes) insertWrite(session, thread, write);
   if (end) finish(session, end);
   return ok;
@@ -184,27 +191,25 @@ function newestOf(session: Session, thread: ThreadRow, ns: string): CheckpointRo
   return session.sql<CheckpointRow>(selectNewest).get(thread.id, ns);
 }
 
-function moveHead(session: Session, thread: ThreadRow, { commitId, seq, checkpoint }: Commit): void {
-  const root = checkpoint?.ns === "" ? checkpoint : undefined;
-  session
-    .sql(setHead)
-    .run(
-      commitId,
-      seq,
-      root?.checkpointId ?? thread.checkpoint_id,
-      root?.runId ?? thread.run_id,
-      checkpoint?.atMs ?? 0,
-      thread.id,
-    );
+/** False, with nothing changed, where fence or head are others, and for what may be a repetition. */
+function moveHeldHead(session: Session, commit: Commit): boolean {
+  const { fence, commitId, expectedHead, seq } = commit;
+  if (commitId === expectedHead) return false;
+  return session.sql(setHeldHead).run(...headColumns(commit), fence.epoch, fence.nonce, expectedHead, seq - 1) > 0;
 }
 
-function storeCheckpoint(session: Session, thread: ThreadRow, prepared: PreparedCommit, unfenced: boolean): void {
+function headColumns({ fence, commitId, seq, checkpoint }: Commit): SqlValue[] {
+  const root = checkpoint?.ns === "" ? checkpoint : undefined;
+  return [commitId, seq, root?.checkpointId ?? null, root?.runId ?? null, checkpoint?.atMs ?? 0, fence.threadId];
+}
+
+function storeCheckpoint(session: Session, prepared: PreparedCommit, unfenced: boolean): void {
   const { fence, seq } = prepared.commit;
   const { ns, checkpointId, parentId, runId, step, body, atMs = 0 } = prepared.commit.checkpoint!;
   session
     .sql(unfenced ? replaceCheckpoint : insertCheckpoint)
     .run(
-      thread.id,
+      fence.threadId,
       seq,
       ns,
       checkpointId,

@@ -10,7 +10,8 @@ export type SqlValue = string | number | null | Uint8Array;
 export type Row = Record<string, SqlValue>;
 
 export interface Statement<R> {
-  run(...values: SqlValue[]): void;
+  /** Of a statement that writes: how many rows it has changed. */
+  run(...values: SqlValue[]): number;
   get(...values: SqlValue[]): R | undefined;
   all(...values: SqlValue[]): R[];
 }
@@ -43,7 +44,7 @@ function openNode(path: string): Database {
 function nodeStatement<R>(db: DatabaseSync, sql: string): Statement<R> {
   const statement = db.prepare(sql);
   return {
-    run: (...values) => void statement.run(...values),
+    run: (...values) => Number(statement.run(...values).changes),
     get: (...values) => (statement.get(...values) as R | undefined) ?? undefined,
     all: (...values) => statement.all(...values) as R[],
   };
@@ -82,7 +83,7 @@ interface BunDatabase {
 }
 
 interface BunStatement {
-  run(...values: SqlValue[]): unknown;
+  run(...values: SqlValue[]): { readonly changes: number };
   get(...values: SqlValue[]): unknown;
   all(...values: SqlValue[]): unknown[];
   finalize(): void;
@@ -114,7 +115,7 @@ async function openBun(path: string): Promise<Database> {
 
 function bunStatement<R>(statement: BunStatement): Statement<R> {
   return {
-    run: (...values) => void statement.run(...values),
+    run: (...values) => statement.run(...values).changes,
     get: (...values) => (statement.get(...values) as R | null) ?? undefined,
     all: (...values) => statement.all(...values) as R[],
   };

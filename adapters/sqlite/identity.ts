@@ -4,7 +4,7 @@ import type { StoreIdentity } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { Connection, Session } from "./connection.ts";
-import { format, metaTable, migrations } from "./migrations.ts";
+import { format, metaTable, migrations, withoutRefusals } from "./migrations.ts";
 
 interface Wanted {
   readonly zone?: string;
@@ -74,6 +74,7 @@ function migrate(connection: Connection, path: string, fresh: Readonly<Record<st
   if (from === format) return;
   connection.exec(metaTable);
   for (const step of migrations.slice(from)) connection.exec(step);
+  if (from === 0) connection.exec(withoutRefusals);
   const write = "INSERT INTO agentmatic_meta (name, value) VALUES (?, ?) ON CONFLICT (name) DO UPDATE SET value = ?";
   if (from > 0) connection.sql(write).run("format", String(format), String(format));
   else for (const [name, value] of Object.entries(fresh)) connection.sql(write).run(name, value, value);

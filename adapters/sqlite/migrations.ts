@@ -131,6 +131,11 @@ function refuse(table: string, column: string): string {
   END;`;
 }
 
+/** For a file that no process of format 1 ever had open: the trigger takes a third of a checkpoint's insert. */
+export const withoutRefusals = `
+  DROP TRIGGER agentmatic_threads_format;
+  DROP TRIGGER agentmatic_checkpoints_format;`;
+
 export const format: number = migrations.length;
 
 /** Made before all others, and never changed: an older version must be able to read a newer file's format. */

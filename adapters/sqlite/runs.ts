@@ -3,9 +3,10 @@
 import type { Claim, ClaimRequest, RenewRequest, RenewResult, RunFinish } from "../../src/checkpoint/saver.ts";
 import { readSpec, specJson } from "../../src/checkpoint/spec-json.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import { isTerminal, type RunRecord, type RunState, type RunStatus } from "../../src/run/record.ts";
+import type { Claimer } from "../../src/run/claim.ts";
+import { isTerminal, type RunRecord, type RunSpec, type RunState, type RunStatus } from "../../src/run/record.ts";
 import type { Admission, Admitted, RunQuery } from "../../src/run/store.ts";
-import { initialState } from "../../src/run/transitions.ts";
+import { claimedState, initialState } from "../../src/run/transitions.ts";
 import type { Session } from "./connection.ts";
 import {
   countUpLease,
@@ -17,9 +18,10 @@ import {
   selectCancel,
   selectRunById,
   selectRuns,
+  selectState,
   updateState,
 } from "./statements.ts";
-import { fencedOut, findThread, headOf, holds, makeThread } from "./threads.ts";
+import { fencedOut, findThread, headOf, holds, newThread } from "./threads.ts";
 
 interface RunRow {
   readonly id: number;
@@ -44,33 +46,42 @@ export function findRun(session: Session, runId: string): StoredRun | undefined 
   return row && { id: row.id, thread: row.thread, record: recordOf(row) };
 }
 
-export function admit(session: Session, { spec, coordinator, whenBusy }: Admission): Admitted {
-  const existing = findRun(session, spec.runId)?.record;
-  if (existing) {
-    if (existing.spec.inputHash === spec.inputHash) return { record: existing, created: false };
-    throw new AgentmaticError("AlreadyExists", `runId: ${spec.runId} was admitted with another input`);
+export function admit(session: Session, { spec, coordinator, whenBusy, claimer }: Admission): Admitted {
+  const { runId, threadId } = spec;
+  const existing = findRun(session, runId)?.record;
+  if (existing) return known(session, existing, spec, claimer);
+  const thread = findThread(session, threadId) ?? newThread;
+  if (thread.active !== null && whenBusy === "reject") {
+    throw new AgentmaticError("ThreadBusy", `thread ${threadId} has the active run ${thread.active}`);
   }
-  const found = findThread(session, spec.threadId);
-  if (found && found.active !== null && whenBusy === "reject") {
-    throw new AgentmaticError("ThreadBusy", `thread ${spec.threadId} has the active run ${found.active}`);
-  }
-  const thread = found ?? makeThread(session, spec.threadId);
-  const ticket = thread.tickets + 1;
-  session.sql(giveTicket).run(ticket, spec.runId, spec.createdAtMs, thread.id);
-  const state = initialState(coordinator);
+  const [ticket, active, head] = [thread.tickets + 1, thread.active === null, headOf(thread)];
+  const taker = active ? claimer : undefined;
+  const { epoch, nonce } = taker ? { epoch: thread.epoch + 1, nonce: taker.nonce } : thread;
+  const queued = initialState(coordinator);
+  const state = taker ? claimedState({ spec, state: queued }, taker.owner, head) : queued;
+  const specText = JSON.stringify(specJson(spec));
+  const touched = Math.max(thread.touched, spec.createdAtMs);
+  session.sql(giveTicket).run(threadId, epoch, nonce, ticket, thread.active ?? runId, touched);
   session
     .sql(insertRun)
-    .run(
-      spec.runId,
-      thread.id,
-      ticket,
-      ...stateColumns(state),
-      state.lease,
-      Number(state.cancelRequested),
-      stateText(state),
-    );
-  session.sql(insertSpec).run(JSON.stringify(specJson(spec)), spec.input, spec.runId);
-  return { record: findRun(session, spec.runId)!.record, created: true };
+    .run(runId, threadId, ticket, ...stateColumns(state), state.lease, Number(state.cancelRequested), stateText(state));
+  session.sql(insertSpec).run(specText, spec.input, runId);
+  const record = { spec, state, ticket, active, headSeq: head.seq };
+  return taker
+    ? { record, created: true, claim: { fence: { threadId, epoch, nonce }, head } }
+    : { record, created: true };
+}
+
+/** With its claim where this very admission came through before (P7). */
+function known(session: Session, record: RunRecord, spec: RunSpec, claimer: Claimer | undefined): Admitted {
+  if (record.spec.inputHash !== spec.inputHash) {
+    throw new AgentmaticError("AlreadyExists", `runId: ${spec.runId} was admitted with another input`);
+  }
+  const { threadId } = record.spec;
+  const thread = claimer && record.active ? findThread(session, threadId) : undefined;
+  if (!thread || thread.nonce !== claimer?.nonce) return { record, created: false };
+  const fence = { threadId, epoch: thread.epoch, nonce: thread.nonce };
+  return { record, created: false, claim: { fence, head: headOf(thread) } };
 }
 
 export function updateRun(session: Session, runId: string, next: RunState): RunRecord {
@@ -81,7 +92,7 @@ export function updateRun(session: Session, runId: string, next: RunState): RunR
     throw new AgentmaticError("Conflict", `run ${runId} changed: it is at revision ${state.revision}`);
   }
   writeState(session, run.id, next);
-  if (isTerminal(next.status)) release(session, run, true);
+  if (isTerminal(next.status)) release(session, run.thread, runId, true);
   return findRun(session, runId)!.record;
 }
 
@@ -91,7 +102,7 @@ export function claim(session: Session, request: ClaimRequest): Claim {
   if (!thread || !run || run.thread !== thread.id || thread.active !== request.runId) {
     throw stale(request, "it is not the thread's active run");
   }
-  const { spec, state } = run.record;
+  const { state } = run.record;
   if (isTerminal(state.status)) throw stale(request, `it is ${state.status}`);
   if (state.attempt !== request.attempt) throw stale(request, `its attempt is ${state.attempt}`);
   if (thread.nonce === request.nonce) {
@@ -100,17 +111,12 @@ export function claim(session: Session, request: ClaimRequest): Claim {
   }
   const epoch = Math.max(thread.epoch + 1, request.proposedEpoch ?? 0);
   session.sql(raiseEpoch).run(epoch, request.nonce, thread.id);
-  writeState(session, run.id, {
-    ...state,
-    status: "running",
-    revision: state.revision + 1,
-    owner: request.owner,
-    claimSeq: thread.seq,
-    base: state.base === undefined ? (spec.fromCheckpointId ?? thread.checkpoint_id) : state.base,
-  });
+  const head = headOf(thread);
+  const claimed = claimedState(run.record, request.owner, head);
+  writeState(session, run.id, claimed);
   countLease(session, run.id);
   const fence = { threadId: request.threadId, epoch, nonce: request.nonce };
-  return { fence, head: headOf(thread), record: findRun(session, request.runId)!.record };
+  return { fence, head, record: { ...run.record, state: claimed } };
 }
 
 export function renew(session: Session, { fence, runId }: RenewRequest): RenewResult {
@@ -124,11 +130,11 @@ export function renew(session: Session, { fence, runId }: RenewRequest): RenewRe
 
 /** The last commit's part in ending its run (P9): nobody holds the thread then, at the same epoch. */
 export function finish(session: Session, { runId, status, outcome }: RunFinish): void {
-  const run = findRun(session, runId);
+  const run = session.sql<Pick<RunRow, "id" | "thread" | "state">>(selectState).get(runId);
   if (!run) return;
-  const { state } = run.record;
+  const state = JSON.parse(run.state) as RunState;
   writeState(session, run.id, { ...state, status, outcome, revision: state.revision + 1 });
-  release(session, run, false);
+  release(session, run.thread, runId, false);
 }
 
 export function listRuns(session: Session, query: RunQuery): RunRecord[] {
@@ -147,8 +153,8 @@ export function listRuns(session: Session, query: RunQuery): RunRecord[] {
 }
 
 /** Gives the thread to its next queued run; `fenceOut` raises the epoch where the holder did not end the run itself. */
-function release(session: Session, { thread, record }: StoredRun, fenceOut: boolean): void {
-  session.sql(releaseThread).run(fenceOut ? 1 : 0, thread, record.spec.runId);
+function release(session: Session, thread: number, runId: string, fenceOut: boolean): void {
+  session.sql(releaseThread).run(fenceOut ? 1 : 0, thread, runId);
 }
 
 /** All but the lease, which belongs to the worker that counts it up, whatever a coordinator read before. */

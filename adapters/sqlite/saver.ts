@@ -107,8 +107,8 @@ export class SqliteSaver implements Saver {
     });
   }
 
-  identity(): Promise<StoreIdentity> {
-    return this.#guard(async () => (await this.#ready()).identity);
+  async identity(): Promise<StoreIdentity> {
+    return (await this.#ready()).identity;
   }
 
   async close(): Promise<void> {
@@ -126,6 +126,7 @@ export class SqliteSaver implements Saver {
     const { zone, region } = await this.identity();
     checkIds(zone, admission.spec.threadId, admission.spec.runId);
     if (!this.#options.unsafeWithoutResidency) checkStored(admission.spec.residency, region);
+    if (admission.claimer) checkNonce(admission.claimer.nonce);
     return this.#write((session) => runs.admit(session, admission));
   }
 
@@ -182,23 +183,22 @@ export class SqliteSaver implements Saver {
   async claim(request: ClaimRequest): Promise<Claim> {
     const { zone } = await this.identity();
     checkIds(zone, request.threadId, request.runId);
-    if (request.nonce === "") throw invalid("nonce", "must not be empty");
-    checkText("nonce", request.nonce);
+    checkNonce(request.nonce);
     return this.#write((session) => runs.claim(session, request));
   }
 
-  async renew(batch: readonly RenewRequest[]): Promise<readonly RenewResult[]> {
+  renew(batch: readonly RenewRequest[]): Promise<readonly RenewResult[]> {
     return this.#writeAll<RenewRequest, RenewResult>(batch, (request) => (session) => runs.renew(session, request));
   }
 
-  async putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
+  putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
     return this.#writeAll<TaskWritesRequest, WriteResult>(batch, (request) => {
       checkpoints.checkWrites(request.writes);
       return (session) => checkpoints.putWrites(session, request, this.#unfenced);
     });
   }
 
-  async commit(batch: readonly Commit[]): Promise<readonly WriteResult[]> {
+  commit(batch: readonly Commit[]): Promise<readonly WriteResult[]> {
     return this.#writeAll<Commit, WriteResult>(batch, (commit) => {
       const prepared = checkpoints.prepareCommit(commit);
       return (session) => checkpoints.writeCommit(session, prepared, this.#unfenced);
@@ -311,7 +311,7 @@ export class SqliteSaver implements Saver {
     if (this.#closed) return Promise.reject(closed(this.path));
     this.#opening ??= this.#openFile().catch((error) => {
       this.#opening = undefined;
-      throw error;
+      throw failure(this.path, error);
     });
     return this.#opening;
   }
@@ -335,22 +335,21 @@ export class SqliteSaver implements Saver {
   }
 
   async #write<T>(job: Job<T>): Promise<T> {
-    const { queue } = await this.#guard(() => this.#ready());
+    const { queue } = await this.#ready();
     return queue.add(job);
   }
 
   /** One job an entry: they share a transaction, in their order, and each is answered by itself. */
   async #writeAll<T, R>(batch: readonly T[], prepare: (entry: T) => Job<R>): Promise<(R | Refusal)[]> {
-    const { queue } = await this.#guard(() => this.#ready());
-    return Promise.all(
-      batch.map(async (entry) => {
-        try {
-          return await queue.add(prepare(entry));
-        } catch (error) {
-          return { ok: false as const, error: AgentmaticError.from(error) };
-        }
-      }),
-    );
+    const { queue } = await this.#ready();
+    const write = (entry: T): Promise<R | Refusal> | Refusal => {
+      try {
+        return queue.add(prepare(entry)).catch(refusal);
+      } catch (error) {
+        return refusal(error);
+      }
+    };
+    return batch.length === 1 ? [await write(batch[0]!)] : Promise.all(batch.map(write));
   }
 
   /** All of a read sees one state of the store. */
@@ -369,6 +368,15 @@ export class SqliteSaver implements Saver {
       }) as Promise<T>;
     });
   }
+}
+
+function refusal(error: unknown): Refusal {
+  return { ok: false, error: AgentmaticError.from(error) };
+}
+
+function checkNonce(nonce: string): void {
+  if (nonce === "") throw invalid("nonce", "must not be empty");
+  checkText("nonce", nonce);
 }
 
 function closed(path: string): AgentmaticError {

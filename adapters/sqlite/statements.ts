@@ -6,19 +6,25 @@ export const selectThread: string = `
   SELECT id, epoch, nonce, commit_id, seq, checkpoint_id, run_id, active, tickets, touched, deleted
   FROM agentmatic_threads WHERE thread = ?`;
 
-export const insertThread: string = `
-  INSERT INTO agentmatic_threads (thread, epoch, nonce, seq, tickets, touched) VALUES (?, 0, '', 0, 0, 0)`;
+const threadByName = "(SELECT id FROM agentmatic_threads WHERE thread = ?)";
 
+/** Makes the thread where there is none. */
 export const giveTicket: string = `
-  UPDATE agentmatic_threads
-  SET tickets = ?, active = coalesce(active, ?), touched = max(touched, ?), deleted = 0 WHERE id = ?`;
+  INSERT INTO agentmatic_threads (thread, epoch, nonce, seq, tickets, active, touched) VALUES (?, ?, ?, 0, ?, ?, ?)
+  ON CONFLICT (thread) DO UPDATE SET epoch = excluded.epoch, nonce = excluded.nonce, tickets = excluded.tickets,
+    active = excluded.active, touched = excluded.touched, deleted = 0`;
 
 export const raiseEpoch: string = `
   UPDATE agentmatic_threads SET epoch = ?, nonce = ? WHERE id = ?`;
 
+/** A called graph's checkpoint has nulls, and leaves the thread's own where it was. */
 export const setHead: string = `
   UPDATE agentmatic_threads
-  SET commit_id = ?, seq = ?, checkpoint_id = ?, run_id = ?, touched = max(touched, ?) WHERE id = ?`;
+  SET commit_id = ?, seq = ?, checkpoint_id = coalesce(?, checkpoint_id), run_id = coalesce(?, run_id),
+    touched = max(touched, ?)
+  WHERE thread = ?`;
+
+export const setHeldHead: string = `${setHead} AND epoch = ? AND nonce = ? AND nonce <> '' AND commit_id IS ? AND seq = ?`;
 
 /** The next active run is the one with the lowest ticket that has not ended. */
 export const releaseThread: string = `
@@ -72,7 +78,7 @@ export interface RunFilters {
  */
 export function selectRuns(filters: RunFilters): string {
   const conditions = ["TRUE"];
-  if (filters.thread) conditions.push("r.thread = (SELECT id FROM agentmatic_threads WHERE thread = ?)");
+  if (filters.thread) conditions.push(`r.thread = ${threadByName}`);
   if (filters.coordinator) conditions.push("r.coordinator = ?");
   if (filters.notCoordinator) conditions.push("r.coordinator IS NOT ?");
   if (filters.after) conditions.push("r.run > ?");
@@ -87,10 +93,13 @@ export function selectRuns(filters: RunFilters): string {
 
 export const insertRun: string = `
   INSERT INTO agentmatic_runs (run, thread, ticket, live, status, coordinator, revision, lease, cancel, state)
-  VALUES (?, ?, ?, 1, ?, ?, ?, ?, ?, ?)`;
+  VALUES (?, ${threadByName}, ?, 1, ?, ?, ?, ?, ?, ?)`;
 
 export const insertSpec: string = `
-  INSERT INTO agentmatic_specs (id, spec, input) SELECT id, ?, ? FROM agentmatic_runs WHERE run = ?`;
+  INSERT INTO agentmatic_specs (spec, input, id) VALUES (?, ?, (SELECT id FROM agentmatic_runs WHERE run = ?))`;
+
+export const selectState: string = `
+  SELECT id, thread, state FROM agentmatic_runs WHERE run = ?`;
 
 export const updateState: string = `
   UPDATE agentmatic_runs SET status = ?, coordinator = ?, revision = ?, cancel = ?, state = ?, live = ? WHERE id = ?`;
@@ -118,7 +127,7 @@ export const deleteRun: string = `
 const intoCheckpoints = `
   INTO agentmatic_checkpoints
     (thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, versions, body, changed, at_ms)
-  VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`;
+  VALUES (${threadByName}, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`;
 
 export const insertCheckpoint: string = `INSERT ${intoCheckpoints}`;
 

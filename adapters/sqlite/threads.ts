@@ -1,9 +1,9 @@
-/** The thread's row: its fence, its head and its active run. Every write of a thread reads it first. */
+/** The thread's row: its fence, its head and its active run. Every write of a thread is decided on it. */
 
 import type { Fence, ThreadHead } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Session } from "./connection.ts";
-import { insertThread, selectThread } from "./statements.ts";
+import { selectThread } from "./statements.ts";
 
 export interface ThreadRow {
   readonly id: number;
@@ -28,12 +28,21 @@ export function findThread(session: Session, threadId: string): ThreadRow | unde
   return session.sql<ThreadRow>(selectThread).get(threadId);
 }
 
-export function makeThread(session: Session, threadId: string): ThreadRow {
-  session.sql(insertThread).run(threadId);
-  return findThread(session, threadId)!;
-}
+/** What a thread is before its first run. */
+export const newThread: Omit<ThreadRow, "id"> = {
+  epoch: 0,
+  nonce: "",
+  commit_id: null,
+  seq: 0,
+  checkpoint_id: null,
+  run_id: null,
+  active: null,
+  tickets: 0,
+  touched: 0,
+  deleted: 0,
+};
 
-export function headOf(thread: ThreadRow): ThreadHead {
+export function headOf(thread: Omit<ThreadRow, "id">): ThreadHead {
   return {
     commitId: thread.commit_id,
     seq: thread.seq,

@@ -176,3 +176,10 @@ test("this version says so, too, once a later one has migrated the file under it
   expect(await saver.head(holding.threadId)).toBeUndefined();
   await finished(saver, holding);
 });
+
+test("a new file has no triggers: they are for processes of format 1, which never had it open", async () => {
+  await (await opened()).setup();
+  const db = new DatabaseSync(path);
+  expect(db.prepare("SELECT name FROM sqlite_schema WHERE type = 'trigger'").all()).toEqual([]);
+  db.close();
+});
