@@ -47,7 +47,7 @@ export function recordStatements(schema: string): RecordStatements {
       )
       SELECT beat FROM counted`,
     members: `SELECT member_id, beat FROM ${schema}.members ORDER BY turn`,
-    held: `SELECT epoch, commit_id, seq, checkpoint_id, run_id FROM ${schema}.threads WHERE thread_id = $1 AND holder = $2`,
+    held: `SELECT epoch, commit_id, seq, checkpoint_id, run_id FROM ${schema}.threads WHERE thread_id = $1 AND holder = $2 AND active_run = $3`,
     removeMember: `DELETE FROM ${schema}.members WHERE member_id = $1`,
   };
 }

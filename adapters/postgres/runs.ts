@@ -50,7 +50,7 @@ function known(inputHash: string, record: RunRecord): RunRecord {
 /** Where this very admission came through before, and its answer was lost (P7). */
 async function claimOf(store: Store, { spec, claimer }: Admission): Promise<Pick<Admitted, "claim">> {
   if (!claimer) return {};
-  const [row] = await store.client.run(store.statements.held, [spec.threadId, claimer.nonce]);
+  const [row] = await store.client.run(store.statements.held, [spec.threadId, claimer.nonce, spec.runId]);
   return row ? { claim: toTaken(spec.threadId, claimer.nonce, row) } : {};
 }
 

@@ -1,6 +1,7 @@
 /** What the clients of a run of the model know: what they have asked for, and what they were given. */
 import { MemorySaver, type MemoryStore } from "../../src/checkpoint/memory.ts";
 import type { Claim, Commit } from "../../src/checkpoint/saver.ts";
+import type { Claimer } from "../../src/run/claim.ts";
 import { isTerminal, type RunRecord, type RunSpec } from "../../src/run/record.ts";
 import type { Dice } from "./dice.ts";
 
@@ -10,13 +11,16 @@ export class Known {
   readonly specs: RunSpec[] = [];
   readonly claims: Claim[] = [];
   readonly commits: Commit[] = [];
+  /** For whom runs were admitted, by their ids; undefined where the store claims in a second step. */
+  readonly claimers: Map<string, Claimer> | undefined;
   /** One of the stores that the tested one may be like: requests are made up from what it holds. */
   reference: MemorySaver;
   #store: MemoryStore;
   #count = 0;
 
-  constructor(prefix: string, store: MemoryStore) {
+  constructor(prefix: string, store: MemoryStore, admitsForClaimers: boolean) {
     this.prefix = prefix;
+    this.claimers = admitsForClaimers ? new Map() : undefined;
     this.threads = ["a", "b", "c"].map((name) => `${prefix}${name}`);
     this.#store = store;
     this.reference = new MemorySaver({ store });
@@ -31,6 +35,11 @@ export class Known {
   fresh(what: string): string {
     this.#count += 1;
     return `${this.prefix}${what}-${this.#count}`;
+  }
+
+  learn(claim: Claim): void {
+    const { nonce, epoch } = claim.fence;
+    if (!this.claims.some(({ fence }) => fence.nonce === nonce && fence.epoch === epoch)) this.claims.push(claim);
   }
 
   /** Most often the first, so that something comes together there. */

@@ -2,6 +2,7 @@
 import fc from "fast-check";
 import type { ClaimRequest, Commit, Saver } from "../../src/checkpoint/saver.ts";
 import { isTerminal, type RunSpec, type RunState, type RunStatus } from "../../src/run/record.ts";
+import type { Admission } from "../../src/run/store.ts";
 import { adopt, end, handOff, initialState, requestCancel } from "../../src/run/transitions.ts";
 import { bytes } from "../../src/testing/fixture.ts";
 import { chain, timeMax, write } from "./commits.ts";
@@ -51,10 +52,23 @@ const admit: Make = async (known, dice) => {
   if (!repeated) known.specs.push(spec);
   const coordinator = dice.of([null, "c1", "c2"]);
   const whenBusy = dice.of(["enqueue", "reject"] as const);
-  return call(`admit ${spec.runId} to ${spec.threadId}, ${whenBusy}`, (saver) =>
-    saver.admit({ spec, coordinator, whenBusy }),
-  );
+  return admitCall(known, { spec, coordinator, whenBusy }, dice);
 };
+
+/** Half of them for a claimer: mostly the one of before, where the run is admitted again. */
+function admitCall(known: Known, plain: Admission, dice: Dice): Call {
+  const { runId, threadId } = plain.spec;
+  const text = `admit ${runId} to ${threadId}, ${plain.whenBusy}`;
+  if (!known.claimers || !dice.oneIn(2)) return call(text, (saver) => saver.admit(plain));
+  const before = dice.oneIn(4) ? undefined : known.claimers.get(runId);
+  const claimer = before ?? { owner: dice.of(["w1", "w2"]), nonce: known.fresh("nonce") };
+  known.claimers.set(runId, claimer);
+  return call(`${text}, for ${claimer.nonce}`, async (saver) => {
+    const { record, created, claim } = await saver.admit({ ...plain, claimer });
+    if (claim) known.learn({ fence: claim.fence, head: claim.head, record });
+    return { record, created, fence: claim?.fence, head: claim?.head };
+  });
+}
 
 const claim: Make = async (known, dice) => {
   const record = await known.run(dice);
@@ -104,18 +118,14 @@ const goOn: Make = async (known, dice) => {
   if (record) return claimCall(known, { threadId, runId: record.spec.runId, attempt: record.state.attempt }, dice);
   const spec = specOf(known, dice, { threadId });
   known.specs.push(spec);
-  return call(`admit ${spec.runId} to ${threadId}`, (saver) =>
-    saver.admit({ spec, coordinator: null, whenBusy: "reject" }),
-  );
+  return admitCall(known, { spec, coordinator: null, whenBusy: "reject" }, dice);
 };
 
 function claimCall(known: Known, request: Pick<ClaimRequest, "threadId" | "runId" | "attempt">, dice: Dice): Call {
   const whole = { nonce: known.fresh("nonce"), ...request, owner: dice.of(["w1", "w2"]) };
   return call(`claim ${JSON.stringify(whole)}`, async (saver) => {
     const answer = await saver.claim(whole);
-    const { fence } = answer;
-    const isKnown = known.claims.some((one) => one.fence.nonce === fence.nonce && one.fence.epoch === fence.epoch);
-    if (!isKnown) known.claims.push(answer);
+    known.learn(answer);
     return answer;
   });
 }

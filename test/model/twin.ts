@@ -30,7 +30,7 @@ export class Twin {
   constructor(clients: readonly Saver[], prefix: string) {
     this.#clients = clients;
     this.#stores = [new MemoryStore()];
-    this.known = new Known(prefix, this.#stores[0]!);
+    this.known = new Known(prefix, this.#stores[0]!, clients[0]!.kind !== "s3");
   }
 
   /** Throws where a client is answered what no order explains. */
