@@ -43,7 +43,7 @@ import {
   setHead,
   setHeldHead,
 } from "./statements.ts";
-import { checkText } from "./text.ts";
+import { checkText, checkTime } from "./text.ts";
 import { checkIdle, fencedOut, findThread, holds, type ThreadRow } from "./threads.ts";
 
 interface CheckpointRow {
@@ -85,6 +85,7 @@ export function prepareCommit(commit: Commit): PreparedCommit {
     checkText("checkpoint.checkpointId", checkpoint.checkpointId);
     checkText("checkpoint.parentId", checkpoint.parentId ?? "");
     checkText("checkpoint.runId", checkpoint.runId);
+    checkTime("checkpoint.atMs", checkpoint.atMs ?? 0);
     const wrong = checkPieces(checkpoint, commit.seq);
     if (wrong) throw wrong;
   }

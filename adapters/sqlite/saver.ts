@@ -55,7 +55,7 @@ import { checkOptions, type SqliteSaverOptions } from "./options.ts";
 import { type Job, WriteQueue } from "./queue.ts";
 import * as runs from "./runs.ts";
 import { scrub } from "./scrub.ts";
-import { checkText } from "./text.ts";
+import { checkText, checkTime } from "./text.ts";
 import { findThread, headOf } from "./threads.ts";
 
 interface Open {
@@ -126,6 +126,7 @@ export class SqliteSaver implements Saver {
     const { zone, region } = await this.identity();
     checkIds(zone, admission.spec.threadId, admission.spec.runId);
     if (!this.#options.unsafeWithoutResidency) checkStored(admission.spec.residency, region);
+    checkTime("createdAtMs", admission.spec.createdAtMs);
     if (admission.claimer) checkNonce(admission.claimer.nonce);
     return this.#write((session) => runs.admit(session, admission));
   }

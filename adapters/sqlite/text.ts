@@ -8,3 +8,8 @@ export function checkText(field: string, text: string): void {
   if (text.includes("\0")) throw invalid(field, "has a NUL character");
   if (!text.isWellFormed()) throw invalid(field, "has an unpaired surrogate");
 }
+
+/** Throws `InvalidArgument`, naming the field: SQLite stores NaN as NULL, and a thread without a time would never expire. */
+export function checkTime(field: string, ms: number): void {
+  if (Number.isNaN(ms)) throw invalid(field, "is not a time");
+}

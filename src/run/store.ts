@@ -16,6 +16,7 @@ export interface Admission {
 }
 
 export interface Admitted {
+  /** Its spec may be the very object that was handed in. */
   readonly record: RunRecord;
   /** False where a record of this `runId` with the same input was there already (P12). */
   readonly created: boolean;
