@@ -1,23 +1,17 @@
 /** Redis over TCP by node-redis' own core. Two connections: long answers to reads must not stand before a lease's renewal. */
-import { AgentmaticError, invalid } from "../../src/errors.ts";
+import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
+import { Cluster } from "./cluster.ts";
+import { type Connection, connectTimeoutMs, type Driver, made, settings } from "./connection.ts";
 import { isMoved } from "./failure.ts";
 import { commandOf, type Lane, Refusal, type Reply, type ScriptCall, type Transport } from "./transport.ts";
 import { Watch } from "./watch.ts";
 
-type Driver = typeof import("@redis/client");
-
-/** What a single server's client and a cluster's have in common. */
-interface Connection {
-  connect(): Promise<unknown>;
-  send(key: string, args: readonly string[]): Promise<unknown>;
-  destroy(): void;
-}
-
 interface Line {
   readonly driver: Driver;
   readonly connection: Connection;
-  readonly watch: Watch;
+  /** One for each server: answers of a cluster's other nodes say nothing of a silent one. */
+  readonly watchOf: (node: string) => Watch;
 }
 
 export interface TcpOptions {
@@ -28,16 +22,16 @@ export interface TcpOptions {
   readonly ports: Ports;
 }
 
-const connectTimeoutMs = 3_000;
-
 export class TcpTransport implements Transport {
   readonly name = "Redis";
   readonly #options: TcpOptions;
   readonly #lanes: Map<Lane, Promise<Line>> = new Map();
+  readonly #cluster: Cluster | undefined;
   #closed = false;
 
   constructor(options: TcpOptions) {
     this.#options = options;
+    this.#cluster = options.cluster ? new Cluster(options.url) : undefined;
   }
 
   script(call: ScriptCall, lane: Lane): Promise<Reply> {
@@ -59,8 +53,8 @@ export class TcpTransport implements Transport {
 
   async #send(lane: Lane, key: string, args: readonly string[]): Promise<Reply> {
     const opening = this.#open(lane);
-    const { driver, connection, watch } = await opening;
-    const settled = watch.begin();
+    const { driver, connection, watchOf } = await opening;
+    const settled = watchOf(connection.nodeOf(key)).begin();
     try {
       return (await connection.send(key, args)) as Reply;
     } catch (rejection) {
@@ -84,20 +78,38 @@ export class TcpTransport implements Transport {
   }
 
   async #connect(lane: Lane, onEnd: () => void): Promise<Line> {
-    const { url, cluster, timeoutMs, ports } = this.#options;
+    const { url, timeoutMs, ports } = this.#options;
     // Loaded only where it is used: most stores are others.
     const driver = await import("@redis/client");
-    const connection = cluster ? clusterOf(driver, url) : serverOf(driver, url, onEnd);
-    await this.#inTime(connection).catch((thrown: unknown) => {
-      throw refusalOr(driver, thrown);
-    });
-    const watch = new Watch(ports.timers, timeoutMs, () => {
+    const connection = await this.#first(driver, this.#cluster?.ways(driver) ?? [() => serverOf(driver, url, onEnd)]);
+    const onSilent = () => {
       // A silent server is not told from one that is gone: what waits here is issued again on another connection.
       ports.logger.log("warn", "Redis is silent: opening a new connection", { lane });
       onEnd();
       connection.destroy();
-    });
-    return { driver, connection, watch };
+    };
+    const watches = new Map<string, Watch>();
+    const watchOf = (node: string) => {
+      if (!watches.has(node)) watches.set(node, new Watch(ports.timers, timeoutMs, onSilent));
+      return watches.get(node)!;
+    };
+    return { driver, connection, watchOf };
+  }
+
+  /** The first that connects. Throws what the first of all has thrown. */
+  async #first(driver: Driver, ways: readonly (() => Connection)[]): Promise<Connection> {
+    let failure: unknown;
+    for (const way of ways) {
+      const connection = way();
+      try {
+        await this.#inTime(connection);
+        return connection;
+      } catch (thrown) {
+        failure ??= refusalOr(driver, thrown);
+        if (this.#closed) break;
+      }
+    }
+    throw failure;
   }
 
   /** A server that is frozen still accepts connections, and then says nothing. */
@@ -132,24 +144,8 @@ function serverOf(driver: Driver, url: string, onEnd: () => void): Connection {
   client.on("error", onEnd);
   return {
     connect: () => client.connect(),
+    nodeOf: () => "",
     send: (_key, args) => client.sendCommand(args),
-    destroy: () => {
-      if (client.isOpen) client.destroy();
-    },
-  };
-}
-
-function clusterOf(driver: Driver, url: string): Connection {
-  const defaults = { ...settings, ...credentialsOf(url) };
-  const rootNodes = [{ url }];
-  const { RESP, commandOptions } = settings;
-  const client = made(() =>
-    driver.createCluster({ rootNodes, defaults, maxCommandRedirections: 4, RESP, commandOptions }),
-  );
-  client.on("error", () => {});
-  return {
-    connect: () => client.connect(),
-    send: (key, args) => client.sendCommand(key === "" ? undefined : key, false, [...args]),
     destroy: () => {
       if (client.isOpen) client.destroy();
     },
@@ -159,33 +155,4 @@ function clusterOf(driver: Driver, url: string): Connection {
 /** A `Refusal` where the server answered with an error. */
 function refusalOr(driver: Driver, thrown: unknown): unknown {
   return thrown instanceof driver.ErrorReply ? new Refusal(thrown.message) : thrown;
-}
-
-/** Nothing is sent a second time by the client: which calls may be is decided in one place (client.ts). */
-export const settings = {
-  RESP: 2 as const,
-  name: "agentmatic",
-  disableOfflineQueue: true,
-  maintNotifications: "disabled" as const,
-  // The client would make a signal and a timer of five seconds for each call. One `Watch` does for all.
-  commandOptions: { timeout: 0 },
-  socket: { connectTimeout: connectTimeoutMs, reconnectStrategy: false as const, noDelay: true },
-};
-
-/** Nodes that the cluster names itself come without user and password. */
-function credentialsOf(url: string): { username?: string; password?: string } {
-  const { username, password } = new URL(url);
-  return {
-    ...(username === "" ? {} : { username: decodeURIComponent(username) }),
-    ...(password === "" ? {} : { password: decodeURIComponent(password) }),
-  };
-}
-
-function made<T>(make: () => T): T {
-  try {
-    return make();
-  } catch {
-    // The client's own error may repeat the URL, which may hold a password.
-    throw invalid("url", "is not a Redis URL that the client can read");
-  }
 }

@@ -1,20 +1,15 @@
 /** P21 on a cluster of two nodes: the whole suite, so that no script touches two hash tags, and one thread is one node's. */
-import { createClient } from "@redis/client";
 import { afterAll, expect, test } from "vitest";
 import { RedisSaver } from "../../adapters/redis/mod.ts";
 import { committed, held } from "../../src/testing/fixture.ts";
-import { freePort } from "../support/ports.ts";
-import { type RedisServer, startRedis } from "../support/redis.ts";
-import { until } from "../support/wait.ts";
+import type { RedisServer } from "../support/redis.ts";
+import { ask, RedisCluster } from "../support/redis-cluster.ts";
 import { available, redisContext } from "./redis.ts";
 import { runSuite } from "./redis-suite.ts";
 
-const nodes: RedisServer[] = [];
-/** Ports by which the nodes speak with each other. */
-const buses: string[] = [];
-afterAll(async () => {
-  for (const node of nodes) await node[Symbol.asyncDispose]();
-});
+let cluster: RedisCluster | undefined;
+let nodes: readonly RedisServer[] = [];
+afterAll(() => cluster?.[Symbol.asyncDispose]());
 
 const missing = await available(makeCluster);
 const place = () => ({ url: `${nodes[0]!.url}?agentmatic_cluster=true` });
@@ -29,7 +24,7 @@ test("P21: threads lie on both nodes, each of them whole on one", async () => {
     await committed(saver, holding);
   }
   await saver.close();
-  const keys = await Promise.all(nodes.map((node) => ask(node, ["KEYS", "spread:{t:*"]) as Promise<string[]>));
+  const keys = await Promise.all(nodes.map((node) => ask(node, "KEYS", "spread:{t:*") as Promise<string[]>));
   const threads = keys.map((list) => new Set(list.map((key) => /\{t:(.*)\}/.exec(key)![1]!)));
   expect(threads.map((set) => set.size > 0)).toEqual([true, true]);
   expect([...threads[0]!].filter((thread) => threads[1]!.has(thread))).toEqual([]);
@@ -48,25 +43,6 @@ test("a node of a cluster, taken for a single server, is an error that says so",
 });
 
 async function makeCluster(): Promise<void> {
-  for (let index = 0; index < 2; index++) {
-    buses.push(String(await freePort()));
-    const settings = { "cluster-enabled": "yes", "cluster-port": buses[index]!, "cluster-node-timeout": "5000" };
-    nodes.push(await startRedis(settings));
-  }
-  await ask(nodes[0]!, ["CLUSTER", "ADDSLOTSRANGE", "0", "8191"]);
-  await ask(nodes[1]!, ["CLUSTER", "ADDSLOTSRANGE", "8192", "16383"]);
-  await ask(nodes[0]!, ["CLUSTER", "MEET", "127.0.0.1", String(nodes[1]!.port), buses[1]!]);
-  const isReady = async (node: RedisServer) =>
-    String(await ask(node, ["CLUSTER", "INFO"])).includes("cluster_state:ok");
-  await until(async () => (await Promise.all(nodes.map(isReady))).every(Boolean), { what: "the cluster" });
-}
-
-async function ask(node: RedisServer, args: string[]): Promise<unknown> {
-  const client = createClient({ url: node.url, RESP: 2 });
-  await client.connect();
-  try {
-    return await client.sendCommand(args);
-  } finally {
-    client.destroy();
-  }
+  cluster = await RedisCluster.start(2);
+  nodes = cluster.nodes;
 }

@@ -1,0 +1,86 @@
+// A Redis Cluster of a test's own, whose nodes have equal shares of the slots.
+import { createClient } from "@redis/client";
+import { freePort } from "./ports.ts";
+import { type RedisServer, type RedisSettings, startRedis } from "./redis.ts";
+import { until } from "./wait.ts";
+
+const slots = 16_384;
+
+export class RedisCluster implements AsyncDisposable {
+  /** Those with slots first. */
+  readonly nodes: RedisServer[] = [];
+  readonly #share: number;
+  readonly #settings: RedisSettings;
+
+  private constructor(size: number, settings: RedisSettings) {
+    this.#share = slots / size;
+    this.#settings = settings;
+  }
+
+  static async start(size: 1 | 2, settings: RedisSettings = {}): Promise<RedisCluster> {
+    const cluster = new RedisCluster(size, settings);
+    for (let first = 0; first < slots; first += cluster.#share) {
+      await ask(await cluster.#add(), "CLUSTER", "ADDSLOTSRANGE", String(first), String(first + cluster.#share - 1));
+    }
+    for (const node of cluster.nodes) await told(node, ["CLUSTER", "INFO"], "cluster_state:ok");
+    return cluster;
+  }
+
+  /** Of the beginning, whatever has failed over since. */
+  nodeOf(slot: number): number {
+    return Math.floor(slot / this.#share);
+  }
+
+  /** A further node, as a replica of that one which all know of. */
+  async follower(index: number): Promise<RedisServer> {
+    const id = String(await ask(this.nodes[index]!, "CLUSTER", "MYID"));
+    const replica = await this.#add();
+    await told(replica, ["CLUSTER", "NODES"], `${id} `);
+    await ask(replica, "CLUSTER", "REPLICATE", id);
+    for (const node of this.nodes) await told(node, ["CLUSTER", "NODES"], `slave ${id}`);
+    await told(replica, ["CLUSTER", "INFO"], "cluster_state:ok");
+    return replica;
+  }
+
+  async caughtUp(index: number, replica: RedisServer): Promise<void> {
+    await told(replica, ["INFO", "replication"], "master_link_status:up");
+    const offsetOf = async (node: RedisServer) =>
+      Number(/master_repl_offset:(\d+)/.exec(String(await ask(node, "INFO", "replication")))![1]);
+    const written = await offsetOf(this.nodes[index]!);
+    await until(async () => (await offsetOf(replica)) >= written, { what: "the replica to have all" });
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    for (const node of this.nodes) await node[Symbol.asyncDispose]();
+  }
+
+  async #add(): Promise<RedisServer> {
+    const bus = String(await freePort());
+    const node = await startRedis({
+      "cluster-enabled": "yes",
+      "cluster-port": bus,
+      "cluster-announce-ip": "127.0.0.1",
+      "cluster-node-timeout": "5000",
+      "repl-diskless-sync-delay": "0",
+      ...this.#settings,
+    });
+    for (const other of this.nodes) await ask(other, "CLUSTER", "MEET", "127.0.0.1", String(node.port), bus);
+    this.nodes.push(node);
+    return node;
+  }
+}
+
+export async function ask(node: RedisServer, ...args: string[]): Promise<unknown> {
+  const client = createClient({ url: node.url, RESP: 2 });
+  await client.connect();
+  try {
+    return await client.sendCommand(args);
+  } finally {
+    client.destroy();
+  }
+}
+
+async function told(node: RedisServer, command: readonly string[], text: string): Promise<void> {
+  const says = async () => String(await ask(node, ...command)).includes(text);
+  await until(says, { what: `${text} in ${command.join(" ")}`, everyMs: 50, timeoutMs: 20_000 });
+}
