@@ -12,6 +12,7 @@ const register: Model<number, Write, number> = {
     return output === undefined || output === state ? state : undefined;
   },
   key: String,
+  onlyReads: (written) => written === undefined,
 };
 
 /** As `[called, returned, written, output]`. */
@@ -103,6 +104,11 @@ test("names the operation that fits nowhere", () => {
     [5, 6, read, 5],
   ];
   expect(misfit(operations(rows), register)).toMatchObject({ calledAt: 3 });
+});
+
+test("forty reads at once are not tried in every order", () => {
+  const reads = Array.from({ length: 40 }, (_, index): Row => [index, 100 + index, read, 0]);
+  expect(misfit(operations([...reads, [50, 51, read, 7]]), register)).toMatchObject({ calledAt: 50 });
 });
 
 test("decides as trying every order does", () =>

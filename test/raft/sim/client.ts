@@ -34,6 +34,10 @@ export const oneRun: Model<Told, Wish, Told> = {
     return output === undefined || print(answer) === print(output) ? next : undefined;
   },
   key: print,
+  onlyReads: ({ what, attempt, worker }, output) => {
+    if (what === "read" || output === "absent") return true;
+    return what === "assign" && output !== undefined && (output.attempt !== attempt || output.worker !== worker);
+  },
 };
 
 /** Epochs are counted over all runs: the witness looks at them. */

@@ -19,6 +19,8 @@ export interface Model<State, Input, Output> {
   after(state: State, input: Input, output: Output | undefined): State | undefined;
   /** The same for equal states, and for no others. */
   key(state: State): string;
+  /** True only where every state that allows this output is left as it is. */
+  onlyReads?(input: Input, output: Output | undefined): boolean;
 }
 
 /** Beyond it a history is too tangled to be decided, which the test must hear of. */
@@ -59,12 +61,16 @@ export function misfit<State, Input, Output>(
     if (!at.isCall) {
       // Whoever returns here must have been done before: another order of the others is tried.
       if (!furthest || at.operation.returnedAt > furthest.returnedAt) furthest = at.operation;
-      const last = taken.pop();
-      if (!last) return furthest;
+      let last: (typeof taken)[number] | undefined;
+      // What only reads, and fitted, would fit no better later: without this n reads at once have 2^n orders to be tried.
+      do {
+        last = taken.pop();
+        if (!last) return furthest;
+        done &= ~last.call.bit;
+        putBack(last.call);
+        if (last.call.end) open++;
+      } while (model.onlyReads?.(last.call.operation.input, last.call.operation.output));
       state = last.state;
-      done &= ~last.call.bit;
-      putBack(last.call);
-      if (last.call.end) open++;
       at = last.call.next;
       continue;
     }
