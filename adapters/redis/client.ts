@@ -1,7 +1,7 @@
 /** Calls scripts, and settles what becomes of those whose answer is lost. */
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
-import { failure, isLost } from "./failure.ts";
+import { closed, failure, isLost } from "./failure.ts";
 import { type Lane, Refusal, type Reply, type Transport } from "./transport.ts";
 
 /** Tries after the first of a call whose answer was lost: with the waits below, about four seconds in all. */
@@ -42,24 +42,24 @@ export class Client {
     return this.#settled(() => this.#script(source, keys, args, options.lane ?? "writes"), options);
   }
 
-  /** As `run`, for a command without a script. Undefined where this server offers no such command. */
-  async command(args: readonly string[], options: RunOptions = {}): Promise<Reply | undefined> {
+  /** As `run`, for a command without a script: an answer of each server, none where there is no such command. */
+  async command(args: readonly string[], options: RunOptions = {}): Promise<readonly Reply[]> {
     try {
       return await this.#settled(() => this.transport.command(args), options);
     } catch (error) {
       const words: readonly unknown[] = ["NOPERM", "ERR"];
-      if (AgentmaticError.is(error) && words.includes(error.details.redis)) return undefined;
+      if (AgentmaticError.is(error) && words.includes(error.details.redis)) return [];
       throw error;
     }
   }
 
   async close(): Promise<void> {
     if (this.#closing.signal.aborted) return;
-    this.#closing.abort(new AgentmaticError("FailedPrecondition", "the Redis saver is closed"));
+    this.#closing.abort(closed());
     await this.transport.close();
   }
 
-  async #settled(call: () => Promise<Reply>, options: RunOptions): Promise<Reply> {
+  async #settled<T>(call: () => Promise<T>, options: RunOptions): Promise<T> {
     const lostMax = options.lostTries ?? lostTriesMax;
     this.#calls += 1;
     try {

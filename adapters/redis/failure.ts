@@ -27,6 +27,7 @@ const byWord: Readonly<Record<string, readonly [ErrorCode, string]>> = {
 };
 
 const byText: readonly [RegExp, ErrorCode, string][] = [
+  [/cluster support disabled/i, "FailedPrecondition", "the server is of no cluster: leave out the option cluster"],
   [/max number of clients/i, "Unavailable", "the server has its most of clients"],
   [/max (daily |monthly )?request|limit exceeded|too large/i, "ResourceExhausted", "a limit of the service was passed"],
   [/user executing the script can't/i, "PermissionDenied", "the user may not call a command that a script needs"],
@@ -63,6 +64,10 @@ export function failure(server: string, thrown: unknown): AgentmaticError {
   const known = byWord[word] ?? byText.find(([pattern]) => pattern.test(message))?.slice(1);
   const [code, meaning] = (known as readonly [ErrorCode, string] | undefined) ?? ["Internal", "a command failed"];
   return new AgentmaticError(code, `${server}: ${meaning} (${word})`, { details, cause: new Error(bare(message)) });
+}
+
+export function closed(): AgentmaticError {
+  return new AgentmaticError("FailedPrecondition", "the Redis saver is closed");
 }
 
 function labelOf(thrown: unknown): string {

@@ -53,7 +53,7 @@ export class RestTransport implements Transport {
   }
 
   /** The client has no way to send any command as it is, and services do not let one look at their settings. */
-  command(): Promise<Reply> {
+  command(): Promise<never> {
     return Promise.reject(new Refusal("NOPERM over REST there are scripts only"));
   }
 

@@ -1,6 +1,7 @@
 /** The Redis saver, whichever way the server is reached. */
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { environment } from "../_shared/environment.ts";
+import { ClusterTransport } from "./cluster.ts";
 import { fromEnvironment, type Location, parseUrl } from "./location.ts";
 import { RestTransport } from "./rest.ts";
 import { ScriptedSaver, type StoreOptions, storeNames } from "./scripted.ts";
@@ -31,9 +32,10 @@ export class RedisSaver extends ScriptedSaver {
     const location = locate(options);
     const { url, token } = location;
     const { cluster = location.cluster ?? false } = options;
-    super({ ...options, ...inUrl(location), ...given(options) }, (reach) =>
-      token === undefined ? new TcpTransport({ url, cluster, ...reach }) : new RestTransport({ url, token, ...reach }),
-    );
+    super({ ...options, ...inUrl(location), ...given(options) }, (reach) => {
+      if (token !== undefined) return new RestTransport({ url, token, ...reach });
+      return cluster ? new ClusterTransport({ url, ...reach }) : new TcpTransport({ url, ...reach });
+    });
   }
 
   /** `redis://…`, `rediss://…` or `upstash+https://:token@host`; the options win over the URL's query. */

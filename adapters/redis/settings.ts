@@ -29,8 +29,8 @@ export async function checkServer(client: Client, key: string, durability: Durab
     const found = `redis_version: the server is Redis ${info.get("redis_version")}`;
     throw new AgentmaticError("FailedPrecondition", `${found}; Redis ${versionMin} or Valkey is needed`);
   }
-  const settings = await readSettings(client);
-  if (settings.size === 0) {
+  const servers = (await client.command(["CONFIG", "GET", ...names])).map(readSettings);
+  if (!servers.some(({ size }) => size > 0)) {
     logger.log(
       "warn",
       "the server does not show its settings: see to it that it neither evicts keys nor loses writes",
@@ -41,8 +41,10 @@ export async function checkServer(client: Client, key: string, durability: Durab
     );
     return;
   }
-  const replicas = Number(info.get("connected_slaves") ?? 0);
-  for (const problem of problems(settings, replicas, durability)) {
+  // A script sees one node of a cluster only.
+  const infos = servers.length > 1 ? (await client.command(["INFO", "replication"])).map(readInfo) : [];
+  const replicasOf = (index: number) => Number((infos[index] ?? info).get("connected_slaves") ?? 0);
+  for (const problem of servers.flatMap((settings, index) => problems(settings, replicasOf(index), durability))) {
     const text = `${problem.setting}: is "${problem.found}" on this server: ${problem.why}`;
     const instead = `set it to "${problem.wanted}", or say durability: "${problem.level}" where that is meant`;
     throw new AgentmaticError("FailedPrecondition", `${text}; ${instead}`, { details: { setting: problem.setting } });
@@ -93,8 +95,7 @@ export function problems(
   return found.filter(({ level }) => durabilities.indexOf(durability) < durabilities.indexOf(level));
 }
 
-async function readSettings(client: Client): Promise<ReadonlyMap<string, string>> {
-  const reply = await client.command(["CONFIG", "GET", ...names]);
+function readSettings(reply: unknown): ReadonlyMap<string, string> {
   if (!Array.isArray(reply)) return new Map();
   const settings = new Map<string, string>();
   for (let at = 0; at + 1 < reply.length; at += 2) settings.set(String(reply[at]), String(reply[at + 1]));

@@ -73,6 +73,7 @@ export class Store {
     if (region !== undefined && region !== found.region) {
       throw this.#mismatch(`lies in region "${found.region}", not in region "${region}"`);
     }
+    client.transport.recognize?.({ key: this.keys.meta[0]!, field: "id", value: found.id });
     return found;
   }
 

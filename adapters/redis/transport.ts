@@ -20,9 +20,18 @@ export interface Transport {
   /** For messages: `Redis`, `Upstash Redis`. */
   readonly name: string;
   script(call: ScriptCall, lane: Lane): Promise<Reply>;
-  /** INFO, CONFIG and the like. A service that does not offer them refuses. */
-  command(args: readonly string[]): Promise<Reply>;
+  /** INFO, CONFIG and the like: the answer of each server that takes writes. A service that does not offer them refuses. */
+  command(args: readonly string[]): Promise<readonly Reply[]>;
+  /** For one that finds servers by itself: what only those of this store have. */
+  recognize?(mark: Mark): void;
   close(): Promise<void>;
+}
+
+/** A field of a hash, and its value. */
+export interface Mark {
+  readonly key: string;
+  readonly field: string;
+  readonly value: string;
 }
 
 /** Long answers must not stand before a lease's renewal. */

@@ -11,6 +11,10 @@ export class Watch {
   readonly #timers: Timers;
   readonly #silentMs: number;
   readonly #onSilent: () => void;
+  readonly #settled: () => void = () => {
+    this.#waiting -= 1;
+    this.#answers += 1;
+  };
   #waiting = 0;
   #answers = 0;
   #cancel: (() => void) | undefined;
@@ -24,20 +28,21 @@ export class Watch {
   /** A call goes out; the returned function says that it is settled. */
   begin(): () => void {
     this.#waiting += 1;
-    if (this.#waiting === 1) this.#arm(1, this.#answers);
-    return () => {
-      this.#waiting -= 1;
-      this.#answers += 1;
-      if (this.#waiting > 0) return;
-      this.#cancel?.();
-      this.#cancel = undefined;
-    };
+    if (!this.#cancel) this.#arm(1, this.#answers);
+    return this.#settled;
   }
 
-  /** One timer for all calls: a long queue that moves is not silence. */
+  /** Lets the timer go, which outlives the last answer. */
+  close(): void {
+    this.#cancel?.();
+    this.#cancel = undefined;
+  }
+
+  /** One timer for all calls, also for those that go one after the other: a long queue that moves is not silence. */
   #arm(part: number, before: number): void {
     this.#cancel = this.#timers.after(this.#silentMs / parts, () => {
       this.#cancel = undefined;
+      if (this.#waiting === 0) return;
       if (this.#answers !== before) this.#arm(1, this.#answers);
       else if (part < parts) this.#arm(part + 1, before);
       else this.#onSilent();

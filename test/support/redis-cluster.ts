@@ -22,8 +22,26 @@ export class RedisCluster implements AsyncDisposable {
     for (let first = 0; first < slots; first += cluster.#share) {
       await ask(await cluster.#add(), "CLUSTER", "ADDSLOTSRANGE", String(first), String(first + cluster.#share - 1));
     }
-    for (const node of cluster.nodes) await told(node, ["CLUSTER", "INFO"], "cluster_state:ok");
+    await cluster.formed();
     return cluster;
+  }
+
+  async formed(): Promise<void> {
+    for (const node of this.nodes) await told(node, ["CLUSTER", "INFO"], "cluster_state:ok");
+  }
+
+  /** A further master, without slots. */
+  async newcomer(): Promise<RedisServer> {
+    const added = await this.#add();
+    const id = String(await ask(added, "CLUSTER", "MYID"));
+    for (const node of this.nodes) await told(node, ["CLUSTER", "NODES"], `${id} `);
+    await this.formed();
+    return added;
+  }
+
+  /** Until the first node names a replica to its clients, which it does once it has heard that that has data. */
+  async listed(replica: RedisServer): Promise<void> {
+    await told(this.nodes[0]!, ["CLUSTER", "SLOTS"], String(await ask(replica, "CLUSTER", "MYID")));
   }
 
   /** Of the beginning, whatever has failed over since. */

@@ -30,10 +30,33 @@ test("nothing is silent that nobody waits for", async () => {
   expect(state.silent).toBe(0);
 });
 
+test("a call has its whole time, whatever is left of the timer of one before it", async () => {
+  const { clock, state, watch } = watched();
+  const answered = watch.begin();
+  await clock.advance(950);
+  answered();
+  watch.begin();
+  await clock.advance(999);
+  expect(state.silent).toBe(0);
+  await clock.advance(101);
+  expect(state.silent).toBe(1);
+});
+
+test("a closed watch says nothing more", async () => {
+  const { clock, state, watch } = watched();
+  watch.begin();
+  watch.close();
+  await clock.advance(10_000);
+  expect(state.silent).toBe(0);
+});
+
 test("a process that stood still takes no answer for missing that it has not read yet", () => {
   let due: (() => void) | undefined;
   const after = (_delayMs: number, run: () => void) => {
-    due = run;
+    due = () => {
+      due = undefined;
+      run();
+    };
     return () => {
       due = undefined;
     };
@@ -43,5 +66,6 @@ test("a process that stood still takes no answer for missing that it has not rea
   // However late it is: one timer that is due says nothing yet, and what was answered is read next.
   due!();
   answered();
+  due!();
   expect([silent, due]).toEqual([0, undefined]);
 });

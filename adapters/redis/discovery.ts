@@ -1,0 +1,112 @@
+/** Finds out from any node that answers how a Redis Cluster has shared its slots, and takes no other cluster for it. */
+import { sleep } from "../../src/ports.ts";
+import { addressOf, Connection, type ConnectionOptions, lost } from "./connection.ts";
+import { closed } from "./failure.ts";
+import { type Node, nodeAt, readSlots, type SlotMap, shareNodes, slotOf } from "./slots.ts";
+import type { Mark } from "./transport.ts";
+
+/** Between two looks, however many calls fail. */
+const pauseMs = 100;
+/** After which the next node is asked too, as one that is frozen would take seconds to be given up. */
+const staggerMs = 200;
+/** After which a look is due though nothing has failed: a replica that nobody here has heard of cannot be turned to. */
+const oldMs = 30_000;
+
+export class Discovery {
+  /** The newest; undefined until the URL's node has answered. */
+  map: SlotMap | undefined;
+  mark: Mark | undefined;
+  readonly #options: ConnectionOptions;
+  readonly #root: Node;
+  readonly #closing: AbortController = new AbortController();
+  #looking: Promise<SlotMap> | undefined;
+  #lookedMs = Number.NEGATIVE_INFINITY;
+  #looks = 0;
+
+  constructor(options: ConnectionOptions) {
+    this.#options = options;
+    this.#root = nodeAt(addressOf(options.url));
+  }
+
+  get isDue(): boolean {
+    return !this.#looking && this.#options.ports.clock.monotonicMs() - this.#lookedMs > oldMs;
+  }
+
+  /** One look for all who ask meanwhile. Of `failed` nothing is asked, unless the URL names it: then last. Throws what the first that was asked has thrown. */
+  look(failed?: Node): Promise<SlotMap> {
+    this.#looking ??= this.#look(failed).finally(() => {
+      this.#looking = undefined;
+      this.#lookedMs = this.#options.ports.clock.monotonicMs();
+    });
+    return this.#looking;
+  }
+
+  close(): void {
+    this.#closing.abort(closed());
+  }
+
+  async #look(failed: Node | undefined): Promise<SlotMap> {
+    const { clock, timers } = this.#options.ports;
+    const restMs = this.#lookedMs + pauseMs - clock.monotonicMs();
+    if (restMs > 0) await sleep(timers, restMs, this.#closing.signal);
+    this.#closing.signal.throwIfAborted();
+    const known = [...(this.map?.nodes.values() ?? [])].filter(({ name }) => name !== failed?.name);
+    // Each time another one first: a node that is cut off from the others tells what is no longer so.
+    const first = this.#looks++ % Math.max(known.length, 1);
+    const nodes = [...known.slice(first), ...known.slice(0, first)];
+    if (!nodes.some(({ name }) => name === this.#root.name)) nodes.push(this.#root);
+    this.map = await this.#firstOf(nodes);
+    return this.map;
+  }
+
+  async #firstOf(nodes: readonly Node[]): Promise<SlotMap> {
+    const { timers } = this.#options.ports;
+    const over = new AbortController();
+    const end = () => over.abort(this.#closing.signal.reason);
+    this.#closing.signal.addEventListener("abort", end);
+    const connections: Connection[] = [];
+    over.signal.addEventListener("abort", () => {
+      for (const connection of connections) connection.end();
+    });
+    const ask: Ask = (address, ...args) => {
+      over.signal.throwIfAborted();
+      const connection = new Connection({ ...this.#options, address });
+      connections.push(connection);
+      return connection.send(args);
+    };
+    try {
+      const answers: Promise<SlotMap>[] = [];
+      for (const node of nodes) {
+        const answer = this.#mapOf(node, ask);
+        answers.push(answer);
+        const next = Promise.withResolvers<undefined>();
+        const cancel = timers.after(staggerMs, () => next.resolve(undefined));
+        answer.catch(() => next.resolve(undefined));
+        const map = await Promise.any([...answers, next.promise]).finally(cancel);
+        if (map) return map;
+      }
+      return await Promise.any(answers).catch(({ errors }: AggregateError) => Promise.reject(errors[0]));
+    } finally {
+      this.#closing.signal.removeEventListener("abort", end);
+      end();
+    }
+  }
+
+  /** An address may have been given to a node of another cluster since. */
+  async #mapOf(node: Node, ask: Ask): Promise<SlotMap> {
+    const map = readSlots(await ask(node, "CLUSTER", "SLOTS"), node);
+    if (!this.map || shareNodes(this.map, map)) return map;
+    if (node.name === this.#root.name && (await this.#hasStore(map, ask))) return map;
+    throw lost("ANOTHER_CLUSTER");
+  }
+
+  /** All nodes may have been replaced while this process had nothing to ask of them. */
+  async #hasStore({ owners }: SlotMap, ask: Ask): Promise<boolean> {
+    if (!this.mark) return true;
+    const { key, field, value } = this.mark;
+    const owner = owners[slotOf(key)];
+    return owner !== undefined && (await ask(owner, "HGET", key, field)) === value;
+  }
+}
+
+type Ask = (node: Node, ...args: string[]) => ReturnType<Connection["send"]>;
