@@ -5,18 +5,25 @@
 import { type ConnectionOptions, lost } from "./connection.ts";
 import { Discovery } from "./discovery.ts";
 import { closed } from "./failure.ts";
-import { type Node, readSlots, redirectOf, shareNodes, slotOf } from "./slots.ts";
+import { hasMost, type Node, readSlots, redirectOf, slotOf } from "./slots.ts";
 import { TcpTransport } from "./tcp.ts";
 import { type Lane, type Mark, Refusal, type Reply, type ScriptCall, type Transport } from "./transport.ts";
 
 /** Nodes that one call goes to, before its answer counts as lost. */
 const hopsMax = 5;
+/** Connections outlast a node's move to another cluster: those unused for so long are made anew, and greet again. */
+const unusedMs = 10_000;
+
+interface Server {
+  readonly transport: TcpTransport;
+  usedMs: number;
+}
 
 export class ClusterTransport implements Transport {
   readonly name = "Redis";
   readonly #options: ConnectionOptions;
   readonly #discovery: Discovery;
-  readonly #servers: Map<string, TcpTransport> = new Map();
+  readonly #servers: Map<string, Server> = new Map();
   #closed = false;
 
   constructor(options: ConnectionOptions) {
@@ -34,8 +41,13 @@ export class ClusterTransport implements Transport {
         return await this.#serverOf(node).script(call, lane, isAsked);
       } catch (thrown) {
         const redirect = redirectOf(thrown, node);
-        if (redirect && !redirect.isAsked) void this.#lookAgain();
-        ({ node, isAsked } = redirect ?? { node: await this.#successorOf(node, slot, thrown), isAsked: false });
+        if (!redirect) {
+          // Whatever the failure, the slot may be another node's by now: a further try (client.ts) is to go there.
+          if (!(thrown instanceof Refusal && thrown.word === "NOSCRIPT")) await this.#lookAgain(node);
+          throw thrown;
+        }
+        ({ node, isAsked } = redirect);
+        if (!isAsked) void this.#lookAgain();
       }
     }
     throw lost(node ? "TOO_MANY_REDIRECTS" : "SLOT_NOT_SERVED");
@@ -43,7 +55,9 @@ export class ClusterTransport implements Transport {
 
   async command(args: readonly string[]): Promise<readonly Reply[]> {
     const { masters } = await this.#discovery.look();
-    return (await Promise.all(masters.map((node) => this.#serverOf(node).command(args)))).flat();
+    const answers = await Promise.allSettled(masters.map((node) => this.#serverOf(node).command(args)));
+    if (answers.every((answer) => answer.status === "rejected")) throw answers[0]!.reason;
+    return answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : [null]));
   }
 
   recognize(mark: Mark): void {
@@ -53,45 +67,38 @@ export class ClusterTransport implements Transport {
   async close(): Promise<void> {
     this.#closed = true;
     this.#discovery.close();
-    await Promise.all([...this.#servers.values()].map((server) => server.close()));
-  }
-
-  /**
-   * Who has the slot now, where the node that has refused a call has it no longer: what is at its address may want another
-   * password. Else throws that on, once it is known where a further try is to go.
-   */
-  async #successorOf(failed: Node, slot: number, thrown: unknown): Promise<Node> {
-    if (thrown instanceof Refusal && thrown.word === "NOSCRIPT") throw thrown;
-    const wasOwner = this.#discovery.map?.owners[slot]?.name === failed.name;
-    await this.#lookAgain(failed);
-    const owner = this.#discovery.map?.owners[slot];
-    // Who issues a call again whose answer was lost must know that it does (client.ts).
-    if (thrown instanceof Refusal && wasOwner && owner && owner.name !== failed.name) return owner;
-    throw thrown;
+    await Promise.all([...this.#servers.values()].map(({ transport }) => transport.close()));
   }
 
   /** Never rejects: where nobody answers, what was known stays. */
   async #lookAgain(failed?: Node): Promise<void> {
     const map = await this.#discovery.look(failed).catch(() => undefined);
-    for (const [name, server] of this.#servers) {
-      if (!map || map.nodes.has(name) || !server.isIdle) continue;
-      this.#servers.delete(name);
-      void server.close();
-    }
+    for (const name of this.#servers.keys()) if (map && !map.nodes.has(name)) this.#retire(name);
   }
 
-  #serverOf(address: Node): TcpTransport {
+  #retire(name: string): void {
+    const { transport } = this.#servers.get(name)!;
+    if (!transport.isIdle) return;
+    this.#servers.delete(name);
+    void transport.close();
+  }
+
+  #serverOf(node: Node): TcpTransport {
     if (this.#closed) throw closed();
-    let server = this.#servers.get(address.name);
-    if (!server) {
-      const greet: ConnectionOptions["greet"] = async (ask) => {
-        // A server that is of no cluster refuses: that is no mistake of the caller's, who did not name it.
-        const told = readSlots(await ask(["CLUSTER", "SLOTS"]).catch(() => []), address);
-        if (!shareNodes(told, this.#discovery.map!)) throw lost("ANOTHER_CLUSTER");
-      };
-      server = new TcpTransport({ ...this.#options, address, greet });
-      this.#servers.set(address.name, server);
-    }
-    return server;
+    const nowMs = this.#options.ports.clock.monotonicMs();
+    if (nowMs - (this.#servers.get(node.name)?.usedMs ?? nowMs) > unusedMs) this.#retire(node.name);
+    const server = this.#servers.get(node.name) ?? { transport: this.#transportTo(node), usedMs: nowMs };
+    server.usedMs = nowMs;
+    this.#servers.set(node.name, server);
+    return server.transport;
+  }
+
+  #transportTo(address: Node): TcpTransport {
+    const greet: ConnectionOptions["greet"] = async (ask) => {
+      // A server that is of no cluster refuses: that is no mistake of the caller's, who did not name it.
+      const told = readSlots(await ask(["CLUSTER", "SLOTS"]).catch(() => []), address);
+      if (!hasMost(this.#discovery.map!, told)) throw lost("ANOTHER_CLUSTER");
+    };
+    return new TcpTransport({ ...this.#options, address, greet });
   }
 }

@@ -2,7 +2,7 @@
 import { sleep } from "../../src/ports.ts";
 import { addressOf, Connection, type ConnectionOptions, lost } from "./connection.ts";
 import { closed } from "./failure.ts";
-import { type Node, nodeAt, readSlots, type SlotMap, shareNodes, slotOf } from "./slots.ts";
+import { hasMost, keptOf, type Node, nodeAt, readSlots, type SlotMap, slotOf } from "./slots.ts";
 import type { Mark } from "./transport.ts";
 
 /** Between two looks, however many calls fail. */
@@ -32,7 +32,7 @@ export class Discovery {
     return !this.#looking && this.#options.ports.clock.monotonicMs() - this.#lookedMs > oldMs;
   }
 
-  /** One look for all who ask meanwhile. Of `failed` nothing is asked, unless the URL names it: then last. Throws what the first that was asked has thrown. */
+  /** One look for all who ask meanwhile. `failed` is asked last. Throws what the first that was asked has thrown. */
   look(failed?: Node): Promise<SlotMap> {
     this.#looking ??= this.#look(failed).finally(() => {
       this.#looking = undefined;
@@ -54,8 +54,9 @@ export class Discovery {
     // Each time another one first: a node that is cut off from the others tells what is no longer so.
     const first = this.#looks++ % Math.max(known.length, 1);
     const nodes = [...known.slice(first), ...known.slice(0, first)];
+    const last = failed && failed.name !== this.#root.name ? [failed] : [];
     if (!nodes.some(({ name }) => name === this.#root.name)) nodes.push(this.#root);
-    this.map = await this.#firstOf(nodes);
+    this.map = await this.#firstOf([...nodes, ...last]);
     return this.map;
   }
 
@@ -95,12 +96,14 @@ export class Discovery {
   /** An address may have been given to a node of another cluster since. */
   async #mapOf(node: Node, ask: Ask): Promise<SlotMap> {
     const map = readSlots(await ask(node, "CLUSTER", "SLOTS"), node);
-    if (!this.map || shareNodes(this.map, map)) return map;
-    if (node.name === this.#root.name && (await this.#hasStore(map, ask))) return map;
+    if (!this.map || hasMost(this.map, map)) return map;
+    // A copy has the store's id too: where no node at all is the same, only the URL says that it is meant.
+    const mayBe = keptOf(this.map, map) > 0 || node.name === this.#root.name;
+    if (mayBe && (await this.#hasStore(map, ask))) return map;
     throw lost("ANOTHER_CLUSTER");
   }
 
-  /** All nodes may have been replaced while this process had nothing to ask of them. */
+  /** Half of the nodes may have failed, and all been replaced while this process had nothing to ask of them. */
   async #hasStore({ owners }: SlotMap, ask: Ask): Promise<boolean> {
     if (!this.mark) return true;
     const { key, field, value } = this.mark;

@@ -30,7 +30,7 @@ export async function checkServer(client: Client, key: string, durability: Durab
     throw new AgentmaticError("FailedPrecondition", `${found}; Redis ${versionMin} or Valkey is needed`);
   }
   const servers = (await client.command(["CONFIG", "GET", ...names])).map(readSettings);
-  if (!servers.some(({ size }) => size > 0)) {
+  if (servers.length === 0 || servers.some(({ size }) => size === 0)) {
     logger.log(
       "warn",
       "the server does not show its settings: see to it that it neither evicts keys nor loses writes",
@@ -39,12 +39,12 @@ export async function checkServer(client: Client, key: string, durability: Durab
         needed: "maxmemory-policy noeviction, appendonly yes, appendfsync always",
       },
     );
-    return;
   }
   // A script sees one node of a cluster only.
   const infos = servers.length > 1 ? (await client.command(["INFO", "replication"])).map(readInfo) : [];
   const replicasOf = (index: number) => Number((infos[index] ?? info).get("connected_slaves") ?? 0);
-  for (const problem of servers.flatMap((settings, index) => problems(settings, replicasOf(index), durability))) {
+  const all = servers.flatMap((shown, index) => (shown.size > 0 ? problems(shown, replicasOf(index), durability) : []));
+  for (const problem of all) {
     const text = `${problem.setting}: is "${problem.found}" on this server: ${problem.why}`;
     const instead = `set it to "${problem.wanted}", or say durability: "${problem.level}" where that is meant`;
     throw new AgentmaticError("FailedPrecondition", `${text}; ${instead}`, { details: { setting: problem.setting } });

@@ -46,9 +46,14 @@ export function readSlots(reply: Reply, teller: Address): SlotMap {
   return { owners, masters: [...masters.values()], nodes, ids };
 }
 
-/** Whether both are of one cluster. */
-export function shareNodes(one: SlotMap, other: SlotMap): boolean {
-  return [...one.ids].some((id) => other.ids.has(id));
+/** The part of the known nodes, from 0 to 1, that another map has too. */
+export function keptOf(known: SlotMap, told: SlotMap): number {
+  return [...known.ids].filter((id) => told.ids.has(id)).length / known.ids.size;
+}
+
+/** One is not enough: a node that was taken out keeps its id, and may be of another cluster now. */
+export function hasMost(known: SlotMap, told: SlotMap): boolean {
+  return keptOf(known, told) > 0.5;
 }
 
 /** Where `MOVED` or `ASK` sends a call; undefined for all else. */

@@ -20,7 +20,10 @@ export interface Transport {
   /** For messages: `Redis`, `Upstash Redis`. */
   readonly name: string;
   script(call: ScriptCall, lane: Lane): Promise<Reply>;
-  /** INFO, CONFIG and the like: the answer of each server that takes writes. A service that does not offer them refuses. */
+  /**
+   * INFO, CONFIG and the like: the answer of each server that takes writes, null of one that gave none where others did. A
+   * service that does not offer them refuses.
+   */
   command(args: readonly string[]): Promise<readonly Reply[]>;
   /** For one that finds servers by itself: what only those of this store have. */
   recognize?(mark: Mark): void;

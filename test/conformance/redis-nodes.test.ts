@@ -6,6 +6,7 @@ import process from "node:process";
 import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 import { expect, test } from "vitest";
+import { Discovery } from "../../adapters/redis/discovery.ts";
 import { makeKeys } from "../../adapters/redis/keys.ts";
 import { RedisSaver } from "../../adapters/redis/mod.ts";
 import { slotOf } from "../../adapters/redis/slots.ts";
@@ -37,7 +38,13 @@ test.concurrent("P7: a frozen node is found silent while another answers, and it
   const [frozen, well] = [await heldOn(cluster, saver, 0), await heldOn(cluster, saver, 1)];
   await cluster.caughtUp(0, replica);
   const before = await connectionsTo(cluster.nodes[1]!);
+  const ports = { ...systemPorts, logger: onSilence(() => silences++) };
+  const discovery = new Discovery({ url: cluster.nodes[0]!.url, timeoutMs: 5_000, ports });
+  await discovery.look();
   using _ = await freeze(cluster.nodes[0]!);
+  // Each node is the first to be asked once, and nobody waits until the frozen one is given up.
+  for (const _node of cluster.nodes) await discovery.look();
+  expect(silences).toBe(0);
   let isOver = false;
   const waiting = committed(saver, frozen).finally(() => {
     isOver = true;
@@ -52,16 +59,22 @@ test.concurrent("P7: a frozen node is found silent while another answers, and it
 });
 
 test.concurrent("P7: a thread is followed to a node that has no slots yet, also while that is frozen", async () => {
-  await using cluster = await RedisCluster.start(1, { "cluster-node-timeout": "30000" });
+  await using cluster = await RedisCluster.start(1, {
+    "cluster-node-timeout": "30000",
+    "cluster-allow-replica-migration": "no",
+  });
   const [source, target] = [cluster.nodes[0]!, await cluster.newcomer()];
   let silences = 0;
   await using saver = await saverOn(cluster, { logger: onSilence(() => silences++) });
   const [staying, moving] = [await held(saver, { threadId: "staying" }), await held(saver, { threadId: "moving" })];
   const names = keys.thread(moving.threadId);
   const slot = String(slotOf(names[0]!));
-  await ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", await idOf(source));
-  await ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", await idOf(target));
-  await ask(source, "MIGRATE", "127.0.0.1", String(target.port), "", "0", "5000", "KEYS", ...names);
+  const moveKeys = async (from: RedisServer, to: RedisServer) => {
+    await ask(to, "CLUSTER", "SETSLOT", slot, "IMPORTING", await idOf(from));
+    await ask(from, "CLUSTER", "SETSLOT", slot, "MIGRATING", await idOf(to));
+    await ask(from, "MIGRATE", "127.0.0.1", String(to.port), "", "0", "5000", "KEYS", ...names);
+  };
+  await moveKeys(source, target);
   await committed(saver, moving);
   let waiting: Promise<unknown>;
   {
@@ -73,9 +86,17 @@ test.concurrent("P7: a thread is followed to a node that has no slots yet, also 
   await waiting;
   for (const node of [target, source]) await ask(node, "CLUSTER", "SETSLOT", slot, "NODE", await idOf(target));
   await committed(saver, moving);
-  await ask(source, "CONFIG", "RESETSTAT");
-  expect((await saver.head(moving.threadId))?.seq).toBe(3);
-  expect(await ask(source, "INFO", "errorstats")).not.toContain("MOVED");
+  const goesStraight = async () => {
+    await ask(source, "CONFIG", "RESETSTAT");
+    expect((await saver.head(moving.threadId))?.seq).toBe(3);
+    return !String(await ask(source, "INFO", "errorstats")).includes("MOVED");
+  };
+  await until(goesStraight, { what: "calls to go to the new owner at once" });
+  await moveKeys(target, source);
+  for (const node of [source, target]) await ask(node, "CLUSTER", "SETSLOT", slot, "NODE", await idOf(source));
+  await committed(saver, moving);
+  const isLeft = async () => !String(await ask(target, "CLIENT", "LIST")).includes("name=agentmatic");
+  await until(isLeft, { what: "the end of the connections to a node that has nothing" });
 });
 
 test.concurrent("P7: where the only master is gone, and with it the node of the URL, its replica is asked", async () => {
@@ -101,26 +122,42 @@ test.concurrent("P7: where the only master is gone, and with it the node of the 
   expect((await saver.get(holding.threadId, ""))?.checkpoint.seq).toBe(1);
 });
 
-test.concurrent.for([
-  ["the URL", 0],
-  ["another node", 1],
-] as const)("P7: another cluster at the address of %s is not taken for this one", async ([, index]) => {
+test.concurrent("P7: another cluster at the address of a node is not taken for it, and the other nodes go on", async () => {
   await using cluster = await RedisCluster.start(2, { "cluster-require-full-coverage": "no" });
-  await using saver = await saverOn(cluster);
-  const [lost, kept] = [await heldOn(cluster, saver, index), await heldOn(cluster, saver, 1 - index)];
-  const stranger = cluster.nodes[index]!;
-  await ask(stranger, "FLUSHALL");
-  await ask(stranger, "CLUSTER", "RESET", "HARD");
-  await ask(stranger, "CLUSTER", "ADDSLOTSRANGE", "0", "16383");
-  await cluster.formed();
-  // With a store of the same name.
-  await (await saverOn({ nodes: [stranger] })).close();
+  const warnings: string[] = [];
+  await using saver = await saverOn(cluster, { logger: { log: (_, text) => void warnings.push(text) } });
+  const home = cluster.nodeOf(slotOf(keys.meta[0]!));
+  const [kept, lost] = [await heldOn(cluster, saver, home), await heldOn(cluster, saver, 1 - home)];
+  const stranger = cluster.nodes[1 - home]!;
+  await estrange(stranger, "HARD");
   for (const node of cluster.nodes) await ask(node, "CLIENT", "KILL", "TYPE", "normal");
-  await ask(stranger, "CONFIG", "RESETSTAT");
-  expect(await saver.commit([nextCommit(lost)])).toMatchObject([{ ok: false, error: { code: "Unavailable" } }]);
+  await expectUnwritten(stranger, saver, lost);
   await committed(saver, kept);
-  const calls = String(await ask(stranger, "INFO", "all"));
-  expect([calls.includes("cmdstat_cluster|slots"), calls.includes("cmdstat_eval")]).toEqual([true, false]);
+  await saver.setup();
+  expect(warnings).toContainEqual(expect.stringContaining("does not show its settings"));
+});
+
+test.concurrent("P7: nor is one at the URL, though connections to it have been open all the while", async () => {
+  await using cluster = await RedisCluster.start(1);
+  const clock = new VirtualClock();
+  await using saver = await saverOn(cluster, { clock });
+  const holding = await held(saver);
+  await estrange(cluster.nodes[0]!, "HARD");
+  await clock.advance(60_000);
+  await expectUnwritten(cluster.nodes[0]!, saver, holding);
+});
+
+test.concurrent("P7: nor one that was made of a replica, which has kept its id", async () => {
+  await using cluster = await RedisCluster.start(1);
+  const replica = await cluster.follower(0);
+  await cluster.caughtUp(0, replica);
+  await ask(cluster.nodes[0]!, "SET", "written", "");
+  await cluster.listed(replica);
+  await using saver = await saverOn(cluster);
+  const holding = await held(saver);
+  await cluster.nodes[0]!.kill();
+  await estrange(replica, "SOFT");
+  await expectUnwritten(replica, saver, holding);
 });
 
 test.concurrent("P7: where all nodes were replaced, those at the URL are known by the store that they have", async () => {
@@ -182,6 +219,24 @@ test.concurrent("with rediss: the nodes that a cluster names are spoken to over 
   const { stdout } = await promisify(execFile)(process.execPath, ["--input-type=module", "-e", program], options);
   expect(stdout).toBe("1\n");
 });
+
+/** Makes it a cluster by itself, which has a store of the same name. */
+async function estrange(node: RedisServer, how: "HARD" | "SOFT"): Promise<void> {
+  // A replica forgets its data by the reset, which a master refuses while it has any.
+  if (String(await ask(node, "ROLE")).startsWith("master")) await ask(node, "FLUSHALL");
+  await ask(node, "CLUSTER", "RESET", how);
+  await ask(node, "CLUSTER", "ADDSLOTSRANGE", "0", "16383");
+  const isUp = async () => String(await ask(node, "CLUSTER", "INFO")).includes("cluster_state:ok");
+  await until(isUp, { what: "the new cluster", everyMs: 50 });
+  await (await saverOn({ nodes: [node] })).close();
+  await ask(node, "CONFIG", "RESETSTAT");
+}
+
+async function expectUnwritten(stranger: RedisServer, saver: RedisSaver, holding: Holding): Promise<void> {
+  expect(await saver.commit([nextCommit(holding)])).toMatchObject([{ ok: false, error: { code: "Unavailable" } }]);
+  const calls = String(await ask(stranger, "INFO", "commandstats"));
+  expect([calls.includes("cmdstat_cluster|slots"), calls.includes("cmdstat_eval")]).toEqual([true, false]);
+}
 
 function onSilence(count: () => void): Logger {
   return { log: (_, text) => void (text.includes("is silent") && count()) };
