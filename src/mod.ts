@@ -31,7 +31,8 @@ export type { Conversation, SystemPrompt } from "./agent/turn.ts";
 export type { Price, Usage } from "./agent/usage.ts";
 export { decodeValue, encodeValue } from "./checkpoint/codec.ts";
 export type { OpenInterrupt } from "./checkpoint/interrupts.ts";
-export { MemorySaver, type MemorySaverOptions, MemoryStore } from "./checkpoint/memory.ts";
+export { MemorySaver, type MemorySaverOptions } from "./checkpoint/memory.ts";
+export { MemoryStore } from "./checkpoint/memory-store.ts";
 export type * from "./checkpoint/saver.ts";
 export { AgentmaticError, type ErrorCode, errorCodes } from "./errors.ts";
 export {

@@ -1,4 +1,5 @@
 /** What goes in batches: each kind of entry, its statement, and what the answers mean. */
+import { refused, stale } from "../../src/checkpoint/refusals.ts";
 import type { Claim, ClaimRequest, Commit, Fence, TaskWritesRequest, WriteResult } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { Timers } from "../../src/ports.ts";
@@ -199,13 +200,4 @@ function limits(lanes: Lanes) {
     // Where the server refused a statement, one of its entries may be why; out of reach it is so for all.
     divisible: (thrown: unknown) => AgentmaticError.is(thrown) && thrown.details.sqlstate !== undefined,
   };
-}
-
-export function refused(fence: Fence): { ok: false; error: AgentmaticError } {
-  const message = `thread ${fence.threadId}: the claim of epoch ${fence.epoch} is over`;
-  return { ok: false, error: new AgentmaticError("FencedOut", message, { details: { epoch: fence.epoch } }) };
-}
-
-function stale({ runId, attempt }: ClaimRequest, why: string): AgentmaticError {
-  return new AgentmaticError("StaleAttempt", `run ${runId} cannot be claimed for attempt ${attempt}: ${why}`);
 }

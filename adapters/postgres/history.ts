@@ -1,7 +1,8 @@
 /** The store's half that looks after threads' histories: pages of them, and what goes of them. */
-import { checkIdle, checkLimit } from "../../src/checkpoint/memory.ts";
+
 import { compareCodePoints } from "../../src/checkpoint/order.ts";
 import { checkPrune, planPrune, planRunRemoval } from "../../src/checkpoint/prune.ts";
+import { checkIdle, checkLimit } from "../../src/checkpoint/refusals.ts";
 import {
   type CommitsQuery,
   checkpointQueryMax,

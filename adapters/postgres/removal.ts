@@ -3,10 +3,11 @@
  * the lock of the thread's head, whether that still is as it was read; where not, a new plan is made. Newest rows go
  * first: what a checkpoint is made of lies in older ones, so that between two statements all that is left can be read.
  */
-import { checkIdle } from "../../src/checkpoint/memory.ts";
+
 import { packChanged, unpackChanged } from "../../src/checkpoint/pack.ts";
 import { readVersions, type Versions } from "../../src/checkpoint/pieces.ts";
 import { type HistoryRow, type Needs, type Pruning, trimmed } from "../../src/checkpoint/prune.ts";
+import { checkIdle } from "../../src/checkpoint/refusals.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Parameter } from "./client.ts";
 import { byteArray, intArray } from "./literals.ts";

@@ -1,6 +1,6 @@
 /** The run half of the store: admission, records, members. */
 
-import { checkLimit } from "../../src/checkpoint/memory.ts";
+import { checkLimit } from "../../src/checkpoint/refusals.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { checkStored } from "../../src/residency/gates.ts";
 import { type RunRecord, type RunState, runStatuses } from "../../src/run/record.ts";

@@ -1,7 +1,7 @@
 /** The Postgres saver: one statement for everything that must be one step (statements.ts), batches in front of it. */
 import process from "node:process";
 import type { Sql } from "postgres";
-import { checkLimit } from "../../src/checkpoint/memory.ts";
+import { checkLimit, refused } from "../../src/checkpoint/refusals.ts";
 import {
   type CheckpointQuery,
   type Claim,
@@ -34,7 +34,7 @@ import {
 } from "../../src/run/documents.ts";
 import type { RunRecord, RunState } from "../../src/run/record.ts";
 import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store.ts";
-import { type Batches, batchEntriesMax, makeBatches, queueMax, refusal, refused } from "./batches.ts";
+import { type Batches, batchEntriesMax, makeBatches, queueMax, refusal } from "./batches.ts";
 import { answerMarginMs, Client } from "./client.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./documents.ts";
 import { type CommitEntry, checkClaimer, checkWrite, commitEntry, renewParameters } from "./entries.ts";

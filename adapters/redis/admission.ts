@@ -3,6 +3,7 @@
  * comes first, so that whatever happens between them leaves an entry without a record, which is nothing (P12).
  */
 
+import { threadBusy } from "../../src/checkpoint/refusals.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { checkStored } from "../../src/residency/gates.ts";
 import type { Taken } from "../../src/run/claim.ts";
@@ -53,7 +54,7 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
     const [verdict, found, head] = (await store.onThread(admitScript, threadId, args, { onLost })) as readonly Reply[];
     if (verdict === "busy") {
       await takeBack(store, entry);
-      throw new AgentmaticError("ThreadBusy", `thread ${threadId} has the active run ${String(found)}`);
+      throw threadBusy(threadId, String(found));
     }
     if (store.ports.clock.monotonicMs() - startedMs > entryAgeMaxMs) continue;
     store.places.set(runId, threadId);

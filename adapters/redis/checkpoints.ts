@@ -1,15 +1,14 @@
 /** Claims, fenced writes, and reads of checkpoints. */
 
 import { checkSizes } from "../../src/checkpoint/limits.ts";
-import { checkLimit } from "../../src/checkpoint/memory.ts";
 import { checkPieces } from "../../src/checkpoint/pieces.ts";
+import { checkLimit, refused, stale } from "../../src/checkpoint/refusals.ts";
 import {
   type CheckpointQuery,
   type Claim,
   type ClaimRequest,
   type Commit,
   checkpointQueryMax,
-  type Fence,
   type NamespaceQuery,
   type RenewRequest,
   type RenewResult,
@@ -174,13 +173,4 @@ export async function namespaces(store: Store, query: NamespaceQuery): Promise<r
     after = String(reply[1]);
   } while (after !== "" && found.length < limit);
   return found;
-}
-
-export function refused(fence: Fence): { ok: false; error: AgentmaticError } {
-  const message = `thread ${fence.threadId}: the claim of epoch ${fence.epoch} is over`;
-  return { ok: false, error: new AgentmaticError("FencedOut", message, { details: { epoch: fence.epoch } }) };
-}
-
-function stale({ runId, attempt }: ClaimRequest, why: string): AgentmaticError {
-  return new AgentmaticError("StaleAttempt", `run ${runId} cannot be claimed for attempt ${attempt}: ${why}`);
 }

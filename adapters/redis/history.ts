@@ -1,5 +1,5 @@
 /** What is for people and sweeps: exports, prunes, single runs, expiry. */
-import { checkIdle, checkLimit } from "../../src/checkpoint/memory.ts";
+
 import { compareCodePoints } from "../../src/checkpoint/order.ts";
 import {
   checkPrune,
@@ -9,6 +9,7 @@ import {
   planPrune,
   planRunRemoval,
 } from "../../src/checkpoint/prune.ts";
+import { checkIdle, checkLimit } from "../../src/checkpoint/refusals.ts";
 import {
   type CommitsQuery,
   checkpointQueryMax,

@@ -1,6 +1,6 @@
 /** The run half of the store: records, lists, members. */
 
-import { checkLimit } from "../../src/checkpoint/memory.ts";
+import { checkLimit } from "../../src/checkpoint/refusals.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { isTerminal, type RunRecord, type RunState, type RunStatus } from "../../src/run/record.ts";
 import { type Member, membersMax, type RunQuery, runQueryMax } from "../../src/run/store.ts";

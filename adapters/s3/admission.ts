@@ -3,6 +3,7 @@
  * whole by whoever admits the run again (P12); several may be at it, so that one is taken back in the head, too.
  */
 
+import { threadBusy } from "../../src/checkpoint/refusals.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { checkStored } from "../../src/residency/gates.ts";
 import type { RunRecord } from "../../src/run/record.ts";
@@ -46,7 +47,7 @@ async function tryToAdmit(store: Store, admission: Admission, token: string): Pr
     thread = await heads.read(threadId);
     if (thread && viewOf(thread, runId)) throw new Again();
     if (thread && thread.activeRun !== null) {
-      throw new AgentmaticError("ThreadBusy", `thread ${threadId} has the active run ${thread.activeRun}`);
+      throw threadBusy(threadId, thread.activeRun);
     }
   }
   const life = thread?.life ?? 1;

@@ -1,4 +1,5 @@
 /** What may be done to a thread, as changes of its head: each is the memory saver's method over a value (PROTOCOL.md). */
+import { fencedOut, stale, threadBusy } from "../../src/checkpoint/refusals.ts";
 import type { Claim, ClaimRequest, Commit, Fence, ThreadHead } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../src/run/record.ts";
@@ -40,7 +41,7 @@ export function admitting({ spec, token, life, coordinator, whenBusy, since }: A
     if ((thread.tail[0]?.pos ?? thread.nextPos) > since) throw new Again();
     if (isDeleted(thread, token) || (thread.deletedRun?.pos ?? 0) >= since) throw new Again();
     if (thread.activeRun !== null && whenBusy === "reject") {
-      throw new AgentmaticError("ThreadBusy", `thread ${threadId} has the active run ${thread.activeRun}`);
+      throw threadBusy(threadId, thread.activeRun);
     }
     if (thread.runs.length >= waitingMax) {
       const text = `thread ${threadId}: ${waitingMax} runs wait for their turn already`;
@@ -280,13 +281,4 @@ function holds(thread: Thread, fence: Fence): boolean {
 
 export function changed(runId: string, state: RunState): AgentmaticError {
   return new AgentmaticError("Conflict", `run ${runId} changed: it is at revision ${state.revision}`);
-}
-
-function fencedOut(fence: Fence): AgentmaticError {
-  const message = `thread ${fence.threadId}: the claim of epoch ${fence.epoch} is over`;
-  return new AgentmaticError("FencedOut", message, { details: { epoch: fence.epoch } });
-}
-
-export function stale({ runId, attempt }: ClaimRequest, why: string): AgentmaticError {
-  return new AgentmaticError("StaleAttempt", `run ${runId} cannot be claimed for attempt ${attempt}: ${why}`);
 }

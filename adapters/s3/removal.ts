@@ -2,7 +2,7 @@
  * Takes parts of a history away, or all of it: what stays is put together anew under a new head, and only then does what
  * the old one named go. Nothing here needs a claim: a head that changed meanwhile is never replaced.
  */
-import { checkIdle } from "../../src/checkpoint/memory.ts";
+
 import type { Changed } from "../../src/checkpoint/pack.ts";
 import {
   type HistoryRow,
@@ -12,6 +12,7 @@ import {
   planRunRemoval,
   trimmed,
 } from "../../src/checkpoint/prune.ts";
+import { checkIdle } from "../../src/checkpoint/refusals.ts";
 import type { ExpireRequest, PruneRequest } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { Again, isDeleted, replacing, withDeleted } from "./changes.ts";

@@ -1,8 +1,10 @@
 /** The records of runs: their heads say where they stand, their own objects what they are. */
+
+import { stale } from "../../src/checkpoint/refusals.ts";
 import type { Claim, ClaimRequest } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../src/run/record.ts";
-import { changed, claiming, isDeleted, type RunView, stale, updating, viewOf } from "./changes.ts";
+import { changed, claiming, isDeleted, type RunView, updating, viewOf } from "./changes.ts";
 import type { FoundRun } from "./records.ts";
 import type { Store } from "./store.ts";
 

@@ -8,6 +8,7 @@
 import { checkSizes } from "../../src/checkpoint/limits.ts";
 import { type Changed, packChanged, unpackChanged } from "../../src/checkpoint/pack.ts";
 import { checkPieces, gathered, readVersions, type Versions, versionsJson } from "../../src/checkpoint/pieces.ts";
+import { fencedOut } from "../../src/checkpoint/refusals.ts";
 import type {
   CheckpointQuery,
   Commit,
@@ -44,7 +45,7 @@ import {
   setHeldHead,
 } from "./statements.ts";
 import { checkText, checkTime } from "./text.ts";
-import { checkIdle, fencedOut, findThread, holds, type ThreadRow } from "./threads.ts";
+import { checkIdle, findThread, holds, type ThreadRow } from "./threads.ts";
 
 interface CheckpointRow {
   readonly seq: number;

@@ -1,5 +1,6 @@
 /** Run records: each function is one step inside a transaction, and checks before it writes. */
 
+import { fencedOut, stale, threadBusy } from "../../src/checkpoint/refusals.ts";
 import type { Claim, ClaimRequest, RenewRequest, RenewResult, RunFinish } from "../../src/checkpoint/saver.ts";
 import { readSpec, specJson } from "../../src/checkpoint/spec-json.ts";
 import { AgentmaticError } from "../../src/errors.ts";
@@ -21,7 +22,7 @@ import {
   selectState,
   updateState,
 } from "./statements.ts";
-import { fencedOut, findThread, headOf, holds, newThread } from "./threads.ts";
+import { findThread, headOf, holds, newThread } from "./threads.ts";
 
 interface RunRow {
   readonly id: number;
@@ -52,7 +53,7 @@ export function admit(session: Session, { spec, coordinator, whenBusy, claimer }
   if (existing) return known(session, existing, spec, claimer);
   const thread = findThread(session, threadId) ?? newThread;
   if (thread.active !== null && whenBusy === "reject") {
-    throw new AgentmaticError("ThreadBusy", `thread ${threadId} has the active run ${thread.active}`);
+    throw threadBusy(threadId, thread.active);
   }
   const [ticket, active, head] = [thread.tickets + 1, thread.active === null, headOf(thread)];
   const taker = active ? claimer : undefined;
@@ -186,8 +187,4 @@ function recordOf(row: RunRow): RunRecord {
     active: row.active === 1,
     headSeq: row.seq,
   };
-}
-
-function stale({ runId, attempt }: ClaimRequest, why: string): AgentmaticError {
-  return new AgentmaticError("StaleAttempt", `run ${runId} cannot be claimed for attempt ${attempt}: ${why}`);
 }

@@ -7,8 +7,8 @@
 
 import { resolve } from "node:path";
 import process from "node:process";
-import { checkLimit } from "../../src/checkpoint/memory.ts";
 import { checkPrune } from "../../src/checkpoint/prune.ts";
+import { checkLimit } from "../../src/checkpoint/refusals.ts";
 import {
   type CheckpointQuery,
   type Claim,

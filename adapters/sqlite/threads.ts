@@ -1,7 +1,7 @@
 /** The thread's row: its fence, its head and its active run. Every write of a thread is decided on it. */
 
+import { threadBusy } from "../../src/checkpoint/refusals.ts";
 import type { Fence, ThreadHead } from "../../src/checkpoint/saver.ts";
-import { AgentmaticError } from "../../src/errors.ts";
 import type { Session } from "./connection.ts";
 import { selectThread } from "./statements.ts";
 
@@ -58,10 +58,5 @@ export function holds(thread: ThreadRow, fence: Fence): boolean {
 /** P3: throws `ThreadBusy` while a run of the thread is not over. */
 export function checkIdle(threadId: string, { active }: ThreadRow): void {
   if (active === null) return;
-  throw new AgentmaticError("ThreadBusy", `thread ${threadId} has the active run ${active}`);
-}
-
-export function fencedOut(fence: Fence): AgentmaticError {
-  const message = `thread ${fence.threadId}: the claim of epoch ${fence.epoch} is over`;
-  return new AgentmaticError("FencedOut", message, { details: { epoch: fence.epoch } });
+  throw threadBusy(threadId, active);
 }

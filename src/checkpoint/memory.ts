@@ -2,10 +2,8 @@
  * The memory saver: the shortest statement of what every saver does, and the one the others are compared with.
  * Each method runs to its end without awaiting, so that it is atomic by itself.
  */
-import { AgentmaticError, invalid } from "../errors.ts";
-import { type Ids, systemPorts } from "../ports.ts";
+import { AgentmaticError } from "../errors.ts";
 import { checkStored } from "../residency/gates.ts";
-import type { Taken } from "../run/claim.ts";
 import {
   checkDocument,
   checkDocumentKey,
@@ -17,24 +15,29 @@ import {
   type StoredDocument,
 } from "../run/documents.ts";
 import { checkId, checkZone } from "../run/ids.ts";
-import { added } from "../run/list.ts";
-import {
-  isTerminal,
-  type RunOutcome,
-  type RunRecord,
-  type RunSpec,
-  type RunState,
-  type RunStatus,
-} from "../run/record.ts";
+import { isTerminal, type RunRecord, type RunState } from "../run/record.ts";
 import { type Admission, type Admitted, type Member, membersMax, type RunQuery, runQueryMax } from "../run/store.ts";
-import { claimedState, initialState } from "../run/transitions.ts";
 import { checkSizes } from "./limits.ts";
-import { compareCodePoints, compareWrites } from "./order.ts";
-import { checkPieces, fromRuns, toRuns } from "./pieces.ts";
-import { checkPrune, type HistoryRow, hollowed, type Pruning, planPrune, planRunRemoval } from "./prune.ts";
-import { copied, Pages, type Row, Rows } from "./rows.ts";
+import { MemoryStore, matches, recordOf } from "./memory-store.ts";
 import {
-  type Checkpoint,
+  deltasOf,
+  entomb,
+  historyOf,
+  holds,
+  put,
+  remove,
+  rowAt,
+  rowOf,
+  setNewest,
+  sortedWrites,
+  storedAt,
+} from "./memory-thread.ts";
+import { compareCodePoints } from "./order.ts";
+import { checkPieces } from "./pieces.ts";
+import { checkPrune, planPrune, planRunRemoval } from "./prune.ts";
+import { checkIdle, checkLimit, refused } from "./refusals.ts";
+import { copied } from "./rows.ts";
+import {
   type CheckpointQuery,
   type Claim,
   type ClaimRequest,
@@ -42,9 +45,7 @@ import {
   type CommitsQuery,
   checkpointQueryMax,
   type ExpireRequest,
-  type Fence,
   type NamespaceQuery,
-  type NewCheckpoint,
   type PruneRequest,
   type Releases,
   type RenewRequest,
@@ -53,76 +54,12 @@ import {
   type StoredCheckpoint,
   type StoredCommit,
   type StoreIdentity,
-  type TaskWrites,
   type TaskWritesRequest,
   type ThreadHead,
   type ThreadsQuery,
   threadQueryMax,
   type WriteResult,
 } from "./saver.ts";
-import { Slab } from "./slab.ts";
-
-interface Thread {
-  epoch: number;
-  /** A tombstone: nothing but the epoch is left. */
-  deleted: boolean;
-  touchedMs: number;
-  /** "" while nobody holds the thread. */
-  nonce: string;
-  head: ThreadHead;
-  activeRun: string | null;
-  /** Runs behind the active one, in the order of admission; made for the first of them. */
-  waiting: string[] | undefined;
-  nextTicket: number;
-  readonly rows: Rows;
-  /** The number of the newest commit of the root graph; 0 without one. */
-  newestRoot: number;
-  /** The same for subgraphs, by namespace; made for the first one, as there are threads by the million. */
-  newest: Map<string, number> | undefined;
-  /** By checkpoint key, then by task and kind; made for the first of them, too. */
-  writes: Map<string, Map<string, TaskWrites>> | undefined;
-}
-
-interface Run {
-  readonly spec: RunSpec;
-  readonly thread: Thread;
-  state: RunState;
-  readonly ticket: number;
-}
-
-/** What several `MemorySaver`s of one process share, as clients share a server. */
-export class MemoryStore {
-  readonly threads: Map<string, Thread> = new Map();
-  readonly runs: Map<string, Run> = new Map();
-  readonly members: Map<string, number> = new Map();
-  readonly documents: Map<string, StoredDocument> = new Map();
-  readonly #listeners: Set<(threadId: string) => void> = new Set();
-  readonly releases: Releases = {
-    listen: (listener) => {
-      // One that is added twice is called twice, until each is taken away.
-      const own = (threadId: string) => listener(threadId);
-      this.#listeners.add(own);
-      return () => this.#listeners.delete(own);
-    },
-  };
-  /** Of the runs' inputs. */
-  readonly slab: Slab = new Slab();
-  readonly pages: Pages = new Pages();
-  readonly id: string;
-
-  constructor(ids: Ids = systemPorts.ids) {
-    this.id = ids.next();
-  }
-
-  /** That a thread has come to its next run: after the step that it tells of, which is not to be entered from within. */
-  tell(threadId: string): void {
-    for (const listener of this.#listeners) {
-      queueMicrotask(() => {
-        if (this.#listeners.has(listener)) listener(threadId);
-      });
-    }
-  }
-}
 
 export interface MemorySaverOptions {
   store?: MemoryStore;
@@ -134,7 +71,6 @@ export interface MemorySaverOptions {
   unsafeWithoutResidency?: boolean;
 }
 
-const emptyHead: ThreadHead = { commitId: null, seq: 0, checkpointId: null, runId: null };
 const ok: WriteResult = { ok: true };
 
 export class MemorySaver implements Saver {
@@ -169,45 +105,20 @@ export class MemorySaver implements Saver {
     const { threadId, runId } = spec;
     this.#checkIds(threadId, runId);
     if (spec.residency && !this.#ungated) checkStored(spec.residency, this.#region);
-    const existing = this.#existing(spec);
-    const run = existing ?? this.#admit(admission);
+    const existing = this.#store.existing(spec);
+    const run = existing ?? this.#store.admit(admission);
     const { thread } = run;
     const mine = !existing || thread.nonce === claimer?.nonce;
     const created = !existing;
-    if (!claimer || thread.activeRun !== runId || !mine) return { record: this.#record(run), created };
-    const claim = this.#claim({ ...claimer, threadId, runId, attempt: run.state.attempt });
-    return { record: this.#record(run), created, claim };
-  }
-
-  #existing({ runId, inputHash }: RunSpec): Run | undefined {
-    const existing = this.#store.runs.get(runId);
-    if (!existing || existing.spec.inputHash === inputHash) return existing;
-    throw new AgentmaticError("AlreadyExists", `runId: ${runId} was admitted with another input`);
-  }
-
-  #admit({ spec, coordinator, whenBusy }: Admission): Run {
-    const thread = this.#thread(spec.threadId);
-    if (thread.activeRun !== null && whenBusy === "reject") {
-      throw new AgentmaticError("ThreadBusy", `thread ${spec.threadId} has the active run ${thread.activeRun}`);
-    }
-    const run: Run = {
-      spec: { ...spec, input: this.#store.slab.copy(spec.input) },
-      thread,
-      state: initialState(coordinator),
-      ticket: thread.nextTicket++,
-    };
-    this.#store.runs.set(spec.runId, run);
-    thread.touchedMs = Math.max(thread.touchedMs, spec.createdAtMs);
-    thread.deleted = false;
-    if (thread.activeRun === null) thread.activeRun = spec.runId;
-    else thread.waiting = added(thread.waiting ?? [], spec.runId);
-    return run;
+    if (!claimer || thread.activeRun !== runId || !mine) return { record: recordOf(run), created };
+    const claim = this.#store.claim({ ...claimer, threadId, runId, attempt: run.state.attempt });
+    return { record: recordOf(run), created, claim };
   }
 
   async getRun(runId: string): Promise<RunRecord | undefined> {
     this.#checkIds(runId);
     const run = this.#store.runs.get(runId);
-    return run && this.#record(run);
+    return run && recordOf(run);
   }
 
   async listRuns(query: RunQuery): Promise<readonly RunRecord[]> {
@@ -216,7 +127,7 @@ export class MemorySaver implements Saver {
       .filter((run) => matches(run, query))
       .sort((a, b) => compareCodePoints(a.spec.runId, b.spec.runId))
       .slice(0, query.limit)
-      .map((run) => this.#record(run));
+      .map((run) => recordOf(run));
   }
 
   async updateRun(runId: string, next: RunState): Promise<RunRecord> {
@@ -228,8 +139,8 @@ export class MemorySaver implements Saver {
     }
     // The lease belongs to the worker that renews it, whatever a coordinator read before.
     run.state = { ...next, lease: run.state.lease };
-    if (isTerminal(next.status)) this.#release(run, true);
-    return this.#record(run);
+    if (isTerminal(next.status)) this.#store.release(run, true);
+    return recordOf(run);
   }
 
   async beat(memberId: string): Promise<number> {
@@ -286,26 +197,8 @@ export class MemorySaver implements Saver {
 
   async claim(request: ClaimRequest): Promise<Claim> {
     this.#checkIds(request.threadId, request.runId);
-    const taken = this.#claim(request);
-    return { ...taken, record: this.#record(this.#store.runs.get(request.runId)!) };
-  }
-
-  #claim(request: ClaimRequest): Taken {
-    if (request.nonce === "") throw invalid("nonce", "is empty");
-    const run = this.#store.runs.get(request.runId);
-    const thread = run?.thread;
-    if (!thread || !run || run.spec.threadId !== request.threadId || thread.activeRun !== request.runId) {
-      throw stale(request, "it is not the thread's active run");
-    }
-    if (isTerminal(run.state.status)) throw stale(request, `it is ${run.state.status}`);
-    if (run.state.attempt !== request.attempt) throw stale(request, `its attempt is ${run.state.attempt}`);
-    if (thread.nonce !== request.nonce) {
-      thread.epoch = Math.max(thread.epoch + 1, request.proposedEpoch ?? 0);
-      thread.nonce = request.nonce;
-      run.state = claimedState(run, request.owner, thread.head);
-    }
-    const fence: Fence = { threadId: request.threadId, epoch: thread.epoch, nonce: thread.nonce };
-    return { fence, head: thread.head };
+    const taken = this.#store.claim(request);
+    return { ...taken, record: recordOf(this.#store.runs.get(request.runId)!) };
   }
 
   async renew(batch: readonly RenewRequest[]): Promise<readonly RenewResult[]> {
@@ -366,28 +259,8 @@ export class MemorySaver implements Saver {
       thread.touchedMs = Math.max(thread.touchedMs, checkpoint.atMs ?? 0);
     }
     if (commit.writes) for (const write of commit.writes) put(thread, write);
-    if (finish && run) this.#finish(run, finish.status, finish.outcome);
+    if (finish && run) this.#store.finish(run, finish.status, finish.outcome);
     return ok;
-  }
-
-  #finish(run: Run, status: RunStatus, outcome: RunOutcome): void {
-    run.state = { ...run.state, status, outcome, revision: run.state.revision + 1 };
-    this.#release(run, false);
-  }
-
-  /** Ends the run's hold on its thread; `fenceOut` raises the epoch where the holder did not end it itself. */
-  #release(run: Run, fenceOut: boolean): void {
-    const { thread } = run;
-    if (thread.activeRun !== run.spec.runId) {
-      thread.waiting = thread.waiting?.filter((runId) => runId !== run.spec.runId);
-      return;
-    }
-    thread.nonce = "";
-    if (fenceOut) thread.epoch += 1;
-    // In the order of their tickets: the first that is not over.
-    const next = thread.waiting?.shift();
-    thread.activeRun = next ?? null;
-    if (next !== undefined) this.#store.tell(run.spec.threadId);
   }
 
   async head(threadId: string): Promise<ThreadHead | undefined> {
@@ -402,7 +275,7 @@ export class MemorySaver implements Saver {
     if (!thread) return undefined;
     const wanted = checkpointId ?? (ns === "" ? thread.head.checkpointId : undefined);
     const found = wanted === null ? undefined : rowAt(thread, ns, wanted);
-    return found && this.#stored(threadId, thread, found);
+    return found && storedAt(threadId, thread, found);
   }
 
   async list({ threadId, ns = "", before, runId, limit }: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {
@@ -417,7 +290,7 @@ export class MemorySaver implements Saver {
     const from = before === undefined ? 0 : rows.findIndex((row) => row.checkpoint.checkpointId === before) + 1;
     if (before !== undefined && from === 0) return [];
     const found = rows.slice(from).filter(({ checkpoint }) => runId === undefined || checkpoint.runId === runId);
-    return found.slice(0, limit).map((row) => this.#stored(threadId, thread, row));
+    return found.slice(0, limit).map((row) => storedAt(threadId, thread, row));
   }
 
   async namespaces({ threadId, afterSeq, limit }: NamespaceQuery): Promise<readonly string[]> {
@@ -435,14 +308,7 @@ export class MemorySaver implements Saver {
     if (!thread) return;
     checkIdle(threadId, thread.activeRun);
     for (const [runId, run] of this.#store.runs) if (run.spec.threadId === threadId) this.#store.runs.delete(runId);
-    thread.rows.clear();
-    thread.newestRoot = 0;
-    thread.newest = undefined;
-    thread.writes = undefined;
-    thread.head = emptyHead;
-    thread.nonce = "";
-    thread.epoch += 1;
-    thread.deleted = true;
+    entomb(thread);
   }
 
   async commits({ threadId, afterSeq, limit }: CommitsQuery): Promise<readonly StoredCommit[]> {
@@ -470,7 +336,7 @@ export class MemorySaver implements Saver {
     const thread = this.#store.threads.get(request.threadId);
     if (!thread) return 0;
     checkIdle(request.threadId, thread.activeRun);
-    return this.#remove(thread, planPrune(historyOf(thread), thread.head.checkpointId, request));
+    return remove(thread, planPrune(historyOf(thread), thread.head.checkpointId, request));
   }
 
   async deleteRun(runId: string): Promise<void> {
@@ -479,7 +345,7 @@ export class MemorySaver implements Saver {
     if (!run) return;
     const { thread } = run;
     checkIdle(run.spec.threadId, thread.activeRun);
-    this.#remove(thread, planRunRemoval(historyOf(thread), thread.head.checkpointId, runId));
+    remove(thread, planRunRemoval(historyOf(thread), thread.head.checkpointId, runId));
     this.#store.runs.delete(runId);
   }
 
@@ -502,188 +368,10 @@ export class MemorySaver implements Saver {
     return ids;
   }
 
-  #remove(thread: Thread, { removed, hollow, checkpoints }: Pruning): number {
-    for (const seq of [...removed, ...hollow.keys()]) {
-      const { checkpoint } = thread.rows.get(seq)!;
-      thread.writes?.delete(writesKey(checkpoint));
-    }
-    for (const seq of removed) thread.rows.delete(seq);
-    for (const [seq, needs] of hollow) {
-      const row = thread.rows.get(seq)!;
-      const { deltas: _deltas, ...own } = row;
-      thread.rows.set({ ...own, hollow: true, checkpoint: hollowed(row.checkpoint, needs) });
-    }
-    thread.newestRoot = 0;
-    thread.newest = undefined;
-    for (const { seq, checkpoint, hollow: gone } of thread.rows.all()) {
-      if (!gone && seq > newestOf(thread, checkpoint.ns)) setNewest(thread, checkpoint.ns, seq);
-    }
-    return checkpoints;
-  }
-
-  #stored(threadId: string, thread: Thread, row: Row): StoredCheckpoint {
-    const { checkpoint, seq, epoch } = row;
-    const values = Object.entries(checkpoint.versions).map(([channel, version]): [string, Uint8Array] => {
-      const from = thread.rows.get(version)?.checkpoint.values;
-      if (!from || !Object.hasOwn(from, channel)) {
-        throw new AgentmaticError("DataLoss", `thread ${threadId}: channel ${channel} of commit ${version} is missing`);
-      }
-      return [channel, from[channel]!.slice()];
-    });
-    const listed = deltasOf(row);
-    const pieces = Object.entries(listed.deltas ?? {}).map(([channel, seqs]): [string, Uint8Array[]] => [
-      channel,
-      seqs.map((at) => pieceAt(thread, threadId, channel, at)),
-    ]);
-    const writes = sortedWrites(thread, checkpoint);
-    const { changes: _changes, ...own } = copied(checkpoint);
-    const parts = { values: Object.fromEntries(values), pieces: Object.fromEntries(pieces) };
-    const full: Checkpoint = { ...own, ...listed, ...parts, threadId, seq, epoch };
-    return { checkpoint: full, writes };
-  }
-
-  #thread(threadId: string): Thread {
-    let thread = this.#store.threads.get(threadId);
-    if (!thread) {
-      thread = {
-        epoch: 0,
-        deleted: false,
-        touchedMs: 0,
-        nonce: "",
-        head: emptyHead,
-        activeRun: null,
-        waiting: undefined,
-        nextTicket: 1,
-        rows: new Rows(this.#store.pages),
-        newestRoot: 0,
-        newest: undefined,
-        writes: undefined,
-      };
-      this.#store.threads.set(threadId, thread);
-    }
-    return thread;
-  }
-
-  #record(run: Run): RunRecord {
-    const { thread } = run;
-    const active = thread.activeRun === run.spec.runId;
-    const spec = { ...run.spec, input: run.spec.input.slice() };
-    return { spec, state: run.state, ticket: run.ticket, active, headSeq: thread.head.seq };
-  }
-
   #checkIds(...ids: string[]): void {
     for (const id of ids) {
       checkId("id", id);
       checkZone(this.#zone, id, id);
     }
   }
-}
-
-function newestOf(thread: Thread, ns: string): number {
-  return ns === "" ? thread.newestRoot : (thread.newest?.get(ns) ?? 0);
-}
-
-function setNewest(thread: Thread, ns: string, seq: number): void {
-  if (ns === "") {
-    thread.newestRoot = seq;
-    return;
-  }
-  thread.newest ??= new Map();
-  thread.newest.set(ns, seq);
-}
-
-/** The named checkpoint, or the newest of the namespace. */
-function rowAt(thread: Thread, ns: string, checkpointId: string | undefined): Row | undefined {
-  const newest = newestOf(thread, ns);
-  if (checkpointId === undefined || thread.rows.made(newest, checkpointId)) return thread.rows.get(newest);
-  // An index by id would cost each commit more than this look costs those who go back.
-  let found: Row | undefined;
-  for (const row of thread.rows.all()) {
-    const { checkpoint, hollow } = row;
-    if (checkpoint.checkpointId === checkpointId && checkpoint.ns === ns && !hollow) found = row;
-  }
-  return found;
-}
-
-function rowOf(checkpoint: NewCheckpoint, seq: number, epoch: number): Row {
-  // Most have none, and to take an object apart costs more than all else here.
-  if (!checkpoint.deltas) return { checkpoint, seq, epoch };
-  const { deltas, ...own } = checkpoint;
-  return { checkpoint: own, seq, epoch, deltas: mapped(deltas, toRuns) };
-}
-
-function deltasOf({ deltas }: Row): Pick<NewCheckpoint, "deltas"> {
-  return deltas ? { deltas: mapped(deltas, fromRuns) } : {};
-}
-
-/** From entries, not by assignment: a channel may be called `__proto__`. */
-function mapped<T, R>(byName: Readonly<Record<string, T>>, change: (value: T) => R): Readonly<Record<string, R>> {
-  return Object.fromEntries(Object.entries(byName).map(([name, value]) => [name, change(value)]));
-}
-
-function pieceAt(thread: Thread, threadId: string, channel: string, seq: number): Uint8Array {
-  const from = thread.rows.get(seq)?.checkpoint.changes;
-  if (from && Object.hasOwn(from, channel)) return from[channel]!.slice();
-  throw new AgentmaticError(
-    "DataLoss",
-    `thread ${threadId}: a piece of channel ${channel}, of commit ${seq}, is missing`,
-  );
-}
-
-function put(thread: Thread, write: TaskWrites): void {
-  const key = writesKey(write);
-  thread.writes ??= new Map();
-  const tasks = thread.writes.get(key) ?? new Map<string, TaskWrites>();
-  thread.writes.set(key, tasks);
-  tasks.set(JSON.stringify([write.taskId, write.kind]), { ...write, data: write.data.slice() });
-}
-
-function writesKey({ ns, checkpointId }: { ns: string; checkpointId: string }): string {
-  return `${ns.length} ${ns}${checkpointId}`;
-}
-
-/** The reader's own. */
-function sortedWrites(thread: Thread, checkpoint: Pick<NewCheckpoint, "ns" | "checkpointId">): TaskWrites[] {
-  const writes = [...(thread.writes?.get(writesKey(checkpoint))?.values() ?? [])].sort(compareWrites);
-  return writes.map((write) => ({ ...write, data: write.data.slice() }));
-}
-
-function historyOf(thread: Thread): HistoryRow[] {
-  const rows = thread.rows.all().sort((a, b) => a.seq - b.seq);
-  return rows.map((row) => {
-    const { seq, checkpoint, hollow = false } = row;
-    return { ...checkpoint, ...deltasOf(row), seq, hollow, atMs: checkpoint.atMs ?? 0 };
-  });
-}
-
-function holds(thread: Thread, fence: Fence): boolean {
-  return thread.epoch === fence.epoch && thread.nonce === fence.nonce && thread.nonce !== "";
-}
-
-function refused(fence: Fence): { ok: false; error: AgentmaticError } {
-  const message = `thread ${fence.threadId}: the claim of epoch ${fence.epoch} is over`;
-  return { ok: false, error: new AgentmaticError("FencedOut", message, { details: { epoch: fence.epoch } }) };
-}
-
-function stale({ runId, attempt }: ClaimRequest, why: string): AgentmaticError {
-  return new AgentmaticError("StaleAttempt", `run ${runId} cannot be claimed for attempt ${attempt}: ${why}`);
-}
-
-function matches({ spec, state }: Run, query: RunQuery): boolean {
-  if (query.statuses && !query.statuses.includes(state.status)) return false;
-  if (query.threadId !== undefined && spec.threadId !== query.threadId) return false;
-  if (query.coordinator !== undefined && state.coordinator !== query.coordinator) return false;
-  if (query.notCoordinator !== undefined && state.coordinator === query.notCoordinator) return false;
-  return query.after === undefined || compareCodePoints(spec.runId, query.after) > 0;
-}
-
-/** P3: throws `ThreadBusy` while a run of the thread is not over. */
-export function checkIdle(threadId: string, activeRun: string | null): void {
-  if (activeRun === null) return;
-  throw new AgentmaticError("ThreadBusy", `thread ${threadId} has the active run ${activeRun}`);
-}
-
-/** Throws `InvalidArgument` unless `limit` is a whole number from 1 to `max`. */
-export function checkLimit(limit: number, max: number): void {
-  if (!Number.isInteger(limit) || limit < 1 || limit > max) throw invalid("limit", `must be from 1 to ${max}`);
 }

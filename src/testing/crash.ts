@@ -1,5 +1,6 @@
 /** Kills a graph after every single write to its store, lets another process go on, and compares what comes of it. */
-import { MemorySaver, MemoryStore } from "../checkpoint/memory.ts";
+import { MemorySaver } from "../checkpoint/memory.ts";
+import { MemoryStore } from "../checkpoint/memory-store.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError, type ErrorValue, invalid } from "../errors.ts";
 import type { Plan } from "../graph/plan.ts";

@@ -1,4 +1,5 @@
-import { MemorySaver, MemoryStore } from "../../src/checkpoint/memory.ts";
+import { MemorySaver } from "../../src/checkpoint/memory.ts";
+import { MemoryStore } from "../../src/checkpoint/memory-store.ts";
 import type { Harness } from "./harness.ts";
 
 export const harness: Harness = {

@@ -2,7 +2,7 @@
 import { Annotation, DeltaChannel, END, START, StateGraph } from "@langchain/langgraph";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../adapters/langgraph/mod.ts";
-import { MemoryStore } from "../../src/checkpoint/memory.ts";
+import { MemoryStore } from "../../src/checkpoint/memory-store.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { MemorySaver } from "../../src/mod.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";

@@ -1,5 +1,6 @@
 /** What the clients of a run of the model know: what they have asked for, and what they were given. */
-import { MemorySaver, type MemoryStore } from "../../src/checkpoint/memory.ts";
+import { MemorySaver } from "../../src/checkpoint/memory.ts";
+import type { MemoryStore } from "../../src/checkpoint/memory-store.ts";
 import type { Claim, Commit } from "../../src/checkpoint/saver.ts";
 import type { Claimer } from "../../src/run/claim.ts";
 import { isTerminal, type RunRecord, type RunSpec } from "../../src/run/record.ts";

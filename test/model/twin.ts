@@ -3,7 +3,8 @@
  * at the same time explains the answers.
  */
 
-import { MemorySaver, MemoryStore } from "../../src/checkpoint/memory.ts";
+import { MemorySaver } from "../../src/checkpoint/memory.ts";
+import { MemoryStore } from "../../src/checkpoint/memory-store.ts";
 import { Rows } from "../../src/checkpoint/rows.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { isTerminal } from "../../src/run/record.ts";

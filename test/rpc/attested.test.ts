@@ -12,7 +12,7 @@ import { createDialer } from "../../adapters/cluster/dial.ts";
 import { ClusterConfig } from "../../adapters/cluster/mod.ts";
 import { serveWorker } from "../../adapters/node/mod.ts";
 import { valueToJson } from "../../src/checkpoint/json.ts";
-import { MemoryStore } from "../../src/checkpoint/memory.ts";
+import { MemoryStore } from "../../src/checkpoint/memory-store.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../src/mod.ts";
 import { silentLogger } from "../../src/ports.ts";
 import { workerRoutes } from "../../src/rpc/server.ts";

@@ -17,19 +17,20 @@ export interface Rule {
 }
 
 const memory = "src/checkpoint/memory.ts";
+const memoryStore = "src/checkpoint/memory-store.ts";
 
 export const rules: readonly Rule[] = [
   {
     name: "P1",
     off: "a claim asks for exactly the attempt that is due",
-    changes: [{ file: memory, from: "if (run.state.attempt !== request.attempt) throw", to: "if (false) throw" }],
+    changes: [{ file: memoryStore, from: "if (run.state.attempt !== request.attempt) throw", to: "if (false) throw" }],
   },
   {
     name: "P2",
     off: "a fence is the epoch and the nonce of its claim",
     changes: [
       {
-        file: memory,
+        file: "src/checkpoint/memory-thread.ts",
         from: 'return thread.epoch === fence.epoch && thread.nonce === fence.nonce && thread.nonce !== "";',
         to: 'return thread.nonce !== "";',
       },
@@ -38,7 +39,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P3",
     off: "a thread with a run that is not over is nobody else's to change",
-    changes: [{ file: memory, from: "if (activeRun === null) return;", to: "return;" }],
+    changes: [{ file: "src/checkpoint/refusals.ts", from: "if (activeRun === null) return;", to: "return;" }],
   },
   {
     name: "P4",
@@ -145,7 +146,7 @@ export const rules: readonly Rule[] = [
     name: "P15",
     off: "runs of a thread come one after the other, in the order of their admission",
     changes: [
-      { file: memory, from: "if (thread.activeRun === null) thread.activeRun", to: "if (true) thread.activeRun" },
+      { file: memoryStore, from: "if (thread.activeRun === null) thread.activeRun", to: "if (true) thread.activeRun" },
     ],
   },
   {

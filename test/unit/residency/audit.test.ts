@@ -1,5 +1,6 @@
 import { afterEach, expect, test } from "vitest";
-import { MemorySaver, MemoryStore } from "../../../src/checkpoint/memory.ts";
+import { MemorySaver } from "../../../src/checkpoint/memory.ts";
+import { MemoryStore } from "../../../src/checkpoint/memory-store.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { audit, auditRun, type Finding, forget } from "../../../src/residency/audit.ts";

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { MemorySaver, MemoryStore } from "../../../src/checkpoint/memory.ts";
+import { MemorySaver } from "../../../src/checkpoint/memory.ts";
+import { MemoryStore } from "../../../src/checkpoint/memory-store.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { Binder } from "../../../src/residency/binder.ts";
 import { countingGates, type Gate } from "../../../src/residency/gates.ts";

@@ -1,6 +1,7 @@
 /** A coordinator that is outside of a run's rule, on the same store and workers as one inside. */
 import { expect, test } from "vitest";
-import { MemorySaver, MemoryStore } from "../../../src/checkpoint/memory.ts";
+import { MemorySaver } from "../../../src/checkpoint/memory.ts";
+import { MemoryStore } from "../../../src/checkpoint/memory-store.ts";
 import { Coordinator } from "../../../src/coordinator/coordinator.ts";
 import { Annotation, encodeValue, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import type { Dialer, ToCoordinator } from "../../../src/run/link.ts";

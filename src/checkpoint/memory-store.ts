@@ -1,0 +1,150 @@
+/** The memory saver's data, and whose turn it is on a thread: admission, claim and release. */
+import { AgentmaticError, invalid } from "../errors.ts";
+import { type Ids, systemPorts } from "../ports.ts";
+import type { Taken } from "../run/claim.ts";
+import type { StoredDocument } from "../run/documents.ts";
+import { added } from "../run/list.ts";
+import {
+  isTerminal,
+  type RunOutcome,
+  type RunRecord,
+  type RunSpec,
+  type RunState,
+  type RunStatus,
+} from "../run/record.ts";
+import type { Admission, RunQuery } from "../run/store.ts";
+import { claimedState, initialState } from "../run/transitions.ts";
+import { newThread, type Thread } from "./memory-thread.ts";
+import { compareCodePoints } from "./order.ts";
+import { stale, threadBusy } from "./refusals.ts";
+import { Pages } from "./rows.ts";
+import type { ClaimRequest, Fence, Releases } from "./saver.ts";
+import { Slab } from "./slab.ts";
+
+interface Run {
+  readonly spec: RunSpec;
+  readonly thread: Thread;
+  state: RunState;
+  readonly ticket: number;
+}
+
+/** What several `MemorySaver`s of one process share, as clients share a server. */
+export class MemoryStore {
+  readonly threads: Map<string, Thread> = new Map();
+  readonly runs: Map<string, Run> = new Map();
+  readonly members: Map<string, number> = new Map();
+  readonly documents: Map<string, StoredDocument> = new Map();
+  readonly #listeners: Set<(threadId: string) => void> = new Set();
+  readonly releases: Releases = {
+    listen: (listener) => {
+      // One that is added twice is called twice, until each is taken away.
+      const own = (threadId: string) => listener(threadId);
+      this.#listeners.add(own);
+      return () => this.#listeners.delete(own);
+    },
+  };
+  /** Of the runs' inputs. */
+  readonly slab: Slab = new Slab();
+  readonly pages: Pages = new Pages();
+  readonly id: string;
+
+  constructor(ids: Ids = systemPorts.ids) {
+    this.id = ids.next();
+  }
+
+  existing({ runId, inputHash }: RunSpec): Run | undefined {
+    const existing = this.runs.get(runId);
+    if (!existing || existing.spec.inputHash === inputHash) return existing;
+    throw new AgentmaticError("AlreadyExists", `runId: ${runId} was admitted with another input`);
+  }
+
+  admit({ spec, coordinator, whenBusy }: Admission): Run {
+    const thread = this.#thread(spec.threadId);
+    if (thread.activeRun !== null && whenBusy === "reject") {
+      throw threadBusy(spec.threadId, thread.activeRun);
+    }
+    const run: Run = {
+      spec: { ...spec, input: this.slab.copy(spec.input) },
+      thread,
+      state: initialState(coordinator),
+      ticket: thread.nextTicket++,
+    };
+    this.runs.set(spec.runId, run);
+    thread.touchedMs = Math.max(thread.touchedMs, spec.createdAtMs);
+    thread.deleted = false;
+    if (thread.activeRun === null) thread.activeRun = spec.runId;
+    else thread.waiting = added(thread.waiting ?? [], spec.runId);
+    return run;
+  }
+
+  claim(request: ClaimRequest): Taken {
+    if (request.nonce === "") throw invalid("nonce", "is empty");
+    const run = this.runs.get(request.runId);
+    const thread = run?.thread;
+    if (!thread || !run || run.spec.threadId !== request.threadId || thread.activeRun !== request.runId) {
+      throw stale(request, "it is not the thread's active run");
+    }
+    if (isTerminal(run.state.status)) throw stale(request, `it is ${run.state.status}`);
+    if (run.state.attempt !== request.attempt) throw stale(request, `its attempt is ${run.state.attempt}`);
+    if (thread.nonce !== request.nonce) {
+      thread.epoch = Math.max(thread.epoch + 1, request.proposedEpoch ?? 0);
+      thread.nonce = request.nonce;
+      run.state = claimedState(run, request.owner, thread.head);
+    }
+    const fence: Fence = { threadId: request.threadId, epoch: thread.epoch, nonce: thread.nonce };
+    return { fence, head: thread.head };
+  }
+
+  finish(run: Run, status: RunStatus, outcome: RunOutcome): void {
+    run.state = { ...run.state, status, outcome, revision: run.state.revision + 1 };
+    this.release(run, false);
+  }
+
+  /** Ends the run's hold on its thread; `fenceOut` raises the epoch where the holder did not end it itself. */
+  release(run: Run, fenceOut: boolean): void {
+    const { thread } = run;
+    if (thread.activeRun !== run.spec.runId) {
+      thread.waiting = thread.waiting?.filter((runId) => runId !== run.spec.runId);
+      return;
+    }
+    thread.nonce = "";
+    if (fenceOut) thread.epoch += 1;
+    // In the order of their tickets: the first that is not over.
+    const next = thread.waiting?.shift();
+    thread.activeRun = next ?? null;
+    if (next !== undefined) this.#tell(run.spec.threadId);
+  }
+
+  #thread(threadId: string): Thread {
+    let thread = this.threads.get(threadId);
+    if (!thread) {
+      thread = newThread(this.pages);
+      this.threads.set(threadId, thread);
+    }
+    return thread;
+  }
+
+  /** That a thread has come to its next run: after the step that it tells of, which is not to be entered from within. */
+  #tell(threadId: string): void {
+    for (const listener of this.#listeners) {
+      queueMicrotask(() => {
+        if (this.#listeners.has(listener)) listener(threadId);
+      });
+    }
+  }
+}
+
+export function recordOf(run: Run): RunRecord {
+  const { thread } = run;
+  const active = thread.activeRun === run.spec.runId;
+  const spec = { ...run.spec, input: run.spec.input.slice() };
+  return { spec, state: run.state, ticket: run.ticket, active, headSeq: thread.head.seq };
+}
+
+export function matches({ spec, state }: Run, query: RunQuery): boolean {
+  if (query.statuses && !query.statuses.includes(state.status)) return false;
+  if (query.threadId !== undefined && spec.threadId !== query.threadId) return false;
+  if (query.coordinator !== undefined && state.coordinator !== query.coordinator) return false;
+  if (query.notCoordinator !== undefined && state.coordinator === query.notCoordinator) return false;
+  return query.after === undefined || compareCodePoints(spec.runId, query.after) > 0;
+}

@@ -1,0 +1,180 @@
+/** A thread as the memory saver keeps it: its head, its checkpoints, and the writes beside them. */
+import { AgentmaticError } from "../errors.ts";
+import { compareWrites } from "./order.ts";
+import { fromRuns, toRuns } from "./pieces.ts";
+import { type HistoryRow, hollowed, type Pruning } from "./prune.ts";
+import { copied, type Pages, type Row, Rows } from "./rows.ts";
+import type { Checkpoint, Fence, NewCheckpoint, StoredCheckpoint, TaskWrites, ThreadHead } from "./saver.ts";
+
+export interface Thread {
+  epoch: number;
+  /** A tombstone: nothing but the epoch is left. */
+  deleted: boolean;
+  touchedMs: number;
+  /** "" while nobody holds the thread. */
+  nonce: string;
+  head: ThreadHead;
+  activeRun: string | null;
+  /** Runs behind the active one, in the order of admission; made for the first of them. */
+  waiting: string[] | undefined;
+  nextTicket: number;
+  readonly rows: Rows;
+  /** The number of the newest commit of the root graph; 0 without one. */
+  newestRoot: number;
+  /** The same for subgraphs, by namespace; made for the first one, as there are threads by the million. */
+  newest: Map<string, number> | undefined;
+  /** By checkpoint key, then by task and kind; made for the first of them, too. */
+  writes: Map<string, Map<string, TaskWrites>> | undefined;
+}
+
+const emptyHead: ThreadHead = { commitId: null, seq: 0, checkpointId: null, runId: null };
+
+export function newThread(pages: Pages): Thread {
+  return {
+    epoch: 0,
+    deleted: false,
+    touchedMs: 0,
+    nonce: "",
+    head: emptyHead,
+    activeRun: null,
+    waiting: undefined,
+    nextTicket: 1,
+    rows: new Rows(pages),
+    newestRoot: 0,
+    newest: undefined,
+    writes: undefined,
+  };
+}
+
+/** Leaves the epoch alone of it, so that no old fence holds for a new thread of its id. */
+export function entomb(thread: Thread): void {
+  thread.rows.clear();
+  thread.newestRoot = 0;
+  thread.newest = undefined;
+  thread.writes = undefined;
+  thread.head = emptyHead;
+  thread.nonce = "";
+  thread.epoch += 1;
+  thread.deleted = true;
+}
+
+export function remove(thread: Thread, { removed, hollow, checkpoints }: Pruning): number {
+  for (const seq of [...removed, ...hollow.keys()]) {
+    const { checkpoint } = thread.rows.get(seq)!;
+    thread.writes?.delete(writesKey(checkpoint));
+  }
+  for (const seq of removed) thread.rows.delete(seq);
+  for (const [seq, needs] of hollow) {
+    const row = thread.rows.get(seq)!;
+    const { deltas: _deltas, ...own } = row;
+    thread.rows.set({ ...own, hollow: true, checkpoint: hollowed(row.checkpoint, needs) });
+  }
+  thread.newestRoot = 0;
+  thread.newest = undefined;
+  for (const { seq, checkpoint, hollow: gone } of thread.rows.all()) {
+    if (!gone && seq > newestOf(thread, checkpoint.ns)) setNewest(thread, checkpoint.ns, seq);
+  }
+  return checkpoints;
+}
+
+export function storedAt(threadId: string, thread: Thread, row: Row): StoredCheckpoint {
+  const { checkpoint, seq, epoch } = row;
+  const values = Object.entries(checkpoint.versions).map(([channel, version]): [string, Uint8Array] => {
+    const from = thread.rows.get(version)?.checkpoint.values;
+    if (!from || !Object.hasOwn(from, channel)) {
+      throw new AgentmaticError("DataLoss", `thread ${threadId}: channel ${channel} of commit ${version} is missing`);
+    }
+    return [channel, from[channel]!.slice()];
+  });
+  const listed = deltasOf(row);
+  const pieces = Object.entries(listed.deltas ?? {}).map(([channel, seqs]): [string, Uint8Array[]] => [
+    channel,
+    seqs.map((at) => pieceAt(thread, threadId, channel, at)),
+  ]);
+  const writes = sortedWrites(thread, checkpoint);
+  const { changes: _changes, ...own } = copied(checkpoint);
+  const parts = { values: Object.fromEntries(values), pieces: Object.fromEntries(pieces) };
+  const full: Checkpoint = { ...own, ...listed, ...parts, threadId, seq, epoch };
+  return { checkpoint: full, writes };
+}
+
+function newestOf(thread: Thread, ns: string): number {
+  return ns === "" ? thread.newestRoot : (thread.newest?.get(ns) ?? 0);
+}
+
+export function setNewest(thread: Thread, ns: string, seq: number): void {
+  if (ns === "") {
+    thread.newestRoot = seq;
+    return;
+  }
+  thread.newest ??= new Map();
+  thread.newest.set(ns, seq);
+}
+
+/** The named checkpoint, or the newest of the namespace. */
+export function rowAt(thread: Thread, ns: string, checkpointId: string | undefined): Row | undefined {
+  const newest = newestOf(thread, ns);
+  if (checkpointId === undefined || thread.rows.made(newest, checkpointId)) return thread.rows.get(newest);
+  // An index by id would cost each commit more than this look costs those who go back.
+  let found: Row | undefined;
+  for (const row of thread.rows.all()) {
+    const { checkpoint, hollow } = row;
+    if (checkpoint.checkpointId === checkpointId && checkpoint.ns === ns && !hollow) found = row;
+  }
+  return found;
+}
+
+export function rowOf(checkpoint: NewCheckpoint, seq: number, epoch: number): Row {
+  // Most have none, and to take an object apart costs more than all else here.
+  if (!checkpoint.deltas) return { checkpoint, seq, epoch };
+  const { deltas, ...own } = checkpoint;
+  return { checkpoint: own, seq, epoch, deltas: mapped(deltas, toRuns) };
+}
+
+export function deltasOf({ deltas }: Row): Pick<NewCheckpoint, "deltas"> {
+  return deltas ? { deltas: mapped(deltas, fromRuns) } : {};
+}
+
+/** From entries, not by assignment: a channel may be called `__proto__`. */
+function mapped<T, R>(byName: Readonly<Record<string, T>>, change: (value: T) => R): Readonly<Record<string, R>> {
+  return Object.fromEntries(Object.entries(byName).map(([name, value]) => [name, change(value)]));
+}
+
+function pieceAt(thread: Thread, threadId: string, channel: string, seq: number): Uint8Array {
+  const from = thread.rows.get(seq)?.checkpoint.changes;
+  if (from && Object.hasOwn(from, channel)) return from[channel]!.slice();
+  throw new AgentmaticError(
+    "DataLoss",
+    `thread ${threadId}: a piece of channel ${channel}, of commit ${seq}, is missing`,
+  );
+}
+
+export function put(thread: Thread, write: TaskWrites): void {
+  const key = writesKey(write);
+  thread.writes ??= new Map();
+  const tasks = thread.writes.get(key) ?? new Map<string, TaskWrites>();
+  thread.writes.set(key, tasks);
+  tasks.set(JSON.stringify([write.taskId, write.kind]), { ...write, data: write.data.slice() });
+}
+
+function writesKey({ ns, checkpointId }: { ns: string; checkpointId: string }): string {
+  return `${ns.length} ${ns}${checkpointId}`;
+}
+
+/** The reader's own. */
+export function sortedWrites(thread: Thread, checkpoint: Pick<NewCheckpoint, "ns" | "checkpointId">): TaskWrites[] {
+  const writes = [...(thread.writes?.get(writesKey(checkpoint))?.values() ?? [])].sort(compareWrites);
+  return writes.map((write) => ({ ...write, data: write.data.slice() }));
+}
+
+export function historyOf(thread: Thread): HistoryRow[] {
+  const rows = thread.rows.all().sort((a, b) => a.seq - b.seq);
+  return rows.map((row) => {
+    const { seq, checkpoint, hollow = false } = row;
+    return { ...checkpoint, ...deltasOf(row), seq, hollow, atMs: checkpoint.atMs ?? 0 };
+  });
+}
+
+export function holds(thread: Thread, fence: Fence): boolean {
+  return thread.epoch === fence.epoch && thread.nonce === fence.nonce && thread.nonce !== "";
+}
