@@ -1,12 +1,13 @@
 /** The few requests that the saver makes, with their limits: bytes in, bytes out, and what a condition came to. */
-import type { S3Client } from "@aws-sdk/client-s3";
+import type { ListObjectsV2CommandInput, ListObjectsV2CommandOutput, S3Client } from "@aws-sdk/client-s3";
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
-import { failure, isLost, isMissing, isRefused, isUnchanged } from "./failure.ts";
+import { failure, foreign, isLost, isMissing, isRefused, isUnchanged } from "./failure.ts";
 import { Gate } from "./gate.ts";
 
 type Sdk = typeof import("@aws-sdk/client-s3");
-type Request = (client: S3Client, sdk: Sdk, abortSignal: AbortSignal) => Promise<unknown>;
+/** `expect`: says how many bytes are coming, for which there is more time then. */
+type Request<T> = (client: S3Client, sdk: Sdk, abortSignal: AbortSignal, expect: (bytes: number) => void) => Promise<T>;
 
 export interface ClientOptions {
   readonly bucket: string;
@@ -41,6 +42,8 @@ export interface Listed {
 }
 
 export const listMax = 1000;
+/** Requests for one list: a page may be short, or even empty, where many keys were deleted. */
+const pagesMax = 1000;
 const deleteMax = 1000;
 const queueMax = 10_000;
 const triesMax = 4;
@@ -53,6 +56,10 @@ export class Client {
   readonly #gate: Gate;
   #connecting: Promise<{ readonly client: S3Client; readonly sdk: Sdk }> | undefined;
   #closed = false;
+  /** Ends the requests that are under way. */
+  readonly #aborts: Set<(reason: AgentmaticError) => void> = new Set();
+  /** The last request to end had no answer in time. */
+  #isSilent = false;
   /** Some endpoints compare ETags as they give them, others without their quotes; `setup` finds out which. */
   bareEtags = false;
 
@@ -65,10 +72,13 @@ export class Client {
   async get(key: string, knownEtag?: string): Promise<Got | "same" | undefined> {
     const IfNoneMatch = knownEtag === undefined ? {} : { IfNoneMatch: etagOf(knownEtag, this.bareEtags) };
     try {
-      return await this.#again("GET", 0, async (client, sdk, abortSignal) => {
+      return await this.#again("GET", 0, async (client, sdk, abortSignal, expect) => {
         const command = new sdk.GetObjectCommand({ Bucket: this.#options.bucket, Key: key, ...IfNoneMatch });
-        const { Body, ETag = "" } = await client.send(command, { abortSignal });
-        return { body: (await Body?.transformToByteArray()) ?? new Uint8Array(0), etag: ETag };
+        const { Body, ETag, ContentLength = 0 } = await client.send(command, { abortSignal });
+        expect(ContentLength);
+        const body = (await Body?.transformToByteArray()) ?? new Uint8Array(0);
+        if (!ETag) throw foreign("GET");
+        return { body, etag: ETag };
       });
     } catch (thrown) {
       if (isUnchanged(thrown)) return "same";
@@ -94,24 +104,54 @@ export class Client {
       );
       return { kind: "written", etag };
     } catch (thrown) {
-      if (isRefused(thrown, true)) return { kind: "refused" };
+      if (isRefused(thrown)) return { kind: "refused" };
       if (isLost(thrown)) return { kind: "unknown", error: failure(thrown, "PUT") };
       throw failure(thrown, "PUT");
     }
   }
 
-  /** At most `limit` keys (1 to 1,000) in the order of their bytes, after `after`. */
+  /**
+   * As `putIf`, but issued again where the answer is lost. The ETag; undefined where it was refused, which may be because
+   * an earlier try was written: only a read can tell.
+   */
+  async insist(
+    key: string,
+    body: Uint8Array,
+    condition: Condition,
+    bareEtags = this.bareEtags,
+  ): Promise<string | undefined> {
+    try {
+      return await this.#again("PUT", body.length, (client, sdk, signal) =>
+        this.#put(client, sdk, signal, key, body, conditionOf(condition, bareEtags)),
+      );
+    } catch (thrown) {
+      if (isRefused(thrown)) return undefined;
+      throw failure(thrown, "PUT");
+    }
+  }
+
+  /** `limit` keys (1 to 1,000) in the order of their bytes, after `after`; fewer only where there are no more. */
   async list(prefix: string, limit: number, after?: string): Promise<readonly Listed[]> {
+    const listed: Listed[] = [];
+    let from: { StartAfter?: string; ContinuationToken?: string } = after === undefined ? {} : { StartAfter: after };
+    for (let page = 0; page < pagesMax; page++) {
+      const asked = { Bucket: this.#options.bucket, Prefix: prefix, MaxKeys: limit - listed.length, ...from };
+      const { Contents = [], IsTruncated, NextContinuationToken } = await this.#page(asked);
+      for (const { Key = "", LastModified } of Contents)
+        listed.push({ key: Key, modifiedMs: LastModified?.getTime() ?? 0 });
+      if (!IsTruncated || listed.length >= limit) return listed;
+      if (NextContinuationToken) from = { ContinuationToken: NextContinuationToken };
+      else if (listed.length > 0) from = { StartAfter: listed.at(-1)!.key };
+    }
+    throw new AgentmaticError("Unavailable", `S3: a LIST has not come to its end in ${pagesMax} pages`);
+  }
+
+  async #page(asked: ListObjectsV2CommandInput): Promise<ListObjectsV2CommandOutput> {
     try {
       return await this.#again("LIST", 0, async (client, sdk, abortSignal) => {
-        const command = new sdk.ListObjectsV2Command({
-          Bucket: this.#options.bucket,
-          Prefix: prefix,
-          MaxKeys: limit,
-          ...(after === undefined ? {} : { StartAfter: after }),
-        });
-        const { Contents = [] } = await client.send(command, { abortSignal });
-        return Contents.map(({ Key = "", LastModified }) => ({ key: Key, modifiedMs: LastModified?.getTime() ?? 0 }));
+        const page = await client.send(new sdk.ListObjectsV2Command(asked), { abortSignal });
+        if (page.IsTruncated === undefined) throw foreign("LIST");
+        return page;
       });
     } catch (thrown) {
       throw failure(thrown, "LIST");
@@ -129,6 +169,7 @@ export class Client {
 
   async close(): Promise<void> {
     this.#closed = true;
+    for (const abort of this.#aborts) abort(closed());
     if (this.#options.client) return;
     (await this.#connecting?.catch(() => undefined))?.client.destroy();
   }
@@ -149,7 +190,9 @@ export class Client {
       ContentType,
       ...condition,
     });
-    return (await client.send(command, { abortSignal })).ETag ?? "";
+    const { ETag } = await client.send(command, { abortSignal });
+    if (!ETag) throw foreign("PUT");
+    return ETag;
   }
 
   async #delete(keys: readonly string[]): Promise<void> {
@@ -165,11 +208,13 @@ export class Client {
       const command = new sdk.DeleteObjectsCommand({ Bucket: bucket, Delete });
       const { Errors = [] } = await client.send(command, { abortSignal });
       const [first] = Errors.filter(({ Code }) => Code !== "NoSuchKey");
-      if (first) throw new AgentmaticError("Internal", `S3: an object could not be deleted (${first.Code})`);
+      if (!first) return;
+      const code = first.Code === "AccessDenied" ? "PermissionDenied" : "Unavailable";
+      throw new AgentmaticError(code, `S3: an object could not be deleted (${first.Code})`);
     });
   }
 
-  async #again<T>(what: string, bytes: number, request: Typed<T>): Promise<T> {
+  async #again<T>(what: string, bytes: number, request: Request<T>): Promise<T> {
     const { timers, random } = this.#options.ports;
     for (let tries = 1; ; tries++) {
       try {
@@ -181,22 +226,49 @@ export class Client {
     }
   }
 
-  async #once<T>(what: string, bytes: number, request: Typed<T>): Promise<T> {
-    if (this.#closed) throw new AgentmaticError("FailedPrecondition", "the S3 saver is closed");
+  async #once<T>(what: string, bytes: number, request: Request<T>): Promise<T> {
+    if (this.#closed) throw closed();
+    const { timeoutMs, ports } = this.#options;
     const { client, sdk } = await this.#connect();
-    return this.#gate.pass(async () => {
-      const { timeoutMs, ports } = this.#options;
-      const over = new AbortController();
-      const limitMs = timeoutMs + bytes / bytesPerMs;
-      const late = new AgentmaticError("Unavailable", `S3: no answer to a ${what} within ${Math.round(limitMs)} ms`);
-      const cancel = ports.timers.after(limitMs, () => over.abort(late));
-      try {
-        return await request(client, sdk, over.signal);
-      } catch (thrown) {
-        throw over.signal.aborted ? late : thrown;
-      } finally {
-        cancel();
-      }
+    const sinceMs = ports.clock.monotonicMs();
+    return this.#gate.pass(() => {
+      if (this.#closed) throw closed();
+      // To wait behind requests that get no answer is as good as to get none: else each would take its time in turn.
+      if (this.#isSilent && ports.clock.monotonicMs() - sinceMs >= timeoutMs) throw late(what, timeoutMs);
+      return this.#limited(what, bytes, (signal, expect) => request(client, sdk, signal, expect));
+    });
+  }
+
+  /** Ends in time also where the signal is not heeded, as while the SDK waits for credentials. */
+  #limited<T>(
+    what: string,
+    bytes: number,
+    request: (signal: AbortSignal, expect: (bytes: number) => void) => Promise<T>,
+  ): Promise<T> {
+    const { timeoutMs, ports } = this.#options;
+    const over = new AbortController();
+    const { promise, resolve, reject } = Promise.withResolvers<T>();
+    const abort = (reason: AgentmaticError) => {
+      reject(reason);
+      over.abort(reason);
+    };
+    let cancel = () => {};
+    const expect = (count: number) => {
+      if (over.signal.aborted) return;
+      const limitMs = timeoutMs + count / bytesPerMs;
+      cancel();
+      cancel = ports.timers.after(limitMs, () => {
+        this.#isSilent = true;
+        abort(late(what, limitMs));
+      });
+    };
+    expect(bytes);
+    this.#aborts.add(abort);
+    request(over.signal, expect).then(resolve, reject);
+    return promise.finally(() => {
+      if (!over.signal.aborted) this.#isSilent = false;
+      cancel();
+      this.#aborts.delete(abort);
     });
   }
 
@@ -207,7 +279,7 @@ export class Client {
 
   async #load(): Promise<{ readonly client: S3Client; readonly sdk: Sdk }> {
     const sdk = await loadSdk();
-    const { client, endpoint, bucketRegion, forcePathStyle, connections } = this.#options;
+    const { client, endpoint, bucketRegion, forcePathStyle, connections, timeoutMs } = this.#options;
     if (client) return { client, sdk };
     const settings = {
       // The endpoints that are not AWS know no other; without one AWS' own chain says the region.
@@ -222,7 +294,12 @@ export class Client {
       maxAttempts: 1,
       requestChecksumCalculation: "WHEN_REQUIRED",
       responseChecksumValidation: "WHEN_REQUIRED",
-      requestHandler: { httpAgent: { maxSockets: connections }, httpsAgent: { maxSockets: connections } },
+      requestHandler: {
+        httpAgent: { maxSockets: connections },
+        httpsAgent: { maxSockets: connections },
+        // For the SDK's own requests for credentials: all of ours would wait for ever for one that is never answered.
+        socketTimeout: 2 * timeoutMs,
+      },
     } as const;
     return { client: new sdk.S3Client(settings), sdk };
   }
@@ -236,7 +313,13 @@ function etagOf(etag: string, bare: boolean): string {
   return bare ? etag.replaceAll('"', "") : etag;
 }
 
-type Typed<T> = (...args: Parameters<Request>) => Promise<T>;
+function closed(): AgentmaticError {
+  return new AgentmaticError("FailedPrecondition", "the S3 saver is closed");
+}
+
+function late(what: string, limitMs: number): AgentmaticError {
+  return new AgentmaticError("Unavailable", `S3: no answer to a ${what} within ${Math.round(limitMs)} ms`);
+}
 
 async function loadSdk(): Promise<Sdk> {
   try {

@@ -11,17 +11,20 @@ const byStatus: Readonly<Record<number, readonly [ErrorCode, string]>> = {
 };
 
 const lostStatuses: ReadonlySet<number> = new Set([408, 409, 425, 429]);
+/** With other statuses, and over by the next try: the SDK fetches new credentials, and sets its clock by the server's. */
+const passing =
+  /^(RequestTimeout|IncompleteBody|ExpiredToken|TokenRefreshRequired|RequestTimeTooSkewed|TemporaryRedirect)$/;
 const ourMistakes = /^(CredentialsProviderError|CredentialsError|TokenProviderError)$/;
 
 /** The condition of a write did not hold. AWS answers 404 to `If-Match` on a key that is not there. */
-export function isRefused(thrown: unknown, conditional: boolean): boolean {
-  const { status, name } = facts(thrown);
-  return status === 412 || (conditional && status === 404 && name !== "NoSuchBucket");
+export function isRefused(thrown: unknown): boolean {
+  return facts(thrown).status === 412 || isMissing(thrown);
 }
 
+/** Only where S3 says so: a 404 of a proxy that has lost its way would make a thread look new. */
 export function isMissing(thrown: unknown): boolean {
   const { status, name } = facts(thrown);
-  return status === 404 && name !== "NoSuchBucket";
+  return status === 404 && name === "NoSuchKey";
 }
 
 export function isUnchanged(thrown: unknown): boolean {
@@ -34,9 +37,11 @@ export function isUnchanged(thrown: unknown): boolean {
  */
 export function isLost(thrown: unknown): boolean {
   if (thrown instanceof AgentmaticError) return thrown.code === "Unavailable";
+  if (lacksParser(thrown)) return false;
   const { status, name } = facts(thrown);
   if (status === undefined) return !ourMistakes.test(name);
-  return lostStatuses.has(status) || (status >= 500 && status !== 501);
+  if (status === 404) return !name.startsWith("NoSuch");
+  return lostStatuses.has(status) || passing.test(name) || (status >= 500 && status !== 501);
 }
 
 /** The error that a caller of the saver sees. An S3 message may repeat keys and hosts: it stays in `cause`. */
@@ -46,14 +51,37 @@ export function failure(thrown: unknown, what: string): AgentmaticError {
   const details: Record<string, number> = status === undefined ? {} : { status };
   if (ourMistakes.test(name)) {
     const text = "S3: no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give a client";
-    return new AgentmaticError("Unauthenticated", text, { cause: thrown });
+    return new AgentmaticError("Unauthenticated", text, { cause: bare(thrown) });
+  }
+  if (lacksParser(thrown)) {
+    const text =
+      "S3: the SDK needs DOMParser and Node as globals here: take them from @xmldom/xmldom (docs/guide/edge.md)";
+    return new AgentmaticError("FailedPrecondition", text, { cause: bare(thrown) });
   }
   if (isLost(thrown)) {
     const text = `S3 cannot be reached now (${what}: ${name}${status === undefined ? "" : `, ${status}`})`;
-    return new AgentmaticError("Unavailable", text, { cause: thrown, details });
+    return new AgentmaticError("Unavailable", text, { cause: bare(thrown), details });
   }
   const [code, meaning] = byStatus[status ?? 0] ?? ["Internal", "the request failed"];
-  return new AgentmaticError(code, `S3: ${meaning} (${what}: ${name}, ${status})`, { cause: thrown, details });
+  return new AgentmaticError(code, `S3: ${meaning} (${what}: ${name}, ${status})`, { cause: bare(thrown), details });
+}
+
+/** Bundled for an edge runtime the SDK reads XML as in a web page: neither lists nor errors can be read without that. */
+function lacksParser(thrown: unknown): boolean {
+  return thrown instanceof ReferenceError && /\b(DOMParser|Node)\b/.test(thrown.message);
+}
+
+/** The SDK's own error carries all fields of the answer, some of which repeat the request with its session token. */
+function bare(thrown: unknown): Error {
+  const { message, code, $metadata }: { message?: string; code?: string; $metadata?: { requestId?: string } } =
+    Object(thrown);
+  const requestId = $metadata?.requestId;
+  return Object.assign(new Error(message), { name: facts(thrown).name }, code && { code }, requestId && { requestId });
+}
+
+/** For a 200 that lacks what S3 always says: something else has answered. */
+export function foreign(what: string): AgentmaticError {
+  return new AgentmaticError("Unavailable", `S3 cannot be reached now (${what}: the answer is not one of S3)`);
 }
 
 function facts(thrown: unknown): { readonly status: number | undefined; readonly name: string } {

@@ -72,6 +72,11 @@ export class Keys {
     return `${this.thread(threadId)}${String(epoch).padStart(epochDigits, "0")}-${token}`;
   }
 
+  /** Notes of what removals have yet to take away. */
+  remains(threadId: string): string {
+    return `${this.#prefix}remains/${encodeId(threadId)}/`;
+  }
+
   get members(): string {
     return `${this.#prefix}members/`;
   }

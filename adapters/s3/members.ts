@@ -71,9 +71,9 @@ export class Members {
       stamps.add(stamp);
       const member: Stored = { id: memberId, beat: (found?.member.beat ?? 0) + 1, stamp };
       const condition = found ? { match: found.etag } : "absent";
-      const put = await client.putIf(key, encoder.encode(JSON.stringify(member)), condition);
-      if (put.kind === "written") {
-        this.#remember(memberId, { member, etag: put.etag });
+      const etag = await client.insist(key, encoder.encode(JSON.stringify(member)), condition);
+      if (etag !== undefined) {
+        this.#remember(memberId, { member, etag });
         if (!found) await this.#trim();
         return member.beat;
       }

@@ -75,14 +75,13 @@ export class Records {
     return found?.token === token && !found.gone ? copied(found.spec) : undefined;
   }
 
-  /** The object's ETag; undefined where something else was there, or where nobody can say: read it. */
+  /** The object's ETag; undefined where something else was there, which may be an earlier try: read it. */
   async write(object: RunObject, over: Pick<FoundRun, "etag"> | undefined): Promise<string | undefined> {
     const { spec, ...rest } = object;
     const body = pack("run", { ...rest, spec: specJson(spec) }, [spec.input]);
-    const put = await this.#client.putIf(this.#keys.run(spec.runId), body, over ? { match: over.etag } : "absent");
-    if (put.kind !== "written") return undefined;
-    this.#keep({ ...object, spec: copied(spec), etag: put.etag });
-    return put.etag;
+    const etag = await this.#client.insist(this.#keys.run(spec.runId), body, over ? { match: over.etag } : "absent");
+    if (etag !== undefined) this.#keep({ ...object, spec: copied(spec), etag });
+    return etag;
   }
 
   /** Writes how runs ended beside what they were. Those that are gone, or another's by now, are left alone. */

@@ -23,13 +23,12 @@ import { idleSince } from "./listing.ts";
 import { grown, type NewObject, pagesOf } from "./log.ts";
 import { packCommit, placed, unpackCommit } from "./payload.ts";
 import { steady } from "./reader.ts";
+import { clearRemains, noteRemains, type Remains } from "./remains.ts";
 import { againMax, find } from "./runs.ts";
 import type { Store } from "./store.ts";
 import { type DeletedRun, emptyHead, type Thread } from "./thread.ts";
 
 const noBytes = new Uint8Array(0);
-/** Run objects marked as deleted at the same time. */
-const buriedAtOnce = 16;
 
 export function prune(store: Store, request: PruneRequest): Promise<number> {
   const { threadId } = request;
@@ -40,6 +39,7 @@ export function prune(store: Store, request: PruneRequest): Promise<number> {
     const rows = await rowsOf(store, thread);
     const plan = planPrune(rows, thread.head.checkpointId, request);
     if (changesAnything(plan, rows)) await rebuild(store, thread, plan);
+    await clearRemains(store, threadId);
     return plan.checkpoints;
   });
 }
@@ -48,15 +48,16 @@ export function prune(store: Store, request: PruneRequest): Promise<number> {
 export function deleteRun(store: Store, runId: string): Promise<void> {
   return again(runId, async () => {
     const there = await store.records.read(runId);
-    if (!there || there.gone || !(await find(store, runId))) return;
+    if (!there) return;
     const { token, spec } = there;
-    const thread = await store.heads.read(spec.threadId);
-    if (!thread || thread.life !== there.life || isDeleted(thread, token)) return;
-    checkIdle(spec.threadId, thread.activeRun);
-    if (thread.deletedRun) await store.records.bury(thread.deletedRun);
-    const plan = planRunRemoval(await rowsOf(store, thread), thread.head.checkpointId, runId);
-    await rebuild(store, thread, plan, { runId, token });
-    await store.records.bury({ runId, token });
+    const thread = !there.gone && (await find(store, runId)) && (await store.heads.read(spec.threadId));
+    if (thread && thread.life === there.life && !isDeleted(thread, token)) {
+      checkIdle(spec.threadId, thread.activeRun);
+      if (thread.deletedRun) await store.records.bury(thread.deletedRun);
+      const plan = planRunRemoval(await rowsOf(store, thread), thread.head.checkpointId, runId);
+      await rebuild(store, thread, plan, { runId, token });
+    }
+    await clearRemains(store, spec.threadId);
   });
 }
 
@@ -70,9 +71,9 @@ export function deleteThread(
     const thread = await store.heads.read(threadId);
     if (!thread || unless(thread)) return false;
     checkIdle(threadId, thread.activeRun);
-    const ended: { readonly runId: string; readonly token: string }[] = [];
+    const runs: Remains["runs"][number][] = thread.deletedRun ? [thread.deletedRun] : [];
     for await (const part of store.reader.parts(thread)) {
-      for (const entry of part) if (entry.kind === "end") ended.push(entry.run);
+      for (const entry of part) if (entry.kind === "end") runs.push({ runId: entry.run.runId, token: entry.run.token });
     }
     const epoch = thread.epoch + 1;
     const emptied: Pick<Thread, "head" | "rootSeq" | "nonce" | "tail" | "tree" | "loose"> = {
@@ -84,11 +85,9 @@ export function deleteThread(
       loose: false,
     };
     const tombstone: Thread = { ...thread, ...emptied, epoch, life: thread.life + 1, deleted: true };
+    await noteRemains(store, thread, { runs, keys: [] });
     await store.heads.change(threadId, replacing(thread, tombstone));
-    for (let from = 0; from < ended.length; from += buriedAtOnce) {
-      const part = ended.slice(from, from + buriedAtOnce);
-      await Promise.all(part.map((run) => store.records.bury(run)));
-    }
+    await clearRemains(store, threadId);
     await dropData(store, threadId, ({ key }) => epochOf(key) < epoch);
     return true;
   });
@@ -137,7 +136,7 @@ function changesAnything({ removed, hollow }: Pruning, rows: readonly HistoryRow
   return removed.length > 0 || rows.some((row) => !row.hollow && hollow.has(row.seq));
 }
 
-/** Pages that nothing of it touches stay as they are. */
+/** Pages that nothing of it touches stay as they are; the others are left to `clearRemains`. */
 async function rebuild(
   store: Store,
   thread: Thread,
@@ -170,9 +169,9 @@ async function rebuild(
   const left = run ? withDeleted(thread, run, thread.deletedRun) : thread;
   const next: Thread = { ...left, tree, tail: await removal.kept(thread.tail) };
   await Promise.all(objects.map(({ key, body }) => store.client.put(key, body)));
-  await store.heads.change(thread.threadId, replacing(thread, next));
   const after = await store.reader.named(next);
-  await store.client.delete([...before].filter((key) => !after.has(key)));
+  await noteRemains(store, thread, { runs: run ? [run] : [], keys: [...before].filter((key) => !after.has(key)) });
+  await store.heads.change(thread.threadId, replacing(thread, next));
 }
 
 class Removal {

@@ -2,6 +2,7 @@
 import { epochOf } from "./keys.ts";
 import { allThreads } from "./listing.ts";
 import { steady } from "./reader.ts";
+import { clearRemains } from "./remains.ts";
 import { dropData } from "./removal.ts";
 import type { Store } from "./store.ts";
 
@@ -28,6 +29,7 @@ export async function repair(store: Store, { after, limit }: RepairRequest): Pro
   const start = after === undefined ? undefined : store.keys.head(after);
   for await (const { threadId } of allThreads(store, start)) {
     marked += await mark(store, threadId);
+    await clearRemains(store, threadId);
     dropped += await collect(store, threadId);
     seen += 1;
     if (seen === limit) return { after: threadId, marked, dropped };

@@ -1,5 +1,6 @@
 // Answers that are lost, requests that never arrive, a server that is killed: what was acknowledged is there, once, and
 // nothing is half there (P7, P22).
+import { inspect } from "node:util";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { S3Saver } from "../../adapters/s3/mod.ts";
 import type { RunRecord } from "../../src/run/record.ts";
@@ -105,6 +106,63 @@ test.each<Fault>(["lose", "cut", "refuse"])(
     }
   },
 );
+
+const s3Error = (status: number, code: string, more = "") => ({
+  status,
+  body: `<Error><Code>${code}</Code>${more}</Error>`,
+});
+const emptyOk = { status: 200, body: "" };
+
+test.each([s3Error(400, "RequestTimeout"), s3Error(400, "ExpiredToken"), s3Error(307, "TemporaryRedirect"), emptyOk])(
+  "a commit that is once answered $status $body in the server's place is stored all the same",
+  async (answer) => {
+    await using stage = await behindProxy();
+    const holding = await held(stage.saver);
+    spoil(stage.proxy, answer, isHeadWrite);
+    await committed(stage.saver, holding);
+    expect((await stage.direct.head(holding.threadId))?.seq).toBe(1);
+  },
+);
+
+test.each([{ status: 404, body: "404 page not found" }, emptyOk])(
+  "a proxy's own $status makes neither a thread nor the runs seem absent",
+  async (answer) => {
+    await using stage = await behindProxy();
+    const { proxy, saver, direct } = stage;
+    const holding = await held(direct);
+    await committed(direct, holding);
+    spoil(proxy, answer, () => true);
+    expect((await saver.head(holding.threadId))?.seq).toBe(1);
+    spoil(proxy, answer, () => true);
+    expect(await saver.listRuns({ statuses: ["running"], limit: 10 })).toHaveLength(1);
+  },
+);
+
+test("what an answer repeats of the request is in no part of the error", async () => {
+  await using stage = await behindProxy();
+  const repeated = "<CanonicalRequest>x-amz-security-token:the-secret</CanonicalRequest>";
+  spoil(stage.proxy, s3Error(403, "SignatureDoesNotMatch", repeated), () => true);
+  const error = await stage.saver.head("thread").catch((thrown: unknown) => thrown);
+  expect(error).toMatchObject({ code: "PermissionDenied", cause: { name: "SignatureDoesNotMatch" } });
+  expect(inspect(error, { depth: 10, showHidden: true })).not.toContain("the-secret");
+});
+
+test("setup() takes no endpoint for one without conditions because an answer was lost", async () => {
+  await using stage = await behindProxy();
+  for (let at = 0; at < 4; at++) {
+    let seen = 0;
+    stage.proxy.fault = ({ conditional }) => (conditional && seen++ === at ? "lose" : undefined);
+    await stage.saver.setup();
+  }
+});
+
+test("an admission that the server keeps refusing says so, after a few requests", async () => {
+  await using stage = await behindProxy();
+  const isRunWrite = ({ method, key }: Seen) => method === "PUT" && key.includes("/runs/");
+  spoil(stage.proxy, s3Error(503, "SlowDown"), isRunWrite, 100);
+  await expect(held(stage.saver)).rejects.toThrow("SlowDown");
+  expect(stage.proxy.seen.filter(isRunWrite)).toHaveLength(4);
+});
 
 test("P22: a late write of an owner that was fenced out, and whose answer is lost, is FencedOut", async () => {
   await using stage = await behindProxy();

@@ -1,5 +1,6 @@
 /** The same graph over S3: the platform's secrets stand in `env`, and the client is made of them. */
 import { S3Client } from "@aws-sdk/client-s3";
+import { DOMParser, Node } from "@xmldom/xmldom";
 import { edgeWorker } from "../../adapters/edge/mod.ts";
 import { S3Saver } from "../../adapters/s3/mod.ts";
 import { trip } from "./app.ts";
@@ -9,10 +10,12 @@ interface Env {
   readonly BUCKET: string;
   readonly KEY: string;
   readonly SECRET: string;
+  readonly WITHOUT_PARSER?: string;
 }
 
 // biome-ignore lint/style/noDefaultExport: edge runtimes take the handler from there
 export default edgeWorker((env: Env) => {
+  if (!env.WITHOUT_PARSER) Object.assign(globalThis, { DOMParser, Node });
   const client = new S3Client({
     endpoint: env.ENDPOINT,
     region: "auto",

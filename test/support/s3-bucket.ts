@@ -18,6 +18,13 @@ interface Stored {
 
 export class S3Bucket {
   readonly #objects: Map<string, Stored> = new Map();
+  /** Keys in one answer to a LIST, which a server may make fewer than were asked for. */
+  pageMax = 1_000;
+
+  /** Of all objects, as text. */
+  get bodies(): string[] {
+    return [...this.#objects.values()].map(({ body }) => new TextDecoder().decode(body));
+  }
 
   /** `before`: awaited before each request is carried out. */
   client(before: () => Promise<void> = async () => {}): S3Client {
@@ -57,11 +64,18 @@ export class S3Bucket {
   }
 
   /** Keys are ASCII, which sorts as UTF-8 does. */
-  #list({ Prefix = "", StartAfter = "", MaxKeys = 1_000 }: ListObjectsV2Command["input"]): unknown {
-    const keys = [...this.#objects.keys()].filter((key) => key.startsWith(Prefix) && key > StartAfter).sort();
+  #list({
+    Prefix = "",
+    StartAfter = "",
+    ContinuationToken = StartAfter,
+    MaxKeys = 1_000,
+  }: ListObjectsV2Command["input"]): unknown {
+    const keys = [...this.#objects.keys()].filter((key) => key.startsWith(Prefix) && key > ContinuationToken).sort();
+    const page = keys.slice(0, Math.min(MaxKeys, this.pageMax));
     return {
-      Contents: keys.slice(0, MaxKeys).map((Key) => ({ Key, LastModified: this.#objects.get(Key)!.modified })),
-      IsTruncated: keys.length > MaxKeys,
+      Contents: page.map((Key) => ({ Key, LastModified: this.#objects.get(Key)!.modified })),
+      IsTruncated: keys.length > page.length,
+      NextContinuationToken: page.at(-1),
     };
   }
 

@@ -2,8 +2,8 @@
 import { createServer, type IncomingMessage, request, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 
-/** `lose`: carried out, and the connection cut instead of an answer. `cut`: never carried out. `refuse`: 503. `hang`: no answer. */
-export type Fault = "lose" | "cut" | "refuse" | "hang";
+/** `lose`: carried out, and the connection cut instead of an answer. `cut`: never carried out. `refuse`: 503. `hang`: no answer. Or the answer to give in the server's place. */
+export type Fault = "lose" | "cut" | "refuse" | "hang" | { readonly status: number; readonly body: string };
 
 export interface Seen {
   readonly method: string;
@@ -54,6 +54,7 @@ export class S3Proxy implements AsyncDisposable {
     const fault = this.fault(seen);
     if (fault === "cut") from.socket.destroy();
     else if (fault === "refuse") to.writeHead(503, { "content-length": 0 }).end();
+    else if (typeof fault === "object") to.writeHead(fault.status).end(fault.body);
     else if (fault !== "hang") this.#forward(from, Buffer.concat(chunks), to, fault === "lose");
   }
 
