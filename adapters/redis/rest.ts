@@ -16,7 +16,7 @@ export interface RestOptions {
 /** Requests at the same time; calls that come meanwhile go together in the next. */
 const requestsMax = 8;
 const requestCallsMax = 128;
-/** A request ends with the call that passes this: services have limits from 1 MB on. */
+/** A call that is more than this goes by itself: services have limits from 1 MB on. */
 const requestCharsMax = 512 * 1024;
 
 interface Waiting {
@@ -33,6 +33,7 @@ export class RestTransport implements Transport {
   #scheduled = false;
   #redis: Promise<Redis> | undefined;
   #closed = false;
+  readonly #inFlight: Set<AbortController> = new Set();
   /** Of the request that was begun last. */
   #cancelTimeout: () => void = () => {};
 
@@ -59,6 +60,7 @@ export class RestTransport implements Transport {
 
   async close(): Promise<void> {
     this.#closed = true;
+    for (const controller of this.#inFlight) controller.abort(closed());
   }
 
   #pump(): void {
@@ -76,8 +78,8 @@ export class RestTransport implements Transport {
     let chars = 0;
     let count = 0;
     for (const { call } of this.#waiting) {
-      if (count >= requestCallsMax || chars > requestCharsMax) break;
       chars += call.args.reduce((sum, arg) => sum + arg.length, call.source?.length ?? 0);
+      if (count >= requestCallsMax || (count > 0 && chars > requestCharsMax)) break;
       count += 1;
     }
     return this.#waiting.splice(0, count);
@@ -111,7 +113,7 @@ export class RestTransport implements Transport {
   }
 
   #open(): Promise<Redis> {
-    if (this.#closed) return Promise.reject(new AgentmaticError("FailedPrecondition", "the Redis saver is closed"));
+    if (this.#closed) return Promise.reject(closed());
     this.#redis ??= this.#make();
     return this.#redis;
   }
@@ -123,7 +125,13 @@ export class RestTransport implements Transport {
     const signal = () => {
       const controller = new AbortController();
       const late = () => controller.abort(Object.assign(new Error("no answer in time"), { code: "TIMEOUT" }));
-      this.#cancelTimeout = ports.timers.after(timeoutMs, late);
+      const cancel = ports.timers.after(timeoutMs, late);
+      this.#inFlight.add(controller);
+      if (this.#closed) controller.abort(closed());
+      this.#cancelTimeout = () => {
+        cancel();
+        this.#inFlight.delete(controller);
+      };
       return controller.signal;
     };
     try {
@@ -137,14 +145,22 @@ export class RestTransport implements Transport {
   }
 }
 
+function closed(): AgentmaticError {
+  return new AgentmaticError("FailedPrecondition", "the Redis saver is closed");
+}
+
 /**
  * The service's own no to the whole request, which it has then not begun. All else, such as a 5xx of a proxy, says nothing
  * of what was done.
  */
 function refusalOf(thrown: unknown): Refusal | undefined {
-  if (!(thrown instanceof Error) || thrown.name !== "UpstashError") return undefined;
+  if (!(thrown instanceof Error)) return undefined;
+  // A gateway's no is a text or a page, of which only the words that tell are kept.
+  const said = thrown.name === "UpstashJSONParseError" && /unauthori[sz]ed|too large/i.exec(thrown.message)?.[0];
+  if (said) return new Refusal(said);
+  if (thrown.name !== "UpstashError") return undefined;
   const text = thrown.message.replace(/,? command was:[\s\S]*$/, "");
-  return /^(WRONGPASS|NOAUTH|NOPERM)\b|unauthori[sz]ed|limit exceeded|too large/i.test(text)
+  return /^(WRONGPASS|NOAUTH|NOPERM)\b|unauthori[sz]ed|max request size|limit exceeded|too large/i.test(text)
     ? new Refusal(text)
     : undefined;
 }

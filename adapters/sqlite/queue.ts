@@ -12,6 +12,7 @@ import { sleep } from "../../src/ports.ts";
 import { blocked, delayMs, type Waits } from "./backoff.ts";
 import type { Connection, Session } from "./connection.ts";
 import { failure, isBusy } from "./failure.ts";
+import type { Files } from "./files.ts";
 import { checkStoredFormat } from "./identity.ts";
 
 /** Jobs that may wait; a further one is `ResourceExhausted`. */
@@ -42,6 +43,7 @@ export interface QueueOptions {
   readonly path: string;
   readonly waits: Waits;
   readonly busyTimeoutMs: number;
+  readonly files: Files;
   /** Test hook, called inside every transaction, before its COMMIT. */
   readonly inTransaction?: () => void;
 }
@@ -141,6 +143,7 @@ export class WriteQueue {
   }
 
   #begin(): void {
+    this.#options.files.check();
     this.#connection.begin("IMMEDIATE");
     checkStoredFormat(this.#connection, this.#options.path);
   }
@@ -197,8 +200,12 @@ function underSavepoint(connection: Connection, job: Job<unknown>): Outcome {
     connection.sql("RELEASE job").run();
     return { value };
   } catch (error) {
-    // Where SQLite has ended the whole transaction (disk full) this throws, and the whole batch fails.
-    connection.sql("ROLLBACK TO job").run();
+    try {
+      connection.sql("ROLLBACK TO job").run();
+    } catch {
+      // SQLite has ended the whole transaction (disk full): the whole batch fails, and with the error that says why.
+      throw error;
+    }
     connection.sql("RELEASE job").run();
     return { error };
   }

@@ -47,6 +47,7 @@ import * as checkpoints from "./checkpoints.ts";
 import { type Connection, openExisting, openOrCreate, type Session, type Synchronous } from "./connection.ts";
 import * as documents from "./documents.ts";
 import { failure } from "./failure.ts";
+import { Files } from "./files.ts";
 import * as history from "./history.ts";
 import { checkIdentity, checkIds, checkStoredFormat, makeOrMigrate, readIdentity } from "./identity.ts";
 import { fromEnvironment, parseUrl } from "./location.ts";
@@ -59,6 +60,7 @@ import { checkText, checkTime } from "./text.ts";
 import { findThread, headOf } from "./threads.ts";
 
 interface Open {
+  readonly files: Files;
   readonly connection: Connection;
   readonly queue: WriteQueue;
   readonly identity: StoreIdentity;
@@ -108,7 +110,9 @@ export class SqliteSaver implements Saver {
   }
 
   async identity(): Promise<StoreIdentity> {
-    return (await this.#ready()).identity;
+    const { identity, files } = await this.#ready();
+    files.check();
+    return identity;
   }
 
   async close(): Promise<void> {
@@ -118,6 +122,10 @@ export class SqliteSaver implements Saver {
     if (!open) return;
     await open.queue.idle();
     open.connection.close();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
   }
 
   // The run store.
@@ -322,13 +330,15 @@ export class SqliteSaver implements Saver {
     try {
       const identity = await this.#retry(() => readIdentity(connection, this.path));
       checkIdentity(this.path, identity, this.#options);
+      const files = new Files(this.path, this.#ports.clock);
       const queue = new WriteQueue(connection, {
+        files,
         path: this.path,
         waits: this.#ports,
         busyTimeoutMs: this.#busyTimeoutMs,
         inTransaction: this.#options.inTransaction,
       });
-      return { connection, queue, identity };
+      return { connection, queue, identity, files };
     } catch (error) {
       connection.close();
       throw error;

@@ -1,0 +1,43 @@
+/**
+ * SQLite goes on writing to a file that was deleted or replaced while it was open, and answers as if all was well
+ * (https://www.sqlite.org/howtocorrupt.html#unlink).
+ */
+import { realpathSync, statSync } from "node:fs";
+import { AgentmaticError } from "../../src/errors.ts";
+import type { Ports } from "../../src/ports.ts";
+
+/** Between two looks. All before the deletion is lost as well: what counts is that it does not go on. */
+const lookMs = 100;
+
+export class Files {
+  readonly #path: string;
+  readonly #clock: Ports["clock"];
+  readonly #known: readonly (readonly [path: string, id: string | undefined])[];
+  #lookedMs = Number.NEGATIVE_INFINITY;
+
+  /** Once a connection has read from the file, so that its log is there. */
+  constructor(path: string, clock: Ports["clock"]) {
+    this.#path = path;
+    this.#clock = clock;
+    // The working directory may change, and so may where a link leads.
+    const real = realpathSync(path);
+    this.#known = [real, `${real}-wal`].map((file) => [file, idOf(file)]);
+  }
+
+  /** Throws `FailedPrecondition` where the store or its log is not the file that was opened. */
+  check(): void {
+    const nowMs = this.#clock.monotonicMs();
+    if (nowMs - this.#lookedMs < lookMs) return;
+    for (const [file, id] of this.#known) {
+      if (id === undefined || idOf(file) === id) continue;
+      const text = `SQLite ${this.#path}: ${file} was deleted or replaced while it was open: start the process again`;
+      throw new AgentmaticError("FailedPrecondition", text);
+    }
+    this.#lookedMs = nowMs;
+  }
+}
+
+function idOf(path: string): string | undefined {
+  const found = statSync(path, { bigint: true, throwIfNoEntry: false });
+  return found && `${found.dev} ${found.ino}`;
+}
