@@ -43,6 +43,8 @@ export interface BatchOptions<E, A> {
   send(entries: readonly E[]): Promise<readonly (A | AgentmaticError | typeof again)[]>;
   /** True where the statement may have failed because of some of its entries only. */
   divisible(thrown: unknown): boolean;
+  /** Those of its lines that a divisible statement failed for, as far as can be found out: each halving may take as long again. */
+  blamed?(lines: readonly string[], thrown: unknown): Promise<ReadonlySet<string>>;
   /** The answer for an entry that failed; absent: its promise is rejected. */
   failed?(thrown: unknown): A;
 }
@@ -191,13 +193,25 @@ export class Batcher<E, A> {
       const answers = await this.#options.send(batch.map(({ entry }) => entry));
       return batch.filter((waiting, index) => this.#settle(waiting, answers[index]!));
     } catch (thrown) {
-      if (batch.length > 1 && this.#options.divisible(thrown)) {
-        const half = batch.length >> 1;
-        return [...(await this.#issue(batch.slice(0, half))), ...(await this.#issue(batch.slice(half)))];
-      }
+      if (batch.length > 1 && this.#options.divisible(thrown)) return await this.#divide(batch, thrown);
       for (const waiting of batch) this.#reject(waiting, thrown);
       return [];
     }
+  }
+
+  async #divide(batch: readonly Waiting<E, A>[], thrown: unknown): Promise<Waiting<E, A>[]> {
+    const lines = batch.map(({ entry }) => this.#options.line(entry));
+    const blamed = await this.#options.blamed?.(lines, thrown);
+    if (!blamed?.size) {
+      const half = batch.length >> 1;
+      return [...(await this.#issue(batch.slice(0, half))), ...(await this.#issue(batch.slice(half)))];
+    }
+    const others: Waiting<E, A>[] = [];
+    batch.forEach((waiting, index) => {
+      if (blamed.has(lines[index]!)) this.#reject(waiting, thrown);
+      else others.push(waiting);
+    });
+    return others.length === 0 ? [] : await this.#issue(others);
   }
 
   #settle(waiting: Waiting<E, A>, answer: A | AgentmaticError | typeof again): boolean {

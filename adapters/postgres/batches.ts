@@ -19,6 +19,7 @@ import {
   shapeOf,
 } from "./entries.ts";
 import type { CommitShape } from "./fenced.ts";
+import { textArray } from "./literals.ts";
 import { afterRecord, type Row, type Rows, toHead, toRecord } from "./rows.ts";
 import type { Store } from "./store.ts";
 
@@ -84,6 +85,7 @@ function commitBatcher(store: Store, lanes: Lanes, isPlanned: boolean): Batcher<
         return again;
       });
     },
+    blamed: (threadIds, thrown) => lockedOf(store, threadIds, thrown),
     failed: refusal,
   });
 }
@@ -123,6 +125,7 @@ function writesBatcher(store: Store, lanes: Lanes): Batcher<TaskWritesRequest, W
     ...limits(lanes),
     line: ({ fence }) => fence.threadId,
     bytes: ({ writes }) => bytesOf(writes),
+    blamed: (threadIds, thrown) => lockedOf(store, threadIds, thrown),
     joins: (earlier, later) => earlier.fence.epoch === later.fence.epoch && earlier.fence.nonce === later.fence.nonce,
     async send(entries) {
       const options = { urgent: true, batch: entries.length > 1 };
@@ -189,6 +192,26 @@ function toAdmitted(entry: AdmitEntry, row: Row | undefined): AdmitAnswer {
 export function toTaken(threadId: string, nonce: string, [epoch, ...head]: Row): Taken {
   const [commitId, seq, checkpointId, runId] = head;
   return { fence: { threadId, epoch: Number(epoch), nonce }, head: toHead(commitId, seq, checkpointId, runId) };
+}
+
+/** Where a statement took too long: those of its threads whose heads somebody holds now. Never throws. */
+export async function lockedOf(
+  store: Store,
+  threadIds: readonly string[],
+  thrown: unknown,
+): Promise<ReadonlySet<string>> {
+  const locked = new Set(AgentmaticError.is(thrown, "DeadlineExceeded") ? threadIds : []);
+  if (locked.size === 0) return locked;
+  try {
+    const free = await store.client.run(store.statements.unlocked, [textArray(threadIds)], {
+      urgent: true,
+      lostTries: 0,
+    });
+    for (const [threadId] of free) locked.delete(String(threadId));
+    return locked;
+  } catch {
+    return new Set();
+  }
 }
 
 function limits(lanes: Lanes) {

@@ -1,23 +1,28 @@
 /** Sends statements, and settles what becomes of those whose answer is lost. */
+import process from "node:process";
 import postgres, { type Options, type Sql } from "postgres";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
-import { failure, isCollision, isLost } from "./failure.ts";
+import { failure, isCollision, isLate, isLost, lost } from "./failure.ts";
 import { Gate } from "./gate.ts";
-import { type Ears, Listener } from "./listener.ts";
+import { Listener } from "./listener.ts";
+import { placesOf } from "./location.ts";
+import { Pool } from "./pool.ts";
 import type { Rows } from "./rows.ts";
+import type { Session, Settings } from "./session.ts";
 import type { Tls } from "./tls.ts";
 import { Watch } from "./watch.ts";
 
 /** Tries after the first of a statement whose answer was lost: with the waits below, about four seconds in all. */
 const lostTriesMax = 8;
+/** Milliseconds after the first loss from which there is no further try: each may take seconds where nothing answers. */
+const lostMsMax = 5_000;
 const retryWaitMs = { first: 25, most: 1_000 } as const;
 /** Tries after the first of a lone statement that the server undid because of others. */
 const collisionTriesMax = 5;
 /** Milliseconds that an answer may come after the server's own limit, before its connection counts as lost. */
 export const answerMarginMs = 1_000;
 const connectTimeoutS = 3;
-const closeTimeoutS = 5;
 
 export interface ClientOptions {
   readonly url: string | undefined;
@@ -27,6 +32,8 @@ export interface ClientOptions {
   /** Statements that may wait for a connection. */
   readonly queueMax: number;
   readonly prepare: boolean;
+  /** Sessions get the settings of `plans`. */
+  readonly isPlanned: boolean;
   /** The driver's `ssl`; undefined: none is said. */
   readonly tls: Tls | undefined;
   /** Milliseconds after which a silent connection is given up; 0 for never. */
@@ -57,13 +64,27 @@ export class Client {
   readonly #gate: Gate;
   readonly #watch: Watch;
   readonly #closing: AbortController = new AbortController();
-  #sql: Sql;
+  /** Beside a pool of the caller's it has only the connection that listens. */
+  readonly #pool: Pool;
+  /** The caller's pool may lead elsewhere than it did. */
+  #isInDoubt = false;
+  /** Throws where a new connection does not lead to the store that is known. */
+  vouch: (ask: (statement: string) => Promise<Rows>) => Promise<void> = async () => {};
 
   constructor(options: ClientOptions) {
+    const { sql, url, answerMs, ports } = options;
     this.#options = options;
     this.#gate = new Gate(options.connections, options.queueMax);
-    this.#watch = new Watch(options.answerMs, options.ports);
-    this.#sql = options.sql ?? openPool(options);
+    this.#watch = new Watch(answerMs, ports);
+    this.#pool = new Pool({
+      places: sql
+        ? sql.options.host.map((host, at) => ({ host, port: sql.options.port[at]! }))
+        : placesOf(url, process.env),
+      settings: sql?.options ?? settingsOf(options),
+      openMs: connectTimeoutS * 1_000 + (answerMs || connectTimeoutS * 1_000),
+      timers: ports.timers,
+      vouch: (fresh) => this.vouch((statement) => fresh.unsafe(statement).values()),
+    });
   }
 
   /**
@@ -80,20 +101,23 @@ export class Client {
     const { urgent = false, limitMs = this.#options.answerMs } = options;
     const collisionsMax = options.batch ? 0 : collisionTriesMax;
     const lostMax = options.lostTries ?? lostTriesMax;
-    for (let lost = 0, collisions = 0; ; ) {
+    let lostMs: number | undefined;
+    for (let losses = 0, collisions = 0; ; ) {
       try {
         const turn = this.#gate.enter(urgent);
         if (turn) await turn;
         try {
           if (this.#closing.signal.aborted) throw closed();
-          return whole(await this.#answer(this.#sql, limitMs, statement, parameters));
+          return whole(await this.#send(limitMs, statement, parameters));
         } finally {
           this.#gate.leave();
         }
       } catch (thrown) {
-        if (isLost(thrown) && lost < lostMax) {
+        const nowMs = this.#options.ports.clock.monotonicMs();
+        if (isLost(thrown) && losses < lostMax && nowMs - (lostMs ?? nowMs) < lostMsMax) {
+          lostMs ??= nowMs;
           options.onLost?.();
-          await this.#wait(lost++);
+          await this.#wait(losses++);
         } else if (isCollision(thrown) && collisions < collisionsMax) await this.#wait(collisions++);
         else {
           const error = failure(thrown);
@@ -106,54 +130,96 @@ export class Client {
 
   /** Hears one channel, from its first listener on. */
   listener(channel: string): Listener {
-    const { sql, ports } = this.#options;
     // The driver's own `listen` gives up in silence where the server is away for a moment.
-    const open = (ears: Ears) =>
-      sql
-        ? postgres({ ...sql.options, ...earsOnly, ...ears } as object)
-        : openPool(this.#options, { ...earsOnly, ...ears });
-    return new Listener({ open, channel, ports });
+    return new Listener({
+      open: ({ onnotify, onclose }) => this.#pool.open({ ...earsOnly, onnotify }, onclose),
+      channel,
+      ports: this.#options.ports,
+    });
+  }
+
+  /** The connections of this moment are not to be trusted: what they run is issued again, on others. */
+  abandon(): void {
+    this.#isInDoubt = true;
+    this.#pool.abandon();
   }
 
   async close(): Promise<void> {
     if (this.#closing.signal.aborted) return;
     this.#closing.abort(closed());
-    if (!this.#options.sql) await this.#sql.end({ timeout: closeTimeoutS });
+    await this.#pool.close();
     this.#watch.close();
   }
 
-  /** The answer; `CONNECTION_CLOSED` too where the server is silent: frozen, or behind a network that drops packets. */
-  #answer(sql: Sql, limitMs: number, statement: string, parameters: readonly Parameter[]): Promise<Rows> {
+  #send(limitMs: number, statement: string, parameters: readonly Parameter[]): Promise<Rows> {
+    const { sql } = this.#options;
+    const session = sql ? undefined : this.#pool.take();
+    if (session) return this.#answer(session.sql, session, limitMs, statement, parameters);
+    if (!sql) return this.#open().then((fresh) => this.#answer(fresh.sql, fresh, limitMs, statement, parameters));
+    const send = () => this.#answer(sql, undefined, limitMs, statement, parameters);
+    return this.#isInDoubt ? this.#clearDoubt(sql).then(send) : send();
+  }
+
+  async #open(): Promise<Session> {
+    try {
+      return await this.#pool.open();
+    } catch (thrown) {
+      // Else each of those that wait would take the same seconds to find it out, one after the other.
+      if (isLate(thrown)) this.#gate.turnAway(thrown);
+      throw thrown;
+    }
+  }
+
+  async #clearDoubt(sql: Sql): Promise<void> {
+    await this.vouch((statement) => this.#answer(sql, undefined, this.#options.answerMs, statement, []));
+    this.#isInDoubt = false;
+  }
+
+  /**
+   * The answer; `CONNECTION_CLOSED` too where the server is silent: frozen, or behind a network that drops packets.
+   * `session` goes back to the pool, or is ended; undefined for the caller's pool.
+   */
+  #answer(
+    sql: Sql,
+    session: Session | undefined,
+    limitMs: number,
+    statement: string,
+    parameters: readonly Parameter[],
+  ): Promise<Rows> {
     const { prepare, ports } = this.#options;
     const query = sql.unsafe(statement, [...parameters], { prepare: prepare && parameters.length > 0 }).values();
-    if (limitMs === 0) return query;
     return new Promise((resolve, reject) => {
       const onSilent = () => {
-        this.#abandon(sql);
-        reject(Object.assign(new Error("no answer in time"), { code: "CONNECTION_CLOSED" }));
+        // Once for all that were under way with it.
+        if (!session?.isOver) {
+          ports.logger.log("warn", "Postgres is silent");
+          this.abandon();
+        }
+        reject(lost("CONNECTION_CLOSED"));
       };
       const usual = limitMs === this.#watch.limitMs;
-      const answered = usual ? this.#watch.add(onSilent) : ports.timers.after(limitMs, onSilent);
+      const answered =
+        limitMs === 0 ? undefined : usual ? this.#watch.add(onSilent) : ports.timers.after(limitMs, onSilent);
       query.then(
         (rows) => {
-          answered();
+          answered?.();
           dropParameters(query);
+          if (session) this.#pool.give(session);
           resolve(rows);
         },
         (thrown) => {
-          answered();
+          answered?.();
+          this.#failed(session, thrown);
           reject(thrown);
         },
       );
     });
   }
 
-  /** The pool offers no way to drop one connection. A new pool is cheap, and what the old one runs is issued again. */
-  #abandon(sql: Sql): void {
-    if (this.#options.sql || sql !== this.#sql || this.#closing.signal.aborted) return;
-    this.#options.ports.logger.log("warn", "Postgres is silent: opening new connections");
-    this.#sql = openPool(this.#options);
-    sql.end({ timeout: 0 }).catch(() => {});
+  #failed(session: Session | undefined, thrown: unknown): void {
+    if (!session) this.#isInDoubt ||= isLost(thrown);
+    else if (isLost(thrown)) session.destroy();
+    else this.#pool.give(session);
   }
 
   async #wait(tries: number): Promise<void> {
@@ -172,37 +238,31 @@ function dropParameters(query: object): void {
 }
 
 /** A connection that waits all its life. */
-const earsOnly = { max: 1, idle_timeout: 0, max_lifetime: 0, fetch_types: false } as const;
+const earsOnly = { idle_timeout: 0, max_lifetime: 0 } as const;
 
-function openPool(options: ClientOptions, more: object = {}): Sql {
+/** Makes no connection. */
+function settingsOf(options: ClientOptions): Settings {
   const settings: Options<Record<string, never>> = {
-    max: options.connections,
+    max: 1,
     prepare: options.prepare,
     ...(options.tls === undefined ? {} : { ssl: options.tls }),
-    fetch_types: false,
     connect_timeout: connectTimeoutS,
-    // Waiting is done here, by limits that fit a heartbeat: the driver's own would grow to 20 s.
+    // Whatever the URL says: the pool looks for the host that takes writes.
+    target_session_attrs: "primary",
     backoff: () => 0,
     onnotice: () => {},
     connection: {
       application_name: "agentmatic",
-      ...(options.prepare ? plans : {}),
+      ...(options.isPlanned ? plans : {}),
       ...serverLimits(options.statementTimeoutMs),
     },
-    ...more,
   };
-  let sql: Sql;
   try {
-    sql = options.url === undefined ? postgres(settings) : postgres(options.url, settings);
+    return (options.url === undefined ? postgres(settings) : postgres(options.url, settings)).options;
   } catch {
     // The driver's own error repeats the URL, which may hold a password.
     throw invalid("url", "is not a Postgres URL that the driver can read");
   }
-  // The driver would find out when it connects, in a timer of its own, and end the process.
-  if (!sql.options.port.every((port) => port > 0 && port < 65_536)) {
-    throw invalid(options.url === undefined ? "PGPORT" : "url", "has a port that is not a number from 1 to 65535");
-  }
-  return sql;
 }
 
 /**

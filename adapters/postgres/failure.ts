@@ -7,6 +7,13 @@ const lostCodes: ReadonlySet<string> = new Set([
   "CONNECTION_DESTROYED",
   "CONNECTION_ENDED",
   "CONNECT_TIMEOUT",
+  "READ_ONLY",
+  // Those of a TLS handshake, and of a name with several addresses, come without a system call.
+  "ECONNREFUSED",
+  "ECONNRESET",
+  "EHOSTUNREACH",
+  "ENETUNREACH",
+  "ETIMEDOUT",
   "ERR_SOCKET_CLOSED",
   "ERR_STREAM_DESTROYED",
   "ERR_STREAM_WRITE_AFTER_END",
@@ -28,10 +35,31 @@ const byState: readonly [RegExp, ErrorCode, string][] = [
 /** Of Node's TLS (https://nodejs.org/api/tls.html#x509-certificate-error-codes): trying again would end the same way. */
 const certificateCodes = /^(ERR_TLS_CERT_|CERT_|DEPTH_ZERO_|SELF_SIGNED_|UNABLE_TO_|HOSTNAME_MISMATCH|INVALID_CA)/;
 
+/** PgBouncer has one code for all that it says, of which the rest is about a server that is away. */
+const byPooler: readonly [RegExp, ErrorCode, string][] = [
+  [
+    /startup parameter/,
+    "FailedPrecondition",
+    "a pooler stands before Postgres, which takes no settings: say pooler: true, or agentmatic_pooler=true",
+  ],
+  [/authentication failed|no such user/, "Unauthenticated", "Postgres' pooler: the user or password was refused"],
+  [/no such database/, "FailedPrecondition", "Postgres' pooler: the database does not exist"],
+];
+
+/** As the driver would throw it. */
+export function lost(code: "CONNECTION_CLOSED" | "CONNECTION_ENDED" | "CONNECT_TIMEOUT" | "READ_ONLY"): Error {
+  return Object.assign(new Error(code), { code });
+}
+
+/** True where no connection came about in time. */
+export function isLate(thrown: unknown): boolean {
+  return fields(thrown).code === "CONNECT_TIMEOUT";
+}
+
 /** True where the statement may or may not have been carried out, or could not be sent: issue the very same again. */
 export function isLost(thrown: unknown): boolean {
   const { code, syscall } = fields(thrown);
-  if (isPoolers(thrown)) return false;
+  if (ofPooler(thrown)) return false;
   if (sqlState(thrown) !== undefined) return lostStates.test(String(code));
   return typeof syscall === "string" || (typeof code === "string" && lostCodes.has(code));
 }
@@ -41,15 +69,15 @@ export function isCollision(thrown: unknown): boolean {
   return collisionStates.has(sqlState(thrown) ?? "");
 }
 
-/** PgBouncer refuses sessions that come with settings. */
-function isPoolers(thrown: unknown): boolean {
+function ofPooler(thrown: unknown): (typeof byPooler)[number] | undefined {
   const { code, message } = fields(thrown);
-  return code === "08P01" && String(message).includes("startup parameter");
+  return code === "08P01" ? byPooler.find(([pattern]) => pattern.test(String(message))) : undefined;
 }
 
 /** The server's five-character code; undefined where the error is not the server's. */
 export function sqlState(thrown: unknown): string | undefined {
-  const { code, severity } = fields(thrown);
+  // PgBouncer says the first only.
+  const { code, severity_local: severity } = fields(thrown);
   return typeof severity === "string" && typeof code === "string" ? code : undefined;
 }
 
@@ -61,15 +89,11 @@ export function failure(thrown: unknown): AgentmaticError {
   if (thrown instanceof AgentmaticError) return thrown;
   const { code, message } = fields(thrown);
   if (isLost(thrown)) {
-    return new AgentmaticError("Unavailable", `Postgres cannot be reached now (${String(code)})`, {
-      cause: bare(thrown),
-    });
+    const why = code === "READ_ONLY" ? "the server is a follower, or takes no writes" : String(code);
+    return new AgentmaticError("Unavailable", `Postgres cannot be reached now (${why})`, { cause: bare(thrown) });
   }
-  if (isPoolers(thrown)) {
-    const text =
-      "a pooler stands before Postgres, which takes no settings: say pooler: true, or agentmatic_pooler=true";
-    return new AgentmaticError("FailedPrecondition", text, { cause: bare(thrown) });
-  }
+  const pooler = ofPooler(thrown);
+  if (pooler) return new AgentmaticError(pooler[1], pooler[2], { cause: bare(thrown) });
   const state = sqlState(thrown);
   if (state === undefined && certificateCodes.test(String(code))) {
     const text = `Postgres: the server's certificate is refused (${String(code)}): name its authority by sslrootcert`;

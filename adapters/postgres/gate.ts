@@ -4,10 +4,15 @@
  */
 import { AgentmaticError } from "../../src/errors.ts";
 
+interface Waiting {
+  readonly resolve: () => void;
+  readonly reject: (thrown: unknown) => void;
+}
+
 export class Gate {
   readonly #queueMax: number;
-  readonly #urgent: (() => void)[] = [];
-  readonly #others: (() => void)[] = [];
+  readonly #urgent: Waiting[] = [];
+  readonly #others: Waiting[] = [];
   #free: number;
 
   constructor(slots: number, queueMax: number) {
@@ -29,12 +34,17 @@ export class Gate {
       const message = `${this.#queueMax} statements wait for a connection to Postgres already`;
       throw new AgentmaticError("ResourceExhausted", message, { retryAfterMs: 100 });
     }
-    return new Promise<void>((resolve) => queue.push(resolve));
+    return new Promise<void>((resolve, reject) => queue.push({ resolve, reject }));
   }
 
   leave(): void {
     const next = this.#urgent.shift() ?? this.#others.shift();
-    if (next) next();
+    if (next) next.resolve();
     else this.#free += 1;
+  }
+
+  /** Rejects all who wait. */
+  turnAway(thrown: unknown): void {
+    for (const { reject } of [...this.#urgent.splice(0), ...this.#others.splice(0)]) reject(thrown);
   }
 }

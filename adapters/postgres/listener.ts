@@ -1,7 +1,7 @@
 /** Hears what other processes tell of threads (LISTEN), on a connection of its own: a hint, never to be relied on (P19). */
-import type { Sql } from "postgres";
 import type { Releases } from "../../src/checkpoint/saver.ts";
 import type { Ports } from "../../src/ports.ts";
+import type { Session } from "./session.ts";
 
 /** Between two tries to listen again: the connection was lost, or the server is away. */
 const againMs = { first: 250, most: 30_000 } as const;
@@ -13,8 +13,7 @@ export interface Ears {
 }
 
 export interface ListenerOptions {
-  /** A pool of one connection. */
-  readonly open: (ears: Ears) => Sql;
+  readonly open: (ears: Ears) => Promise<Session>;
   readonly channel: string;
   readonly ports: Ports;
 }
@@ -22,7 +21,8 @@ export interface ListenerOptions {
 export class Listener implements Releases {
   readonly #options: ListenerOptions;
   readonly #listeners: Set<(threadId: string) => void> = new Set();
-  #sql: Sql | undefined;
+  #session: Session | undefined;
+  #isBegun = false;
   #cancel: () => void = () => {};
   #tries = 0;
   #closed = false;
@@ -36,35 +36,36 @@ export class Listener implements Releases {
     // One that is added twice is called twice, until each is taken away.
     const own = (threadId: string) => listener(threadId);
     this.#listeners.add(own);
-    if (!this.#sql && !this.#closed) void this.#connect();
+    if (!this.#isBegun && !this.#closed) void this.#connect();
     return () => {
       this.#listeners.delete(own);
     };
   }
 
-  async close(): Promise<void> {
+  close(): void {
     this.#closed = true;
     this.#cancel();
     this.#listeners.clear();
-    await this.#sql?.end({ timeout: 0 });
+    this.#session?.destroy();
   }
 
   async #connect(): Promise<void> {
-    this.#sql ??= this.#options.open({
-      onnotify: (_, payload) => {
-        for (const listener of this.#listeners) listener(payload);
-      },
-      onclose: () => this.#again(),
-    });
+    this.#isBegun = true;
+    const onnotify = (_: string, payload: string) => {
+      for (const listener of this.#listeners) listener(payload);
+    };
     try {
-      await this.#sql.unsafe(`LISTEN "${this.#options.channel}"`);
+      this.#session = await this.#options.open({ onnotify, onclose: () => this.#again() });
+      await this.#session.sql.unsafe(`LISTEN "${this.#options.channel}"`);
       this.#tries = 0;
     } catch {
-      this.#again();
+      if (this.#session) this.#session.destroy();
+      else this.#again();
     }
   }
 
   #again(): void {
+    this.#session = undefined;
     if (this.#closed) return;
     this.#cancel();
     const delayMs = Math.min(againMs.first * 2 ** this.#tries, againMs.most);

@@ -1,4 +1,5 @@
 /** Where a store lies, as said in a URL or in the environment. */
+import { isIP } from "node:net";
 import { invalid } from "../../src/errors.ts";
 import { checkCredentials } from "../_shared/credentials.ts";
 
@@ -14,6 +15,12 @@ export interface Location {
   readonly tls: Readonly<Record<string, string>>;
 }
 
+export interface Place {
+  readonly host: string;
+  readonly port: number;
+}
+
+const defaultPort = "5432";
 const prefix = "agentmatic_";
 const known: readonly string[] = ["schema", "zone", "region", "pooler"];
 /** The driver would hand these on to the server, which does not know them; `tls.ts` does. */
@@ -43,7 +50,8 @@ export function parseUrl(url: string, field = "url"): Location {
       continue;
     }
     if (!name.startsWith(prefix)) {
-      if (part !== "") rest.push(part);
+      // The server does not know libpq's keepalives; they are on in any case.
+      if (part !== "" && !name.startsWith("keepalives")) rest.push(part);
       continue;
     }
     const key = name.slice(prefix.length);
@@ -75,11 +83,25 @@ export function urlOf(env: Readonly<Record<string, string | undefined>>): string
   return url || undefined;
 }
 
-/** Without their ports, as the driver takes them. */
+/** Without their ports. Throws as `placesOf`. */
 export function hostsOf(url: string | undefined, env: Readonly<Record<string, string | undefined>>): readonly string[] {
+  return placesOf(url, env).map(({ host }) => host);
+}
+
+/** A host without a port has that of the URL's first, as with the driver. Throws `InvalidArgument` for a port that is none. */
+export function placesOf(url: string | undefined, env: Readonly<Record<string, string | undefined>>): readonly Place[] {
   const authority = url?.slice(url.indexOf("://") + 3).split(/[/?]/, 1)[0];
-  const hosts = authority?.slice(authority.lastIndexOf("@") + 1) || env.PGHOST || "localhost";
-  return hosts.split(",").map((host) => host.replace(/:\d*$/, "").replace(/^\[(.*)\]$/, "$1"));
+  const written = authority?.slice(authority.lastIndexOf("@") + 1);
+  const pairs = (written || env.PGHOST || "localhost").split(/,|%2c/i).map((one) => {
+    const [, host = one, port] = (isIP(one) === 0 && /^\[?(.*?)\]?(?::([^:\]]*))?$/.exec(one)) || [];
+    return { host, port };
+  });
+  const usual = (written && pairs[0]!.port) || env.PGPORT || defaultPort;
+  return pairs.map(({ host, port }) => {
+    const number = Number.parseInt(port || usual, 10);
+    if (number > 0 && number < 65_536) return { host, port: number };
+    throw invalid(url === undefined ? "PGPORT" : "url", "has a port that is not a number from 1 to 65535");
+  });
 }
 
 /** Throws `InvalidArgument` unless the name can stand in a statement: schemas cannot be parameters. */

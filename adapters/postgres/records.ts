@@ -7,6 +7,8 @@ export interface RecordStatements {
   /** `reject`: a busy thread takes no further run. */
   readonly admit: { readonly enqueue: string; readonly reject: string };
   readonly getRun: string;
+  /** As `getRun`, but answered only once what it has read is as durable as a write. */
+  readonly confirmRun: string;
   readonly listRuns: string;
   readonly listThreadRuns: string;
   readonly updateRun: string;
@@ -26,6 +28,8 @@ export function recordStatements(schema: string): RecordStatements {
   return {
     admit: { enqueue: admit(schema, true), reject: admit(schema, false) },
     getRun: `SELECT ${record} FROM ${schema}.runs r ${found} WHERE r.run_id = $1`,
+    // A row's lock is written to the log, so that the commit waits for a synchronous follower.
+    confirmRun: `SELECT ${record} FROM ${schema}.runs r ${found} WHERE r.run_id = $1 FOR UPDATE OF r`,
     // By status one at a time, so that each is a walk along the index, and short whatever the number of ended runs. The
     // rows are compared whole: by the id alone a plan may walk along the primary key, past all that have ended.
     listRuns: `SELECT ${record}

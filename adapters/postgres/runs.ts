@@ -29,8 +29,9 @@ export async function admit(store: Store, admits: AdmitBatcher, admission: Admis
   for (let tries = 0; tries < againMax; tries++) {
     const answer = await admits.add(entry).catch(knownByKey);
     if (typeof answer === "object") return answer;
-    const existing = await getRun(store, runId);
-    if (existing) return { record: known(inputHash, existing), created: false, ...(await claimOf(store, admission)) };
+    // An earlier try that was cut off may be on this server alone, and not on the follower that it waited for.
+    const [row] = await store.client.run(store.statements.confirmRun, [runId]);
+    if (row) return { record: known(inputHash, toRecord(row)), created: false, ...(await claimOf(store, admission)) };
     if (answer === "busy") throw new AgentmaticError("ThreadBusy", `thread ${threadId} has a run that is not finished`);
   }
   throw new AgentmaticError("Unavailable", `run ${runId}: others admitted and deleted it ${againMax} times meanwhile`);

@@ -1,7 +1,7 @@
 /** The Postgres saver: one statement for everything that must be one step (statements.ts), batches in front of it. */
 import process from "node:process";
 import type { Sql } from "postgres";
-import { checkLimit, refused } from "../../src/checkpoint/refusals.ts";
+import { checkLimit } from "../../src/checkpoint/refusals.ts";
 import {
   type CheckpointQuery,
   type Claim,
@@ -34,11 +34,12 @@ import {
 } from "../../src/run/documents.ts";
 import type { RunRecord, RunState } from "../../src/run/record.ts";
 import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store.ts";
-import { type Batches, batchEntriesMax, makeBatches, queueMax, refusal } from "./batches.ts";
+import { type Batches, makeBatches, queueMax, refusal } from "./batches.ts";
 import { answerMarginMs, Client } from "./client.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./documents.ts";
-import { type CommitEntry, checkClaimer, checkWrite, commitEntry, renewParameters } from "./entries.ts";
+import { type CommitEntry, checkClaimer, checkWrite, commitEntry } from "./entries.ts";
 import { commits, deleteRun, deleteThread, expire, prune, threads, touch } from "./history.ts";
+import { renew } from "./leases.ts";
 import type { Listener } from "./listener.ts";
 import { checkText } from "./literals.ts";
 import { checkSchema, hostsOf, parseUrl, urlOf } from "./location.ts";
@@ -130,12 +131,14 @@ export class PostgresSaver implements Saver {
     const schema = options.schema ?? location?.schema ?? defaultSchema;
     const [zone, region] = [options.zone ?? location?.zone, options.region ?? location?.region];
     checkOptions({ ...options, schema, zone, region, connections, lanes });
+    const isPlanned = !sql && !pooler && options.prepare !== false;
     const client = new Client({
       url: location?.url,
       sql,
       connections,
       queueMax,
       prepare: options.prepare ?? !pooler,
+      isPlanned,
       tls: sql ? undefined : tlsOf(location?.tls, process.env, hostsOf(location?.url, process.env)),
       statementTimeoutMs,
       answerMs: statementTimeoutMs > 0 ? statementTimeoutMs + answerMarginMs : pooler ? poolerAnswerMs : 0,
@@ -145,7 +148,7 @@ export class PostgresSaver implements Saver {
     this.#store = new Store({ client, schema, zone, region, unfenced, ids: ports.ids });
     this.#listener =
       (options.pooler ?? location?.pooler ?? options.prepare === false) ? undefined : client.listener(schema);
-    this.#batches = makeBatches(this.#store, lanes, !sql && !pooler && options.prepare !== false, ports.timers);
+    this.#batches = makeBatches(this.#store, lanes, isPlanned, ports.timers);
   }
 
   /** `postgres://…?agentmatic_region=eu-west-1&agentmatic_zone=eu&agentmatic_schema=x`; the options win over the URL. */
@@ -171,7 +174,7 @@ export class PostgresSaver implements Saver {
   }
 
   async close(): Promise<void> {
-    await this.#listener?.close();
+    this.#listener?.close();
     await this.#store.client.close();
   }
 
@@ -232,19 +235,8 @@ export class PostgresSaver implements Saver {
   }
 
   async renew(batch: readonly RenewRequest[]): Promise<readonly RenewResult[]> {
-    await this.#store.ready();
-    const results: RenewResult[] = [];
-    for (let from = 0; from < batch.length; from += batchEntriesMax) {
-      const part = batch.slice(from, from + batchEntriesMax);
-      for (const { fence, runId } of part) checkTexts({ nonce: fence.nonce, threadId: fence.threadId, runId });
-      const rows = await this.#store.client.run(this.#store.statements.renew, renewParameters(part), { urgent: true });
-      const held = new Map(rows.map(([n, cancel]) => [Number(n), cancel === true]));
-      part.forEach(({ fence }, index) => {
-        const cancelRequested = held.get(index + 1);
-        results.push(cancelRequested === undefined ? refused(fence) : { ok: true, cancelRequested });
-      });
-    }
-    return results;
+    for (const { fence, runId } of batch) checkTexts({ nonce: fence.nonce, threadId: fence.threadId, runId });
+    return renew(this.#store, batch);
   }
 
   async putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {

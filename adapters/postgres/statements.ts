@@ -15,6 +15,7 @@ export interface Statements extends RecordStatements, DocumentStatements, Histor
   readonly identity: string;
   readonly claim: string;
   readonly renew: string;
+  readonly unlocked: string;
   readonly putWrites: string;
   commit(shape: CommitShape): string;
   readonly head: string;
@@ -35,6 +36,8 @@ export function statements(name: string, unfenced: boolean): Statements {
     ...documentStatements(schema),
     claim: claim(schema),
     renew: renew(schema),
+    unlocked: `SELECT h.thread_id FROM unnest($1::text[]) AS e (thread_id) CROSS JOIN LATERAL (
+      SELECT t.thread_id FROM ${schema}.threads t WHERE t.thread_id = e.thread_id FOR UPDATE SKIP LOCKED) h`,
     putWrites: putWrites(schema, unfenced),
     commit: remembered((shape) => commit(schema, unfenced, shape)),
     head: `SELECT commit_id, seq, checkpoint_id, run_id FROM ${schema}.threads WHERE thread_id = $1 AND seq > 0`,

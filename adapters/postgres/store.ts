@@ -5,8 +5,9 @@ import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { Client, Parameter, RunOptions } from "./client.ts";
+import { failure } from "./failure.ts";
 import { format, setupStatement } from "./migrations.ts";
-import type { Rows } from "./rows.ts";
+import type { Row, Rows } from "./rows.ts";
 import { type Statements, statements } from "./statements.ts";
 
 /** Tries after the first, where the server does not answer: for a probe, and where a start may be waiting for it. */
@@ -37,6 +38,8 @@ export class Store {
   readonly #options: StoreOptions;
   #known: Promise<StoreIdentity> | undefined;
   #found: StoreIdentity | undefined;
+  /** Of the store that was first seen to fit: no other is ever read or written. */
+  #id: string | undefined;
 
   constructor(options: StoreOptions) {
     this.#options = options;
@@ -46,6 +49,7 @@ export class Store {
       run: (statement, parameters, given) => client.run(statement, parameters, given, explain),
       close: () => client.close(),
     };
+    client.vouch = (ask) => this.#vouch(ask);
     this.statements = statements(options.schema, options.unfenced);
   }
 
@@ -75,6 +79,7 @@ export class Store {
     if (region !== undefined && region !== found.region) {
       throw mismatch(schema, `lies in region "${found.region}", not in region "${region}"`);
     }
+    this.#id = found.id;
     return found;
   }
 
@@ -112,19 +117,39 @@ export class Store {
     if (isForeign(error)) await this.identity(startTries);
   }
 
-  async #read(lostTries: number): Promise<StoreIdentity | undefined> {
-    const options = { urgent: true, lostTries };
-    const rows = await this.#options.client.run(this.statements.identity, [], options).catch((error: unknown) => {
-      if (isMissing(error)) return [];
-      throw error;
-    });
-    const [row] = rows;
-    if (!row) return undefined;
-    const [stored, id, zone, region, durability] = row;
-    // Under "off" the server answers before the disk has it: acknowledged commits would be lost with the server.
-    if (durability === "off") throw mismatch(this.#options.schema, "is on a server with synchronous_commit = off");
-    return { id: String(id), zone: String(zone), region: String(region), format: Number(stored) };
+  /** An address may come to lead elsewhere: a name is given to another server, a host of the URL is set up anew. */
+  async #vouch(ask: (statement: string) => Promise<Rows>): Promise<void> {
+    if (this.#id !== undefined) this.#identityOf(await ask(this.statements.identity).catch(noneIfMissing));
   }
+
+  async #read(lostTries: number): Promise<StoreIdentity | undefined> {
+    const { client } = this.#options;
+    const rows = await client.run(this.statements.identity, [], { urgent: true, lostTries }).catch(noneIfMissing);
+    try {
+      return this.#identityOf(rows);
+    } catch (error) {
+      // Behind a pooler the server changes without a new connection.
+      client.abandon();
+      throw error;
+    }
+  }
+
+  #identityOf([row]: readonly Row[]): StoreIdentity | undefined {
+    const { schema } = this.#options;
+    const [stored, id, zone, region, durability] = row ?? [];
+    if (this.#id !== undefined && id !== this.#id) {
+      const text = `the Postgres schema "${schema}" is not the store that this process began with: where that is meant, start it again`;
+      throw new AgentmaticError("Unavailable", text);
+    }
+    // Under "off" the server answers before the disk has it: acknowledged commits would be lost with the server.
+    if (durability === "off") throw mismatch(schema, "is on a server with synchronous_commit = off");
+    return row && { id: String(id), zone: String(zone), region: String(region), format: Number(stored) };
+  }
+}
+
+function noneIfMissing(thrown: unknown): readonly Row[] {
+  if (isMissing(failure(thrown))) return [];
+  throw thrown;
 }
 
 function isForeign(error: unknown): boolean {

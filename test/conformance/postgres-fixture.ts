@@ -82,7 +82,8 @@ export class Network {
   readonly url: string;
   /** Called with each answer to a statement; where it returns false the answer is lost, and the connection too. */
   onAnswer: () => boolean = () => true;
-  readonly #target: URL;
+  /** Where new connections lead. */
+  target: URL;
   readonly #relay: Server;
   readonly #sockets: Set<Socket> = new Set();
   readonly #silent: Set<Socket> = new Set();
@@ -91,7 +92,7 @@ export class Network {
     const url = new URL(target);
     url.port = String(port);
     this.url = url.href;
-    this.#target = target;
+    this.target = target;
     this.#relay = relay;
     relay.on("connection", (client) => this.#join(client));
   }
@@ -137,7 +138,7 @@ export class Network {
   }
 
   #join(client: Socket): void {
-    const server = dial(Number(this.#target.port), this.#target.hostname);
+    const server = dial(Number(this.target.port), this.target.hostname);
     for (const [socket, other] of [[client, server] as const, [server, client] as const]) {
       this.#sockets.add(socket);
       socket.on("error", () => {});

@@ -1,7 +1,7 @@
 // P17 and P19 with real connections that wait for each other: what a statement decides after it had to wait, and how
 // long it may wait.
 import postgres from "postgres";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import type { PostgresSaver } from "../../adapters/postgres/mod.ts";
 import {
   admitted,
@@ -145,6 +145,24 @@ test("P18, P19: one locked thread costs its own commit the server's limit, and t
   }
   expect(await saver.head(locked.threadId)).toBeUndefined();
   expect(await saver.commit([commits[3]!])).toEqual([{ ok: true }]);
+});
+
+test("P4, P19: one locked thread holds up the renewals and commits of the others once, and costs none its lease", async () => {
+  await using stage = await Stage.open();
+  const seen: string[] = [];
+  const sql = postgres(stage.url, {
+    connection: { statement_timeout: 300 },
+    debug: (_, query) => void seen.push(query),
+  });
+  onTestFinished(() => sql.end());
+  const saver = await stage.saver({ sql });
+  const holdings = await Promise.all(Array.from({ length: 16 }, () => held(saver)));
+  await stage.lockHead(holdings[3]!.threadId);
+  const expected = holdings.map((_, index) => (index === 3 ? { error: { code: "DeadlineExceeded" } } : { ok: true }));
+  expect(await saver.renew(holdings.map(({ fence, runId }) => ({ fence, runId })))).toMatchObject(expected);
+  seen.length = 0;
+  expect(await saver.commit(holdings.map((holding) => nextCommit(holding)))).toMatchObject(expected);
+  expect(seen.filter((query) => query.includes("checkpoints"))).toHaveLength(2);
 });
 
 test("P19: the server's limits are below the heartbeat limit, and no transaction waits for its client", async () => {

@@ -52,3 +52,15 @@ test("a URL says that it leads to a pooler, and then no setting is sent that the
   expect(row?.n).toBeLessThanOrEqual(3);
   await sql.end();
 });
+
+test("prepared statements go through a pooler that knows them", async () => {
+  await using saver = new PostgresSaver({ url: pooler.url, pooler: true, prepare: true });
+  await saver.setup();
+  await admitted(saver);
+});
+
+test("the pooler's own refusal says what is wrong", async () => {
+  const url = Object.assign(new URL(pooler.url), { username: "nobody" }).href;
+  await using saver = new PostgresSaver({ url, pooler: true });
+  await expect(saver.identity()).rejects.toMatchObject({ code: "Unauthenticated" });
+});

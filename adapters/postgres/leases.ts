@@ -1,0 +1,41 @@
+/** Renewals: those of a process go together, and must not all fail because of one thread. */
+import { refused } from "../../src/checkpoint/refusals.ts";
+import type { RenewRequest, RenewResult } from "../../src/checkpoint/saver.ts";
+import { AgentmaticError } from "../../src/errors.ts";
+import { batchEntriesMax, lockedOf } from "./batches.ts";
+import { renewParameters } from "./entries.ts";
+import type { Store } from "./store.ts";
+
+export async function renew(store: Store, batch: readonly RenewRequest[]): Promise<readonly RenewResult[]> {
+  await store.ready();
+  const results: RenewResult[] = [];
+  for (let from = 0; from < batch.length; from += batchEntriesMax) {
+    const part = batch.slice(from, from + batchEntriesMax);
+    results.push(...(await send(store, part).catch((thrown) => withoutLocked(store, part, thrown))));
+  }
+  return results;
+}
+
+async function send(store: Store, part: readonly RenewRequest[]): Promise<RenewResult[]> {
+  const rows = await store.client.run(store.statements.renew, renewParameters(part), { urgent: true });
+  const held = new Map(rows.map(([n, cancel]) => [Number(n), cancel === true]));
+  return part.map(({ fence }, index) => {
+    const cancelRequested = held.get(index + 1);
+    return cancelRequested === undefined ? refused(fence) : { ok: true, cancelRequested };
+  });
+}
+
+async function withoutLocked(store: Store, part: readonly RenewRequest[], thrown: unknown): Promise<RenewResult[]> {
+  const locked = await lockedOf(
+    store,
+    part.map(({ fence }) => fence.threadId),
+    thrown,
+  );
+  if (locked.size === 0) throw thrown;
+  const free = await send(
+    store,
+    part.filter(({ fence }) => !locked.has(fence.threadId)),
+  );
+  const error = AgentmaticError.from(thrown);
+  return part.map(({ fence }) => (locked.has(fence.threadId) ? { ok: false, error } : free.shift()!));
+}

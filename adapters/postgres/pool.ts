@@ -1,0 +1,101 @@
+/** Connections to the one of a store's hosts that takes writes. Nothing is sent on one before it has said where it leads. */
+import type { Sql } from "postgres";
+import type { Timers } from "../../src/ports.ts";
+import { isLost, lost } from "./failure.ts";
+import type { Place } from "./location.ts";
+import { Session, type Settings } from "./session.ts";
+
+export interface PoolOptions {
+  readonly settings: Settings;
+  readonly places: readonly Place[];
+  /** Milliseconds for one host, from the dial to the end of `vouch`. */
+  readonly openMs: number;
+  readonly timers: Timers;
+  /** Throws where the connection does not lead to the store. */
+  readonly vouch: (sql: Sql) => Promise<void>;
+}
+
+const role = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only') = 'on'";
+
+export class Pool {
+  readonly #options: PoolOptions;
+  readonly #all: Set<Session> = new Set();
+  readonly #opening: Set<Session> = new Set();
+  /** The one that was used last comes first: its process of the server is the warmest. */
+  #idle: Session[] = [];
+  /** The host that is tried first. */
+  #first = 0;
+  #isClosed = false;
+
+  constructor(options: PoolOptions) {
+    this.#options = options;
+  }
+
+  /** One that is open, to be given back. How many there are at once is the caller's to bound. */
+  take(): Session | undefined {
+    return this.#idle.pop();
+  }
+
+  give(session: Session): void {
+    if (!session.isOver) this.#idle.push(session);
+  }
+
+  /** Tries each host once. Throws as the driver does: what is lost, if one of the hosts may be well again soon. */
+  async open(more: object = {}, onEnd?: () => void): Promise<Session> {
+    const { places } = this.#options;
+    const first = this.#first;
+    const failures: unknown[] = [];
+    for (let tried = 0; tried < places.length && !this.#isClosed; tried++) {
+      const at = (first + tried) % places.length;
+      try {
+        const session = await this.#openAt(places[at]!, more, onEnd);
+        this.#first = at;
+        return session;
+      } catch (thrown) {
+        failures.push(thrown);
+      }
+    }
+    throw failures.find(isLost) ?? failures[0] ?? lost("CONNECTION_ENDED");
+  }
+
+  /** Their host is silent, or not what it was: all are ended, and the next host is tried first. */
+  abandon(): void {
+    this.#first = (this.#first + 1) % this.#options.places.length;
+    for (const session of this.#all) if (!this.#opening.has(session)) session.destroy();
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    for (const session of this.#opening) session.destroy();
+    await Promise.all([...this.#all].map((session) => session.close()));
+  }
+
+  async #openAt(place: Place, more: object, onEnd: (() => void) | undefined): Promise<Session> {
+    const { settings, places, openMs, timers, vouch } = this.#options;
+    const session: Session = new Session({ ...settings, ...more }, place, () => {
+      this.#all.delete(session);
+      this.#idle = this.#idle.filter((other) => other !== session);
+      if (!this.#opening.has(session)) onEnd?.();
+    });
+    this.#all.add(session);
+    this.#opening.add(session);
+    let isLate = false;
+    const cancel = timers.after(openMs, () => {
+      isLate = true;
+      session.destroy();
+    });
+    try {
+      const [[follows, refuses] = []] = await session.sql.unsafe(role).values();
+      // A follower's reads are old. A lone server that is set to read only, as some are on a full disk, can be read.
+      if (follows || (refuses && places.length > 1)) throw lost("READ_ONLY");
+      await vouch(session.sql);
+      return session;
+    } catch (thrown) {
+      session.destroy();
+      throw isLate ? lost("CONNECT_TIMEOUT") : thrown;
+    } finally {
+      cancel();
+      this.#opening.delete(session);
+    }
+  }
+}
