@@ -118,7 +118,7 @@ export class Client {
     key: string,
     body: Uint8Array,
     condition: Condition,
-    bareEtags = this.bareEtags,
+    bareEtags: boolean = this.bareEtags,
   ): Promise<string | undefined> {
     try {
       return await this.#again("PUT", body.length, (client, sdk, signal) =>
