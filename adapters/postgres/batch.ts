@@ -43,7 +43,7 @@ export interface BatchOptions<E, A> {
   send(entries: readonly E[]): Promise<readonly (A | AgentmaticError | typeof again)[]>;
   /** True where the statement may have failed because of some of its entries only. */
   divisible(thrown: unknown): boolean;
-  /** Those of its lines that a divisible statement failed for, as far as can be found out: each halving may take as long again. */
+  /** Those of its lines that a divisible statement may have failed for, where that can be found out: each halving may take as long again. */
   blamed?(lines: readonly string[], thrown: unknown): Promise<ReadonlySet<string>>;
   /** The answer for an entry that failed; absent: its promise is rejected. */
   failed?(thrown: unknown): A;
@@ -202,16 +202,17 @@ export class Batcher<E, A> {
   async #divide(batch: readonly Waiting<E, A>[], thrown: unknown): Promise<Waiting<E, A>[]> {
     const lines = batch.map(({ entry }) => this.#options.line(entry));
     const blamed = await this.#options.blamed?.(lines, thrown);
-    if (!blamed?.size) {
-      const half = batch.length >> 1;
-      return [...(await this.#issue(batch.slice(0, half))), ...(await this.#issue(batch.slice(half)))];
+    const suspects = batch.filter((_, index) => blamed?.has(lines[index]!));
+    const others = batch.filter((_, index) => !blamed?.has(lines[index]!));
+    if (suspects.length === 1) {
+      this.#reject(suspects[0]!, thrown);
+      return await this.#issue(others);
     }
-    const others: Waiting<E, A>[] = [];
-    batch.forEach((waiting, index) => {
-      if (blamed.has(lines[index]!)) this.#reject(waiting, thrown);
-      else others.push(waiting);
-    });
-    return others.length === 0 ? [] : await this.#issue(others);
+    // Of several, some are only held by another statement that waits for the same.
+    const half = batch.length >> 1;
+    const [first, second] =
+      suspects.length > 0 && others.length > 0 ? [others, suspects] : [batch.slice(0, half), batch.slice(half)];
+    return [...(await this.#issue(first)), ...(await this.#issue(second))];
   }
 
   #settle(waiting: Waiting<E, A>, answer: A | AgentmaticError | typeof again): boolean {

@@ -9,20 +9,20 @@ import { Listener } from "./listener.ts";
 import { placesOf } from "./location.ts";
 import { Pool } from "./pool.ts";
 import type { Rows } from "./rows.ts";
-import type { Session, Settings } from "./session.ts";
+import { connectTimeoutMs, type Session, type Settings } from "./session.ts";
 import type { Tls } from "./tls.ts";
 import { Watch } from "./watch.ts";
 
 /** Tries after the first of a statement whose answer was lost: with the waits below, about four seconds in all. */
 const lostTriesMax = 8;
-/** Milliseconds after the first loss from which there is no further try: each may take seconds where nothing answers. */
+/** Beyond so many tries there is none later than this after the first loss: each takes seconds where nothing answers. */
+const lostTriesMin = 2;
 const lostMsMax = 5_000;
 const retryWaitMs = { first: 25, most: 1_000 } as const;
 /** Tries after the first of a lone statement that the server undid because of others. */
 const collisionTriesMax = 5;
 /** Milliseconds that an answer may come after the server's own limit, before its connection counts as lost. */
 export const answerMarginMs = 1_000;
-const connectTimeoutS = 3;
 
 export interface ClientOptions {
   readonly url: string | undefined;
@@ -81,8 +81,8 @@ export class Client {
         ? sql.options.host.map((host, at) => ({ host, port: sql.options.port[at]! }))
         : placesOf(url, process.env),
       settings: sql?.options ?? settingsOf(options),
-      openMs: connectTimeoutS * 1_000 + (answerMs || connectTimeoutS * 1_000),
-      timers: ports.timers,
+      openMs: connectTimeoutMs + (answerMs || connectTimeoutMs),
+      ports,
       vouch: (fresh) => this.vouch((statement) => fresh.unsafe(statement).values()),
     });
   }
@@ -114,7 +114,8 @@ export class Client {
         }
       } catch (thrown) {
         const nowMs = this.#options.ports.clock.monotonicMs();
-        if (isLost(thrown) && losses < lostMax && nowMs - (lostMs ?? nowMs) < lostMsMax) {
+        const hasTime = losses < lostTriesMin || nowMs - (lostMs ?? nowMs) < Math.max(lostMsMax, options.limitMs ?? 0);
+        if (isLost(thrown) && losses < lostMax && hasTime) {
           lostMs ??= nowMs;
           options.onLost?.();
           await this.#wait(losses++);
@@ -217,9 +218,11 @@ export class Client {
   }
 
   #failed(session: Session | undefined, thrown: unknown): void {
-    if (!session) this.#isInDoubt ||= isLost(thrown);
-    else if (isLost(thrown)) session.destroy();
-    else this.#pool.give(session);
+    if (isLost(thrown)) {
+      this.#isInDoubt = true;
+      this.#pool.doubt();
+      session?.destroy();
+    } else if (session) this.#pool.give(session);
   }
 
   async #wait(tries: number): Promise<void> {
@@ -246,7 +249,7 @@ function settingsOf(options: ClientOptions): Settings {
     max: 1,
     prepare: options.prepare,
     ...(options.tls === undefined ? {} : { ssl: options.tls }),
-    connect_timeout: connectTimeoutS,
+    connect_timeout: connectTimeoutMs / 1_000,
     // Whatever the URL says: the pool looks for the host that takes writes.
     target_session_attrs: "primary",
     backoff: () => 0,

@@ -13,6 +13,7 @@ const lostCodes: ReadonlySet<string> = new Set([
   "ECONNRESET",
   "EHOSTUNREACH",
   "ENETUNREACH",
+  "EPIPE",
   "ETIMEDOUT",
   "ERR_SOCKET_CLOSED",
   "ERR_STREAM_DESTROYED",

@@ -1,6 +1,6 @@
 /** Connections to the one of a store's hosts that takes writes. Nothing is sent on one before it has said where it leads. */
 import type { Sql } from "postgres";
-import type { Timers } from "../../src/ports.ts";
+import type { Ports } from "../../src/ports.ts";
 import { isLost, lost } from "./failure.ts";
 import type { Place } from "./location.ts";
 import { Session, type Settings } from "./session.ts";
@@ -10,7 +10,7 @@ export interface PoolOptions {
   readonly places: readonly Place[];
   /** Milliseconds for one host, from the dial to the end of `vouch`. */
   readonly openMs: number;
-  readonly timers: Timers;
+  readonly ports: Ports;
   /** Throws where the connection does not lead to the store. */
   readonly vouch: (sql: Sql) => Promise<void>;
 }
@@ -33,7 +33,12 @@ export class Pool {
 
   /** One that is open, to be given back. How many there are at once is the caller's to bound. */
   take(): Session | undefined {
-    return this.#idle.pop();
+    const nowMs = this.#options.ports.clock.monotonicMs();
+    for (let session = this.#idle.pop(); session; session = this.#idle.pop()) {
+      if (nowMs < session.spentMs) return session;
+      void session.close();
+    }
+    return undefined;
   }
 
   give(session: Session): void {
@@ -58,9 +63,13 @@ export class Pool {
     throw failures.find(isLost) ?? failures[0] ?? lost("CONNECTION_ENDED");
   }
 
-  /** Their host is silent, or not what it was: all are ended, and the next host is tried first. */
+  /** None of this moment is used again: behind a pooler they may all lead to another server by now. */
+  doubt(): void {
+    for (const session of this.#all) session.spentMs = Number.NEGATIVE_INFINITY;
+  }
+
+  /** Ends them all. Their host stays the first: it may be this process that stood still. */
   abandon(): void {
-    this.#first = (this.#first + 1) % this.#options.places.length;
     for (const session of this.#all) if (!this.#opening.has(session)) session.destroy();
   }
 
@@ -71,8 +80,8 @@ export class Pool {
   }
 
   async #openAt(place: Place, more: object, onEnd: (() => void) | undefined): Promise<Session> {
-    const { settings, places, openMs, timers, vouch } = this.#options;
-    const session: Session = new Session({ ...settings, ...more }, place, () => {
+    const { settings, places, openMs, ports, vouch } = this.#options;
+    const session: Session = new Session({ ...settings, ...more }, place, ports, () => {
       this.#all.delete(session);
       this.#idle = this.#idle.filter((other) => other !== session);
       if (!this.#opening.has(session)) onEnd?.();
@@ -80,7 +89,7 @@ export class Pool {
     this.#all.add(session);
     this.#opening.add(session);
     let isLate = false;
-    const cancel = timers.after(openMs, () => {
+    const cancel = ports.timers.after(openMs, () => {
       isLate = true;
       session.destroy();
     });

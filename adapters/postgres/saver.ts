@@ -344,6 +344,7 @@ export class PostgresSaver implements Saver {
 function checkOptions(options: Resolved): void {
   const { schema, connections, lanes, zone = "", region = "", statementTimeoutMs = 0 } = options;
   if (options.url !== undefined && options.sql) throw invalid("sql", "cannot be given together with url");
+  if (options.sql && !options.sql.options) throw invalid("sql", "must be a pool, not one connection of it");
   checkSchema(schema);
   if (!Number.isInteger(connections) || connections < 1) throw invalid("connections", "must be 1 or more");
   if (!Number.isInteger(lanes) || lanes < 1) throw invalid("lanes", "must be 1 or more");

@@ -2,35 +2,53 @@
  * One connection for one life. The driver speaks the protocol, but never dials by itself: it would do so without a pause,
  * carry the last connection's errors over, and leave a silent socket open for ever (docs/decisions/0025).
  */
-import { connect, type Socket } from "node:net";
+import type { Socket } from "node:net";
 import postgres, { type Sql } from "postgres";
+import type { Ports } from "../../src/ports.ts";
+import { dial } from "./dial.ts";
 import { lost } from "./failure.ts";
 import type { Place } from "./location.ts";
 
-/** As the driver has read them from URL and environment; `socket` is the caller's own way to a server. */
-export type Settings = Sql["options"] & {
+/** As the driver has read them from URL and environment, with those that its types leave out. */
+export type Settings = Omit<Sql["options"], "pass"> & {
+  /** The caller's own way to a server. */
   readonly socket?: ((settings: Settings) => Socket | Promise<Socket>) | undefined;
+  readonly pass?: string | null | (() => string | Promise<string>);
+  readonly sslnegotiation?: string | null;
 };
 
+/** For the dial, and once more for the login. */
+export const connectTimeoutMs = 3_000;
 const closeTimeoutS = 5;
 
 export class Session {
   readonly sql: Sql;
+  /** Monotonic time from which it is not to be used again. */
+  spentMs: number;
+  readonly #ports: Ports;
   #onEnd: (() => void) | undefined;
   #socket: Socket | undefined;
   #isDialled = false;
+  #endDial: (thrown: Error) => void = () => {};
 
   /** Dials with its first statement. `onEnd` is called once, however it ends. */
-  constructor(settings: Settings, place: Place, onEnd: () => void) {
+  constructor(settings: Settings, place: Place, ports: Ports, onEnd: () => void) {
+    const { max_lifetime: life, pass } = settings;
+    const lifeS = typeof life === "function" ? (life as () => number)() : life;
+    this.spentMs = lifeS ? ports.clock.monotonicMs() + lifeS * 1_000 : Number.POSITIVE_INFINITY;
+    this.#ports = ports;
     this.#onEnd = onEnd;
     const own = { ...settings, host: [place.host], port: [place.port] };
     this.sql = postgres({
       ...own,
       max: 1,
+      max_lifetime: 0,
+      ssl: false,
       fetch_types: false,
       target_session_attrs: undefined,
       parameters: {},
       shared: { retries: 0, typeArrayMap: {} },
+      pass: typeof pass === "function" ? () => this.#password(pass) : pass,
       socket: () => this.#dial(own, place),
       onclose: () => this.destroy(),
     } as object);
@@ -50,6 +68,7 @@ export class Session {
   destroy(): void {
     const onEnd = this.#onEnd;
     this.#onEnd = undefined;
+    this.#endDial(lost("CONNECTION_CLOSED"));
     this.#socket?.destroy();
     onEnd?.();
   }
@@ -57,13 +76,21 @@ export class Session {
   async #dial(settings: Settings, place: Place): Promise<Socket> {
     if (this.#isDialled || this.isOver) throw lost("CONNECTION_CLOSED");
     this.#isDialled = true;
-    const { path, socket } = settings;
-    // The driver takes the name for TLS from the socket.
-    this.#socket = socket
-      ? await socket(settings)
-      : Object.assign(connect(path ? { path } : { ...place, noDelay: true }), place);
-    if (!this.isOver) return this.#socket;
-    this.#socket.destroy();
-    throw lost("CONNECTION_CLOSED");
+    const { promise, resolve, reject } = Promise.withResolvers<Socket>();
+    this.#endDial = reject;
+    const cancel = this.#ports.timers.after(connectTimeoutMs, () => reject(lost("CONNECT_TIMEOUT")));
+    dial(settings, place, (socket) => {
+      this.#socket = socket;
+      if (this.isOver) socket.destroy();
+    }).then(resolve, reject);
+    return await promise.finally(cancel);
+  }
+
+  /** One that comes too late never comes: the driver would write it to a socket that it has no more, and throw at no one. */
+  async #password(pass: () => string | Promise<string>): Promise<string> {
+    const password = await Promise.resolve()
+      .then(pass)
+      .catch(() => void this.destroy());
+    return password === undefined || this.isOver || this.#socket?.destroyed ? new Promise(() => {}) : password;
   }
 }

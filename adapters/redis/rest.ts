@@ -17,7 +17,9 @@ export interface RestOptions {
 const requestsMax = 8;
 const requestCallsMax = 128;
 /** A call that is more than this goes by itself: services have limits from 1 MB on. */
-const requestCharsMax = 512 * 1024;
+const requestBytesMax = 512 * 1024;
+
+const encoder = new TextEncoder();
 
 interface Waiting {
   readonly call: ScriptCall;
@@ -75,11 +77,13 @@ export class RestTransport implements Transport {
   }
 
   #take(): Waiting[] {
-    let chars = 0;
+    // Most go alone, and need no counting.
+    if (this.#waiting.length === 1) return this.#waiting.splice(0);
+    let bytes = 0;
     let count = 0;
     for (const { call } of this.#waiting) {
-      chars += call.args.reduce((sum, arg) => sum + arg.length, call.source?.length ?? 0);
-      if (count >= requestCallsMax || (count > 0 && chars > requestCharsMax)) break;
+      bytes += encoder.encode(JSON.stringify([call.source, call.keys, call.args])).length;
+      if (count >= requestCallsMax || (count > 0 && bytes > requestBytesMax)) break;
       count += 1;
     }
     return this.#waiting.splice(0, count);
@@ -156,7 +160,9 @@ function closed(): AgentmaticError {
 function refusalOf(thrown: unknown): Refusal | undefined {
   if (!(thrown instanceof Error)) return undefined;
   // A gateway's no is a text or a page, of which only the words that tell are kept.
-  const said = thrown.name === "UpstashJSONParseError" && /unauthori[sz]ed|too large/i.exec(thrown.message)?.[0];
+  const said =
+    thrown.name === "UpstashJSONParseError" &&
+    /(?<=body: |401 )unauthori[sz]ed|(request entity|request body|payload) too large/i.exec(thrown.message)?.[0];
   if (said) return new Refusal(said);
   if (thrown.name !== "UpstashError") return undefined;
   const text = thrown.message.replace(/,? command was:[\s\S]*$/, "");

@@ -1,5 +1,6 @@
 /** The few requests that the saver makes, with their limits: bytes in, bytes out, and what a condition came to. */
 import type { ListObjectsV2CommandInput, ListObjectsV2CommandOutput, S3Client } from "@aws-sdk/client-s3";
+import { commitBytesMax } from "../../src/checkpoint/limits.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
 import { failure, foreign, isLost, isMissing, isRefused, isUnchanged } from "./failure.ts";
@@ -58,8 +59,9 @@ export class Client {
   #closed = false;
   /** Ends the requests that are under way. */
   readonly #aborts: Set<(reason: AgentmaticError) => void> = new Set();
-  /** The last request to end had no answer in time. */
-  #isSilent = false;
+  /** Monotonic times at which a request was last answered, and at which one last was not in time. */
+  #heardMs = Number.NEGATIVE_INFINITY;
+  #missedMs = Number.NEGATIVE_INFINITY;
   /** Some endpoints compare ETags as they give them, others without their quotes; `setup` finds out which. */
   bareEtags = false;
 
@@ -198,15 +200,19 @@ export class Client {
   async #delete(keys: readonly string[]): Promise<void> {
     const { bucket } = this.#options;
     if (keys.length === 1) {
-      await this.#again("DELETE", 0, (client, sdk, abortSignal) =>
-        client.send(new sdk.DeleteObjectCommand({ Bucket: bucket, Key: keys[0]! }), { abortSignal }),
-      );
+      await this.#again("DELETE", 0, async (client, sdk, abortSignal) => {
+        const { $metadata } = await client.send(new sdk.DeleteObjectCommand({ Bucket: bucket, Key: keys[0]! }), {
+          abortSignal,
+        });
+        if ($metadata.httpStatusCode !== 204) throw foreign("DELETE");
+      });
       return;
     }
     await this.#again("DELETE", 0, async (client, sdk, abortSignal) => {
-      const Delete = { Objects: keys.map((Key) => ({ Key })), Quiet: true };
+      const Delete = { Objects: keys.map((Key) => ({ Key })) };
       const command = new sdk.DeleteObjectsCommand({ Bucket: bucket, Delete });
-      const { Errors = [] } = await client.send(command, { abortSignal });
+      const { Deleted = [], Errors = [] } = await client.send(command, { abortSignal });
+      if (Deleted.length + Errors.length === 0) throw foreign("DELETE");
       const [first] = Errors.filter(({ Code }) => Code !== "NoSuchKey");
       if (!first) return;
       const code = first.Code === "AccessDenied" ? "PermissionDenied" : "Unavailable";
@@ -234,7 +240,7 @@ export class Client {
     return this.#gate.pass(() => {
       if (this.#closed) throw closed();
       // To wait behind requests that get no answer is as good as to get none: else each would take its time in turn.
-      if (this.#isSilent && ports.clock.monotonicMs() - sinceMs >= timeoutMs) throw late(what, timeoutMs);
+      if (this.#missedMs - Math.max(sinceMs, this.#heardMs) >= timeoutMs) throw late(what, timeoutMs);
       return this.#limited(what, bytes, (signal, expect) => request(client, sdk, signal, expect));
     });
   }
@@ -258,7 +264,7 @@ export class Client {
       const limitMs = timeoutMs + count / bytesPerMs;
       cancel();
       cancel = ports.timers.after(limitMs, () => {
-        this.#isSilent = true;
+        this.#missedMs = ports.clock.monotonicMs();
         abort(late(what, limitMs));
       });
     };
@@ -266,7 +272,7 @@ export class Client {
     this.#aborts.add(abort);
     request(over.signal, expect).then(resolve, reject);
     return promise.finally(() => {
-      if (!over.signal.aborted) this.#isSilent = false;
+      if (!over.signal.aborted) this.#heardMs = ports.clock.monotonicMs();
       cancel();
       this.#aborts.delete(abort);
     });
@@ -298,7 +304,8 @@ export class Client {
         httpAgent: { maxSockets: connections },
         httpsAgent: { maxSockets: connections },
         // For the SDK's own requests for credentials: all of ours would wait for ever for one that is never answered.
-        socketTimeout: 2 * timeoutMs,
+        // It holds for ours, too, and so must not come before the largest one's own limit.
+        socketTimeout: Math.ceil(2 * timeoutMs + commitBytesMax / bytesPerMs),
       },
     } as const;
     return { client: new sdk.S3Client(settings), sdk };

@@ -16,17 +16,16 @@ import { checkIdle } from "../../src/checkpoint/refusals.ts";
 import type { ExpireRequest, PruneRequest } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { Again, isDeleted, replacing, withDeleted } from "./changes.ts";
-import { listMax } from "./client.ts";
 import { type CommitEntry, type Entry, placeKey, type Ref } from "./entries.ts";
 import { epochOf } from "./keys.ts";
 import { idleSince } from "./listing.ts";
 import { grown, type NewObject, pagesOf } from "./log.ts";
-import { packCommit, placed, unpackCommit } from "./payload.ts";
+import { type Placer, packCommit, placed, unpackCommit } from "./payload.ts";
 import { steady } from "./reader.ts";
-import { clearRemains, noteRemains, type Remains } from "./remains.ts";
+import { clearRemains, dropUnder, noted, type Remains } from "./remains.ts";
 import { againMax, find } from "./runs.ts";
 import type { Store } from "./store.ts";
-import { type DeletedRun, emptyHead, type Thread } from "./thread.ts";
+import { emptyHead, type Thread } from "./thread.ts";
 
 const noBytes = new Uint8Array(0);
 
@@ -52,6 +51,9 @@ export function deleteRun(store: Store, runId: string): Promise<void> {
     const { token, spec } = there;
     const thread = !there.gone && (await find(store, runId)) && (await store.heads.read(spec.threadId));
     if (thread && thread.life === there.life && !isDeleted(thread, token)) {
+      // The id may be another run's by now: the head that was read must be one of this run's time.
+      const now = await store.records.read(runId);
+      if (now?.token !== token || now.gone) throw new Again();
       checkIdle(spec.threadId, thread.activeRun);
       if (thread.deletedRun) await store.records.bury(thread.deletedRun);
       const plan = planRunRemoval(await rowsOf(store, thread), thread.head.checkpointId, runId);
@@ -85,10 +87,9 @@ export function deleteThread(
       loose: false,
     };
     const tombstone: Thread = { ...thread, ...emptied, epoch, life: thread.life + 1, deleted: true };
-    await noteRemains(store, thread, { runs, keys: [] });
-    await store.heads.change(threadId, replacing(thread, tombstone));
+    await noted(store, thread, { runs, keys: [] }, () => store.heads.change(threadId, replacing(thread, tombstone)));
     await clearRemains(store, threadId);
-    await dropData(store, threadId, ({ key }) => epochOf(key) < epoch);
+    await dropUnder(store, store.keys.thread(threadId), ({ key }) => epochOf(key) < epoch);
     return true;
   });
 }
@@ -101,24 +102,6 @@ export async function expire(store: Store, request: ExpireRequest): Promise<read
     if (await deleteThread(store, threadId, isUsed)) gone.push(threadId);
   }
   return gone;
-}
-
-/** Deletes what lies under the thread's prefix and is chosen. Resolves with how many objects went. */
-export async function dropData(
-  store: Store,
-  threadId: string,
-  chosen: (object: { readonly key: string; readonly modifiedMs: number }) => boolean,
-): Promise<number> {
-  let after: string | undefined;
-  let dropped = 0;
-  for (;;) {
-    const page = await store.client.list(store.keys.thread(threadId), listMax, after);
-    const keys = page.filter(chosen).map(({ key }) => key);
-    if (keys.length > 0) await store.client.delete(keys);
-    dropped += keys.length;
-    if (page.length < listMax) return dropped;
-    after = page.at(-1)!.key;
-  }
 }
 
 async function rowsOf({ reader }: Store, thread: Thread): Promise<HistoryRow[]> {
@@ -136,20 +119,37 @@ function changesAnything({ removed, hollow }: Pruning, rows: readonly HistoryRow
   return removed.length > 0 || rows.some((row) => !row.hollow && hollow.has(row.seq));
 }
 
-/** Pages that nothing of it touches stay as they are; the others are left to `clearRemains`. */
-async function rebuild(
+/** What is not needed any more is left to `clearRemains`. */
+async function rebuild(store: Store, thread: Thread, plan: Pruning, run?: Remains["runs"][number]): Promise<void> {
+  const { threadId, epoch } = thread;
+  const token = `${store.ids.next()}-`;
+  let count = 0;
+  const placer: Placer = { client: store.client, keys: store.keys, ids: { next: () => token + count++ } };
+  const keys = [...(await store.reader.named(thread))];
+  await noted(
+    store,
+    thread,
+    { runs: run ? [run] : [], keys, made: store.keys.data(threadId, epoch, token) },
+    async () => {
+      const history = await rewritten(store, placer, thread, new Removal(store, placer, thread, plan, run?.runId));
+      const left = run ? withDeleted(thread, run, thread.deletedRun) : thread;
+      await store.heads.change(threadId, replacing(thread, { ...left, ...history }));
+    },
+  );
+}
+
+/** Pages that nothing of the removal touches stay as they are. */
+async function rewritten(
   store: Store,
+  placer: Placer,
   thread: Thread,
-  plan: Pruning,
-  run?: Pick<DeletedRun, "runId" | "token">,
-): Promise<void> {
-  const removal = new Removal(store, thread, plan, run?.runId);
+  removal: Removal,
+): Promise<Pick<Thread, "tree" | "tail">> {
   const pages = await store.reader.oldestFirst(thread);
   for (const ref of pages) await removal.findGone(await store.reader.page(ref));
   await removal.findGone(thread.tail);
-  const before = await store.reader.named(thread);
   const objects: NewObject[] = [];
-  const newKey = () => store.keys.data(thread.threadId, thread.epoch, store.ids.next());
+  const newKey = () => store.keys.data(thread.threadId, thread.epoch, placer.ids.next());
   const refs: Ref[] = [];
   let loose: Entry[] = [];
   const flush = () => {
@@ -166,16 +166,14 @@ async function rebuild(
   }
   flush();
   const tree = grown([], refs, newKey, objects);
-  const left = run ? withDeleted(thread, run, thread.deletedRun) : thread;
-  const next: Thread = { ...left, tree, tail: await removal.kept(thread.tail) };
+  const tail = await removal.kept(thread.tail);
   await Promise.all(objects.map(({ key, body }) => store.client.put(key, body)));
-  const after = await store.reader.named(next);
-  await noteRemains(store, thread, { runs: run ? [run] : [], keys: [...before].filter((key) => !after.has(key)) });
-  await store.heads.change(thread.threadId, replacing(thread, next));
+  return { tree, tail };
 }
 
 class Removal {
   readonly #store: Store;
+  readonly #placer: Placer;
   readonly #thread: Thread;
   readonly #removed: ReadonlySet<number>;
   readonly #hollow: ReadonlyMap<number, Needs>;
@@ -183,8 +181,9 @@ class Removal {
   /** Checkpoints whose writes go. */
   readonly #gone: Set<string> = new Set();
 
-  constructor(store: Store, thread: Thread, { removed, hollow }: Pruning, runId: string | undefined) {
+  constructor(store: Store, placer: Placer, thread: Thread, { removed, hollow }: Pruning, runId: string | undefined) {
     this.#store = store;
+    this.#placer = placer;
     this.#thread = thread;
     this.#removed = new Set(removed);
     this.#hollow = hollow;
@@ -219,7 +218,7 @@ class Removal {
     const left = trimmed(had, needs);
     if (entry.hollow && channelsOf(left) === channelsOf(had)) return entry;
     const { threadId, epoch } = this.#thread;
-    const data = await placed(this.#store, threadId, epoch, packCommit(left, noBytes));
+    const data = await placed(this.#placer, threadId, epoch, packCommit(left, noBytes));
     return { ...rest, versions: {}, hollow: true, data };
   }
 }

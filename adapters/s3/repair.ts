@@ -2,8 +2,7 @@
 import { epochOf } from "./keys.ts";
 import { allThreads } from "./listing.ts";
 import { steady } from "./reader.ts";
-import { clearRemains } from "./remains.ts";
-import { dropData } from "./removal.ts";
+import { clearRemains, dropUnder } from "./remains.ts";
 import type { Store } from "./store.ts";
 
 export interface RepairRequest {
@@ -55,5 +54,5 @@ async function collect(store: Store, threadId: string): Promise<number> {
     const thread = await store.heads.read(threadId);
     return { epoch: thread?.epoch ?? 0, named: thread ? await store.reader.named(thread) : new Set<string>() };
   });
-  return dropData(store, threadId, ({ key }) => epochOf(key) < epoch && !named.has(key));
+  return dropUnder(store, store.keys.thread(threadId), ({ key }) => epochOf(key) < epoch && !named.has(key));
 }

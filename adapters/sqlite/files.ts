@@ -19,9 +19,14 @@ export class Files {
   constructor(path: string, clock: Ports["clock"]) {
     this.#path = path;
     this.#clock = clock;
-    // The working directory may change, and so may where a link leads.
-    const real = realpathSync(path);
-    this.#known = [real, `${real}-wal`].map((file) => [file, idOf(file)]);
+    try {
+      // The working directory may change, and so may where a link leads.
+      const real = realpathSync(path);
+      this.#known = [real, `${real}-wal`].map((file) => [file, idOf(file)]);
+    } catch {
+      // Deno's permissions may be for a link, and not for where it leads.
+      this.#known = [];
+    }
   }
 
   /** Throws `FailedPrecondition` where the store or its log is not the file that was opened. */

@@ -99,6 +99,7 @@ export class SqliteSaver implements Saver {
 
   async setup(): Promise<void> {
     await this.#guard(async () => {
+      if (this.#opening) (await this.#opening.catch(() => undefined))?.files.check();
       const connection = await this.#retry(() => openOrCreate(this.path, this.#synchronous));
       try {
         await makeOrMigrate(connection, this.#retry, { ...this.#options, id: this.#ports.ids.next() });
@@ -110,9 +111,7 @@ export class SqliteSaver implements Saver {
   }
 
   async identity(): Promise<StoreIdentity> {
-    const { identity, files } = await this.#ready();
-    files.check();
-    return identity;
+    return (await this.#sound()).identity;
   }
 
   async close(): Promise<void> {
@@ -293,7 +292,7 @@ export class SqliteSaver implements Saver {
   }
 
   scrub(): Promise<void> {
-    return this.#guard(async () => scrub((await this.#ready()).connection, this.#retry));
+    return this.#guard(async () => scrub((await this.#sound()).connection, this.#retry));
   }
 
   get #synchronous(): Synchronous {
@@ -323,6 +322,12 @@ export class SqliteSaver implements Saver {
       throw failure(this.path, error);
     });
     return this.#opening;
+  }
+
+  async #sound(): Promise<Open> {
+    const open = await this.#ready();
+    open.files.check();
+    return open;
   }
 
   async #openFile(): Promise<Open> {
@@ -366,7 +371,7 @@ export class SqliteSaver implements Saver {
   /** All of a read sees one state of the store. */
   #read<T>(read: (session: Session) => T): Promise<T> {
     return this.#guard(async () => {
-      const { connection } = await this.#ready();
+      const { connection } = await this.#sound();
       return this.#retry(() => {
         if (this.#closed) throw closed(this.path);
         connection.begin("DEFERRED");

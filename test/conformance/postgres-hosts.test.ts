@@ -117,6 +117,30 @@ test.each(["disable", "require"])(
   },
 );
 
+test("a dial that fails at once is an outage", async () => {
+  // A broadcast address, which the kernel refuses without asking anybody.
+  await using saver = new PostgresSaver({ url: "postgres://me@127.255.255.255/db" });
+  await expect(saver.identity()).rejects.toMatchObject({ code: "Unavailable" });
+});
+
+test("a server without TLS is named as that", async () => {
+  const plain = await stranger((socket) => socket.once("data", () => socket.write("N")));
+  await using saver = new PostgresSaver({ url: `postgres://me@${plain.host}/db?sslmode=require` });
+  await expect(saver.identity()).rejects.toThrow("the server has no TLS");
+});
+
+test("where each try takes its seconds, there are fewer", async () => {
+  let skippedMs = 0;
+  const slow = await stranger((socket) => {
+    skippedMs += 3_000;
+    socket.destroy();
+  });
+  const clock = { ...systemPorts.clock, monotonicMs: () => systemPorts.clock.monotonicMs() + skippedMs };
+  await using saver = new PostgresSaver({ url: `postgres://me@${slow.host}/db`, ports: { ...systemPorts, clock } });
+  await expect(saver.members()).rejects.toMatchObject({ code: "Unavailable" });
+  expect(slow.dials()).toBe(3);
+});
+
 test("calls that wait for a connection fail with the dial before them, and not one after the other", async () => {
   const silent = await stranger(() => {});
   // Thirty times as fast.
@@ -159,6 +183,7 @@ describe("another store at the same address", () => {
   test("is not written to over a new connection", async () => {
     await using stage = await Stage.open();
     const saver = await stage.saver();
+    await saver.members();
     await stage.rows("UPDATE $.meta SET store_id = store_id || 'x'");
     await stage.admin`SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity
       WHERE application_name = 'agentmatic' AND datname = current_database()`;
@@ -168,11 +193,25 @@ describe("another store at the same address", () => {
     await admitted(saver);
   });
 
+  test("is not written to over the other connections once one has lost an answer", async () => {
+    await using stage = await Stage.open();
+    await using network = await Network.to(stage.url);
+    const saver = await stage.saver({ url: network.url });
+    await Promise.all([saver.members(), saver.members(), saver.members()]);
+    await stage.rows("UPDATE $.meta SET store_id = 'another'");
+    network.onAnswer = () => {
+      network.onAnswer = () => true;
+      return false;
+    };
+    await expect(saver.members()).rejects.toMatchObject(astray);
+  });
+
   test.each(["own", "shared"])("is not written to once a probe has seen it, with its %s pool", async (whose) => {
     await using stage = await Stage.open();
     const sql = postgres(stage.url);
     onTestFinished(() => sql.end());
     const saver = await stage.saver(whose === "own" ? {} : { sql });
+    await saver.members();
     await stage.rows("UPDATE $.meta SET store_id = 'another'");
     await expect(saver.identity()).rejects.toMatchObject(astray);
     await expect(admitted(saver)).rejects.toMatchObject(astray);

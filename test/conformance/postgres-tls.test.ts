@@ -98,3 +98,13 @@ test("what cannot be is refused by name", () => {
   expect(tlsOf({ sslrootcert: "system" })).toEqual({ rejectUnauthorized: true });
   expect(tlsOf({ sslmode: "require", sslrootcert: authority })).toMatchObject({ rejectUnauthorized: true });
 });
+
+test("a saver can be closed at any moment of its handshake", async () => {
+  for (let turns = 0; turns < 1_800; turns += 30) {
+    const saver = new PostgresSaver({ url: `${url}?sslmode=require` });
+    const asking = saver.identity().catch((thrown: unknown) => thrown);
+    for (let turn = 0; turn < turns; turn++) await new Promise(setImmediate);
+    await saver.close();
+    expect(await asking).not.toMatchObject({ code: "Internal" });
+  }
+});

@@ -46,5 +46,7 @@ test.each<[string, () => Promise<void>]>([
   await spoil();
   await ports.clock.advance(100);
   expect(await saver.commit([commit])).toMatchObject([{ ok: false, error: { code: "FailedPrecondition" } }]);
-  await expect(saver.identity()).rejects.toThrow("deleted or replaced");
+  for (const call of [() => saver.identity(), () => saver.members(), () => saver.setup()]) {
+    await expect(call()).rejects.toThrow("deleted or replaced");
+  }
 });

@@ -81,7 +81,7 @@ export class S3Bucket {
 
   #delete(objects: readonly { readonly Key?: string | undefined }[]): unknown {
     for (const { Key = "" } of objects) this.#objects.delete(Key);
-    return {};
+    return { Deleted: objects, $metadata: { httpStatusCode: 204 } };
   }
 }
 

@@ -14,17 +14,18 @@ async function behind(answer: (body: string, to: ServerResponse) => void) {
   await once(server, "listening");
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const transport = new RestTransport({ url, token: "token", timeoutMs: 1_000, ports: virtualPorts() });
-  const call = (chars = 1) =>
-    transport.script({ sha: "sha", source: undefined, keys: [], args: ["x".repeat(chars)] }, "writes");
+  const call = (chars = 1, char = "x") =>
+    transport.script({ sha: "sha", source: undefined, keys: [], args: [char.repeat(chars)] }, "writes");
   return { transport, call };
 }
 
 test("calls that each fit the service's limit are not sent together beyond it", async () => {
   const { call } = await behind((body, to) => {
-    if (body.length > 2 ** 20) to.writeHead(413).end();
+    if (Buffer.byteLength(body) > 2 ** 20) to.writeHead(413).end();
     else to.end('[{"result":1}]');
   });
   expect(await Promise.all([call(400_000), call(700_000)])).toEqual([1, 1]);
+  expect(await Promise.all([call(190_000, "語"), call(190_000, "語")])).toEqual([1, 1]);
 });
 
 test.each([
@@ -34,6 +35,11 @@ test.each([
 ])("%s %s is a refusal, and no outage", async (status, body) => {
   const { call } = await behind((_, to) => to.writeHead(status).end(body));
   await expect(call()).rejects.toBeInstanceOf(Refusal);
+});
+
+test("a gateway that cannot hand an answer on has refused nothing", async () => {
+  const { call } = await behind((_, to) => to.writeHead(502).end("upstream response too large"));
+  await expect(call()).rejects.not.toBeInstanceOf(Refusal);
 });
 
 test("close() ends a request that is under way", async () => {

@@ -51,6 +51,23 @@ test("a long wait behind requests that are answered is no failure, also after a 
   expect(stage.requests).toBe(100);
 });
 
+test("a few requests that get no answer do not fail those that wait behind others that do", async () => {
+  const stage = await staged();
+  stage.answer = () =>
+    stage.requests % 20 === 0
+      ? new Promise(() => {})
+      : sleep(stage.ports.timers, timeoutMs / 10).then(() => ({ ETag: "tag" }));
+  expect(new Set(await stage.clock.settle(stage.many(200)))).toEqual(new Set(["answered"]));
+  expect(stage.requests).toBeLessThan(220);
+});
+
+test("a deletion is believed only where S3 says that it is done", async () => {
+  const stage = await staged();
+  stage.answer = async () => ({ $metadata: { httpStatusCode: 200 } });
+  for (const keys of [["a"], ["a", "b"]])
+    expect(await stage.clock.settle(codeOf(stage.client.delete(keys)))).toBe("Unavailable");
+});
+
 test("close() ends the calls under way, and those that wait send nothing", async () => {
   const stage = await staged();
   stage.answer = () => new Promise(() => {});

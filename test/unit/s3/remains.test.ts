@@ -68,3 +68,52 @@ test("a removal that was cut off before the head takes nothing away once the thr
     expect(left(objects)).toEqual(before);
   }
 });
+
+/** Runs whose values fill pages, so that a removal writes others in their place. */
+async function run(saver: S3Saver, runId: string, tag = runId): Promise<void> {
+  const holding = await held(saver, { threadId: "thread", runId, input: bytes(`<input of ${tag}>`) });
+  const values = { text: bytes(`<state of ${tag}>`.padEnd(15_000)) };
+  await committed(saver, holding, { values });
+  await committed(saver, holding, { values, finish: finishOf(holding) });
+}
+
+/** Deletes the run "a", before each of whose requests in turn others do something. */
+async function overtaken(
+  others: (saver: S3Saver) => Promise<void>,
+  check: (objects: S3Bucket, saver: S3Saver) => Promise<void>,
+) {
+  for (let at = 0, isMet = true; isMet; at++) {
+    const objects = new S3Bucket();
+    await using saver = new S3Saver({ bucket: "runs", client: objects.client() });
+    await saver.setup();
+    for (const runId of "abcd") await run(saver, runId);
+    let requests = 0;
+    const client = objects.client(async () => (requests++ === at ? others(saver) : undefined));
+    await new S3Saver({ bucket: "runs", client }).deleteRun("a");
+    isMet = requests > at;
+    if (isMet) await check(objects, saver);
+  }
+}
+
+test("of two runs that are deleted at once nothing stays in pages of the one that was slower", async () => {
+  await overtaken(
+    (saver) => saver.deleteRun("b"),
+    async (objects) => expect(left(objects).filter((text) => / [ab]>/.test(text))).toEqual([]),
+  );
+});
+
+test("a slow deletion takes a new run of the same id wholly, or leaves it whole", async () => {
+  await overtaken(
+    async (saver) => {
+      await saver.deleteRun("a");
+      await run(saver, "a", "new");
+      await saver.deleteRun("b");
+      await run(saver, "e");
+    },
+    async (objects, saver) => {
+      const isThere = (await saver.getRun("a")) !== undefined;
+      const texts = left(objects);
+      expect([texts.includes("<input of new>"), texts.includes("<state of new>")]).toEqual([isThere, isThere]);
+    },
+  );
+});
