@@ -147,7 +147,7 @@ test("P18, P19: one locked thread costs its own commit the server's limit, and t
   expect(await saver.commit([commits[3]!])).toEqual([{ ok: true }]);
 });
 
-test("P4, P19: one locked thread holds up the renewals and commits of the others once, and costs none its lease", async () => {
+test("P4, P19: one locked thread holds up the renewals and commits of the others of its statement once", async () => {
   await using stage = await Stage.open();
   const seen: string[] = [];
   const sql = postgres(stage.url, {

@@ -69,6 +69,18 @@ test("a removal that was cut off before the head takes nothing away once the thr
   }
 });
 
+test("a repair in the middle of a removal leaves alone what that has yet to name or take away", async () => {
+  await overtaken(
+    async (saver) => void (await saver.repair({ limit: 10 })),
+    async (objects, saver) => {
+      expect(left(objects).filter((text) => text.includes(" a>"))).toEqual([]);
+      expect(
+        await new S3Saver({ bucket: "runs", client: objects.client() }).list({ threadId: "thread", limit: 10 }),
+      ).toEqual(await saver.list({ threadId: "thread", limit: 10 }));
+    },
+  );
+});
+
 /** Runs whose values fill pages, so that a removal writes others in their place. */
 async function run(saver: S3Saver, runId: string, tag = runId): Promise<void> {
   const holding = await held(saver, { threadId: "thread", runId, input: bytes(`<input of ${tag}>`) });
