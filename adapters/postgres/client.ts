@@ -3,13 +3,14 @@ import process from "node:process";
 import postgres, { type Options, type Sql } from "postgres";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
+import type { Settings } from "./dial.ts";
 import { failure, isCollision, isLate, isLost, lost } from "./failure.ts";
 import { Gate } from "./gate.ts";
 import { Listener } from "./listener.ts";
 import { placesOf } from "./location.ts";
 import { Pool } from "./pool.ts";
 import type { Rows } from "./rows.ts";
-import { connectTimeoutMs, type Session, type Settings } from "./session.ts";
+import { connectTimeoutMs, type Session } from "./session.ts";
 import type { Tls } from "./tls.ts";
 import { Watch } from "./watch.ts";
 

@@ -5,10 +5,18 @@
 import { Buffer } from "node:buffer";
 import { connect, isIP, type Socket } from "node:net";
 import { connect as secure } from "node:tls";
+import type { Sql } from "postgres";
 import { AgentmaticError } from "../../src/errors.ts";
 import { lost } from "./failure.ts";
 import type { Place } from "./location.ts";
-import type { Settings } from "./session.ts";
+
+/** As the driver has read them from URL and environment, with those that its types leave out. */
+export type Settings = Omit<Sql["options"], "pass"> & {
+  /** The caller's own way to a server. */
+  readonly socket?: ((settings: Settings) => Socket | Promise<Socket>) | undefined;
+  readonly pass?: string | null | (() => string | Promise<string>);
+  readonly sslnegotiation?: string | null;
+};
 
 // https://www.postgresql.org/docs/current/protocol-flow.html#PROTOCOL-FLOW-SSL
 const sslRequest = Buffer.from([0, 0, 0, 8, 4, 210, 22, 47]);

@@ -1,9 +1,10 @@
 /** Connections to the one of a store's hosts that takes writes. Nothing is sent on one before it has said where it leads. */
 import type { Sql } from "postgres";
 import type { Ports } from "../../src/ports.ts";
+import type { Settings } from "./dial.ts";
 import { isLost, lost } from "./failure.ts";
 import type { Place } from "./location.ts";
-import { Session, type Settings } from "./session.ts";
+import { Session } from "./session.ts";
 
 export interface PoolOptions {
   readonly settings: Settings;

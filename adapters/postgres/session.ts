@@ -5,17 +5,9 @@
 import type { Socket } from "node:net";
 import postgres, { type Sql } from "postgres";
 import type { Ports } from "../../src/ports.ts";
-import { dial } from "./dial.ts";
+import { dial, type Settings } from "./dial.ts";
 import { lost } from "./failure.ts";
 import type { Place } from "./location.ts";
-
-/** As the driver has read them from URL and environment, with those that its types leave out. */
-export type Settings = Omit<Sql["options"], "pass"> & {
-  /** The caller's own way to a server. */
-  readonly socket?: ((settings: Settings) => Socket | Promise<Socket>) | undefined;
-  readonly pass?: string | null | (() => string | Promise<string>);
-  readonly sslnegotiation?: string | null;
-};
 
 /** For the dial, and once more for the login. */
 export const connectTimeoutMs = 3_000;
