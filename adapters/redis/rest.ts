@@ -77,7 +77,7 @@ export class RestTransport implements Transport {
   }
 
   #take(): Waiting[] {
-    // Most go alone, and need no counting.
+    // One alone goes whatever its size, and need not be encoded twice.
     if (this.#waiting.length === 1) return this.#waiting.splice(0);
     let bytes = 0;
     let count = 0;

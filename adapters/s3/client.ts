@@ -99,10 +99,10 @@ export class Client {
   }
 
   /** One try: what became of a lost one only a read can tell (P7). */
-  async putIf(key: string, body: Uint8Array, condition: Condition, bareEtags: boolean = this.bareEtags): Promise<Put> {
+  async putIf(key: string, body: Uint8Array, condition: Condition): Promise<Put> {
     try {
       const etag = await this.#once("PUT", body.length, (client, sdk, signal) =>
-        this.#put(client, sdk, signal, key, body, conditionOf(condition, bareEtags)),
+        this.#put(client, sdk, signal, key, body, conditionOf(condition, this.bareEtags)),
       );
       return { kind: "written", etag };
     } catch (thrown) {

@@ -1,6 +1,10 @@
 // What a URL, or the environment, says about TLS, with a server that takes nothing else.
+
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
+import { type AddressInfo, createServer, type Socket } from "node:net";
 import { join } from "node:path";
+import { TLSSocket } from "node:tls";
 import postgres from "postgres";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { PostgresSaver } from "../../adapters/postgres/mod.ts";
@@ -99,12 +103,24 @@ test("what cannot be is refused by name", () => {
   expect(tlsOf({ sslmode: "require", sslrootcert: authority })).toMatchObject({ rejectUnauthorized: true });
 });
 
-test("a saver can be closed at any moment of its handshake", async () => {
-  for (let turns = 0; turns < 1_800; turns += 30) {
-    const saver = new PostgresSaver({ url: `${url}?sslmode=require` });
-    const asking = saver.identity().catch((thrown: unknown) => thrown);
-    for (let turn = 0; turn < turns; turn++) await new Promise(setImmediate);
-    await saver.close();
-    expect(await asking).not.toMatchObject({ code: "Internal" });
-  }
+// To end the socket underneath instead lets a write of the handshake fail later, at no one: the process dies.
+test("close() in the middle of the handshake ends the TLS socket itself", async () => {
+  const stranger = createServer().listen(0, "127.0.0.1");
+  await once(stranger, "listening");
+  const saver = new PostgresSaver({
+    url: `postgres://me@127.0.0.1:${(stranger.address() as AddressInfo).port}/db?sslmode=require`,
+  });
+  const asking = expect(saver.identity()).rejects.toThrow("closed");
+  const [socket] = (await once(stranger, "connection")) as [Socket];
+  await once(socket, "data");
+  socket.write("S");
+  await once(socket, "data");
+  const destroy = vi.spyOn(TLSSocket.prototype, "destroy");
+  const closing = saver.close();
+  const atOnce = destroy.mock.calls.length;
+  destroy.mockRestore();
+  await Promise.all([closing, asking]);
+  socket.destroy();
+  stranger.close();
+  expect(atOnce).toBeGreaterThan(0);
 });
