@@ -1,14 +1,13 @@
 /** Writes that are issued again, unchanged, until the store has said yes or no (PROTOCOL.md P7). */
 import type { Commit, Saver, TaskWritesRequest, WriteResult } from "../checkpoint/saver.ts";
-import { AgentmaticError, type ErrorCode } from "../errors.ts";
+import { AgentmaticError } from "../errors.ts";
 import { type Ports, sleep } from "../ports.ts";
+import { busy } from "./outside.ts";
 
 /** For how long one write is issued again while the store cannot be reached. */
 export const writeRetryMs = 30_000;
 const firstDelayMs = 20;
 const delayMaxMs = 1_000;
-/** Of a store that may answer the same write later; one that took too long may even have done it. */
-const busy: readonly ErrorCode[] = ["Unavailable", "ResourceExhausted", "DeadlineExceeded"];
 
 export type Answer = readonly WriteResult[] | Promise<readonly WriteResult[]>;
 

@@ -18,11 +18,11 @@ function throwOutside(thrown: unknown): never {
   throw new Outside(thrown);
 }
 
+/**
+ * Of a store that may answer the same write later. One that took too long may even have done it; one whose password is
+ * being changed refuses new connections and serves the old ones, by which the run would be ended for good.
+ */
+export const busy: readonly ErrorCode[] = ["Unavailable", "ResourceExhausted", "DeadlineExceeded", "Unauthenticated"];
+
 /** Codes with which another attempt goes on from the last commit. */
-export const passing: readonly ErrorCode[] = [
-  "FencedOut",
-  "Unavailable",
-  "Conflict",
-  "ResourceExhausted",
-  "DeadlineExceeded",
-];
+export const passing: readonly ErrorCode[] = ["FencedOut", "Conflict", ...busy];

@@ -1,6 +1,7 @@
 // P7 with real connections: answers that are lost, connections that are ended, a server that is silent, gone, or
 // crashes. Whatever was acknowledged is there exactly once, and nothing is there twice.
 import { afterEach, expect, test } from "vitest";
+import { Annotation, START, StateGraph } from "../../src/mod.ts";
 import {
   admitted,
   advance,
@@ -91,6 +92,35 @@ test("P7: connections ended by the server in the middle of commits", async () =>
   const steps = all.reduce((sum, { acknowledged }) => sum + acknowledged.length, 0);
   expect(steps).toBeGreaterThan(12);
   await expectExactlyOnce(stage, all);
+});
+
+test("a password that is refused for a moment, as while it is changed, fails no run", async () => {
+  await using stage = await Stage.open();
+  await stage.saver();
+  const role = `worker_${stage.schema}`;
+  await stage.rows(`CREATE ROLE ${role} SUPERUSER LOGIN PASSWORD 'known'`);
+  const url = Object.assign(new URL(stage.url), { username: role, password: "known" }).href;
+  const checkpointer = await stage.saver({ url });
+  const commit = checkpointer.commit.bind(checkpointer);
+  const refusals: string[] = [];
+  checkpointer.commit = async (commits) => {
+    const results = await commit(commits);
+    for (const result of results) if (!result.ok) refusals.push(result.error.code);
+    if (refusals.length > 0) await stage.rows(`ALTER ROLE ${role} PASSWORD 'known'`);
+    return results;
+  };
+  const graph = new StateGraph({ n: Annotation<number>() })
+    .addNode("add", async ({ n }) => {
+      await stage.rows(`ALTER ROLE ${role} PASSWORD 'other'`);
+      await stage.rows(`SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = '${role}'`);
+      return { n: n + 1 };
+    })
+    .addEdge(START, "add")
+    .compile({ name: "rotated", checkpointer });
+  expect(await graph.invoke({ n: 1 }, { threadId: "t" })).toEqual({ n: 2 });
+  expect(refusals).toEqual(["Unauthenticated"]);
+  await checkpointer.close();
+  await stage.rows(`DROP ROLE ${role}`);
 });
 
 test("P7: a server that cannot be reached for a while is waited for; for long, it is Unavailable, and no secret is told", async () => {
