@@ -5,14 +5,12 @@
 import { AgentmaticError, errorValue } from "../errors.ts";
 import { invokeGraph } from "../run/holder.ts";
 import type { RunRecord } from "../run/record.ts";
-import type { RunStore } from "../run/store.ts";
+import { eachRun, type RunStore, runQueryMax } from "../run/store.ts";
 import { end } from "../run/transitions.ts";
 import type { HistoryStore } from "./history.ts";
 
 /** Milliseconds without a write after which an invoke gives its claim back. */
 export const releaseAfterMsDefault = 10_000;
-
-const pageRuns = 1_000;
 
 /** Ends a claim. One who is still there is told at his next write, and claims anew where the thread stands as he left it. */
 export async function letGo(store: RunStore, record: RunRecord): Promise<void> {
@@ -31,20 +29,11 @@ export async function letGo(store: RunStore, record: RunRecord): Promise<void> {
  */
 export async function letGoIdle(store: RunStore & HistoryStore, beforeMs: number, threadId?: string): Promise<number> {
   let ended = 0;
-  for (let after: string | undefined, full = true; full; ) {
-    const runs = await store.listRuns({
-      statuses: ["queued", "running"],
-      limit: pageRuns,
-      ...(threadId === undefined ? {} : { threadId }),
-      ...(after === undefined ? {} : { after }),
-    });
-    for (const run of runs) {
-      if (run.spec.graph.name !== invokeGraph.name || !(await isIdle(store, run, beforeMs))) continue;
-      await letGo(store, run);
-      ended++;
-    }
-    after = runs.at(-1)?.spec.runId;
-    full = runs.length === pageRuns;
+  const of = threadId === undefined ? {} : { threadId };
+  for await (const run of eachRun(store, { ...of, statuses: ["queued", "running"], limit: runQueryMax })) {
+    if (run.spec.graph.name !== invokeGraph.name || !(await isIdle(store, run, beforeMs))) continue;
+    await letGo(store, run);
+    ended++;
   }
   return ended;
 }

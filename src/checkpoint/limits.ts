@@ -1,7 +1,7 @@
 /** How big a value, and all that one commit writes, may be: the same for every saver, checked before anything is written. */
 import { AgentmaticError, invalid } from "../errors.ts";
-import { valueBytesMax } from "./codec.ts";
-import type { Commit, EncodedValues } from "./saver.ts";
+import { decodeValue, encodeValue, valueBytesMax } from "./codec.ts";
+import type { Commit, EncodedValues, TaskWrites } from "./saver.ts";
 
 /** Options of savers. They only lower the bounds: the state codec has the same ones. */
 export interface SizeLimits {
@@ -63,28 +63,42 @@ function oversize(
   { maxValueBytes, maxCommitBytes }: Required<SizeLimits>,
 ): AgentmaticError | undefined {
   let total = 0;
-  let biggest = { name: "", bytes: -1 };
-  const add = (name: string, bytes: number): void => {
+  let biggest: { name: string; bytes: number; write?: TaskWrites | undefined } = { name: "", bytes: -1 };
+  const add = (name: string, bytes: number, write?: TaskWrites): void => {
     total += bytes;
-    if (bytes > biggest.bytes) biggest = { name, bytes };
+    if (bytes > biggest.bytes) biggest = { name, bytes, write };
   };
   if (checkpoint) {
     for (const [channel, value] of Object.entries(checkpoint.values)) add(channel, value.length);
     for (const [channel, piece] of Object.entries(checkpoint.changes ?? {})) add(channel, piece.length);
     add("", checkpoint.body.length);
   }
-  for (const { taskId, data } of writes) add(`writes of ${taskId}`, data.length);
-  const what = biggest.name || "the checkpoint's own part";
+  for (const write of writes) add(`writes of ${write.taskId}`, write.data.length, write);
+  if (biggest.bytes <= maxValueBytes && total <= maxCommitBytes) return undefined;
+  const channel = biggest.write && mostOf(biggest.write);
+  const path = channel ?? biggest.name;
+  const what = channel === undefined ? path || "the checkpoint's own part" : `${channel}, in the ${biggest.name}`;
   if (biggest.bytes > maxValueBytes) {
     return tooBig(`${what}: takes ${biggest.bytes} bytes, more than the bound of ${maxValueBytes}`, {
-      path: biggest.name,
+      path,
       bytes: biggest.bytes,
       maxBytes: maxValueBytes,
     });
   }
-  if (total <= maxCommitBytes) return undefined;
   const text = `the commit: takes ${total} bytes, more than the bound of ${maxCommitBytes}; the most, ${biggest.bytes}, are of ${what}`;
-  return tooBig(text, { path: biggest.name, bytes: total, maxBytes: maxCommitBytes });
+  return tooBig(text, { path, bytes: total, maxBytes: maxCommitBytes });
+}
+
+/** The channel to which a finished task wrote most. Undefined where that cannot be told: its bytes may be encrypted. */
+function mostOf({ kind, data }: TaskWrites): string | undefined {
+  if (kind !== "done") return undefined;
+  try {
+    const [updates] = decodeValue(data) as [readonly (readonly [string, unknown])[]];
+    const sizes = updates.map(([channel, value]) => ({ channel, bytes: encodeValue(value).length }));
+    return sizes.sort((a, b) => b.bytes - a.bytes)[0]?.channel;
+  } catch {
+    return undefined;
+  }
 }
 
 function tooBig(text: string, details: Record<string, string | number>): AgentmaticError {

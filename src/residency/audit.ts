@@ -43,6 +43,7 @@ export async function* audit(store: AuditedStore, sinceMs: number, key?: Uint8Ar
   for (let after: string | undefined, full = true; full; ) {
     const page: readonly RunRecord[] = await store.listRuns({
       limit: atOnce,
+      strict: true,
       ...(after === undefined ? {} : { after }),
     });
     const ruled = page.filter(({ spec }) => spec.residency && !isHolder(spec));

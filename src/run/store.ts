@@ -38,9 +38,21 @@ export interface RunQuery {
   readonly after?: string;
   /** At most this many; 1 to 1,000. */
   readonly limit: number;
+  /** For who must know of every run: a record that cannot be decrypted is an error, and is not left out. */
+  readonly strict?: boolean;
 }
 
 export const runQueryMax = 1000;
+
+/** All that the query finds, page after page; `limit` is that of a page. */
+export async function* eachRun(store: Pick<RunStore, "listRuns">, query: RunQuery): AsyncGenerator<RunRecord, void> {
+  for (let next = query; ; ) {
+    const page = await store.listRuns(next);
+    yield* page;
+    if (page.length < query.limit) return;
+    next = { ...query, after: page.at(-1)!.spec.runId };
+  }
+}
 
 /** A live process that says so: coordinators and peers. Only `beat` changing says that it lives; no clock is compared. */
 export interface Member {

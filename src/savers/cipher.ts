@@ -102,6 +102,11 @@ export class Cipher {
   }
 }
 
+/** Nothing that the state codec or compression makes begins like this. */
+export function isSealed([first = 0]: Uint8Array): boolean {
+  return first >= format && first <= formatsMax;
+}
+
 interface Parts {
   /** All that stands before the nonce. */
   readonly header: Uint8Array;

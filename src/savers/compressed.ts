@@ -11,7 +11,8 @@ import type { RunOutcome, RunSpec, RunStatus } from "../run/record.ts";
 import { joined } from "./bytes.ts";
 import { deflate, inflate } from "./deflate.ts";
 import { inputPlace, type Place, settingsPlace } from "./place.ts";
-import { type Transform, TransformedSaver, transformsOf } from "./transformed.ts";
+import { type Transform, transformsOf } from "./transform.ts";
+import { TransformedSaver } from "./transformed.ts";
 
 const asItIs = 0xd0;
 const deflated = 0xd1;

@@ -10,7 +10,8 @@ import { toHex } from "./bytes.ts";
 import { Cipher } from "./cipher.ts";
 import { KeyRing } from "./keys.ts";
 import { errorPlace, inputPlace, type Place, settingsPlace } from "./place.ts";
-import { type Transform, TransformedSaver, transformsOf } from "./transformed.ts";
+import { type Transform, transformsOf } from "./transform.ts";
+import { TransformedSaver } from "./transformed.ts";
 
 export interface EncryptedOptions {
   readonly keys: KeyRing;

@@ -3,15 +3,17 @@
  * them. What a crash leaves is found by the next call: each thread goes in one step, and what outlives it is noted before.
  */
 import { checkTenant, isOfTenant } from "../access/tenant.ts";
+import { callersOf } from "../checkpoint/callers.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { type Ports, systemPorts } from "../ports.ts";
 import { documentQueryMax, type StoredDocument } from "../run/documents.ts";
-import { idBytesMax } from "../run/ids.ts";
-import { langgraphThread, threadOf } from "../run/langgraph.ts";
+import { stateThreadOf, threadOf } from "../run/langgraph.ts";
 import { changeRecord } from "../run/ledger.ts";
 import type { RunRecord, RunStatus } from "../run/record.ts";
+import { eachRun, type RunQuery } from "../run/store.ts";
 import { end } from "../run/transitions.ts";
+import { isSealed } from "./cipher.ts";
 
 /** A tenant, by its ids and as a caller; or one caller alone, as its runs name it. */
 export type Whose = { readonly tenant: string } | { readonly caller: string };
@@ -49,7 +51,10 @@ const begun = "erasure/";
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
-/** Throws `ThreadBusy` for a run that is not over, and `InvalidArgument`. To be called again after any other error. */
+/**
+ * Throws `ThreadBusy` for a run that is not over, and `InvalidArgument`; `DataLoss` or `FailedPrecondition` for a run that cannot
+ * be decrypted, which may be anybody's. To be called again after any error.
+ */
 export async function erase(saver: Saver, whose: Whose, options: EraseOptions = {}): Promise<Erased> {
   return await new Erasure(saver, whose, options).run();
 }
@@ -76,13 +81,17 @@ class Erasure {
 
   async run(): Promise<Erased> {
     const { dryRun, cancel } = this.#options;
+    await this.#refuseSealed();
     if (!dryRun && !cancel) await this.#refuseLive();
     // Before the runs: nothing must begin anew meanwhile.
     for await (const one of this.#all(schedules)) if (this.#isSchedule(one)) await this.#remove(one);
     for await (const { key, value } of this.#all(begun)) {
       if (decoder.decode(value) === this.#note) await this.#thread(key.slice(begun.length));
     }
-    for await (const { spec } of this.#allRuns()) if (this.#owns(spec)) await this.#thread(spec.threadId);
+    // A run that cannot be read keeps no other from being erased: the look at the end tells of it.
+    for await (const { spec } of this.#allRuns({ strict: dryRun === true })) {
+      if (this.#owns(spec)) await this.#thread(spec.threadId);
+    }
     for await (const threadId of this.#allThreads()) if (this.#isOwnThread(threadId)) await this.#thread(threadId);
     for (const prefix of [...ofRuns, ...ofThreads]) {
       for await (const one of this.#all(prefix)) if (this.#isLeft(prefix, one)) await this.#remove(one);
@@ -120,8 +129,8 @@ class Erasure {
       }
     }
     // What a graph of LangGraph's has left of the thread's runs; the note stays until that is gone as well.
-    const beside = threadOf(threadId) === undefined ? langgraphThread(threadId) : undefined;
-    if (beside && encoder.encode(beside).length <= idBytesMax && (await saver.head(beside))) await this.#thread(beside);
+    const beside = stateThreadOf(threadId);
+    if (beside && (await saver.head(beside))) await this.#thread(beside);
     // Not before the thread: it must never be there without its rule.
     for (const prefix of ofThreads) await this.#removeNamed(prefix + threadId);
     if (!dryRun) await saver.deleteDocument(note.key, note.version);
@@ -133,6 +142,13 @@ class Erasure {
     for await (const { spec } of this.#allRuns({ threadId, statuses: live })) {
       await changeRecord(this.#saver, spec.runId, (now) => end(now, "cancelled", { checkpointId: null, error }));
     }
+  }
+
+  /** Without the keys no run names its caller. A store is encrypted as a whole: one run says it. */
+  async #refuseSealed(): Promise<void> {
+    const [first] = await this.#saver.listRuns({ limit: 1 });
+    if (!first || !isSealed(first.spec.input)) return;
+    throw new AgentmaticError("FailedPrecondition", "the store is encrypted: without its keys nobody's runs are found");
   }
 
   async #refuseLive(): Promise<void> {
@@ -173,8 +189,8 @@ class Erasure {
     return this.#isOwn(threadOf(threadId) ?? threadId);
   }
 
-  #owns({ runId, threadId, caller }: RunRecord["spec"]): boolean {
-    return caller === this.#name || this.#isOwn(runId) || this.#isOwnThread(threadId);
+  #owns(spec: RunRecord["spec"]): boolean {
+    return callersOf(spec).includes(this.#name) || this.#isOwn(spec.runId) || this.#isOwnThread(spec.threadId);
   }
 
   #isSchedule({ key, value }: StoredDocument): boolean {
@@ -196,7 +212,7 @@ class Erasure {
     const look = (what: string, ...texts: readonly string[]) => {
       if (mentions.length < mentionsMax && texts.some((text) => text.includes(this.#name))) mentions.push(what);
     };
-    for await (const { spec, state } of this.#allRuns()) {
+    for await (const { spec, state } of this.#allRuns({ strict: true })) {
       const { input, settings = new Uint8Array(), ...others } = spec;
       look(`run ${spec.runId}`, JSON.stringify([others, state]), decoder.decode(input), decoder.decode(settings));
     }
@@ -207,13 +223,8 @@ class Erasure {
     return mentions;
   }
 
-  async *#allRuns(query: { threadId?: string; statuses?: readonly RunStatus[] } = {}): AsyncGenerator<RunRecord, void> {
-    for (let after: string | undefined, full = true; full; ) {
-      const page = await this.#saver.listRuns({ ...query, limit: pageRuns, ...(after === undefined ? {} : { after }) });
-      yield* page;
-      after = page.at(-1)?.spec.runId;
-      full = page.length === pageRuns;
-    }
+  #allRuns(query: Omit<RunQuery, "limit">): AsyncGenerator<RunRecord, void> {
+    return eachRun(this.#saver, { ...query, limit: pageRuns });
   }
 
   async *#allThreads(): AsyncGenerator<string, void> {

@@ -3,6 +3,8 @@ import { letGoIdle, releaseAfterMsDefault } from "../checkpoint/left-claims.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { type Ports, systemPorts } from "../ports.ts";
+import { langgraphFeed, stateThreadOf } from "../run/langgraph.ts";
+import { eachRun, runQueryMax } from "../run/store.ts";
 
 export interface ThreadExpiryOptions {
   /** Milliseconds after a thread's last use; see `Saver.touch` for what counts as that. */
@@ -60,6 +62,7 @@ export class ThreadExpiry {
     const nowMs = this.#ports.clock.wallMs();
     const beforeMs = nowMs - this.#ttlMs;
     await letGoIdle(this.#saver, Math.min(beforeMs, nowMs - releaseAfterMsDefault));
+    await this.#keepStates(nowMs);
     let gone = 0;
     for (let batch = 0; batch < batchesMax; batch++) {
       const ids = await this.#saver.expire({ beforeMs, limit: batchThreads });
@@ -67,6 +70,14 @@ export class ThreadExpiry {
       if (ids.length < batchThreads) break;
     }
     return gone;
+  }
+
+  /** A run keeps its own thread. The state of a LangGraph.js graph lies on another, which is free while the run waits. */
+  async #keepStates(nowMs: number): Promise<void> {
+    for await (const run of eachRun(this.#saver, { statuses: ["queued", "running"], limit: runQueryMax })) {
+      const beside = run.active ? stateThreadOf(run.spec.threadId) : undefined;
+      if (beside !== undefined) await this.#saver.touch(beside, nowMs);
+    }
   }
 
   #next(turn: symbol): void {
@@ -122,7 +133,10 @@ export function refreshed<S extends Saver>(saver: S, { everyMs, ports = systemPo
   };
   const get: Saver["get"] = async (threadId, ns, checkpointId) => {
     const found = await saver.get(threadId, ns, checkpointId);
-    if (found) touch(threadId);
+    if (!found) return found;
+    touch(threadId);
+    const beside = Object.hasOwn(found.checkpoint.versions, langgraphFeed) ? stateThreadOf(threadId) : undefined;
+    if (beside !== undefined) touch(beside);
     return found;
   };
   const refreshing = new Proxy(saver, {

@@ -28,26 +28,14 @@ import type {
 import { AgentmaticError, invalid } from "../errors.ts";
 import { type Logger, silentLogger } from "../ports.ts";
 import { checkDocument, type DocumentPut, type DocumentsQuery, type StoredDocument } from "../run/documents.ts";
-import type { RunOutcome, RunRecord, RunSpec, RunState, RunStatus } from "../run/record.ts";
+import type { RunRecord, RunSpec, RunState } from "../run/record.ts";
 import type { Admission, Admitted, Member, RunQuery } from "../run/store.ts";
-import { bodyPlace, documentPlace, type Place, piecePlace, valuePlace, writePlace } from "./place.ts";
-
-/** How content is written and read again. Each `read…` undoes its `write…`, or throws. */
-export interface Transform {
-  /** Becomes part of the store's identity: who writes otherwise does not see the same data. */
-  readonly name: string;
-  write(bytes: Uint8Array, place: Place): Promise<Uint8Array>;
-  read(bytes: Uint8Array, place: Place): Promise<Uint8Array>;
-  writeSpec(spec: RunSpec): Promise<RunSpec>;
-  readSpec(spec: RunSpec): Promise<RunSpec>;
-  writeOutcome(runId: string, status: RunStatus, outcome: RunOutcome): Promise<RunOutcome>;
-  readOutcome(runId: string, status: RunStatus, outcome: RunOutcome): Promise<RunOutcome>;
-  /** What `writeSpec` would have made of this spec's hash when `stored` was written; absent where it never differs. */
-  hashLike?(spec: RunSpec, stored: string): Promise<string | undefined>;
-}
+import { bodyPlace, documentPlace, piecePlace, valuePlace, writePlace } from "./place.ts";
+import { type Transform, transformsOf } from "./transform.ts";
 
 /** Records that one list may leave out: more of them are no accident. */
 const damagedMax = 100;
+const leftOut = "a run's record cannot be read, and nobody looks after it";
 
 export class TransformedSaver implements Saver {
   readonly #inner: Saver;
@@ -55,6 +43,8 @@ export class TransformedSaver implements Saver {
   readonly #logger: Logger;
   /** Settled when every write that was asked for before has been handed to the inner saver. */
   #handedOn: Promise<unknown> = Promise.resolve();
+  /** A run's record was read: where one names a key or a format that is not known here, that may be its own damage. */
+  #hasRead = false;
 
   constructor(inner: Saver, transform: Transform, logger: Logger = silentLogger) {
     if (inner.zones) throw invalid("saver", "is of several zones: wrap each zone's own saver");
@@ -133,8 +123,9 @@ export class TransformedSaver implements Saver {
   }
 
   /**
-   * A damaged record is `DataLoss` for whoever asks for its thread's runs. A list over all threads leaves it out, and
-   * tells the logger: it is how lost runs are found, and one record must not keep all others from being looked after.
+   * A damaged record is `DataLoss` for whoever asks for its thread's runs. A list over all threads that is not `strict`
+   * leaves it out, and tells the logger: it is how lost runs are found, and one record must not keep all others from being
+   * looked after.
    */
   async listRuns(query: RunQuery): Promise<readonly RunRecord[]> {
     const found: RunRecord[] = [];
@@ -142,11 +133,10 @@ export class TransformedSaver implements Saver {
     for (let damaged = 0; ; ) {
       const limit = query.limit - found.length;
       const page = await this.#inner.listRuns({ ...query, limit, ...(after === undefined ? {} : { after }) });
-      for (const one of await Promise.all(page.map((record) => this.#recordOr(record)))) {
+      for (const [at, one] of (await Promise.all(page.map((record) => this.#recordOr(record)))).entries()) {
         if (!(one instanceof AgentmaticError)) found.push(one);
-        else if (query.threadId !== undefined || damaged++ >= damagedMax) throw one;
-        else
-          this.#logger.log("error", "a run's record cannot be read, and nobody looks after it", { error: one.message });
+        else if (!this.#mayLeaveOut(query, one) || damaged++ >= damagedMax) throw one;
+        else this.#logger.log("error", leftOut, { runId: page[at]!.spec.runId, error: one.message });
       }
       // Full, or at the end: a short page says that there is no more.
       if (found.length === query.limit || page.length < limit) return found;
@@ -154,11 +144,15 @@ export class TransformedSaver implements Saver {
     }
   }
 
+  #mayLeaveOut({ threadId, strict }: RunQuery, { code }: AgentmaticError): boolean {
+    return threadId === undefined && !strict && (code === "DataLoss" || this.#hasRead);
+  }
+
   async #recordOr(record: RunRecord): Promise<RunRecord | AgentmaticError> {
     try {
       return await this.#record(record);
     } catch (thrown) {
-      if (AgentmaticError.is(thrown, "DataLoss")) return thrown;
+      if (AgentmaticError.is(thrown, "DataLoss", "FailedPrecondition")) return thrown;
       throw thrown;
     }
   }
@@ -176,6 +170,7 @@ export class TransformedSaver implements Saver {
       this.#transform.readSpec(spec),
       state.outcome && this.#transform.readOutcome(spec.runId, state.status, state.outcome),
     ]);
+    this.#hasRead = true;
     return { ...record, spec: readSpec, state: { ...state, outcome } };
   }
 
@@ -365,12 +360,6 @@ export class TransformedSaver implements Saver {
       writes.map(async (one) => ({ ...one, data: await this.#transform.read(one.data, writePlace(threadId, one)) })),
     );
   }
-}
-
-/** The transforms around a store, the outermost first; none where the saver is a store's own. */
-export function transformsOf(saver: Saver): readonly string[] {
-  // Not by its class: another copy of this package has made one like it.
-  return "transforms" in saver && Array.isArray(saver.transforms) ? saver.transforms : [];
 }
 
 function misplaced(asked: string, found: string): AgentmaticError {

@@ -62,13 +62,16 @@ function startOf(part: Fields, at: string): ThreadPart {
     type: "thread",
     threadId: text(part.threadId, `${at}.threadId`),
     checkpointId: part.checkpointId === null ? null : id(part.checkpointId, `${at}.checkpointId`),
+    ...(part.callers === undefined ? {} : { callers: names(part.callers, `${at}.callers`) }),
   } as const;
   if (part.residency === undefined) return start;
   const { regions } = object(part.residency, `${at}.residency`);
-  if (!Array.isArray(regions) || !regions.every((region) => typeof region === "string")) {
-    throw invalid(`${at}.residency.regions`, "must be a list of names");
-  }
-  return { ...start, residency: { regions } };
+  return { ...start, residency: { regions: names(regions, `${at}.residency.regions`) } };
+}
+
+function names(value: unknown, at: string): readonly string[] {
+  if (Array.isArray(value) && value.every((name) => typeof name === "string")) return value;
+  throw invalid(at, "must be a list of names");
 }
 
 function commitOf(part: Fields, at: string): ThreadCommit {

@@ -4,7 +4,7 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import { type Ports, systemPorts } from "../ports.ts";
 import { ThreadRules } from "../residency/thread-rules.ts";
-import { checkCopy, zoneOf } from "../run/ids.ts";
+import { checkCopy, newRunId, zoneOf } from "../run/ids.ts";
 import { langgraphThread } from "../run/langgraph.ts";
 import { partFromLine, partToLine } from "./lines.ts";
 import type { ThreadPart } from "./part.ts";
@@ -15,7 +15,7 @@ export type { WriteOptions as ImportOptions, Written as ImportedThread } from ".
 
 /**
  * The thread with its whole history, as lines of JSON without line ends. It is not encrypted, whatever the saver is.
- * Throws `NotFound` for a thread that no run has written to.
+ * Throws `NotFound` for a thread that no run has written to, `ThreadBusy` for one that is imported only in part.
  */
 export async function* exportThread(saver: Saver, threadId: string): AsyncGenerator<string, void> {
   for await (const part of readThread(saver, threadId)) yield partToLine(part);
@@ -47,34 +47,32 @@ export async function copyThread(
   // One that lies in no zone may go into any.
   if (zoneOf(threadId) !== "") checkCopy(threadId, others.threadId ?? threadId);
   const beside = to === saver ? await besideOf(saver, threadId) : undefined;
-  const copy = () => writeThread(to, readThread(saver, threadId), others);
-  return beside === undefined
-    ? await copy()
-    : await withBeside(saver, beside, others.threadId ?? threadId, others, copy);
+  if (beside !== undefined) return await withBeside(saver, threadId, beside, others);
+  return await writeThread(to, readThread(saver, threadId), others);
 }
 
 /** The state first: the thread is never there without it. */
-async function withBeside(
-  saver: Saver,
-  beside: string,
-  target: string,
-  { runId, ...others }: WriteOptions,
-  copy: () => Promise<Written>,
-): Promise<Written> {
-  const threadId = langgraphThread(target);
-  const own = runId === undefined ? {} : { runId: langgraphThread(runId) };
-  const state = await writeThread(saver, readThread(saver, beside), { ...others, ...own, threadId });
+async function withBeside(saver: Saver, source: string, beside: string, options: WriteOptions): Promise<Written> {
+  const { ports = systemPorts, threadId = source } = options;
+  const named = options.runId !== undefined;
+  const runId = options.runId ?? newRunId(ports.ids, threadId);
+  const own = { ports, threadId: langgraphThread(threadId), runId: langgraphThread(runId) };
+  const state = await writeThread(saver, readThread(saver, beside), own, named);
   try {
-    return await copy();
+    return await writeThread(saver, readThread(saver, source), { ports, threadId, runId }, named);
   } catch (thrown) {
     // With a run's id the same call goes on later.
-    if (runId === undefined || AgentmaticError.is(thrown, "AlreadyExists")) await takeBack(saver, state, others.ports);
+    if (named && !AgentmaticError.is(thrown, "AlreadyExists")) throw thrown;
+    // The thread may be there all the same: by an earlier call, or by a commit whose answer was lost.
+    const record = await saver.getRun(runId);
+    const stays = record?.spec.threadId === threadId && record.state.status !== "failed";
+    if (!stays) await takeBack(saver, state, ports);
     throw thrown;
   }
 }
 
 /** An earlier call may have written it, and somebody may have used the thread since: then it stays. */
-async function takeBack(saver: Saver, { threadId, runId }: Written, { ids }: Ports = systemPorts): Promise<void> {
+async function takeBack(saver: Saver, { threadId, runId }: Written, { ids }: Ports): Promise<void> {
   if ((await saver.head(threadId))?.runId !== runId) return;
   await saver.deleteThread(threadId);
   await new ThreadRules(saver, ids).takeBack(threadId, runId);

@@ -12,6 +12,8 @@ export interface ThreadStart {
   readonly checkpointId: string | null;
   /** Of the run that made it: goes with its data wherever that goes (P28). */
   readonly residency?: ResidencyRule;
+  /** Of its runs, which do not come along: who has his data erased must be found in a copy, too. */
+  readonly callers?: readonly string[];
 }
 
 export interface ThreadCommit extends StoredCommit {

@@ -1,16 +1,21 @@
 /** Reads a thread out of a store, commit by commit. */
-import type { Saver } from "../checkpoint/saver.ts";
+
+import { callersOf } from "../checkpoint/callers.ts";
+import type { Saver, ThreadHead } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import { systemPorts } from "../ports.ts";
 import { ThreadRules } from "../residency/thread-rules.ts";
+import { importGraph } from "../run/holder.ts";
+import { isTerminal, type RunRecord } from "../run/record.ts";
+import { eachRun } from "../run/store.ts";
 import type { ThreadPart } from "./part.ts";
 
-/** Commits that are read at once: a state of a megabyte each stays within what a process has. */
+/** Commits, or runs, that are read at once: a state of a megabyte each stays within what a process has. */
 const pageSize = 50;
 
 /**
  * The thread as it stands now; what a run adds meanwhile is left out. Throws `NotFound` for a thread without commits,
- * and `Conflict` where a prune or a deletion came in between.
+ * `ThreadBusy` for one that is imported only in part, and `Conflict` where a prune or a deletion came in between.
  */
 export async function* readThread(saver: Saver, threadId: string): AsyncGenerator<ThreadPart, void> {
   const head = await saver.head(threadId);
@@ -19,7 +24,13 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
   // That of the thread, which may have been narrowed since its last run was accepted.
   const bound = await new ThreadRules(saver, systemPorts.ids).of(threadId);
   const residency = bound ?? (runId === null ? undefined : (await saver.getRun(runId))?.spec.residency);
-  yield { type: "thread", threadId, checkpointId, ...(residency ? { residency } : {}) };
+  const callers = new Set<string>();
+  for await (const run of eachRun(saver, { threadId, limit: pageSize })) {
+    checkWhole(head, run);
+    for (const caller of callersOf(run.spec)) callers.add(caller);
+  }
+  const whose = callers.size > 0 ? { callers: [...callers].sort() } : {};
+  yield { type: "thread", threadId, checkpointId, ...(residency ? { residency } : {}), ...whose };
   let commits = 0;
   let stands = checkpointId === null;
   for (let afterSeq = 0; afterSeq < last; ) {
@@ -35,4 +46,14 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
   }
   if (!stands) throw new AgentmaticError("Conflict", `thread ${threadId} changed while it was read; read it again`);
   yield { type: "end", commits };
+}
+
+/** An import may also have come to its end since the head was read. */
+function checkWhole(head: ThreadHead, { spec, state }: RunRecord): void {
+  if (spec.graph.name !== importGraph.name) return;
+  if (head.runId === spec.runId ? state.outcome?.checkpointId === head.checkpointId : isTerminal(state.status)) return;
+  throw new AgentmaticError(
+    "ThreadBusy",
+    `thread ${spec.threadId}: its import, run ${spec.runId}, has written only a part`,
+  );
 }

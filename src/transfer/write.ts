@@ -41,11 +41,14 @@ const pageCommits = 50;
  * others may use the thread. A residency rule comes along with it. Throws `AlreadyExists` for a thread that has
  * checkpoints, `ThreadBusy` for one with a run, `ResidencyViolation` for a store outside of the thread's regions,
  * `InvalidArgument` and `DataLoss` for parts that are no thread: then nothing has changed.
+ *
+ * `named`: whoever asked for this knows the run's id, and can go on with it.
  */
 export async function writeThread(
   saver: Saver,
   parts: AsyncIterable<ThreadPart> | Iterable<ThreadPart>,
   options: WriteOptions = {},
+  named: boolean = options.runId !== undefined,
 ): Promise<Written> {
   const { runId, ports = systemPorts } = options;
   const iterator = Symbol.asyncIterator in parts ? parts[Symbol.asyncIterator]() : parts[Symbol.iterator]();
@@ -71,7 +74,7 @@ export async function writeThread(
       const base = before ? before.seq - 1 : claim.head.seq;
       await writeCommits({ saver, claim, ports, commits, base, checkpointId: start.checkpointId });
     } catch (thrown) {
-      await undo({ saver, ports, threadId, runId: own, named: runId !== undefined }, thrown);
+      await undo({ saver, ports, threadId, runId: own, named }, thrown);
       throw thrown;
     }
     return { threadId, runId: own, checkpoints: commits.filter(isShown).length };
@@ -96,12 +99,12 @@ async function admitted(
   runId: string | undefined,
   ports: Ports,
 ): Promise<RunRecord> {
-  const { residency } = start;
+  const { residency, checkpointId, callers } = start;
   const fields = {
     threadId,
     graph: importGraph,
     kind: "update",
-    input: encodeValue({ threadId: start.threadId, checkpointId: start.checkpointId }),
+    input: encodeValue({ threadId: start.threadId, checkpointId, ...(callers && { callers }) }),
     maxSteps: 1,
     ...(residency ? { context: { residency } } : {}),
     ...(runId === undefined ? {} : { runId }),

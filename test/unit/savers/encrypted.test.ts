@@ -1,6 +1,7 @@
 import { describe, expect, it } from "vitest";
 import type { Saver, TaskWritesRequest, WriteResult } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, MemorySaver, MemoryStore, type RunSpec } from "../../../src/mod.ts";
+import { audit } from "../../../src/residency/audit.ts";
 import { compressed, encrypted, KeyRing } from "../../../src/savers/mod.ts";
 import { TransformedSaver } from "../../../src/savers/transformed.ts";
 import {
@@ -275,16 +276,26 @@ describe("once encryption is on", () => {
     expect(told[0]).toEqual([
       "error",
       expect.any(String),
-      { error: expect.stringMatching(/^run b: .* not encrypted/) },
+      { runId: "b", error: expect.stringMatching(/^run b: .* not encrypted/) },
     ]);
     await lost(saver.getRun("b"), "run b");
     await lost(saver.listRuns({ threadId: "of b", limit: 5 }), "run b");
     await lost(saver.claim({ threadId: "of b", runId: "b", attempt: 1, owner: "w", nonce: "n".repeat(22) }), "run b");
-    // A key that is missing is no damage.
+    await lost(saver.listRuns({ limit: 5, strict: true }), "run b");
+    // A key that is missing is no damage, where nothing opens.
     const without = encrypted(plain, { keys: new KeyRing([k2]) }).listRuns({ limit: 5 });
     await expect(without).rejects.toMatchObject({ code: "FailedPrecondition" });
     for (let count = 0; count < 100; count++) await admitted(plain, { threadId: "more" });
     await lost(saver.listRuns({ limit: 1000 }), "is not encrypted");
+  });
+
+  it("nor does one that names a key which nobody has", async () => {
+    const { plain, saver } = opened();
+    await admitted(encrypted(plain, { keys: new KeyRing([k2]) }), { runId: "a", threadId: "of a" });
+    await admitted(saver, { runId: "b", threadId: "of b" });
+    expect((await saver.listRuns({ limit: 1 })).map(({ spec }) => spec.runId)).toEqual(["b"]);
+    await expect(saver.listRuns({ limit: 5, strict: true })).rejects.toMatchObject({ code: "FailedPrecondition" });
+    await expect(audit(saver, 0).next()).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
 
   it("a process without it, or with more of it, is told by the store's identity", async () => {

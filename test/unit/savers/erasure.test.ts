@@ -9,8 +9,9 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { makeSpec } from "../../../src/run/spec.ts";
-import { erase } from "../../../src/savers/mod.ts";
+import { encrypted, erase, KeyRing } from "../../../src/savers/mod.ts";
 import { Board } from "../../../src/service/board.ts";
+import { copyThread, exportThread, importThread } from "../../../src/transfer/mod.ts";
 import { harness as sqlite } from "../../conformance/sqlite.ts";
 import { createDatabase } from "../../support/postgres.ts";
 
@@ -183,4 +184,45 @@ it("an erasure that is cut off anywhere is done by the next one, and no thread i
     expect(await saver.threads({ limit: 10 })).toEqual(["acme/t-of-two"]);
   }
   expect(cuts).toBeGreaterThan(6);
+});
+
+describe("a caller is not said to be gone who is still there", () => {
+  const mia = { caller: "mia" };
+  const under = (saver: Saver, byte: number) =>
+    encrypted(saver, { keys: new KeyRing([{ id: "k", key: new Uint8Array(32).fill(byte) }]) });
+  const say = (checkpointer: Saver, threadId: string, caller: string) =>
+    new StateGraph({ text: Annotation<string>() })
+      .addNode("echo", () => ({}))
+      .addEdge(START, "echo")
+      .compile({ checkpointer })
+      .invoke({ text: "hi" }, { threadId, caller });
+
+  it("behind a run that does not open; all that does is erased", async () => {
+    const store = new MemorySaver();
+    await say(under(store, 1), "read", "mia");
+    await say(under(store, 2), "unread", "mia");
+    await expect(erase(under(store, 1), mia, { dryRun: true })).rejects.toMatchObject({ code: "DataLoss" });
+    await expect(erase(under(store, 1), mia)).rejects.toMatchObject({ code: "DataLoss" });
+    expect(await store.threads({ limit: 10 })).toEqual(["unread"]);
+  });
+
+  it("in an encrypted store without its keys", async () => {
+    const store = new MemorySaver();
+    await say(under(store, 1), "t", "mia");
+    await expect(erase(store, mia)).rejects.toThrow("the store is encrypted");
+  });
+
+  it("in a copy, or in an import of that", async () => {
+    const [first, second, third] = [new MemorySaver(), new MemorySaver(), new MemorySaver()];
+    await say(first, "both", "mia");
+    for (const threadId of ["both", "other"]) {
+      await say(first, threadId, "bob");
+      await copyThread(first, threadId, { to: second });
+      await importThread(third, exportThread(second, threadId));
+    }
+    for (const saver of [second, third]) {
+      expect(await erase(saver, mia)).toMatchObject({ threads: 1, mentions: [] });
+      expect(await saver.threads({ limit: 10 })).toEqual(["other"]);
+    }
+  });
 });

@@ -1,6 +1,8 @@
 import { describe, expect, test } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { langgraphFeed } from "../../../src/run/langgraph.ts";
 import { refreshed, ThreadExpiry } from "../../../src/savers/mod.ts";
+import { admitted } from "../../../src/testing/fixture.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
 const dayMs = 86_400_000;
@@ -121,5 +123,35 @@ describe("threads expire", () => {
     const { saver } = setUp();
     for (const ttlMs of [0, -1, Number.NaN]) expect(() => new ThreadExpiry(saver, { ttlMs })).toThrow(/ttlMs: must be/);
     expect(() => refreshed(saver, { everyMs: 0 })).toThrow(/everyMs: must be/);
+  });
+});
+
+describe("the state of a LangGraph.js graph, which lies beside its thread, stays", () => {
+  async function old() {
+    const { ports, clock, saver } = setUp();
+    const graph = new StateGraph({ [langgraphFeed]: Annotation<number>() })
+      .addNode("n", () => ({}))
+      .addEdge(START, "n")
+      .compile({ checkpointer: saver, ports });
+    for (const threadId of ["t", "lg/t", "u", "lg/u"]) await graph.invoke({ [langgraphFeed]: 1 }, { threadId });
+    await clock.advance(2 * dayMs);
+    const left = async () => {
+      await new ThreadExpiry(saver, { ttlMs: dayMs, ports }).sweep();
+      return await saver.threads({ limit: 10 });
+    };
+    return { ports, saver, left };
+  }
+
+  test("while a run of that thread waits for a worker", async () => {
+    const { saver, left } = await old();
+    await admitted(saver, { threadId: "t" });
+    await admitted(saver, { threadId: "too long to have one beside it".padEnd(256, ".") });
+    expect(await left()).toEqual(["lg/t", "t"]);
+  });
+
+  test("where a read keeps that thread", async () => {
+    const { ports, saver, left } = await old();
+    await refreshed(saver, { ports }).get("t", "");
+    expect(await left()).toEqual(["lg/t", "t"]);
   });
 });

@@ -3,7 +3,7 @@ import { describe, expect, it } from "vitest";
 import { layersOf } from "../../../adapters/_shared/layers.ts";
 import { MemorySaver } from "../../../src/mod.ts";
 import { compressed, encrypted, KeyRing } from "../../../src/savers/mod.ts";
-import { transformsOf } from "../../../src/savers/transformed.ts";
+import { transformsOf } from "../../../src/savers/transform.ts";
 
 const raw = (first: number) => Uint8Array.from({ length: 32 }, (_, index) => (index * 7 + first) & 255);
 const base64 = (first: number) => Buffer.from(raw(first)).toString("base64");

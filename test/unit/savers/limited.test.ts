@@ -73,3 +73,17 @@ test("a run whose state is too big fails at once, with the channel and the size,
   const runs = await saver.listRuns({ threadId: "t", limit: 10 });
   expect(runs.map(({ state }) => state.status).sort()).toEqual(["failed", "failed", "succeeded"]);
 });
+
+test("the channel is named also where a node's writes are stored while others still run", async () => {
+  const checkpointer = limited(new MemorySaver(), { maxValueBytes: 1_000 });
+  const graph = new StateGraph({ title: Annotation<string>(), essay: Annotation<string>() })
+    .addNode("write", () => ({ title: "short", essay: "x".repeat(2_000) }))
+    .addNode("wait", (_, { signal }) => new Promise<object>((resolve) => signal.addEventListener("abort", resolve)))
+    .addEdge(START, "write")
+    .addEdge(START, "wait")
+    .compile({ checkpointer });
+  await expect(graph.invoke({}, { threadId: "t" })).rejects.toMatchObject({
+    message: expect.stringMatching(/^essay, in the writes of .*write: takes 20\d\d bytes/),
+    details: { path: "essay" },
+  });
+});

@@ -182,9 +182,56 @@ describe("a copy with the state of a LangGraph.js graph beside it", () => {
     expect((await graph.getState({ threadId: state.threadId }))?.values).toEqual({ [langgraphFeed]: 2 });
   });
 
+  test("that is whole keeps its state when it is asked for again, of a thread that has gone on", async () => {
+    const { saver, use } = await stage(["t", langgraphThread("t")]);
+    const copy = () => copyThread(saver, "t", { threadId: "copy", runId: "own" });
+    await copy();
+    await use("t", 2);
+    await expect(copy()).rejects.toMatchObject({ code: "AlreadyExists" });
+    expect(await saver.head(langgraphThread("copy"))).toBeDefined();
+  });
+
+  test("keeps its state where the answer to its last commit is lost", async () => {
+    const { saver } = await stage(["t", langgraphThread("t")]);
+    const commit = saver.commit.bind(saver);
+    saver.commit = async (batch) => {
+      const results = await commit(batch);
+      if (batch[0]!.fence.threadId === "copy") throw new AgentmaticError("Unavailable", "no answer");
+      return results;
+    };
+    await expect(copyThread(saver, "t", { threadId: "copy" })).rejects.toThrow("no answer");
+    expect(await saver.threads({ limit: 100 })).toEqual(["copy", "lg/copy", "lg/t", "t"]);
+  });
+
+  test("without a run's id leaves nothing where the store is away in the middle of either", async () => {
+    for (const at of [1, 2]) {
+      const { saver } = await stage(["t", langgraphThread("t")]);
+      const away = breaking(saver, at, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
+      await expect(copyThread(away, "t", { threadId: "copy" })).rejects.toThrow("away");
+      await copyThread(saver, "t", { threadId: "copy" });
+    }
+  });
+
   test("takes its state back where the thread cannot be copied", async () => {
     const { saver } = await stage(["t", langgraphThread("t"), "copy"]);
     await expect(copyThread(saver, "t", { threadId: "copy" })).rejects.toThrow("has checkpoints already");
     expect(await saver.threads({ limit: 100 })).toEqual(["copy", langgraphThread("t"), "t"].sort());
   });
+});
+
+test("a thread that is imported in part is not handed on as a whole one", async () => {
+  const [from, to] = [new MemorySaver(), new MemorySaver()];
+  await counter(from).invoke({ n: 0 }, { threadId: "t" });
+  const away = breaking(to, 2, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
+  await expect(copyThread(from, "t", { to: away, runId: "own" })).rejects.toThrow("away");
+  await expect(linesOf(to, "t")).rejects.toMatchObject({ code: "ThreadBusy" });
+  // Nor where the import comes to its end between the reads of the head and of the runs.
+  const listRuns = to.listRuns.bind(to);
+  to.listRuns = async (query) => {
+    to.listRuns = listRuns;
+    await copyThread(from, "t", { to, runId: "own" });
+    return await listRuns(query);
+  };
+  await expect(linesOf(to, "t")).rejects.toMatchObject({ code: "ThreadBusy" });
+  expect(await linesOf(to, "t")).toHaveLength((await linesOf(from, "t")).length);
 });
