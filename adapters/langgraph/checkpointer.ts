@@ -13,7 +13,7 @@ import {
   type SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
 import { releaseAfterMsDefault } from "../../src/checkpoint/left-claims.ts";
-import type { Saver, StoredCheckpoint } from "../../src/checkpoint/saver.ts";
+import type { Saver } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { type Ports, sleep, systemPorts, type Timers } from "../../src/ports.ts";
 import type { ResidencyRule } from "../../src/run/record.ts";
@@ -27,7 +27,7 @@ import { listTuples } from "./list.ts";
 import { storedNs, storedThread } from "./names.ts";
 import { migrated, tupleOf } from "./tuple.ts";
 import { Writer } from "./writer.ts";
-import { Writers } from "./writers.ts";
+import { isOfLoop, Writers } from "./writers.ts";
 import { indexed, rowsOf } from "./writes.ts";
 
 export interface AgentmaticSaverOptions {
@@ -48,7 +48,7 @@ export interface AgentmaticSaverOptions {
 export interface Invoke {
   /** Names its claims. */
   readonly label: string;
-  /** The thread's current checkpoint as it was when the invoke was decided on; whatever is read later does not count. */
+  /** The thread's last commit when the invoke was decided on; whatever is read later does not count. */
   readonly base: string | null;
   readonly residency?: ResidencyRule;
 }
@@ -105,23 +105,18 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     const ns = storedNs(givenNs);
     const wanted = getCheckpointId(config) || undefined;
     const begins = this.#writers.begins(config, ns);
-    if (begins) await this.#settled(thread);
-    // Asked before the checkpoint: what is written in between must not count as seen.
-    const head = begins && wanted !== undefined ? await this.#saver.head(thread) : undefined;
+    if (begins)
+      this.#writers.begin(config, thread, this.#writer(thread, await this.#seen(thread, wanted), runOf(config)));
     const found = await this.#saver.get(thread, ns, wanted);
-    if (begins) {
-      const { base } = this.#invoke ?? {};
-      const seen: Seen =
-        base === undefined ? seenBy(found, wanted, head?.checkpointId ?? null) : { at: "root", checkpointId: base };
-      this.#writers.begin(config, thread, this.#writer(thread, seen, runOf(config)));
-    }
     if (!found) return undefined;
-    if (wanted !== undefined) {
-      this.#writers.address(thread, ns, wanted);
-      this.#writers.address(thread, ns, found.checkpoint.parentId ?? "");
-    }
     const known = knownOf(found.checkpoint);
-    this.#writers.of(config, ns, thread)?.learn(ns, known);
+    const writer = this.#writers.of(config, ns, thread);
+    writer?.learn(ns, known);
+    if (wanted === undefined) this.#writers.unaddress(thread, ns, known.checkpointId);
+    else {
+      this.#writers.address(thread, ns, wanted);
+      if (writer?.isFork) writer.keep(found.writes);
+    }
     return await migrated(await tupleOf(found, known, this.serde), found, this.#saver, this);
   }
 
@@ -138,7 +133,7 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     const { threadId, thread, ns, checkpointNs } = placeOf(config);
     const parentId: string | null = config.configurable?.checkpoint_id ?? null;
     const prepared = await prepare(checkpoint, metadata, newVersions, this.serde);
-    const [writer, seen] = this.#writerOf(config, thread, ns, parentId);
+    const [writer, seen] = this.#writerOf(config, thread, ns, parentId, prepared.isCopy);
     await this.#told(thread, writer, async () => {
       let known: Known | undefined;
       await writer.put(async ({ seq, runId }) => {
@@ -228,6 +223,18 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     return { saver, ports, releaseAfterMs, serde: this.serde };
   }
 
+  /**
+   * Asked before the checkpoint is read: what is written in between must not count as seen. An invoke on an older checkpoint
+   * than the current one makes a fork of it.
+   */
+  async #seen(thread: string, wanted: string | undefined): Promise<Seen> {
+    await this.#settled(thread);
+    if (this.#invoke) return { at: "commit", commitId: this.#invoke.base };
+    const head = await this.#saver.head(thread);
+    if (wanted !== undefined && wanted !== head?.checkpointId) return { at: "any" };
+    return { at: "commit", commitId: head?.commitId ?? null };
+  }
+
   /** An invoke that was aborted, or whose stream was left, ends before its last writes do: they are not another's. */
   async #settled(thread: string): Promise<void> {
     for (let round = 0; round < settleRoundsMax; round++) {
@@ -251,20 +258,23 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     thread: string,
     ns: string,
     parentId: string | null,
+    isCopy = false,
   ): readonly [Writer, Seen | undefined] {
     const own = this.#writers.of(config, ns, thread);
     if (own) return [own, undefined];
     const holds = this.#writers.holdsDirect(thread);
-    const seen = this.#directSeen(thread, ns, parentId, holds);
+    // Of a graph inside of one that has another checkpointer nothing tells where it began.
+    const isFree = isCopy || (ns !== "" && isOfLoop(config));
+    const seen: Seen | undefined = isFree ? { at: "any" } : this.#directSeen(thread, ns, parentId, holds);
     if (!holds) this.#writers.forgetDirect(thread);
     return [this.#writers.direct(thread, () => this.#writer(thread, seen ?? { at: "any" }, runOf(config))), seen];
   }
 
   /** What an edit from outside of any invoke has seen: the checkpoint that it names, unless that was asked for by its id. */
   #directSeen(thread: string, ns: string, parentId: string | null, holds: boolean): Seen | undefined {
-    if (ns !== "" || this.#writers.isAddressed(thread, ns, parentId ?? "")) return { at: "any" };
+    if (this.#writers.isAddressed(thread, ns, parentId ?? "")) return { at: "any" };
     if (parentId === null && holds) return undefined;
-    return { at: "root", checkpointId: parentId };
+    return { at: "checkpoint", ns, checkpointId: parentId };
   }
 
   #writer(threadId: string, seen: Seen, runId: string | undefined): Writer {
@@ -298,12 +308,6 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     const found = await this.#saver.get(thread, ns, checkpointId);
     return found && knownOf(found.checkpoint);
   }
-}
-
-/** An invoke on the thread's current checkpoint has seen it; one on an older checkpoint makes a fork of it. */
-function seenBy(found: StoredCheckpoint | undefined, wanted: string | undefined, headId: string | null): Seen {
-  if (wanted === undefined) return { at: "root", checkpointId: found?.checkpoint.checkpointId ?? null };
-  return wanted === headId ? { at: "root", checkpointId: headId } : { at: "any" };
 }
 
 const runIdPattern = /^[\w.-]{1,100}$/;

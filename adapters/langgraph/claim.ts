@@ -8,7 +8,7 @@
 import { encodeValue } from "../../src/checkpoint/codec.ts";
 import type { Claim, Saver, ThreadHead } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../src/errors.ts";
-import { type Ports, sleep } from "../../src/ports.ts";
+import { type Ids, type Ports, sleep } from "../../src/ports.ts";
 import { ThreadRules } from "../../src/residency/thread-rules.ts";
 import { invokeGraph } from "../../src/run/holder.ts";
 import { zoned, zoneOf } from "../../src/run/ids.ts";
@@ -19,9 +19,12 @@ import { end } from "../../src/run/transitions.ts";
 import { StillWatch } from "../../src/run/watch.ts";
 import { prefix } from "./names.ts";
 
-/** Where a writer has seen its thread: `root`: its current checkpoint; `commit`: its own last commit; `any`: a fork. */
+/**
+ * Where a writer has seen its thread. `commit`: an invoke, at the last commit that it has read or made; `checkpoint`: an edit, at
+ * the current one of a namespace; `any`: a fork.
+ */
 export type Seen =
-  | { readonly at: "root"; readonly checkpointId: string | null }
+  | { readonly at: "checkpoint"; readonly ns: string; readonly checkpointId: string | null }
   | { readonly at: "commit"; readonly commitId: string | null }
   | { readonly at: "any" };
 
@@ -65,7 +68,7 @@ export async function claimThread(options: ClaimOptions, seen: Seen): Promise<Cl
     if (!record.active) await takeTurn(options, runId, seen);
     const nonce = ports.ids.next();
     const claim = await saver.claim({ threadId, runId, attempt: record.state.attempt, owner, nonce });
-    check(claim.head, seen, threadId);
+    await check(options, seen, claim.head);
     return claim;
   } catch (thrown) {
     await giveUp(saver, runId, thrown);
@@ -74,7 +77,8 @@ export async function claimThread(options: ClaimOptions, seen: Seen): Promise<Cl
 }
 
 /** Waits until the run is its thread's active one, and ends the claim before it where that has had its say. */
-async function takeTurn({ saver, ports, threadId }: ClaimOptions, runId: string, seen: Seen): Promise<void> {
+async function takeTurn(options: ClaimOptions, runId: string, seen: Seen): Promise<void> {
+  const { saver, ports, threadId } = options;
   const watch = new StillWatch(ports.clock, settleMs);
   for (;;) {
     const mine = await saver.getRun(runId);
@@ -85,14 +89,14 @@ async function takeTurn({ saver, ports, threadId }: ClaimOptions, runId: string,
     if (other.spec.graph.name !== invokeGraph.name) {
       throw new AgentmaticError("ThreadBusy", `thread ${threadId} has the active run ${other.spec.runId}`);
     }
-    check(await saver.head(threadId), seen, threadId);
+    await check(options, seen, await saver.head(threadId));
     watch.round();
     const still = watch.still(other.spec.runId, `${other.state.revision} ${other.headSeq}`);
     const { status, claimSeq } = other.state;
     // Whoever has claimed and not committed is about to: to end it now might leave neither of the two.
     if (still || (status === "running" && claimSeq !== null && other.headSeq > claimSeq)) {
       await endOther(saver, other, runId);
-      check(await saver.head(threadId), seen, threadId);
+      await check(options, seen, await saver.head(threadId));
     } else await sleep(ports.timers, pollMs);
   }
 }
@@ -147,13 +151,25 @@ export async function regain({ saver, ports, threadId }: ClaimOptions, runId: st
 }
 
 /** Throws `FencedOut`. */
-export function check(head: ThreadHead | undefined, seen: Seen, threadId: string): void {
+async function check({ saver, threadId }: ClaimOptions, seen: Seen, head: ThreadHead | undefined): Promise<void> {
   if (seen.at === "any") return;
-  const same =
-    seen.at === "root"
-      ? (head?.checkpointId ?? null) === seen.checkpointId
-      : (head?.commitId ?? null) === seen.commitId;
-  if (!same) throw movedOn(threadId);
+  if (seen.at === "commit") {
+    if (lastWrite(head?.commitId) !== lastWrite(seen.commitId)) throw movedOn(threadId);
+    return;
+  }
+  const current = seen.ns === "" ? head : (await saver.get(threadId, seen.ns))?.checkpoint;
+  if ((current?.checkpointId ?? null) !== seen.checkpointId) throw movedOn(threadId);
+}
+
+const released = "/released/";
+
+/** A commit that gives a claim back changes nothing that anybody has read: its id names the last one that did. */
+export function releaseId(before: string | null, ids: Ids): string {
+  return lastWrite(before) + released + ids.next();
+}
+
+function lastWrite(commitId: string | null | undefined): string {
+  return (commitId ?? "").split(released, 1)[0]!;
 }
 
 export function movedOn(threadId: string, cause?: unknown): AgentmaticError {

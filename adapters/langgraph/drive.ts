@@ -10,7 +10,7 @@ import { type Breakpoints, stopsAfter } from "./breakpoints.ts";
 import { AgentmaticSaver } from "./checkpointer.ts";
 import type { Compiled } from "./compiled.ts";
 import { storedThread } from "./names.ts";
-import { plainOf, type Wire, wired, wireOf } from "./wire.ts";
+import { plainOf, unpacked, type Wire, wired, wireOf } from "./wire.ts";
 
 /** What a caller's Command says besides answers. */
 export interface Turn {
@@ -86,7 +86,7 @@ export async function drive(
   const head = await saver.head(storedThread(context.threadId));
   // Until the outermost graph has a checkpoint of this drive's, a node or a graph inside may still wait for its answer.
   const isApplied = isOfDrive(head?.runId, label, context.threadId);
-  const invoke = { label, base: head?.checkpointId ?? null, ...(residency ? { residency } : {}) };
+  const invoke = { label, base: head?.commitId ?? null, ...(residency ? { residency } : {}) };
   const reader = new AgentmaticSaver(saver, { invoke });
   if (feed.kind === "look") {
     const config = await configOf(context, reader, settings);
@@ -100,6 +100,7 @@ export async function drive(
   const control = await drainOf(host);
   const drained: Driven = { end: "drained", feed: { kind: "go", drained: { label, feed } } };
   let isStopped = false;
+  const told: Question[] = [];
   try {
     const input = isApplied ? null : await inputOf(compiled, feed, answers);
     const modes = [...new Set(["values", ...(settings.modes ?? [])])];
@@ -115,7 +116,10 @@ export async function drive(
     };
     for await (const part of await compiled.stream(input as never, options as never)) {
       const [path, mode, data] = part as unknown as [string[], string, unknown];
-      isStopped ||= path.length === 0 && mode === "values" && isInterrupted(data);
+      if (path.length === 0 && mode === "values" && isInterrupted(data)) {
+        isStopped = true;
+        told.push(...(data[INTERRUPT] as Question[]));
+      }
       await tell([path, mode, data], settings, context);
     }
   } catch (thrown) {
@@ -128,24 +132,30 @@ export async function drive(
   checkpointer.checkWrites();
   // Where one task stops and a graph beside it drains, LangGraph tells of the stop alone, and the other is left half way.
   if (isStopped && control.hasDrained) return drained;
-  return await rest(compiled, await configOf(context, reader, settings), checkpointer.asked, isStopped);
+  return await rest(compiled, await configOf(context, reader, settings), checkpointer.asked, isStopped, told);
 }
 
-/** `isStopped`: a breakpoint after the last node leaves nothing to see in the state. */
+/**
+ * `isStopped`: a breakpoint after the last node leaves nothing to see in the state. `told`: the stream's questions; nor is one
+ * of a node's error handler to be seen there.
+ */
 async function rest(
   compiled: Compiled,
   config: RunnableConfig,
   ids: ReadonlySet<unknown>,
   isStopped: boolean,
+  told: readonly Question[] = [],
 ): Promise<Driven> {
   const state = await compiled.getState(config);
   // An entrypoint that is not at its end has only the result of the call before.
   const isStale = (compiled.outputChannels as unknown) === "__end__" && state.tasks.length > 0;
   const values = isStale ? {} : outputOf(compiled, state.values);
-  const open = state.tasks.flatMap(({ interrupts }) => interrupts).filter(({ id }) => ids.has(id));
+  const shown = state.tasks.flatMap(({ interrupts }) => interrupts);
+  const hidden = told.filter(({ id }) => !shown.some((one) => one.id === id));
+  const open = [...shown, ...hidden].filter(({ id }) => ids.has(id));
   if (open.length === 0 && (isStopped || state.next.length > 0)) {
-    const shown = typeof values === "object" ? { ...values, [INTERRUPT]: [] } : values;
-    return { end: "paused", output: await wireOf(shown) };
+    const paused = typeof values === "object" ? { ...values, [INTERRUPT]: [] } : values;
+    return { end: "paused", output: await wireOf(paused) };
   }
   const output = await wireOf(values);
   if (open.length === 0) return { end: "done", output };
@@ -176,7 +186,7 @@ async function tell(
   context: NodeContext,
 ): Promise<void> {
   context.heartbeat();
-  if (!modes.includes(mode) || (path.length > 0 && !subgraphs && mode !== "custom" && mode !== "messages")) return;
+  if (!modes.includes(mode) || (path.length > 0 && !subgraphs && mode !== "custom")) return;
   context.stream({ langgraph: [path, mode, await wireOf(data)] } satisfies StreamPart);
 }
 
@@ -188,7 +198,7 @@ async function inputOf(compiled: Compiled, feed: Feed, answers: Readonly<Record<
   const update = await updateOf(compiled, turns);
   const goto = turns.flatMap((turn) => turn.goto ?? []);
   return new Command({
-    ...(feed.kind === "resume" ? { resume: Object.keys(answers).length > 0 ? answers : noAnswer } : {}),
+    ...(feed.kind === "resume" ? { resume: Object.keys(answers).length > 0 ? await unpacked(answers) : noAnswer } : {}),
     ...(update.length > 0 ? { update } : {}),
     ...(goto.length > 0 ? { goto } : {}),
   });

@@ -37,6 +37,8 @@ export interface Prepared {
   readonly unchanged: ReadonlyMap<string, unknown>;
   /** Changed to having no value. */
   readonly emptied: ReadonlySet<string>;
+  /** Of another checkpoint, beside which it stands. */
+  readonly isCopy?: boolean;
 }
 
 export async function prepare(
@@ -59,7 +61,7 @@ export async function prepare(
   const head: Head = { v, ts, versions, seen };
   const body = packParts(head, [await serde.dumpsTyped(metadata)]);
   const step = Math.max(0, (metadata.step ?? -1) + 1);
-  return { checkpointId: id, step, versions, body, changed, unchanged, emptied };
+  return { checkpointId: id, step, versions, body, changed, unchanged, emptied, isCopy: metadata.source === "fork" };
 }
 
 export interface Written {
@@ -97,7 +99,7 @@ export async function written(
   }
   // A copy of another checkpoint beside it: its values are not the parent's, and are at hand.
   for (const [channel, value] of prepared.unchanged) {
-    if (channels.has(channel) || place.parentId === null) continue;
+    if (channels.has(channel) || (place.parentId === null && !prepared.isCopy)) continue;
     const packed = packValue(await serde.dumpsTyped(value));
     define(values, channel, packed);
     channels.set(channel, { packed, version: seq, fullBytes: packed.length, deltas: [], pieceBytes: 0 });

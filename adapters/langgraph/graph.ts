@@ -13,7 +13,7 @@ import { langgraphFeed } from "../../src/run/langgraph.ts";
 import { AgentmaticSaver } from "./checkpointer.ts";
 import type { Compiled } from "./compiled.ts";
 import { type DriveSettings, drive, type Feed, nextFeed, type Question, type StreamPart, type Turn } from "./drive.ts";
-import { type Wire, wired, wireOf } from "./wire.ts";
+import { packed, revived, type Wire, wired, wireOf } from "./wire.ts";
 
 export interface FromLangGraphOptions extends Omit<CompiledGraphOptions, "checkpointer"> {
   /** By which application and worker find each other. Default: the graph's own. */
@@ -260,7 +260,8 @@ async function inputOf(input: unknown, readyToAnswer: () => Promise<boolean>): P
   };
   if (command?.lg_name !== "Command")
     return { feed: { kind: "input", input: await wireOf(input) } satisfies Feed } as never;
-  const { resume, update } = command;
+  const { update } = command;
+  const resume = await packed(command.resume);
   const goto = command.goto === undefined ? [] : [command.goto].flat();
   if (!goto.every((target) => typeof target === "string")) {
     throw new AgentmaticError("Unsupported", "input.goto: a Send cannot be given from outside");
@@ -277,7 +278,9 @@ async function inputOf(input: unknown, readyToAnswer: () => Promise<boolean>): P
 }
 
 async function outputOf(result: Readonly<Record<string, unknown>>): Promise<unknown> {
-  const { output, [INTERRUPT]: interrupts } = result as { output?: Wire; [INTERRUPT]?: unknown };
+  const { output, [INTERRUPT]: interrupts } = result as { output?: Wire; [INTERRUPT]?: readonly Question[] };
   const values = output === undefined ? undefined : await wired(output);
-  return interrupts === undefined ? values : { ...(values as object | undefined), [INTERRUPT]: interrupts };
+  if (interrupts === undefined) return values;
+  const asked = interrupts.map(async (one) => ({ ...one, value: await revived(one.value) }));
+  return { ...(values as object | undefined), [INTERRUPT]: await Promise.all(asked) };
 }

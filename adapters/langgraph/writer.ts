@@ -3,7 +3,7 @@ import type { Claim, Commit, NewCheckpoint, Saver, TaskWrites } from "../../src/
 import { commitDurably, putWritesDurably } from "../../src/engine/durable.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports, Timers } from "../../src/ports.ts";
-import { type ClaimOptions, claimThread, movedOn, regain, type Seen } from "./claim.ts";
+import { type ClaimOptions, claimThread, movedOn, regain, releaseId, type Seen } from "./claim.ts";
 import type { Known } from "./entry.ts";
 
 export interface WriterOptions extends ClaimOptions {
@@ -22,6 +22,8 @@ interface Held {
   commitId: string | null;
   seq: number;
   rootId: string | null;
+  /** The namespace of the last commit, where that was of a checkpoint, and made under this claim. */
+  steps?: string | undefined;
 }
 
 /** What a checkpoint is made from once it is known where it goes. */
@@ -43,6 +45,7 @@ export class Writer {
   #writing = 0;
   #cancelRelease: (() => void) | undefined;
   readonly #known: Map<string, Known> = new Map();
+  readonly #kept: Set<string> = new Set();
 
   constructor(options: WriterOptions) {
     this.#options = options;
@@ -54,6 +57,11 @@ export class Writer {
   /** As stored. */
   get threadId(): string {
     return this.#options.threadId;
+  }
+
+  /** It began at a checkpoint that the thread had left. */
+  get isFork(): boolean {
+    return this.#options.seen.at === "any";
   }
 
   /** True from when a claim is on its way until it was given back. */
@@ -94,10 +102,31 @@ export class Writer {
     );
   }
 
-  async putWrites(writes: readonly TaskWrites[], seen?: Seen): Promise<void> {
-    await this.#write(seen, async ({ claim }) => {
-      await putWritesDurably(this.#saver, { fence: claim.fence, writes }, this.#ports);
-    });
+  /**
+   * Whoever has read the thread before must find its head changed, also where this invoke ends without a checkpoint: so
+   * writes are a commit. Only results that a checkpoint is about to follow are not: a growing list is stored in less room
+   * where its commits follow each other.
+   */
+  async putWrites(given: readonly TaskWrites[], seen?: Seen): Promise<void> {
+    const writes = given.filter((write) => write.kind !== "done" || !this.#kept.has(keyOf(write)));
+    if (writes.length === 0) return;
+    const commitId = this.#ports.ids.next();
+    await this.#write(
+      seen,
+      async (held) => {
+        if (held.commitId === commitId) return;
+        const { fence } = held.claim;
+        if (writes.every(({ ns, kind }) => ns === held.steps && kind === "done")) {
+          await putWritesDurably(this.#saver, { fence, writes }, this.#ports);
+        } else await this.#commit(held, { fence, expectedHead: held.commitId, commitId, seq: held.seq + 1, writes });
+      },
+      commitId,
+    );
+  }
+
+  /** Results beside a fork's base stay as they are: the line that it leaves rebuilds its `DeltaChannel`s from them. */
+  keep(writes: readonly TaskWrites[]): void {
+    for (const write of writes) if (write.kind === "done") this.#kept.add(keyOf(write));
   }
 
   /** Resolves when the writes that are under way have ended, well or not; with false where there were none. */
@@ -116,6 +145,7 @@ export class Writer {
     await commitDurably(this.#saver, commit, this.#ports);
     held.commitId = commit.commitId;
     held.seq = commit.seq;
+    held.steps = commit.checkpoint?.ns;
     this.#seen = { at: "commit", commitId: commit.commitId };
   }
 
@@ -171,7 +201,7 @@ export class Writer {
 
   async #holding(seen: Seen | undefined, commitId: string | undefined): Promise<Held> {
     if (this.#held) {
-      if (seen?.at !== "root" || seen.checkpointId === this.#held.rootId) return this.#held;
+      if (seen?.at !== "checkpoint" || (seen.ns === "" && seen.checkpointId === this.#held.rootId)) return this.#held;
       // An edit of what another has written since this claim was used: whether the thread stands there, the store knows.
       await this.#release();
       this.#hold(undefined);
@@ -230,7 +260,7 @@ export class Writer {
     const commit: Commit = {
       fence,
       expectedHead: held.commitId,
-      commitId: this.#ports.ids.next(),
+      commitId: releaseId(held.commitId, this.#ports.ids),
       seq: held.seq + 1,
       finish,
     };
@@ -248,4 +278,8 @@ export class Writer {
     this.#queue = done.catch(() => undefined);
     return await done;
   }
+}
+
+function keyOf({ ns, checkpointId, taskId }: TaskWrites): string {
+  return JSON.stringify([ns, checkpointId, taskId]);
 }

@@ -27,7 +27,7 @@ export class Writers {
   /** True where the call comes from a loop that is about to begin on a thread: it has no writer yet. */
   begins(config: RunnableConfig, ns: string): boolean {
     const { metadata } = config;
-    return ns === "" && tokenOf(config) !== undefined && metadata !== undefined && !this.#loops.has(metadata);
+    return ns === "" && isOfLoop(config) && metadata !== undefined && !this.#loops.has(metadata);
   }
 
   begin(config: RunnableConfig, threadId: string, writer: Writer): void {
@@ -64,10 +64,15 @@ export class Writers {
     this.#direct.delete(threadId);
   }
 
-  /** Somebody has read a checkpoint by its id: to build on it, or beside it, is meant. */
+  /** Somebody has read a checkpoint by its id: to build on it is meant. */
   address(...place: readonly [threadId: string, ns: string, checkpointId: string]): void {
     this.#addressed.add(JSON.stringify(place));
     drop(this.#addressed, addressedMax);
+  }
+
+  /** Somebody has read it as the current one: whoever builds on it now may mean that. */
+  unaddress(...place: readonly [threadId: string, ns: string, checkpointId: string]): void {
+    this.#addressed.delete(JSON.stringify(place));
   }
 
   isAddressed(...place: readonly [threadId: string, ns: string, checkpointId: string]): boolean {
@@ -81,6 +86,11 @@ export class Writers {
     this.#invokes.set(token, threads);
     return threads;
   }
+}
+
+/** False for an edit, and for code that uses the checkpointer by itself. */
+export function isOfLoop(config: RunnableConfig): boolean {
+  return tokenOf(config) !== undefined;
 }
 
 function tokenOf(config: LoopConfig): object | undefined {

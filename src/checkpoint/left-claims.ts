@@ -12,6 +12,9 @@ import type { HistoryStore } from "./history.ts";
 /** Milliseconds without a write after which an invoke gives its claim back. */
 export const releaseAfterMsDefault = 10_000;
 
+/** Among which a checkpoint is looked for: only that has a time, and questions and answers are commits without one. */
+const lastCommits = 8;
+
 /** Ends a claim. One who is still there is told at his next write, and claims anew where the thread stands as he left it. */
 export async function letGo(store: RunStore, record: RunRecord): Promise<void> {
   const text = `thread ${record.spec.threadId}: its claim was left behind`;
@@ -41,6 +44,7 @@ export async function letGoIdle(store: RunStore & HistoryStore, beforeMs: number
 async function isIdle(store: HistoryStore, { spec, headSeq }: RunRecord, beforeMs: number): Promise<boolean> {
   if (spec.createdAtMs >= beforeMs) return false;
   if (headSeq === 0) return true;
-  const [last] = await store.commits({ threadId: spec.threadId, afterSeq: headSeq - 1, limit: 1 });
+  const afterSeq = Math.max(0, headSeq - lastCommits);
+  const last = (await store.commits({ threadId: spec.threadId, afterSeq, limit: lastCommits })).at(-1);
   return (last?.checkpoint.atMs ?? 0) < beforeMs;
 }

@@ -76,7 +76,7 @@ export interface Commit {
   readonly commitId: string;
   /** The expected head's seq + 1. */
   readonly seq: number;
-  /** Absent where the commit only ends the run. */
+  /** Absent where the commit only ends the run, or only stores writes. */
   readonly checkpoint?: NewCheckpoint;
   /** Writes that become durable together with the checkpoint (an interrupt's, an error's). */
   readonly writes?: readonly TaskWrites[];

@@ -1,5 +1,5 @@
 // P24: of two live invokes on one thread one goes on, and the other is told instead of overwriting. In every store.
-import { type BaseCheckpointSaver, START, StateGraph } from "@langchain/langgraph";
+import { type BaseCheckpointSaver, Command, START, StateGraph } from "@langchain/langgraph";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../adapters/langgraph/mod.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
@@ -7,7 +7,7 @@ import { Coordinator } from "../../src/coordinator/coordinator.ts";
 import { systemPorts } from "../../src/ports.ts";
 import type { HarnessContext } from "../conformance/harness.ts";
 import { until } from "../support/wait.ts";
-import { chain, Gate, type Graph, rich, State } from "./graphs.ts";
+import { chain, Gate, type Graph, rich, State, slowToClaim, twice } from "./graphs.ts";
 import { harnesses } from "./stores.ts";
 
 const contexts: HarnessContext[] = [];
@@ -137,6 +137,65 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     expect(await logOf(chain(two!.saver))).toHaveLength(5);
   });
 
+  it.each([
+    ["node", "sync"],
+    ["node", "exit"],
+    ["subgraph", "async"],
+    ["subgraph", "exit"],
+  ] as const)("P24 of two answers to one question of a %s the later is refused: %s", async (where, durability) => {
+    const [one, two] = await replicas(2);
+    const gate = new Gate();
+    const graph = twice(one!.saver, where);
+    const answer = (to: Graph, resume: string) => to.invoke(new Command({ resume }), { ...config, durability });
+    await graph.invoke({}, config);
+    const late = answer(twice(new AgentmaticSaver(slowToClaim(two!.store, gate)), where), "no");
+    await gate.begun;
+    await answer(graph, "yes");
+    gate.open();
+    await expect(late).rejects.toMatchObject({ code: "FencedOut" });
+    expect((await answer(graph, "later")).log).toEqual(["pay yes", "mail later"]);
+  });
+
+  it("P24 an invoke that gives its claim back has not written: who has read before that goes on", async () => {
+    const [one, two] = await replicas(2);
+    const gate = new Gate();
+    await chain(one!.saver).invoke({ log: [] }, config);
+    const next = chain(new AgentmaticSaver(slowToClaim(two!.store, gate))).invoke({ log: [] }, config);
+    await gate.begun;
+    await one!.saver.release();
+    gate.open();
+    expect((await next).log).toHaveLength(6);
+  });
+
+  it("P24 an edit is no fork because somebody has read its checkpoint by the id before", async () => {
+    const [one, two] = await replicas(2);
+    const gate = new Gate();
+    const editor = chain(new AgentmaticSaver(slowToClaim(two!.store, gate)));
+    await chain(one!.saver).invoke({ log: [] }, config);
+    await editor.getState((await editor.getState(config)).config);
+    const edit = editor.updateState(config, { log: ["edit"] }, "c");
+    await gate.begun;
+    await chain(one!.saver).invoke({ log: [] }, config);
+    gate.open();
+    await expect(edit).rejects.toMatchObject({ code: "FencedOut" });
+  });
+
+  it("P24 an edit of a graph inside is refused where that has gone on, and else taken", async () => {
+    const [one, two] = await replicas(2);
+    const gate = new Gate();
+    const graph = twice(one!.saver, "subgraph");
+    const editor = twice(new AgentmaticSaver(slowToClaim(two!.store, gate)), "subgraph");
+    await graph.invoke({}, config);
+    const inner = (await graph.getState(config)).tasks[0]!.state as typeof config;
+    const edit = editor.updateState(inner, { log: ["stale"] });
+    await gate.begun;
+    await graph.invoke(new Command({ resume: "yes" }), config);
+    gate.open();
+    await expect(edit).rejects.toMatchObject({ code: "FencedOut" });
+    await editor.updateState(inner, { log: ["fresh"] });
+    expect((await graph.getState(inner)).values.log).toEqual(["pay yes", "fresh"]);
+  });
+
   it("edits before and after an invoke go on from where the thread stands", async () => {
     const [one] = await replicas(1);
     const graph = chain(one!.saver);
@@ -248,15 +307,13 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
   });
 
   it("graphs inside, asked and answered by other replicas, write under their invoke's claim", async () => {
-    const { Command } = await import("@langchain/langgraph");
     const [one, two] = await replicas(2);
     await rich(one!.saver).invoke({ log: ["in"] }, config);
     const answers = await Promise.allSettled([
       rich(one!.saver).invoke(new Command({ resume: "one" }), config),
       rich(two!.saver).invoke(new Command({ resume: "two" }), config),
     ]);
-    const codesSeen = codes(answers);
-    expect(codesSeen).toContain("ok");
+    expect(codes(answers)).toEqual(["FencedOut", "ok"]);
     const told = (await logOf(rich(two!.saver))).filter((text) => text.startsWith("told"));
     expect(told).toHaveLength(1);
   });

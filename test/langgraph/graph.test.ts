@@ -3,6 +3,7 @@ import { AIMessage, HumanMessage } from "@langchain/core/messages";
 import {
   Command,
   type Interrupt,
+  interrupt,
   type LangGraphRunnableConfig,
   MemorySaver,
   MessagesAnnotation,
@@ -18,7 +19,7 @@ import { systemPorts } from "../../src/ports.ts";
 import { refreshed } from "../../src/savers/mod.ts";
 import { RunsService } from "../../src/service/runs-service.ts";
 import { copyThread } from "../../src/transfer/mod.ts";
-import { asking, chain, rich } from "./graphs.ts";
+import { asking, chain, rich, State } from "./graphs.ts";
 
 async function all(parts: AsyncIterable<unknown>): Promise<unknown[]> {
   const read: unknown[] = [];
@@ -212,5 +213,52 @@ describe("fromLangGraph", () => {
     const stored = fromLangGraph(chain(new MemorySaver()), { checkpointer: new Store() });
     const fork = { configurable: { thread_id: "t", checkpoint_id: "c" } };
     await expect(stored.invoke(null, fork)).rejects.toMatchObject({ code: "Unsupported" });
+  });
+});
+
+describe("fromLangGraph, as LangGraph.js itself", () => {
+  it("asks and is answered in a node's error handler", async () => {
+    const errorHandler = () => ({ log: [`handled ${interrupt("again?")}`] });
+    const compiled = new StateGraph(State)
+      .addNode("fail", () => Promise.reject(new Error("no")), { errorHandler })
+      .addEdge(START, "fail")
+      .compile();
+    const graph = fromLangGraph(compiled, { checkpointer: new Store() });
+    expect(await graph.invoke({}, at("t"))).toMatchObject({ __interrupt__: [{ value: "again?" }] });
+    expect(await graph.invoke(new Command({ resume: "no" }), at("t"))).toEqual({ log: ["handled no"] });
+  });
+
+  it("has messages in questions and answers", async () => {
+    const compiled = new StateGraph(MessagesAnnotation)
+      .addNode("ask", () => interrupt({ draft: new AIMessage("so?") }) as never)
+      .addEdge(START, "ask")
+      .compile();
+    const graph = fromLangGraph(compiled, { checkpointer: new Store() });
+    expect(await graph.invoke({ messages: [] }, at("t"))).toMatchObject({
+      __interrupt__: [{ value: { draft: expect.any(AIMessage) } }],
+    });
+    const resume = { messages: [new HumanMessage("so")] };
+    expect(await graph.invoke(new Command({ resume }), at("t"))).toMatchObject({ messages: [{ content: "so" }] });
+  });
+
+  it.each([false, true])("streams the messages of graphs inside where it is asked to: %s", async (subgraphs) => {
+    const inner = new StateGraph(MessagesAnnotation)
+      .addNode("think", () => ({ messages: [new AIMessage("inner")] }))
+      .addEdge(START, "think")
+      .compile();
+    const compiled = new StateGraph(MessagesAnnotation)
+      .addNode("say", async () => {
+        await inner.invoke({ messages: [] });
+        return { messages: [new AIMessage("outer")] };
+      })
+      .addEdge(START, "say")
+      .compile();
+    const config = { ...at("t"), streamMode: "messages", subgraphs } as const;
+    const texts = (parts: unknown[]) =>
+      parts.flat(2).flatMap((one) => (AIMessage.isInstance(one) ? [one.content] : []));
+    const theirs = texts(await all(await compiled.stream({ messages: [] }, config)));
+    expect(theirs).toEqual(subgraphs ? ["inner", "outer"] : ["outer"]);
+    const graph = fromLangGraph(compiled, { checkpointer: new Store() });
+    expect(texts(await all(graph.stream({ messages: [] }, config)))).toEqual(theirs);
   });
 });

@@ -10,6 +10,8 @@ import {
   START,
   StateGraph,
 } from "@langchain/langgraph";
+import { overriding } from "../../adapters/_shared/overriding.ts";
+import type { Saver } from "../../src/checkpoint/saver.ts";
 
 export const State = Annotation.Root({
   log: Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] }),
@@ -52,6 +54,31 @@ export function chain(checkpointer: BaseCheckpointSaver, name = "", gate?: Gate)
     .addEdge("b", "c")
     .addEdge("c", END)
     .compile({ checkpointer });
+}
+
+/** Asks twice, while the outermost graph stays at one checkpoint: in one node, or in two of a graph inside. */
+export function twice(checkpointer: BaseCheckpointSaver, where: "node" | "subgraph"): Graph {
+  const told = (name: string) => `${name} ${interrupt(`${name}?`)}`;
+  const inner = new StateGraph(State)
+    .addNode("pay", () => ({ log: [told("pay")] }))
+    .addNode("mail", () => ({ log: [told("mail")] }))
+    .addEdge(START, "pay")
+    .addEdge("pay", "mail")
+    .compile();
+  return new StateGraph(State)
+    .addNode("ask", where === "node" ? () => ({ log: [told("pay"), told("mail")] }) : inner)
+    .addEdge(START, "ask")
+    .compile({ checkpointer });
+}
+
+/** The store, for whoever is to wait at the gate between what he has read and his claim. */
+export function slowToClaim(store: Saver, gate: Gate): Saver {
+  return overriding(store, {
+    async admit(admission) {
+      await gate.pass();
+      return await store.admit(admission);
+    },
+  });
 }
 
 /** A graph with a graph inside that asks, single calls, and a join. */

@@ -1,5 +1,5 @@
 // What looks after LangGraph.js's threads: it takes nothing that a state is made of, and no claim from one who lives.
-import { Annotation, DeltaChannel, END, START, StateGraph } from "@langchain/langgraph";
+import { Annotation, DeltaChannel, END, interrupt, START, StateGraph } from "@langchain/langgraph";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../adapters/langgraph/mod.ts";
 import { MemoryStore } from "../../src/checkpoint/memory-store.ts";
@@ -9,7 +9,7 @@ import { type Ports, systemPorts } from "../../src/ports.ts";
 import { RegionalSaver, ThreadExpiry } from "../../src/savers/mod.ts";
 import { copyThread } from "../../src/transfer/mod.ts";
 import type { HarnessContext } from "../conformance/harness.ts";
-import { chain, Gate, type Graph } from "./graphs.ts";
+import { chain, Gate, type Graph, State } from "./graphs.ts";
 import { harnesses } from "./stores.ts";
 
 const contexts: HarnessContext[] = [];
@@ -152,6 +152,24 @@ describe("a claim", () => {
     expect(await new ThreadExpiry(store, { ttlMs: 1_000, ports: later(9_000) }).sweep()).toBe(0);
     expect(await new ThreadExpiry(store, { ttlMs: 60_000, ports: later(11_000) }).sweep()).toBe(0);
     expect(await new ThreadExpiry(store, { ttlMs: 1_000, ports: later(11_000) }).sweep()).toBe(1);
+  });
+
+  it("that has only just asked is not over", async () => {
+    const store = new MemorySaver();
+    let skippedMs = 0;
+    const clock = { ...systemPorts.clock, wallMs: () => systemPorts.clock.wallMs() + skippedMs };
+    const graph = new StateGraph(State)
+      .addNode("slow", () => {
+        skippedMs = 11_000;
+        return {};
+      })
+      .addNode("ask", () => interrupt("what?") as never)
+      .addEdge(START, "slow")
+      .addEdge("slow", "ask")
+      .compile({ checkpointer: new AgentmaticSaver(store, { ports: { ...gone, clock } }) });
+    await graph.invoke({}, { ...at, durability: "sync" });
+    const pruning = new AgentmaticSaver(store, { ports: later(12_000) }).prune(["t"]);
+    await expect(pruning).rejects.toMatchObject({ code: "ThreadBusy" });
   });
 
   it("of an invoke that is only slow is taken anew, and the invoke goes on", async () => {

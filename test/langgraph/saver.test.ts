@@ -1,9 +1,11 @@
 // Graphs of LangGraph.js over AgentmaticSaver: the same as over its own memory saver, in every store.
-import { Command, MemorySaver } from "@langchain/langgraph";
+import { Annotation, Command, DeltaChannel, interrupt, MemorySaver, START, StateGraph } from "@langchain/langgraph";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../adapters/langgraph/mod.ts";
+import { MemorySaver as Store } from "../../src/checkpoint/memory.ts";
+import { systemPorts } from "../../src/ports.ts";
 import type { HarnessContext } from "../conformance/harness.ts";
-import { chain, type Graph, rich } from "./graphs.ts";
+import { chain, type Graph, rich, twice } from "./graphs.ts";
 import { harnesses } from "./stores.ts";
 
 const contexts: HarnessContext[] = [];
@@ -122,3 +124,37 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))(
     });
   },
 );
+
+const at = { configurable: { thread_id: "t" } };
+
+it("the copy of a thread's first checkpoint has its values", async () => {
+  const graph = chain(new AgentmaticSaver(new Store()));
+  const values = await graph.invoke({ log: ["in"] }, { ...at, durability: "exit" });
+  await graph.updateState(at, null, "__copy__");
+  expect((await graph.getState(at)).values).toEqual(values);
+});
+
+it("a fork that answers anew leaves the first line's DeltaChannel as it was", async () => {
+  const log = () => new DeltaChannel<string[], string[]>((all, more) => [...(all ?? []), ...more.flat()]);
+  const graph = new StateGraph(Annotation.Root({ log }))
+    .addNode("ask", () => ({ log: [interrupt("what?") as string] }))
+    .addEdge(START, "ask")
+    .compile({ checkpointer: new AgentmaticSaver(new Store()) });
+  const answer = (by: string) => new Command({ resume: "yes", update: { log: [by] } }) as never;
+  await graph.invoke({ log: ["in"] }, at);
+  const asked = await graph.getState(at);
+  await graph.invoke(answer("Ann"), at);
+  const first = await graph.getState(at);
+  expect((await graph.invoke(answer("Bob"), asked.config)).log).toEqual(["in", "Bob", "yes"]);
+  expect((await graph.getState(first.config)).values.log).toEqual(["in", "Ann", "yes"]);
+});
+
+it("the second answer to one node waits for nobody", async () => {
+  // For who waits for a claim to write something, time stands still.
+  const ports = { ...systemPorts, clock: { ...systemPorts.clock, monotonicMs: () => 0 } };
+  await using checkpointer = new AgentmaticSaver(new Store(), { ports, releaseAfterMs: 600_000 });
+  const graph = twice(checkpointer, "node");
+  await graph.invoke({}, at);
+  await graph.invoke(new Command({ resume: "yes" }), at);
+  expect((await graph.invoke(new Command({ resume: "no" }), at)).log).toEqual(["pay yes", "mail no"]);
+});
