@@ -14,6 +14,7 @@ import {
   RESUME,
 } from "@langchain/langgraph-checkpoint";
 import type { Saver } from "../../src/checkpoint/saver.ts";
+import { AgentmaticError } from "../../src/errors.ts";
 import { armed, disarmed } from "./breakpoints.ts";
 import { AgentmaticSaver, type Invoke } from "./checkpointer.ts";
 import { prefixed, storedNs, storedThread } from "./names.ts";
@@ -38,6 +39,7 @@ export class AttemptSaver extends AgentmaticSaver {
   readonly #answered: Set<string> = new Set();
   /** The ids of the checkpoints of earlier attempts that graphs have gone on from. */
   readonly #repeated: Set<string> = new Set();
+  #hasWritten = false;
   #failure: { readonly thrown: unknown } | undefined;
 
   constructor(saver: Saver, options: AttemptOptions) {
@@ -89,8 +91,13 @@ export class AttemptSaver extends AgentmaticSaver {
 
   async #noted<T>(write: Promise<T>): Promise<T> {
     try {
-      return await write;
-    } catch (thrown) {
+      const written = await write;
+      this.#hasWritten = true;
+      return written;
+    } catch (caught) {
+      // An attempt that has lost the run writes until it hears of that. This one has changed nothing, and may read again.
+      const isOvertaken = !this.#hasWritten && AgentmaticError.is(caught, "FencedOut");
+      const thrown = isOvertaken ? new AgentmaticError("ThreadBusy", caught.message, { cause: caught }) : caught;
       this.#failure ??= { thrown };
       throw thrown;
     }

@@ -112,11 +112,8 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     const known = knownOf(found.checkpoint);
     const writer = this.#writers.of(config, ns, thread);
     writer?.learn(ns, known);
-    if (wanted === undefined) this.#writers.unaddress(thread, ns, known.checkpointId);
-    else {
-      this.#writers.address(thread, ns, wanted);
-      if (writer?.isFork) writer.keep(found.writes);
-    }
+    if (!writer) this.#writers.read(found.checkpoint, wanted !== undefined);
+    else if (writer.isFork && wanted !== undefined) writer.keep(found.writes);
     return await migrated(await tupleOf(found, known, this.serde), found, this.#saver, this);
   }
 
@@ -229,10 +226,10 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
    */
   async #seen(thread: string, wanted: string | undefined): Promise<Seen> {
     await this.#settled(thread);
-    if (this.#invoke) return { at: "commit", commitId: this.#invoke.base };
+    if (this.#invoke) return { at: "read", commitId: this.#invoke.base };
     const head = await this.#saver.head(thread);
     if (wanted !== undefined && wanted !== head?.checkpointId) return { at: "any" };
-    return { at: "commit", commitId: head?.commitId ?? null };
+    return { at: "read", commitId: head?.commitId ?? null };
   }
 
   /** An invoke that was aborted, or whose stream was left, ends before its last writes do: they are not another's. */
@@ -264,17 +261,11 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     if (own) return [own, undefined];
     const holds = this.#writers.holdsDirect(thread);
     // Of a graph inside of one that has another checkpointer nothing tells where it began.
-    const isFree = isCopy || (ns !== "" && isOfLoop(config));
-    const seen: Seen | undefined = isFree ? { at: "any" } : this.#directSeen(thread, ns, parentId, holds);
+    const isFree = ns !== "" && isOfLoop(config);
+    const read: Seen | undefined = isFree ? { at: "any" } : this.#writers.seenBy(thread, ns, parentId, isCopy);
+    const seen = read ?? unread(ns, parentId, holds);
     if (!holds) this.#writers.forgetDirect(thread);
     return [this.#writers.direct(thread, () => this.#writer(thread, seen ?? { at: "any" }, runOf(config))), seen];
-  }
-
-  /** What an edit from outside of any invoke has seen: the checkpoint that it names, unless that was asked for by its id. */
-  #directSeen(thread: string, ns: string, parentId: string | null, holds: boolean): Seen | undefined {
-    if (this.#writers.isAddressed(thread, ns, parentId ?? "")) return { at: "any" };
-    if (parentId === null && holds) return undefined;
-    return { at: "checkpoint", ns, checkpointId: parentId };
   }
 
   #writer(threadId: string, seen: Seen, runId: string | undefined): Writer {
@@ -308,6 +299,12 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     const found = await this.#saver.get(thread, ns, checkpointId);
     return found && knownOf(found.checkpoint);
   }
+}
+
+/** What a write of no invoke has seen whose read is not known: the checkpoint that it names. `holds`: it follows others. */
+function unread(ns: string, parentId: string | null, holds: boolean): Seen | undefined {
+  if (parentId !== null || !holds) return { at: "checkpoint", ns, checkpointId: parentId };
+  return ns === "" ? undefined : { at: "any" };
 }
 
 const runIdPattern = /^[\w.-]{1,100}$/;

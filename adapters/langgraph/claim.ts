@@ -8,7 +8,7 @@
 import { encodeValue } from "../../src/checkpoint/codec.ts";
 import type { Claim, Saver, ThreadHead } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../src/errors.ts";
-import { type Ids, type Ports, sleep } from "../../src/ports.ts";
+import { type Ports, sleep } from "../../src/ports.ts";
 import { ThreadRules } from "../../src/residency/thread-rules.ts";
 import { invokeGraph } from "../../src/run/holder.ts";
 import { zoned, zoneOf } from "../../src/run/ids.ts";
@@ -20,12 +20,12 @@ import { StillWatch } from "../../src/run/watch.ts";
 import { prefix } from "./names.ts";
 
 /**
- * Where a writer has seen its thread. `commit`: an invoke, at the last commit that it has read or made; `checkpoint`: an edit, at
- * the current one of a namespace; `any`: a fork.
+ * Where a writer has seen its thread. `read`: at the last commit when an invoke began; `commit`: at its own last one;
+ * `checkpoint`: an edit, at the current one of a namespace; `any`: a fork.
  */
 export type Seen =
   | { readonly at: "checkpoint"; readonly ns: string; readonly checkpointId: string | null }
-  | { readonly at: "commit"; readonly commitId: string | null }
+  | { readonly at: "read" | "commit"; readonly commitId: string | null }
   | { readonly at: "any" };
 
 /** A claim that has written nothing yet is about to: for so long it is waited for. */
@@ -151,25 +151,41 @@ export async function regain({ saver, ports, threadId }: ClaimOptions, runId: st
 }
 
 /** Throws `FencedOut`. */
-async function check({ saver, threadId }: ClaimOptions, seen: Seen, head: ThreadHead | undefined): Promise<void> {
-  if (seen.at === "any") return;
-  if (seen.at === "commit") {
-    if (lastWrite(head?.commitId) !== lastWrite(seen.commitId)) throw movedOn(threadId);
-    return;
+async function check(options: ClaimOptions, seen: Seen, head: ThreadHead | undefined): Promise<void> {
+  if (!(await stands(options, seen, head))) throw movedOn(options.threadId);
+}
+
+async function stands({ saver, threadId }: ClaimOptions, seen: Seen, head: ThreadHead | undefined): Promise<boolean> {
+  switch (seen.at) {
+    case "any":
+      return true;
+    case "read":
+      return counted(head?.commitId) === counted(seen.commitId);
+    case "commit":
+      return (head?.commitId ?? null) === seen.commitId;
+    case "checkpoint": {
+      const current = seen.ns === "" ? head : (await saver.get(threadId, seen.ns))?.checkpoint;
+      return (current?.checkpointId ?? null) === seen.checkpointId;
+    }
   }
-  const current = seen.ns === "" ? head : (await saver.get(threadId, seen.ns))?.checkpoint;
-  if ((current?.checkpointId ?? null) !== seen.checkpointId) throw movedOn(threadId);
 }
 
-const released = "/released/";
+const quietMark = "/then/";
 
-/** A commit that gives a claim back changes nothing that anybody has read: its id names the last one that did. */
-export function releaseId(before: string | null, ids: Ids): string {
-  return lastWrite(before) + released + ids.next();
+/**
+ * For a commit that is to refuse nobody who has read the thread before it: in front of `id` it names the last one that does.
+ */
+export function quietId(before: string | null, id: string): string {
+  return counted(before) + quietMark + id;
 }
 
-function lastWrite(commitId: string | null | undefined): string {
-  return (commitId ?? "").split(released, 1)[0]!;
+/** True for the commit of this id, quiet or not. */
+export function isCommit(commitId: string | null | undefined, id: string): boolean {
+  return commitId === id || commitId?.endsWith(quietMark + id) === true;
+}
+
+function counted(commitId: string | null | undefined): string {
+  return (commitId ?? "").split(quietMark, 1)[0]!;
 }
 
 export function movedOn(threadId: string, cause?: unknown): AgentmaticError {

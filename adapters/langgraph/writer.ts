@@ -3,7 +3,7 @@ import type { Claim, Commit, NewCheckpoint, Saver, TaskWrites } from "../../src/
 import { commitDurably, putWritesDurably } from "../../src/engine/durable.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports, Timers } from "../../src/ports.ts";
-import { type ClaimOptions, claimThread, movedOn, regain, releaseId, type Seen } from "./claim.ts";
+import { type ClaimOptions, claimThread, isCommit, movedOn, quietId, regain, type Seen } from "./claim.ts";
 import type { Known } from "./entry.ts";
 
 export interface WriterOptions extends ClaimOptions {
@@ -42,6 +42,11 @@ export class Writer {
   #held: Held | undefined;
   #lost: AgentmaticError | undefined;
   #queue: Promise<unknown> = Promise.resolve();
+  /**
+   * Since a task's error the outermost graph has neither gone on nor asked. The invoke may have thrown long ago, while graphs
+   * inside still write: that must not refuse the caller's next try.
+   */
+  #hasFailed = false;
   #writing = 0;
   #cancelRelease: (() => void) | undefined;
   readonly #known: Map<string, Known> = new Map();
@@ -91,11 +96,10 @@ export class Writer {
       seen,
       async (held) => {
         // The answer to an earlier try was lost, and the commit was there.
-        if (held.commitId === commitId) return;
-        const { fence, record } = held.claim;
-        const seq = held.seq + 1;
-        const checkpoint = await make({ seq, runId: record.spec.runId });
-        await this.#commit(held, { fence, expectedHead: held.commitId, commitId, seq, checkpoint });
+        if (isCommit(held.commitId, commitId)) return;
+        const checkpoint = await make({ seq: held.seq + 1, runId: held.claim.record.spec.runId });
+        if (checkpoint.ns === "") this.#hasFailed = false;
+        await this.#commit(held, { ...this.#next(held, commitId), checkpoint });
         if (checkpoint.ns === "") held.rootId = checkpoint.checkpointId;
       },
       commitId,
@@ -114,11 +118,12 @@ export class Writer {
     await this.#write(
       seen,
       async (held) => {
-        if (held.commitId === commitId) return;
-        const { fence } = held.claim;
+        if (isCommit(held.commitId, commitId)) return;
+        if (writes.some(({ kind }) => kind === "error")) this.#hasFailed = true;
+        if (writes.some(({ ns, kind }) => ns === "" && kind === "interrupt")) this.#hasFailed = false;
         if (writes.every(({ ns, kind }) => ns === held.steps && kind === "done")) {
-          await putWritesDurably(this.#saver, { fence, writes }, this.#ports);
-        } else await this.#commit(held, { fence, expectedHead: held.commitId, commitId, seq: held.seq + 1, writes });
+          await putWritesDurably(this.#saver, { fence: held.claim.fence, writes }, this.#ports);
+        } else await this.#commit(held, { ...this.#next(held, commitId), writes });
       },
       commitId,
     );
@@ -139,6 +144,10 @@ export class Writer {
   /** Gives the claim back: the thread is free for whoever prunes, copies or deletes. */
   async release(): Promise<void> {
     await this.#enqueue(() => this.#release());
+  }
+
+  #next({ claim, commitId: expectedHead, seq }: Held, id: string, isQuiet: boolean = this.#hasFailed): Commit {
+    return { fence: claim.fence, expectedHead, commitId: isQuiet ? quietId(expectedHead, id) : id, seq: seq + 1 };
   }
 
   async #commit(held: Held, commit: Commit): Promise<void> {
@@ -224,8 +233,8 @@ export class Writer {
       if (!AgentmaticError.is(thrown, "FencedOut") || wanted.at !== "commit" || commitId === undefined) throw thrown;
       // The commit that was under way may have been the last that was taken.
       const head = await this.#saver.head(this.#options.threadId);
-      if (head?.commitId !== commitId) throw thrown;
-      return await claimThread(this.#options, { at: "commit", commitId });
+      if (!head || !isCommit(head.commitId, commitId)) throw thrown;
+      return await claimThread(this.#options, { at: "commit", commitId: head.commitId });
     }
   }
 
@@ -251,21 +260,15 @@ export class Writer {
     const held = this.#held;
     if (!held) return;
     this.#hold(undefined);
-    const { fence, record } = held.claim;
+    const { record } = held.claim;
     const finish = {
       runId: record.spec.runId,
       status: "succeeded",
       outcome: { checkpointId: held.rootId },
     } as const;
-    const commit: Commit = {
-      fence,
-      expectedHead: held.commitId,
-      commitId: releaseId(held.commitId, this.#ports.ids),
-      seq: held.seq + 1,
-      finish,
-    };
     try {
-      await this.#commit(held, commit);
+      // It changes nothing that anybody has read.
+      await this.#commit(held, { ...this.#next(held, this.#ports.ids.next(), true), finish });
     } catch (thrown) {
       // A newer invoke has the thread: the next write, if there is one, is told.
       this.#held = held;

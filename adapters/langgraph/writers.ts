@@ -1,10 +1,15 @@
 /** Which writer a call of LangGraph's belongs to. */
 import type { RunnableConfig } from "@langchain/core/runnables";
+import type { Checkpoint } from "../../src/checkpoint/saver.ts";
+import type { Seen } from "./claim.ts";
 import type { Writer } from "./writer.ts";
 
-/** Threads written from outside of any invoke, and checkpoints addressed by their id, that are remembered. */
+/** Threads written from outside of any invoke, and reads of checkpoints, that are remembered. */
 const directMax = 1_000;
-const addressedMax = 1_000;
+const readsMax = 10_000;
+
+/** A copy names the parent of what it copies. */
+type Edit = readonly [threadId: string, ns: string, parentId: string | null, isCopy: boolean];
 
 /** What a loop of LangGraph's puts into a config beside what the caller gave. */
 interface LoopConfig extends RunnableConfig {
@@ -22,7 +27,7 @@ export class Writers {
   /** For the graphs inside: by what an invoke hands down, and thread. */
   readonly #invokes: WeakMap<object, Map<string, Writer>> = new WeakMap();
   readonly #direct: Map<string, Writer> = new Map();
-  readonly #addressed: Set<string> = new Set();
+  readonly #reads: Map<string, Seen> = new Map();
 
   /** True where the call comes from a loop that is about to begin on a thread: it has no writer yet. */
   begins(config: RunnableConfig, ns: string): boolean {
@@ -64,19 +69,22 @@ export class Writers {
     this.#direct.delete(threadId);
   }
 
-  /** Somebody has read a checkpoint by its id: to build on it is meant. */
-  address(...place: readonly [threadId: string, ns: string, checkpointId: string]): void {
-    this.#addressed.add(JSON.stringify(place));
-    drop(this.#addressed, addressedMax);
+  /**
+   * An edit's read and its write have nothing in common but the checkpoint: the last read of that decides. By its id, to build
+   * on it is meant wherever the thread stands.
+   */
+  read({ threadId, ns, checkpointId, parentId }: Checkpoint, isById: boolean): void {
+    const seen: Seen = isById ? { at: "any" } : { at: "checkpoint", ns, checkpointId };
+    for (const key of [keyOf([threadId, ns, checkpointId, false]), keyOf([threadId, ns, parentId, true])]) {
+      this.#reads.delete(key);
+      this.#reads.set(key, seen);
+    }
+    drop(this.#reads, readsMax);
   }
 
-  /** Somebody has read it as the current one: whoever builds on it now may mean that. */
-  unaddress(...place: readonly [threadId: string, ns: string, checkpointId: string]): void {
-    this.#addressed.delete(JSON.stringify(place));
-  }
-
-  isAddressed(...place: readonly [threadId: string, ns: string, checkpointId: string]): boolean {
-    return this.#addressed.has(JSON.stringify(place));
+  /** What an edit has seen, if its read is remembered. */
+  seenBy(...edit: Edit): Seen | undefined {
+    return this.#reads.get(keyOf(edit));
   }
 
   #threads(config: RunnableConfig): Map<string, Writer> | undefined {
@@ -93,6 +101,10 @@ export function isOfLoop(config: RunnableConfig): boolean {
   return tokenOf(config) !== undefined;
 }
 
+function keyOf(edit: Edit): string {
+  return JSON.stringify(edit);
+}
+
 function tokenOf(config: LoopConfig): object | undefined {
   for (const token of [config.writer, config.control]) {
     if ((typeof token === "object" && token !== null) || typeof token === "function") return token;
@@ -100,7 +112,7 @@ function tokenOf(config: LoopConfig): object | undefined {
   return undefined;
 }
 
-function drop(kept: Map<string, unknown> | Set<string>, max: number): void {
+function drop(kept: Map<string, unknown>, max: number): void {
   for (const oldest of kept.keys()) {
     if (kept.size <= max) return;
     kept.delete(oldest);

@@ -12,8 +12,9 @@ import type { HistoryStore } from "./history.ts";
 /** Milliseconds without a write after which an invoke gives its claim back. */
 export const releaseAfterMsDefault = 10_000;
 
-/** Among which a checkpoint is looked for: only that has a time, and questions and answers are commits without one. */
-const lastCommits = 8;
+/** Commits among which a claim's last checkpoint is looked for: at once, and in all. */
+const pageCommits = 8;
+const commitsMax = 1_024;
 
 /** Ends a claim. One who is still there is told at his next write, and claims anew where the thread stands as he left it. */
 export async function letGo(store: RunStore, record: RunRecord): Promise<void> {
@@ -41,10 +42,14 @@ export async function letGoIdle(store: RunStore & HistoryStore, beforeMs: number
   return ended;
 }
 
-async function isIdle(store: HistoryStore, { spec, headSeq }: RunRecord, beforeMs: number): Promise<boolean> {
+/** Only a checkpoint has a time; questions, answers and results may be commits without one. */
+async function isIdle(store: HistoryStore, { spec, state, headSeq }: RunRecord, beforeMs: number): Promise<boolean> {
   if (spec.createdAtMs >= beforeMs) return false;
-  if (headSeq === 0) return true;
-  const afterSeq = Math.max(0, headSeq - lastCommits);
-  const last = (await store.commits({ threadId: spec.threadId, afterSeq, limit: lastCommits })).at(-1);
-  return (last?.checkpoint.atMs ?? 0) < beforeMs;
+  const oldest = Math.max(state.claimSeq ?? headSeq, headSeq - commitsMax);
+  for (let seq = headSeq; seq > oldest; seq -= pageCommits) {
+    const query = { threadId: spec.threadId, afterSeq: Math.max(oldest, seq - pageCommits), limit: pageCommits };
+    const last = (await store.commits(query)).at(-1);
+    if (last) return (last.checkpoint.atMs ?? 0) < beforeMs;
+  }
+  return true;
 }

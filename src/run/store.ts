@@ -38,7 +38,7 @@ export interface RunQuery {
   readonly after?: string;
   /** At most this many; 1 to 1,000. */
   readonly limit: number;
-  /** For who must know of every run: a record that cannot be decrypted is an error, and is not left out. */
+  /** Whether a record that cannot be decrypted is an error, or is left out. Default: an error in the list of one thread. */
   readonly strict?: boolean;
 }
 

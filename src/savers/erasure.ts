@@ -146,13 +146,13 @@ class Erasure {
 
   /** Without the keys no run names its caller. A store is encrypted as a whole: one run says it. */
   async #refuseSealed(): Promise<void> {
-    const [first] = await this.#saver.listRuns({ limit: 1 });
+    const [first] = await this.#saver.listRuns({ limit: 1, strict: false });
     if (!first || !isSealed(first.spec.input)) return;
     throw new AgentmaticError("FailedPrecondition", "the store is encrypted: without its keys nobody's runs are found");
   }
 
   async #refuseLive(): Promise<void> {
-    for await (const { spec, state } of this.#allRuns({ statuses: live })) {
+    for await (const { spec, state } of this.#allRuns({ statuses: live, strict: false })) {
       if (!this.#owns(spec)) continue;
       const text = `run ${spec.runId} is ${state.status}: wait for its end, or have such runs cancelled`;
       throw new AgentmaticError("ThreadBusy", text);

@@ -145,7 +145,8 @@ export class TransformedSaver implements Saver {
   }
 
   #mayLeaveOut({ threadId, strict }: RunQuery, { code }: AgentmaticError): boolean {
-    return threadId === undefined && !strict && (code === "DataLoss" || this.#hasRead);
+    if (strict !== undefined) return !strict;
+    return threadId === undefined && (code === "DataLoss" || this.#hasRead);
   }
 
   async #recordOr(record: RunRecord): Promise<RunRecord | AgentmaticError> {

@@ -25,7 +25,8 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
   const bound = await new ThreadRules(saver, systemPorts.ids).of(threadId);
   const residency = bound ?? (runId === null ? undefined : (await saver.getRun(runId))?.spec.residency);
   const callers = new Set<string>();
-  for await (const run of eachRun(saver, { threadId, limit: pageSize })) {
+  // A copy is how a thread is saved from a store in which some record is damaged.
+  for await (const run of eachRun(saver, { threadId, limit: pageSize, strict: false })) {
     checkWhole(head, run);
     for (const caller of callersOf(run.spec)) callers.add(caller);
   }

@@ -1,4 +1,5 @@
 /** Writes a thread into a store, as a run of its own: under a claim, so that nobody else writes meanwhile (P3). */
+import { callersOf } from "../checkpoint/callers.ts";
 import { encodeValue } from "../checkpoint/codec.ts";
 import type { Claim, Saver, StoredCommit } from "../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
@@ -58,8 +59,11 @@ export async function writeThread(
     const start = first.value;
     const threadId = options.threadId ?? start.threadId;
     await checkResidency(saver, threadId, start);
-    const admit = () => admitted(saver, start, threadId, runId, ports);
-    const known = runId === undefined || !(await saver.getRun(runId)) ? undefined : await admit();
+    const earlier = runId === undefined ? undefined : await saver.getRun(runId);
+    // The same thread is the same import, whoever has called on it since without a checkpoint.
+    const callers = earlier ? callersOf(earlier.spec) : (start.callers ?? []);
+    const admit = () => admitted(saver, { ...start, callers }, threadId, runId, ports);
+    const known = earlier && (await admit());
     if (known && isTerminal(known.state.status)) return await written(saver, known);
     if (!known && (await firstCommit(saver, threadId))) throw exists(threadId);
     const commits = await readCommits(start, iterator);
@@ -99,12 +103,12 @@ async function admitted(
   runId: string | undefined,
   ports: Ports,
 ): Promise<RunRecord> {
-  const { residency, checkpointId, callers } = start;
+  const { residency, checkpointId, callers = [] } = start;
   const fields = {
     threadId,
     graph: importGraph,
     kind: "update",
-    input: encodeValue({ threadId: start.threadId, checkpointId, ...(callers && { callers }) }),
+    input: encodeValue({ threadId: start.threadId, checkpointId, ...(callers.length > 0 && { callers }) }),
     maxSteps: 1,
     ...(residency ? { context: { residency } } : {}),
     ...(runId === undefined ? {} : { runId }),

@@ -1,5 +1,5 @@
 // What looks after LangGraph.js's threads: it takes nothing that a state is made of, and no claim from one who lives.
-import { Annotation, DeltaChannel, END, interrupt, START, StateGraph } from "@langchain/langgraph";
+import { Annotation, DeltaChannel, END, interrupt, Send, START, StateGraph } from "@langchain/langgraph";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../adapters/langgraph/mod.ts";
 import { MemoryStore } from "../../src/checkpoint/memory-store.ts";
@@ -154,7 +154,7 @@ describe("a claim", () => {
     expect(await new ThreadExpiry(store, { ttlMs: 1_000, ports: later(11_000) }).sweep()).toBe(1);
   });
 
-  it("that has only just asked is not over", async () => {
+  it("that has only just asked, many times, is not over", async () => {
     const store = new MemorySaver();
     let skippedMs = 0;
     const clock = { ...systemPorts.clock, wallMs: () => systemPorts.clock.wallMs() + skippedMs };
@@ -165,7 +165,7 @@ describe("a claim", () => {
       })
       .addNode("ask", () => interrupt("what?") as never)
       .addEdge(START, "slow")
-      .addEdge("slow", "ask")
+      .addConditionalEdges("slow", () => Array.from({ length: 20 }, () => new Send("ask", {})), ["ask"])
       .compile({ checkpointer: new AgentmaticSaver(store, { ports: { ...gone, clock } }) });
     await graph.invoke({}, { ...at, durability: "sync" });
     const pruning = new AgentmaticSaver(store, { ports: later(12_000) }).prune(["t"]);

@@ -5,6 +5,8 @@ import { Annotation, END, MemorySaver, MemoryStore, START, StateGraph } from "..
 import { systemPorts } from "../../../src/ports.ts";
 import { ThreadRules } from "../../../src/residency/thread-rules.ts";
 import { langgraphFeed, langgraphThread } from "../../../src/run/langgraph.ts";
+import { encrypted, KeyRing } from "../../../src/savers/mod.ts";
+import { admitted } from "../../../src/testing/fixture.ts";
 import { copyThread, exportThread, importThread } from "../../../src/transfer/mod.ts";
 import { until } from "../../support/wait.ts";
 
@@ -234,4 +236,23 @@ test("a thread that is imported in part is not handed on as a whole one", async 
   };
   await expect(linesOf(to, "t")).rejects.toMatchObject({ code: "ThreadBusy" });
   expect(await linesOf(to, "t")).toHaveLength((await linesOf(from, "t")).length);
+});
+
+test("a copy goes on where somebody has called on the thread since, without a checkpoint", async () => {
+  const [from, to] = [new MemorySaver(), new MemorySaver()];
+  await counter(from).invoke({ n: 0 }, { threadId: "t", caller: "ann" });
+  const away = breaking(to, 2, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
+  await expect(copyThread(from, "t", { to: away, runId: "own" })).rejects.toThrow("away");
+  await admitted(from, { threadId: "t", caller: "bob" });
+  await copyThread(from, "t", { to, runId: "own" });
+  expect((await counter(to).getState({ threadId: "t" }))?.values).toEqual({ n: 120 });
+});
+
+test("a thread is copied although the record of one of its runs does not open", async () => {
+  const [store, to] = [new MemorySaver(), new MemorySaver()];
+  const from = encrypted(store, { keys: new KeyRing([{ id: "k", key: new Uint8Array(32) }]) });
+  await counter(from).invoke({ n: 0 }, { threadId: "t" });
+  await admitted(store, { threadId: "t" });
+  await copyThread(from, "t", { to });
+  expect((await counter(to).getState({ threadId: "t" }))?.values).toEqual({ n: 120 });
 });

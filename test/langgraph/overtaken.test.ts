@@ -1,0 +1,123 @@
+// Which writes between a writer's read and its claim refuse it, and which do not. What is the same in every store.
+import { interrupt, START, StateGraph } from "@langchain/langgraph";
+import { expect, it } from "vitest";
+import { overriding } from "../../adapters/_shared/overriding.ts";
+import { AgentmaticSaver, fromLangGraph } from "../../adapters/langgraph/mod.ts";
+import { MemorySaver as Store } from "../../src/checkpoint/memory.ts";
+import { until } from "../support/wait.ts";
+import { chain, Gate, type Graph, State, slowToClaim, twice } from "./graphs.ts";
+
+const at = { configurable: { thread_id: "t" } };
+const sync = { ...at, durability: "sync" } as const;
+const fenced = { code: "FencedOut" };
+
+/** A store, and a replica over it that waits at `claim` after what it has read. */
+function stage() {
+  const [store, claim] = [new Store(), new Gate()];
+  return { store, claim, quick: new AgentmaticSaver(store), slow: new AgentmaticSaver(slowToClaim(store, claim)) };
+}
+
+function inner(gate?: Gate, interruptBefore: ("a" | "b")[] = []) {
+  return new StateGraph(State)
+    .addNode("a", async () => {
+      await gate?.pass();
+      return { log: ["a"] };
+    })
+    .addNode("b", () => ({ log: ["b"] }))
+    .addEdge(START, "a")
+    .addEdge("a", "b")
+    .compile({ interruptBefore });
+}
+
+/** Two nodes side by side. */
+function pair(checkpointer: AgentmaticSaver, one: () => unknown, other: unknown): Graph {
+  return new StateGraph(State)
+    .addNode("one", one as never)
+    .addNode("other", other as never)
+    .addEdge(START, "one")
+    .addEdge(START, "other")
+    .compile({ checkpointer });
+}
+
+const nothing = () => ({});
+
+it("what a graph inside of an invoke that has thrown still writes refuses nobody", async () => {
+  const { store, claim, quick, slow } = stage();
+  const node = new Gate();
+  const fail = () => node.begun.then(() => Promise.reject(new Error("no")));
+  await expect(pair(quick, fail, inner(node)).invoke({}, sync)).rejects.toThrow("no");
+  const again = pair(slow, nothing, inner()).invoke(null, sync);
+  await claim.begun;
+  const { seq } = (await store.head("lg/t"))!;
+  node.open();
+  await until(async () => (await store.head("lg/t"))!.seq > seq, { what: "a late commit" });
+  claim.open();
+  expect((await again).log).toEqual(["a", "b"]);
+});
+
+it("a question refuses, also where it is all that an invoke wrote since", async () => {
+  const { claim, quick, slow } = stage();
+  const node = new Gate();
+  const ask = () => node.pass().then(() => interrupt("what?"));
+  const graph = (checkpointer: AgentmaticSaver, one: () => unknown) =>
+    new StateGraph(State)
+      .addNode("one", one as never)
+      .addEdge(START, "one")
+      .compile({ checkpointer });
+  const asking = graph(quick, ask).invoke({}, sync);
+  await node.begun;
+  const late = graph(slow, nothing).invoke(null, sync);
+  await claim.begun;
+  node.open();
+  await asking;
+  claim.open();
+  await expect(late).rejects.toMatchObject(fenced);
+});
+
+it("so does a step of a graph inside, from one breakpoint to the next", async () => {
+  const { claim, quick, slow } = stage();
+  const graph = (checkpointer: AgentmaticSaver) => pair(checkpointer, nothing, inner(undefined, ["a", "b"]));
+  await graph(quick).invoke({}, sync);
+  const late = graph(slow).invoke(null, sync);
+  await claim.begun;
+  await graph(quick).invoke(null, sync);
+  claim.open();
+  await expect(late).rejects.toMatchObject(fenced);
+});
+
+it("a copy of the current checkpoint is refused where that is another by now", async () => {
+  const { claim, quick, slow } = stage();
+  await chain(quick).invoke({}, at);
+  const copy = chain(slow).updateState(at, null, "__copy__");
+  await claim.begun;
+  await chain(quick).invoke({}, at);
+  claim.open();
+  await expect(copy).rejects.toMatchObject(fenced);
+  await chain(slow).updateState(at, null, "__copy__");
+  expect((await chain(quick).getState(at)).values.log).toHaveLength(6);
+});
+
+it("a graph inside that has not begun is edited by who has edited the thread before another did", async () => {
+  const store = new Store();
+  const [one, two] = [twice(new AgentmaticSaver(store), "subgraph"), twice(new AgentmaticSaver(store), "subgraph")];
+  await one.invoke({}, { ...at, interruptBefore: ["ask"] });
+  for (const graph of [one, two]) await graph.updateState(at, { log: ["edit"] }, START);
+  const inside = (await one.getState(at)).tasks[0]!.state as typeof at;
+  await one.updateState(inside, { log: ["inside"] });
+  expect((await two.getState(inside)).values.log).toEqual(["inside"]);
+});
+
+it("a run on a worker reads again where somebody wrote before its first write", async () => {
+  const { store, claim, quick } = stage();
+  const checkpointer = overriding(store, {
+    async admit(admission) {
+      if (admission.spec.threadId === "lg/t") await claim.pass();
+      return await store.admit(admission);
+    },
+  });
+  const run = fromLangGraph(chain(quick), { checkpointer }).invoke({ log: ["run"] }, at);
+  await claim.begun;
+  await chain(quick, "x").invoke({}, at);
+  claim.open();
+  expect(await run).toMatchObject({ log: ["xa", "xb", "xc", "run", "a", "b", "c"] });
+});
