@@ -74,6 +74,27 @@ it("a question refuses, also where it is all that an invoke wrote since", async 
   await expect(late).rejects.toMatchObject(fenced);
 });
 
+it.each([
+  ["its end", nothing],
+  ["a question", () => interrupt("what?")],
+])("so does %s, after an error that was handled", async (_what, then) => {
+  const { claim, quick, slow } = stage();
+  const handler = new Gate();
+  const graph = (checkpointer: AgentmaticSaver, errorHandler: () => unknown) =>
+    new StateGraph(State)
+      .addNode("one", () => Promise.reject(new Error("no")), { errorHandler: errorHandler as never })
+      .addEdge(START, "one")
+      .compile({ checkpointer });
+  const handling = graph(quick, () => handler.pass().then(then)).invoke({}, sync);
+  await handler.begun;
+  const late = graph(slow, nothing).invoke({ log: ["late"] }, sync);
+  await claim.begun;
+  handler.open();
+  await handling;
+  claim.open();
+  await expect(late).rejects.toMatchObject(fenced);
+});
+
 it("so does a step of a graph inside, from one breakpoint to the next", async () => {
   const { claim, quick, slow } = stage();
   const graph = (checkpointer: AgentmaticSaver) => pair(checkpointer, nothing, inner(undefined, ["a", "b"]));
@@ -120,4 +141,14 @@ it("a run on a worker reads again where somebody wrote before its first write", 
   await chain(quick, "x").invoke({}, at);
   claim.open();
   expect(await run).toMatchObject({ log: ["xa", "xb", "xc", "run", "a", "b", "c"] });
+});
+
+it("but not where it has written: its input would be applied twice", async () => {
+  const { store, quick } = stage();
+  const node = new Gate();
+  const run = fromLangGraph(chain(quick, "", node), { checkpointer: store }).invoke({ log: ["run"] }, at);
+  await node.begun;
+  await chain(quick, "x").invoke({}, at);
+  node.open();
+  await expect(run).rejects.toThrow("another invoke has written");
 });
