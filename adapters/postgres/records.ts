@@ -28,8 +28,10 @@ export function recordStatements(schema: string): RecordStatements {
   return {
     admit: { enqueue: admit(schema, true), reject: admit(schema, false) },
     getRun: `SELECT ${record} FROM ${schema}.runs r ${found} WHERE r.run_id = $1`,
-    // A row's lock is written to the log, so that the commit waits for a synchronous follower.
-    confirmRun: `SELECT ${record} FROM ${schema}.runs r ${found} WHERE r.run_id = $1 FOR UPDATE OF r`,
+    // A row's lock is written to the log, so that the commit waits for a synchronous follower. Not on the row that is
+    // read: after a wait that would be newer than its thread.
+    confirmRun: `SELECT ${record} FROM ${schema}.runs r ${found}
+      WHERE r.run_id = $1 AND EXISTS (SELECT FROM ${schema}.runs l WHERE l.run_id = $1 FOR UPDATE)`,
     // By status one at a time, so that each is a walk along the index, and short whatever the number of ended runs. The
     // rows are compared whole: by the id alone a plan may walk along the primary key, past all that have ended.
     listRuns: `SELECT ${record}

@@ -61,6 +61,24 @@ test("P17: task writes that got the lock first are there for the claim that wait
   expect((await b.get(owner.threadId, ""))?.writes.map(({ taskId }) => taskId)).toEqual(["early"]);
 });
 
+test("P17: an admission that is repeated while its run ends sees run and thread of one moment", async () => {
+  await using stage = await Stage.open();
+  const [a, b] = [await stage.saver(), await stage.saver()];
+  const owner = await held(a);
+  const { spec } = await stored(a, owner.runId);
+  const [, repeated] = await stage.admin
+    .begin(async (sql) => {
+      await sql`SELECT FROM ${sql(stage.schema)}.runs FOR UPDATE`;
+      const ending = committed(a, owner, { finish: finishOf(owner) });
+      await stage.waiting(1);
+      const repeating = b.admit({ spec, coordinator: null, whenBusy: "reject" });
+      await stage.waiting(2);
+      return { calls: Promise.all([ending, repeating]) };
+    })
+    .then(({ calls }) => calls);
+  expect(repeated.record).toMatchObject({ active: true, headSeq: 0, state: { status: "running" } });
+});
+
 /** The two ways in which a run ends and its thread goes to the next one: by its worker, and by a coordinator. */
 const endings = [
   [
