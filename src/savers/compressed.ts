@@ -7,7 +7,7 @@
  */
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
-import type { RunOutcome, RunSpec, RunStatus } from "../run/record.ts";
+import type { RunOutcome, RunRecord, RunSpec, RunStatus } from "../run/record.ts";
 import { joined } from "./bytes.ts";
 import { deflate, inflate } from "./deflate.ts";
 import { inputPlace, type Place, settingsPlace } from "./place.ts";
@@ -87,19 +87,16 @@ class Compression implements Transform {
     return { ...spec, input, ...(settings && { settings }) };
   }
 
-  async readSpec(spec: RunSpec): Promise<RunSpec> {
+  async readRecord(record: RunRecord): Promise<RunRecord> {
+    const { spec } = record;
     const [input, settings] = await Promise.all([
       this.read(spec.input, inputPlace(spec)),
       spec.settings ? this.read(spec.settings, settingsPlace(spec)) : undefined,
     ]);
-    return { ...spec, input, ...(settings && { settings }) };
+    return { ...record, spec: { ...spec, input, ...(settings && { settings }) } };
   }
 
   async writeOutcome(_runId: string, _status: RunStatus, outcome: RunOutcome): Promise<RunOutcome> {
-    return outcome;
-  }
-
-  async readOutcome(_runId: string, _status: RunStatus, outcome: RunOutcome): Promise<RunOutcome> {
     return outcome;
   }
 }

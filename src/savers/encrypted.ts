@@ -5,11 +5,18 @@ import { packValues, unpackValues } from "../checkpoint/pack.ts";
 import type { EncodedValues, Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError, type ErrorValue, invalid } from "../errors.ts";
 import type { Logger } from "../ports.ts";
-import type { RunOutcome, RunSpec, RunStatus } from "../run/record.ts";
+import {
+  isTerminal,
+  type RunOutcome,
+  type RunRecord,
+  type RunSpec,
+  type RunState,
+  type RunStatus,
+} from "../run/record.ts";
 import { toHex } from "./bytes.ts";
 import { Cipher } from "./cipher.ts";
 import { KeyRing } from "./keys.ts";
-import { errorPlace, inputPlace, type Place, settingsPlace } from "./place.ts";
+import { endPlace, errorPlace, inputPlace, type Place, settingsPlace } from "./place.ts";
 import { type Transform, transformsOf } from "./transform.ts";
 import { TransformedSaver } from "./transformed.ts";
 
@@ -66,15 +73,21 @@ class Encryption implements Transform {
     return { ...open, ...traced, input, settings, inputHash };
   }
 
-  async readSpec(stored: RunSpec): Promise<RunSpec> {
+  async readRecord(record: RunRecord): Promise<RunRecord> {
+    const { spec, isEndSealed } = await this.#readSpec(record.spec);
+    const outcome = await this.#readOutcome(spec.runId, record.state, isEndSealed);
+    return { ...record, spec, state: { ...record.state, outcome } };
+  }
+
+  async #readSpec(stored: RunSpec): Promise<{ spec: RunSpec; isEndSealed: boolean }> {
     const { settings: sealed = noBytes, trace, ...open } = stored;
     const [input, packed] = await Promise.all([
       this.read(stored.input, inputPlace(stored)),
       this.read(sealed, settingsPlace(stored)),
     ]);
-    const { inputHash, settings, caller, key, tracestate, baggage } = unpackPrivate(packed);
+    const { inputHash, settings, caller, key, tracestate, baggage, end } = unpackPrivate(packed);
     const whole = trace && { ...trace, ...(tracestate && { tracestate }), ...(baggage && { baggage }) };
-    return {
+    const spec = {
       ...open,
       input,
       inputHash,
@@ -83,20 +96,30 @@ class Encryption implements Transform {
       ...(key === undefined ? {} : { key }),
       ...(whole && { trace: whole }),
     };
+    return { spec, isEndSealed: end !== undefined };
   }
 
-  async writeOutcome(runId: string, status: RunStatus, outcome: RunOutcome): Promise<RunOutcome> {
-    const { error } = outcome;
-    if (!error) return outcome;
+  async writeOutcome(runId: string, status: RunStatus, outcome: RunOutcome): Promise<StoredOutcome> {
+    const { checkpointId, error } = outcome;
+    if (!error)
+      return { checkpointId, seal: toBase64(await this.write(noBytes, endPlace(runId, status, checkpointId))) };
     const sealed = await this.write(encodeValue(error, "error"), errorPlace(runId, status, outcome));
     return { ...outcome, error: { code: error.code, message: errorMark + toBase64(sealed) } };
   }
 
-  async readOutcome(runId: string, status: RunStatus, outcome: RunOutcome): Promise<RunOutcome> {
-    const { error } = outcome;
-    if (!error) return outcome;
-    const place = errorPlace(runId, status, outcome);
-    return { ...outcome, error: decodeValue(await this.read(sealedError(error, place), place)) as ErrorValue };
+  async #readOutcome(runId: string, { status, outcome }: RunState, isEndSealed: boolean): Promise<RunOutcome | null> {
+    if (outcome?.error) {
+      const place = errorPlace(runId, status, outcome);
+      const { message } = outcome.error;
+      const sealed = sealedIn(message.startsWith(errorMark) ? message.slice(errorMark.length) : undefined, place);
+      return { ...outcome, error: decodeValue(await this.read(sealed, place)) as ErrorValue };
+    }
+    const { checkpointId, seal }: StoredOutcome = outcome ?? { checkpointId: null };
+    if (isEndSealed && (outcome || isTerminal(status))) {
+      const place = endPlace(runId, status, checkpointId);
+      await this.read(sealedIn(seal, place), place);
+    }
+    return outcome && { checkpointId };
   }
 
   /** By the key that the stored hash names, which may be an older one. */
@@ -124,9 +147,15 @@ const noBytes = new Uint8Array(0);
 /** Before the sealed error in base64, where an error's message was. */
 const errorMark = "encrypted:";
 
-function sealedError({ message }: ErrorValue, { title }: Place): Uint8Array {
+/** Stores keep an outcome as JSON, whatever it has. */
+interface StoredOutcome extends RunOutcome {
+  /** In base64. An error stands for its outcome itself. */
+  readonly seal?: string;
+}
+
+function sealedIn(base64: string | undefined, { title }: Place): Uint8Array {
   try {
-    if (message.startsWith(errorMark)) return fromBase64(message.slice(errorMark.length));
+    if (typeof base64 === "string") return fromBase64(base64);
   } catch {
     throw new AgentmaticError("DataLoss", `${title} is damaged`);
   }
@@ -142,10 +171,12 @@ interface Private {
   readonly key?: string;
   readonly tracestate?: string;
   readonly baggage?: string;
+  /** Records from before ends had seals are without it. It stands here so that nobody can take a seal away. */
+  readonly end?: "sealed";
 }
 
 function packPrivate({ inputHash, settings, caller, key, trace }: RunSpec): Uint8Array {
-  const texts = { inputHash, caller, key, tracestate: trace?.tracestate, baggage: trace?.baggage };
+  const texts = { inputHash, caller, key, tracestate: trace?.tracestate, baggage: trace?.baggage, end: "sealed" };
   const packed: Record<string, Uint8Array> = settings ? { settings } : {};
   for (const [name, text] of Object.entries(texts)) if (text !== undefined) packed[name] = encodeValue(text);
   return packValues(packed);

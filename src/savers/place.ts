@@ -59,6 +59,11 @@ function specNames({ runId, threadId, kind, graph, fromCheckpointId, residency }
   return [runId, threadId, kind, graph.name, graph.version, fromCheckpointId ?? null, rule];
 }
 
+/** How a run ended that has no error. Nothing is hidden there: it is the place that is vouched for. */
+export function endPlace(runId: string, status: RunStatus, checkpointId: string | null): Place {
+  return { names: ["end", runId, status, checkpointId], title: `run ${runId}: its end` };
+}
+
 /** The text of the error that a run ended with. */
 export function errorPlace(runId: string, status: RunStatus, { checkpointId, error }: RunOutcome): Place {
   return { names: ["error", runId, status, checkpointId, error?.code ?? null], title: `run ${runId}: its error` };

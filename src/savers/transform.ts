@@ -1,6 +1,6 @@
 /** What encryption and compression are to the saver that applies them. */
 import type { Saver } from "../checkpoint/saver.ts";
-import type { RunOutcome, RunSpec, RunStatus } from "../run/record.ts";
+import type { RunOutcome, RunRecord, RunSpec, RunStatus } from "../run/record.ts";
 import type { Place } from "./place.ts";
 
 /** How content is written and read again. Each `read…` undoes its `write…`, or throws. */
@@ -10,9 +10,9 @@ export interface Transform {
   write(bytes: Uint8Array, place: Place): Promise<Uint8Array>;
   read(bytes: Uint8Array, place: Place): Promise<Uint8Array>;
   writeSpec(spec: RunSpec): Promise<RunSpec>;
-  readSpec(spec: RunSpec): Promise<RunSpec>;
   writeOutcome(runId: string, status: RunStatus, outcome: RunOutcome): Promise<RunOutcome>;
-  readOutcome(runId: string, status: RunStatus, outcome: RunOutcome): Promise<RunOutcome>;
+  /** Undoes both: a spec may say what its run's outcome must be like. */
+  readRecord(record: RunRecord): Promise<RunRecord>;
   /** What `writeSpec` would have made of this spec's hash when `stored` was written; absent where it never differs. */
   hashLike?(spec: RunSpec, stored: string): Promise<string | undefined>;
 }

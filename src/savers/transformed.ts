@@ -165,14 +165,11 @@ export class TransformedSaver implements Saver {
 
   /** A record says itself which run it is of: where it was asked for by its id, both must agree. */
   async #record(record: RunRecord, runId: string = record.spec.runId): Promise<RunRecord> {
-    const { spec, state } = record;
+    const { spec } = record;
     if (spec.runId !== runId) throw misplaced(`run ${runId}`, `run ${spec.runId}`);
-    const [readSpec, outcome] = await Promise.all([
-      this.#transform.readSpec(spec),
-      state.outcome && this.#transform.readOutcome(spec.runId, state.status, state.outcome),
-    ]);
+    const read = await this.#transform.readRecord(record);
     this.#hasRead = true;
-    return { ...record, spec: readSpec, state: { ...state, outcome } };
+    return read;
   }
 
   beat(memberId: string): Promise<number> {

@@ -101,6 +101,10 @@ async function told(saver: Saver, edits: number): Promise<void> {
     ...Array.from({ length: edits - 1 }, () => secret("edited")),
   ];
   expect((await graph.getState({ threadId: "done" }))?.values).toEqual({ text: secret("edited"), log });
+  expect((await saver.getRun("done-1"))?.state).toMatchObject({
+    status: "interrupted",
+    outcome: { checkpointId: "done-1.0" },
+  });
   const failed = await saver.getRun("failed-2");
   expect(failed?.spec).toMatchObject({ caller: secret("caller"), trace: { baggage: secret("baggage") } });
   expect(failed?.state.outcome?.error).toMatchObject({
@@ -116,27 +120,30 @@ async function told(saver: Saver, edits: number): Promise<void> {
 }
 
 describe("what earlier versions stored", () => {
-  it("format 1 of encryption and compression, in a whole store: read, gone on with, and still not readable", async () => {
-    cpSync(join(fixtures, "encrypted-1.db"), join(folder, "store.db"));
-    expect(readable()).toEqual([]);
-    const inner = sqlite();
-    const saver = compressed(encrypted(inner, { keys: ring(newKey, oldKey) }));
-    await saver.setup();
-    await told(saver, 2);
-    // Its hash was made with the old key.
-    const { spec } = (await saver.getRun("failed-2"))!;
-    const again = { coordinator: null, whenBusy: "reject" } as const;
-    expect(await saver.admit({ spec, ...again })).toMatchObject({ created: false, record: { spec } });
-    const other = saver.admit({ spec: { ...spec, inputHash: "of another input" }, ...again });
-    await expect(other).rejects.toMatchObject({ code: "AlreadyExists" });
-    const commits = await saver.commits({ threadId: "done", afterSeq: 0, limit: 100 });
-    expect(commits).toHaveLength(8);
-    await build(saver).updateState({ threadId: "done" }, { log: [secret("edited")] }, "fail");
-    await told(saver, 3);
-    expect(readable()).toEqual([]);
-    const without = encrypted(inner, { keys: ring(newKey) }).get("done", "");
-    await expect(without).rejects.toMatchObject({ code: "FailedPrecondition" });
-  });
+  it.each(["encrypted-1.db", "encrypted-2.db"])(
+    "%s, a whole store: read, gone on with, and still not readable",
+    async (file) => {
+      cpSync(join(fixtures, file), join(folder, "store.db"));
+      expect(readable()).toEqual([]);
+      const inner = sqlite();
+      const saver = compressed(encrypted(inner, { keys: ring(newKey, oldKey) }));
+      await saver.setup();
+      await told(saver, 2);
+      // Its hash was made with the old key.
+      const { spec } = (await saver.getRun("failed-2"))!;
+      const again = { coordinator: null, whenBusy: "reject" } as const;
+      expect(await saver.admit({ spec, ...again })).toMatchObject({ created: false, record: { spec } });
+      const other = saver.admit({ spec: { ...spec, inputHash: "of another input" }, ...again });
+      await expect(other).rejects.toMatchObject({ code: "AlreadyExists" });
+      const commits = await saver.commits({ threadId: "done", afterSeq: 0, limit: 100 });
+      expect(commits).toHaveLength(8);
+      await build(saver).updateState({ threadId: "done" }, { log: [secret("edited")] }, "fail");
+      await told(saver, 3);
+      expect(readable()).toEqual([]);
+      const without = encrypted(inner, { keys: ring(newKey) }).get("done", "");
+      await expect(without).rejects.toMatchObject({ code: "FailedPrecondition" });
+    },
+  );
 
   const stored = JSON.parse(readFileSync(join(fixtures, "samples-1.json"), "utf8")) as Record<string, Sample>;
 

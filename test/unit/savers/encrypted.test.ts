@@ -224,6 +224,31 @@ describe("what was moved in the store", () => {
     one.state = own;
     expect((await saver.getRun("one"))?.state.outcome).toEqual({ checkpointId: null, error });
   });
+
+  it("so does an end without an error, and a failure is not made a success", async () => {
+    const { store, saver } = opened();
+    for (const runId of ["one", "two"]) {
+      const holding = await held(saver, { threadId: "t", runId });
+      await committed(saver, holding, { finish: finishOf(holding) });
+    }
+    await saver.updateRun("failed", endState(await admitted(saver, { runId: "failed" }), "failed"));
+    const own = runOf(store, "one").state;
+    const outcome = own.outcome as Loose;
+    const { checkpointId } = outcome;
+    expect((await saver.getRun("one"))?.state.outcome).toEqual({ checkpointId });
+    for (const [runId, state] of [
+      ["two", own],
+      ["failed", own],
+      ["failed", { ...own, outcome: { checkpointId } }],
+      ["failed", { ...own, outcome: null }],
+      ["one", { ...own, status: "interrupted" }],
+      ["one", { ...own, outcome: { ...outcome, checkpointId: "another" } }],
+      ["one", { ...own, outcome: { ...outcome, seal: 7 } }],
+    ] as const) {
+      runOf(store, runId).state = state;
+      await lost(saver.getRun(runId), `run ${runId}: its end`);
+    }
+  });
 });
 
 describe("once encryption is on", () => {
