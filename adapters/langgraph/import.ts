@@ -154,12 +154,12 @@ const unused = {
 };
 
 async function commitOf(checkpoint: SourceCheckpoint, seq: number, known: Map<string, Known>) {
-  const { checkpointId, parentId, v, ts, versions, seen } = checkpoint;
+  const { checkpointId, parentId, v, ts, versions, seen, unversioned = [] } = checkpoint;
   const parent = parentId === null ? undefined : known.get(keyOf(checkpoint.ns, parentId));
   const channels = Object.keys(versions);
   // In a channel whose version is its parent's there is its parent's value.
   const changed = channels.filter((channel) => parent?.versions[channel] !== versions[channel]);
-  const values = await checkpoint.values(changed);
+  const values = await checkpoint.values([...changed, ...unversioned]);
   const prepared = {
     checkpointId,
     step: Math.max(0, checkpoint.step + 1),

@@ -87,13 +87,15 @@ export class SqliteSource implements Source {
     const stored = JSON.parse(textOf(row.checkpoint!)) as Stored;
     const metadata = textOf(row.metadata!);
     const values = stored.channel_values ?? {};
+    const versions = stored.channel_versions ?? {};
     return {
       ns,
       checkpointId,
       parentId: (row.parent_checkpoint_id as string | null) || null,
       v: stored.v ?? 1,
       ts: stored.ts ?? new Date(0).toISOString(),
-      versions: stored.channel_versions ?? {},
+      versions,
+      unversioned: Object.keys(values).filter((channel) => !Object.hasOwn(versions, channel)),
       seen: stored.versions_seen ?? {},
       step: Number((JSON.parse(metadata) as { step?: number }).step ?? -1),
       metadata: ["json", encoder.encode(metadata)],

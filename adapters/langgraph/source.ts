@@ -18,6 +18,8 @@ export interface SourceCheckpoint {
   readonly ts: string;
   readonly versions: Readonly<Record<string, number | string>>;
   readonly seen: Readonly<Record<string, Readonly<Record<string, number | string>>>>;
+  /** Channels that have a value and no version: nobody has written them, and they have their default. */
+  readonly unversioned?: readonly string[];
   readonly step: number;
   readonly metadata: Typed;
   readonly writes: readonly SourceWrite[];

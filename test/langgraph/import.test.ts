@@ -103,10 +103,6 @@ async function everything(checkpointer: BaseCheckpointSaver, threadId: string): 
   for await (const { config, checkpoint, metadata, parentConfig, pendingWrites = [] } of checkpointer.list(
     at(threadId),
   )) {
-    // Their SQLite saver keeps the defaults of channels that were never written.
-    for (const channel of Object.keys(checkpoint.channel_values)) {
-      if (!Object.hasOwn(checkpoint.channel_versions, channel)) delete checkpoint.channel_values[channel];
-    }
     // By task and place alone: their tables of today have no path.
     const writes = pendingWrites.map((write) => JSON.stringify(write)).sort();
     tuples.push(
