@@ -1,5 +1,6 @@
 /** Values between an application and a worker: as LangGraph's serialiser writes them, which knows its messages. */
 import { JsonPlusSerializer } from "@langchain/langgraph-checkpoint";
+import { depthMax } from "../../src/checkpoint/codec/walk.ts";
 import { loaded } from "./parts.ts";
 
 /** JSON text, or bytes. */
@@ -44,9 +45,9 @@ export function unpacked(answer: unknown): Promise<unknown> {
 
 type Replace = (one: Readonly<Record<string, unknown>>) => Promise<unknown> | undefined;
 
-/** In lists and plain objects. `above`: one that has itself in it is left as it is, for the codec to refuse. */
+/** In lists and plain objects. What has itself in it, or lies too deep, is left as it is, for the codec to refuse. */
 async function replaced(value: unknown, replace: Replace, above: readonly unknown[] = []): Promise<unknown> {
-  if (typeof value !== "object" || value === null || above.includes(value)) return value;
+  if (typeof value !== "object" || value === null || above.length > depthMax || above.includes(value)) return value;
   const inner = (one: unknown) => replaced(one, replace, [...above, value]);
   if (Array.isArray(value)) return await Promise.all(value.map(inner));
   const other = replace(value as Readonly<Record<string, unknown>>);

@@ -241,6 +241,15 @@ describe("fromLangGraph, as LangGraph.js itself", () => {
     expect(await graph.invoke(new Command({ resume }), at("t"))).toMatchObject({ messages: [{ content: "so" }] });
   });
 
+  it("refuses an answer that is nested too deep, and the question stays open", async () => {
+    const graph = fromLangGraph(asking(), { checkpointer: new Store() });
+    await graph.invoke({}, at("t"));
+    let resume: unknown = "yes";
+    for (let level = 0; level < 100_000; level++) resume = [resume];
+    await expect(graph.invoke(new Command({ resume }), at("t"))).rejects.toThrow(/nested deeper than 500/);
+    expect((await graph.getState(at("t"))).next).not.toEqual([]);
+  });
+
   it.each([false, true])("streams the messages of graphs inside where it is asked to: %s", async (subgraphs) => {
     const inner = new StateGraph(MessagesAnnotation)
       .addNode("think", () => ({ messages: [new AIMessage("inner")] }))
