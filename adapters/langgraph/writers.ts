@@ -17,15 +17,24 @@ interface LoopConfig extends RunnableConfig {
   readonly control?: unknown;
 }
 
+/** The invokes that have one `writer`: nearly always a single one. */
+interface Handed {
+  /** By their `control`, and thread. */
+  readonly own: WeakMap<object, Map<string, Writer>>;
+  /** By thread, for a graph that its node has given another `control`. */
+  readonly any: Map<string, Writer>;
+}
+
 /**
  * An invoke has no name of its own, but each of its loops makes a metadata object that all of the loop's calls carry, and
- * hands one `writer` function (or `control`) down to the graphs that its nodes call.
+ * hands a `writer` function and a `control` down to the graphs that its nodes call. It makes those that its caller has not
+ * given, so the two together are its own where one is shared with other invokes.
  */
 export class Writers {
   /** By the metadata object of an invoke's outermost loop. */
   readonly #loops: WeakMap<object, Writer> = new WeakMap();
-  /** For the graphs inside: by what an invoke hands down, and thread. */
-  readonly #invokes: WeakMap<object, Map<string, Writer>> = new WeakMap();
+  /** For the graphs inside: by what an invoke hands down. */
+  readonly #invokes: WeakMap<object, Handed> = new WeakMap();
   readonly #direct: Map<string, Writer> = new Map();
   readonly #reads: Map<string, Seen> = new Map();
 
@@ -37,20 +46,20 @@ export class Writers {
 
   begin(config: RunnableConfig, threadId: string, writer: Writer): void {
     this.#loops.set(config.metadata!, writer);
-    const threads = this.#threads(config);
-    if (threads && !threads.has(threadId)) threads.set(threadId, writer);
+    if (!this.#threads(config)?.has(threadId)) this.#hand(config, threadId, writer);
   }
 
   /** The writer of the invoke that calls; undefined for a call of no invoke's. */
   of(config: RunnableConfig, ns: string, threadId: string): Writer | undefined {
     const own = config.metadata && this.#loops.get(config.metadata);
     if (own) return own;
-    return ns === "" ? undefined : this.#threads(config)?.get(threadId);
+    if (ns === "") return undefined;
+    return this.#threads(config)?.get(threadId) ?? this.#handed(config)?.any.get(threadId);
   }
 
   /** From now on graphs inside of the invoke write as this loop does. */
   wrote(config: RunnableConfig, threadId: string, writer: Writer): void {
-    if (config.metadata && this.#loops.get(config.metadata) === writer) this.#threads(config)?.set(threadId, writer);
+    if (config.metadata && this.#loops.get(config.metadata) === writer) this.#hand(config, threadId, writer);
   }
 
   direct(threadId: string, make: () => Writer): Writer {
@@ -87,29 +96,40 @@ export class Writers {
     return this.#reads.get(keyOf(edit));
   }
 
+  #handed(config: RunnableConfig): Handed | undefined {
+    const [token] = tokensOf(config);
+    return token && this.#invokes.get(token);
+  }
+
   #threads(config: RunnableConfig): Map<string, Writer> | undefined {
-    const token = tokenOf(config);
-    if (!token) return undefined;
-    const threads = this.#invokes.get(token) ?? new Map<string, Writer>();
-    this.#invokes.set(token, threads);
-    return threads;
+    return this.#handed(config)?.own.get(tokensOf(config).at(-1)!);
+  }
+
+  #hand(config: RunnableConfig, threadId: string, writer: Writer): void {
+    const [token, control = token] = tokensOf(config);
+    if (!token || !control) return;
+    const handed: Handed = this.#invokes.get(token) ?? { own: new WeakMap(), any: new Map() };
+    this.#invokes.set(token, handed);
+    handed.own.set(control, (handed.own.get(control) ?? new Map<string, Writer>()).set(threadId, writer));
+    handed.any.delete(threadId);
+    handed.any.set(threadId, writer);
+    drop(handed.any, directMax);
   }
 }
 
 /** False for an edit, and for code that uses the checkpointer by itself. */
 export function isOfLoop(config: RunnableConfig): boolean {
-  return tokenOf(config) !== undefined;
+  return tokensOf(config).length > 0;
 }
 
 function keyOf(edit: Edit): string {
   return JSON.stringify(edit);
 }
 
-function tokenOf(config: LoopConfig): object | undefined {
-  for (const token of [config.writer, config.control]) {
-    if ((typeof token === "object" && token !== null) || typeof token === "function") return token;
-  }
-  return undefined;
+function tokensOf({ writer, control }: LoopConfig): readonly object[] {
+  return [writer, control].filter(
+    (token) => (typeof token === "object" && token !== null) || typeof token === "function",
+  );
 }
 
 function drop(kept: Map<string, unknown>, max: number): void {

@@ -1,5 +1,5 @@
 // Which writes between a writer's read and its claim refuse it, and which do not. What is the same in every store.
-import { interrupt, START, StateGraph } from "@langchain/langgraph";
+import { interrupt, RunControl, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { overriding } from "../../adapters/_shared/overriding.ts";
 import { AgentmaticSaver, fromLangGraph } from "../../adapters/langgraph/mod.ts";
@@ -55,6 +55,22 @@ it("what a graph inside of an invoke that has thrown still writes refuses nobody
   expect((await again).log).toEqual(["a", "b"]);
 });
 
+it.each([
+  ["writer", { writer: () => undefined }],
+  ["control", { control: new RunControl() }],
+])("a graph inside writes for its own invoke, also where all have one %s", async (_, shared) => {
+  const { store, quick: checkpointer } = stage();
+  const node = new Gate();
+  const config = { ...sync, ...shared };
+  const older = pair(checkpointer, nothing, inner(node, ["b"])).invoke({}, config);
+  await node.begun;
+  await pair(checkpointer, nothing, inner(undefined, ["b"])).invoke(null, config);
+  const before = await store.head("lg/t");
+  node.open();
+  await expect(older).rejects.toMatchObject(fenced);
+  expect(await store.head("lg/t")).toEqual(before);
+});
+
 it("a question refuses, also where it is all that an invoke wrote since", async () => {
   const { claim, quick, slow } = stage();
   const node = new Gate();
@@ -104,6 +120,21 @@ it("so does a step of a graph inside, from one breakpoint to the next", async ()
   await graph(quick).invoke(null, sync);
   claim.open();
   await expect(late).rejects.toMatchObject(fenced);
+});
+
+it("so does the result of a node that ends beside a graph inside", async () => {
+  const { store, claim, quick, slow } = stage();
+  const [one, other] = [new Gate(), new Gate()];
+  const first = pair(quick, () => one.pass().then(() => ({ log: ["one"] })), inner(other)).invoke({}, sync);
+  await other.begun;
+  const late = pair(slow, nothing, inner()).invoke(null, sync);
+  await claim.begun;
+  one.open();
+  await until(async () => (await store.get("lg/t", ""))!.writes.length > 0, { what: "the result" });
+  claim.open();
+  await expect(late).rejects.toMatchObject(fenced);
+  other.open();
+  expect((await first).log).toEqual(["one", "a", "b"]);
 });
 
 it("a copy of the current checkpoint is refused where that is another by now", async () => {
