@@ -30,6 +30,7 @@ const byState: readonly [RegExp, ErrorCode, string][] = [
   [/^42501$/, "PermissionDenied", "the user lacks a privilege"],
   [/^53/, "ResourceExhausted", "the server is out of disk, memory or connections"],
   [/^54/, "ResourceExhausted", "a limit of the server was passed"],
+  [/^58030$/, "Unavailable", "the server could not read or write a file"],
   [/^57014$/, "DeadlineExceeded", "the statement took longer than its limit"],
 ];
 

@@ -1,10 +1,10 @@
-/** Writes that are issued again, unchanged, until the store has said yes or no (PROTOCOL.md P7). */
+/** Calls that are issued again, unchanged, until the store has said yes or no (PROTOCOL.md P7). */
 import type { Commit, Saver, TaskWritesRequest, WriteResult } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import { type Ports, sleep } from "../ports.ts";
-import { busy } from "./outside.ts";
+import { busy } from "../run/busy.ts";
 
-/** For how long one write is issued again while the store cannot be reached. */
+/** For how long one call is issued again while the store cannot be reached. */
 export const writeRetryMs = 30_000;
 const firstDelayMs = 20;
 const delayMaxMs = 1_000;
@@ -29,21 +29,27 @@ export function putWritesDurably(saver: Saver, request: TaskWritesRequest, ports
 }
 
 /** `first`: the answer to the first try. */
-async function durably(first: Answer, again: () => Answer, ports: Ports): Promise<void> {
+function durably(first: Answer, again: () => Answer, ports: Ports): Promise<void> {
+  let given: Answer | undefined = first;
+  return patiently(ports, async () => {
+    const answer = given ?? again();
+    given = undefined;
+    const [result] = await answer;
+    if (result?.ok) return;
+    throw result ? result.error : new AgentmaticError("Internal", "the store gave no answer for a write");
+  });
+}
+
+/** Asks again while the store is `busy`. Throws what it said last once that has lasted for `writeRetryMs`. */
+export async function patiently<T>(ports: Ports, ask: () => Promise<T>): Promise<T> {
   const startMs = ports.clock.monotonicMs();
-  let answer = first;
   for (let delayMs = firstDelayMs; ; delayMs = Math.min(delayMs * 2, delayMaxMs)) {
-    let failure: AgentmaticError;
     try {
-      const result = (await answer)[0];
-      if (result?.ok) return;
-      failure = result ? result.error : new AgentmaticError("Internal", "the store gave no answer for a write");
+      return await ask();
     } catch (thrown) {
-      failure = AgentmaticError.from(thrown);
+      const failure = AgentmaticError.from(thrown);
+      if (!AgentmaticError.is(failure, ...busy) || ports.clock.monotonicMs() - startMs > writeRetryMs) throw failure;
     }
-    if (!AgentmaticError.is(failure, ...busy)) throw failure;
-    if (ports.clock.monotonicMs() - startMs > writeRetryMs) throw failure;
     await sleep(ports.timers, delayMs * (0.5 + ports.random.next() / 2));
-    answer = again();
   }
 }

@@ -8,6 +8,7 @@
 import type { Claim, Fence, Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
+import { patiently } from "./durable.ts";
 import type { Stop } from "./stop.ts";
 
 export interface LeaseOptions {
@@ -16,7 +17,10 @@ export interface LeaseOptions {
 }
 
 export interface HeldLease {
-  /** Undefined where a task may start at once; otherwise a check that rejects with `FencedOut` if the claim is over. */
+  /**
+   * Undefined where a task may start at once; otherwise a check that rejects with `FencedOut` if the claim is over.
+   * It waits for the store as long as a write does.
+   */
   check(): Promise<void> | undefined;
   /** The `FencedOut` error, once the claim is over. */
   readonly lost: AgentmaticError | undefined;
@@ -121,16 +125,20 @@ export class LeaseKeeper {
 
   /** However many tasks ask at once, the store is asked once. */
   #confirm(held: Held): Promise<void> {
-    held.confirming ??= this.#ask(held).finally(() => {
+    held.confirming ??= patiently(this.#ports, () => this.#ask(held)).finally(() => {
       held.confirming = undefined;
     });
     return held.confirming;
   }
 
   async #ask(held: Held): Promise<void> {
-    await this.#renew([held]);
     if (held.lost) throw held.lost;
-    if (!this.#fresh(held)) throw new AgentmaticError("Unavailable", "the store did not confirm the lease in time");
+    // No task starts after a stop.
+    if (held.stop.stopped) return;
+    const cause = await this.#renew([held]).catch((thrown: unknown) => thrown);
+    if (held.lost) throw held.lost;
+    if (this.#fresh(held)) return;
+    throw new AgentmaticError("Unavailable", "the store did not confirm the lease in time", { cause });
   }
 
   #schedule(): void {
@@ -143,9 +151,7 @@ export class LeaseKeeper {
       // A slow store gets no second batch on top of the first.
       if (this.#renewing) return;
       this.#renewing = true;
-      void this.#renew([...this.#held]).finally(() => {
-        this.#renewing = false;
-      });
+      void this.#renewAll();
     });
   }
 
@@ -161,24 +167,29 @@ export class LeaseKeeper {
   }
 
   /** Never rejects: a store out of reach only uses up the credit. */
-  async #renew(batch: readonly Held[]): Promise<void> {
-    const sentMs = this.#ports.clock.monotonicMs();
+  async #renewAll(): Promise<void> {
     try {
-      const results = await this.#saver.renew(batch.map(({ fence, runId }) => ({ fence, runId })));
-      batch.forEach((held, index) => {
-        const result = results[index];
-        if (!result || !this.#held.has(held)) return;
-        if (result.ok) {
-          held.sentMs = Math.max(held.sentMs, sentMs);
-          if (result.cancelRequested) held.stop.cancel();
-        } else if (AgentmaticError.is(result.error, "FencedOut")) {
-          this.#held.delete(held);
-          held.lost = result.error;
-          held.stop.stop(result.error);
-        }
-      });
+      await this.#renew([...this.#held]);
     } catch (thrown) {
       this.#ports.logger.log("warn", "leases were not renewed", { code: AgentmaticError.from(thrown).code });
     }
+    this.#renewing = false;
+  }
+
+  async #renew(batch: readonly Held[]): Promise<void> {
+    const sentMs = this.#ports.clock.monotonicMs();
+    const results = await this.#saver.renew(batch.map(({ fence, runId }) => ({ fence, runId })));
+    batch.forEach((held, index) => {
+      const result = results[index];
+      if (!result || !this.#held.has(held)) return;
+      if (result.ok) {
+        held.sentMs = Math.max(held.sentMs, sentMs);
+        if (result.cancelRequested) held.stop.cancel();
+      } else if (AgentmaticError.is(result.error, "FencedOut")) {
+        this.#held.delete(held);
+        held.lost = result.error;
+        held.stop.stop(result.error);
+      }
+    });
   }
 }

@@ -1,5 +1,6 @@
 /** Tells errors of the surroundings from the run's own: after the first kind another attempt goes on. */
 import { AgentmaticError, type ErrorCode } from "../errors.ts";
+import { busy } from "../run/busy.ts";
 
 /** An error that is not the run's: the store's, the lease's, or that the worker drains. What nodes throw is never one. */
 export class Outside {
@@ -17,12 +18,6 @@ export function outside<T>(work: Promise<T>): Promise<T> {
 function throwOutside(thrown: unknown): never {
   throw new Outside(thrown);
 }
-
-/**
- * Of a store that may answer the same write later. One that took too long may even have done it; one whose password is
- * being changed refuses new connections and serves the old ones, by which the run would be ended for good.
- */
-export const busy: readonly ErrorCode[] = ["Unavailable", "ResourceExhausted", "DeadlineExceeded", "Unauthenticated"];
 
 /** Codes with which another attempt goes on from the last commit. */
 export const passing: readonly ErrorCode[] = ["FencedOut", "Conflict", ...busy];

@@ -19,8 +19,10 @@ import { type Metrics, noMetrics } from "../telemetry/metrics.ts";
 import { noSpan, noSpans, type Span, type Spans } from "../telemetry/spans.ts";
 import { type Answers, answersIn, forkWrites, readResumption, resumeWrites } from "./answers.ts";
 import { fieldsOf, withWrites } from "./commands.ts";
+import { patiently } from "./durable.ts";
 import { carried } from "./edited.ts";
-import { type Journal, openJournal } from "./journal.ts";
+import type { StoreJournal } from "./journal.ts";
+import { openJournal } from "./late-journals.ts";
 import type { HeldLease } from "./lease.ts";
 import { timeLimit } from "./limit.ts";
 import { GraphLoop, type Rest } from "./loop.ts";
@@ -82,6 +84,7 @@ class Attempt {
   readonly #stop: Stop;
   readonly #settings: RunSettings;
   readonly #scope: RunScope;
+  readonly #journal: StoreJournal;
   readonly #loop: GraphLoop;
   readonly #span: Span;
   readonly #answers: Map<string, unknown> = new Map();
@@ -104,6 +107,7 @@ class Attempt {
       all === noSpans ? noSpan : all.start("agentmatic.graph.run", spanAttributes(about, plan.name), parent, content);
     const spans = this.#span.recording ? all : noSpans;
     const trace = this.#span.trace ?? parent;
+    this.#journal = this.#openJournal(spans);
     // Field by field, as in `runDirect`.
     this.#scope = {
       runId,
@@ -116,12 +120,9 @@ class Attempt {
       limited: plan,
       ports,
       stop: this.#stop,
-      journal: this.#openJournal(spans),
+      journal: this.#journal,
       answers: this.#answers,
-      check: () => {
-        const check = lease.check();
-        return check && outside(check);
-      },
+      check: () => lease.check()?.catch((thrown: unknown) => this.#unconfirmed(thrown)),
       draining: options.draining,
       saver: options.saver,
       documents: options.documents,
@@ -168,6 +169,13 @@ class Attempt {
     }
   }
 
+  /** It ends the attempt: a node that has called a task would take it for that task's failure. */
+  #unconfirmed(thrown: unknown): never {
+    const reason = new Outside(thrown);
+    this.#stop.stop(reason);
+    throw reason;
+  }
+
   /** The attempt is over without a word to the store; the run goes on elsewhere. */
   #stopped(error: AgentmaticError): RunEnd {
     return this.#end("queued", error);
@@ -185,7 +193,7 @@ class Attempt {
     if (trace) this.#span.link(trace);
   }
 
-  #openJournal(spans: Spans): Journal {
+  #openJournal(spans: Spans): StoreJournal {
     const { saver, claim, ports } = this.#options;
     const options = {
       saver,
@@ -230,10 +238,10 @@ class Attempt {
   }
 
   async #goOn(): Promise<Rest | undefined> {
-    const { claim } = this.#options;
+    const { claim, saver, ports } = this.#options;
     const { spec, state } = claim.record;
     const continuing = claim.head.runId === spec.runId;
-    const rolledBack = continuing ? undefined : await rollbackOf(this.#options.saver, claim.record);
+    const rolledBack = continuing ? undefined : await outside(patiently(ports, () => rollbackOf(saver, claim.record)));
     const from = continuing ? claim.head.checkpointId : rolledBack ? rolledBack.base : (state.base ?? null);
     const found = from === null ? undefined : await this.#scope.journal.load("", from);
     const stored = found && rolledBack ? withoutRuns(found, rolledBack.runIds) : found;
@@ -326,7 +334,13 @@ class Attempt {
 
   async #finish(status: "failed" | "cancelled", thrown: AgentmaticError): Promise<RunEnd> {
     const error = ofRun(thrown, this.#scope.correlationId);
-    await this.#loop.finish(status, error, this.#loop.leftover);
+    try {
+      await this.#loop.finish(status, error, this.#loop.leftover);
+    } catch (refused) {
+      if (refused instanceof Outside && AgentmaticError.is(refused.error, ...passing)) throw refused;
+      // Another attempt would be refused the same.
+      await this.#journal.giveUp(status, error);
+    }
     return this.#end(status, error);
   }
 

@@ -1,16 +1,18 @@
 /** Edits of a thread's state from outside: as a node, as a copy, or as the beginning of a branch. */
 import type { Packet } from "../checkpoint/body.ts";
 import { decodeBody } from "../checkpoint/body.ts";
-import type { Saver, StoredCheckpoint, TaskWrites } from "../checkpoint/saver.ts";
+import type { StoredCheckpoint, TaskWrites } from "../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { Command, type CommandFields } from "../graph/command.ts";
 import { END, type Plan } from "../graph/plan.ts";
 import { isObject } from "../run/check.ts";
 import { commandsOf, commandWrite, fieldsOf } from "./commands.ts";
 import { TaskContext } from "./context.ts";
+import { patiently } from "./durable.ts";
 import { Tries } from "./failures.ts";
 import { checkedChannels, identified } from "./intake.ts";
 import { GraphLoop, type Rest } from "./loop.ts";
+import { outside } from "./outside.ts";
 import { isOf, planAt, type RunScope } from "./scope.ts";
 import { checkpointIdOf, type Snapshot } from "./snapshot.ts";
 import { standingOf } from "./standing.ts";
@@ -59,9 +61,9 @@ export function editOfCopy(plan: Plan, stored: StoredCheckpoint): Edit {
 async function copied(
   { threadId, checkpointId }: Extract<Edit, { kind: "copy" }>,
   plan: Plan,
-  saver: Saver | undefined,
+  { saver, ports }: RunScope,
 ) {
-  const stored = await saver?.get(threadId, "", checkpointId);
+  const stored = saver && (await outside(patiently(ports, () => saver.get(threadId, "", checkpointId))));
   if (stored) return editOfCopy(plan, stored);
   throw new AgentmaticError("NotFound", `thread ${threadId}: checkpoint ${checkpointId} is not there`);
 }
@@ -76,7 +78,7 @@ export async function applyEdit(
 ): Promise<Rest> {
   const { snapshot: from } = loop;
   if (edit.kind === "inside") return await applyInside(edit, loop, scope, plan);
-  if (edit.kind === "copy") return await applyEdit(await copied(edit, plan, scope.saver), stored, loop, scope, plan);
+  if (edit.kind === "copy") return await applyEdit(await copied(edit, plan, scope), stored, loop, scope, plan);
   if (edit.kind === "branch") {
     if (stored) throw new AgentmaticError("FailedPrecondition", "threadId: the thread of a branch must be a new one");
     const { values, next, sends, joins, deferred, step } = edit;

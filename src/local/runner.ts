@@ -4,6 +4,7 @@ import { storedEnd } from "../checkpoint/ended.ts";
 import { MemorySaver } from "../checkpoint/memory.ts";
 import type { Claim, Saver } from "../checkpoint/saver.ts";
 import { sealed } from "../checkpoint/sealed.ts";
+import { patiently } from "../engine/durable.ts";
 import { LeaseKeeper } from "../engine/lease.ts";
 import { executeRun } from "../engine/run.ts";
 import { Stop } from "../engine/stop.ts";
@@ -13,6 +14,7 @@ import type { Ports } from "../ports.ts";
 import { Binder } from "../residency/binder.ts";
 import { countingGates, type Gates } from "../residency/gates.ts";
 import { Zones, type ZoneTable } from "../residency/zones.ts";
+import { busy } from "../run/busy.ts";
 import type { RunControl } from "../run/control.ts";
 import { admitRun, inTheWay } from "../run/displacement.ts";
 import type { RunEvent } from "../run/events.ts";
@@ -91,11 +93,18 @@ export class LocalRunner implements Runner {
       const spec = mayBeRuled() ? await this.#binder.bind(given, within) : given;
       const admission = { spec, coordinator: null, whenBusy: request.whenBusy ?? "enqueue", claimer } as const;
       const admit = () => admitRun(saver, admission);
-      return await (spec.residency ? this.#binder.witness.admit(spec, admit) : admit());
+      try {
+        return await (spec.residency ? this.#binder.witness.admit(spec, admit) : admit());
+      } catch (thrown) {
+        const isOpen = AgentmaticError.is(thrown, "Unavailable", "DeadlineExceeded");
+        throw isOpen ? withRun(thrown, spec.runId, "may have been accepted") : thrown;
+      }
     });
     const { spec } = admitted.record;
     const outlet = request.events.length > 0 ? new Outlet() : undefined;
-    const end = this.#drive(admitted, claimedMs, request, outlet, signal, control);
+    const end = this.#drive(admitted, claimedMs, request, outlet, signal, control).catch((thrown: unknown) => {
+      throw AgentmaticError.is(thrown, ...busy) ? withRun(thrown, spec.runId, "is accepted") : thrown;
+    });
     if (!outlet) return { runId: spec.runId, events: new Silence(end), end };
     const close = () => outlet.close();
     end.then(close, close);
@@ -122,8 +131,8 @@ export class LocalRunner implements Runner {
     };
     if (held && held.claim.head.seq > 0) held = { ...held, threads: await this.#boundSince(admitted) };
     for (let mine = admitted; ; ) {
-      if (isTerminal(mine.state.status)) return await this.#ended(mine);
-      const active = mine.active ? mine : await this.#activeRun(threadId);
+      if (isTerminal(mine.state.status)) return await patiently(ports, () => this.#ended(mine));
+      const active = mine.active ? mine : await patiently(ports, () => this.#activeRun(threadId));
       const own = active?.spec.runId === runId;
       if (active && (held || this.#mayExecute(active, own && created, watch))) {
         if (own) {
@@ -135,22 +144,27 @@ export class LocalRunner implements Runner {
       } else {
         strangers = active ? this.#inTheWay(active, watch, strangers) : 0;
         if (strangers > strangerPolls) return await this.#blocked(runId, active!);
-        if (signal?.aborted) await this.#cancel(runId);
-        for (const { spec } of await inTheWay(saver, mine)) await this.#cancel(spec.runId);
-        await this.#expire(mine);
+        await patiently(ports, () => this.#whileWaiting(mine, signal));
         await this.#pause(threadId);
       }
-      const next = await saver.getRun(runId);
+      const next = await patiently(ports, () => saver.getRun(runId));
       if (!next) throw new AgentmaticError("NotFound", `run ${runId} is gone from the store`);
       mine = next;
     }
   }
 
+  async #whileWaiting(mine: RunRecord, signal: AbortSignal | undefined): Promise<void> {
+    if (signal?.aborted) await this.#cancel(mine.spec.runId);
+    for (const { spec } of await inTheWay(this.#options.saver, mine)) await this.#cancel(spec.runId);
+    await this.#expire(mine);
+  }
+
   /** The thread may have been bound, and written to, after this run was: then it is nothing for a process outside. */
   async #boundSince({ spec }: RunRecord): Promise<ResidencyRule | undefined> {
     try {
-      return await this.#binder.checkThread(spec.threadId);
+      return await patiently(this.#options.ports, () => this.#binder.checkThread(spec.threadId));
     } catch (thrown) {
+      if (AgentmaticError.is(thrown, ...busy)) throw thrown;
       const error = errorValue(AgentmaticError.from(thrown));
       await this.#change(spec.runId, (mine) => endState(mine, "failed", { checkpointId: null, error }));
       throw thrown;
@@ -219,10 +233,12 @@ export class LocalRunner implements Runner {
 
   /** Undefined where somebody else was quicker, or nothing is left to execute: look again. */
   async #take(record: RunRecord): Promise<Held | undefined> {
-    const claimedMs = this.#options.ports.clock.monotonicMs();
+    const { ports, plan } = this.#options;
+    const claimedMs = ports.clock.monotonicMs();
+    const nonce = ports.ids.next();
     try {
-      const threads = await this.#binder.checkThread(record.spec.threadId, this.#options.plan.residency);
-      const claim = await this.#claim(record);
+      const threads = await patiently(ports, () => this.#binder.checkThread(record.spec.threadId, plan.residency));
+      const claim = await patiently(ports, () => this.#claim(record, nonce));
       return claim && { claim, claimedMs, threads };
     } catch (thrown) {
       if (AgentmaticError.is(thrown, "StaleAttempt", "Conflict")) return undefined;
@@ -273,7 +289,7 @@ export class LocalRunner implements Runner {
     }
   }
 
-  async #claim(record: RunRecord): Promise<Claim | undefined> {
+  async #claim(record: RunRecord, nonce: string): Promise<Claim | undefined> {
     const { saver, ports } = this.#options;
     let { attempt } = record.state;
     const { runId, threadId } = record.spec;
@@ -283,7 +299,7 @@ export class LocalRunner implements Runner {
       if (isPoison(next, record.spec.maxAttempts)) return await this.#bury(record, next);
       attempt = (await saver.updateRun(runId, next)).state.attempt;
     }
-    return await saver.claim({ threadId, runId, attempt, owner: this.#incarnation, nonce: ports.ids.next() });
+    return await saver.claim({ threadId, runId, attempt, owner: this.#incarnation, nonce });
   }
 
   async #bury(record: RunRecord, { poison, history }: RunState): Promise<undefined> {
@@ -334,6 +350,14 @@ export class LocalRunner implements Runner {
   async #ended({ spec, state }: RunRecord): Promise<RunEnd> {
     return await storedEnd(this.#options.saver, spec.runId, spec.threadId, state);
   }
+}
+
+/** The call is over, and its run is not: whoever repeats the call without the run's id makes a second one. */
+function withRun(error: AgentmaticError, runId: string, standing: string): AgentmaticError {
+  const { code, message, details, retryAfterMs } = error;
+  const text = `${message}; run ${runId} ${standing}, and goes on with the next call on its thread: call again with this runId`;
+  const known = { details: { ...details, runId }, cause: error };
+  return new AgentmaticError(code, text, retryAfterMs === undefined ? known : { ...known, retryAfterMs });
 }
 
 const no = () => false;

@@ -7,7 +7,8 @@ import { systemPorts } from "../../../src/ports.ts";
 import { noSpans } from "../../../src/telemetry/spans.ts";
 
 const fence = { threadId: "t", epoch: 1, nonce: "n" };
-const claim = { fence, head: { commitId: null, seq: 0, checkpointId: null, runId: null } } as unknown as Claim;
+const head = { commitId: null, seq: 0, checkpointId: null, runId: null };
+const claim = { fence, head, record: { spec: { runId: "r" } } } as unknown as Claim;
 const entry = { ns: "", make: () => ({ writes: [] }) };
 
 /** A store that takes what follows its head, one turn of the event loop after it was asked; the rest is `Conflict`. */
