@@ -71,6 +71,13 @@ it.each([
   expect(await store.head("lg/t")).toEqual(before);
 });
 
+it("and where its node has given it a control of its own", async () => {
+  const { store, quick } = stage();
+  const call = (state: object, config: object) => inner().invoke(state, { ...config, control: new RunControl() });
+  expect((await pair(quick, nothing, call).invoke({}, sync)).log).toEqual(["a", "b"]);
+  expect(await store.listRuns({ limit: 10 })).toHaveLength(1);
+});
+
 it("a question refuses, also where it is all that an invoke wrote since", async () => {
   const { claim, quick, slow } = stage();
   const node = new Gate();

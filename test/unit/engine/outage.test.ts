@@ -200,6 +200,26 @@ it("a call that waits behind another run waits for the store as well, and takes 
   expect(ran).toHaveLength(2);
 });
 
+it.each(["listRuns", "claim"] as const)("also where only its %s fails", async (call) => {
+  const { ports, options, away, node } = stage();
+  const graph = single(node("a", 1_000)).compile(options);
+  const both = Promise.all([graph.invoke({ log: ["1"] }, at), graph.invoke({ log: ["2"] }, at)]);
+  await ports.advance(200);
+  away(2_000, [call]);
+  expect((await ports.settle(both))[1]).toEqual({ log: ["1", "a", "2", "a"] });
+});
+
+it("a run that is cancelled while its lease is in doubt asks no further", async () => {
+  const { ports, options, away, node } = stage();
+  const cancel = new AbortController();
+  const graph = single(node("a", 8_000)).addNode("b", node("b")).addEdge("a", "b").compile(options);
+  away(60_000, ["renew"]);
+  ports.timers.after(9_000, () => cancel.abort());
+  const call = graph.invoke({}, { ...at, signal: cancel.signal });
+  await expect(ports.settle(call)).rejects.toMatchObject({ code: "Cancelled" });
+  expect(await ports.runUntilIdle({ limitMs: 2_000 })).toBe(true);
+});
+
 it("a call that gives up names its run, by which it is repeated without a second one", async () => {
   const { ports, options, away, node, ran } = stage();
   const graph = single(() => {
