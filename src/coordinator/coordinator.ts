@@ -4,6 +4,7 @@
  * Everything it decides is written to the store, so that a second coordinator, or this one after a restart, can go on
  * from there. What it keeps in memory is only who waits for what.
  */
+
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import { impossible } from "../placement/filters.ts";
@@ -13,6 +14,8 @@ import type { Ports } from "../ports.ts";
 import { Binder } from "../residency/binder.ts";
 import { countingGates } from "../residency/gates.ts";
 import { Zones } from "../residency/zones.ts";
+import { cancelOn } from "../run/abort.ts";
+import { ofAdmission } from "../run/busy.ts";
 import { checkContext, checkMs } from "../run/check.ts";
 import { admitRun } from "../run/displacement.ts";
 import type { GraphRef } from "../run/link.ts";
@@ -191,7 +194,7 @@ export class Coordinator implements Runner {
     if (this.#closed) tracked.fail(closed());
     else if (!known) this.#dispatcher.begin(tracked);
     if (this.#accord) await this.#admitted(tracked, handle);
-    if (signal) this.#cancelOn(signal, spec, tracked.end);
+    if (signal) cancelOn(signal, tracked.end, () => this.cancel(spec.runId), this.ports, logNames(spec));
     return { ...handle, created, record };
   }
 
@@ -227,7 +230,13 @@ export class Coordinator implements Runner {
     const key = keyOf(spec);
     census.enter(key);
     const admit = () => admitRun(this.saver, { spec, coordinator, whenBusy });
-    return await this.binder.witness.admit(spec, admit).finally(() => census.leave(key));
+    try {
+      return await this.binder.witness.admit(spec, admit);
+    } catch (thrown) {
+      throw ofAdmission(thrown, spec.runId);
+    } finally {
+      census.leave(key);
+    }
   }
 
   /** Where peers are to agree on the run and cannot, the caller has to ask again; stored as it is, it is not lost. */
@@ -324,19 +333,6 @@ export class Coordinator implements Runner {
 
   #refuseClosed(): void {
     if (this.#closed) throw new AgentmaticError("Unavailable", "the coordinator is closed");
-  }
-
-  #cancelOn(signal: AbortSignal, spec: RunSpec, end: Promise<unknown>): void {
-    const onAbort = () => {
-      this.cancel(spec.runId).catch((thrown) => {
-        const { code } = AgentmaticError.from(thrown);
-        this.ports.logger.log("warn", "a run was not cancelled", { ...logNames(spec), code });
-      });
-    };
-    signal.addEventListener("abort", onAbort, { once: true });
-    const done = () => signal.removeEventListener("abort", onAbort);
-    end.then(done, done);
-    if (signal.aborted) onAbort();
   }
 
   #up(link: WorkerLink, same: boolean): void {

@@ -5,12 +5,14 @@
  * matter who decides, how often, or after what pause. This file is long because every way in which an attempt can end
  * leads to that one decision (`#decide`), and the two halves of it are easier to compare side by side.
  */
+
 import { storedEnd } from "../checkpoint/ended.ts";
 import type { Saver, StoreIdentity } from "../checkpoint/saver.ts";
 import { AgentmaticError, errorCodes, errorValue } from "../errors.ts";
 import { candidates, impossible } from "../placement/filters.ts";
 import type { Strategy } from "../placement/strategies.ts";
 import type { Placeable, WorkerView } from "../placement/view.ts";
+import { busy } from "../run/busy.ts";
 import { inTheWay } from "../run/displacement.ts";
 import type { EventKind } from "../run/events.ts";
 import { zoneOf } from "../run/ids.ts";
@@ -510,9 +512,11 @@ export class Dispatcher {
     const code = end.error?.code;
     const fenced = code === "FencedOut" || code === "StaleAttempt";
     // What no other attempt could do better either counts like a lost worker: it must come to an end (P14).
-    const hopeless = code !== undefined && !fenced && !errorCodes[code].retryable && code !== "ResidencyViolation";
+    const mayDoElsewhere = code !== undefined && (code === "ResidencyViolation" || busy.includes(code));
+    const hopeless = code !== undefined && !fenced && !mayDoElsewhere && !errorCodes[code].retryable;
     const reason: HandoffReason = fenced ? "fenced" : hopeless ? "broken" : "refused";
-    if (code === "ResidencyViolation" && link.view) tracked.avoid.add(link.view.info.workerId);
+    // One without its store has nothing to do, and would be chosen again and again.
+    if (mayDoElsewhere && link.view) tracked.shun(link.view.info.workerId);
     tracked.refusals++;
     void this.reconsider(tracked, reason, link.view?.info.workerId);
   }

@@ -91,6 +91,12 @@ export class Tracked {
     this.#reject = reject;
   }
 
+  /** A worker could not go on with it. Where that one was avoided already no other was left, and they get a new chance. */
+  shun(workerId: string): void {
+    if (this.avoid.has(workerId)) this.avoid.clear();
+    this.avoid.add(workerId);
+  }
+
   get phase(): TrackedPhase {
     return this.#phase;
   }

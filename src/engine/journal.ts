@@ -115,12 +115,16 @@ export class StoreJournal implements Journal {
     return this.issue(entry.make);
   }
 
-  /** Ends the run where the store has it, with nothing else: for when what `finish` was given cannot be stored. */
-  async giveUp(status: RunFinish["status"], error: AgentmaticError): Promise<void> {
+  /**
+   * Ends the run where the store has it, with nothing else: for when what `finish` was given cannot be stored. Resolves with
+   * the id of that checkpoint.
+   */
+  async giveUp(status: RunFinish["status"], error: AgentmaticError): Promise<string | null> {
     const { runId } = this.options.claim.record.spec;
     await this.issue(() => ({
       finish: { runId, status, outcome: { checkpointId: this.#rootId, error: errorValue(error) } },
     }));
+    return this.#rootId;
   }
 
   async flush(): Promise<void> {}

@@ -135,6 +135,7 @@ export class LeaseKeeper {
     if (held.lost) throw held.lost;
     // No task starts after a stop.
     if (held.stop.stopped) return;
+    if (!this.#held.has(held)) throw new AgentmaticError("FencedOut", "this process keeps no leases any more");
     const cause = await this.#renew([held]).catch((thrown: unknown) => thrown);
     if (held.lost) throw held.lost;
     if (this.#fresh(held)) return;

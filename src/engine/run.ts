@@ -339,7 +339,10 @@ class Attempt {
     } catch (refused) {
       if (refused instanceof Outside && AgentmaticError.is(refused.error, ...passing)) throw refused;
       // Another attempt would be refused the same.
-      await this.#journal.giveUp(status, error);
+      const checkpointId = await this.#journal.giveUp(status, error);
+      // Without the state, which may be ahead of the store's.
+      const { values: _values, interrupts: _interrupts, live: _live, ...end } = this.#end(status, error);
+      return { ...end, checkpointId };
     }
     return this.#end(status, error);
   }

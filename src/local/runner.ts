@@ -14,7 +14,7 @@ import type { Ports } from "../ports.ts";
 import { Binder } from "../residency/binder.ts";
 import { countingGates, type Gates } from "../residency/gates.ts";
 import { Zones, type ZoneTable } from "../residency/zones.ts";
-import { busy } from "../run/busy.ts";
+import { busy, ofAccepted, ofAdmission } from "../run/busy.ts";
 import type { RunControl } from "../run/control.ts";
 import { admitRun, inTheWay } from "../run/displacement.ts";
 import type { RunEvent } from "../run/events.ts";
@@ -96,14 +96,13 @@ export class LocalRunner implements Runner {
       try {
         return await (spec.residency ? this.#binder.witness.admit(spec, admit) : admit());
       } catch (thrown) {
-        const isOpen = AgentmaticError.is(thrown, "Unavailable", "DeadlineExceeded");
-        throw isOpen ? withRun(thrown, spec.runId, "may have been accepted") : thrown;
+        throw ofAdmission(thrown, spec.runId);
       }
     });
     const { spec } = admitted.record;
     const outlet = request.events.length > 0 ? new Outlet() : undefined;
     const end = this.#drive(admitted, claimedMs, request, outlet, signal, control).catch((thrown: unknown) => {
-      throw AgentmaticError.is(thrown, ...busy) ? withRun(thrown, spec.runId, "is accepted") : thrown;
+      throw ofAccepted(thrown, spec.runId);
     });
     if (!outlet) return { runId: spec.runId, events: new Silence(end), end };
     const close = () => outlet.close();
@@ -350,14 +349,6 @@ export class LocalRunner implements Runner {
   async #ended({ spec, state }: RunRecord): Promise<RunEnd> {
     return await storedEnd(this.#options.saver, spec.runId, spec.threadId, state);
   }
-}
-
-/** The call is over, and its run is not: whoever repeats the call without the run's id makes a second one. */
-function withRun(error: AgentmaticError, runId: string, standing: string): AgentmaticError {
-  const { code, message, details, retryAfterMs } = error;
-  const text = `${message}; run ${runId} ${standing}, and goes on with the next call on its thread: call again with this runId`;
-  const known = { details: { ...details, runId }, cause: error };
-  return new AgentmaticError(code, text, retryAfterMs === undefined ? known : { ...known, retryAfterMs });
 }
 
 const no = () => false;

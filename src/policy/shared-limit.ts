@@ -37,6 +37,8 @@ const gatherMs = 500;
 const heartbeatMs = 500;
 const retryFirstMs = 10;
 const retryMaxMs = 1_000;
+/** Of a password or a privilege, in a row: about half a minute. */
+const refusalsMax = 36;
 /** What a call is taken to use before any has told: corrected by what it then does use. */
 const tokensFirst = 1_000;
 
@@ -149,7 +151,7 @@ export class SharedLimit {
         tries = 0;
       } catch (thrown) {
         const error = AgentmaticError.from(thrown);
-        if (!error.retryable && !busy.includes(error.code)) throw error;
+        if (!error.retryable && (!busy.includes(error.code) || tries >= refusalsMax)) throw error;
         this.#version = undefined;
         const delayMs = Math.min(retryFirstMs * 2 ** tries++, retryMaxMs);
         await this.#pause(delayMs * (0.5 + this.#ports.random.next()));

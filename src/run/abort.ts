@@ -1,3 +1,9 @@
+import { AgentmaticError } from "../errors.ts";
+import type { Logger, Ports } from "../ports.ts";
+import { busy } from "./busy.ts";
+
+const cancelAgainMs = 1_000;
+
 /** Settles as `work` does, or rejects with the signal's reason as soon as it aborts: what is awaited may not listen to it. */
 export function orAborted<T>(signal: AbortSignal, work: Promise<T>): Promise<T> {
   if (signal.aborted) {
@@ -9,4 +15,31 @@ export function orAborted<T>(signal: AbortSignal, work: Promise<T>): Promise<T> 
     signal.addEventListener("abort", onAbort, { once: true });
     work.then(resolve, reject).finally(() => signal.removeEventListener("abort", onAbort));
   });
+}
+
+/** Cancels a run when the signal aborts. While the store is busy that is tried again, until `end`: nobody else would. */
+export function cancelOn(
+  signal: AbortSignal,
+  end: Promise<unknown>,
+  cancel: () => Promise<unknown>,
+  { logger, timers }: Pick<Ports, "logger" | "timers">,
+  names: Parameters<Logger["log"]>[2],
+): void {
+  let isOver = false;
+  let forget: (() => void) | undefined;
+  const ask = () => {
+    cancel().catch((thrown: unknown) => {
+      const { code } = AgentmaticError.from(thrown);
+      if (!forget) logger.log("warn", "a run was not cancelled", { ...names, code });
+      if (!isOver && busy.includes(code)) forget = timers.after(cancelAgainMs, ask);
+    });
+  };
+  const done = () => {
+    isOver = true;
+    forget?.();
+    signal.removeEventListener("abort", ask);
+  };
+  signal.addEventListener("abort", ask, { once: true });
+  end.then(done, done);
+  if (signal.aborted) ask();
 }

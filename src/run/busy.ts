@@ -1,4 +1,5 @@
-import type { ErrorCode } from "../errors.ts";
+/** A store that cannot do now what it is asked, and what callers are told of that. */
+import { AgentmaticError, type ErrorCode } from "../errors.ts";
 
 /**
  * Of a store that may answer the same call later. One that took too long may even have done it; one whose password or
@@ -11,3 +12,22 @@ export const busy: readonly ErrorCode[] = [
   "Unauthenticated",
   "PermissionDenied",
 ];
+
+/** What was thrown while a run was looked after. Where the store was busy the call is over, and the run is not. */
+export function ofAccepted(thrown: unknown, runId: string): unknown {
+  return AgentmaticError.is(thrown, ...busy) ? withRun(thrown, runId, "is accepted") : thrown;
+}
+
+/** What was thrown by an admission. One without an answer may have come through. */
+export function ofAdmission(thrown: unknown, runId: string): unknown {
+  const isOpen = AgentmaticError.is(thrown, "Unavailable", "DeadlineExceeded");
+  return isOpen ? withRun(thrown, runId, "may have been accepted") : thrown;
+}
+
+/** Whoever repeats the call without the run's id makes a second run. */
+function withRun(error: AgentmaticError, runId: string, standing: string): AgentmaticError {
+  const { code, message, details, retryAfterMs } = error;
+  const text = `${message}; run ${runId} ${standing}: call again with this runId`;
+  const known = { details: { ...details, runId }, cause: error };
+  return new AgentmaticError(code, text, retryAfterMs === undefined ? known : { ...known, retryAfterMs });
+}

@@ -2,11 +2,13 @@
  * Runs graphs as a client of those who serve runs, as the peers of a cluster do: what the caller gets is what a coordinator
  * in its own process would have given. It keeps nothing that a run needs: the run outlives it.
  */
+
 import { storedEnd } from "../checkpoint/ended.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { shared } from "../residency/rule.ts";
+import { cancelOn } from "../run/abort.ts";
 import { Backlog, both, eventBytes } from "../run/backlog.ts";
 import { Channel } from "../run/channel.ts";
 import type { EventKind, RunEvent } from "../run/events.ts";
@@ -21,7 +23,7 @@ export interface RemoteRunnerOptions {
   readonly runs: RunsApi;
   /** The store that the caller shares with those who serve runs. */
   readonly saver: Saver;
-  readonly ports: Pick<Ports, "logger">;
+  readonly ports: Pick<Ports, "logger" | "timers">;
 }
 
 export class RemoteRunner implements Runner {
@@ -34,7 +36,8 @@ export class RemoteRunner implements Runner {
   async start(request: BoundRequest, signal?: AbortSignal): Promise<RunHandle> {
     const { graph, kind, input, settings, fromCheckpointId, within = [], ...options } = request;
     const residency = options.context?.residency ?? shared(within);
-    const { runId, correlationId } = await this.#options.runs.submit({
+    const { runs, ports } = this.#options;
+    const { runId, correlationId } = await runs.submit({
       ...options,
       ...(residency ? { context: { ...options.context, residency } } : {}),
       graph: graph.name,
@@ -44,7 +47,7 @@ export class RemoteRunner implements Runner {
     });
     const handle = request.events.length > 0 ? this.#follow(runId, request.events) : this.#wait(runId);
     handle.end.catch(() => undefined);
-    if (signal) this.#cancelOn(signal, handle, correlationId);
+    if (signal) cancelOn(signal, handle.end, () => runs.cancel(runId), ports, { runId, correlationId });
     return handle;
   }
 
@@ -87,20 +90,6 @@ export class RemoteRunner implements Runner {
       if (record) return await storedEnd(this.#options.saver, runId, threadId, record.state);
     }
     return { type: "end", runId, attempt, epoch: 0, status, checkpointId, ...(error ? { error } : {}), ...encoded };
-  }
-
-  #cancelOn(signal: AbortSignal, { runId, end }: RunHandle, correlationId: string): void {
-    const { runs, ports } = this.#options;
-    const onAbort = () => {
-      runs.cancel(runId).catch((thrown: unknown) => {
-        const { code } = AgentmaticError.from(thrown);
-        ports.logger.log("warn", "a run was not cancelled", { runId, correlationId, code });
-      });
-    };
-    signal.addEventListener("abort", onAbort, { once: true });
-    const done = () => signal.removeEventListener("abort", onAbort);
-    end.then(done, done);
-    if (signal.aborted) onAbort();
   }
 }
 

@@ -2,9 +2,11 @@
  * Runs at set times: by a cron pattern, or once. Every coordinator looks after all schedules. At each tick the run has an id
  * made of the schedule's and the tick's, so that however many coordinators start it, there is one.
  */
+
 import { Cron } from "croner";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
+import { busy } from "../run/busy.ts";
 import { checkCount } from "../run/check.ts";
 import type { DocumentStore } from "../run/documents.ts";
 import { checkId, zoneOf } from "../run/ids.ts";
@@ -23,8 +25,6 @@ const everyMs = 10_000;
 const ended = Number.MAX_SAFE_INTEGER;
 /** The last moment that a date can be. */
 const dateMsMax = 8_640_000_000_000_000;
-/** Errors after which the same run may be started later. */
-const passing = ["Unavailable", "ResourceExhausted", "DeadlineExceeded"] as const;
 
 export class Schedules {
   readonly #options: SchedulesOptions;
@@ -111,7 +111,7 @@ export class Schedules {
       await runs.submit({ ...run, runId, threadId: run.threadId ?? runId });
     } catch (thrown) {
       // Tried again at the next round.
-      if (AgentmaticError.is(thrown, ...passing)) return ports.clock.wallMs() + everyMs;
+      if (AgentmaticError.is(thrown, ...busy)) return ports.clock.wallMs() + everyMs;
       problem = AgentmaticError.from(thrown).message;
       // Another coordinator may be inside of its regions: what is due stays so for that one.
       const stays = AgentmaticError.is(thrown, "ResidencyViolation");

@@ -1,9 +1,11 @@
 /** Runs that a caller brings without a coordinator: the worker accepts them itself, into a slot that it keeps free. */
+
 import { encodeValue } from "../checkpoint/codec.ts";
 import { storedEnd } from "../checkpoint/ended.ts";
 import { answersOf } from "../engine/answers.ts";
 import { AgentmaticError, errorValue, invalid } from "../errors.ts";
 import { sleep } from "../ports.ts";
+import { ofAdmission } from "../run/busy.ts";
 import type { Dispatch, NewRun, RunEnd } from "../run/link.ts";
 import { isTerminal, type RunRecord } from "../run/record.ts";
 import { makeSpec } from "../run/spec.ts";
@@ -74,7 +76,11 @@ async function admit(worker: Slots, run: NewRun): Promise<Admitted> {
   );
   const bound = await worker.binder.bind(spec, plan.residency ? [plan.residency] : []);
   const admission = { spec: bound, coordinator: null, whenBusy: "reject" } as const;
-  return await worker.binder.witness.admit(bound, () => worker.saver.admit(admission));
+  try {
+    return await worker.binder.witness.admit(bound, () => worker.saver.admit(admission));
+  } catch (thrown) {
+    throw ofAdmission(thrown, bound.runId);
+  }
 }
 
 async function followExisting(

@@ -1,6 +1,8 @@
 /** The worker's face to its callers: one session for each coordinator's link, and single executions. */
+
 import { AgentmaticError, fromErrorValue } from "../errors.ts";
 import { Backlog, both, eventBytes } from "../run/backlog.ts";
+import { ofAccepted } from "../run/busy.ts";
 import { Channel } from "../run/channel.ts";
 import { unreadBytesMax } from "../run/events.ts";
 import type {
@@ -143,5 +145,6 @@ function bytesOf(frame: ExecuteFrame): number {
 /** A caller without a coordinator gets the reason instead of an end that is none. */
 function throwStopped(end: RunEnd): void {
   if (end.status !== "queued") return;
-  throw end.error ? fromErrorValue(end.error) : new AgentmaticError("Unavailable", "the attempt broke off");
+  const error = end.error ? fromErrorValue(end.error) : new AgentmaticError("Unavailable", "the attempt broke off");
+  throw ofAccepted(error, end.runId);
 }

@@ -73,7 +73,13 @@ export const rules: readonly Rule[] = [
   {
     name: "P7",
     off: "a commit whose answer was lost is issued again",
-    changes: [{ file: "src/engine/durable.ts", from: "failure = AgentmaticError.from(thrown);", to: "return;" }],
+    changes: [
+      {
+        file: "src/engine/durable.ts",
+        from: "= await answer;",
+        to: "= await Promise.resolve(answer).catch(() => [{ ok: true }]);",
+      },
+    ],
   },
   {
     name: "P8",

@@ -190,6 +190,17 @@ it("a password that is refused for a moment is no failure of a node under a shar
   expect(await ports.settle(graph.invoke({}, at))).toEqual({ log: ["a"] });
 });
 
+it("one that stays refused fails it with that reason", async () => {
+  const { ports, options, away, node } = stage();
+  const graph = new StateGraph(state)
+    .addNode("a", node("a"), { sharedLimit: { name: "refused", requests: { perMinute: 6_000 } } })
+    .addEdge(START, "a")
+    .compile(options);
+  away(3_600_000, ["getDocument"], "PermissionDenied");
+  const call = ports.settle(graph.invoke({}, at), { limitMs: 60_000 });
+  await expect(call).rejects.toMatchObject({ code: "PermissionDenied" });
+});
+
 it("a call that waits behind another run waits for the store as well, and takes nothing from it", async () => {
   const { ports, options, away, node, ran } = stage();
   const graph = single(node("a", 8_000)).compile(options);
