@@ -2,8 +2,10 @@
  * The runs of one tenant, as if there were no others: its ids have the tenant in front within the store, so that nobody can
  * name, guess or take what is another's.
  */
+
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
+import { naming } from "../run/busy.ts";
 import { newRunId, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
 import { langgraphPrefix } from "../run/langgraph.ts";
 import type { RunContext } from "../run/link.ts";
@@ -37,7 +39,7 @@ export function isOfTenant(tenant: string, id: string): boolean {
 export function runsOfTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
   checkTenant("tenant", tenant);
   const space = new Space(tenant);
-  const { inner, run, outer } = space;
+  const { inner, run, outer, refuse } = space;
   const options = <Options extends NewRunOptions>(given: Options): Options => ({
     ...given,
     runId: inner(given.runId ?? newRunId(ids)),
@@ -73,7 +75,7 @@ export function runsOfTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
     submit: async (request, signal) => {
       const { threadId } = request;
       const own = { ...options(request), ...(threadId === undefined ? {} : { threadId: inner(threadId) }) };
-      return run(await runs.submit(own, signal));
+      return run(await runs.submit(own, signal).catch(refuse));
     },
     wait: async (runId, chosen, signal) => result(await runs.wait(inner(runId), chosen, signal)),
     async *join(runId, chosen, signal): AsyncGenerator<JoinFrame, void> {
@@ -93,17 +95,17 @@ export function runsOfTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
       return next !== undefined && space.has(next) ? { runs: own, next: outer(next) } : { runs: own };
     },
     cancel: async (runId, signal) => run(await runs.cancel(inner(runId), signal)),
-    retry: async (runId, signal) => run(await runs.retry(inner(runId), signal)),
-    resume: async (request, signal) => run(await runs.resume(place(options(request)), signal)),
+    retry: async (runId, signal) => run(await runs.retry(inner(runId), signal).catch(refuse)),
+    resume: async (request, signal) => run(await runs.resume(place(options(request)), signal).catch(refuse)),
     getState: async (request, signal) => state(await runs.getState(place(request), signal)),
     getHistory: async (request, signal) => (await runs.getHistory(place(request), signal)).map(state),
     updateState: async (request, signal) => {
-      const { threadId, checkpointId } = await runs.updateState(place(options(request)), signal);
+      const { threadId, checkpointId } = await runs.updateState(place(options(request)), signal).catch(refuse);
       return { threadId: outer(threadId), checkpointId };
     },
     fork: async (request, signal) => {
       const newThreadId = inner(request.newThreadId ?? ids.next());
-      const { threadId, checkpointId } = await runs.fork({ ...place(request), newThreadId }, signal);
+      const { threadId, checkpointId } = await runs.fork({ ...place(request), newThreadId }, signal).catch(refuse);
       return { threadId: outer(threadId), checkpointId };
     },
     threads: async ({ after, limit = threadsDefault } = {}, signal) => {
@@ -142,6 +144,17 @@ class Space {
   readonly outer = (id: string): string => {
     const zone = zoneOf(id);
     return this.has(id) ? zoned(zone, localOf(id, zone).slice(this.#prefix.length)) : id;
+  };
+
+  /** An error may name the run by which its call is to be repeated. */
+  readonly refuse = (thrown: unknown): never => {
+    if (!AgentmaticError.is(thrown) || typeof thrown.details.runId !== "string") throw thrown;
+    const runId = this.outer(thrown.details.runId);
+    throw naming(
+      thrown,
+      runId,
+      thrown.message.replaceAll(thrown.details.runId, () => runId),
+    );
   };
 
   readonly run = (view: RunView): RunView => ({

@@ -15,7 +15,7 @@ import { Binder } from "../residency/binder.ts";
 import { countingGates } from "../residency/gates.ts";
 import { Zones } from "../residency/zones.ts";
 import { cancelOn } from "../run/abort.ts";
-import { ofAdmission } from "../run/busy.ts";
+import { ofAccepted, ofAdmission } from "../run/busy.ts";
 import { checkContext, checkMs } from "../run/check.ts";
 import { admitRun } from "../run/displacement.ts";
 import type { GraphRef } from "../run/link.ts";
@@ -246,7 +246,7 @@ export class Coordinator implements Runner {
     } catch (thrown) {
       // A reader that never reads would hold the run up.
       await handle.events[Symbol.asyncIterator]().return?.();
-      throw thrown;
+      throw ofAccepted(thrown, tracked.runId);
     }
   }
 

@@ -513,7 +513,9 @@ export class Dispatcher {
     const fenced = code === "FencedOut" || code === "StaleAttempt";
     // What no other attempt could do better either counts like a lost worker: it must come to an end (P14).
     const mayDoElsewhere = code !== undefined && (code === "ResidencyViolation" || busy.includes(code));
-    const hopeless = code !== undefined && !fenced && !mayDoElsewhere && !errorCodes[code].retryable;
+    const isFinal = code !== undefined && !fenced && !mayDoElsewhere && !errorCodes[code].retryable;
+    // Whoever may claim and may not write would run the same step for ever.
+    const hopeless = isFinal || code === "PermissionDenied";
     const reason: HandoffReason = fenced ? "fenced" : hopeless ? "broken" : "refused";
     // One without its store has nothing to do, and would be chosen again and again.
     if (mayDoElsewhere && link.view) tracked.shun(link.view.info.workerId);

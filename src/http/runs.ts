@@ -118,8 +118,10 @@ export function createRunsApp(runs: RunsApi, options: RunsAppOptions = {}): Hono
     // The one answer after which a browser does not come again.
     if (after === lastId) return c.body(null, 204);
     const runId = c.req.param("id");
-    // An error before the first event has a status of its own.
-    await runs.get(runId);
+    // An error before the first event has a status of its own; after any but 200 a browser would not come again.
+    await runs.get(runId).catch((thrown: unknown) => {
+      if (after === undefined || !AgentmaticError.from(thrown).retryable) throw thrown;
+    });
     return follow(c, runId, { ...joinOf(c), ...defined({ after }) });
   });
 

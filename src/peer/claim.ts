@@ -34,8 +34,9 @@ export async function claimStore(cluster: string, options: ClaimOptions): Promis
       return;
     } catch (thrown) {
       // With a conflict another founder was faster, which is known after another look.
-      if (!AgentmaticError.is(thrown, "Unavailable", "Conflict")) throw thrown;
-      if (AgentmaticError.is(thrown, "Unavailable")) await sleep(ports.timers, retryMs, signal);
+      if (AgentmaticError.is(thrown, "Conflict")) continue;
+      if (!AgentmaticError.is(thrown, "Unavailable", "DeadlineExceeded", "ResourceExhausted")) throw thrown;
+      await sleep(ports.timers, retryMs, signal);
     }
   }
 }

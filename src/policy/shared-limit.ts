@@ -37,7 +37,7 @@ const gatherMs = 500;
 const heartbeatMs = 500;
 const retryFirstMs = 10;
 const retryMaxMs = 1_000;
-/** Of a password or a privilege, in a row: about half a minute. */
+/** Failed tries in a row after which a password or privilege that is refused is told: about half a minute. */
 const refusalsMax = 36;
 /** What a call is taken to use before any has told: corrected by what it then does use. */
 const tokensFirst = 1_000;

@@ -26,8 +26,12 @@ export function ofAdmission(thrown: unknown, runId: string): unknown {
 
 /** Whoever repeats the call without the run's id makes a second run. */
 function withRun(error: AgentmaticError, runId: string, standing: string): AgentmaticError {
-  const { code, message, details, retryAfterMs } = error;
-  const text = `${message}; run ${runId} ${standing}: call again with this runId`;
+  return naming(error, runId, `${error.message}; run ${runId} ${standing}: call again with this runId`);
+}
+
+/** The same error with `details.runId`, and another message. */
+export function naming(error: AgentmaticError, runId: string, message: string): AgentmaticError {
+  const { code, details, retryAfterMs } = error;
   const known = { details: { ...details, runId }, cause: error };
-  return new AgentmaticError(code, text, retryAfterMs === undefined ? known : { ...known, retryAfterMs });
+  return new AgentmaticError(code, message, retryAfterMs === undefined ? known : { ...known, retryAfterMs });
 }

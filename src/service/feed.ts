@@ -84,8 +84,13 @@ export class RunFeed {
     this.end = promise;
     promise.catch(() => undefined);
     this.#reject = reject;
-    this.#open = this.#begin(resolve, reject);
-    this.#open.then((events) => this.#follow(events)).catch(reject);
+    const ended = Promise.withResolvers<RunEnd>();
+    this.#open = this.#begin(ended.resolve, reject);
+    // Events may break off right before the run's end: then that is not where readers have come to.
+    this.#open
+      .then((events) => this.#follow(events))
+      .then(() => ended.promise)
+      .then(resolve, reject);
   }
 
   /** Nobody is reading. */
@@ -112,9 +117,16 @@ export class RunFeed {
     const before = (await this.#saver.head(threadId))?.seq ?? 0;
     const { events, end } = await coordinator.join(runId, kinds, before);
     end.then(resolve, reject);
-    // Whoever followed the run here already was told of what came between the two looks: this feed was not.
-    this.#floor = (await this.#saver.head(threadId))?.seq ?? 0;
-    return events[Symbol.asyncIterator]();
+    const iterator = events[Symbol.asyncIterator]();
+    try {
+      // Whoever followed the run here already was told of what came between the two looks: this feed was not.
+      this.#floor = (await this.#saver.head(threadId))?.seq ?? 0;
+    } catch (thrown) {
+      // A reader that never reads would hold the run up.
+      void iterator.return?.();
+      throw thrown;
+    }
+    return iterator;
   }
 
   async #follow(events: AsyncIterator<RunEvent>): Promise<void> {

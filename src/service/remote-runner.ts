@@ -10,6 +10,7 @@ import type { Ports } from "../ports.ts";
 import { shared } from "../residency/rule.ts";
 import { cancelOn } from "../run/abort.ts";
 import { Backlog, both, eventBytes } from "../run/backlog.ts";
+import { ofAccepted } from "../run/busy.ts";
 import { Channel } from "../run/channel.ts";
 import type { EventKind, RunEvent } from "../run/events.ts";
 import type { RunEnd } from "../run/link.ts";
@@ -45,7 +46,11 @@ export class RemoteRunner implements Runner {
       encoded: { kind, input, ...(settings ? { settings } : {}) },
       ...(fromCheckpointId === undefined ? {} : { checkpointId: fromCheckpointId }),
     });
-    const handle = request.events.length > 0 ? this.#follow(runId, request.events) : this.#wait(runId);
+    const followed = request.events.length > 0 ? this.#follow(runId, request.events) : this.#wait(runId);
+    const handle = {
+      ...followed,
+      end: followed.end.catch((thrown: unknown) => Promise.reject(ofAccepted(thrown, runId))),
+    };
     handle.end.catch(() => undefined);
     if (signal) cancelOn(signal, handle.end, () => runs.cancel(runId), ports, { runId, correlationId });
     return handle;
@@ -77,7 +82,7 @@ export class RemoteRunner implements Runner {
     const end = read();
     end.then(
       () => events.close(),
-      (thrown: unknown) => events.close(thrown),
+      (thrown: unknown) => events.close(ofAccepted(thrown, runId)),
     );
     return { runId, events: counted(events, backlog), end };
   }

@@ -1,19 +1,28 @@
 /** What coordinator and workers make of a store that fails some of their calls, in virtual time. */
+
 import { expect, test } from "vitest";
 import { overriding } from "../../../adapters/_shared/overriding.ts";
+import { runsOfTenant } from "../../../src/access/tenant.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, type ErrorCode } from "../../../src/errors.ts";
+import type { NodeContext } from "../../../src/graph/context.ts";
+import { createRunsApp } from "../../../src/http/runs.ts";
 import { encodeValue } from "../../../src/mod.ts";
+import { claimStore } from "../../../src/peer/claim.ts";
 import type { NewRun } from "../../../src/run/link.ts";
+import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Stage, steps } from "./stage.ts";
 
-const calls = ["admit", "claim", "renew", "commit", "getRun", "updateRun"] as const;
+const calls = ["admit", "claim", "renew", "commit", "getRun", "updateRun", "head", "list", "getDocument"] as const;
 type Fault = (proc: string, call: (typeof calls)[number], given: readonly unknown[]) => ErrorCode | false;
 
 /** With a store that refuses what `fault` says. `at` is called in each step. */
-function staged(fault: Fault, at: (stage: Stage, runId: string) => unknown = () => undefined): Stage {
-  const stage: Stage = new Stage(steps((_, { runId }) => at(stage, runId)));
+function staged(
+  fault: Fault,
+  at: (stage: Stage, context: NodeContext, name: string) => unknown = () => undefined,
+): Stage {
+  const stage: Stage = new Stage(steps((name, context) => at(stage, context, name)));
   const saverOf = stage.world.saver.bind(stage.world);
   stage.world.saver = (proc) => {
     const saver = saverOf(proc);
@@ -46,7 +55,7 @@ test.each([
       stage.sim.nowMs >= fromMs &&
       (proc === "cut" || stage.sim.nowMs < fromMs + allMs) &&
       "Unavailable",
-    ({ sim }, runId) => runId === "long" && sim.sleep(1e7),
+    ({ sim }, { runId }) => runId === "long" && sim.sleep(1e7),
   );
   await stage.worker("well");
   const { coordinator } = stage.lead();
@@ -59,11 +68,14 @@ test.each([
   expect(await stage.until(() => stage.record().status === "succeeded", allMs + 10_000)).toBe(true);
 });
 
-test.each(["Unauthenticated", "PermissionDenied"] as const)("P14 40 s of %s are no poison", async (code) => {
+test.each([
+  ["a password that is refused is no poison", "Unauthenticated", "succeeded"],
+  ["a privilege to write that stays away is", "PermissionDenied", "dead"],
+] as const)("P14 %s", async (_, code, status) => {
   const stage = staged((_, call) => call === "commit" && stage.sim.nowMs < 40_000 && code);
   await stage.worker("w");
   const { end } = await stage.do(stage.lead().coordinator.start(stage.request({ maxAttempts: 1 })));
-  expect(await stage.do(end, 120_000)).toMatchObject({ status: "succeeded" });
+  expect(await stage.do(end, 120_000)).toMatchObject({ status });
 });
 
 test("a schedule's run is started later where the password was refused", async () => {
@@ -149,3 +161,106 @@ test.each(["async", "exit"])(
     expect([status, checkpointId]).toEqual(["failed", durability === "async" ? "r.1" : null]);
   },
 );
+
+test("a tenant is told of its run by the id that it knows", async () => {
+  const stage = staged(once("admit"));
+  await stage.worker("w");
+  const { coordinator } = stage.lead();
+  const runs = runsOfTenant(new RunsService(coordinator), "acme", coordinator.ports.ids);
+  await expect(stage.do(runs.submit({ graph: "steps", runId: "mine" }))).rejects.toMatchObject({
+    message: expect.stringContaining("run mine may have"),
+    details: { runId: "mine" },
+  });
+});
+
+test("a client of the service is told of the run that it has lost sight of", async () => {
+  let isAway = false;
+  const stage = staged((proc, call) => {
+    const code = isAway && proc === "coordinator" && "Unavailable";
+    isAway ||= call === "admit";
+    return code;
+  });
+  await stage.worker("w");
+  const { coordinator } = stage.lead();
+  const { saver, ports } = coordinator;
+  const runner = new RemoteRunner({ runs: new RunsService(coordinator), saver, ports });
+  const { end } = await stage.do(runner.start(stage.request({ events: ["values"] })));
+  await expect(stage.do(end)).rejects.toMatchObject({ details: { runId: "r" } });
+});
+
+test("a join that fails halfway leaves no reader behind to hold the run up", async () => {
+  let looks = Number.NEGATIVE_INFINITY;
+  const stage = staged(
+    (proc, call) => proc === "coordinator" && call === "head" && ++looks === 2 && "Unavailable",
+    async ({ sim }, context) => {
+      await sim.sleep(1_000);
+      for (let word = 0; word < 600; word++) context.stream(word);
+    },
+  );
+  await stage.worker("w");
+  const runs = new RunsService(stage.lead().coordinator);
+  await stage.do(runs.submit({ graph: "steps", runId: "r" }));
+  await stage.until(() => false, 300);
+  looks = 0;
+  await expect(
+    stage.do(
+      runs
+        .join("r", { events: ["custom"] })
+        [Symbol.asyncIterator]()
+        .next(),
+    ),
+  ).rejects.toThrow("not now");
+  expect(await stage.until(() => stage.record().status === "succeeded")).toBe(true);
+});
+
+test.each([1, 2, 3])("no event is skipped where the store is away from look %i for what was missed", async (nth) => {
+  for (let cutMs = 100; cutMs <= 1_100; cutMs += 200) {
+    let [looks, untilMs] = [Number.NEGATIVE_INFINITY, 0];
+    const stage = staged(
+      (proc, call) => {
+        if (proc !== "coordinator") return false;
+        if (call === "list" && ++looks === nth) untilMs = stage.sim.nowMs + 9_000;
+        return stage.sim.nowMs < untilMs && "Unavailable";
+      },
+      ({ sim }, _, name) => sim.sleep(name === "two" ? 1_000 : 20),
+    );
+    await stage.worker("w");
+    const runs = new RunsService(stage.lead().coordinator);
+    const events = ["updates"] as const;
+    await stage.do(runs.submit({ graph: "steps", runId: "r", events }));
+    const told: { node: string; id: string }[] = [];
+    const follow = async (): Promise<void> => {
+      const after = told.at(-1)?.id;
+      try {
+        for await (const frame of runs.join("r", { events, ...(after ? { after } : {}) })) {
+          if (frame.type !== "end") told.push(frame);
+        }
+      } catch {
+        await stage.sim.sleep(1_000).then(follow);
+      }
+    };
+    const followed = follow();
+    await stage.until(() => false, cutMs);
+    looks = 0;
+    stage.cut();
+    await stage.do(followed);
+    expect(told.map(({ node }) => node)).toEqual(["one", "two", "three"]);
+  }
+});
+
+test("a browser that comes again while the store is away is not sent off for good", async () => {
+  const stage = staged(() => "Unavailable");
+  const app = createRunsApp(new RunsService(stage.lead().coordinator));
+  const ask = (headers: Record<string, string>) =>
+    stage.do(Promise.resolve(app.request("http://localhost/runs/r/events", { headers })));
+  expect((await ask({})).status).toBe(503);
+  const again = await ask({ "last-event-id": "1.u1" });
+  expect([again.status, await stage.do(again.text())]).toEqual([200, "retry: 1000\n\n"]);
+});
+
+test("a founder of peers waits for a store that is slow", async () => {
+  const stage = staged(once("getDocument", "DeadlineExceeded"));
+  const { saver: documents, ports } = stage.lead().coordinator;
+  const claim = claimStore("a,b,c", { documents, ports, anew: false, signal: new AbortController().signal });
+  await expect(stage.do(claim)).resolves.toBeUndefined();
+});

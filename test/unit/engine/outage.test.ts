@@ -190,15 +190,17 @@ it("a password that is refused for a moment is no failure of a node under a shar
   expect(await ports.settle(graph.invoke({}, at))).toEqual({ log: ["a"] });
 });
 
-it("one that stays refused fails it with that reason", async () => {
+it("one that stays refused ends the call with that reason, and not the run", async () => {
   const { ports, options, away, node } = stage();
   const graph = new StateGraph(state)
     .addNode("a", node("a"), { sharedLimit: { name: "refused", requests: { perMinute: 6_000 } } })
     .addEdge(START, "a")
     .compile(options);
   away(3_600_000, ["getDocument"], "PermissionDenied");
-  const call = ports.settle(graph.invoke({}, at), { limitMs: 60_000 });
-  await expect(call).rejects.toMatchObject({ code: "PermissionDenied" });
+  const call = () => ports.settle(graph.invoke({}, { ...at, runId: "r" }), { limitMs: 60_000 });
+  await expect(call()).rejects.toMatchObject({ code: "PermissionDenied" });
+  away(0);
+  expect(await call()).toEqual({ log: ["a"] });
 });
 
 it("a call that waits behind another run waits for the store as well, and takes nothing from it", async () => {
