@@ -20,6 +20,7 @@ import { noSpan, noSpans, type Span, type Spans } from "../telemetry/spans.ts";
 import { type Answers, answersIn, forkWrites, readResumption, resumeWrites } from "./answers.ts";
 import { fieldsOf, withWrites } from "./commands.ts";
 import { patiently } from "./durable.ts";
+import { readEdit } from "./edit.ts";
 import { carried } from "./edited.ts";
 import type { StoreJournal } from "./journal.ts";
 import { openJournal } from "./late-journals.ts";
@@ -35,7 +36,7 @@ import type { RunScope } from "./scope.ts";
 import { checkpointIdOf, outputOf, type Snapshot } from "./snapshot.ts";
 import type { Stop } from "./stop.ts";
 import { ParentCommand } from "./task.ts";
-import { applyEdit, callerInput, callerWrites, readEdit } from "./update.ts";
+import { applyEdit, callerInput, callerWrites } from "./update.ts";
 
 export interface RunOptions {
   readonly plan: Plan;

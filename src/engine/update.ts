@@ -1,62 +1,22 @@
 /** Edits of a thread's state from outside: as a node, as a copy, or as the beginning of a branch. */
-import type { Packet } from "../checkpoint/body.ts";
 import { decodeBody } from "../checkpoint/body.ts";
 import type { StoredCheckpoint, TaskWrites } from "../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { Command, type CommandFields } from "../graph/command.ts";
 import { END, type Plan } from "../graph/plan.ts";
-import { isObject } from "../run/check.ts";
 import { commandsOf, commandWrite, fieldsOf } from "./commands.ts";
 import { TaskContext } from "./context.ts";
 import { patiently } from "./durable.ts";
+import { type Edit, editOfCopy } from "./edit.ts";
 import { Tries } from "./failures.ts";
 import { checkedChannels, identified } from "./intake.ts";
 import { GraphLoop, type Rest } from "./loop.ts";
 import { outside } from "./outside.ts";
 import { isOf, planAt, type RunScope } from "./scope.ts";
 import { checkpointIdOf, type Snapshot } from "./snapshot.ts";
-import { standingOf } from "./standing.ts";
 import { advance, applyCommands, emptyResult, type TaskResult, withOutcomes } from "./step.ts";
 import { outcomeOf, readReturn, runEntry } from "./task.ts";
-import { tracked, trackedResult } from "./untracked.ts";
-
-/**
- * `update`: as if `asNode` had returned `values`, or a Command with `goto` besides; END drops what is due, nothing at all
- * makes a copy. `branch`: the state of another thread, for a new one; `copy`: the same, read from the store by whoever
- * executes it. `inside`: values for a graph inside a node, where it stands.
- */
-export type Edit =
-  | {
-      readonly kind: "update";
-      readonly values: unknown;
-      readonly asNode?: string;
-      /** Names, and packets as plain objects. */
-      readonly goto?: readonly unknown[];
-    }
-  | { readonly kind: "copy"; readonly threadId: string; readonly checkpointId: string }
-  | { readonly kind: "inside"; readonly ns: string; readonly checkpointId?: string; readonly values: unknown }
-  | {
-      readonly kind: "branch";
-      readonly values: Readonly<Record<string, unknown>>;
-      readonly next: readonly string[];
-      readonly sends: readonly Packet[];
-      readonly joins: Readonly<Record<string, readonly string[]>>;
-      readonly deferred: readonly string[];
-      readonly step: number;
-    };
-
-const kinds: ReadonlySet<unknown> = new Set(["update", "branch", "copy", "inside"] satisfies Edit["kind"][]);
-
-export function readEdit(input: unknown): Edit {
-  if (isObject(input) && kinds.has(input.kind)) return input as unknown as Edit;
-  throw invalid("update", "is not an edit of the state");
-}
-
-/** The state of another thread's checkpoint, as the beginning of a new thread. */
-export function editOfCopy(plan: Plan, stored: StoredCheckpoint): Edit {
-  const { values, next, sends, joins, deferred, step } = standingOf(plan, stored).snapshot;
-  return { kind: "branch", values: tracked(plan, values), next, sends, joins, deferred, step };
-}
+import { trackedResult } from "./untracked.ts";
 
 async function copied(
   { threadId, checkpointId }: Extract<Edit, { kind: "copy" }>,

@@ -1,8 +1,8 @@
 /** A graph that can be run: in this process, or on a cluster where one is bound. */
 import type { Saver } from "../checkpoint/saver.ts";
 import { type DirectOptions, runDirect } from "../engine/direct.ts";
+import { type Edit, editOfCopy } from "../engine/edit.ts";
 import { planAt } from "../engine/scope.ts";
-import { type Edit, editOfCopy } from "../engine/update.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "../graph/channels.ts";
 import { type Command, isCommand } from "../graph/command.ts";

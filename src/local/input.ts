@@ -1,6 +1,6 @@
 /** What a caller hands in, checked before a run is made of it. */
 import { type Answers, answersOf, type Resumption } from "../engine/answers.ts";
-import type { Edit } from "../engine/update.ts";
+import type { Edit } from "../engine/edit.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { type Command, isCommand, isSend, plainUpdate } from "../graph/command.ts";
 import { finalWrites } from "../graph/final.ts";

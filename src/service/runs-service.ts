@@ -10,7 +10,7 @@ import { storedEnd } from "../checkpoint/ended.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import type { Coordinator } from "../coordinator/coordinator.ts";
 import { type Answers, answersOf } from "../engine/answers.ts";
-import type { Edit } from "../engine/update.ts";
+import type { Edit } from "../engine/edit.ts";
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
 import { scheduleAbroad, viewAbroad } from "../residency/border.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/check.ts";
