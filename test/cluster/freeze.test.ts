@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { lockHolders } from "../../adapters/sqlite/mod.ts";
 import { until } from "../support/wait.ts";
 import { clean, dump } from "./checker.ts";
-import { Cluster, freeze, guard, metric, storeKinds, type WorkerProcess } from "./cluster.ts";
+import { Cluster, freeze, freezeBetweenWrites, guard, metric, storeKinds, type WorkerProcess } from "./cluster.ts";
 import type { RelayInput } from "./graphs.ts";
 import { handoffs, open, spread, spreadText, startRelay } from "./load.ts";
 import { nowMs } from "./witness.ts";
@@ -15,23 +15,21 @@ const runs = 8;
 /** Long enough to be under way when the limit is over, and for a while after. */
 const input: RelayInput = { rounds: 40, width: 2, ms: 60 };
 
-/** Freezes a worker in the middle of runs; one that holds the store's lock has to be killed, and another is taken. */
+/**
+ * Freezes a worker in the middle of runs. Not inside a transaction: it would have to be killed, and runs would come to their
+ * end while another is started.
+ */
 async function zombie(cluster: Cluster): Promise<{ worker: WorkerProcess; t: number; held: readonly string[] }> {
-  for (let tries = 0; tries < 5; tries++) {
-    const worker = await until(() => cluster.workers.find(({ pid }) => open(cluster, pid).size >= 2), {
-      what: "a worker in the middle of runs",
-      everyMs: 2,
-    });
-    const t = nowMs();
-    await freeze(worker.child);
-    // Now, as they go on elsewhere as soon as its silence is noticed.
-    const held = cluster.latest().flatMap(([runId, { pid }]) => (pid === worker.pid ? [runId] : []));
-    await cluster.lookAfter(worker.pid);
-    if (!(await guard(cluster, worker))) return { worker, t, held };
-    cluster.workers.splice(cluster.workers.indexOf(worker), 1);
-    await cluster.startWorker({ listen: worker.address });
-  }
-  throw new Error("five frozen workers in a row held the store's lock");
+  const worker = await until(() => cluster.workers.find(({ pid }) => open(cluster, pid).size >= 2), {
+    what: "a worker in the middle of runs",
+    everyMs: 2,
+  });
+  await freezeBetweenWrites(cluster, worker.child);
+  const t = nowMs();
+  // Now, as they go on elsewhere as soon as its silence is noticed.
+  const held = cluster.latest().flatMap(([runId, { pid }]) => (pid === worker.pid ? [runId] : []));
+  await cluster.lookAfter(worker.pid);
+  return { worker, t, held };
 }
 
 describe.runIf(process.platform === "linux").concurrent("zombies", () => {
