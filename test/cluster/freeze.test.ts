@@ -1,6 +1,7 @@
 /** Workers frozen with SIGSTOP and let go on later: the zombie (PROTOCOL.md P3, P5, P6, P10, P20). */
 import { describe, expect, test } from "vitest";
 import { lockHolders } from "../../adapters/sqlite/mod.ts";
+import { AgentmaticError } from "../../src/errors.ts";
 import { until } from "../support/wait.ts";
 import { clean, dump } from "./checker.ts";
 import { Cluster, freeze, freezeBetweenWrites, guard, metric, storeKinds, type WorkerProcess } from "./cluster.ts";
@@ -120,7 +121,12 @@ describe.runIf(process.platform === "linux").concurrent("zombies", () => {
       timeoutMs: 30_000,
     });
     await Promise.allSettled(ends.map(({ end }) => end));
-    const verdict = await cluster.verdict();
+    const verdict = await cluster.verdict().catch(AgentmaticError.from);
+    if (verdict instanceof AgentmaticError) {
+      // It has overwritten a commit that later ones take a piece from: then there is no history left to check.
+      expect(verdict).toMatchObject({ code: "DataLoss", message: expect.stringMatching(/of commit \d+ is missing/) });
+      return;
+    }
     console.info(`${kind}, no fence: ${JSON.stringify({ ...verdict, complaints: verdict.complaints.length })}`);
     expect(verdict.committedTwice).toBeGreaterThan(0);
   });
