@@ -204,7 +204,7 @@ export class Witness {
   readonly #states: Map<string, Pick<RunState, "attempt" | "revision" | "status">> = new Map();
   /** By run, when its lease was counted up; and by process and run, when it was looked at. */
   readonly #beats: Map<string, number[]> = new Map();
-  readonly #looks: Map<string, number> = new Map();
+  readonly #looks: Map<string, number[]> = new Map();
   readonly #takeoverMs: number;
   #order = 0;
   starts = 0;
@@ -215,10 +215,10 @@ export class Witness {
     this.#takeoverMs = takeoverMs;
   }
 
-  /** Called in the instant in which the store has done a call. */
-  saw(proc: string, key: string, args: readonly unknown[], result: unknown): void {
+  /** Called in the instant in which the store has done a call, which was made at `sentMs`. */
+  saw(proc: string, key: string, args: readonly unknown[], result: unknown, sentMs: number): void {
     this.#order++;
-    this.#sawLease(proc, key, args, result);
+    this.#sawLease(proc, key, args, result, sentMs);
     if (key === "claim") {
       const { fence, record } = result as Awaited<ReturnType<Saver["claim"]>>;
       const { runId, attempt } = args[0] as Parameters<Saver["claim"]>[0];
@@ -257,7 +257,7 @@ export class Witness {
   }
 
   /** P4: whoever takes a run over has seen its lease stand still for the whole limit, when it looked last. */
-  #sawLease(proc: string, key: string, args: readonly unknown[], result: unknown): void {
+  #sawLease(proc: string, key: string, args: readonly unknown[], result: unknown, sentMs: number): void {
     const { nowMs } = this.#sim;
     if (key === "renew") {
       (args[0] as Parameters<Saver["renew"]>[0]).forEach(({ runId }, index) => {
@@ -265,7 +265,8 @@ export class Witness {
         this.#beats.set(runId, [...(this.#beats.get(runId) ?? []), nowMs]);
       });
     } else if (key === "getRun") {
-      this.#looks.set(`${proc} ${args[0]}`, nowMs);
+      const whose = `${proc} ${args[0]}`;
+      this.#looks.set(whose, [...(this.#looks.get(whose) ?? []), nowMs]);
     } else if (key === "updateRun") {
       const { spec, state } = result as Awaited<ReturnType<Saver["updateRun"]>>;
       const { runId } = spec;
@@ -274,7 +275,8 @@ export class Witness {
       // One that is queued has no holder whose lease could move.
       const taken = before?.status === "running" && state.attempt > before.attempt;
       if (!taken || last?.reason !== "recovered") return;
-      const lookedMs = this.#looks.get(`${proc} ${runId}`) ?? nowMs;
+      // A write that takes effect late was not decided by the looks that came meanwhile.
+      const lookedMs = this.#looks.get(`${proc} ${runId}`)?.findLast((atMs) => atMs <= sentMs) ?? nowMs;
       const beatMs = this.#beats.get(runId)?.findLast((atMs) => atMs <= lookedMs);
       if (beatMs === undefined || lookedMs - beatMs >= this.#takeoverMs) return;
       this.#sim.problem(`run ${runId} was taken over ${Math.round(lookedMs - beatMs)} ms after its lease moved`);
@@ -383,6 +385,7 @@ export class World {
     if (!proc.alive || !sim.call(`${proc.name} ${key}`)) return await new Promise<never>(() => {});
     this.onCall(proc, key);
     const fault = this.#fault(proc, key);
+    const sentMs = sim.nowMs;
     const apply = async (): Promise<unknown> => {
       sim.busy++;
       let result: unknown;
@@ -391,7 +394,7 @@ export class World {
       } finally {
         sim.busy--;
       }
-      this.witness.saw(proc.name, key, args, result);
+      this.witness.saw(proc.name, key, args, result, sentMs);
       return result;
     };
     if (fault === "late-effect") sim.after(sim.between(100, 3_000), () => void apply().catch(() => undefined));
