@@ -5,7 +5,7 @@
 
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import { naming } from "../run/busy.ts";
+import { renamed } from "../run/busy.ts";
 import { newRunId, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
 import { langgraphPrefix } from "../run/langgraph.ts";
 import type { RunContext } from "../run/link.ts";
@@ -148,13 +148,7 @@ class Space {
 
   /** An error may name the run by which its call is to be repeated. */
   readonly refuse = (thrown: unknown): never => {
-    if (!AgentmaticError.is(thrown) || typeof thrown.details.runId !== "string") throw thrown;
-    const runId = this.outer(thrown.details.runId);
-    throw naming(
-      thrown,
-      runId,
-      thrown.message.replaceAll(thrown.details.runId, () => runId),
-    );
+    throw renamed(thrown, (runId) => this.outer(runId));
   };
 
   readonly run = (view: RunView): RunView => ({

@@ -520,6 +520,7 @@ export class Dispatcher {
     // One without its store has nothing to do, and would be chosen again and again.
     if (mayDoElsewhere && link.view) tracked.shun(link.view.info.workerId);
     tracked.refusals++;
+    tracked.brokenBy = code;
     void this.reconsider(tracked, reason, link.view?.info.workerId);
   }
 
@@ -557,7 +558,8 @@ export class Dispatcher {
   }
 
   async #decide(tracked: Tracked, reason: HandoffReason, gone: string | undefined): Promise<void> {
-    const { saver, coordinatorId, fleet } = this.#options;
+    const { saver, coordinatorId, fleet, ports } = this.#options;
+    const askedMs = ports.clock.monotonicMs();
     const record = await saver.getRun(tracked.runId);
     const refusal =
       record && record.state.claimSeq !== null ? await this.#clearance.threadsRefusal(tracked) : undefined;
@@ -574,7 +576,7 @@ export class Dispatcher {
     if (isTerminal(state.status)) return await this.ended(tracked, record);
     const mine = state.coordinator === coordinatorId;
     if (state.status === "queued") {
-      if (!mine && !this.#recoveries.of(record.spec.runId).orphaned(record)) return this.#watch(tracked);
+      if (!mine && !this.#recoveries.of(record.spec.runId).orphaned(record, askedMs)) return this.#watch(tracked);
       if (state.cancelRequested) return await this.#cancelled(tracked, record);
       // A dispatch may still be under way to a worker that is only slow: its attempt must be stale when it arrives.
       if (reason === "lost" || reason === "silent") return await this.#handOff(tracked, record, reason);
@@ -590,7 +592,7 @@ export class Dispatcher {
     const owner = state.owner === null || state.owner === gone ? undefined : fleet.of(state.owner);
     if (owner) {
       // Followed in any case, taken over only from a coordinator that is gone.
-      if (!mine && this.#recoveries.of(record.spec.runId).orphaned(record)) {
+      if (!mine && this.#recoveries.of(record.spec.runId).orphaned(record, askedMs)) {
         tracked.record = await saver.updateRun(tracked.runId, adopt(record, coordinatorId));
       }
       return await this.#reattach(tracked, owner);
@@ -598,7 +600,7 @@ export class Dispatcher {
     if (state.owner !== null && state.owner !== gone && fleet.held(state.owner)) return this.#watch(tracked);
     // Nobody here has lost it: its owner may live on without being known here. Only its lease can tell.
     const known = mine && reason !== "recovered";
-    if (!known && !this.#recoveries.of(record.spec.runId).leaseExpired(record)) return this.#watch(tracked);
+    if (!known && !this.#recoveries.of(record.spec.runId).leaseExpired(record, askedMs)) return this.#watch(tracked);
     await this.#handOff(tracked, record, reason);
   }
 
@@ -676,7 +678,8 @@ export class Dispatcher {
     if (record.state.cancelRequested) return await this.#cancelled(tracked, record);
     const next = handOff(record, coordinatorId, reason, ports.clock.wallMs());
     if (isPoison(next, record.spec.maxAttempts)) {
-      const dead = await witness.update(record, deadState(record, next.poison, next.history));
+      const code = reason === "broken" ? tracked.brokenBy : undefined;
+      const dead = await witness.update(record, deadState(record, next.poison, next.history, code));
       return await this.ended(tracked, dead);
     }
     tracked.record = await saver.updateRun(tracked.runId, next);

@@ -158,8 +158,8 @@ export class Recovery {
   }
 
   /** True where the run's coordinator is gone; one that was never in the list is judged by the record's standing still. */
-  orphaned({ spec, state }: RunRecord): boolean {
-    const still = this.#leases.still(spec.runId, leaseMark(state));
+  orphaned({ spec, state }: RunRecord, askedMs?: number): boolean {
+    const still = this.#leases.still(spec.runId, leaseMark(state), askedMs);
     const { coordinator } = state;
     if (coordinator === anyone) return true;
     if (coordinator !== null && this.#left.has(coordinator)) return true;
@@ -171,9 +171,10 @@ export class Recovery {
     return !this.#listed || (this.#listed.has(memberId) && !this.#dead.has(memberId));
   }
 
-  leaseExpired({ spec, state }: RunRecord): boolean {
+  /** `askedMs`: when the record was asked for, where no sweep has read it. */
+  leaseExpired({ spec, state }: RunRecord, askedMs?: number): boolean {
     if (state.owner !== null && this.#lost.has(state.owner)) return true;
-    return this.#leases.still(spec.runId, leaseMark(state));
+    return this.#leases.still(spec.runId, leaseMark(state), askedMs);
   }
 
   /** Never rejects: a store out of reach is tried again at the next sweep. */

@@ -38,6 +38,8 @@ export interface Gap {
 /** The run's committed events after a commit, in order. Throws `ResourceExhausted` where they are too many. */
 export async function missedEvents(saver: Saver, gap: Gap): Promise<readonly RunEvent[]> {
   const { threadId, afterSeq, subgraphs } = gap;
+  // Mostly nothing was: then no checkpoint is read, and none that is damaged stands in the way.
+  if (((await saver.head(threadId))?.seq ?? 0) <= afterSeq) return [];
   const namespaces = subgraphs ? await saver.namespaces({ threadId, afterSeq, limit: namespacesMax }) : [""];
   if (namespaces.length === namespacesMax) throw tooMany(`commits of more than ${namespacesMax} graphs`);
   const room = { checkpoints: gapMax, bytes: unreadBytesMax };

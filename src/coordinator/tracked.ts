@@ -35,6 +35,8 @@ export class Tracked {
   dueMs: number | undefined;
   /** Monotonic time at which its last worker was done with it, and it was not at its end. */
   brokenMs: number | undefined;
+  /** The code of the error with which a worker gave it up last. */
+  brokenBy: string | undefined;
   /** Refusals in a row, for the pause before the next try. */
   refusals = 0;
   /** The attempt that was placed last; 0 before the first. */

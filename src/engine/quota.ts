@@ -21,7 +21,8 @@ export async function takeLimit(
       ...(heartbeat ? { heartbeat } : {}),
     });
   } catch (thrown) {
-    if (!AgentmaticError.is(thrown, "Unauthenticated", "PermissionDenied")) throw thrown;
+    // An abort's reason may be anybody's refusal.
+    if (signal.aborted || !AgentmaticError.is(thrown, "Unauthenticated", "PermissionDenied")) throw thrown;
     // The store's word, and no failure of the node.
     const reason = new Outside(thrown);
     stop.root.stop(reason);

@@ -12,6 +12,8 @@ export interface ClaimOptions {
   readonly anew: boolean;
   readonly ports: Ports;
   readonly signal: AbortSignal;
+  /** Why it is still waiting. */
+  onProblem(problem: string): void;
 }
 
 const key = "peers/cluster";
@@ -21,7 +23,7 @@ const retryMs = 1000;
 
 /** `cluster`: the founders' addresses. Throws `FailedPrecondition` where the store is another one's. */
 export async function claimStore(cluster: string, options: ClaimOptions): Promise<void> {
-  const { documents, anew, ports, signal } = options;
+  const { documents, anew, ports, signal, onProblem } = options;
   const version = ports.ids.next();
   const value = new TextEncoder().encode(JSON.stringify({ format, cluster }));
   for (;;) {
@@ -36,6 +38,7 @@ export async function claimStore(cluster: string, options: ClaimOptions): Promis
       // With a conflict another founder was faster, which is known after another look.
       if (AgentmaticError.is(thrown, "Conflict")) continue;
       if (!AgentmaticError.is(thrown, "Unavailable", "DeadlineExceeded", "ResourceExhausted")) throw thrown;
+      onProblem(`the store does not take the founders' names: ${thrown.code}`);
       await sleep(ports.timers, retryMs, signal);
     }
   }

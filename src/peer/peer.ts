@@ -182,7 +182,7 @@ export class Peer implements PeerEndpoint {
       const isFounder = met.cluster === founding.cluster && met.id === own.id;
       const snapshot = isFounder ? firstSnapshot(founding) : undefined;
       if (snapshot) {
-        await claimStore(founding.cluster, { documents, anew, ports, signal });
+        await claimStore(founding.cluster, { documents, anew, ports, signal, onProblem });
         await this.#log.install(snapshot, firstHardState, []);
         this.#agreed.restore(snapshot.data);
       }

@@ -29,8 +29,15 @@ function withRun(error: AgentmaticError, runId: string, standing: string): Agent
   return naming(error, runId, `${error.message}; run ${runId} ${standing}: call again with this runId`);
 }
 
-/** The same error with `details.runId`, and another message. */
-export function naming(error: AgentmaticError, runId: string, message: string): AgentmaticError {
+/** Where the error names a run by which its call is to be repeated: the same with the id that the caller knows. */
+export function renamed(thrown: unknown, known: (runId: string) => string): unknown {
+  if (!AgentmaticError.is(thrown) || typeof thrown.details.runId !== "string") return thrown;
+  const runId = known(thrown.details.runId);
+  const message = thrown.message.replaceAll(thrown.details.runId, () => runId);
+  return naming(thrown, runId, message);
+}
+
+function naming(error: AgentmaticError, runId: string, message: string): AgentmaticError {
   const { code, details, retryAfterMs } = error;
   const known = { details: { ...details, runId }, cause: error };
   return new AgentmaticError(code, message, retryAfterMs === undefined ? known : { ...known, retryAfterMs });

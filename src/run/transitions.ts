@@ -94,9 +94,13 @@ export function end(record: RunRecord, status: TerminalStatus, outcome: RunOutco
   return { ...record.state, status, revision: record.state.revision + 1, outcome };
 }
 
-/** The end of a run whose workers were lost again and again: with its history, for people to look at and retry. */
-export function deadState(record: RunRecord, poison: number, history: RunState["history"]): RunState {
-  const message = `run ${record.spec.runId}: ${poison} attempts lost their worker without finishing a superstep`;
+/**
+ * The end of a run whose workers were lost again and again: with its history, for people to look at and retry. `code`: of
+ * the error with which the last one gave it up, if it did.
+ */
+export function deadState(record: RunRecord, poison: number, history: RunState["history"], code?: string): RunState {
+  const how = code === undefined ? "lost their worker" : `broke off, the last with ${code},`;
+  const message = `run ${record.spec.runId}: ${poison} attempts ${how} without finishing a superstep`;
   const outcome: RunOutcome = { checkpointId: null, error: { code: "DeadLettered", message } };
   return { ...end(record, "dead", outcome), poison, history };
 }

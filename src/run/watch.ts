@@ -36,8 +36,11 @@ export class StillWatch {
     this.#aliveMs = nowMs;
   }
 
-  /** True once `value` under `key` has been the same for the whole limit. */
-  still(key: string, value: string): boolean {
+  /**
+   * True once `value` under `key` has been the same for the whole limit. `askedMs`: when the look was begun, where it is not
+   * one of the round's; a slow answer may come rounds later.
+   */
+  still(key: string, value: string, askedMs: number = this.#askedMs): boolean {
     // An answer may be the first thing that is heard after a pause.
     this.alive();
     const seen = this.#seen.get(key);
@@ -45,7 +48,7 @@ export class StillWatch {
       this.#seen.set(key, { value, sinceMs: this.#aliveMs });
       return false;
     }
-    return this.#askedMs - seen.sinceMs >= this.#limitMs;
+    return askedMs - seen.sinceMs >= this.#limitMs;
   }
 
   /** Forgets all keys but these. */

@@ -13,6 +13,7 @@ import { type Answers, answersOf } from "../engine/answers.ts";
 import type { Edit } from "../engine/edit.ts";
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
 import { scheduleAbroad, viewAbroad } from "../residency/border.ts";
+import { renamed } from "../run/busy.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/check.ts";
 import type { EventKind } from "../run/events.ts";
 import { checkCopy, checkId, newRunId, zoned, zoneOf } from "../run/ids.ts";
@@ -51,6 +52,7 @@ import { Feeds } from "./feeds.ts";
 import { servedGraph } from "./graphs.ts";
 import { isStopping, leaving } from "./leaving.ts";
 import { listDefault, listRuns, pageMax } from "./listing.ts";
+import { retryOf } from "./retry.ts";
 import { Schedules } from "./schedules.ts";
 import { endedAs, runResult, runView, threadState } from "./views.ts";
 import { type WebhookSettings, Webhooks } from "./webhooks.ts";
@@ -175,32 +177,10 @@ export class RunsService implements RuledRuns {
     // Asked again, as after a lost answer, it is the same run, however far that one has come.
     const known = await this.#saver.getRun(againId);
     if (known) return this.#view(known);
-    const { threadId, graph, kind, input, fromCheckpointId, caller, correlationId, key, priority } = spec;
-    const [last] = await this.#saver.list({ threadId, runId, limit: 1 });
-    if (last && (await this.#saver.head(threadId))?.checkpointId !== last.checkpoint.checkpointId) {
-      const text = `run ${runId}: its thread has gone on since; fork it from checkpoint ${last.checkpoint.checkpointId}`;
-      throw new AgentmaticError("FailedPrecondition", text);
-    }
-    await this.#coordinator.connect();
-    const again = last
-      ? { kind: "resume" as const, input: encodeValue({ kind: "none" } satisfies Answers) }
-      : { kind, input, ...(fromCheckpointId === undefined ? {} : { fromCheckpointId }) };
-    return await this.#accept({
-      runId: againId,
-      threadId,
-      graph: servedGraph(this.#coordinator.workers(), graph.name, graph.version),
-      context: { correlationId, ...(caller === undefined ? {} : { caller }) },
-      ...(under ? { within: [under] } : {}),
-      ...(spec.maxSteps === 0 ? {} : { maxSteps: spec.maxSteps }),
-      maxAttempts: spec.maxAttempts,
-      ...(spec.deadlineMs === undefined ? {} : { deadlineMs: spec.deadlineMs }),
-      ...(key === undefined ? {} : { key }),
-      ...(priority === undefined ? {} : { priority }),
-      ...(spec.settings ? { settings: spec.settings } : {}),
-      events: [],
-      // Behind another run it would go on from that one's end, where nothing of its own is due. An input may wait there.
-      whenBusy: again.kind === "input" ? "enqueue" : "reject",
-      ...again,
+    const request = await retryOf(this.#coordinator, spec, againId, under);
+    return await this.#accept(request).catch((thrown: unknown) => {
+      // The call is repeated with the id that it was made with.
+      throw renamed(thrown, () => runId);
     });
   }
 

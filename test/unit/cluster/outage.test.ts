@@ -69,13 +69,17 @@ test.each([
 });
 
 test.each([
-  ["a password that is refused is no poison", "Unauthenticated", "succeeded"],
-  ["a privilege to write that stays away is", "PermissionDenied", "dead"],
-] as const)("P14 %s", async (_, code, status) => {
+  ["a password that is refused is no poison", "Unauthenticated", { status: "succeeded" }],
+  [
+    "a privilege to write that stays away is",
+    "PermissionDenied",
+    { status: "dead", error: { message: expect.stringContaining("PermissionDenied") } },
+  ],
+] as const)("P14 %s", async (_, code, wanted) => {
   const stage = staged((_, call) => call === "commit" && stage.sim.nowMs < 40_000 && code);
   await stage.worker("w");
   const { end } = await stage.do(stage.lead().coordinator.start(stage.request({ maxAttempts: 1 })));
-  expect(await stage.do(end, 120_000)).toMatchObject({ status });
+  expect(await stage.do(end, 120_000)).toMatchObject(wanted);
 });
 
 test("a schedule's run is started later where the password was refused", async () => {
@@ -258,9 +262,69 @@ test("a browser that comes again while the store is away is not sent off for goo
   expect([again.status, await stage.do(again.text())]).toEqual([200, "retry: 1000\n\n"]);
 });
 
-test("a founder of peers waits for a store that is slow", async () => {
+test("a founder of peers waits for a store that is slow, and says so", async () => {
   const stage = staged(once("getDocument", "DeadlineExceeded"));
   const { saver: documents, ports } = stage.lead().coordinator;
-  const claim = claimStore("a,b,c", { documents, ports, anew: false, signal: new AbortController().signal });
-  await expect(stage.do(claim)).resolves.toBeUndefined();
+  const problems: string[] = [];
+  const options = { documents, ports, anew: false, signal: new AbortController().signal };
+  await stage.do(claimStore("a,b,c", { ...options, onProblem: (problem) => problems.push(problem) }));
+  expect(problems).toEqual([expect.stringMatching(/store.*DeadlineExceeded/)]);
+});
+
+test.each([false, true])("P4 a slow answer is no lease that stands still (brief: %s)", async (brief) => {
+  const stage = new Stage(steps(() => stage.sim.sleep(20_000)));
+  await stage.worker("w");
+  const { coordinator } = stage.lead();
+  const runIds = ["r", "beside"];
+  for (const runId of runIds) await stage.do(coordinator.start(stage.request({ runId, threadId: runId })));
+  const { saver } = coordinator;
+  let leaseBefore: unknown;
+  const slow = overriding<Saver>(saver, {
+    async getRun(runId) {
+      const record = await saver.getRun(runId);
+      if (runId !== "r") return record;
+      const isSame = record?.state.lease === leaseBefore;
+      leaseBefore = record?.state.lease;
+      if (isSame) await stage.sim.sleep(4_000);
+      return record;
+    },
+  });
+  // It does not know the worker: only the leases tell it that the runs are alive.
+  const other = stage.lead({ saver: slow, workers: ["other"], brief }).coordinator;
+  for (const runId of runIds) await stage.do(other.join(runId, []));
+  await stage.until(() => false, 30_000);
+  expect(stage.record()).toMatchObject({ status: "running", attempt: 1 });
+});
+
+test("the stream of a run that is over ends, though its thread's other checkpoints cannot be read", async () => {
+  const stage = staged((_, call, [query]) => call === "list" && !(query as { runId?: string }).runId && "DataLoss");
+  await stage.worker("w");
+  const runs = new RunsService(stage.lead().coordinator);
+  await stage.do(runs.submit({ graph: "steps", runId: "r" }));
+  await stage.do(runs.wait("r"));
+  const told: string[] = [];
+  const follow = async () => {
+    for await (const frame of runs.join("r", { events: ["updates"] }))
+      told.push(frame.type === "end" ? "end" : frame.node);
+  };
+  await stage.do(follow());
+  expect(told).toEqual(["one", "two", "three", "end"]);
+});
+
+test("a retry without an answer names the run that it is to be repeated with", async () => {
+  let fault: Fault = () => false;
+  const stage = staged(
+    (...call) => fault(...call),
+    (_, { runId }) => runId === "r" && Promise.reject(new Error("no")),
+  );
+  await stage.worker("w");
+  const runs = new RunsService(stage.lead().coordinator);
+  await stage.do(runs.submit({ graph: "steps", runId: "r" }));
+  await stage.do(runs.wait("r"));
+  fault = once("admit");
+  await expect(stage.do(runs.retry("r"))).rejects.toMatchObject({
+    message: expect.not.stringContaining("~"),
+    details: { runId: "r" },
+  });
+  expect(await stage.do(runs.retry("r"))).toMatchObject({ runId: "r~retry" });
 });

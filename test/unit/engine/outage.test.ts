@@ -203,6 +203,23 @@ it("one that stays refused ends the call with that reason, and not the run", asy
   expect(await call()).toEqual({ log: ["a"] });
 });
 
+it("another service's refusal, given as an abort's reason at a limit, is not taken for the store's", async () => {
+  const { ports, options, node } = stage();
+  const sharedLimit = { name: "aborted", requests: { perMinute: 1, burst: 1 } };
+  const inner = new StateGraph(state)
+    .addNode("a", node("a"), { sharedLimit })
+    .addNode("b", node("b"), { sharedLimit })
+    .addEdge(START, "a")
+    .addEdge("a", "b")
+    .compile();
+  const graph = single(async (_, context) => {
+    const abort = new AbortController();
+    ports.timers.after(500, () => abort.abort(new AgentmaticError("PermissionDenied", "the CRM refuses")));
+    return await inner.invoke({}, { ...context, signal: abort.signal }).catch(async () => await node("fallback")());
+  }).compile(options);
+  expect(await ports.settle(graph.invoke({}, at))).toEqual({ log: ["fallback"] });
+});
+
 it("a call that waits behind another run waits for the store as well, and takes nothing from it", async () => {
   const { ports, options, away, node, ran } = stage();
   const graph = single(node("a", 8_000)).compile(options);
