@@ -99,7 +99,9 @@ export class Line {
 
   static async on(saver: Saver): Promise<Line> {
     const { commits } = await modelRun();
-    return new Line(await held(saver), commits[steps >> 1]!);
+    const model = commits[steps >> 1]!;
+    // Of its commits' hour: else the first of them moves the thread in an index, which no run's does.
+    return new Line(await held(saver, { createdAtMs: model.checkpoint!.atMs! }), model);
   }
 
   next(): Commit {
