@@ -49,11 +49,18 @@ export interface BatchOptions<E, A> {
   failed?(thrown: unknown): A;
 }
 
-interface Waiting<E, A> {
+/** A class, as its objects stay among V8's young ones, where literals that wait for the store may not (decision 0023). */
+class Waiting<E, A> {
   readonly entry: E;
   readonly resolve: (answer: A) => void;
   readonly refuse: (thrown: unknown) => void;
-  tries: number;
+  tries = 0;
+
+  constructor(entry: E, resolve: (answer: A) => void, refuse: (thrown: unknown) => void) {
+    this.entry = entry;
+    this.resolve = resolve;
+    this.refuse = refuse;
+  }
 }
 
 /** What waits of one line; it is kept while a statement has some of its entries, too. */
@@ -93,7 +100,7 @@ export class Batcher<E, A> {
    */
   add(entry: E): Promise<A> {
     return new Promise((resolve, refuse) => {
-      const waiting = { entry, resolve, refuse, tries: 0 };
+      const waiting = new Waiting(entry, resolve, refuse);
       if (this.#queued >= this.#options.queueMax) {
         const message = `the store's queue has its most of ${this.#options.queueMax} entries`;
         this.#reject(waiting, new AgentmaticError("ResourceExhausted", message, { retryAfterMs: 100 }));

@@ -25,31 +25,31 @@ import { admitColumns } from "./records.ts";
 import { encodeJson } from "./rows.ts";
 
 /** A commit with its payload encoded, so that a retry costs nothing and its size is known before it is queued. */
-export interface CommitEntry {
+export class CommitEntry {
   readonly commit: Commit;
   readonly versions: Uint8Array | null;
   readonly written: Uint8Array | null;
   readonly outcome: Uint8Array | null;
   readonly bytes: number;
   /** It was not taken as it stands, and the store is to say why. */
-  isDoubtful: boolean;
-}
+  isDoubtful = false;
 
-/** Throws `InvalidArgument`, naming the field, for texts that Postgres cannot hold. */
-export function commitEntry(commit: Commit): CommitEntry {
-  const { checkpoint, finish, writes = [] } = commit;
-  checkText("commitId", commit.commitId);
-  checkText("fence.nonce", commit.fence.nonce);
-  if (checkpoint) checkCheckpoint(checkpoint, commit.seq);
-  for (const write of writes) checkWrite(write);
-  const tooBig = checkSizes(commit);
-  if (tooBig) throw tooBig;
-  const versions = checkpoint ? encodeJson(versionsJson(checkpoint)) : null;
-  const written = checkpoint ? packChanged(checkpoint.values, checkpoint.changes) : null;
-  const outcome = finish ? encodeJson(finish.outcome) : null;
-  const own =
-    (versions?.length ?? 0) + (written?.length ?? 0) + (outcome?.length ?? 0) + (checkpoint?.body.length ?? 0);
-  return { commit, versions, written, outcome, bytes: own + bytesOf(writes), isDoubtful: false };
+  /** Throws `InvalidArgument`, naming the field, for texts that Postgres cannot hold. */
+  constructor(commit: Commit) {
+    const { checkpoint, finish, writes = [] } = commit;
+    checkText("commitId", commit.commitId);
+    checkText("fence.nonce", commit.fence.nonce);
+    if (checkpoint) checkCheckpoint(checkpoint, commit.seq);
+    for (const write of writes) checkWrite(write);
+    const tooBig = checkSizes(commit);
+    if (tooBig) throw tooBig;
+    this.commit = commit;
+    this.versions = checkpoint ? encodeJson(versionsJson(checkpoint)) : null;
+    this.written = checkpoint ? packChanged(checkpoint.values, checkpoint.changes) : null;
+    this.outcome = finish ? encodeJson(finish.outcome) : null;
+    const encoded = (this.versions?.length ?? 0) + (this.written?.length ?? 0) + (this.outcome?.length ?? 0);
+    this.bytes = encoded + (checkpoint?.body.length ?? 0) + bytesOf(writes);
+  }
 }
 
 export function bytesOf(writes: readonly TaskWrites[]): number {

@@ -37,7 +37,7 @@ import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store.
 import { type Batches, makeBatches, queueMax, refusal } from "./batches.ts";
 import { answerMarginMs, Client } from "./client.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./documents.ts";
-import { type CommitEntry, checkClaimer, checkWrite, commitEntry } from "./entries.ts";
+import { CommitEntry, checkClaimer, checkWrite } from "./entries.ts";
 import { commits, deleteRun, deleteThread, expire, prune, threads, touch } from "./history.ts";
 import { renew } from "./leases.ts";
 import type { Listener } from "./listener.ts";
@@ -268,7 +268,7 @@ export class PostgresSaver implements Saver {
   #commit(commit: Commit): Promise<readonly WriteResult[]> {
     let entry: CommitEntry;
     try {
-      entry = commitEntry(commit);
+      entry = new CommitEntry(commit);
     } catch (thrown) {
       return Promise.resolve(refusal(thrown));
     }

@@ -6,7 +6,7 @@ import { plans } from "../../adapters/postgres/client.ts";
 import {
   admitEntry,
   admitParameters,
-  commitEntry,
+  CommitEntry,
   commitParameters,
   shapeOf,
 } from "../../adapters/postgres/entries.ts";
@@ -105,7 +105,7 @@ function linesOn(saver: PostgresSaver, count: number): Promise<Line[]> {
 
 /** In one statement. Throws unless all are taken. */
 async function send(sql: Sql, commits: readonly Commit[]): Promise<void> {
-  const entries = commits.map(commitEntry);
+  const entries = commits.map((commit) => new CommitEntry(commit));
   const shape = shapeOf(entries);
   const rows = await sql.unsafe(texts.commit(shape), commitParameters(entries, shape), { prepare: true }).values();
   const isTaken = takenOf(rows, shape, commits.length);

@@ -71,6 +71,9 @@ export interface StoreJournalOptions {
   readonly ids: () => Attributes;
 }
 
+/** A copy of it stays among V8's young objects, where a literal that waits for the store may not (decision 0023). */
+const blank = { fence: null, expectedHead: null, commitId: "", seq: 0, checkpoint: null };
+
 /** `sync`: each call resolves when its write is durable. */
 export class StoreJournal implements Journal {
   readonly keeps = true;
@@ -203,7 +206,7 @@ export class StoreJournal implements Journal {
     const commitId = fence.nonce + numbered(++this.#issued);
     const expectedHead = this.#commitId;
     // Most have nothing else: one that grows field by field costs several times as much.
-    if (checkpoint && !writes && !finish) return { fence, expectedHead, commitId, seq, checkpoint };
+    if (checkpoint && !writes && !finish) return { ...blank, fence, expectedHead, commitId, seq, checkpoint };
     if (checkpoint && !writes && finish) return { fence, expectedHead, commitId, seq, checkpoint, finish };
     return {
       fence,

@@ -84,6 +84,19 @@ export interface Loaded {
 
 const noTasks: ReadonlySet<string> = new Set();
 
+/** A copy of it stays among V8's young objects, where a literal that waits for the store may not (decision 0023). */
+const blank = {
+  ns: "",
+  checkpointId: "",
+  parentId: null,
+  runId: "",
+  step: 0,
+  versions: null,
+  values: null,
+  body: null,
+  atMs: null,
+};
+
 export class Ledger {
   readonly #plan: Plan;
   /** So many pieces become one, once: half of those that a read may fold, so that there is room for as many of these. */
@@ -138,7 +151,7 @@ export class Ledger {
       texts,
     );
     const { ns, parentId, runId } = fields;
-    const whole = { ns, checkpointId, parentId, runId, step, versions, values, body, atMs };
+    const whole = { ...blank, ns, checkpointId, parentId, runId, step, versions, values, body, atMs };
     if (!deltas) return whole;
     return Object.keys(changes).length > 0 ? { ...whole, deltas, changes } : { ...whole, deltas };
   }

@@ -299,8 +299,9 @@ export class GraphLoop implements Waiting {
     const entry = journal.keeps ? this.#entry(advanced, source, taken, outcomes, rest) : nothingKept;
     const seq = entry.finishes ? journal.finish(entry) : journal.commit(entry);
     const done = { source, parentId: this.#snapshot.checkpointId || null, snapshot, outcomes };
-    if (seq instanceof Promise) return seq.then(this.#committed.bind(this, done, taken, rest));
-    return this.#committed(done, taken, rest, seq);
+    if (!(seq instanceof Promise)) return this.#committed(done, taken, rest, seq);
+    // Copies stay among V8's young objects, where literals that wait for the store may not (decision 0023).
+    return seq.then(this.#committed.bind(this, { ...done, snapshot: { ...snapshot } }, taken, rest));
   }
 
   /** What the journal makes of a superstep once its number is known; with the run's end where the root graph rests. */
