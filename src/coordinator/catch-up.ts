@@ -3,14 +3,14 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { logNames } from "../run/record.ts";
+import type { Pauses } from "./pauses.ts";
 import { missedEvents } from "./replay.ts";
 import type { Tracked } from "./tracked.ts";
 
 export interface CatchUpOptions {
   readonly saver: Saver;
   readonly ports: Ports;
-  readonly pause: (ms: number) => Promise<void>;
-  readonly closed: () => boolean;
+  readonly pauses: Pauses;
 }
 
 /** Tries to read what a follower missed, before it is told that something is missing. */
@@ -23,7 +23,7 @@ export async function catchUp(tracked: Tracked, over: boolean, options: CatchUpO
   const { replayable: kinds, runId, record } = tracked;
   if (kinds.length === 0) return;
   tracked.hold();
-  const { saver, ports, pause, closed } = options;
+  const { saver, ports, pauses } = options;
   const { subgraphs = false, durability } = tracked.settings;
   // What an `exit` run stores it stores at its end: whoever follows it is told of that already.
   const stored = durability !== "exit" || over;
@@ -37,8 +37,8 @@ export async function catchUp(tracked: Tracked, over: boolean, options: CatchUpO
     } catch (thrown) {
       const { code } = AgentmaticError.from(thrown);
       ports.logger.log("warn", "missed events were not read", { ...logNames(record.spec), code });
-      if (tries < triesMax && !closed()) {
-        await pause(delayMs);
+      if (tries < triesMax && !pauses.closed) {
+        await pauses.take(delayMs);
         delayMs *= 2;
         continue;
       }

@@ -73,12 +73,12 @@ export class Coordinator implements Runner {
       graphs,
       silentMs: options.silentMs ?? silentMsDefault,
       packageVersion,
-      waiting: () => this.#dispatcher.waitingForSlots,
+      waiting: () => this.#dispatcher.placer.waitingForSlots,
       listener: {
         up: (link, same) => this.#up(link, same),
         down: (link, reason) => this.#down(link, reason),
         frame: (link, frame) => this.#dispatcher.receive(link, frame),
-        changed: () => this.#dispatcher.pump(),
+        changed: () => this.#dispatcher.placer.pump(),
         held: (link) => this.#dispatcher.workerHeld(link),
       },
     });
@@ -94,7 +94,7 @@ export class Coordinator implements Runner {
           gone: (process) => this.#dispatcher.gone(process),
           changed: () => {
             this.#tell({ type: "peers", problem: this.problem });
-            this.#dispatcher.pump();
+            this.#dispatcher.placer.pump();
           },
         },
       });
@@ -172,7 +172,7 @@ export class Coordinator implements Runner {
 
   /** Accepted runs that are not placed. */
   get queueDepth(): number {
-    return this.#dispatcher.queueDepth;
+    return this.#dispatcher.placer.queueDepth;
   }
 
   observe(listener: (event: CoordinatorEvent) => void): () => void {
@@ -260,7 +260,7 @@ export class Coordinator implements Runner {
         : requestCancel(now),
     );
     if (!tracked) return;
-    if (isTerminal(record.state.status)) await this.#dispatcher.ended(tracked, record);
+    if (isTerminal(record.state.status)) await this.#dispatcher.decider.ended(tracked, record);
     else tracked.link?.cancel(runId);
   }
 
@@ -291,7 +291,7 @@ export class Coordinator implements Runner {
     const tracked = this.#dispatcher.track(record);
     const handle = this.#dispatcher.follow(tracked, events, afterSeq);
     if (this.#closed) tracked.fail(closed());
-    else void this.#dispatcher.reconsider(tracked, "recovered");
+    else void this.#dispatcher.decider.reconsider(tracked, "recovered");
     return { ...handle, record };
   }
 
@@ -312,7 +312,7 @@ export class Coordinator implements Runner {
     this.#accord?.check();
     this.#checkRoom(keyOf(spec));
     if (!this.#fleet.known) return;
-    const problem = impossible(this.workers(), this.#dispatcher.placeable(spec));
+    const problem = impossible(this.workers(), this.#dispatcher.placer.placeable(spec));
     if (problem) throw problem;
   }
 

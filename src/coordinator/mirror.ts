@@ -6,7 +6,7 @@ import type { Saver, StoreIdentity } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { WorkerView } from "../placement/view.ts";
 import type { Ports } from "../ports.ts";
-import type { InlineRun, RunEnd, StoreRef } from "../run/link.ts";
+import type { InlineRun, RunEnd } from "../run/link.ts";
 import { logNames, type RunRecord, type RunSpec } from "../run/record.ts";
 import { isSameStore } from "../run/same-store.ts";
 
@@ -17,15 +17,21 @@ export class MemoryMirror {
   readonly #saver: Saver;
   readonly #ports: Ports;
   readonly #workers: Map<string, string> = new Map();
+  #store: StoreIdentity | undefined;
 
   constructor(saver: Saver, ports: Ports) {
     this.#saver = saver;
     this.#ports = ports;
   }
 
+  /** `store`: the coordinator's own. */
+  start(store: StoreIdentity): void {
+    this.#store = store;
+  }
+
   /** True where coordinator and worker each have a memory of their own. */
-  needed(theirs: StoreRef, ours: StoreIdentity): boolean {
-    return !theirs.shared && !isSameStore(ours, theirs);
+  needed({ info }: WorkerView): boolean {
+    return !info.store.shared && !isSameStore(this.#store!, info.store);
   }
 
   workerOf(threadId: string): string | undefined {

@@ -132,7 +132,7 @@ export const rules: readonly Rule[] = [
     changes: [
       {
         file: "src/coordinator/dispatcher.ts",
-        from: 'if (link.view && code !== "ResourceExhausted") tracked.avoid.add(link.view.info.workerId);\n    this.#enqueue(tracked, refusalDelay(tracked));',
+        from: 'if (link.view && code !== "ResourceExhausted") tracked.avoid.add(link.view.info.workerId);\n    this.placer.enqueue(tracked, refusalDelay(tracked));',
         to: "",
       },
     ],

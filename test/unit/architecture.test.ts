@@ -96,18 +96,9 @@ describe("src", () => {
   });
 });
 
-describe("long files", () => {
-  const reasons = new Map(table("file").map(([file = "", reason = ""]) => [file, reason]));
-
-  it(`have a reason above ${linesMax} lines`, () => {
-    const without = files.filter(({ path, lines }) => lines > linesMax && !isGenerated(path) && !reasons.get(path));
-    expect(without.map(({ path, lines }) => `${path}: ${lines} lines`)).toEqual([]);
-  });
-
-  it("are listed only while they are long", () => {
-    const long = new Set(files.filter(({ lines }) => lines > linesMax).map(({ path }) => path));
-    expect([...reasons.keys()].filter((path) => !long.has(path))).toEqual([]);
-  });
+it(`no file is above ${linesMax} lines`, () => {
+  const long = files.filter(({ path, lines }) => lines > linesMax && !isGenerated(path));
+  expect(long.map(({ path, lines }) => `${path}: ${lines} lines`)).toEqual([]);
 });
 
 function violation(file: SourceFile, { specifier, kind }: Import): string[] {

@@ -232,7 +232,7 @@ export class Coordinator {
     }
   }
 
-  /** As in `src/coordinator/dispatcher.ts`. */
+  /** As in `src/coordinator/placer.ts`. */
   #askForSlots(): void {
     if (this.#asked) return;
     this.#asked = true;

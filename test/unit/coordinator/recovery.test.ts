@@ -11,7 +11,7 @@ const takeoverMs = 6_000;
 const rounds = 5;
 const perRound = 300;
 
-test("the runs of those that went lately are free at once, and it does not remember everybody who ever went", async () => {
+function watching() {
   const ports = virtualPorts();
   const saver = new MemorySaver();
   const recovery = new Recovery({
@@ -30,6 +30,11 @@ test("the runs of those that went lately are free at once, and it does not remem
     look: () => {},
     released: () => {},
   });
+  return { ports, saver, recovery };
+}
+
+test("the runs of those that went lately are free at once, and it does not remember everybody who ever went", async () => {
+  const { ports, saver, recovery } = watching();
   const record = await admitted(saver);
   let revision = 100;
   // As if it had just changed: its standing still says nothing.
@@ -53,5 +58,20 @@ test("the runs of those that went lately are free at once, and it does not remem
   }
   expect(recovery.leaseExpired(of({ owner: "worker-4-299" }))).toBe(true);
   expect(recovery.leaseExpired(of({ owner: "worker-0-0" }))).toBe(false);
+  await recovery.close();
+});
+
+test("a coordinator that is in no list is judged by when its run's record was asked for, not by when the answer came", async () => {
+  const { ports, saver, recovery } = watching();
+  const found = await admitted(saver);
+  const record = { ...found, state: { ...found.state, coordinator: "unlisted" } };
+  recovery.start();
+  const askedMs = ports.clock.monotonicMs();
+  // Looks that come often enough not to be taken for a pause of this process.
+  for (let ms = 0; ms < 2 * takeoverMs; ms += takeoverMs / 6) {
+    expect(recovery.orphaned(record, askedMs)).toBe(false);
+    await ports.advance(takeoverMs / 6);
+  }
+  expect(recovery.orphaned(record, ports.clock.monotonicMs())).toBe(true);
   await recovery.close();
 });

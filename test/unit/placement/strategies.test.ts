@@ -21,7 +21,7 @@ function worker(workerId: string, slots = 1_000): Spot {
 const workers = (count: number, slots?: number) => Array.from({ length: count }, (_, at) => worker(`w-${at}`, slots));
 const runOn = (threadId: string): Placeable => ({ runId: `run of ${threadId}`, threadId, graph });
 
-/** As the dispatcher does it. */
+/** As the placer does it. */
 function place(strategy: Strategy, all: readonly WorkerView[], threadId: string): Spot {
   const { workers: fit, eligible } = candidates(all, runOn(threadId));
   return strategy.choose(fit, runOn(threadId), eligible) as Spot;
