@@ -1,8 +1,8 @@
 /**
- * What comes next for a run that is on no worker's way: it is placed again, followed, left to others, or over.
+ * What comes next for a run: it is placed again, followed, left to others, or over.
  *
  * That is always read from its record and written back by compare-and-set, so that it does not matter who decides, how
- * often, or after what pause. Every way in which an attempt can end leads to the one decision, `#decide`.
+ * often, or after what pause. Wherever an attempt is over and its run may not be, `#decide` says what comes next.
  */
 import { storedEnd } from "../checkpoint/ended.ts";
 import { AgentmaticError, errorValue } from "../errors.ts";
@@ -30,7 +30,7 @@ export interface DeciderOptions extends Omit<PlacerOptions, "unplaced"> {
 
 export class Decider implements Unplaced {
   readonly #options: DeciderOptions;
-  /** Has the runs that are decided to go on, and gives back those that cannot. */
+  /** Made here, as each calls the other: it is given the runs that go on, and gives back those that it cannot place. */
   readonly placer: Placer;
 
   constructor(options: DeciderOptions) {
@@ -146,6 +146,7 @@ export class Decider implements Unplaced {
     else void this.reconsider(tracked, "lost");
   }
 
+  /** Follows a run that is on a worker already, and gives its readers what they missed. */
   reattach(tracked: Tracked, link: WorkerLink): Promise<void> {
     this.#attach(tracked, link);
     if (tracked.settings.durability === "exit" && tracked.replayable.length > 0) {
@@ -162,6 +163,7 @@ export class Decider implements Unplaced {
     return catchUp(tracked, over, this.#options);
   }
 
+  /** The worker says that the run is over. */
   async finished(tracked: Tracked, link: WorkerLink, end: RunEnd): Promise<void> {
     // Its state was too big to be sent: the store has it.
     if (!end.values && !this.#options.mirror.needed(link.view!)) return await this.reconsider(tracked, "recovered");
@@ -244,6 +246,7 @@ export class Decider implements Unplaced {
     this.#fail(tracked, refusal);
   }
 
+  /** Gives a run of this coordinator to whichever other one comes for it. Never rejects. */
   async leave({ runId, record }: Tracked): Promise<void> {
     const { saver, coordinatorId, ports } = this.#options;
     try {

@@ -25,8 +25,9 @@ export class Pauses {
     return this.#closed;
   }
 
-  /** Resolves after half of `delayMs` to all of it. */
+  /** Resolves after half of `delayMs` to all of it; at once when closed. */
   take(delayMs: number): Promise<void> {
+    if (this.#closed) return Promise.resolve();
     const { timers, random } = this.#ports;
     return new Promise((resolve) => {
       const over = () => {

@@ -34,7 +34,7 @@ export interface PlacerOptions extends SenderOptions {
   readonly unplaced: Unplaced;
 }
 
-/** Takes the runs that leave the queue otherwise than to a worker. */
+/** Takes the runs that the placer cannot give to a worker. */
 export interface Unplaced {
   /** Another coordinator may have it. */
   reconsider(tracked: Tracked, reason: HandoffReason): Promise<void>;
