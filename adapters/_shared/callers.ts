@@ -7,6 +7,7 @@ import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids } from "../../src/ports.ts";
 import { runsOverBorder, withStore } from "../../src/residency/border.ts";
 import { type Rules, runsSeenFrom } from "../../src/residency/sight.ts";
+import { ofService } from "../../src/run/busy.ts";
 import type { ResidencyRule } from "../../src/run/record.ts";
 import type { RuledRuns, RunsApi } from "../../src/run/service.ts";
 
@@ -59,7 +60,8 @@ export class Border {
    */
   placeOf = async (said: string): Promise<string | undefined> => {
     const region = said.replace(withStore, "");
-    this.#home ??= (await this.#saver?.identity()) ?? { region: "", zone: "" };
+    const asked = () => this.#saver?.identity().catch((thrown: unknown) => Promise.reject(ofService(thrown)));
+    this.#home ??= (await asked()) ?? { region: "", zone: "" };
     const { region: home, zone } = this.#home;
     if (home !== "" && region === home) return undefined;
     const isZoned = !this.#saver || zone !== "" || this.#saver.zones !== undefined;

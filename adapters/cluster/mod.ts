@@ -278,7 +278,7 @@ export class Coordinator extends CoordinatorCore {
 
   /** This coordinator's runs as a service: for `serveRuns`, `runsFetch`, `createRunsApp`, and to be called as it is. */
   get runs(): RunsApi | RuledRuns {
-    this.#served ??= this.#gateways?.around(this.#service()) ?? this.#service();
+    this.#served ??= this.#gateways?.around(this.#service().api) ?? this.#service().api;
     return this.#served;
   }
 

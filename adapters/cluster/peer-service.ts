@@ -98,7 +98,7 @@ export class PeerService implements PeerServer {
       const app = createRunsApp(runs, { timers: ports.timers, onError, ...known });
       return { routes: runRoutes(runs, { onError, turn, clock: ports.clock, ...known }), fallback: app.fetch };
     };
-    const { routes, fallback } = served(this.#runs);
+    const { routes, fallback } = served(this.#runs.api);
     this.fetch = fallback;
     this.routes = (router) => {
       routes(router);
@@ -106,7 +106,7 @@ export class PeerService implements PeerServer {
     };
     const border = new Border(saver, this.#coordinator.binder);
     this.placeOf = border.placeOf;
-    this.ofCaller = (caller) => served(border.runsOf(this.#runs, caller, ports.ids));
+    this.ofCaller = (caller) => served(border.runsOf(this.#runs.api, caller, ports.ids));
   }
 
   get queueDepth(): number {

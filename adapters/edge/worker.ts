@@ -176,7 +176,7 @@ function callsOf(env: Bindings, path: string, caller: Caller): (router: ConnectR
 
 function runsOf({ options, visit }: Bindings, caller: Caller): RunsApi {
   const { ports = edgePorts } = options;
-  return visit.border.runsOf(visit.runs, caller, ports.ids);
+  return visit.border.runsOf(visit.runs.api, caller, ports.ids);
 }
 
 function known(options: EdgeWorkerOptions) {

@@ -1,6 +1,7 @@
 /** An error as the JSON routes answer it. */
 import { AgentmaticError, errorCodes } from "../errors.ts";
 
+/** Errors that were not thrown on purpose tell the client nothing but that they happened: their messages may hold state. */
 export function refusal(thrown: unknown): Response {
   const error = AgentmaticError.is(thrown)
     ? AgentmaticError.from(thrown)

@@ -86,7 +86,7 @@ export function createRunsApp(runs: RunsApi, options: RunsAppOptions = {}): Hono
     const body = await readBody<SubmitRequest>(c.req.raw, submitFields);
     const { graph } = body;
     if (typeof graph !== "string" || graph === "") throw invalid("graph", "must be the name of a graph");
-    const follows = c.req.header("accept")?.includes("text/event-stream") === true;
+    const follows = wantsEvents(c);
     const joined = follows ? joinOf(c) : {};
     const run = await runs.submit({
       ...withContext(c, body),
@@ -119,8 +119,9 @@ export function createRunsApp(runs: RunsApi, options: RunsAppOptions = {}): Hono
     if (after === lastId) return c.body(null, 204);
     const runId = c.req.param("id");
     // An error before the first event has a status of its own; after any but 200 a browser would not come again.
+    const comesAgain = after !== undefined || wantsEvents(c);
     await runs.get(runId).catch((thrown: unknown) => {
-      if (after === undefined || !AgentmaticError.from(thrown).retryable) throw thrown;
+      if (!comesAgain || !AgentmaticError.from(thrown).retryable) throw thrown;
     });
     return follow(c, runId, { ...joinOf(c), ...defined({ after }) });
   });
@@ -203,6 +204,10 @@ function signalOf({ req, env }: RunsContext): AbortSignal {
   return env?.shutdown ? AbortSignal.any([signal, env.shutdown]) : signal;
 }
 
+function wantsEvents({ req }: RunsContext): boolean {
+  return req.header("accept")?.includes("text/event-stream") === true;
+}
+
 function joinOf(c: RunsContext): JoinOptions {
   const { events, on_disconnect: onDisconnect } = c.req.query();
   if (onDisconnect !== undefined && onDisconnect !== "cancel" && onDisconnect !== "continue") {
@@ -226,7 +231,6 @@ function withContext<Body extends Partial<NewRunOptions>>(c: RunsContext, body: 
   return { ...body, context: { ...(trace ? { trace } : {}), ...body.context, ...c.get("known") } };
 }
 
-/** Errors that were not thrown on purpose tell the client nothing but that they happened: their messages may hold state. */
 function tooLarge(bytes: number): AgentmaticError {
   return new AgentmaticError("ResourceExhausted", `body: is larger than ${bytes} bytes`);
 }

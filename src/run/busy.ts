@@ -13,6 +13,8 @@ export const busy: readonly ErrorCode[] = [
   "PermissionDenied",
 ];
 
+const refusedAgainMs = 1_000;
+
 /** What was thrown while a run was looked after. Where the store was busy the call is over, and the run is not. */
 export function ofAccepted(thrown: unknown, runId: string): unknown {
   return AgentmaticError.is(thrown, ...busy) ? withRun(thrown, runId, "is accepted") : thrown;
@@ -22,6 +24,17 @@ export function ofAccepted(thrown: unknown, runId: string): unknown {
 export function ofAdmission(thrown: unknown, runId: string): unknown {
   const isOpen = AgentmaticError.is(thrown, "Unavailable", "DeadlineExceeded");
   return isOpen ? withRun(thrown, runId, "may have been accepted") : thrown;
+}
+
+/**
+ * What a service met while it answered. Where its own password or privileges were refused, the code would tell its caller that
+ * his are no good: he would sign in anew, or give up.
+ */
+export function ofService(thrown: unknown): unknown {
+  if (!AgentmaticError.is(thrown, "Unauthenticated", "PermissionDenied")) return thrown;
+  const { message, details } = thrown;
+  const text = `the service itself was refused: ${message}`;
+  return new AgentmaticError("Unavailable", text, { details, retryAfterMs: refusedAgainMs, cause: thrown });
 }
 
 /** Whoever repeats the call without the run's id makes a second run. */

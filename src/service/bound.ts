@@ -1,7 +1,8 @@
-/** Runs of a caller with a residency rule of its own. */
+/** Runs as callers get them: under a residency rule of their own, if they have one, and with errors that are meant for them. */
+import { ofService } from "../run/busy.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import type { BoundRequest } from "../run/runner.ts";
-import type { RunsApi } from "../run/service.ts";
+import type { RuledRuns, RunsApi } from "../run/service.ts";
 
 /** The caller's own rule; absent for callers without one. */
 export type Under = ResidencyRule | undefined;
@@ -15,26 +16,40 @@ type Bindable = RunsApi & {
   ) => ReturnType<RunsApi[Name]>;
 };
 
-export function runsUnder(runs: Bindable, rule: ResidencyRule): RunsApi {
+export function runsForCallers(runs: Bindable): RuledRuns {
+  return { ...runsUnder(runs, undefined), under: (rule) => runsUnder(runs, rule) };
+}
+
+function runsUnder(runs: Bindable, rule: Under): RunsApi {
   return {
-    submit: (request, signal) => runs.submit(request, signal, rule),
-    wait: (runId, options, signal) => runs.wait(runId, options, signal),
-    join: (runId, options, signal) => runs.join(runId, options, signal),
-    get: (runId, signal) => runs.get(runId, signal),
-    list: (request, signal) => runs.list(request, signal),
-    cancel: (runId, signal) => runs.cancel(runId, signal),
-    retry: (runId, signal) => runs.retry(runId, signal, rule),
-    resume: (request, signal) => runs.resume(request, signal, rule),
-    getState: (request, signal) => runs.getState(request, signal),
-    getHistory: (request, signal) => runs.getHistory(request, signal),
-    updateState: (request, signal) => runs.updateState(request, signal, rule),
-    fork: (request, signal) => runs.fork(request, signal, rule),
-    threads: (request, signal) => runs.threads(request, signal),
-    workers: (signal) => runs.workers(signal),
-    putSchedule: (request, signal) => runs.putSchedule(request, signal, rule),
-    deleteSchedule: (scheduleId, signal) => runs.deleteSchedule(scheduleId, signal),
-    schedules: (signal) => runs.schedules(signal),
+    submit: (request, signal) => runs.submit(request, signal, rule).catch(refuse),
+    wait: (runId, options, signal) => runs.wait(runId, options, signal).catch(refuse),
+    async *join(runId, options, signal) {
+      try {
+        yield* runs.join(runId, options, signal);
+      } catch (thrown) {
+        refuse(thrown);
+      }
+    },
+    get: (runId, signal) => runs.get(runId, signal).catch(refuse),
+    list: (request, signal) => runs.list(request, signal).catch(refuse),
+    cancel: (runId, signal) => runs.cancel(runId, signal).catch(refuse),
+    retry: (runId, signal) => runs.retry(runId, signal, rule).catch(refuse),
+    resume: (request, signal) => runs.resume(request, signal, rule).catch(refuse),
+    getState: (request, signal) => runs.getState(request, signal).catch(refuse),
+    getHistory: (request, signal) => runs.getHistory(request, signal).catch(refuse),
+    updateState: (request, signal) => runs.updateState(request, signal, rule).catch(refuse),
+    fork: (request, signal) => runs.fork(request, signal, rule).catch(refuse),
+    threads: (request, signal) => runs.threads(request, signal).catch(refuse),
+    workers: (signal) => runs.workers(signal).catch(refuse),
+    putSchedule: (request, signal) => runs.putSchedule(request, signal, rule).catch(refuse),
+    deleteSchedule: (scheduleId, signal) => runs.deleteSchedule(scheduleId, signal).catch(refuse),
+    schedules: (signal) => runs.schedules(signal).catch(refuse),
   };
+}
+
+function refuse(thrown: unknown): never {
+  throw ofService(thrown);
 }
 
 /**

@@ -18,7 +18,7 @@ import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/check.
 import type { EventKind } from "../run/events.ts";
 import { checkCopy, checkId, newRunId, zoned, zoneOf } from "../run/ids.ts";
 import type { RunEnd } from "../run/link.ts";
-import { isTerminal, type ResidencyRule, type RunRecord } from "../run/record.ts";
+import { isTerminal, type RunRecord } from "../run/record.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner.ts";
 import type {
   CheckpointRef,
@@ -45,7 +45,7 @@ import type {
   WaitOptions,
 } from "../run/service.ts";
 import { checkSettings } from "../run/settings.ts";
-import { carried, runsUnder, type Under } from "./bound.ts";
+import { carried, runsForCallers, type Under } from "./bound.ts";
 import { readCursor } from "./cursor.ts";
 import { checkEncoded } from "./encoded.ts";
 import { Feeds } from "./feeds.ts";
@@ -67,7 +67,9 @@ export interface RunsServiceOptions {
   readonly consensus?: string;
 }
 
-export class RunsService implements RuledRuns {
+export class RunsService implements RunsApi {
+  /** What is given to callers. */
+  readonly api: RuledRuns = runsForCallers(this);
   readonly #coordinator: Coordinator;
   readonly #feeds: Feeds;
   readonly #schedules: Schedules;
@@ -94,10 +96,6 @@ export class RunsService implements RuledRuns {
     this.#feeds.close();
     void this.#schedules.close();
     void this.#webhooks?.close();
-  }
-
-  under(rule: ResidencyRule): RunsApi {
-    return runsUnder(this, rule);
   }
 
   async submit(request: SubmitRequest, _signal?: AbortSignal, under?: Under): Promise<RunView> {

@@ -1,17 +1,20 @@
 /** What coordinator and workers make of a store that fails some of their calls, in virtual time. */
 
 import { expect, test } from "vitest";
+import { Border } from "../../../adapters/_shared/callers.ts";
 import { overriding } from "../../../adapters/_shared/overriding.ts";
 import { runsOfTenant } from "../../../src/access/tenant.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, type ErrorCode } from "../../../src/errors.ts";
 import type { NodeContext } from "../../../src/graph/context.ts";
 import { createRunsApp } from "../../../src/http/runs.ts";
-import { encodeValue } from "../../../src/mod.ts";
+import { Annotation, END, encodeValue, START, StateGraph } from "../../../src/mod.ts";
 import { claimStore } from "../../../src/peer/claim.ts";
 import type { NewRun } from "../../../src/run/link.ts";
+import type { RunsApi } from "../../../src/run/service.ts";
 import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
+import { Proc } from "../../sim/world.ts";
 import { Stage, steps } from "./stage.ts";
 
 const calls = ["admit", "claim", "renew", "commit", "getRun", "updateRun", "head", "list", "getDocument"] as const;
@@ -252,14 +255,77 @@ test.each([1, 2, 3])("no event is skipped where the store is away from look %i f
   }
 });
 
-test("a browser that comes again while the store is away is not sent off for good", async () => {
-  const stage = staged(() => "Unavailable");
-  const app = createRunsApp(new RunsService(stage.lead().coordinator));
-  const ask = (headers: Record<string, string>) =>
-    stage.do(Promise.resolve(app.request("http://localhost/runs/r/events", { headers })));
-  expect((await ask({})).status).toBe(503);
-  const again = await ask({ "last-event-id": "1.u1" });
-  expect([again.status, await stage.do(again.text())]).toEqual([200, "retry: 1000\n\n"]);
+test.each(["Unavailable", "Unauthenticated", "PermissionDenied"] as const)(
+  "a browser is not sent off for good while the store says %s",
+  async (code) => {
+    const stage = staged(() => code);
+    const app = createRunsApp(new RunsService(stage.lead().coordinator).api);
+    const ask = (headers: Record<string, string>) =>
+      stage.do(Promise.resolve(app.request("http://localhost/runs/r/events", { headers })));
+    const plain = await ask({});
+    expect([plain.status, plain.headers.get("www-authenticate")]).toEqual([503, null]);
+    for (const [name, value] of Object.entries({ accept: "text/event-stream", "last-event-id": "1.u1" })) {
+      const answer = await ask({ [name]: value });
+      expect([answer.status, await stage.do(answer.text())]).toEqual([200, "retry: 1000\n\n"]);
+    }
+  },
+);
+
+test("no call of the service tells its caller that he was refused, where the store has refused the service", async () => {
+  const stage = staged(() => false);
+  await stage.worker("w");
+  let isRefusing = false;
+  const saver = new Proxy(stage.world.saver(new Proc(stage.sim, "service")), {
+    get(target, name) {
+      const member: unknown = Reflect.get(target, name);
+      if (typeof member !== "function") return member;
+      return isRefusing ? () => Promise.reject(new AgentmaticError("Unauthenticated", "no")) : member.bind(target);
+    },
+  });
+  const { coordinator } = stage.lead({ saver });
+  await stage.do(coordinator.connect());
+  isRefusing = true;
+  const { api } = new RunsService(coordinator);
+  const thread = { threadId: "t" };
+  // `workers` asks no store.
+  const all: Record<Exclude<keyof RunsApi, "workers">, () => Promise<unknown>> = {
+    submit: () => api.submit({ graph: "steps" }),
+    wait: () => api.wait("r"),
+    join: () => api.join("r")[Symbol.asyncIterator]().next(),
+    get: () => api.under({ regions: ["eu"] }).get("r"),
+    list: () => api.list(),
+    cancel: () => api.cancel("r"),
+    retry: () => api.retry("r"),
+    resume: () => api.resume(thread),
+    getState: () => api.getState(thread),
+    getHistory: () => api.getHistory(thread),
+    updateState: () => api.updateState({ ...thread, values: {} }),
+    fork: () => api.fork(thread),
+    threads: () => api.threads(),
+    putSchedule: () => api.putSchedule({ scheduleId: "s", atMs: 5_000, run: { graph: "steps" } }),
+    deleteSchedule: () => api.deleteSchedule("s"),
+    schedules: () => api.schedules(),
+  };
+  const refused = { code: "Unavailable", message: "the service itself was refused: no", retryAfterMs: 1_000 };
+  for (const [name, call] of Object.entries(all)) await expect(stage.do(call()), name).rejects.toMatchObject(refused);
+  await expect(new Border(saver, undefined).placeOf("eu")).rejects.toMatchObject(refused);
+});
+
+test.each(["reducer", "router"])("an edit that the graph's %s refuses is no outage", async (part) => {
+  const check = (where: string, role: string) => {
+    if (where === part && role === "admin") throw new AgentmaticError("PermissionDenied", "not that role");
+    return role;
+  };
+  const role = Annotation<string>({ reducer: (_, next) => check("reducer", next), default: () => "" });
+  const graph = new StateGraph({ role })
+    .addNode("one", () => ({}))
+    .addEdge(START, "one")
+    .addConditionalEdges("one", (state) => check("router", state.role) && END);
+  const stage = new Stage(graph.plan({ name: "roles" }));
+  await stage.worker("w");
+  const { api } = new RunsService(stage.lead().coordinator);
+  const edit = api.updateState({ threadId: "t", graph: "roles", asNode: "one", values: { role: "admin" } });
+  await expect(stage.do(edit)).rejects.toMatchObject({ code: "NodeFailed" });
 });
 
 test("a founder of peers waits for a store that is slow, and says so", async () => {
