@@ -7,7 +7,7 @@ import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids } from "../../src/ports.ts";
 import { runsOverBorder, withStore } from "../../src/residency/border.ts";
 import { type Rules, runsSeenFrom } from "../../src/residency/sight.ts";
-import { ofService } from "../../src/run/busy.ts";
+import { throwOfService } from "../../src/run/busy.ts";
 import type { ResidencyRule } from "../../src/run/record.ts";
 import type { RuledRuns, RunsApi } from "../../src/run/service.ts";
 
@@ -50,7 +50,11 @@ export class Border {
   /** Without `rules` they see of no run more than what may cross a border. */
   constructor(saver: Pick<Saver, "identity" | "zones"> | undefined, rules: Rules | undefined) {
     this.#saver = saver;
-    this.#rules = rules;
+    this.#rules = rules && {
+      ruleOf: (runId) => rules.ruleOf(runId).catch(throwOfService),
+      threadRule: (threadId) => rules.threadRule(threadId).catch(throwOfService),
+      read: (given) => rules.read(given),
+    };
   }
 
   /**
@@ -60,8 +64,7 @@ export class Border {
    */
   placeOf = async (said: string): Promise<string | undefined> => {
     const region = said.replace(withStore, "");
-    const asked = () => this.#saver?.identity().catch((thrown: unknown) => Promise.reject(ofService(thrown)));
-    this.#home ??= (await asked()) ?? { region: "", zone: "" };
+    this.#home ??= (await this.#saver?.identity().catch(throwOfService)) ?? { region: "", zone: "" };
     const { region: home, zone } = this.#home;
     if (home !== "" && region === home) return undefined;
     const isZoned = !this.#saver || zone !== "" || this.#saver.zones !== undefined;

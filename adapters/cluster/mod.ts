@@ -15,6 +15,7 @@ import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import type { Dialer, GraphRef } from "../../src/run/link.ts";
 import type { BoundRequest, Runner } from "../../src/run/runner.ts";
 import type { RuledRuns, RunsApi } from "../../src/run/service.ts";
+import { runsOnBehalf } from "../../src/service/bound.ts";
 import { RunsService } from "../../src/service/runs-service.ts";
 import { checkRegions, secretOf, type WebhookSettings } from "../../src/service/webhooks.ts";
 import { installedMetrics } from "../../src/telemetry/metrics.ts";
@@ -154,7 +155,8 @@ export class ClusterConfig implements ClusterBinding {
       return { zone, address: [address].flat().join(", "), runs: connectRuns(address, how) };
     });
     this.#clients = new Map(known.map(({ zone, runs }) => [zone, runs]));
-    this.gateways = gateways && new Gateways({ gateways: new Map(known.map((one) => [one.zone, one])), strict });
+    const asked = new Map(known.map((one) => [one.zone, { ...one, runs: runsOnBehalf(one.runs) }]));
+    this.gateways = gateways && new Gateways({ gateways: asked, strict });
   }
 
   /**

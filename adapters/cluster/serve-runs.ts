@@ -114,13 +114,11 @@ export function runsFetch(
   return async (request) => {
     const { headers, method, url } = request;
     const region = headers.get(regionHeader);
-    const place = region === null ? undefined : await border.placeOf(region);
-    if (!access)
-      return await (place === undefined ? inside : served(border.runsOf(runs, { place }, ports.ids)))(request);
-    let own: ReturnType<typeof served>;
+    let own = inside;
     try {
-      const caller = await callerBy(access, headers, actionsOf(method, new URL(url).pathname));
-      own = served(border.runsOf(runs, { ...caller, place }, ports.ids));
+      const caller = access && (await callerBy(access, headers, actionsOf(method, new URL(url).pathname)));
+      const place = region === null ? undefined : await border.placeOf(region);
+      if (caller || place !== undefined) own = served(border.runsOf(runs, { ...caller, place }, ports.ids));
     } catch (thrown) {
       own = served(runs, thrown ?? stranger());
     }

@@ -40,7 +40,8 @@ export function eventStream(frames: AsyncIterator<JoinFrame>, timers: Timers, le
     },
     cancel() {
       leave();
-      void frames.return?.();
+      // Its leaving may be meant to cancel the run, and the store be away: nobody is left to be told.
+      frames.return?.().catch(() => undefined);
     },
   });
 }

@@ -20,21 +20,21 @@ export function ofAccepted(thrown: unknown, runId: string): unknown {
   return AgentmaticError.is(thrown, ...busy) ? withRun(thrown, runId, "is accepted") : thrown;
 }
 
-/** What was thrown by an admission. One without an answer may have come through. */
+/** What was thrown by an admission. One without an answer may have come through, also where it was refused when it was sent again. */
 export function ofAdmission(thrown: unknown, runId: string): unknown {
-  const isOpen = AgentmaticError.is(thrown, "Unavailable", "DeadlineExceeded");
+  const isOpen = AgentmaticError.is(thrown, "Unavailable", "DeadlineExceeded", "Unauthenticated", "PermissionDenied");
   return isOpen ? withRun(thrown, runId, "may have been accepted") : thrown;
 }
 
 /**
- * What a service met while it answered. Where its own password or privileges were refused, the code would tell its caller that
+ * Throws what a service met while it answered. Where its own password or privileges were refused, the code would tell its caller that
  * his are no good: he would sign in anew, or give up.
  */
-export function ofService(thrown: unknown): unknown {
-  if (!AgentmaticError.is(thrown, "Unauthenticated", "PermissionDenied")) return thrown;
+export function throwOfService(thrown: unknown): never {
+  if (!AgentmaticError.is(thrown, "Unauthenticated", "PermissionDenied")) throw thrown;
   const { message, details } = thrown;
   const text = `the service itself was refused: ${message}`;
-  return new AgentmaticError("Unavailable", text, { details, retryAfterMs: refusedAgainMs, cause: thrown });
+  throw new AgentmaticError("Unavailable", text, { details, retryAfterMs: refusedAgainMs, cause: thrown });
 }
 
 /** Whoever repeats the call without the run's id makes a second run. */

@@ -1,5 +1,5 @@
 /** Runs as callers get them: under a residency rule of their own, if they have one, and with errors that are meant for them. */
-import { ofService } from "../run/busy.ts";
+import { throwOfService } from "../run/busy.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import type { BoundRequest } from "../run/runner.ts";
 import type { RuledRuns, RunsApi } from "../run/service.ts";
@@ -16,40 +16,41 @@ type Bindable = RunsApi & {
   ) => ReturnType<RunsApi[Name]>;
 };
 
+/** Runs that a service asks for in its own name: that it is refused is not its caller's fault. */
+export function runsOnBehalf(runs: Bindable): RunsApi {
+  return runsUnder(runs, undefined);
+}
+
 export function runsForCallers(runs: Bindable): RuledRuns {
-  return { ...runsUnder(runs, undefined), under: (rule) => runsUnder(runs, rule) };
+  return { ...runsOnBehalf(runs), under: (rule) => runsUnder(runs, rule) };
 }
 
 function runsUnder(runs: Bindable, rule: Under): RunsApi {
   return {
-    submit: (request, signal) => runs.submit(request, signal, rule).catch(refuse),
-    wait: (runId, options, signal) => runs.wait(runId, options, signal).catch(refuse),
+    submit: (request, signal) => runs.submit(request, signal, rule).catch(throwOfService),
+    wait: (runId, options, signal) => runs.wait(runId, options, signal).catch(throwOfService),
     async *join(runId, options, signal) {
       try {
         yield* runs.join(runId, options, signal);
       } catch (thrown) {
-        refuse(thrown);
+        throwOfService(thrown);
       }
     },
-    get: (runId, signal) => runs.get(runId, signal).catch(refuse),
-    list: (request, signal) => runs.list(request, signal).catch(refuse),
-    cancel: (runId, signal) => runs.cancel(runId, signal).catch(refuse),
-    retry: (runId, signal) => runs.retry(runId, signal, rule).catch(refuse),
-    resume: (request, signal) => runs.resume(request, signal, rule).catch(refuse),
-    getState: (request, signal) => runs.getState(request, signal).catch(refuse),
-    getHistory: (request, signal) => runs.getHistory(request, signal).catch(refuse),
-    updateState: (request, signal) => runs.updateState(request, signal, rule).catch(refuse),
-    fork: (request, signal) => runs.fork(request, signal, rule).catch(refuse),
-    threads: (request, signal) => runs.threads(request, signal).catch(refuse),
-    workers: (signal) => runs.workers(signal).catch(refuse),
-    putSchedule: (request, signal) => runs.putSchedule(request, signal, rule).catch(refuse),
-    deleteSchedule: (scheduleId, signal) => runs.deleteSchedule(scheduleId, signal).catch(refuse),
-    schedules: (signal) => runs.schedules(signal).catch(refuse),
+    get: (runId, signal) => runs.get(runId, signal).catch(throwOfService),
+    list: (request, signal) => runs.list(request, signal).catch(throwOfService),
+    cancel: (runId, signal) => runs.cancel(runId, signal).catch(throwOfService),
+    retry: (runId, signal) => runs.retry(runId, signal, rule).catch(throwOfService),
+    resume: (request, signal) => runs.resume(request, signal, rule).catch(throwOfService),
+    getState: (request, signal) => runs.getState(request, signal).catch(throwOfService),
+    getHistory: (request, signal) => runs.getHistory(request, signal).catch(throwOfService),
+    updateState: (request, signal) => runs.updateState(request, signal, rule).catch(throwOfService),
+    fork: (request, signal) => runs.fork(request, signal, rule).catch(throwOfService),
+    threads: (request, signal) => runs.threads(request, signal).catch(throwOfService),
+    workers: (signal) => runs.workers(signal).catch(throwOfService),
+    putSchedule: (request, signal) => runs.putSchedule(request, signal, rule).catch(throwOfService),
+    deleteSchedule: (scheduleId, signal) => runs.deleteSchedule(scheduleId, signal).catch(throwOfService),
+    schedules: (signal) => runs.schedules(signal).catch(throwOfService),
   };
-}
-
-function refuse(thrown: unknown): never {
-  throw ofService(thrown);
 }
 
 /**

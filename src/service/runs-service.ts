@@ -13,7 +13,7 @@ import { type Answers, answersOf } from "../engine/answers.ts";
 import type { Edit } from "../engine/edit.ts";
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
 import { scheduleAbroad, viewAbroad } from "../residency/border.ts";
-import { renamed } from "../run/busy.ts";
+import { ofAccepted, renamed } from "../run/busy.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/check.ts";
 import type { EventKind } from "../run/events.ts";
 import { checkCopy, checkId, newRunId, zoned, zoneOf } from "../run/ids.ts";
@@ -370,8 +370,10 @@ export class RunsService implements RunsApi {
 
   /** An edit is a run of its own, and over in a moment. */
   async #edited({ runId, threadId }: RunView): Promise<CheckpointRef> {
-    const { end } = await this.#coordinator.join(runId);
-    const { status, checkpointId, error } = await end;
+    const ending = this.#coordinator.join(runId).then(({ end }) => end);
+    const { status, checkpointId, error } = await ending.catch((thrown: unknown) => {
+      throw ofAccepted(thrown, runId);
+    });
     if (status === "succeeded" && checkpointId !== null) return { threadId, checkpointId };
     throw error ? fromErrorValue(error) : new AgentmaticError("Internal", `the edit ended as ${status}`);
   }

@@ -2,10 +2,12 @@
 import { type AddressInfo, connect, createServer } from "node:net";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { formatAddress } from "../../adapters/_shared/address.ts";
+import { overriding } from "../../adapters/_shared/overriding.ts";
 import { ClusterConfig, type Coordinator, connectRuns, runsFetch, serveRuns } from "../../adapters/cluster/mod.ts";
 import { serveWorker } from "../../adapters/node/mod.ts";
 import { MemorySaver } from "../../src/checkpoint/memory.ts";
-import { Annotation, encodeValue, interrupt, MemoryStore, START, StateGraph } from "../../src/mod.ts";
+import type { Saver } from "../../src/checkpoint/saver.ts";
+import { AgentmaticError, Annotation, encodeValue, interrupt, MemoryStore, START, StateGraph } from "../../src/mod.ts";
 import { regionHeader } from "../../src/residency/border.ts";
 import type { JoinFrame, RunsApi } from "../../src/run/service.ts";
 
@@ -279,4 +281,22 @@ test("where no zone but rules keep runs, an application elsewhere sees those tha
   const own = { graph: "look", runId: "sent", input, context: { residency: { regions: [regions.eu] } } };
   expect(await abroad.submit(own)).toMatchObject({ runId: "sent", correlationId: "" });
   expect(await abroad.wait("sent")).toMatchObject({ run: { status: "succeeded" }, output: null });
+});
+
+test("a gateway that refuses the application is an outage to the application's own callers", async () => {
+  const access = () => Promise.reject(new AgentmaticError("Unauthenticated", "the token has expired"));
+  const guarded = await serveRuns({ listen: "127.0.0.1:0", coordinator: inside, access });
+  stack.defer(() => guarded.close());
+  const { coordinator } = await zoneOf("us", { gateways: { eu: formatAddress(guarded.address) } });
+  const answer = await runsFetch(coordinator)(new Request("http://runs/runs/eu::r1"));
+  expect([answer.status, await answer.text()]).toEqual([503, expect.stringContaining("the token has expired")]);
+});
+
+test("a store that refuses to say where it is has an answer given, and not thrown", async () => {
+  const saver = overriding<Saver>(euStore, {
+    identity: () => Promise.reject(new AgentmaticError("Unauthenticated", "no")),
+  });
+  const answer = runsFetch({ runs: inside.runs, ports: inside.ports, saver });
+  const headers = { [regionHeader]: regions.us };
+  expect((await answer(new Request("http://runs/runs/eu::r1", { headers }))).status).toBe(503);
 });

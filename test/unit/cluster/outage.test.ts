@@ -1,17 +1,19 @@
 /** What coordinator and workers make of a store that fails some of their calls, in virtual time. */
 
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { Border } from "../../../adapters/_shared/callers.ts";
 import { overriding } from "../../../adapters/_shared/overriding.ts";
 import { runsOfTenant } from "../../../src/access/tenant.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, type ErrorCode } from "../../../src/errors.ts";
 import type { NodeContext } from "../../../src/graph/context.ts";
+import { eventStream } from "../../../src/http/events.ts";
 import { createRunsApp } from "../../../src/http/runs.ts";
 import { Annotation, END, encodeValue, START, StateGraph } from "../../../src/mod.ts";
 import { claimStore } from "../../../src/peer/claim.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type { NewRun } from "../../../src/run/link.ts";
-import type { RunsApi } from "../../../src/run/service.ts";
+import type { JoinFrame, RunsApi } from "../../../src/run/service.ts";
 import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Proc } from "../../sim/world.ts";
@@ -109,11 +111,11 @@ test("a caller's abort outlasts the store's outage", async () => {
   expect(await stage.do(end, 120_000)).toMatchObject({ status: "cancelled" });
 });
 
-test("an admission without an answer names its run", async () => {
-  const stage = staged(once("admit"));
+test.each(["Unavailable", "Unauthenticated"] as const)("an admission that ends with %s names its run", async (code) => {
+  const stage = staged(once("admit", code));
   await stage.worker("w");
   const start = stage.lead().coordinator.start(stage.request());
-  await expect(stage.do(start)).rejects.toMatchObject({ code: "Unavailable", details: { runId: "r" } });
+  await expect(stage.do(start)).rejects.toMatchObject({ code, details: { runId: "r" } });
 });
 
 test("a worker that was called by itself names the run that it could not begin, and goes on with it", async () => {
@@ -306,9 +308,36 @@ test("no call of the service tells its caller that he was refused, where the sto
     deleteSchedule: () => api.deleteSchedule("s"),
     schedules: () => api.schedules(),
   };
-  const refused = { code: "Unavailable", message: "the service itself was refused: no", retryAfterMs: 1_000 };
+  const message = expect.stringContaining("the service itself was refused: no");
+  const refused = { code: "Unavailable", message, retryAfterMs: 1_000 };
   for (const [name, call] of Object.entries(all)) await expect(stage.do(call()), name).rejects.toMatchObject(refused);
-  await expect(new Border(saver, undefined).placeOf("eu")).rejects.toMatchObject(refused);
+  const seen = new Border(saver, coordinator.binder).runsOf(api, { place: "eu" }, coordinator.ports.ids);
+  await expect(stage.do(seen.get("r"))).rejects.toMatchObject(refused);
+});
+
+test("a browser that leaves in order to cancel, while the store is away, brings no process down", async () => {
+  async function* frames(): AsyncGenerator<JoinFrame> {
+    try {
+      yield* new Array(100).fill({ type: "event", kind: "custom", id: "" });
+    } finally {
+      await Promise.reject(new AgentmaticError("Unavailable", "not now"));
+    }
+  }
+  const onUnhandled = vi.fn();
+  process.on("unhandledRejection", onUnhandled);
+  await eventStream(frames(), systemPorts.timers, () => {}).cancel();
+  await new Promise(setImmediate);
+  process.off("unhandledRejection", onUnhandled);
+  expect(onUnhandled).not.toHaveBeenCalled();
+});
+
+test("an edit that was accepted names its run where its end cannot be read", async () => {
+  const stage = staged(() => false);
+  await stage.worker("w");
+  const { coordinator } = stage.lead();
+  vi.spyOn(coordinator, "join").mockRejectedValue(new AgentmaticError("Unavailable", "not now"));
+  const edit = new RunsService(coordinator).updateState({ runId: "e", threadId: "t", graph: "steps", values: {} });
+  await expect(stage.do(edit)).rejects.toMatchObject({ code: "Unavailable", details: { runId: "e" } });
 });
 
 test.each(["reducer", "router"])("an edit that the graph's %s refuses is no outage", async (part) => {
