@@ -61,7 +61,8 @@ export default defineConfig({
           include: processes,
           testTimeout: 120_000,
           hookTimeout: 60_000,
-          maxWorkers: 2,
+          // The long ones hold hand-offs to a time, and must have the machine to themselves for that.
+          maxWorkers: process.env.AGENTMATIC_TEST_LONG === "1" ? 1 : 2,
           sequence: { groupOrder: 3 },
         },
       },

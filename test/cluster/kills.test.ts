@@ -13,6 +13,7 @@ const long = process.env.AGENTMATIC_TEST_LONG === "1";
 const kills = long ? 110 : 6;
 /** The promise, over at least 100 kills. A few kills beside other tests say nothing of a 99th percentile: there it is only printed. */
 const handoffP99MsMax = 1_000;
+const timedKillsMin = 100;
 const workersMin = 3;
 const lanes = 20;
 const input: RelayInput = { rounds: 4, width: 3, ms: 40 };
@@ -43,8 +44,7 @@ test.each(storeKinds)(
 
       const done: Kill[] = [];
       let replacing: Promise<unknown> = Promise.resolve();
-      // A kill finds supersteps half done, sooner or later: else nothing was shown of finished tasks that are not begun again.
-      while (done.length < kills || (cluster.found.length === 0 && done.length < 5 * kills)) {
+      while (done.length < kills || (!showsEnough(done) && done.length < 5 * kills)) {
         const victim = await until(() => workers.length > workersMin && pick(random), {
           what: "a worker in the middle of runs, and others beside it",
           timeoutMs: 30_000,
@@ -71,6 +71,20 @@ test.each(storeKinds)(
     }),
   long ? 1_200_000 : 240_000,
 );
+
+/**
+ * A kill finds supersteps half done, sooner or later: else nothing was shown of finished tasks that are not begun again. And
+ * not each one has a hand-off to be timed.
+ */
+function showsEnough(done: readonly Kill[]): boolean {
+  return cluster.found.length > 0 && (!long || handoffsOf(done).length >= timedKillsMin);
+}
+
+/** Milliseconds of each run's hand-off, for each kill that had any. */
+function handoffsOf(done: readonly Kill[]): number[][] {
+  const starts = cluster.starts();
+  return done.map(({ t, victim }) => handoffs(starts, victim.pid, t)).filter((spans) => spans.length > 0);
+}
 
 /** A worker that is executing nodes of several runs right now. */
 function pick(random: () => number): WorkerProcess | undefined {
@@ -104,15 +118,14 @@ async function expectAttempts(done: readonly Kill[]): Promise<void> {
 }
 
 function report(kind: string, done: readonly Kill[]): void {
-  const starts = cluster.starts();
-  const byKill = done.map(({ t, victim }) => handoffs(starts, victim.pid, t));
+  const byKill = handoffsOf(done);
   const runs = spread(byKill.flat());
-  const slowest = spread(byKill.filter((spans) => spans.length > 0).map((spans) => Math.max(...spans)));
+  const slowest = spread(byKill.map((spans) => Math.max(...spans)));
   console.info(
     `${kind}: ${done.length} kills among ${cluster.accepted.length} runs, ${cluster.found.length} tasks were stored beside unfinished ones; from a kill to the next superstep begun elsewhere: ` +
       `${spreadText(runs)}; the slowest of each kill: ${spreadText(slowest)}`,
   );
   if (!long) return;
-  expect(slowest.count).toBeGreaterThanOrEqual(100);
+  expect(slowest.count).toBeGreaterThanOrEqual(timedKillsMin);
   expect(runs.p99, "99th percentile of the hand-offs' times").toBeLessThan(handoffP99MsMax);
 }
