@@ -40,7 +40,7 @@ export function eventStream(frames: AsyncIterator<JoinFrame>, timers: Timers, le
     },
     cancel() {
       leave();
-      // Its leaving may be meant to cancel the run, and the store be away: nobody is left to be told.
+      // Its leaving may be meant to cancel the run, and the store be away: the service has logged that.
       frames.return?.().catch(() => undefined);
     },
   });

@@ -18,7 +18,7 @@ import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/check.
 import type { EventKind } from "../run/events.ts";
 import { checkCopy, checkId, newRunId, zoned, zoneOf } from "../run/ids.ts";
 import type { RunEnd } from "../run/link.ts";
-import { isTerminal, type RunRecord } from "../run/record.ts";
+import { isTerminal, logNames, type RunRecord } from "../run/record.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner.ts";
 import type {
   CheckpointRef,
@@ -122,7 +122,7 @@ export class RunsService implements RunsApi {
     } finally {
       left.cancel();
     }
-    if (onDisconnect === "cancel") await this.#coordinator.cancel(runId);
+    if (onDisconnect === "cancel") await this.#cancelLeft(record);
     throw new AgentmaticError("Cancelled", "the caller has left", { cause: signal?.reason });
   }
 
@@ -145,7 +145,7 @@ export class RunsService implements RunsApi {
       over = true;
       throw thrown;
     } finally {
-      if (!over && onDisconnect === "cancel" && !isStopping(signal)) await this.#coordinator.cancel(runId);
+      if (!over && onDisconnect === "cancel" && !isStopping(signal)) await this.#cancelLeft(record);
     }
   }
 
@@ -275,6 +275,17 @@ export class RunsService implements RunsApi {
 
   get #saver(): Saver {
     return this.#coordinator.saver;
+  }
+
+  /** Its caller has left, and hears of no failure: the log does. */
+  async #cancelLeft({ spec }: RunRecord): Promise<void> {
+    try {
+      await this.#coordinator.cancel(spec.runId);
+    } catch (thrown) {
+      const { code } = AgentmaticError.from(thrown);
+      this.#coordinator.ports.logger.log("warn", "a run was not cancelled", { ...logNames(spec), code });
+      throw thrown;
+    }
   }
 
   async #result(before: RunRecord, end: RunEnd, encoded: boolean): Promise<RunResult> {

@@ -331,6 +331,23 @@ test("a browser that leaves in order to cancel, while the store is away, brings 
   expect(onUnhandled).not.toHaveBeenCalled();
 });
 
+test.each(["wait", "join"])("a run that the end of a %s was to cancel, and could not, is logged", async (how) => {
+  const stage = staged(
+    (_, call) => call === "updateRun" && "Unavailable",
+    ({ sim }) => sim.sleep(1e7),
+  );
+  await stage.worker("w");
+  const log = vi.fn();
+  const { coordinator } = stage.lead({ ports: { ...new Proc(stage.sim, "logged").ports, logger: { log } } });
+  await stage.do(coordinator.start(stage.request()));
+  const { api } = new RunsService(coordinator);
+  const [options, signal] = [{ onDisconnect: "cancel" }, AbortSignal.abort()] as const;
+  const left: Promise<unknown> =
+    how === "wait" ? api.wait("r", options, signal) : api.join("r", options, signal)[Symbol.asyncIterator]().next();
+  await expect(stage.do(left)).rejects.toMatchObject({ code: "Unavailable" });
+  expect(log).toHaveBeenCalledWith("warn", "a run was not cancelled", expect.objectContaining({ runId: "r" }));
+});
+
 test("an edit that was accepted names its run where its end cannot be read", async () => {
   const stage = staged(() => false);
   await stage.worker("w");
