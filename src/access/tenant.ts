@@ -5,7 +5,7 @@
 
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import { renamed } from "../run/busy.ts";
+import { ofFork, renamed } from "../run/busy.ts";
 import { newRunId, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
 import { langgraphPrefix } from "../run/langgraph.ts";
 import type { RunContext } from "../run/link.ts";
@@ -105,7 +105,9 @@ export function runsOfTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
     },
     fork: async (request, signal) => {
       const newThreadId = inner(request.newThreadId ?? ids.next());
-      const { threadId, checkpointId } = await runs.fork({ ...place(request), newThreadId }, signal).catch(refuse);
+      const { threadId, checkpointId } = await runs
+        .fork({ ...place(request), newThreadId }, signal)
+        .catch((thrown: unknown) => refuse(ofFork(thrown, outer(newThreadId))));
       return { threadId: outer(threadId), checkpointId };
     },
     threads: async ({ after, limit = threadsDefault } = {}, signal) => {

@@ -2,7 +2,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Logger, Ports } from "../ports.ts";
 import { busy } from "./busy.ts";
 
-const cancelAgainMs = 1_000;
+export const cancelAgainMs = 1_000;
 
 /** Settles as `work` does, or rejects with the signal's reason as soon as it aborts: what is awaited may not listen to it. */
 export function orAborted<T>(signal: AbortSignal, work: Promise<T>): Promise<T> {

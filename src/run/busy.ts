@@ -39,7 +39,13 @@ export function throwOfService(thrown: unknown): never {
 
 /** Whoever repeats the call without the run's id makes a second run. */
 function withRun(error: AgentmaticError, runId: string, standing: string): AgentmaticError {
-  return naming(error, runId, `${error.message}; run ${runId} ${standing}: call again with this runId`);
+  return naming(error, { runId }, `${error.message}; run ${runId} ${standing}: call again with this runId`);
+}
+
+/** A fork is a run too, but is repeated by the thread that it makes. */
+export function ofFork(thrown: unknown, newThreadId: string): unknown {
+  if (!AgentmaticError.is(thrown, ...busy) || thrown.details.runId === undefined) return thrown;
+  return naming(thrown, { newThreadId }, thrown.message.replace(/runId$/, "newThreadId"));
 }
 
 /** Where the error names a run by which its call is to be repeated: the same with the id that the caller knows. */
@@ -47,11 +53,11 @@ export function renamed(thrown: unknown, known: (runId: string) => string): unkn
   if (!AgentmaticError.is(thrown) || typeof thrown.details.runId !== "string") return thrown;
   const runId = known(thrown.details.runId);
   const message = thrown.message.replaceAll(thrown.details.runId, () => runId);
-  return naming(thrown, runId, message);
+  return naming(thrown, { runId }, message);
 }
 
-function naming(error: AgentmaticError, runId: string, message: string): AgentmaticError {
+function naming(error: AgentmaticError, ids: Record<string, string>, message: string): AgentmaticError {
   const { code, details, retryAfterMs } = error;
-  const known = { details: { ...details, runId }, cause: error };
+  const known = { details: { ...details, ...ids }, cause: error };
   return new AgentmaticError(code, message, retryAfterMs === undefined ? known : { ...known, retryAfterMs });
 }

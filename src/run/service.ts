@@ -200,7 +200,7 @@ export interface HistoryRequest {
 export interface ForkRequest {
   readonly threadId: string;
   readonly checkpointId?: string;
-  /** Minted where it is absent. */
+  /** Minted where it is absent. A call that fails with `details.newThreadId` may have made that thread: repeat it with this id. */
   readonly newThreadId?: string;
 }
 

@@ -13,12 +13,12 @@ import { type Answers, answersOf } from "../engine/answers.ts";
 import type { Edit } from "../engine/edit.ts";
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
 import { scheduleAbroad, viewAbroad } from "../residency/border.ts";
-import { ofAccepted, renamed } from "../run/busy.ts";
+import { ofAccepted, ofFork, renamed } from "../run/busy.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/check.ts";
 import type { EventKind } from "../run/events.ts";
 import { checkCopy, checkId, newRunId, zoned, zoneOf } from "../run/ids.ts";
 import type { RunEnd } from "../run/link.ts";
-import { isTerminal, logNames, type RunRecord } from "../run/record.ts";
+import { isTerminal, type RunRecord } from "../run/record.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner.ts";
 import type {
   CheckpointRef,
@@ -45,6 +45,7 @@ import type {
   WaitOptions,
 } from "../run/service.ts";
 import { checkSettings } from "../run/settings.ts";
+import { Abandoned } from "./abandoned.ts";
 import { carried, runsForCallers, type Under } from "./bound.ts";
 import { readCursor } from "./cursor.ts";
 import { checkEncoded } from "./encoded.ts";
@@ -72,6 +73,7 @@ export class RunsService implements RunsApi {
   readonly api: RuledRuns = runsForCallers(this);
   readonly #coordinator: Coordinator;
   readonly #feeds: Feeds;
+  readonly #abandoned: Abandoned;
   readonly #schedules: Schedules;
   readonly #webhooks: Webhooks | undefined;
   readonly #consensus: string | undefined;
@@ -81,6 +83,7 @@ export class RunsService implements RunsApi {
     const { saver: documents, ports, binder } = coordinator;
     this.#coordinator = coordinator;
     this.#feeds = new Feeds(coordinator);
+    this.#abandoned = new Abandoned(coordinator);
     this.#schedules = new Schedules({ documents, runs: this, ports });
     this.#webhooks = webhooks && new Webhooks({ ...webhooks, documents, runs: this, binder, ports });
   }
@@ -94,6 +97,7 @@ export class RunsService implements RunsApi {
   /** Lets go of those who follow runs, and of schedules and webhooks; the coordinator stays as it is. */
   close(): void {
     this.#feeds.close();
+    this.#abandoned.close();
     void this.#schedules.close();
     void this.#webhooks?.close();
   }
@@ -122,7 +126,7 @@ export class RunsService implements RunsApi {
     } finally {
       left.cancel();
     }
-    if (onDisconnect === "cancel") await this.#cancelLeft(record);
+    if (onDisconnect === "cancel") await this.#abandoned.cancel(record.spec);
     throw new AgentmaticError("Cancelled", "the caller has left", { cause: signal?.reason });
   }
 
@@ -145,7 +149,7 @@ export class RunsService implements RunsApi {
       over = true;
       throw thrown;
     } finally {
-      if (!over && onDisconnect === "cancel" && !isStopping(signal)) await this.#cancelLeft(record);
+      if (!over && onDisconnect === "cancel" && !isStopping(signal)) await this.#abandoned.cancel(record.spec);
     }
   }
 
@@ -235,7 +239,11 @@ export class RunsService implements RunsApi {
     // Named after the thread: whose ids begin with a name of his own finds it among his.
     const options = { runId: `${madeId}~fork`, whenBusy: "reject", context } as const;
     const what = { threadId: madeId, kind: "update", input: encodeValue(edit), ...(within ? { within } : {}) } as const;
-    return await this.#edited(await this.#start(options, left, what));
+    try {
+      return await this.#edited(await this.#start(options, left, what));
+    } catch (thrown) {
+      throw ofFork(thrown, madeId);
+    }
   }
 
   async threads({ after, limit = listDefault }: ThreadsRequest = {}): Promise<readonly string[]> {
@@ -275,17 +283,6 @@ export class RunsService implements RunsApi {
 
   get #saver(): Saver {
     return this.#coordinator.saver;
-  }
-
-  /** Its caller has left, and hears of no failure: the log does. */
-  async #cancelLeft({ spec }: RunRecord): Promise<void> {
-    try {
-      await this.#coordinator.cancel(spec.runId);
-    } catch (thrown) {
-      const { code } = AgentmaticError.from(thrown);
-      this.#coordinator.ports.logger.log("warn", "a run was not cancelled", { ...logNames(spec), code });
-      throw thrown;
-    }
   }
 
   async #result(before: RunRecord, end: RunEnd, encoded: boolean): Promise<RunResult> {

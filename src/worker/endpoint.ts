@@ -2,7 +2,7 @@
 
 import { AgentmaticError, fromErrorValue } from "../errors.ts";
 import { Backlog, both, eventBytes } from "../run/backlog.ts";
-import { ofAccepted } from "../run/busy.ts";
+import { ofAccepted, throwOfService } from "../run/busy.ts";
 import { Channel } from "../run/channel.ts";
 import { unreadBytesMax } from "../run/events.ts";
 import type {
@@ -78,7 +78,9 @@ export class Endpoint implements WorkerEndpoint {
       flow: () => both(frames.size < executeBufferMax ? undefined : flow, backlog.flow()),
     };
     const taken =
-      run.type === "dispatch" ? this.#worker.take(run, follower) : await acceptNew(this.#worker, run, follower, signal);
+      run.type === "dispatch"
+        ? this.#worker.take(run, follower)
+        : await acceptNew(this.#worker, run, follower, signal).catch(throwOfService);
     if ("status" in taken) {
       yield taken;
       return;
@@ -146,5 +148,5 @@ function bytesOf(frame: ExecuteFrame): number {
 function throwStopped(end: RunEnd): void {
   if (end.status !== "queued") return;
   const error = end.error ? fromErrorValue(end.error) : new AgentmaticError("Unavailable", "the attempt broke off");
-  throw ofAccepted(error, end.runId);
+  throwOfService(ofAccepted(error, end.runId));
 }

@@ -12,7 +12,7 @@ import { createRunsApp } from "../../../src/http/runs.ts";
 import { Annotation, END, encodeValue, START, StateGraph } from "../../../src/mod.ts";
 import { claimStore } from "../../../src/peer/claim.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import type { NewRun } from "../../../src/run/link.ts";
+import type { NewRun, WorkerEndpoint } from "../../../src/run/link.ts";
 import type { JoinFrame, RunsApi } from "../../../src/run/service.ts";
 import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
@@ -47,6 +47,22 @@ function staged(
 function once(wanted: string, code: ErrorCode = "Unavailable"): Fault {
   let left = 1;
   return (_, call) => call === wanted && left-- > 0 && code;
+}
+
+/** As a caller without a coordinator does. */
+async function execute({ endpoint }: { readonly endpoint: WorkerEndpoint }, runId: string): Promise<void> {
+  const context = { correlationId: "" };
+  const run: NewRun = {
+    type: "new",
+    runId,
+    threadId: "t",
+    graph: "steps",
+    input: {},
+    context,
+    maxSteps: 0,
+    events: [],
+  };
+  for await (const _frame of endpoint.execute(run, new AbortController().signal));
 }
 
 test.each([
@@ -121,23 +137,9 @@ test.each(["Unavailable", "Unauthenticated"] as const)("an admission that ends w
 test("a worker that was called by itself names the run that it could not begin, and goes on with it", async () => {
   const stage = staged(once("claim"));
   const { worker } = await stage.worker("w");
-  const execute = async (runId: string) => {
-    const context = { correlationId: "" };
-    const run: NewRun = {
-      type: "new",
-      runId,
-      threadId: "t",
-      graph: "steps",
-      input: {},
-      context,
-      maxSteps: 0,
-      events: [],
-    };
-    for await (const _frame of worker.endpoint.execute(run, new AbortController().signal));
-  };
-  const error = (await stage.do(execute("")).catch((thrown: unknown) => thrown)) as AgentmaticError;
+  const error = (await stage.do(execute(worker, "")).catch((thrown: unknown) => thrown)) as AgentmaticError;
   const runId = String(error.details.runId);
-  await stage.do(execute(runId));
+  await stage.do(execute(worker, runId));
   expect(stage.record(runId).status).toBe("succeeded");
 });
 
@@ -331,22 +333,88 @@ test("a browser that leaves in order to cancel, while the store is away, brings 
   expect(onUnhandled).not.toHaveBeenCalled();
 });
 
-test.each(["wait", "join"])("a run that the end of a %s was to cancel, and could not, is logged", async (how) => {
+/** A run that does not end by itself, whose callers have left while the store said `store.code` to every change of a record. */
+async function abandoned(...hows: readonly string[]) {
+  const store = { code: "Unavailable" as ErrorCode | false, asked: 0 };
   const stage = staged(
-    (_, call) => call === "updateRun" && "Unavailable",
+    (_, call) => call === "updateRun" && ++store.asked > 0 && store.code,
     ({ sim }) => sim.sleep(1e7),
   );
   await stage.worker("w");
   const log = vi.fn();
   const { coordinator } = stage.lead({ ports: { ...new Proc(stage.sim, "logged").ports, logger: { log } } });
   await stage.do(coordinator.start(stage.request()));
-  const { api } = new RunsService(coordinator);
+  const service = new RunsService(coordinator);
+  const { api } = service;
   const [options, signal] = [{ onDisconnect: "cancel" }, AbortSignal.abort()] as const;
-  const left: Promise<unknown> =
-    how === "wait" ? api.wait("r", options, signal) : api.join("r", options, signal)[Symbol.asyncIterator]().next();
-  await expect(stage.do(left)).rejects.toMatchObject({ code: "Unavailable" });
-  expect(log).toHaveBeenCalledWith("warn", "a run was not cancelled", expect.objectContaining({ runId: "r" }));
+  for (const how of hows) {
+    const left: Promise<unknown> =
+      how === "wait" ? api.wait("r", options, signal) : api.join("r", options, signal)[Symbol.asyncIterator]().next();
+    await expect(stage.do(left)).rejects.toMatchObject({ code: "Unavailable" });
+  }
+  const triesIn = async (ms: number) => {
+    const before = store.asked;
+    await stage.do(stage.sim.sleep(ms));
+    return store.asked - before;
+  };
+  const logged = () => log.mock.calls.filter(([, text]) => text === "a run was not cancelled").map(([, , ids]) => ids);
+  return { stage, store, service, triesIn, logged };
+}
+
+test.each(["wait", "join"])("a run that the end of a %s is to cancel is, once the store is back", async (how) => {
+  const { stage, store, triesIn, logged } = await abandoned(how);
+  await triesIn(60_000);
+  expect(stage.record().status).toBe("running");
+  expect(logged()).toMatchObject([{ runId: "r", code: "Unavailable" }]);
+  store.code = false;
+  expect(await stage.until(() => stage.record().status === "cancelled", 5_000)).toBe(true);
 });
+
+test("the cancel of a run that many have left is tried once a second, and no more after the service is closed", async () => {
+  const { service, triesIn } = await abandoned("wait", "join", "wait");
+  expect(await triesIn(10_500)).toBe(10);
+  service.close();
+  expect(await triesIn(10_000)).toBe(0);
+});
+
+test("the cancel of a run that was left is given up, and logged, where the store's error will not pass", async () => {
+  const { store, triesIn, logged } = await abandoned("wait");
+  store.code = "DataLoss";
+  expect(await triesIn(10_000)).toBe(1);
+  expect(logged()).toMatchObject([{ code: "Unavailable" }, { code: "DataLoss" }]);
+});
+
+test.each(["admit", "claim"])("a worker whose %s the store refuses tells no caller that he was", async (call) => {
+  const stage = staged(once(call, "Unauthenticated"));
+  const { worker } = await stage.worker("w");
+  await expect(stage.do(execute(worker, "r"))).rejects.toMatchObject({ code: "Unavailable", details: { runId: "r" } });
+  await stage.do(execute(worker, "r"));
+  expect(stage.record().status).toBe("succeeded");
+});
+
+test.each([
+  ["admission", undefined],
+  ["end", undefined],
+  ["end", "acme"],
+])(
+  "a fork without word of its %s is repeated by the thread that its error names (tenant: %s)",
+  async (lost, tenant) => {
+    let fault: Fault = () => false;
+    const stage = staged((...asked) => fault(...asked));
+    await stage.worker("w");
+    const { coordinator } = stage.lead();
+    const { api } = new RunsService(coordinator);
+    const runs = tenant ? runsOfTenant(api, tenant, coordinator.ports.ids) : api;
+    await stage.do(runs.submit({ graph: "steps", runId: "r", threadId: "t" }).then(() => runs.wait("r")));
+    if (lost === "admission") fault = once("admit");
+    else vi.spyOn(coordinator, "join").mockRejectedValueOnce(new AgentmaticError("Unavailable", "not now"));
+    const error = (await stage.do(runs.fork({ threadId: "t" }).catch((thrown: unknown) => thrown))) as AgentmaticError;
+    expect(error.message).toMatch(/call again with this newThreadId$/);
+    const newThreadId = String(error.details.newThreadId);
+    expect(await stage.do(runs.fork({ threadId: "t", newThreadId }))).toMatchObject({ threadId: newThreadId });
+    expect([...(await stage.do(runs.threads()))].sort()).toEqual([newThreadId, "t"].sort());
+  },
+);
 
 test("an edit that was accepted names its run where its end cannot be read", async () => {
   const stage = staged(() => false);

@@ -1,0 +1,60 @@
+/** Runs that their callers' leaving is to cancel. Those are gone and ask no second time: while the store is busy, this does. */
+import type { Coordinator } from "../coordinator/coordinator.ts";
+import { AgentmaticError } from "../errors.ts";
+import { cancelAgainMs } from "../run/abort.ts";
+import { busy } from "../run/busy.ts";
+import { logNames, type RunSpec } from "../run/record.ts";
+
+export class Abandoned {
+  readonly #coordinator: Pick<Coordinator, "cancel" | "ports">;
+  /** By run, however many have left it: what ends the wait for the next try. */
+  readonly #waits: Map<string, () => void> = new Map();
+  #closed = false;
+
+  constructor(coordinator: Pick<Coordinator, "cancel" | "ports">) {
+    this.#coordinator = coordinator;
+  }
+
+  /** Throws what the first try met. */
+  async cancel(spec: RunSpec): Promise<void> {
+    try {
+      await this.#coordinator.cancel(spec.runId);
+    } catch (thrown) {
+      if (!this.#waits.has(spec.runId)) {
+        this.#log(spec, thrown);
+        if (this.#mayPass(thrown)) this.#later(spec);
+      }
+      throw thrown;
+    }
+  }
+
+  close(): void {
+    this.#closed = true;
+    for (const forget of this.#waits.values()) forget();
+    this.#waits.clear();
+  }
+
+  #later(spec: RunSpec): void {
+    const again = () => void this.#again(spec);
+    this.#waits.set(spec.runId, this.#coordinator.ports.timers.after(cancelAgainMs, again));
+  }
+
+  async #again(spec: RunSpec): Promise<void> {
+    try {
+      await this.#coordinator.cancel(spec.runId);
+    } catch (thrown) {
+      if (this.#mayPass(thrown)) return this.#later(spec);
+      this.#log(spec, thrown);
+    }
+    this.#waits.delete(spec.runId);
+  }
+
+  #mayPass(thrown: unknown): boolean {
+    return !this.#closed && AgentmaticError.is(thrown, ...busy);
+  }
+
+  #log(spec: RunSpec, thrown: unknown): void {
+    const { code } = AgentmaticError.from(thrown);
+    this.#coordinator.ports.logger.log("warn", "a run was not cancelled", { ...logNames(spec), code });
+  }
+}
