@@ -158,3 +158,18 @@ it("the second answer to one node waits for nobody", async () => {
   await graph.invoke(new Command({ resume: "yes" }), at);
   expect((await graph.invoke(new Command({ resume: "no" }), at)).log).toEqual(["pay yes", "mail no"]);
 });
+
+it.each([
+  ["ours has the update that the invoke went on with", () => new AgentmaticSaver(new Store()), "Bob"],
+  ["LangGraph's own has the first update", () => new MemorySaver(), "Ann"],
+])("of two answers with updates at one checkpoint, %s", async (_, checkpointer, stored) => {
+  const graph = new StateGraph(Annotation.Root({ by: Annotation<string> }))
+    .addNode("ask", () => ({ by: ["one", "two", "three"].map((question) => interrupt(question)).join() }))
+    .addEdge(START, "ask")
+    .compile({ checkpointer: checkpointer() });
+  const answer = (by: string) => graph.invoke(new Command({ resume: "yes", update: { by } }), at);
+  await graph.invoke({}, at);
+  await answer("Ann");
+  expect((await answer("Bob")).by).toBe("Bob");
+  expect((await graph.getState(at)).values.by).toBe(stored);
+});
