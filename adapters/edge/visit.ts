@@ -10,6 +10,7 @@ import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { type LoadBalancing, type Strategy, strategyOf } from "../../src/placement/strategies.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
+import { throwOfService } from "../../src/run/busy.ts";
 import type { Dialer, WorkerEndpoint } from "../../src/run/link.ts";
 import { anyone } from "../../src/run/record.ts";
 import type { BoundRequest } from "../../src/run/runner.ts";
@@ -127,7 +128,7 @@ export class Visit {
   get endpoint(): WorkerEndpoint {
     const started = async () => {
       if (!this.#worker) throw new AgentmaticError("Unsupported", "no graphs are executed here");
-      await this.#start();
+      await this.#start().catch(throwOfService);
       return this.#worker.endpoint;
     };
     return {

@@ -6,7 +6,7 @@
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
 import { ofFork, renamed } from "../run/busy.ts";
-import { newRunId, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
+import { newRunId, newThreadIdBeside, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
 import { langgraphPrefix } from "../run/langgraph.ts";
 import type { RunContext } from "../run/link.ts";
 import type {
@@ -40,9 +40,9 @@ export function runsOfTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
   checkTenant("tenant", tenant);
   const space = new Space(tenant);
   const { inner, run, outer, refuse } = space;
-  const options = <Options extends NewRunOptions>(given: Options): Options => ({
+  const options = <Options extends NewRunOptions & { readonly threadId?: string }>(given: Options): Options => ({
     ...given,
-    runId: inner(given.runId ?? newRunId(ids)),
+    runId: inner(given.runId ?? newRunId(ids, given.threadId)),
     key: tenant,
     context: { ...given.context, caller: tenant } satisfies Partial<RunContext>,
   });
@@ -104,10 +104,10 @@ export function runsOfTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
       return { threadId: outer(threadId), checkpointId };
     },
     fork: async (request, signal) => {
-      const newThreadId = inner(request.newThreadId ?? ids.next());
+      const { newThreadId = newThreadIdBeside(ids, request.threadId) } = request;
       const { threadId, checkpointId } = await runs
-        .fork({ ...place(request), newThreadId }, signal)
-        .catch((thrown: unknown) => refuse(ofFork(thrown, outer(newThreadId))));
+        .fork({ ...place(request), newThreadId: inner(newThreadId) }, signal)
+        .catch((thrown: unknown) => refuse(ofFork(thrown, newThreadId)));
       return { threadId: outer(threadId), checkpointId };
     },
     threads: async ({ after, limit = threadsDefault } = {}, signal) => {

@@ -5,6 +5,7 @@
  * Whoever serves runs inside puts it between them and a caller that says that it is elsewhere.
  */
 import { AgentmaticError, type ErrorCode, type ErrorValue, invalid } from "../errors.ts";
+import { withRepeat } from "../run/busy.ts";
 import type { NewRunOptions, RunResult, RunsApi, RunView, ScheduleView } from "../run/service.ts";
 
 /** How an application says where it is. Users of a service have no such header. */
@@ -125,7 +126,8 @@ async function coded<T>(call: () => Promise<T>): Promise<T> {
   try {
     return await call();
   } catch (thrown) {
-    throw codeOf(thrown);
+    // The id of what the call was to make is the caller's own or was minted for him: without it he would make a second one.
+    throw withRepeat(codeOf(thrown), thrown);
   }
 }
 

@@ -4,7 +4,8 @@
  */
 import { AgentmaticError } from "../errors.ts";
 import { type Ports, sleep } from "../ports.ts";
-import { newRunId } from "../run/ids.ts";
+import { ofFork, ofSent } from "../run/busy.ts";
+import { newRunId, newThreadIdBeside } from "../run/ids.ts";
 import type { RunsApi } from "../run/service.ts";
 
 /**
@@ -54,24 +55,24 @@ export function runsOfAny(clients: readonly RunsApi[], { ids, timers }: Pick<Por
       await runs.workers(signal);
       return runs;
     }).then(call);
-  const named = <T extends { readonly runId?: string; readonly threadId?: string }>(request: T) => ({
-    ...request,
-    runId: request.runId ?? newRunId(ids, request.threadId),
-  });
+  /** A call that makes a run. Where it is given up one of its tries may have come through: the error names that run. */
+  const begin = async <Request extends { readonly runId?: string; readonly threadId?: string }, T>(
+    request: Request,
+    signal: AbortSignal | undefined,
+    call: (runs: RunsApi, named: Request) => Promise<T>,
+  ): Promise<T> => {
+    const runId = request.runId ?? newRunId(ids, request.threadId);
+    try {
+      return await ask(signal, (runs) => call(runs, { ...request, runId }));
+    } catch (thrown) {
+      throw ofSent(thrown, runId);
+    }
+  };
 
   return {
-    submit: (request, signal) => {
-      const run = named(request);
-      return ask(signal, (runs) => runs.submit(run, signal));
-    },
-    resume: (request, signal) => {
-      const run = named(request);
-      return ask(signal, (runs) => runs.resume(run, signal));
-    },
-    updateState: (request, signal) => {
-      const run = named(request);
-      return ask(signal, (runs) => runs.updateState(run, signal));
-    },
+    submit: (request, signal) => begin(request, signal, (runs, named) => runs.submit(named, signal)),
+    resume: (request, signal) => begin(request, signal, (runs, named) => runs.resume(named, signal)),
+    updateState: (request, signal) => begin(request, signal, (runs, named) => runs.updateState(named, signal)),
     async *join(runId, options = {}, signal) {
       let { after } = options;
       for (let attempt: Attempt = { tries: 1 }; ; ) {
@@ -101,7 +102,14 @@ export function runsOfAny(clients: readonly RunsApi[], { ids, timers }: Pick<Por
     workers: (signal) => ask(signal, (runs) => runs.workers(signal)),
     putSchedule: (request, signal) => ask(signal, (runs) => runs.putSchedule(request, signal)),
     schedules: (signal) => ask(signal, (runs) => runs.schedules(signal)),
-    fork: (request, signal) => once(signal, (runs) => runs.fork(request, signal)),
+    async fork(request, signal) {
+      const { newThreadId = newThreadIdBeside(ids, request.threadId) } = request;
+      try {
+        return await ask(signal, (runs) => runs.fork({ ...request, newThreadId }, signal));
+      } catch (thrown) {
+        throw ofFork(thrown, newThreadId);
+      }
+    },
     deleteSchedule: (scheduleId, signal) => once(signal, (runs) => runs.deleteSchedule(scheduleId, signal)),
   };
 }

@@ -37,15 +37,23 @@ export function throwOfService(thrown: unknown): never {
   throw new AgentmaticError("Unavailable", text, { details, retryAfterMs: refusedAgainMs, cause: thrown });
 }
 
-/** Whoever repeats the call without the run's id makes a second run. */
-function withRun(error: AgentmaticError, runId: string, standing: string): AgentmaticError {
-  return naming(error, { runId }, `${error.message}; run ${runId} ${standing}: call again with this runId`);
+/** What a client was thrown for a call that it has sent, perhaps more than once. */
+export function ofSent(thrown: unknown, runId: string): unknown {
+  return isUnanswered(thrown) && thrown.details.runId === undefined ? ofAdmission(thrown, runId) : thrown;
 }
 
-/** A fork is a run too, but is repeated by the thread that it makes. */
+/** What was thrown by a fork. That is a run too, but is repeated by the thread that it makes, as its caller knows that one. */
 export function ofFork(thrown: unknown, newThreadId: string): unknown {
-  if (!AgentmaticError.is(thrown, ...busy) || thrown.details.runId === undefined) return thrown;
-  return naming(thrown, { newThreadId }, thrown.message.replace(/runId$/, "newThreadId"));
+  const isNamed = AgentmaticError.is(thrown, ...busy) && (thrown.details.runId ?? thrown.details.newThreadId);
+  return isNamed || isUnanswered(thrown) ? withThread(AgentmaticError.from(thrown), newThreadId) : thrown;
+}
+
+/** `told`, which is to be thrown in place of `thrown`, with the id by which that one says that its call is repeated. */
+export function withRepeat(told: AgentmaticError, thrown: unknown): unknown {
+  if (!AgentmaticError.is(thrown, ...busy)) return told;
+  const { runId, newThreadId } = thrown.details;
+  if (typeof newThreadId === "string") return withThread(told, newThreadId);
+  return typeof runId === "string" ? withRun(told, runId, "may have been accepted") : told;
 }
 
 /** Where the error names a run by which its call is to be repeated: the same with the id that the caller knows. */
@@ -56,8 +64,29 @@ export function renamed(thrown: unknown, known: (runId: string) => string): unkn
   return naming(thrown, { runId }, message);
 }
 
+/** Whoever repeats the call without the run's id makes a second run. */
+function withRun(error: AgentmaticError, runId: string, standing: string): AgentmaticError {
+  return advising(error, "runId", runId, `run ${runId} ${standing}`);
+}
+
+/** In place of what it was advised by whoever handed it on. */
+function advising(error: AgentmaticError, field: string, id: string, standing: string): AgentmaticError {
+  const said = error.message.replace(/; (run|thread) .*: call again with this \w+$/, "");
+  return naming(error, { [field]: id }, `${said}; ${standing}: call again with this ${field}`);
+}
+
+function isUnanswered(thrown: unknown): thrown is AgentmaticError {
+  return AgentmaticError.is(thrown, "Unavailable", "DeadlineExceeded");
+}
+
+function withThread(error: AgentmaticError, newThreadId: string): AgentmaticError {
+  return advising(error, "newThreadId", newThreadId, `thread ${newThreadId} may have been made`);
+}
+
+/** By `ids` in place of those that it had. */
 function naming(error: AgentmaticError, ids: Record<string, string>, message: string): AgentmaticError {
-  const { code, details, retryAfterMs } = error;
+  const { code, retryAfterMs } = error;
+  const { runId: _runId, ...details } = error.details;
   const known = { details: { ...details, ...ids }, cause: error };
   return new AgentmaticError(code, message, retryAfterMs === undefined ? known : { ...known, retryAfterMs });
 }

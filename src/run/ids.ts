@@ -26,6 +26,11 @@ export function newRunId(ids: Ids, threadId = ""): string {
   return zoned(zoneOf(threadId), ids.near?.() ?? ids.next());
 }
 
+/** The id of a new thread, in the zone of the one that it is a fork of. */
+export function newThreadIdBeside(ids: Ids, threadId: string): string {
+  return zoned(zoneOf(threadId), ids.next());
+}
+
 /** Throws `InvalidArgument`, naming `field`, unless `id` is a usable thread or run id. */
 export function checkId(field: string, id: unknown): asserts id is string {
   if (typeof id !== "string" || id === "") throw invalid(field, "must be a non-empty string");

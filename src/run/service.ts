@@ -288,7 +288,10 @@ export interface RunsApi {
   /** Newest first. */
   getHistory(request: HistoryRequest, signal?: AbortSignal): Promise<readonly ThreadState[]>;
   updateState(request: UpdateStateRequest, signal?: AbortSignal): Promise<CheckpointRef>;
-  /** Begins a new thread with the state of another's checkpoint; residency rules come along. */
+  /**
+   * Begins a new thread with the state of another's checkpoint; residency rules come along. Asked again with the same
+   * `newThreadId` it is the same fork, however far the source has come since.
+   */
   fork(request: ForkRequest, signal?: AbortSignal): Promise<CheckpointRef>;
   threads(request?: ThreadsRequest, signal?: AbortSignal): Promise<readonly string[]>;
   workers(signal?: AbortSignal): Promise<FleetStatus>;

@@ -4,7 +4,6 @@
  * It keeps nothing of its own: whatever it answers comes from the store or from the coordinator, so that a client may
  * ask any coordinator of the cluster.
  */
-import { forkable } from "../checkpoint/beside.ts";
 import { encodeValue } from "../checkpoint/codec.ts";
 import { storedEnd } from "../checkpoint/ended.ts";
 import type { Saver } from "../checkpoint/saver.ts";
@@ -16,7 +15,7 @@ import { scheduleAbroad, viewAbroad } from "../residency/border.ts";
 import { ofAccepted, ofFork, renamed } from "../run/busy.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/check.ts";
 import type { EventKind } from "../run/events.ts";
-import { checkCopy, checkId, newRunId, zoned, zoneOf } from "../run/ids.ts";
+import { checkCopy, checkId, newRunId, newThreadIdBeside } from "../run/ids.ts";
 import type { RunEnd } from "../run/link.ts";
 import { isTerminal, type RunRecord } from "../run/record.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner.ts";
@@ -46,10 +45,11 @@ import type {
 } from "../run/service.ts";
 import { checkSettings } from "../run/settings.ts";
 import { Abandoned } from "./abandoned.ts";
-import { carried, runsForCallers, type Under } from "./bound.ts";
+import { runsForCallers, type Under } from "./bound.ts";
 import { readCursor } from "./cursor.ts";
 import { checkEncoded } from "./encoded.ts";
 import { Feeds } from "./feeds.ts";
+import { forkOf } from "./fork.ts";
 import { servedGraph } from "./graphs.ts";
 import { isStopping, leaving } from "./leaving.ts";
 import { listDefault, listRuns, pageMax } from "./listing.ts";
@@ -224,23 +224,13 @@ export class RunsService implements RunsApi {
   }
 
   async fork(request: ForkRequest, _signal?: AbortSignal, under?: Under): Promise<CheckpointRef> {
-    const { threadId, checkpointId, newThreadId } = request;
+    const { threadId, checkpointId } = request;
     checkId("threadId", threadId);
     if (checkpointId !== undefined) checkId("checkpointId", checkpointId);
-    const madeId = newThreadId ?? zoned(zoneOf(threadId), this.#coordinator.ports.ids.next());
+    const madeId = request.newThreadId ?? newThreadIdBeside(this.#coordinator.ports.ids, threadId);
     checkCopy(threadId, madeId);
-    const residency = await this.#coordinator.binder.checkThread(threadId);
-    const stored = await forkable(this.#saver, threadId, checkpointId);
-    const { runId: madeBy, checkpointId: from } = stored.checkpoint;
-    const left = await this.#saver.getRun(madeBy);
-    if (!left) throw new AgentmaticError("FailedPrecondition", `run ${madeBy}, which made it, was deleted`);
-    const edit: Edit = { kind: "copy", threadId, checkpointId: from };
-    const { context, within } = carried({ caller: left.spec.caller ?? "" }, residency, under);
-    // Named after the thread: whose ids begin with a name of his own finds it among his.
-    const options = { runId: `${madeId}~fork`, whenBusy: "reject", context } as const;
-    const what = { threadId: madeId, kind: "update", input: encodeValue(edit), ...(within ? { within } : {}) } as const;
     try {
-      return await this.#edited(await this.#start(options, left, what));
+      return await this.#edited(await this.#forked(request, madeId, under));
     } catch (thrown) {
       throw ofFork(thrown, madeId);
     }
@@ -374,6 +364,11 @@ export class RunsService implements RunsApi {
       else await handle.events[Symbol.asyncIterator]().return?.();
     }
     return runView(record);
+  }
+
+  async #forked(request: ForkRequest, madeId: string, under: Under): Promise<RunView> {
+    const fork = await forkOf(this.#coordinator, request, madeId, under);
+    return "known" in fork ? runView(fork.known) : await this.#start(fork.options, fork.left, fork.what);
   }
 
   /** An edit is a run of its own, and over in a moment. */

@@ -8,9 +8,11 @@ import {
   parseTokens,
   tokenAccess,
 } from "../../adapters/edge/mod.ts";
+import { runsOfTenant } from "../../src/access/tenant.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../src/mod.ts";
-import { sleep } from "../../src/ports.ts";
+import { sleep, systemPorts } from "../../src/ports.ts";
+import { zoneOf } from "../../src/run/ids.ts";
 import { RegionalSaver } from "../../src/savers/mod.ts";
 import { virtualPorts } from "../../src/testing/mod.ts";
 
@@ -31,6 +33,25 @@ test("runs a graph", async () => {
   const { runId } = await runs.submit({ graph: "echo", input: { text: "hi" } });
   expect(await runs.wait(runId)).toMatchObject({ output: { text: "HI" }, run: { attempt: 1 } });
   expect((await runs.list()).runs).toHaveLength(1);
+});
+
+test("tells no caller that he was refused, where the store has refused the worker", async () => {
+  const { fetch, store } = handler({ access: () => ({ subject: "app", actions: ["work"] }) });
+  store.setup = () => Promise.reject(new AgentmaticError("Unauthenticated", "no"));
+  const body = JSON.stringify({ newRun: { graph: "echo" } });
+  const post = { method: "POST", headers: { "content-type": "application/json" }, body };
+  const answer = await fetch(new Request("https://edge.test/agentmatic.v1.WorkerService/Execute", post));
+  expect([answer.status, await answer.text()]).toEqual([503, expect.stringContaining("itself was refused")]);
+});
+
+test("mints a tenant's ids in the zone of the thread", async () => {
+  const store = new MemorySaver({ zone: "eu", region: "eu-west-1" });
+  const { runs: all } = handler({ store, region: "eu-west-1" });
+  const runs = runsOfTenant(all, "acme", systemPorts.ids);
+  const { runId } = await runs.submit({ graph: "echo", threadId: "eu::t", input: { text: "hi" } });
+  await runs.wait(runId);
+  const { threadId } = await runs.fork({ threadId: "eu::t" });
+  expect([runId, threadId].map(zoneOf)).toEqual(["eu", "eu"]);
 });
 
 describe("browsers", () => {

@@ -1,7 +1,14 @@
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/mod.ts";
 import { runsOfAny } from "../../../src/rpc/run-failover.ts";
-import type { RunsApi, RunView, SubmitRequest } from "../../../src/run/service.ts";
+import type {
+  ForkRequest,
+  ResumeRequest,
+  RunsApi,
+  RunView,
+  SubmitRequest,
+  UpdateStateRequest,
+} from "../../../src/run/service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
 /** Peers that refuse for so long, and what they were asked. */
@@ -19,6 +26,9 @@ function peers(count: number, awayMs: number) {
         answer(runId);
         return { runId } as RunView;
       },
+      resume: async ({ runId = "" }: ResumeRequest) => answer(runId),
+      updateState: async ({ runId = "" }: UpdateStateRequest) => answer(runId),
+      fork: async ({ newThreadId = "" }: ForkRequest) => answer(newThreadId),
       workers: async () => answer("workers"),
       deleteSchedule: async (scheduleId: string) => answer(scheduleId),
     };
@@ -35,11 +45,24 @@ test("a call outlasts an election, as the same run at each peer", async () => {
 test("where nobody is there for long, the caller is told by the one that answers when to come back", async () => {
   const { runs, ports } = peers(3, Number.POSITIVE_INFINITY);
   await expect(ports.settle(runs.submit({ graph: "g" }))).rejects.toMatchObject({
-    message: "0 has no leader",
+    message: expect.stringMatching(/^0 has no leader; /),
     retryAfterMs: 1_000,
   });
   expect(ports.clock.monotonicMs()).toBeGreaterThan(8_000);
   expect(ports.clock.monotonicMs()).toBeLessThan(15_000);
+});
+
+test.each([
+  ["submit", "runId"],
+  ["resume", "runId"],
+  ["updateState", "runId"],
+  ["fork", "newThreadId"],
+] as const)("a %s that is given up names the %s that each of its tries had", async (call, field) => {
+  const { runs, asked, ports } = peers(1, Number.POSITIVE_INFINITY);
+  const failing: Promise<unknown> = runs[call]({ graph: "g", threadId: "eu::t", values: {} });
+  const { details } = (await ports.settle(failing.catch((thrown: unknown) => thrown))) as AgentmaticError;
+  expect(details[field]).toMatch(/^eu::/);
+  expect(new Set(asked)).toEqual(new Set([`0 ${details[field]}`]));
 });
 
 test("what must not be said twice is said once, to one that answers", async () => {

@@ -1,6 +1,6 @@
 /** What coordinator and workers make of a store that fails some of their calls, in virtual time. */
 
-import { expect, test, vi } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { Border } from "../../../adapters/_shared/callers.ts";
 import { overriding } from "../../../adapters/_shared/overriding.ts";
 import { runsOfTenant } from "../../../src/access/tenant.ts";
@@ -11,7 +11,8 @@ import { eventStream } from "../../../src/http/events.ts";
 import { createRunsApp } from "../../../src/http/runs.ts";
 import { Annotation, END, encodeValue, START, StateGraph } from "../../../src/mod.ts";
 import { claimStore } from "../../../src/peer/claim.ts";
-import { systemPorts } from "../../../src/ports.ts";
+import { type Ids, systemPorts } from "../../../src/ports.ts";
+import { runsOverBorder } from "../../../src/residency/border.ts";
 import type { NewRun, WorkerEndpoint } from "../../../src/run/link.ts";
 import type { JoinFrame, RunsApi } from "../../../src/run/service.ts";
 import { RemoteRunner } from "../../../src/service/remote-runner.ts";
@@ -392,29 +393,75 @@ test.each(["admit", "claim"])("a worker whose %s the store refuses tells no call
   expect(stage.record().status).toBe("succeeded");
 });
 
-test.each([
-  ["admission", undefined],
-  ["end", undefined],
-  ["end", "acme"],
-])(
-  "a fork without word of its %s is repeated by the thread that its error names (tenant: %s)",
-  async (lost, tenant) => {
-    let fault: Fault = () => false;
-    const stage = staged((...asked) => fault(...asked));
+const callers: Record<string, (runs: RunsApi, ids: Ids) => RunsApi> = {
+  "a caller": (runs) => runs,
+  "a tenant": (runs, ids) => runsOfTenant(runs, "acme", ids),
+  "a caller abroad": (runs) => runsOverBorder(runs),
+  "a tenant abroad": (runs, ids) => runsOfTenant(runsOverBorder(runs), "acme", ids),
+};
+
+describe.each(Object.entries(callers))("%s repeats by the id that the error names", (_, seenBy) => {
+  /** With a thread "t". `cutOff` has the run of a call admitted, and the store's answer lost. */
+  async function served() {
+    const stage = staged(() => false);
     await stage.worker("w");
-    const { coordinator } = stage.lead();
+    const store = stage.world.saver(new Proc(stage.sim, "service"));
+    let isLost = false;
+    const saver = overriding<Saver>(store, {
+      async admit(admission) {
+        const admitted = await store.admit(admission);
+        if (isLost) throw new AgentmaticError("Unavailable", "not now");
+        return admitted;
+      },
+    });
+    const { coordinator } = stage.lead({ saver });
     const { api } = new RunsService(coordinator);
-    const runs = tenant ? runsOfTenant(api, tenant, coordinator.ports.ids) : api;
-    await stage.do(runs.submit({ graph: "steps", runId: "r", threadId: "t" }).then(() => runs.wait("r")));
-    if (lost === "admission") fault = once("admit");
-    else vi.spyOn(coordinator, "join").mockRejectedValueOnce(new AgentmaticError("Unavailable", "not now"));
-    const error = (await stage.do(runs.fork({ threadId: "t" }).catch((thrown: unknown) => thrown))) as AgentmaticError;
-    expect(error.message).toMatch(/call again with this newThreadId$/);
-    const newThreadId = String(error.details.newThreadId);
+    const runs = seenBy(api, coordinator.ports.ids);
+    const run = (runId: string) =>
+      stage.do(runs.submit({ graph: "steps", runId, threadId: "t" }).then(() => runs.wait(runId)));
+    await run("first");
+    const cutOff = async (call: () => Promise<unknown>) => {
+      isLost = true;
+      const error = (await stage.do(call().catch((thrown: unknown) => thrown))) as AgentmaticError;
+      isLost = false;
+      expect(JSON.stringify([error.message, error.details])).not.toContain("acme");
+      return error;
+    };
+    return { stage, api, runs, run, cutOff };
+  }
+
+  test("a submit, and makes no second run", async () => {
+    const { stage, api, runs, cutOff } = await served();
+    const request = { graph: "steps", threadId: "t" };
+    const runId = String((await cutOff(() => runs.submit(request))).details.runId);
+    await stage.do(runs.submit({ ...request, runId }));
+    expect((await stage.do(api.list())).runs).toHaveLength(2);
+  });
+
+  test("a fork, and makes no second thread, though the source has gone on", async () => {
+    const { stage, api, runs, run, cutOff } = await served();
+    const { message, details } = await cutOff(() => runs.fork({ threadId: "t" }));
+    const newThreadId = String(details.newThreadId);
+    expect(message.split("; ").slice(1)).toEqual([
+      `thread ${newThreadId} may have been made: call again with this newThreadId`,
+    ]);
+    expect(details.runId).toBeUndefined();
+    await run("second");
     expect(await stage.do(runs.fork({ threadId: "t", newThreadId }))).toMatchObject({ threadId: newThreadId });
-    expect([...(await stage.do(runs.threads()))].sort()).toEqual([newThreadId, "t"].sort());
-  },
-);
+    expect(await stage.do(api.threads())).toHaveLength(2);
+  });
+});
+
+test("a fork of another thread or checkpoint is no repeat", async () => {
+  const stage = staged(() => false);
+  await stage.worker("w");
+  const runs = new RunsService(stage.lead().coordinator);
+  for (const id of ["a", "b"]) await stage.do(runs.submit({ graph: "steps", runId: id }).then(() => runs.wait(id)));
+  await stage.do(runs.fork({ threadId: "a", newThreadId: "n" }));
+  const { checkpointId } = (await stage.do(runs.getHistory({ threadId: "a" })))[1]!;
+  for (const other of [{ threadId: "b" }, { threadId: "a", checkpointId }])
+    await expect(stage.do(runs.fork({ ...other, newThreadId: "n" }))).rejects.toMatchObject({ code: "AlreadyExists" });
+});
 
 test("an edit that was accepted names its run where its end cannot be read", async () => {
   const stage = staged(() => false);
