@@ -4,11 +4,10 @@ import { runInNewContext } from "node:vm";
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, Command, encodeValue, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
-import type { NewRun } from "../../../src/run/link.ts";
 import type { Worker } from "../../../src/worker/worker.ts";
 import { cpuMs } from "../../support/cpu.ts";
 import { until } from "../../support/wait.ts";
-import { gather, list, Stage, steps } from "./stage.ts";
+import { gather, list, newRun, Stage, steps } from "./stage.ts";
 
 const refused = (thrown: AgentmaticError) => thrown.code;
 
@@ -259,18 +258,8 @@ async function execute(
   runId: string,
   signal: AbortSignal = new AbortController().signal,
 ): Promise<string> {
-  const run: NewRun = {
-    type: "new",
-    runId,
-    threadId: "t",
-    graph: "steps",
-    input: {},
-    context: { correlationId: "" },
-    maxSteps: 0,
-    events: [],
-  };
   try {
-    for await (const frame of worker.endpoint.execute(run, signal)) {
+    for await (const frame of worker.endpoint.execute(newRun(runId), signal)) {
       if (frame.type === "end") return frame.status;
     }
     return "nothing";

@@ -13,12 +13,12 @@ import { Annotation, END, encodeValue, START, StateGraph } from "../../../src/mo
 import { claimStore } from "../../../src/peer/claim.ts";
 import { type Ids, systemPorts } from "../../../src/ports.ts";
 import { runsOverBorder } from "../../../src/residency/border.ts";
-import type { NewRun, WorkerEndpoint } from "../../../src/run/link.ts";
+import type { WorkerEndpoint } from "../../../src/run/link.ts";
 import type { JoinFrame, RunsApi } from "../../../src/run/service.ts";
 import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Proc } from "../../sim/world.ts";
-import { Stage, steps } from "./stage.ts";
+import { newRun, Stage, steps } from "./stage.ts";
 
 const calls = ["admit", "claim", "renew", "commit", "getRun", "updateRun", "head", "list", "getDocument"] as const;
 type Fault = (proc: string, call: (typeof calls)[number], given: readonly unknown[]) => ErrorCode | false;
@@ -52,18 +52,7 @@ function once(wanted: string, code: ErrorCode = "Unavailable"): Fault {
 
 /** As a caller without a coordinator does. */
 async function execute({ endpoint }: { readonly endpoint: WorkerEndpoint }, runId: string): Promise<void> {
-  const context = { correlationId: "" };
-  const run: NewRun = {
-    type: "new",
-    runId,
-    threadId: "t",
-    graph: "steps",
-    input: {},
-    context,
-    maxSteps: 0,
-    events: [],
-  };
-  for await (const _frame of endpoint.execute(run, new AbortController().signal));
+  for await (const _frame of endpoint.execute(newRun(runId), new AbortController().signal));
 }
 
 test.each([

@@ -5,12 +5,19 @@ import type { NodeContext } from "../../../src/graph/context.ts";
 import type { Plan } from "../../../src/graph/plan.ts";
 import { Annotation, decodeValue, encodeValue, START, StateGraph } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events.ts";
+import type { NewRun } from "../../../src/run/link.ts";
 import type { RunHandle, RunRequest } from "../../../src/run/runner.ts";
 import { Worker, type WorkerOptions } from "../../../src/worker/worker.ts";
 import { Proc, Sim, World } from "../../sim/world.ts";
 import { generator } from "../../support/seed.ts";
 
 export const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
+
+/** A run of `steps`, as a caller without a coordinator brings it to a worker. */
+export function newRun(runId: string): NewRun {
+  const context = { correlationId: "" };
+  return { type: "new", runId, threadId: "t", graph: "steps", input: {}, context, maxSteps: 0, events: [] };
+}
 
 /** Steps one, two, three; `at` is called in each and may wait. */
 export function steps(at: (name: string, ctx: NodeContext) => unknown): Plan {
