@@ -104,7 +104,7 @@ export function runsOfTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
       return { threadId: outer(threadId), checkpointId };
     },
     fork: async (request, signal) => {
-      const { newThreadId = newThreadIdBeside(ids, request.threadId) } = request;
+      const newThreadId = request.newThreadId ?? newThreadIdBeside(ids, request.threadId);
       const { threadId, checkpointId } = await runs
         .fork({ ...place(request), newThreadId: inner(newThreadId) }, signal)
         .catch((thrown: unknown) => refuse(ofFork(thrown, newThreadId)));

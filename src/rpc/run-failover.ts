@@ -2,11 +2,12 @@
  * A cluster's runs through whichever of its coordinators answers. What was sent and not answered is sent again, to the next
  * one: runs carry an id from the start, so that they are the same run there.
  */
-import { AgentmaticError } from "../errors.ts";
+import { AgentmaticError, type ErrorCode } from "../errors.ts";
 import { type Ports, sleep } from "../ports.ts";
-import { ofFork, ofSent } from "../run/busy.ts";
+import { withRun, withThread } from "../run/busy.ts";
 import { newRunId, newThreadIdBeside } from "../run/ids.ts";
 import type { RunsApi } from "../run/service.ts";
+import { abortError } from "./errors.ts";
 
 /**
  * Rounds through all coordinators before a call is given up, and the pauses between them: some ten seconds, within which
@@ -15,6 +16,7 @@ import type { RunsApi } from "../run/service.ts";
 const roundsMax = 14;
 const pauseFirstMs = 100;
 const pauseMaxMs = 1_000;
+const unanswered: readonly ErrorCode[] = ["Unavailable", "DeadlineExceeded", "Cancelled"];
 
 /** One call, from its first try to its last. */
 interface Attempt {
@@ -36,8 +38,10 @@ export function runsOfAny(clients: readonly RunsApi[], { ids, timers }: Pick<Por
     // Another call may have found out before.
     if (current() === from) turn++;
     const rounds = Math.floor(tries / clients.length);
-    if (tries % clients.length === 0)
-      await sleep(timers, Math.min(pauseMaxMs, pauseFirstMs * 2 ** (rounds - 1)), signal);
+    if (tries % clients.length !== 0) return;
+    const pauseMs = Math.min(pauseMaxMs, pauseFirstMs * 2 ** (rounds - 1));
+    // As where it aborts during a call.
+    await sleep(timers, pauseMs, signal).catch((reason: unknown) => Promise.reject(abortError(reason)));
   };
   const ask = async <T>(signal: AbortSignal | undefined, call: (runs: RunsApi) => Promise<T>): Promise<T> => {
     for (const attempt: Attempt = { tries: 1 }; ; ) {
@@ -55,18 +59,37 @@ export function runsOfAny(clients: readonly RunsApi[], { ids, timers }: Pick<Por
       await runs.workers(signal);
       return runs;
     }).then(call);
-  /** A call that makes a run. Where it is given up one of its tries may have come through: the error names that run. */
-  const begin = async <Request extends { readonly runId?: string; readonly threadId?: string }, T>(
+  /** A call that makes something. Where it fails, and one of its tries may have come through, `name` says what. */
+  const make = async <T>(
+    signal: AbortSignal | undefined,
+    call: (runs: RunsApi) => Promise<T>,
+    name: (error: AgentmaticError) => AgentmaticError,
+  ): Promise<T> => {
+    let tries = 0;
+    try {
+      return await ask(signal, (runs) => {
+        tries++;
+        return call(runs);
+      });
+    } catch (thrown) {
+      // What is invalid was so at each try. Other refusals are of one coordinator, at one time.
+      if (!AgentmaticError.is(thrown) || thrown.code === "InvalidArgument") throw thrown;
+      throw tries > 1 || unanswered.includes(thrown.code) ? name(thrown) : thrown;
+    }
+  };
+  const begin = <Request extends { readonly runId?: string; readonly threadId?: string }, T>(
     request: Request,
     signal: AbortSignal | undefined,
     call: (runs: RunsApi, named: Request) => Promise<T>,
   ): Promise<T> => {
-    const runId = request.runId ?? newRunId(ids, request.threadId);
-    try {
-      return await ask(signal, (runs) => call(runs, { ...request, runId }));
-    } catch (thrown) {
-      throw ofSent(thrown, runId);
-    }
+    // An empty id is none on the wire: each coordinator would mint its own.
+    const runId = request.runId || newRunId(ids, request.threadId);
+    const named = { ...request, runId };
+    return make(
+      signal,
+      (runs) => call(runs, named),
+      (error) => withRun(error, runId),
+    );
   };
 
   return {
@@ -103,12 +126,13 @@ export function runsOfAny(clients: readonly RunsApi[], { ids, timers }: Pick<Por
     putSchedule: (request, signal) => ask(signal, (runs) => runs.putSchedule(request, signal)),
     schedules: (signal) => ask(signal, (runs) => runs.schedules(signal)),
     async fork(request, signal) {
-      const { newThreadId = newThreadIdBeside(ids, request.threadId) } = request;
-      try {
-        return await ask(signal, (runs) => runs.fork({ ...request, newThreadId }, signal));
-      } catch (thrown) {
-        throw ofFork(thrown, newThreadId);
-      }
+      const newThreadId = request.newThreadId || newThreadIdBeside(ids, request.threadId);
+      const named = { ...request, newThreadId };
+      return await make(
+        signal,
+        (runs) => runs.fork(named, signal),
+        (error) => withThread(error, newThreadId),
+      );
     },
     deleteSchedule: (scheduleId, signal) => once(signal, (runs) => runs.deleteSchedule(scheduleId, signal)),
   };

@@ -23,7 +23,7 @@ export function ofAccepted(thrown: unknown, runId: string): unknown {
 /** What was thrown by an admission. One without an answer may have come through, also where it was refused when it was sent again. */
 export function ofAdmission(thrown: unknown, runId: string): unknown {
   const isOpen = AgentmaticError.is(thrown, "Unavailable", "DeadlineExceeded", "Unauthenticated", "PermissionDenied");
-  return isOpen ? withRun(thrown, runId, "may have been accepted") : thrown;
+  return isOpen ? withRun(thrown, runId) : thrown;
 }
 
 /**
@@ -37,15 +37,12 @@ export function throwOfService(thrown: unknown): never {
   throw new AgentmaticError("Unavailable", text, { details, retryAfterMs: refusedAgainMs, cause: thrown });
 }
 
-/** What a client was thrown for a call that it has sent, perhaps more than once. */
-export function ofSent(thrown: unknown, runId: string): unknown {
-  return isUnanswered(thrown) && thrown.details.runId === undefined ? ofAdmission(thrown, runId) : thrown;
-}
-
 /** What was thrown by a fork. That is a run too, but is repeated by the thread that it makes, as its caller knows that one. */
 export function ofFork(thrown: unknown, newThreadId: string): unknown {
-  const isNamed = AgentmaticError.is(thrown, ...busy) && (thrown.details.runId ?? thrown.details.newThreadId);
-  return isNamed || isUnanswered(thrown) ? withThread(AgentmaticError.from(thrown), newThreadId) : thrown;
+  if (!AgentmaticError.is(thrown)) return thrown;
+  const { runId, newThreadId: named } = thrown.details;
+  const isOpen = named !== undefined || (runId !== undefined && busy.includes(thrown.code));
+  return isOpen ? withThread(thrown, newThreadId) : thrown;
 }
 
 /** `told`, which is to be thrown in place of `thrown`, with the id by which that one says that its call is repeated. */
@@ -53,7 +50,7 @@ export function withRepeat(told: AgentmaticError, thrown: unknown): unknown {
   if (!AgentmaticError.is(thrown, ...busy)) return told;
   const { runId, newThreadId } = thrown.details;
   if (typeof newThreadId === "string") return withThread(told, newThreadId);
-  return typeof runId === "string" ? withRun(told, runId, "may have been accepted") : told;
+  return typeof runId === "string" ? withRun(told, runId) : told;
 }
 
 /** Where the error names a run by which its call is to be repeated: the same with the id that the caller knows. */
@@ -65,22 +62,19 @@ export function renamed(thrown: unknown, known: (runId: string) => string): unkn
 }
 
 /** Whoever repeats the call without the run's id makes a second run. */
-function withRun(error: AgentmaticError, runId: string, standing: string): AgentmaticError {
+export function withRun(error: AgentmaticError, runId: string, standing = "may have been accepted"): AgentmaticError {
   return advising(error, "runId", runId, `run ${runId} ${standing}`);
+}
+
+/** The same of a fork, and a second thread. */
+export function withThread(error: AgentmaticError, newThreadId: string): AgentmaticError {
+  return advising(error, "newThreadId", newThreadId, `thread ${newThreadId} may have been made`);
 }
 
 /** In place of what it was advised by whoever handed it on. */
 function advising(error: AgentmaticError, field: string, id: string, standing: string): AgentmaticError {
   const said = error.message.replace(/; (run|thread) .*: call again with this \w+$/, "");
   return naming(error, { [field]: id }, `${said}; ${standing}: call again with this ${field}`);
-}
-
-function isUnanswered(thrown: unknown): thrown is AgentmaticError {
-  return AgentmaticError.is(thrown, "Unavailable", "DeadlineExceeded");
-}
-
-function withThread(error: AgentmaticError, newThreadId: string): AgentmaticError {
-  return advising(error, "newThreadId", newThreadId, `thread ${newThreadId} may have been made`);
 }
 
 /** By `ids` in place of those that it had. */

@@ -4,35 +4,31 @@ import { decodeValue, encodeValue } from "../checkpoint/codec.ts";
 import type { Coordinator } from "../coordinator/coordinator.ts";
 import type { Edit } from "../engine/edit.ts";
 import { AgentmaticError } from "../errors.ts";
-import type { RunRecord, RunSpec } from "../run/record.ts";
+import type { RunRecord } from "../run/record.ts";
 import type { BoundRequest } from "../run/runner.ts";
 import type { ForkRequest, NewRunOptions } from "../run/service.ts";
 import { carried, type Under } from "./bound.ts";
 
-interface NewFork {
+interface Fork {
   readonly options: NewRunOptions;
   /** The run that made the checkpoint: its graph is the new thread's. */
   readonly left: RunRecord;
   readonly what: Pick<BoundRequest, "threadId" | "kind" | "input" | "within">;
 }
 
-/**
- * `known` where the same was asked before, as by whoever lost the answer: the source may have gone on since. Throws `NotFound`,
- * `FailedPrecondition`, `ResidencyViolation`.
- */
+/** Throws `NotFound`, `FailedPrecondition`, `ResidencyViolation`. */
 export async function forkOf(
   { saver, binder }: Coordinator,
-  request: ForkRequest,
+  { threadId, checkpointId }: ForkRequest,
   madeId: string,
   under: Under,
-): Promise<NewFork | { readonly known: RunRecord }> {
-  const { threadId, checkpointId } = request;
+): Promise<Fork> {
   const residency = await binder.checkThread(threadId);
   // Named after the thread: whose ids begin with a name of his own finds it among his.
   const runId = `${madeId}~fork`;
-  const known = await saver.getRun(runId);
-  if (known?.spec.threadId === madeId && answers(known.spec, request)) return { known };
-  const stored = await forkable(saver, threadId, checkpointId);
+  // Asked again, as after a lost answer, it is the same run, however far the source has come.
+  const wanted = checkpointId ?? copiedBy(await saver.getRun(runId), threadId);
+  const stored = await forkable(saver, threadId, wanted);
   const { runId: madeBy, checkpointId: from } = stored.checkpoint;
   const left = await saver.getRun(madeBy);
   if (!left) throw new AgentmaticError("FailedPrecondition", `run ${madeBy}, which made it, was deleted`);
@@ -45,8 +41,8 @@ export async function forkOf(
   };
 }
 
-function answers({ kind, input }: RunSpec, { threadId, checkpointId }: ForkRequest): boolean {
-  const edit = kind === "update" ? (decodeValue(input) as Edit | null) : null;
-  if (edit?.kind !== "copy" || edit.threadId !== threadId) return false;
-  return checkpointId === undefined || checkpointId === edit.checkpointId;
+/** The checkpoint of the thread that a run copies, if it does. */
+function copiedBy(record: RunRecord | undefined, threadId: string): string | undefined {
+  const edit = record?.spec.kind === "update" ? (decodeValue(record.spec.input) as Edit | null) : null;
+  return edit?.kind === "copy" && edit.threadId === threadId ? edit.checkpointId : undefined;
 }

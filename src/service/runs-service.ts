@@ -229,8 +229,9 @@ export class RunsService implements RunsApi {
     if (checkpointId !== undefined) checkId("checkpointId", checkpointId);
     const madeId = request.newThreadId ?? newThreadIdBeside(this.#coordinator.ports.ids, threadId);
     checkCopy(threadId, madeId);
+    const { options, left, what } = await forkOf(this.#coordinator, request, madeId, under);
     try {
-      return await this.#edited(await this.#forked(request, madeId, under));
+      return await this.#edited(await this.#start(options, left, what));
     } catch (thrown) {
       throw ofFork(thrown, madeId);
     }
@@ -364,11 +365,6 @@ export class RunsService implements RunsApi {
       else await handle.events[Symbol.asyncIterator]().return?.();
     }
     return runView(record);
-  }
-
-  async #forked(request: ForkRequest, madeId: string, under: Under): Promise<RunView> {
-    const fork = await forkOf(this.#coordinator, request, madeId, under);
-    return "known" in fork ? runView(fork.known) : await this.#start(fork.options, fork.left, fork.what);
   }
 
   /** An edit is a run of its own, and over in a moment. */

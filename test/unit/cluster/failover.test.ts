@@ -65,6 +65,36 @@ test.each([
   expect(new Set(asked)).toEqual(new Set([`0 ${details[field]}`]));
 });
 
+test.each([
+  [["Unavailable", "ResourceExhausted"], true],
+  [["Unavailable", "InvalidArgument"], false],
+  [["ResourceExhausted"], false],
+  [["DeadlineExceeded"], true],
+] as const)("a submit that met %j may have been accepted: %s", async (codes, isNamed) => {
+  const ports = virtualPorts();
+  const clients = codes.map((code) => ({ submit: () => Promise.reject(new AgentmaticError(code, "no")) }));
+  const failing = runsOfAny(clients as unknown as RunsApi[], ports).submit({ graph: "g", runId: "r" });
+  const { code, details } = (await ports.settle(failing.catch((thrown: unknown) => thrown))) as AgentmaticError;
+  expect([code, details.runId]).toEqual([codes.at(-1), isNamed ? "r" : undefined]);
+});
+
+test("a caller whose time is up between two tries is told the run", async () => {
+  const { runs, ports } = peers(3, Number.POSITIVE_INFINITY);
+  const limit = new AbortController();
+  ports.timers.after(3_000, () => limit.abort(new DOMException("late", "TimeoutError")));
+  const failing = ports.settle(runs.submit({ graph: "g", runId: "r" }, limit.signal));
+  await expect(failing).rejects.toMatchObject({ code: "DeadlineExceeded", details: { runId: "r" } });
+});
+
+test("an empty id is not left for each peer to mint", async () => {
+  const { runs, asked, ports } = peers(1, 1_000);
+  await ports.settle(
+    Promise.all([runs.submit({ graph: "g", runId: "" }), runs.fork({ threadId: "t", newThreadId: "" })]),
+  );
+  expect(asked).not.toContain("0 ");
+  expect(new Set(asked).size).toBe(2);
+});
+
 test("what must not be said twice is said once, to one that answers", async () => {
   const { runs, asked, ports } = peers(3, 6_000);
   await ports.settle(runs.deleteSchedule("daily"));

@@ -441,7 +441,7 @@ describe.each(Object.entries(callers))("%s repeats by the id that the error name
   });
 });
 
-test("a fork of another thread or checkpoint is no repeat", async () => {
+test("a fork of another thread or checkpoint, or under another rule, is no repeat", async () => {
   const stage = staged(() => false);
   await stage.worker("w");
   const runs = new RunsService(stage.lead().coordinator);
@@ -450,6 +450,8 @@ test("a fork of another thread or checkpoint is no repeat", async () => {
   const { checkpointId } = (await stage.do(runs.getHistory({ threadId: "a" })))[1]!;
   for (const other of [{ threadId: "b" }, { threadId: "a", checkpointId }])
     await expect(stage.do(runs.fork({ ...other, newThreadId: "n" }))).rejects.toMatchObject({ code: "AlreadyExists" });
+  const bound = runs.api.under({ regions: ["eu"] }).fork({ threadId: "a", newThreadId: "n" });
+  await expect(stage.do(bound)).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
 test("an edit that was accepted names its run where its end cannot be read", async () => {
