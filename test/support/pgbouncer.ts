@@ -37,6 +37,8 @@ export async function startPgBouncer(target: string): Promise<PgBouncer> {
     max_client_conn: 500,
     auth_type: "scram-sha-256",
     auth_file: join(home, "users"),
+    // It gives up root by itself, once loaded: the account may not reach the program (a clone under /root, say).
+    ...(account && { user: account.name }),
   };
   const lines = Object.entries(settings).map(([name, value]) => `${name} = ${value}`);
   const database = `* = host=${server.hostname} port=${server.port || 5432}`;
@@ -45,7 +47,6 @@ export async function startPgBouncer(target: string): Promise<PgBouncer> {
   writeFileSync(join(home, "pgbouncer.ini"), ["[databases]", database, "[pgbouncer]", ...lines, ""].join("\n"));
   if (account) for (const name of ["", "users", "pgbouncer.ini"]) chownSync(join(home, name), account.uid, account.gid);
   const child = spawn(program.path, [join(home, "pgbouncer.ini")], {
-    ...account,
     cwd: home,
     env: { ...process.env, ...program.env },
     stdio: ["ignore", "ignore", "pipe"],

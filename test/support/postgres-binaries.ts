@@ -5,6 +5,7 @@ import { cloneConda } from "../../scripts/conda.mjs";
 
 /** The user that Postgres runs as; undefined means as this process's own. */
 export interface Account {
+  name: string;
   uid: number;
   gid: number;
 }
@@ -28,7 +29,7 @@ export function findAccount(): Account | undefined {
   if (process.getuid?.() !== 0) return undefined;
   for (const name of ["postgres", "nobody"]) {
     const [uid, gid] = ["-u", "-g"].map((flag) => Number(spawnSync("id", [flag, name], { encoding: "utf8" }).stdout));
-    if (uid && gid) return { uid, gid };
+    if (uid && gid) return { name, uid, gid };
   }
   throw new Error("Postgres does not run as root, and there is no account postgres or nobody to run it as");
 }
