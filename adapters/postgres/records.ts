@@ -7,7 +7,10 @@ export interface RecordStatements {
   /** `reject`: a busy thread takes no further run. */
   readonly admit: { readonly enqueue: string; readonly reject: string };
   readonly getRun: string;
-  /** As `getRun`, but answered only once what it has read is as durable as a write. */
+  /**
+   * As `getRun`, then the thread's holder, epoch and head of the same moment. Answered only once what it has read is as
+   * durable as a write.
+   */
   readonly confirmRun: string;
   readonly listRuns: string;
   readonly listThreadRuns: string;
@@ -15,7 +18,6 @@ export interface RecordStatements {
   readonly beat: string;
   readonly members: string;
   readonly removeMember: string;
-  readonly held: string;
 }
 
 export function recordStatements(schema: string): RecordStatements {
@@ -30,7 +32,8 @@ export function recordStatements(schema: string): RecordStatements {
     getRun: `SELECT ${record} FROM ${schema}.runs r ${found} WHERE r.run_id = $1`,
     // A row's lock is written to the log, so that the commit waits for a synchronous follower. Not on the row that is
     // read: after a wait that would be newer than its thread.
-    confirmRun: `SELECT ${record} FROM ${schema}.runs r ${found}
+    confirmRun: `SELECT ${record}, h.holder, h.epoch, h.commit_id, h.seq, h.checkpoint_id, h.run_id
+      FROM ${schema}.runs r ${found}
       WHERE r.run_id = $1 AND EXISTS (SELECT FROM ${schema}.runs l WHERE l.run_id = $1 FOR UPDATE)`,
     // By status one at a time, so that each is a walk along the index, and short whatever the number of ended runs. The
     // rows are compared whole: by the id alone a plan may walk along the primary key, past all that have ended.
@@ -53,7 +56,6 @@ export function recordStatements(schema: string): RecordStatements {
       )
       SELECT beat FROM counted`,
     members: `SELECT member_id, beat FROM ${schema}.members ORDER BY turn`,
-    held: `SELECT epoch, commit_id, seq, checkpoint_id, run_id FROM ${schema}.threads WHERE thread_id = $1 AND holder = $2 AND active_run = $3`,
     removeMember: `DELETE FROM ${schema}.members WHERE member_id = $1`,
   };
 }

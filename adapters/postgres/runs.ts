@@ -15,14 +15,14 @@ import {
 import { type AdmitBatcher, toTaken } from "./batches.ts";
 import { admitEntry } from "./entries.ts";
 import { byteLiteral, checkText, textArray } from "./literals.ts";
-import { afterRecord, encodeJson, toRecord } from "./rows.ts";
+import { afterRecord, encodeJson, type Row, toRecord } from "./rows.ts";
 import type { Store } from "./store.ts";
 
 /** How often a statement is issued again that found what others had changed while it waited. */
 export const againMax = 64;
 
 export async function admit(store: Store, admits: AdmitBatcher, admission: Admission): Promise<Admitted> {
-  const { runId, threadId, inputHash } = admission.spec;
+  const { runId, threadId } = admission.spec;
   const { region } = await store.checkIds({ threadId, runId });
   checkStored(admission.spec.residency, region);
   const entry = admitEntry(admission);
@@ -31,7 +31,7 @@ export async function admit(store: Store, admits: AdmitBatcher, admission: Admis
     if (typeof answer === "object") return answer;
     // An earlier try that was cut off may be on this server alone, and not on the follower that it waited for.
     const [row] = await store.client.run(store.statements.confirmRun, [runId]);
-    if (row) return { record: known(inputHash, toRecord(row)), created: false, ...(await claimOf(store, admission)) };
+    if (row) return known(admission, row);
     if (answer === "busy") throw new AgentmaticError("ThreadBusy", `thread ${threadId} has a run that is not finished`);
   }
   throw new AgentmaticError("Unavailable", `run ${runId}: others admitted and deleted it ${againMax} times meanwhile`);
@@ -43,16 +43,15 @@ function knownByKey(error: unknown): "known" {
   throw error;
 }
 
-function known(inputHash: string, record: RunRecord): RunRecord {
-  if (record.spec.inputHash === inputHash) return record;
-  throw new AgentmaticError("AlreadyExists", `runId: ${record.spec.runId} was admitted with another input`);
-}
-
-/** Where this very admission came through before, and its answer was lost (P7). */
-async function claimOf(store: Store, { spec, claimer }: Admission): Promise<Pick<Admitted, "claim">> {
-  if (!claimer) return {};
-  const [row] = await store.client.run(store.statements.held, [spec.threadId, claimer.nonce, spec.runId]);
-  return row ? { claim: toTaken(spec.threadId, claimer.nonce, row) } : {};
+/** From a row of `confirmRun`. With the claim where this very admission came through before, and its answer was lost (P7). */
+function known({ spec, claimer }: Admission, row: Row): Admitted {
+  const record = toRecord(row);
+  if (record.spec.inputHash !== spec.inputHash) {
+    throw new AgentmaticError("AlreadyExists", `runId: ${spec.runId} was admitted with another input`);
+  }
+  const [holder, ...taken] = row.slice(afterRecord);
+  const holds = claimer && claimer.nonce === holder && record.active && record.spec.threadId === spec.threadId;
+  return { record, created: false, ...(holds && { claim: toTaken(spec.threadId, claimer.nonce, taken) }) };
 }
 
 export async function getRun(store: Store, runId: string): Promise<RunRecord | undefined> {

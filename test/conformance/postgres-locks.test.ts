@@ -3,6 +3,7 @@
 import postgres from "postgres";
 import { expect, onTestFinished, test } from "vitest";
 import type { PostgresSaver } from "../../adapters/postgres/mod.ts";
+import type { Admission } from "../../src/run/store.ts";
 import {
   admitted,
   advance,
@@ -77,6 +78,32 @@ test("P17: an admission that is repeated while its run ends sees run and thread 
     })
     .then(({ calls }) => calls);
   expect(repeated.record).toMatchObject({ active: true, headSeq: 0, state: { status: "running" } });
+});
+
+test("P7: an admission that is repeated while another claims its run sees run and claim of one moment", async () => {
+  await using stage = await Stage.open();
+  const [a, b] = [await stage.saver(), await stage.saver()];
+  const { spec } = await admitted(a);
+  const admission: Admission = {
+    spec: { ...spec, threadId: "contested", runId: "contested-run" },
+    coordinator: null,
+    whenBusy: "reject",
+    claimer: { owner: "first", nonce: "first-nonce" },
+  };
+  const first = await a.admit(admission);
+  const [taken, repeated] = await stage.admin
+    .begin(async (sql) => {
+      await sql`SELECT FROM ${sql(stage.schema)}.runs FOR UPDATE`;
+      const claiming = b.claim(claimRequest(first.record));
+      await stage.waiting(1);
+      const repeating = a.admit(admission);
+      await stage.waiting(2);
+      return { calls: Promise.all([claiming, repeating]) };
+    })
+    .then(({ calls }) => calls);
+  expect(taken.fence.epoch).toBe(2);
+  expect(repeated).toEqual({ ...first, created: false });
+  expect(await a.admit(admission)).toEqual({ record: taken.record, created: false });
 });
 
 /** The two ways in which a run ends and its thread goes to the next one: by its worker, and by a coordinator. */
