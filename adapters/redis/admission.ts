@@ -22,6 +22,8 @@ import type { Reply } from "./transport.ts";
 
 /** An entry may be cleaned away where its record does not come within an hour: one written before this is written again. */
 const entryAgeMaxMs = 60_000;
+/** Times that an admission begins anew: its entry was too old, or another thread's that has gone. */
+const triesMax = 20;
 
 export async function admit(store: Store, admission: Admission): Promise<Admitted> {
   const { spec, coordinator, whenBusy, claimer } = admission;
@@ -36,7 +38,7 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
   if (claimer) args.push(claimer.owner, claimer.nonce);
   const entry = [runId, threadId, token, String(spec.createdAtMs)];
   let looked: string | undefined;
-  for (;;) {
+  for (let tries = 0; tries < triesMax; tries++) {
     const startedMs = store.ports.clock.monotonicMs();
     const other = await store.onIndex(reserve, entry);
     if (typeof other === "string") {
@@ -67,6 +69,7 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
     if (!own) settleLater(store, runId, threadId, token, isTerminal(record.state.status));
     return sameRun(spec, { record, created: own, ...(claim && { claim }) });
   }
+  throw new AgentmaticError("Unavailable", `run ${runId}: its admission had to begin anew ${triesMax} times`);
 }
 
 /** The script answers only what it has decided: the input is not sent back. */

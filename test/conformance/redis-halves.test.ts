@@ -195,3 +195,19 @@ test("a thread deleted while it is admitted to anew stays in the index of thread
     expect(await entries(stage, "threads")).toContain(threadId);
   }
 });
+
+test("P12: an admission whose entry is too old each time ends with an error, and its run is found when it is repeated", async () => {
+  await using stage = await Stage.open();
+  let [nowMs, stepMs] = [0, 0];
+  const monotonicMs = () => {
+    nowMs += stepMs;
+    return nowMs;
+  };
+  const saver = await stage.saver({ ports: { ...systemPorts, clock: { ...systemPorts.clock, monotonicMs } } });
+  const admission = { spec: newSpec(), coordinator: null, whenBusy: "reject" } as const;
+  stepMs = 61_000;
+  await expect(saver.admit(admission)).rejects.toMatchObject({ code: "Unavailable" });
+  stepMs = 0;
+  const { record, created } = await saver.admit(admission);
+  expect([created, await saver.listRuns({ statuses: ["queued"], limit: 10 })]).toEqual([false, [record]]);
+});
