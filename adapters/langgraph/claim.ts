@@ -15,6 +15,7 @@ import { zoned, zoneOf } from "../../src/run/ids.ts";
 import { changeRecord } from "../../src/run/ledger.ts";
 import { isTerminal, type ResidencyRule, type RunRecord } from "../../src/run/record.ts";
 import { makeSpec } from "../../src/run/spec.ts";
+import { activeRun, liveRuns } from "../../src/run/store.ts";
 import { end } from "../../src/run/transitions.ts";
 import { StillWatch } from "../../src/run/watch.ts";
 import { prefix } from "./names.ts";
@@ -101,15 +102,11 @@ async function takeTurn(options: ClaimOptions, runId: string, seen: Seen): Promi
   }
 }
 
-async function activeRun(saver: Saver, threadId: string): Promise<RunRecord | undefined> {
-  const runs = await saver.listRuns({ threadId, statuses: ["queued", "running"], limit: 1_000 });
-  return runs.find(({ active }) => active);
-}
-
 /** Ends what invokes hold or wait for: they are told `FencedOut`. Runs of any other kind stay. */
 export async function endClaims(saver: Saver, threadId: string): Promise<void> {
-  const runs = await saver.listRuns({ threadId, statuses: ["queued", "running"], limit: 1_000 });
-  for (const run of runs) if (run.spec.graph.name === invokeGraph.name) await endOther(saver, run, run.spec.runId);
+  for await (const run of liveRuns(saver, threadId)) {
+    if (run.spec.graph.name === invokeGraph.name) await endOther(saver, run, run.spec.runId);
+  }
 }
 
 async function endOther(saver: Saver, other: RunRecord, by: string): Promise<void> {

@@ -22,7 +22,7 @@ import type { RunEnd } from "../run/link.ts";
 import { isTerminal, type ResidencyRule, type RunRecord, type RunState } from "../run/record.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner.ts";
 import { makeSpec } from "../run/spec.ts";
-import type { Admitted } from "../run/store.ts";
+import { type Admitted, activeRun } from "../run/store.ts";
 import { deadState, end as endState, handOff, isPoison, requestCancel } from "../run/transitions.ts";
 import { StillWatch } from "../run/watch.ts";
 import { installedMetrics } from "../telemetry/metrics.ts";
@@ -131,7 +131,7 @@ export class LocalRunner implements Runner {
     if (held && held.claim.head.seq > 0) held = { ...held, threads: await this.#boundSince(admitted) };
     for (let mine = admitted; ; ) {
       if (isTerminal(mine.state.status)) return await patiently(ports, () => this.#ended(mine));
-      const active = mine.active ? mine : await patiently(ports, () => this.#activeRun(threadId));
+      const active = mine.active ? mine : await patiently(ports, () => activeRun(saver, threadId));
       const own = active?.spec.runId === runId;
       if (active && (held || this.#mayExecute(active, own && created, watch))) {
         if (own) {
@@ -181,11 +181,6 @@ export class LocalRunner implements Runner {
     await promise;
     cancel();
     ignore?.();
-  }
-
-  async #activeRun(threadId: string): Promise<RunRecord | undefined> {
-    const runs = await this.#options.saver.listRuns({ threadId, statuses: ["queued", "running"], limit: 1_000 });
-    return runs.find(({ active }) => active);
   }
 
   /** A run that this call has made, while nobody has it; any other, also one that a repeated id names, only once it has stood still for a whole lease (P4). */

@@ -9,7 +9,7 @@ import { AgentmaticError } from "../errors.ts";
 import { isHolder } from "./holder.ts";
 import type { RunRecord, RunStatus } from "./record.ts";
 import type { WhenBusy } from "./runner.ts";
-import { type Admission, type Admitted, type RunQuery, type RunStore, runQueryMax } from "./store.ts";
+import { type Admission, type Admitted, eachRun, type RunStore, runQueryMax } from "./store.ts";
 
 const live: readonly RunStatus[] = ["queued", "running"];
 /** Runs that begin and end while a new one looks for its place. */
@@ -91,11 +91,6 @@ async function displaced(
 /** In the order of their admission. */
 async function runsOf(store: RunStore, threadId: string, statuses: readonly RunStatus[]): Promise<RunRecord[]> {
   const runs: RunRecord[] = [];
-  let after: Pick<RunQuery, "after"> = {};
-  for (;;) {
-    const page = await store.listRuns({ threadId, statuses, limit: runQueryMax, ...after });
-    runs.push(...page);
-    if (page.length < runQueryMax) return runs.sort((a, b) => a.ticket - b.ticket);
-    after = { after: page.at(-1)!.spec.runId };
-  }
+  for await (const run of eachRun(store, { threadId, statuses, limit: runQueryMax })) runs.push(run);
+  return runs.sort((a, b) => a.ticket - b.ticket);
 }

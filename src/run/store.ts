@@ -54,6 +54,17 @@ export async function* eachRun(store: Pick<RunStore, "listRuns">, query: RunQuer
   }
 }
 
+/** The thread's runs that are not over, in the order of their ids: more may wait than one page has. */
+export function liveRuns(store: Pick<RunStore, "listRuns">, threadId: string): AsyncGenerator<RunRecord, void> {
+  return eachRun(store, { threadId, statuses: ["queued", "running"], limit: runQueryMax });
+}
+
+/** The run whose turn it is. Undefined where there is none, or the turn has passed on between two pages. */
+export async function activeRun(store: Pick<RunStore, "listRuns">, threadId: string): Promise<RunRecord | undefined> {
+  for await (const run of liveRuns(store, threadId)) if (run.active) return run;
+  return undefined;
+}
+
 /** A live process that says so: coordinators and peers. Only `beat` changing says that it lives; no clock is compared. */
 export interface Member {
   /** Random incarnation id, made at the process's start. */

@@ -5,7 +5,7 @@ import type { Ports } from "../ports.ts";
 import { ThreadRules } from "../residency/thread-rules.ts";
 import { changeRecord } from "../run/ledger.ts";
 import { isTerminal } from "../run/record.ts";
-import { runQueryMax } from "../run/store.ts";
+import { liveRuns } from "../run/store.ts";
 import { end } from "../run/transitions.ts";
 
 export interface Import {
@@ -59,9 +59,9 @@ async function clear({ saver, threadId, runId }: Import, error: AgentmaticError)
   const text = `thread ${threadId}: the import that this run has waited for has failed; start it again`;
   const lost = new AgentmaticError("Conflict", text);
   for (let tries = 1; ; tries++) {
-    const runs = await saver.listRuns({ threadId, statuses: ["queued", "running"], limit: runQueryMax });
-    const others = runs.map(({ spec }) => spec.runId).filter((id) => id !== runId);
-    for (const id of others) await fail(saver, id, lost);
+    for await (const { spec } of liveRuns(saver, threadId)) {
+      if (spec.runId !== runId) await fail(saver, spec.runId, lost);
+    }
     await fail(saver, runId, error);
     try {
       return await saver.deleteThread(threadId);

@@ -4,6 +4,9 @@ import { expect, it } from "vitest";
 import { overriding } from "../../adapters/_shared/overriding.ts";
 import { AgentmaticSaver, fromLangGraph } from "../../adapters/langgraph/mod.ts";
 import { MemorySaver as Store } from "../../src/checkpoint/memory.ts";
+import { langgraphThread } from "../../src/run/langgraph.ts";
+import { admitted } from "../../src/testing/fixture.ts";
+import { crowd } from "../support/crowd.ts";
 import { until } from "../support/wait.ts";
 import { chain, Gate, type Graph, State, slowToClaim, twice } from "./graphs.ts";
 
@@ -189,4 +192,15 @@ it("but not where it has written: its input would be applied twice", async () =>
   await chain(quick, "x").invoke({}, at);
   node.open();
   await expect(run).rejects.toThrow("another invoke has written");
+});
+
+it("an invoke is told of the run that has its thread, also behind more than a page of those that wait", async () => {
+  const store = new Store();
+  await admitted(store, { threadId: langgraphThread("t"), runId: "z" });
+  await crowd(store, langgraphThread("t"));
+  let looks = 0;
+  // A loop that never pauses would starve the test's own time limit.
+  const getRun = (runId: string) => (++looks > 100 ? Promise.reject(new Error("it spins")) : store.getRun(runId));
+  const run = chain(new AgentmaticSaver(overriding(store, { getRun }))).invoke({}, sync);
+  await expect(run).rejects.toMatchObject({ code: "ThreadBusy", message: expect.stringContaining("active run z") });
 });

@@ -8,6 +8,8 @@ import { Annotation, MemorySaver, MemoryStore, START, StateGraph } from "../../.
 import { systemPorts } from "../../../src/ports.ts";
 import { makeSpec } from "../../../src/run/spec.ts";
 import { end as endState } from "../../../src/run/transitions.ts";
+import { admitted } from "../../../src/testing/fixture.ts";
+import { crowd } from "../../support/crowd.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
@@ -180,6 +182,16 @@ test("a run that a living coordinator has in its queue is waited for, whatever g
   await saver.updateRun(before.runId, endState(record, "cancelled", { checkpointId: null }));
   clearInterval(beats);
   expect((await running).log).toEqual(["a"]);
+});
+
+test("the run that holds a thread is found behind more than a page of those that wait", async () => {
+  const saver = new MemorySaver();
+  await admitted(saver, { threadId: "t", runId: "holder" });
+  await crowd(saver, "t");
+  await expect(step(saver).invoke({}, { threadId: "t" })).rejects.toMatchObject({
+    code: "FailedPrecondition",
+    message: expect.stringContaining("is held by run holder"),
+  });
 });
 
 test("events that nobody reads do not pile up without bound within a step", { timeout: 30_000 }, async () => {

@@ -8,6 +8,7 @@ import { langgraphFeed, langgraphThread } from "../../../src/run/langgraph.ts";
 import { encrypted, KeyRing } from "../../../src/savers/mod.ts";
 import { admitted } from "../../../src/testing/fixture.ts";
 import { copyThread, exportThread, importThread } from "../../../src/transfer/mod.ts";
+import { crowd } from "../../support/crowd.ts";
 import { until } from "../../support/wait.ts";
 
 const [eu, us] = ["eu-west-1", "us-east-1"];
@@ -126,6 +127,26 @@ describe("a run on the thread of an import that fails", () => {
     expect(await waiting).toBeInstanceOf(AgentmaticError);
     expect([await saver.head("b"), await saver.listRuns({ threadId: "b", limit: 10 })]).toEqual([undefined, []]);
     expect((await graph.invoke({ n: 0 }, { threadId: "b" })).n).toBe(120);
+  });
+
+  test("never has its turn on a part of the import, however many have waited", async () => {
+    const saver = new MemorySaver();
+    await counter(saver).invoke({ n: 0 }, { threadId: "a" });
+    const updateRun = saver.updateRun.bind(saver);
+    const hadTurn: string[] = [];
+    saver.updateRun = async (runId, next) => {
+      if ((await saver.getRun(runId))?.active) hadTurn.push(runId);
+      return await updateRun(runId, next);
+    };
+    const broken = breaking(saver, 2, async () => {
+      await crowd(saver, "b");
+      return await tooBig();
+    });
+    await expect(copyThread(saver, "a", { threadId: "b", to: broken, runId: "copy" })).rejects.toThrow(
+      /takes too much/,
+    );
+    expect(hadTurn).toEqual(["copy"]);
+    expect(await saver.head("b")).toBeUndefined();
   });
 });
 
