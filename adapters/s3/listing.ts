@@ -86,13 +86,15 @@ async function runsOfThread(store: Store, threadId: string, query: RunQuery): Pr
   });
   const wanted = candidates
     .filter(({ runId, view: { state } }) => matches({ spec: { runId }, state }, query))
-    .sort((a, b) => compareCodePoints(a.runId, b.runId))
-    .slice(0, query.limit);
-  const records = await inGroups(wanted, async ({ runId, view }) => {
-    const spec = await store.records.specOf(runId, view.token);
-    return spec && recordOf(spec, view);
-  });
-  return records.filter((record) => record !== undefined);
+    .sort((a, b) => compareCodePoints(a.runId, b.runId));
+  const found: RunRecord[] = [];
+  // One that is deleted meanwhile makes room for the next: a short page would be taken for the last.
+  while (wanted.length > 0 && found.length < query.limit) {
+    const group = wanted.splice(0, Math.min(lookUpsMax, query.limit - found.length));
+    const specs = await Promise.all(group.map(({ runId, view }) => store.records.specOf(runId, view.token)));
+    for (const [at, spec] of specs.entries()) if (spec) found.push(recordOf(spec, group[at]!.view));
+  }
+  return found;
 }
 
 /** Ids of threads that have commits. */
@@ -141,14 +143,6 @@ async function* lookedUp<T>(
     if (page.length < listMax) return;
     after = page.at(-1)!.key;
   }
-}
-
-async function inGroups<A, B>(items: readonly A[], work: (item: A) => Promise<B>): Promise<B[]> {
-  const results: B[] = [];
-  for (let from = 0; from < items.length; from += lookUpsMax) {
-    results.push(...(await Promise.all(items.slice(from, from + lookUpsMax).map(work))));
-  }
-  return results;
 }
 
 type Matched = Pick<RunRecord, "state"> & { readonly spec: Pick<RunRecord["spec"], "runId"> };

@@ -7,6 +7,7 @@ import {
   type S3Client,
 } from "@aws-sdk/client-s3";
 import { beforeAll, expect, test } from "vitest";
+import { overriding } from "../../adapters/_shared/overriding.ts";
 import { Keys } from "../../adapters/s3/keys.ts";
 import { S3Saver } from "../../adapters/s3/mod.ts";
 import { valueBytesMax } from "../../src/checkpoint/codec.ts";
@@ -44,7 +45,7 @@ async function stage() {
   const list = async (under = "") => keysUnder(client, bucket, prefix + under);
   const put = (key: string) => client.send(new PutObjectCommand({ Bucket: bucket, Key: key, Body: "left behind" }));
   const open = () => new S3Saver({ ...place.options(), prefix });
-  return { saver, open, list, put, keys: new Keys(prefix), [Symbol.asyncDispose]: () => saver.close() };
+  return { saver, prefix, open, list, put, keys: new Keys(prefix), [Symbol.asyncDispose]: () => saver.close() };
 }
 
 async function keysUnder(client: S3Client, bucket: string, prefix: string): Promise<string[]> {
@@ -230,4 +231,24 @@ test("a commit beyond the limit is refused, naming channel and size", async () =
     error: { code: "StateNotSerializable", details: { path: "film", bytes: expect.any(Number) } },
   });
   expect(answer?.ok === false && answer.error.message).toContain(`film: takes ${2 * valueBytesMax} bytes`);
+});
+
+test("a page of a thread's runs is full although one of them is deleted while it is read", async () => {
+  await using own = await stage();
+  for (const runId of ["r1", "r2", "r3", "r4"])
+    await finished(own.saver, await held(own.saver, { threadId: "t", runId }));
+  const { client, bucket } = place.options();
+  const { prefix } = own;
+  let deletion: Promise<void> | undefined;
+  const send = async (command: GetObjectCommand, options: object) => {
+    // The head has been read by then.
+    if (command.input.Key === own.keys.run("r1")) {
+      deletion ??= own.saver.deleteRun("r1");
+      await deletion;
+    }
+    return await client.send(command, options);
+  };
+  await using reader = new S3Saver({ bucket, prefix, client: overriding(client, { send } as never) });
+  const page = await reader.listRuns({ threadId: "t", limit: 2 });
+  expect(page.map(({ spec }) => spec.runId)).toEqual(["r2", "r3"]);
 });
