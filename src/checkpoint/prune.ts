@@ -50,11 +50,17 @@ function planRemoval(rows: readonly HistoryRow[], headId: string | null, goes: G
   const there = rows.filter(({ hollow }) => !hollow);
   const gone = new Set<HistoryRow>();
   const kept = new Set<string>();
+  let sinceSeq: number | undefined;
+  // Asked for only after the root's rows are judged, on which alone it depends.
+  const isTooOld = ({ seq }: HistoryRow) => {
+    sinceSeq ??= since(there, kept);
+    return seq < sinceSeq;
+  };
   // Graphs before those that they call: what a call made is of use only beside the checkpoint that it was called from.
   for (const group of byNamespace(there)) {
     const { ns } = group[0]!;
     const caller = callerOf(ns);
-    const orphan = caller ? !kept.has(keyOf(caller)) : isTask(ns) && group.at(-1)!.seq < since(there, kept);
+    const orphan = caller ? !kept.has(keyOf(caller)) : isTask(ns) && isTooOld(group.at(-1)!);
     group.forEach((row, index) => {
       const newer = group.length - 1 - index;
       const stands = row.ns === "" ? row.checkpointId === headId : false;
