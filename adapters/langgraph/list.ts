@@ -6,7 +6,13 @@ import type {
   CheckpointMetadata,
   CheckpointTuple,
 } from "@langchain/langgraph-checkpoint";
-import { checkpointQueryMax, type Saver, type StoredCheckpoint, threadQueryMax } from "../../src/checkpoint/saver.ts";
+import {
+  checkpointQueryMax,
+  type NamespaceQuery,
+  type Saver,
+  type StoredCheckpoint,
+  threadQueryMax,
+} from "../../src/checkpoint/saver.ts";
 import { piecesNs } from "../../src/transfer/rebase.ts";
 import { knownOf, metadataOf } from "./entry.ts";
 import { storedNs, storedThread, threadOf } from "./names.ts";
@@ -53,16 +59,19 @@ async function* threadsOf(saver: Saver, threadId: unknown): AsyncGenerator<strin
   }
 }
 
-/** Up to `checkpointQueryMax` of a thread's: those beyond are only to be had by their names. */
 async function* namespacesOf(saver: Saver, threadId: string, ns: unknown): AsyncGenerator<string> {
   if (ns !== undefined) yield storedNs(ns);
-  else yield* await usedNamespaces(saver, threadId);
+  else yield* usedNamespaces(saver, threadId);
 }
 
-/** Those in which graphs have committed after `afterSeq`. */
-export async function usedNamespaces(saver: Saver, threadId: string, afterSeq = 0): Promise<readonly string[]> {
-  const all = await saver.namespaces({ threadId, afterSeq, limit: checkpointQueryMax });
-  return all.filter((one) => one !== piecesNs);
+/** Those in which graphs have committed after `afterSeq`: one for each call of a graph inside. */
+export async function* usedNamespaces(saver: Saver, threadId: string, afterSeq = 0): AsyncGenerator<string> {
+  for (let query: NamespaceQuery = { threadId, afterSeq, limit: checkpointQueryMax }; ; ) {
+    const page = await saver.namespaces(query);
+    yield* page.filter((one) => one !== piecesNs);
+    if (page.length < query.limit) return;
+    query = { ...query, after: page.at(-1)! };
+  }
 }
 
 async function* checkpoints(

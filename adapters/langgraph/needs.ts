@@ -13,7 +13,7 @@ const pageSize = 50;
 /** The newest checkpoints of a thread can do without what was committed before this wall-clock time. */
 export async function neededSince(saver: Saver, serde: SerializerProtocol, threadId: string): Promise<number> {
   let sinceMs = Number.POSITIVE_INFINITY;
-  for (const ns of await usedNamespaces(saver, threadId)) {
+  for await (const ns of usedNamespaces(saver, threadId)) {
     const needs = new Needs(serde);
     let isNewest = true;
     for await (const checkpoint of newestFirst(saver, threadId, ns)) {
@@ -28,7 +28,7 @@ export async function neededSince(saver: Saver, serde: SerializerProtocol, threa
 /** True where a checkpoint that would stay without the run is made of one that would go with it. */
 export async function isNeeded(saver: Saver, serde: SerializerProtocol, { spec, state }: RunRecord): Promise<boolean> {
   const { threadId, runId } = spec;
-  for (const ns of await usedNamespaces(saver, threadId, state.claimSeq ?? 0)) {
+  for await (const ns of usedNamespaces(saver, threadId, state.claimSeq ?? 0)) {
     const [own] = await saver.list({ threadId, ns, runId, limit: 1 });
     if (!own || !(await deltasOf(own.checkpoint, serde))) continue;
     const needs = new Needs(serde);

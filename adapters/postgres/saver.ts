@@ -301,10 +301,12 @@ export class PostgresSaver implements Saver {
     return toCheckpoints(threadId, ns, rows);
   }
 
-  async namespaces({ threadId, afterSeq, limit }: NamespaceQuery): Promise<readonly string[]> {
+  async namespaces({ threadId, afterSeq, after, limit }: NamespaceQuery): Promise<readonly string[]> {
     await this.#store.checkIds({ threadId });
     checkLimit(limit, checkpointQueryMax);
-    const rows = await this.#store.client.run(this.#store.statements.namespaces, [threadId, afterSeq, limit]);
+    checkText("after", after ?? "");
+    const { client, statements } = this.#store;
+    const rows = await client.run(statements.namespaces, [threadId, afterSeq, limit, after ?? null]);
     return rows.map(([ns]) => String(ns));
   }
 

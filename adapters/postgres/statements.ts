@@ -93,7 +93,7 @@ function checkpointStatements(schema: string) {
     listRoot: read(list(root)),
     listCalled: read(list(called)),
     namespaces: `SELECT DISTINCT k.ns FROM ${schema}.checkpoints k WHERE k.thread_id = $1 AND k.seq > $2::bigint AND NOT k.hollow
-      ORDER BY k.ns LIMIT $3::bigint`,
+      AND k.ns >= coalesce($4::text, '') AND k.ns IS DISTINCT FROM $4 ORDER BY k.ns LIMIT $3::bigint`,
   };
 }
 

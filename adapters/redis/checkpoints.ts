@@ -164,8 +164,9 @@ export async function namespaces(store: Store, query: NamespaceQuery): Promise<r
   const { threadId, afterSeq, limit } = query;
   await store.checkIds({ threadId });
   checkLimit(limit, checkpointQueryMax);
+  checkText("after", query.after ?? "");
   const found: string[] = [];
-  let after = "";
+  let after = query.after === undefined ? "" : `=${query.after}`;
   do {
     const args = [after, String(afterSeq), String(limit - found.length)];
     const reply = (await store.onThread(reads.namespaces, threadId, args, { lane: "reads" })) as readonly Reply[];

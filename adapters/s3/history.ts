@@ -1,6 +1,6 @@
 /** Reads of a thread's history for the port: checkpoints, namespaces, raw commits. */
 
-import { compareCodePoints } from "../../src/checkpoint/order.ts";
+import { pageOf } from "../../src/checkpoint/order.ts";
 import type {
   CheckpointQuery,
   CommitsQuery,
@@ -63,7 +63,7 @@ export function list(
 
 export function namespaces(
   { heads, reader }: Store,
-  { threadId, afterSeq, limit }: NamespaceQuery,
+  { threadId, afterSeq, after, limit }: NamespaceQuery,
 ): Promise<readonly string[]> {
   return steady(threadId, async () => {
     const thread = await heads.read(threadId);
@@ -72,7 +72,7 @@ export function namespaces(
     for await (const part of reader.parts(thread, { fromSeq: afterSeq + 1 })) {
       for (const entry of part) if (isLater(entry, afterSeq) && !entry.hollow) found.add(entry.ns);
     }
-    return [...found].sort(compareCodePoints).slice(0, limit);
+    return pageOf(found, after, limit);
   });
 }
 

@@ -165,10 +165,12 @@ export function listCheckpoints(
 }
 
 /** SQLite orders text by its UTF-8 bytes, which is by code point. */
-export function listNamespaces(session: Session, { threadId, afterSeq, limit }: NamespaceQuery): string[] {
+export function listNamespaces(session: Session, { threadId, afterSeq, after, limit }: NamespaceQuery): string[] {
   const thread = findThread(session, threadId);
   if (!thread) return [];
-  const rows = session.sql<{ ns: string }>(selectNamespaces).all(thread.id, afterSeq, limit);
+  const rows = session
+    .sql<{ ns: string }>(selectNamespaces)
+    .all(thread.id, afterSeq, after ?? "", after ?? null, limit);
   return rows.map(({ ns }) => ns);
 }
 

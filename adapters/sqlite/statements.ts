@@ -151,7 +151,7 @@ export const selectOfRunBefore: string = `
   ${selectCheckpoint} WHERE thread = ? AND ns = ? AND seq < ? AND run_id = ? ORDER BY seq DESC LIMIT ?`;
 
 export const selectNamespaces: string = `
-  SELECT DISTINCT ns FROM agentmatic_checkpoints WHERE thread = ? AND seq > ? ORDER BY ns LIMIT ?`;
+  SELECT DISTINCT ns FROM agentmatic_checkpoints WHERE thread = ? AND seq > ? AND ns >= ? AND ns IS NOT ? ORDER BY ns LIMIT ?`;
 
 export const selectChanged: string = `
   SELECT changed FROM agentmatic_checkpoints WHERE thread = ? AND seq = ?`;

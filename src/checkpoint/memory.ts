@@ -32,7 +32,7 @@ import {
   sortedWrites,
   storedAt,
 } from "./memory-thread.ts";
-import { compareCodePoints } from "./order.ts";
+import { compareCodePoints, pageOf } from "./order.ts";
 import { checkPieces } from "./pieces.ts";
 import { checkPrune, planPrune, planRunRemoval } from "./prune.ts";
 import { checkIdle, checkLimit, refused } from "./refusals.ts";
@@ -293,13 +293,12 @@ export class MemorySaver implements Saver {
     return found.slice(0, limit).map((row) => storedAt(threadId, thread, row));
   }
 
-  async namespaces({ threadId, afterSeq, limit }: NamespaceQuery): Promise<readonly string[]> {
+  async namespaces({ threadId, afterSeq, after, limit }: NamespaceQuery): Promise<readonly string[]> {
     this.#checkIds(threadId);
     checkLimit(limit, checkpointQueryMax);
     const rows = this.#store.threads.get(threadId)?.rows.all() ?? [];
     const there = rows.filter(({ seq, hollow }) => seq > afterSeq && !hollow);
-    const found = new Set(there.map(({ checkpoint }) => checkpoint.ns));
-    return [...found].sort(compareCodePoints).slice(0, limit);
+    return pageOf(new Set(there.map(({ checkpoint }) => checkpoint.ns)), after, limit);
   }
 
   async deleteThread(threadId: string): Promise<void> {

@@ -25,3 +25,9 @@ export function compareWrites(a: TaskWrites, b: TaskWrites): number {
     compareCodePoints(a.path, b.path) || compareCodePoints(a.taskId, b.taskId) || compareCodePoints(a.kind, b.kind)
   );
 }
+
+/** The first so many of the names by code point, of those that come after one. */
+export function pageOf(names: Iterable<string>, after: string | undefined, limit: number): string[] {
+  const later = [...names].filter((name) => after === undefined || compareCodePoints(name, after) > 0);
+  return later.sort(compareCodePoints).slice(0, limit);
+}

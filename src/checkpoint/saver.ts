@@ -114,6 +114,8 @@ export interface NamespaceQuery {
   readonly threadId: string;
   /** Only of checkpoints that a later commit wrote. */
   readonly afterSeq: number;
+  /** Only those that come after this one, by code point: the last of the page before. The root's `""` is one too. */
+  readonly after?: string;
   /** At most this many; 1 to 1,000. */
   readonly limit: number;
 }

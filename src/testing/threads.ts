@@ -86,6 +86,12 @@ const listing: ConformanceCase = {
     equal(await spaces(0), ["", "a|b", "sub"], "namespaces");
     equal(await spaces(9), ["a|b", "sub"], "namespaces of commits after the ninth");
     equal(await spaces(0, 2), ["", "a|b"], "first namespaces");
+    const after = (after: string, afterSeq = 0) => saver.namespaces({ threadId, afterSeq, after, limit: 1 });
+    equal(await after(""), ["a|b"], "namespace after the root");
+    equal(await after("a|b"), ["sub"], "namespace after another");
+    equal(await after("a"), ["a|b"], "namespace after one that is not there");
+    equal(await after("sub"), [], "namespace after the last");
+    equal(await after("a|b", 10), [], "namespace after another, of the last commit");
     equal(await spaces(11), [], "namespaces after the last commit");
     equal(await saver.namespaces({ threadId: "unknown-thread", afterSeq: 0, limit: 9 }), [], "no thread");
   },

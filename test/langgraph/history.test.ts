@@ -1,9 +1,10 @@
 // What looks after LangGraph.js's threads: it takes nothing that a state is made of, and no claim from one who lives.
 import { Annotation, DeltaChannel, END, interrupt, Send, START, StateGraph } from "@langchain/langgraph";
+import { emptyCheckpoint } from "@langchain/langgraph-checkpoint";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../adapters/langgraph/mod.ts";
 import { MemoryStore } from "../../src/checkpoint/memory-store.ts";
-import type { Saver } from "../../src/checkpoint/saver.ts";
+import { checkpointQueryMax, type Saver } from "../../src/checkpoint/saver.ts";
 import { MemorySaver } from "../../src/mod.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import { RegionalSaver, ThreadExpiry } from "../../src/savers/mod.ts";
@@ -96,6 +97,38 @@ describe("a DeltaChannel", () => {
     expect(after.length).toBeLessThan(before.length / 2);
     expect(after).toEqual(before.slice(0, after.length));
   });
+
+  it.each([
+    ["pruned", (checkpointer: AgentmaticSaver) => checkpointer.prune(["t"])],
+    ["rid of an invoke", (checkpointer: AgentmaticSaver) => checkpointer.deleteForRuns(["1"])],
+  ])(
+    "of a graph inside, behind a page of other namespaces, is listed, and stays when its thread is %s",
+    async (_, tidy) => {
+      const checkpointer = new AgentmaticSaver(new MemorySaver());
+      const Count = Annotation.Root({ count: Annotation<number>() });
+      const Notes = Annotation.Root({ log: () => new DeltaChannel<string[], string[]>(append) });
+      const notes = new StateGraph(Notes)
+        .addNode("note", () => ({ log: ["note"] }))
+        .addEdge(START, "note")
+        .compile({ checkpointer: true });
+      const graph = new StateGraph(Count)
+        .addNode("notes", async (_state, config) => ({ count: (await notes.invoke({}, config)).log.length }))
+        .addEdge(START, "notes")
+        .compile({ checkpointer });
+      const note = async (id: string) => (await graph.invoke({}, { ...at, metadata: { run_id: id } })).count;
+      for (const id of ["1", "2"]) await note(id);
+      // As calls of a graph leave them, one each.
+      for (let call = 0; call < checkpointQueryMax; call++) {
+        const configurable = { thread_id: "t", checkpoint_ns: `agent:${call}` };
+        await checkpointer.put({ configurable }, emptyCheckpoint(), { source: "loop", step: 0, parents: {} }, {});
+      }
+      expect(await note("3")).toBe(3);
+      const listed = new Set<string>();
+      for await (const { config } of checkpointer.list(at)) listed.add(config.configurable?.checkpoint_ns);
+      await tidy(checkpointer);
+      expect([await note("4"), listed.size]).toEqual([4, checkpointQueryMax + 2]);
+    },
+  );
 });
 
 describe("a thread in a zone", () => {

@@ -270,8 +270,10 @@ const overview: Make = async (known, dice) => {
   const threadId = known.thread(dice);
   const afterSeq = dice.below(5);
   const limit = dice.of([100, 1]);
-  return call(`namespaces of ${threadId} after ${afterSeq}, threads`, async (saver) => [
+  const { ns: after } = await place(known, dice, threadId);
+  return call(`namespaces of ${threadId} after ${afterSeq} and "${after}", threads`, async (saver) => [
     await saver.namespaces({ threadId, afterSeq, limit }),
+    await saver.namespaces({ threadId, afterSeq, after, limit }),
     await saver.threads({ limit }),
   ]);
 };
