@@ -27,6 +27,8 @@ export function recordStatements(schema: string): RecordStatements {
   const record = `${recordColumns("s")}, h.active_run IS NOT DISTINCT FROM r.run_id, h.seq`;
   const others = `AND ($2::text IS NULL OR r.coordinator = $2)
     AND ($3::text IS NULL OR r.coordinator IS DISTINCT FROM $3)`;
+  const activeTicket = `SELECT a.ticket FROM ${schema}.runs a
+    WHERE a.run_id = (SELECT t.active_run FROM ${schema}.threads t WHERE t.thread_id = $6)`;
   return {
     admit: { enqueue: admit(schema, true), reject: admit(schema, false) },
     getRun: `SELECT ${record} FROM ${schema}.runs r ${found} WHERE r.run_id = $1`,
@@ -42,8 +44,10 @@ export function recordStatements(schema: string): RecordStatements {
         SELECT r.* FROM ${schema}.runs r WHERE r.status = wanted.status AND (r.status, r.run_id) > (wanted.status, $1)
         ${others} ORDER BY r.status, r.run_id LIMIT $5::bigint
       ) r ${found} ORDER BY r.run_id LIMIT $5::bigint`,
+    // Of a thread's runs, which may be those of years, the live ones begin with the active one.
     listThreadRuns: `SELECT ${record} FROM ${schema}.runs r ${found}
-      WHERE r.thread_id = $6 AND r.run_id > $1 ${others} AND r.status = ANY ($4::text[]) ORDER BY r.run_id LIMIT $5::bigint`,
+      WHERE r.thread_id = $6 AND r.ticket >= CASE WHEN $4::text[] <@ '{queued,running}' THEN (${activeTicket}) ELSE 0 END
+      AND r.run_id > $1 ${others} AND r.status = ANY ($4::text[]) ORDER BY r.run_id LIMIT $5::bigint`,
     updateRun: updateRun(schema),
     // Those dropped are locked without waiting: beats of two processes must not wait for each other crosswise.
     beat: `WITH counted AS (

@@ -23,6 +23,13 @@ for i, name in ipairs(runs) do runs[i] = string.sub(name, 2) end
 return runs
 `;
 
+/** A thread's runs that are not over, in the order of their turns: names of its queue. */
+export const liveIds: string = `${thread}
+local runs = namesUnder('q')
+for i, name in ipairs(runs) do runs[i] = string.sub(name, 19) end
+return runs
+`;
+
 export const head: string = `${thread}
 return redis.call('HMGET', H, 'commit', 'seq', 'checkpoint', 'run', 'touched', 'active')
 `;

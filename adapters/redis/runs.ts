@@ -1,11 +1,12 @@
 /** The run half of the store: records, lists, members. */
 
+import { pageOf } from "../../src/checkpoint/order.ts";
 import { checkLimit } from "../../src/checkpoint/refusals.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { isTerminal, type RunRecord, type RunState, type RunStatus } from "../../src/run/record.ts";
 import { type Member, membersMax, type RunQuery, runQueryMax } from "../../src/run/store.ts";
 import * as index from "./indexes.ts";
-import { record as recordScript, runIds } from "./reads.ts";
+import { liveIds, record as recordScript, runIds } from "./reads.ts";
 import { sameState, stateText, tokenOf, toRecord } from "./records.ts";
 import { update } from "./scripts.ts";
 import type { Store } from "./store.ts";
@@ -123,6 +124,10 @@ async function page(
   after: string,
   count: number,
 ): Promise<readonly Entry[]> {
+  if (threadId !== undefined && live) {
+    const ids = (await store.onThread(liveIds, threadId, [], { lane: "reads" })) as readonly string[];
+    return pageOf(ids, after, count).map((runId) => [runId, threadId]);
+  }
   if (threadId !== undefined) {
     const ids = (await store.onThread(runIds, threadId, [after, String(count)], {
       lane: "reads",

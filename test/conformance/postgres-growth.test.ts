@@ -44,7 +44,8 @@ beforeAll(async () => {
       FROM $.checkpoints c, generate_series(0, ${checkpoints - longest - 1}) g`,
     `INSERT INTO $.checkpoints SELECT 't0', g, 1, CASE WHEN g % 2 = 0 THEN '' ELSE 'line:/0' END, 'c' || g, NULL, 'r0', g, c.versions, '{}', c.written, c.body, g, false
       FROM $.checkpoints c, generate_series(2, ${longest}) g WHERE c.thread_id = 't0'`,
-    `UPDATE $.threads SET seq = ${longest}, checkpoint_id = 'c${longest}' WHERE thread_id = 't0'`,
+    `UPDATE $.threads SET seq = ${longest}, checkpoint_id = 'c${longest}', active_run = 'r0' WHERE thread_id = 't0'`,
+    "UPDATE $.runs SET status = 'running' WHERE run_id = 'r0'",
     "ANALYZE $.threads",
     "ANALYZE $.runs",
     "ANALYZE $.specs",
@@ -82,6 +83,12 @@ const asked: readonly (readonly [string, (all: ReturnType<typeof statements>) =>
       200,
     ],
     ["a thread's runs", (all) => all.listThreadRuns, ["", null, null, "{queued,running}", 1_000, "t1000"] as never, 30],
+    [
+      "the live runs of a thread that has had many",
+      (all) => all.listThreadRuns,
+      ["", null, null, "{queued,running}", 1_000, "t0"] as never,
+      30,
+    ],
     ["find expired threads", (all) => all.idle, [7_200_000, 2, page.limit] as never, 40],
     ["a page of threads", (all) => all.threads, ["t5", page.limit] as never, 40],
     ["a page of commits", (all) => all.commits, ["t0", 25_000, page.limit] as never, 80],

@@ -7,6 +7,7 @@ import {
   advance,
   claimRequest,
   committed,
+  finished,
   finishOf,
   freshId,
   held,
@@ -123,4 +124,20 @@ test("P21: the end of a run is one step with its last commit; only the hint abou
   expect((await saver.getRun(holding.runId))?.state.status).toBe("succeeded");
   const live = async () => Number(await stage.ask("ZCARD", `${stage.prefix}:{index}:live`));
   await expect.poll(live, { timeout: 5_000 }).toBe(0);
+});
+
+test("a thread's live runs are found without a look at those that are over, in the order of their ids", async () => {
+  await using stage = await Stage.open();
+  await using way = await ways.TCP!(stage);
+  const other = await stage.saver();
+  for (let count = 0; count < 200; count++) await finished(other, await held(other, { threadId: "t" }));
+  for (const runId of ["z2", "z3", "z1"]) await admitted(other, { threadId: "t", runId });
+  const live = async (more = {}) => {
+    const runs = await way.saver.listRuns({ threadId: "t", statuses: ["queued", "running"], limit: 2, ...more });
+    return runs.map(({ spec }) => spec.runId);
+  };
+  expect(await live({ after: "z2" })).toEqual(["z3"]);
+  const before = way.count();
+  expect(await live()).toEqual(["z1", "z2"]);
+  expect(way.count() - before).toBe(2);
 });
