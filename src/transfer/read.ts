@@ -38,7 +38,8 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
     const page = await saver.commits({ threadId, afterSeq, limit: pageSize });
     for (const commit of page) {
       if (commit.seq > last) break;
-      if (commit.checkpoint.ns === "" && commit.checkpoint.checkpointId === checkpointId) stands = true;
+      const { hollow, checkpoint } = commit;
+      if (!hollow && checkpoint.ns === "" && checkpoint.checkpointId === checkpointId) stands = true;
       commits++;
       yield { type: "commit", ...commit };
     }
