@@ -33,6 +33,7 @@ import {
   insertTaskWrite,
   leaveTombstone,
   replaceCheckpoint,
+  selectAnyOf,
   selectBefore,
   selectChanged,
   selectNamed,
@@ -192,6 +193,8 @@ function named(session: Session, thread: ThreadRow, ns: string, checkpointId: st
 }
 
 function newestOf(session: Session, thread: ThreadRow, ns: string): CheckpointRow | undefined {
+  // Each call of a graph asks for a new namespace, which would be looked for along the whole thread.
+  if (!session.sql(selectAnyOf).get(thread.id, ns)) return undefined;
   return session.sql<CheckpointRow>(selectNewest).get(thread.id, ns);
 }
 

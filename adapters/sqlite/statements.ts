@@ -141,6 +141,9 @@ const selectCheckpoint = `
 export const selectNamed: string = `
   ${selectCheckpoint} WHERE thread = ? AND ns = ? AND checkpoint_id = ? ORDER BY seq DESC LIMIT 1`;
 
+export const selectAnyOf: string = `
+  SELECT 1 FROM agentmatic_checkpoints WHERE thread = ? AND ns = ? LIMIT 1`;
+
 export const selectNewest: string = `
   ${selectCheckpoint} WHERE thread = ? AND ns = ? ORDER BY seq DESC LIMIT 1`;
 

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { SqliteSaver, type SqliteSaverOptions } from "../../adapters/sqlite/mod.ts";
-import { selectExpired } from "../../adapters/sqlite/statements.ts";
+import { selectAnyOf, selectExpired } from "../../adapters/sqlite/statements.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { done } from "../../src/testing/assert.ts";
 import { advance, bytes, finished, type Holding, held, nextCommit, taskWrites } from "../../src/testing/fixture.ts";
@@ -90,6 +90,12 @@ test("a prune that meets damage changes nothing, and fails nobody that shares it
 test("threads that may expire are found by an index, which commits of a run do not write to", async () => {
   const plan = db.prepare(`EXPLAIN QUERY PLAN ${selectExpired}`).all(1, 1);
   expect(JSON.stringify(plan)).toContain("agentmatic_threads_touched (touched<?)");
+});
+
+test("that a namespace is new is found by an index, not by a walk along its thread", async () => {
+  await opened();
+  const plan = db.prepare(`EXPLAIN QUERY PLAN ${selectAnyOf}`).all(1, "new");
+  expect(JSON.stringify(plan)).toContain("agentmatic_checkpoints_name (thread=? AND ns=?)");
 });
 
 test("a thread that comes to life between the look and its deletion is kept", async () => {
