@@ -56,7 +56,7 @@ export function removalStatements(schema: string): RemovalStatements {
           SELECT t.run_id FROM ${schema}.runs t WHERE j.verdict = 'ok' AND t.thread_id = j.thread_id AND t.status NOT IN ${live}
           ORDER BY t.ticket LIMIT $6::bigint FOR UPDATE) r
       ), less_runs AS (
-        DELETE FROM ${schema}.runs d USING oldest o WHERE d.run_id = o.run_id RETURNING d.run_id
+        DELETE FROM ${schema}.runs d WHERE d.run_id = ANY (ARRAY(SELECT run_id FROM oldest)) RETURNING d.run_id
       ), ${lessSpecs(schema)}
       SELECT verdict, active_run, (SELECT count(*) FROM oldest) FROM judged`,
     deleteThread: deleteThread(schema),
@@ -112,8 +112,9 @@ function remove(schema: string): string {
     SELECT verdict, active_run, (SELECT count(*) FROM found WHERE NOT hollow), (SELECT version FROM marked) FROM judged`;
 }
 
+/** By a list, not by a join: where one thread has most runs, that would be planned as a walk along all. */
 function lessSpecs(schema: string): string {
-  return `less_specs AS (DELETE FROM ${schema}.specs d USING less_runs r WHERE d.run_id = r.run_id)`;
+  return `less_specs AS (DELETE FROM ${schema}.specs d WHERE d.run_id = ANY (ARRAY(SELECT run_id FROM less_runs)))`;
 }
 
 /** $2: only where it was touched before that time; null for any. $3: `large` where it has more rows than that. */

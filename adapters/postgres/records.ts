@@ -44,10 +44,13 @@ export function recordStatements(schema: string): RecordStatements {
         SELECT r.* FROM ${schema}.runs r WHERE r.status = wanted.status AND (r.status, r.run_id) > (wanted.status, $1)
         ${others} ORDER BY r.status, r.run_id LIMIT $5::bigint
       ) r ${found} ORDER BY r.run_id LIMIT $5::bigint`,
-    // Of a thread's runs, which may be those of years, the live ones begin with the active one.
-    listThreadRuns: `SELECT ${record} FROM ${schema}.runs r ${found}
-      WHERE r.thread_id = $6 AND r.ticket >= CASE WHEN $4::text[] <@ '{queued,running}' THEN (${activeTicket}) ELSE 0 END
-      AND r.run_id > $1 ${others} AND r.status = ANY ($4::text[]) ORDER BY r.run_id LIMIT $5::bigint`,
+    // Of a thread's runs, which may be those of years, the live ones begin with the active one. Id and status are offered to
+    // no index: where threads are few, a plan would walk along all runs.
+    listThreadRuns: `SELECT ${record} FROM (
+        SELECT r.* FROM ${schema}.runs r WHERE r.thread_id = $6
+        AND r.ticket >= CASE WHEN $4::text[] <@ '{queued,running}' THEN (${activeTicket}) ELSE 0 END
+        AND r.run_id || '' > $1 ${others} AND r.status || '' = ANY ($4::text[]) ORDER BY r.run_id || '' LIMIT $5::bigint
+      ) r ${found} ORDER BY r.run_id`,
     updateRun: updateRun(schema),
     // Those dropped are locked without waiting: beats of two processes must not wait for each other crosswise.
     beat: `WITH counted AS (

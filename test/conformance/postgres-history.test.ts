@@ -1,7 +1,9 @@
 // What the Postgres saver takes out of a thread's history, in many statements: bounded, under the head's lock, and with
 // all that is left readable between any two of them.
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { plans } from "../../adapters/postgres/client.ts";
 import { PostgresSaver } from "../../adapters/postgres/mod.ts";
+import { statements } from "../../adapters/postgres/statements.ts";
 import type { Commit } from "../../src/checkpoint/saver.ts";
 import { Annotation, START, StateGraph } from "../../src/mod.ts";
 import {
@@ -282,4 +284,34 @@ test("of two runs that are deleted at once nothing stays that only the other one
     const left = await one.commits({ threadId, afterSeq: 0, limit: 100 });
     expect(left.map(({ checkpoint }) => checkpoint.runId)).toEqual([`${threadId}-3`, `${threadId}-3`]);
   }
+});
+
+test("where one thread has had all the runs there are, neither its live ones nor a part of the others take a walk along all", async () => {
+  const saver = await stage.saver();
+  await longThread(saver, 3);
+  for (const statement of [
+    `INSERT INTO $.runs SELECT 'old' || g, thread_id, 1 + g, status, revision, attempt, poison, owner, coordinator, lease,
+      claim_seq, base_set, base, cancel_requested, outcome, history FROM $.runs, generate_series(1, 20000) g`,
+    "INSERT INTO $.specs SELECT 'old' || g, NULL, spec, input FROM $.specs, generate_series(1, 20000) g",
+    "UPDATE $.threads SET tickets = 20001",
+    "ANALYZE $.runs, $.specs, $.threads",
+  ]) {
+    await stage.rows(statement);
+  }
+  const { listThreadRuns, removeRuns } = statements(stage.schema, false);
+  const scans = await stage.admin.begin(async (sql) => {
+    for (const [name, value] of Object.entries(plans)) await sql.unsafe(`SET LOCAL ${name} = ${value}`);
+    await sql.unsafe(`PREPARE listing AS ${listThreadRuns}`);
+    await sql.unsafe(`PREPARE removal AS ${removeRuns}`);
+    const lines: string[] = [];
+    for (const name of ["listing", "removal"]) {
+      const rows = await sql.unsafe(`EXPLAIN (COSTS OFF) EXECUTE ${name}(NULL, NULL, NULL, NULL, NULL, NULL)`);
+      lines.push(...rows.map((row) => String(row["QUERY PLAN"])));
+    }
+    return lines.flatMap((line, at) =>
+      /Scan (using|on) (runs|specs)_/.test(line) ? [`${line} ${lines[at + 1]}`] : [],
+    );
+  });
+  expect(scans.length).toBeGreaterThan(4);
+  expect(scans.filter((scan) => !/Index Cond: \(+(run_id|thread_id) = /.test(scan))).toEqual([]);
 });
