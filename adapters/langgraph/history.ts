@@ -1,7 +1,7 @@
 /** What is done with a thread as a whole, while no invoke is at it. */
 import type { SerializerProtocol } from "@langchain/langgraph-checkpoint";
 import { letGoIdle } from "../../src/checkpoint/left-claims.ts";
-import type { Saver } from "../../src/checkpoint/saver.ts";
+import type { Saver, ThreadHead } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import { zoned } from "../../src/run/ids.ts";
@@ -12,8 +12,9 @@ import { endClaims } from "./claim.ts";
 import { prefix } from "./names.ts";
 import { isNeeded, neededSince } from "./needs.ts";
 
-/** Claims that a deletion ends before it fails: each is of another invoke that has just begun. */
+/** Invokes that may come in the way of a deletion or a prune, one after the other, before it fails. */
 const claimsMax = 10;
+const noHead: ThreadHead = { commitId: null, seq: 0, checkpointId: null, runId: null };
 
 /** Throws `ThreadBusy` where invokes keep taking the thread. */
 export async function removeThread(saver: Saver, threadId: string): Promise<void> {
@@ -29,13 +30,21 @@ export interface Keeper {
   readonly releaseAfterMs: number;
 }
 
-/** Throws `ThreadBusy` while an invoke has the thread. */
+/** Throws `ThreadBusy` while an invoke has the thread, or where one comes each time. */
 export async function pruneThread(keeper: Keeper, threadId: string): Promise<void> {
   const { saver, serde } = keeper;
-  const sinceMs = await neededSince(saver, serde, threadId);
-  // By time, not by number: an invoke that comes in between changes nothing of what is needed.
-  const request = { threadId, keepLast: 1, ...(Number.isFinite(sinceMs) ? { beforeMs: sinceMs } : {}) };
-  await whenLeft(keeper, threadId, () => saver.prune(request));
+  for (let tries = 0; tries < claimsMax; tries++) {
+    // An invoke that comes after this look may need what nothing needed until then.
+    const ifHead = (await saver.head(threadId)) ?? noHead;
+    const sinceMs = await neededSince(saver, serde, threadId);
+    const request = { threadId, keepLast: 1, ifHead, ...(Number.isFinite(sinceMs) ? { beforeMs: sinceMs } : {}) };
+    try {
+      return await whenLeft(keeper, threadId, () => saver.prune(request));
+    } catch (thrown) {
+      if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
+    }
+  }
+  throw new AgentmaticError("ThreadBusy", `thread ${threadId}: ${claimsMax} invokes came while it was to be pruned`);
 }
 
 export async function copy(saver: Saver, threadId: string, target: string, ports: Ports): Promise<void> {

@@ -3,6 +3,7 @@
  * between. The store knows nothing of that, and would let them go.
  */
 import type { SerializerProtocol } from "@langchain/langgraph-checkpoint";
+import { isTask } from "../../src/checkpoint/prune.ts";
 import type { Checkpoint, Saver } from "../../src/checkpoint/saver.ts";
 import type { RunRecord } from "../../src/run/record.ts";
 import { metadataOf, versionsOf } from "./entry.ts";
@@ -13,7 +14,7 @@ const pageSize = 50;
 /** The newest checkpoints of a thread can do without what was committed before this wall-clock time. */
 export async function neededSince(saver: Saver, serde: SerializerProtocol, threadId: string): Promise<number> {
   let sinceMs = Number.POSITIVE_INFINITY;
-  for await (const ns of usedNamespaces(saver, threadId)) {
+  for await (const ns of openNamespaces(saver, threadId)) {
     const needs = new Needs(serde);
     let isNewest = true;
     for await (const checkpoint of newestFirst(saver, threadId, ns)) {
@@ -23,6 +24,23 @@ export async function neededSince(saver: Saver, serde: SerializerProtocol, threa
     }
   }
   return sinceMs;
+}
+
+/** All but those of calls that were over before the run of the current checkpoint began: nothing goes on from them. */
+async function* openNamespaces(saver: Saver, threadId: string): AsyncGenerator<string> {
+  for await (const ns of usedNamespaces(saver, threadId)) if (!isTask(ns)) yield ns;
+  for await (const ns of usedNamespaces(saver, threadId, await beforeLastRun(saver, threadId)))
+    if (isTask(ns)) yield ns;
+}
+
+/** The last commit of the thread's own that an earlier run made than that of its current checkpoint; 0 for none. */
+async function beforeLastRun(saver: Saver, threadId: string): Promise<number> {
+  let last: string | undefined;
+  for await (const { runId, seq } of newestFirst(saver, threadId, "")) {
+    last ??= runId;
+    if (runId !== last) return seq;
+  }
+  return 0;
 }
 
 /** True where a checkpoint that would stay without the run is made of one that would go with it. */

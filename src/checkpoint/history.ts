@@ -1,4 +1,5 @@
 /** The part of the store port that looks after a thread's history as a whole: for people and sweeps, not for runs. */
+import type { ThreadHead } from "../run/claim.ts";
 import type { NewCheckpoint, TaskWrites } from "./commit.ts";
 
 /** A commit as it lies in the store: what it wrote and nothing of what others did. */
@@ -26,6 +27,8 @@ export interface PruneRequest {
   readonly keepLast?: number;
   /** Only those that were committed before this wall-clock time (milliseconds) go. Default: all of the others. */
   readonly beforeMs?: number;
+  /** For who has read the thread to know what may go: `Conflict` where a checkpoint has come since this head. */
+  readonly ifHead?: ThreadHead;
 }
 
 export interface ExpireRequest {

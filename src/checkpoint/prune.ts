@@ -2,7 +2,7 @@
  * What may go of a thread's history. A commit writes only what it changed, so that a checkpoint that stays may be made of
  * values that older commits wrote: such a commit's checkpoint goes, and what is needed of its values stays (hollow).
  */
-import { invalid } from "../errors.ts";
+import { AgentmaticError, invalid } from "../errors.ts";
 import type { Changed } from "./pack.ts";
 import type { EncodedValues, NewCheckpoint, PruneRequest } from "./saver.ts";
 
@@ -30,12 +30,18 @@ export interface Pruning {
   readonly checkpoints: number;
 }
 
-/** `rows`: all of the thread's, oldest first. `headId`: the checkpoint that it stands on, which stays in any case. */
+/**
+ * `rows`: all of the thread's, oldest first. `headId`: the checkpoint that it stands on, which stays in any case. Throws
+ * `Conflict` where they are not those of `ifHead`.
+ */
 export function planPrune(
   rows: readonly HistoryRow[],
   headId: string | null,
-  { keepLast = 1, beforeMs = Number.POSITIVE_INFINITY }: Omit<PruneRequest, "threadId">,
+  { keepLast = 1, beforeMs = Number.POSITIVE_INFINITY, ifHead }: Omit<PruneRequest, "threadId">,
 ): Pruning {
+  if (ifHead && (ifHead.checkpointId !== headId || (rows.at(-1)?.seq ?? 0) > ifHead.seq)) {
+    throw new AgentmaticError("Conflict", "ifHead: the thread has gone on since");
+  }
   return planRemoval(rows, headId, (row, newerInNs) => newerInNs >= keepLast && row.atMs < beforeMs);
 }
 
@@ -133,7 +139,7 @@ function callerOf(ns: string): Place | undefined {
 /** Behind a node's name, for the call of one task of another library's: its namespace names no checkpoint. */
 const taskMark = ":/=";
 
-function isTask(ns: string): boolean {
+export function isTask(ns: string): boolean {
   return ns.slice(ns.lastIndexOf("|") + 1).includes(taskMark);
 }
 

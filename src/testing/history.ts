@@ -156,6 +156,27 @@ const nested: ConformanceCase = {
   },
 };
 
+const unchanged: ConformanceCase = {
+  name: "prune takes nothing where a checkpoint has come since the head that it is given",
+  rules: ["port"],
+  async run({ open }) {
+    const saver = await open();
+    const first = await held(saver);
+    const { threadId } = first;
+    for (const id of ["r.0", "r.1", "r.2"]) await step(saver, first, { checkpointId: id });
+    await ended(saver, first);
+    const old = (await saver.head(threadId))!;
+    const second = await held(saver, { threadId });
+    await step(saver, second, { ns: "line:/0", checkpointId: "m.1" });
+    await ended(saver, second);
+    const ifHead = (await saver.head(threadId))!;
+    for (const stale of [old, { ...ifHead, checkpointId: "another" }]) {
+      await rejects(saver.prune({ threadId, ifHead: stale }), "Conflict");
+    }
+    equal(await saver.prune({ threadId, keepLast: 2, ifHead }), 1, "what a prune takes of the thread as it is");
+  },
+};
+
 const busy: ConformanceCase = {
   name: "nothing is pruned, deleted or expired of a thread with a run that is not over",
   rules: ["P2", "P3"],
@@ -352,6 +373,7 @@ export const historyCases: readonly ConformanceCase[] = [
   pruned,
   byAge,
   nested,
+  unchanged,
   busy,
   oneRun,
   raw,

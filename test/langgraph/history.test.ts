@@ -1,10 +1,11 @@
 // What looks after LangGraph.js's threads: it takes nothing that a state is made of, and no claim from one who lives.
-import { Annotation, DeltaChannel, END, interrupt, Send, START, StateGraph } from "@langchain/langgraph";
+import { Annotation, Command, DeltaChannel, END, interrupt, Send, START, StateGraph } from "@langchain/langgraph";
 import { emptyCheckpoint } from "@langchain/langgraph-checkpoint";
 import { afterEach, describe, expect, it } from "vitest";
+import { overriding } from "../../adapters/_shared/overriding.ts";
 import { AgentmaticSaver } from "../../adapters/langgraph/mod.ts";
 import { MemoryStore } from "../../src/checkpoint/memory-store.ts";
-import { checkpointQueryMax, type Saver } from "../../src/checkpoint/saver.ts";
+import { checkpointQueryMax, type PruneRequest, type Saver } from "../../src/checkpoint/saver.ts";
 import { MemorySaver } from "../../src/mod.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import { RegionalSaver, ThreadExpiry } from "../../src/savers/mod.ts";
@@ -96,6 +97,57 @@ describe("a DeltaChannel", () => {
     const after = await statesOf(graph);
     expect(after.length).toBeLessThan(before.length / 2);
     expect(after).toEqual(before.slice(0, after.length));
+  });
+
+  it("keeps its value where an invoke comes between the look at what is needed and the prune", async () => {
+    const Log = Annotation.Root({ log: () => new DeltaChannel<string[], string[]>(append, { snapshotFrequency: 3 }) });
+    // In one of these the newest checkpoint has the whole value, and needs no other.
+    for (const earlier of [[], ["1"], ["1", "2"], ["1", "2", "3"]]) {
+      const store = new MemorySaver();
+      const own = new AgentmaticSaver(store);
+      const graph = new StateGraph(Log)
+        .addNode("a", () => ({}))
+        .addEdge(START, "a")
+        .compile({ checkpointer: own });
+      const turn = async (id: string) => {
+        await graph.invoke({ log: [id] }, at);
+        await own.release();
+      };
+      for (const id of [...earlier, "last"]) await turn(id);
+      let between: Promise<void> | undefined;
+      const late = async (request: PruneRequest) => {
+        between ??= turn("new");
+        await between;
+        return await store.prune(request);
+      };
+      await new AgentmaticSaver(overriding(store, { prune: late })).prune(["t"]);
+      expect((await graph.getState(at)).values.log).toEqual([...earlier, "last", "new"]);
+    }
+  });
+
+  it("of a graph that is called holds back no prune once the call is over, and is kept while the call asks", async () => {
+    const checkpointer = new AgentmaticSaver(new MemorySaver());
+    const Log = Annotation.Root({ log: () => new DeltaChannel<string[], string[]>(append) });
+    const called = new StateGraph(Log)
+      .addNode("a", () => ({ log: ["a"] }))
+      .addNode("b", ({ log }) => ({ log: [log.includes("ask") ? interrupt<string, string>("what?") : "b"] }))
+      .addEdge(START, "a")
+      .addEdge("a", "b")
+      .compile();
+    const graph = new StateGraph(Annotation.Root({ text: Annotation<string>() }))
+      .addNode("call", async ({ text }, config) => ({
+        text: (await called.invoke({ log: [text] }, config)).log.join(),
+      }))
+      .addEdge(START, "call")
+      .compile({ checkpointer });
+    for (let turn = 0; turn < 20; turn++) await graph.invoke({ text: "in" }, at);
+    await graph.invoke({ text: "ask" }, at);
+    await checkpointer.prune(["t"]);
+    const left = new Set<string>();
+    for await (const { config } of checkpointer.list(at)) left.add(config.configurable?.checkpoint_ns);
+    // Calls that ended within the same millisecond may stay.
+    expect(left.size).toBeLessThan(10);
+    expect(await graph.invoke(new Command({ resume: "yes" }), at)).toEqual({ text: "ask,a,yes" });
   });
 
   it.each([
