@@ -13,6 +13,7 @@ import {
   type StoredCheckpoint,
   threadQueryMax,
 } from "../../src/checkpoint/saver.ts";
+import { AgentmaticError } from "../../src/errors.ts";
 import { piecesNs } from "../../src/transfer/rebase.ts";
 import { knownOf, metadataOf } from "./entry.ts";
 import { storedNs, storedThread, threadOf } from "./names.ts";
@@ -68,6 +69,9 @@ async function* namespacesOf(saver: Saver, threadId: string, ns: unknown): Async
 export async function* usedNamespaces(saver: Saver, threadId: string, afterSeq = 0): AsyncGenerator<string> {
   for (let query: NamespaceQuery = { threadId, afterSeq, limit: checkpointQueryMax }; ; ) {
     const page = await saver.namespaces(query);
+    if (query.after !== undefined && page.includes(query.after)) {
+      throw new AgentmaticError("FailedPrecondition", "saver.namespaces: it does not go on from `after`");
+    }
     yield* page.filter((one) => one !== piecesNs);
     if (page.length < query.limit) return;
     query = { ...query, after: page.at(-1)! };

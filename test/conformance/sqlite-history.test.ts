@@ -3,9 +3,9 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { SqliteSaver, type SqliteSaverOptions } from "../../adapters/sqlite/mod.ts";
-import { selectAnyOf, selectExpired } from "../../adapters/sqlite/statements.ts";
+import { selectExpired } from "../../adapters/sqlite/statements.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { done } from "../../src/testing/assert.ts";
 import { advance, bytes, finished, type Holding, held, nextCommit, taskWrites } from "../../src/testing/fixture.ts";
@@ -93,9 +93,13 @@ test("threads that may expire are found by an index, which commits of a run do n
 });
 
 test("that a namespace is new is found by an index, not by a walk along its thread", async () => {
-  await opened();
-  const plan = db.prepare(`EXPLAIN QUERY PLAN ${selectAnyOf}`).all(1, "new");
-  expect(JSON.stringify(plan)).toContain("agentmatic_checkpoints_name (thread=? AND ns=?)");
+  const { threadId } = await grown(await opened(), 3);
+  const reader = await opened();
+  using prepare = vi.spyOn(DatabaseSync.prototype, "prepare");
+  expect(await reader.get(threadId, "new")).toBeUndefined();
+  const asked = prepare.mock.calls.map(([text]) => text).filter((text) => text.includes("agentmatic_checkpoints"));
+  const plans = asked.map((text) => JSON.stringify(db.prepare(`EXPLAIN QUERY PLAN ${text}`).all(1, "new")));
+  expect(plans).toEqual([expect.stringContaining("agentmatic_checkpoints_name (thread=? AND ns=?)")]);
 });
 
 test("a thread that comes to life between the look and its deletion is kept", async () => {

@@ -183,6 +183,36 @@ describe("a DeltaChannel", () => {
   );
 });
 
+describe("a prune", () => {
+  it("looks again where an invoke has come in between, but not for ever", async () => {
+    const store = new MemorySaver();
+    const own = new AgentmaticSaver(store);
+    const graph = chain(own);
+    await say(graph, "first");
+    await own.release();
+    const disturbed = (times: number) => {
+      let left = times;
+      const prune = async (request: PruneRequest) => {
+        if (left-- > 0) await say(graph, "between");
+        await own.release();
+        return await store.prune(request);
+      };
+      return new AgentmaticSaver(overriding(store, { prune })).prune(["t"]);
+    };
+    await expect(disturbed(Number.POSITIVE_INFINITY)).rejects.toMatchObject({ code: "ThreadBusy" });
+    await disturbed(2);
+    expect(await statesOf(graph)).toHaveLength(1);
+  });
+
+  it("is an error over a saver that has the same page of namespaces each time", async () => {
+    const page = Array.from({ length: checkpointQueryMax }, (_, call) => `agent:/=${call}`);
+    let pages = 0;
+    const namespaces = async () => (++pages > 10 ? Promise.reject(new Error("it spins")) : page);
+    const checkpointer = new AgentmaticSaver(overriding(new MemorySaver(), { namespaces }));
+    await expect(checkpointer.prune(["t"])).rejects.toMatchObject({ code: "FailedPrecondition" });
+  });
+});
+
 describe("a thread in a zone", () => {
   const regional = () => {
     const zone = (name: string) => new MemorySaver({ store: new MemoryStore(), zone: name });
