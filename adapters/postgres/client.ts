@@ -50,6 +50,8 @@ export type Parameter = string | number | boolean | Uint8Array | null;
 export interface RunOptions {
   /** Goes before the others that wait: what keeps a claim alive, or ends a superstep. */
   readonly urgent?: boolean;
+  /** May take minutes: such go one at a time, on a connection beyond the others, which a lease may need meanwhile. */
+  readonly aside?: boolean;
   /** A batch that collides with others is thrown back, for the caller to divide; all else is tried again as it is. */
   readonly batch?: boolean;
   /** Tries after the first where answers are lost; 8 if not given. */
@@ -63,6 +65,7 @@ export interface RunOptions {
 export class Client {
   readonly #options: ClientOptions;
   readonly #gate: Gate;
+  readonly #asideGate: Gate;
   readonly #watch: Watch;
   readonly #closing: AbortController = new AbortController();
   /** Beside a pool of the caller's it has only the connection that listens. */
@@ -76,6 +79,7 @@ export class Client {
     const { sql, url, answerMs, ports } = options;
     this.#options = options;
     this.#gate = new Gate(options.connections, options.queueMax);
+    this.#asideGate = new Gate(1, options.queueMax);
     this.#watch = new Watch(answerMs, ports);
     this.#pool = new Pool({
       places: sql
@@ -102,16 +106,17 @@ export class Client {
     const { urgent = false, limitMs = this.#options.answerMs } = options;
     const collisionsMax = options.batch ? 0 : collisionTriesMax;
     const lostMax = options.lostTries ?? lostTriesMax;
+    const gate = options.aside ? this.#asideGate : this.#gate;
     let lostMs: number | undefined;
     for (let losses = 0, collisions = 0; ; ) {
       try {
-        const turn = this.#gate.enter(urgent);
+        const turn = gate.enter(urgent);
         if (turn) await turn;
         try {
           if (this.#closing.signal.aborted) throw closed();
           return whole(await this.#send(limitMs, statement, parameters));
         } finally {
-          this.#gate.leave();
+          gate.leave();
         }
       } catch (thrown) {
         const nowMs = this.#options.ports.clock.monotonicMs();
@@ -167,7 +172,7 @@ export class Client {
       return await this.#pool.open();
     } catch (thrown) {
       // Else each of those that wait would take the same seconds to find it out, one after the other.
-      if (isLate(thrown)) this.#gate.turnAway(thrown);
+      if (isLate(thrown)) for (const gate of [this.#gate, this.#asideGate]) gate.turnAway(thrown);
       throw thrown;
     }
   }

@@ -13,17 +13,15 @@ import {
   threadQueryMax,
 } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
+import { answerMarginMs } from "./client.ts";
+import { gaveWay, largeLimitMs } from "./deletion.ts";
 import { checkText, wholeMs } from "./literals.ts";
 import { hourMs } from "./migrations.ts";
-import { asSeen, indexOf, take, whileSeen } from "./removal.ts";
+import { indexOf, take, whileSeen } from "./removal.ts";
 import { toCommits } from "./rows.ts";
 import { againMax, getRun } from "./runs.ts";
 import type { Store } from "./store.ts";
 
-/** A thread with more checkpoints, or more runs, is deleted in several statements. */
-const rowsMax = 2_000;
-/** Runs' records that one statement takes. */
-const runsMax = 1_000;
 /** Threads that `expire` deletes at the same time. */
 const expireLanes = 4;
 
@@ -112,18 +110,16 @@ interface Removed {
 
 /** `before`: only where it was not used since. */
 async function remove(store: Store, threadId: string, before: number | null): Promise<Removed> {
-  let most = rowsMax;
   let lost = false;
   const onLost = () => {
     lost = true;
   };
   for (let tries = 0; tries < againMax; tries++) {
-    const [row] = await store.client.run(store.statements.deleteThread, [threadId, before, most], { onLost });
+    const [row] = await store.client.run(store.statements.deleteThread, [threadId, before], { onLost });
     const [verdict = "gone", activeRun = null] = row ?? [];
     if (verdict === "again") continue;
     if (verdict === "large") {
-      await thin(store, threadId, before);
-      most = Number.MAX_SAFE_INTEGER - 1;
+      if (await removeLarge(store, threadId, before, onLost)) return { verdict: "ok", activeRun: null };
       continue;
     }
     // Where an answer was lost it may be gone since the first try.
@@ -133,23 +129,19 @@ async function remove(store: Store, threadId: string, before: number | null): Pr
   throw new AgentmaticError("Unavailable", `thread ${threadId}: others changed it ${againMax} times meanwhile`);
 }
 
-/**
- * Leaves so little of a thread which is to be deleted that one statement can: its runs' records go, oldest first, then
- * all but the checkpoints that it stands on. Left so by a crash it is a thread with a short history.
- */
-async function thin(store: Store, threadId: string, before: number | null): Promise<void> {
+/** False where it gave way to somebody; the short statement then says to whom. */
+async function removeLarge(
+  store: Store,
+  threadId: string,
+  before: number | null,
+  onLost: () => void,
+): Promise<boolean> {
+  const options = { aside: true, limitMs: largeLimitMs + answerMarginMs, onLost };
   try {
-    await whileSeen(store, threadId, async (standing) => {
-      if (before !== null && standing.touchedMs >= before) return true;
-      for (let gone: number | false = runsMax; gone === runsMax; ) {
-        gone = await asSeen(store, store.statements.removeRuns, threadId, standing, [runsMax]);
-        if (gone === false) return false;
-      }
-      const rows = await indexOf(store, threadId);
-      return take(store, threadId, standing, rows, planPrune(rows, standing.checkpointId, {}));
-    });
+    await store.client.run(store.statements.deleteLarge(threadId, before), [], options);
+    return true;
   } catch (error) {
-    // The deletion itself tells of the run that is in the way.
-    if (!AgentmaticError.is(error, "ThreadBusy")) throw error;
+    if (AgentmaticError.is(error) && error.details.sqlstate === gaveWay) return false;
+    throw error;
   }
 }

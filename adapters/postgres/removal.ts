@@ -29,7 +29,6 @@ export interface Standing {
   readonly seen: readonly Parameter[];
   /** Of its row (`xmin`), which alone tells of other removals: as the last statement of this one has left it. */
   version: string;
-  readonly touchedMs: number;
   readonly checkpointId: string | null;
   readonly activeRun: string | null;
 }
@@ -53,7 +52,6 @@ export async function whileSeen(
     const standing: Standing = {
       seen: [epoch, seq, tickets, touchedMs].map(String),
       version: String(version),
-      touchedMs: Number(touchedMs),
       checkpointId: checkpointId as string | null,
       activeRun: activeRun as string | null,
     };
@@ -63,20 +61,19 @@ export async function whileSeen(
   throw new AgentmaticError("Unavailable", `thread ${threadId}: others changed it ${rounds} times meanwhile`);
 }
 
-/** Runs a statement that begins with what was seen of the head. Answers its third column, or false: plan again. */
-export async function asSeen(
+/** Removes rows where the head is as it was seen. Answers how many checkpoints those were, or false: plan again. */
+async function removeAsSeen(
   store: Store,
-  statement: string,
   threadId: string,
   standing: Standing,
   more: readonly Parameter[],
-  onLost: () => void = () => {},
+  onLost: () => void,
 ): Promise<number | false> {
-  const [row] = await store.client.run(statement, [threadId, ...standing.seen, ...more], { onLost });
+  const [row] = await store.client.run(store.statements.remove, [threadId, ...standing.seen, ...more], { onLost });
   if (row?.[0] === "busy") checkIdle(threadId, row[1] as string | null);
   if (row?.[0] !== "ok") return false;
-  if (row[3] !== undefined) standing.version = String(row[3]);
-  return Number(row[2] ?? 0);
+  standing.version = String(row[3]);
+  return Number(row[2]);
 }
 
 /** A row, with its versions as they are stored: a thread's rows are many, and few are looked into. */
@@ -187,7 +184,7 @@ async function takeBatch(
     standing.version,
     runId ?? null,
   ];
-  const gone = await asSeen(store, store.statements.remove, threadId, standing, parameters, () => {
+  const gone = await removeAsSeen(store, threadId, standing, parameters, () => {
     lost = true;
   });
   if (gone !== false) count?.(gone);

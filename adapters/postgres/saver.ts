@@ -62,7 +62,7 @@ export interface PostgresSaverOptions {
   sql?: Sql;
   /** Schema of the tables; `agentmatic` if not given. */
   schema?: string;
-  /** Most connections at the same time; 6 if not given. */
+  /** Most connections at the same time, beside one that listens and one that deletes a large thread; 6 if not given. */
   connections?: number;
   /** Statements with commits in flight at the same time; 4, or one less than the connections, if not given. */
   lanes?: number;

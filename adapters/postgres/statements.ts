@@ -1,6 +1,7 @@
 /** Every statement of the store, over the tables of migrations.ts. */
+import { type DeletionStatements, deletionStatements } from "./deletion.ts";
 import { type CommitShape, claim, commit, putWrites, renew } from "./fenced.ts";
-import { type HistoryStatements, historyStatements, type RemovalStatements, removalStatements } from "./past.ts";
+import { type HistoryStatements, historyStatements } from "./past.ts";
 import { type RecordStatements, recordStatements } from "./records.ts";
 
 interface DocumentStatements {
@@ -11,7 +12,7 @@ interface DocumentStatements {
   readonly listDocuments: string;
 }
 
-export interface Statements extends RecordStatements, DocumentStatements, HistoryStatements, RemovalStatements {
+export interface Statements extends RecordStatements, DocumentStatements, HistoryStatements, DeletionStatements {
   readonly identity: string;
   readonly claim: string;
   readonly renew: string;
@@ -43,7 +44,7 @@ export function statements(name: string, unfenced: boolean): Statements {
     head: `SELECT commit_id, seq, checkpoint_id, run_id FROM ${schema}.threads WHERE thread_id = $1 AND seq > 0`,
     ...checkpointStatements(schema),
     ...historyStatements(schema),
-    ...removalStatements(schema),
+    ...deletionStatements(schema),
   };
 }
 

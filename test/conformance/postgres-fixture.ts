@@ -43,10 +43,16 @@ export class Stage {
   }
 
   /** Locks a thread's head, as a slow statement would, until the returned function is called. */
-  async lockHead(threadId: string): Promise<() => Promise<void>> {
+  lockHead(threadId: string): Promise<() => Promise<void>> {
+    return this.lock("threads", threadId);
+  }
+
+  /** The same for those of a thread's rows in a table that meet a condition. */
+  async lock(table: string, threadId: string, condition = "true"): Promise<() => Promise<void>> {
     const connection = await this.admin.reserve();
     await connection`BEGIN`;
-    await connection`SELECT FROM ${connection(this.schema)}.threads WHERE thread_id = ${threadId} FOR UPDATE`;
+    const rows = `"${this.schema}".${table} WHERE thread_id = $1 AND ${condition}`;
+    await connection.unsafe(`SELECT FROM ${rows} FOR UPDATE`, [threadId]);
     const release = async () => {
       if (!this.#locks.delete(release)) return;
       await connection`ROLLBACK`;
