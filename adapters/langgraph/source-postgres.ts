@@ -3,7 +3,18 @@ import type { PendingQuery, Row, Sql, TransactionSql } from "postgres";
 import { AgentmaticError } from "../../src/errors.ts";
 import { openPostgres } from "../_shared/postgres-url.ts";
 import type { Typed } from "./parts.ts";
-import { noTables, pageRows, type Source, type SourceCheckpoint, type SourceWrite, typed } from "./source.ts";
+import {
+  type CheckpointKey,
+  changed,
+  keyPages,
+  noTables,
+  pageKeys,
+  pageRows,
+  type Source,
+  type SourceCheckpoint,
+  type SourceWrite,
+  typed,
+} from "./source.ts";
 
 interface CheckpointRow {
   readonly checkpoint_ns: string;
@@ -76,20 +87,20 @@ export class PostgresSource implements Source {
   }
 
   async *checkpoints(threadId: string): AsyncGenerator<SourceCheckpoint> {
-    for (let after: readonly [string, string] | undefined; ; ) {
+    for await (const keys of keyPages((after) => this.#keys(threadId, after))) {
       const [rows, writes] = await reading(this.#sql, async (sql) => {
-        // Ids grow with time: LangGraph itself takes the greatest for the newest.
+        // Writes first: where the checkpoints are still there afterwards, no deletion has come before either.
+        const beside = await sql<WriteRow[]>`
+          SELECT checkpoint_ns, checkpoint_id, task_id, ${this.#hasPaths ? sql`task_path` : sql`'' AS task_path`}, idx,
+            channel, type, blob
+          FROM ${this.#byKeys("checkpoint_writes", threadId, keys)}`;
         const page = await sql<CheckpointRow[]>`
           SELECT checkpoint_ns, checkpoint_id, parent_checkpoint_id, checkpoint, metadata::text AS metadata
-          FROM ${this.#table("checkpoints")} WHERE thread_id = ${threadId}
-          AND ${after ? sql`(checkpoint_id, checkpoint_ns) > (${after[0]}, ${after[1]})` : sql`true`}
-          ORDER BY checkpoint_id, checkpoint_ns LIMIT ${pageRows}`;
-        return [page, await this.#writes(sql, threadId, page)] as const;
+          FROM ${this.#byKeys("checkpoints", threadId, keys)} ORDER BY wanted.n`;
+        return [page, beside] as const;
       });
+      if (rows.length < keys.length) throw changed(threadId);
       for (const row of rows) yield this.#checkpoint(threadId, row, writes);
-      const last = rows.at(-1);
-      if (!last || rows.length < pageRows) return;
-      after = [last.checkpoint_id, last.checkpoint_ns];
     }
   }
 
@@ -148,13 +159,24 @@ export class PostgresSource implements Source {
     );
   }
 
-  async #writes(sql: TransactionSql, threadId: string, rows: readonly CheckpointRow[]): Promise<readonly WriteRow[]> {
-    if (rows.length === 0) return [];
-    return await sql<WriteRow[]>`
-      SELECT checkpoint_ns, checkpoint_id, task_id, ${this.#hasPaths ? sql`task_path` : sql`'' AS task_path`}, idx,
-        channel, type, blob
-      FROM ${this.#table("checkpoint_writes")}
-      WHERE thread_id = ${threadId} AND checkpoint_id IN ${sql(rows.map(({ checkpoint_id }) => checkpoint_id))}`;
+  /** Ids grow with time: LangGraph itself takes the greatest for the newest. */
+  async #keys(threadId: string, [id, ns]: CheckpointKey): Promise<readonly CheckpointKey[]> {
+    const rows = await reading(
+      this.#sql,
+      (sql) => sql<{ checkpoint_id: string; checkpoint_ns: string }[]>`
+      SELECT checkpoint_id, checkpoint_ns FROM ${this.#table("checkpoints")}
+      WHERE thread_id = ${threadId} AND (checkpoint_id, checkpoint_ns) > (${id}, ${ns})
+      ORDER BY checkpoint_id, checkpoint_ns LIMIT ${pageKeys}`,
+    );
+    return rows.map((row) => [row.checkpoint_id, row.checkpoint_ns]);
+  }
+
+  /** Each key is looked up by itself: without the OFFSET it is a join, which may be planned as a walk along the thread. */
+  #byKeys(table: string, threadId: string, keys: readonly CheckpointKey[]): PendingQuery<Row[]> {
+    return this.#sql`
+      unnest(${keys.map(([id]) => id)}::text[], ${keys.map(([, ns]) => ns)}::text[]) WITH ORDINALITY AS wanted (id, ns, n)
+      CROSS JOIN LATERAL (SELECT * FROM ${this.#table(table)}
+        WHERE thread_id = ${threadId} AND checkpoint_ns = wanted.ns AND checkpoint_id = wanted.id OFFSET 0) found`;
   }
 
   #table(name: string): PendingQuery<Row[]> {

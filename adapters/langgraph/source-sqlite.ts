@@ -1,7 +1,18 @@
 /** The tables of `@langchain/langgraph-checkpoint-sqlite`, read only. Each of its rows has a whole state, as JSON. */
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { Typed } from "./parts.ts";
-import { noTables, pageRows, type Source, type SourceCheckpoint, type SourceWrite, typed } from "./source.ts";
+import {
+  type CheckpointKey,
+  changed,
+  keyPages,
+  noTables,
+  pageKeys,
+  pageRows,
+  type Source,
+  type SourceCheckpoint,
+  type SourceWrite,
+  typed,
+} from "./source.ts";
 
 type Value = string | number | null | Uint8Array;
 type Row = Readonly<Record<string, Value>>;
@@ -57,19 +68,27 @@ export class SqliteSource implements Source {
   }
 
   async *checkpoints(threadId: string): AsyncGenerator<SourceCheckpoint> {
-    const sql = `SELECT checkpoint_ns, checkpoint_id, parent_checkpoint_id, type, checkpoint, metadata FROM checkpoints
-      WHERE thread_id = ? AND (checkpoint_id, checkpoint_ns) > (?, ?) ORDER BY checkpoint_id, checkpoint_ns LIMIT ?`;
-    for (let after: readonly [string, string] = ["", ""]; ; ) {
-      const rows = this.#database.prepare(sql).all(threadId, ...after, pageRows) as Row[];
-      for (const row of rows) yield this.#checkpoint(threadId, row);
-      const last = rows.at(-1);
-      if (!last || rows.length < pageRows) return;
-      after = [String(last.checkpoint_id), String(last.checkpoint_ns)];
+    const byKey =
+      this.#database.prepare(`SELECT checkpoint_ns, checkpoint_id, parent_checkpoint_id, type, checkpoint, metadata
+      FROM checkpoints WHERE thread_id = ? AND checkpoint_id = ? AND checkpoint_ns = ?`);
+    for await (const keys of keyPages((after) => this.#keys(threadId, after))) {
+      for (const key of keys) {
+        const [row] = byKey.all(threadId, ...key) as Row[];
+        if (!row) throw changed(threadId);
+        yield this.#checkpoint(threadId, row);
+      }
     }
   }
 
   async close(): Promise<void> {
     this.#database.close();
+  }
+
+  async #keys(threadId: string, after: CheckpointKey): Promise<readonly CheckpointKey[]> {
+    const sql = `SELECT checkpoint_id, checkpoint_ns FROM checkpoints
+      WHERE thread_id = ? AND (checkpoint_id, checkpoint_ns) > (?, ?) ORDER BY checkpoint_id, checkpoint_ns LIMIT ?`;
+    const rows = this.#database.prepare(sql).all(threadId, ...after, pageKeys) as Row[];
+    return rows.map((row) => [String(row.checkpoint_id), String(row.checkpoint_ns)]);
   }
 
   #checkpoint(threadId: string, row: Row): SourceCheckpoint {

@@ -37,6 +37,33 @@ export interface Source {
 
 /** Rows that are read at once. */
 export const pageRows = 100;
+/** Keys that are read at once: some megabytes. */
+export const pageKeys = 20_000;
+
+export type CheckpointKey = readonly [checkpointId: string, ns: string];
+
+/**
+ * A thread's keys, `pageRows` at a time; `read` answers `pageKeys` of them, in order. LangGraph has no index in the order of time,
+ * so that each such question is a walk along the whole thread: it is asked seldom, and rows are then read by their keys.
+ */
+export async function* keyPages(
+  read: (after: CheckpointKey) => Promise<readonly CheckpointKey[]>,
+): AsyncGenerator<readonly CheckpointKey[], void> {
+  for (let after: CheckpointKey = ["", ""]; ; ) {
+    const keys = await read(after);
+    for (let at = 0; at < keys.length; at += pageRows) yield keys.slice(at, at + pageRows);
+    if (keys.length < pageKeys) return;
+    after = keys.at(-1)!;
+  }
+}
+
+/** A checkpoint whose key was read is not there any more: what is left would be a part of a history. */
+export function changed(threadId: string): AgentmaticError {
+  return new AgentmaticError(
+    "Conflict",
+    `from: thread ${threadId} lost checkpoints while it was read; import it again`,
+  );
+}
 
 /** Throws `Unsupported` for what LangGraph for Python wrote: JavaScript cannot read it. */
 export function typed(type: string | null, data: Uint8Array, where: string): Typed {

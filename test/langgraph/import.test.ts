@@ -6,9 +6,11 @@ import { DatabaseSync, type SQLInputValue } from "node:sqlite";
 import { pathToFileURL } from "node:url";
 import { inspect } from "node:util";
 import { type BaseCheckpointSaver, type CheckpointTuple, Command, type StateSnapshot } from "@langchain/langgraph";
+import postgres from "postgres";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { openStore } from "../../adapters/_shared/store-url.ts";
 import { AgentmaticSaver, importThreads, openSource } from "../../adapters/langgraph/mod.ts";
+import { pageKeys, pageRows } from "../../adapters/langgraph/source.ts";
 import { MemorySaver } from "../../src/checkpoint/memory.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { encrypted, KeyRing } from "../../src/savers/mod.ts";
@@ -21,6 +23,7 @@ import { chain, rich } from "./graphs.ts";
 interface Origin {
   readonly url: string;
   readonly checkpointer: BaseCheckpointSaver;
+  execute(sql: string): unknown;
   close(): Promise<void>;
 }
 
@@ -50,7 +53,11 @@ async function postgresOrigin(): Promise<Origin> {
   const url = await createDatabase();
   const checkpointer = PostgresSaver.fromConnString(url);
   await checkpointer.setup();
-  return { url, checkpointer, close: () => checkpointer.end() };
+  const execute = (statement: string) => {
+    const sql = postgres(url, { max: 1 });
+    return sql.unsafe(statement).finally(() => sql.end());
+  };
+  return { url, checkpointer, execute, close: () => checkpointer.end() };
 }
 
 /** Their saver on Node's own SQLite: the driver that it comes with has to be compiled. */
@@ -74,7 +81,12 @@ async function sqliteOrigin(): Promise<Origin> {
     },
     transaction: (body: (...args: unknown[]) => unknown) => body,
   };
-  return { url: `sqlite:${path}`, checkpointer: new SqliteSaver(driver), close: async () => database.close() };
+  return {
+    url: `sqlite:${path}`,
+    checkpointer: new SqliteSaver(driver),
+    execute: driver.exec,
+    close: async () => database.close(),
+  };
 }
 
 const at = (threadId: string) => ({ configurable: { thread_id: threadId } });
@@ -154,6 +166,35 @@ describe.each([
     // A second call leaves alone what has been gone on with.
     expect((await importThreads(source, store)).threads).toMatchObject({ imported: 0, there: 3 });
     expect((await chain(ours).getState(at("done"))).values.log.at(-1)).toBe("2c");
+  });
+
+  /** The thread "long", with so many checkpoints: each id is there in three namespaces. */
+  async function long(count: number) {
+    const from = await made();
+    await from.execute(`WITH RECURSIVE each_one (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM each_one WHERE n + 1 < ${count})
+      INSERT INTO checkpoints (thread_id, checkpoint_ns, checkpoint_id, type, checkpoint, metadata)
+      SELECT 'long', substr('ab', 1, n % 3), 'c' || (100000 + n / 3), 'json', '{}', '{}' FROM each_one`);
+    const source = await openSource(from.url);
+    open.push(source);
+    return { from, source };
+  }
+
+  it("reads a thread of more keys than are read at once in order, each checkpoint once", async () => {
+    const length = pageKeys + 150;
+    const { source } = await long(length);
+    const read: string[] = [];
+    for await (const { checkpointId, ns } of source.checkpoints("long")) read.push(checkpointId + ns);
+    expect(read).toEqual(Array.from({ length }, (_, n) => `c${100_000 + Math.floor(n / 3)}${"ab".slice(0, n % 3)}`));
+  });
+
+  it("does not take the beginning of a thread that is deleted meanwhile for all of it", async () => {
+    const { from, source } = await long(pageRows * 2);
+    const read = async () => {
+      for await (const { checkpointId } of source.checkpoints("long")) {
+        if (checkpointId === "c100000") await from.checkpointer.deleteThread("long");
+      }
+    };
+    await expect(read()).rejects.toMatchObject({ code: "Conflict" });
   });
 
   it("tells what it would do, and does nothing", async () => {
