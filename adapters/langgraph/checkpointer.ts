@@ -19,7 +19,7 @@ import { type Ports, sleep, systemPorts, type Timers } from "../../src/ports.ts"
 import type { ResidencyRule } from "../../src/run/record.ts";
 import { environment } from "../_shared/environment.ts";
 import type { Seen } from "./claim.ts";
-import { deltaHistory } from "./delta.ts";
+import { deltaHistory, HandedOut } from "./delta.ts";
 import { type Known, knownOf, prepare, written } from "./entry.ts";
 import { guarded } from "./guarded.ts";
 import { copy, deleteRuns, type Keeper, pruneThread, removeThread } from "./history.ts";
@@ -83,6 +83,7 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
   readonly #releaseAfterMs: number;
   readonly #invoke: Invoke | undefined;
   readonly #writers: Writers = new Writers();
+  readonly #handedOut: HandedOut = new HandedOut();
   readonly #held: Set<Writer> = new Set();
 
   constructor(saver: Saver, options: AgentmaticSaverOptions = {}) {
@@ -108,17 +109,25 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     if (begins)
       this.#writers.begin(config, thread, this.#writer(thread, await this.#seen(thread, wanted), runOf(config)));
     const found = await this.#saver.get(thread, ns, wanted);
-    if (!found) return undefined;
+    if (!found) {
+      this.#handedOut.note(config, false);
+      return undefined;
+    }
     const known = knownOf(found.checkpoint);
     const writer = this.#writers.of(config, ns, thread);
     writer?.learn(ns, known);
     if (!writer) this.#writers.read(found.checkpoint, wanted !== undefined);
     else if (writer.isFork && wanted !== undefined) writer.keep(found.writes);
-    return await migrated(await tupleOf(found, known, this.serde), found, this.#saver, this);
+    const tuple = await tupleOf(found, known, this.serde);
+    this.#handedOut.note(tuple.config, true);
+    return await migrated(tuple, found, this.#saver, this);
   }
 
   async *list(config: RunnableConfig, options: CheckpointListOptions = {}): AsyncGenerator<CheckpointTuple> {
-    yield* listTuples(this.#saver, this, config, options);
+    for await (const tuple of listTuples(this.#saver, this, config, options)) {
+      this.#handedOut.note(tuple.config, true);
+      yield tuple;
+    }
   }
 
   async put(
@@ -206,7 +215,8 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     config: RunnableConfig;
     channels: string[];
   }): Promise<Record<string, DeltaChannelHistory>> {
-    return await deltaHistory(this.#saver, this.serde, options.config, options.channels);
+    const { config, channels } = options;
+    return await deltaHistory(this.#saver, this.serde, config, channels, this.#handedOut.has(config));
   }
 
   /** Gives all claims back, or a thread's, that are still held by invokes which are over. Invokes that are not go on. */

@@ -7,20 +7,47 @@ import {
   type SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
 import type { Saver, StoredCheckpoint } from "../../src/checkpoint/saver.ts";
+import { AgentmaticError } from "../../src/errors.ts";
 import { unpackValue } from "./channel.ts";
 import { knownOf } from "./entry.ts";
-import { storedNs, storedThread } from "./names.ts";
+import { storedNs, storedThread, threadOf } from "./names.ts";
 import { loaded } from "./parts.ts";
 import { pendingWrites } from "./writes.ts";
 
 /** Ancestors read at once: most of them follow each other. */
 const pageSize = 50;
 
+/** Checkpoints that are remembered as handed out: LangGraph asks for the history of one right after it has read it. */
+const handedOutMax = 4_096;
+
+/** Tells a checkpoint that has gone since it was read from one that never was, whose history is empty. */
+export class HandedOut {
+  readonly #keys: Set<string> = new Set();
+
+  note(config: RunnableConfig, isThere: boolean): void {
+    const key = keyOf(config);
+    this.#keys.delete(key);
+    if (isThere) this.#keys.add(key);
+    if (this.#keys.size > handedOutMax) this.#keys.delete(this.#keys.values().next().value!);
+  }
+
+  has(config: RunnableConfig): boolean {
+    return this.#keys.has(keyOf(config));
+  }
+}
+
+function keyOf(config: RunnableConfig): string {
+  const { thread_id: threadId, checkpoint_ns: ns = "" } = config.configurable ?? {};
+  return [threadId, ns, getCheckpointId(config)].join("\0");
+}
+
+/** Throws `Conflict` where the checkpoint goes meanwhile: the end of a history would be taken for all of it. */
 export async function deltaHistory(
   saver: Saver,
   serde: SerializerProtocol,
   config: RunnableConfig,
   channels: readonly string[],
+  wasThere: boolean,
 ): Promise<Record<string, DeltaChannelHistory>> {
   const threadId = config.configurable?.thread_id;
   const blocks = new Map<string, CheckpointPendingWrite[][]>(channels.map((channel) => [channel, []]));
@@ -28,7 +55,7 @@ export async function deltaHistory(
   const open = new Set(channels);
   if (threadId !== undefined && open.size > 0) {
     const place = [storedThread(threadId), storedNs(config.configurable?.checkpoint_ns)] as const;
-    for await (const ancestor of ancestors(saver, ...place, getCheckpointId(config) || undefined)) {
+    for await (const ancestor of ancestors(saver, ...place, getCheckpointId(config) || undefined, wasThere)) {
       for (const channel of open) {
         const writes = await pendingWrites(ancestor.writes, serde, (name) => name === channel);
         if (writes.length > 0) blocks.get(channel)!.unshift(writes);
@@ -56,11 +83,14 @@ async function* ancestors(
   threadId: string,
   ns: string,
   checkpointId: string | undefined,
+  wasThere: boolean,
 ): AsyncGenerator<StoredCheckpoint> {
   let page = new Map<string, StoredCheckpoint>();
   const target = await saver.get(threadId, ns, checkpointId);
-  let child = target?.checkpoint;
-  while (child && child.parentId !== null) {
+  if (!target && wasThere) throw gone(threadId);
+  if (!target) return;
+  let child = target.checkpoint;
+  while (child.parentId !== null) {
     let parent = page.get(child.parentId);
     if (!parent) {
       const before = child.checkpointId;
@@ -69,8 +99,14 @@ async function* ancestors(
       // A fork's base may lie far behind.
       parent = page.get(child.parentId) ?? (await saver.get(threadId, ns, child.parentId));
     }
+    // A pruned history ends so, too.
+    if (!parent && !(await saver.get(threadId, ns, target.checkpoint.checkpointId))) throw gone(threadId);
     if (!parent) return;
     yield parent;
     child = parent.checkpoint;
   }
+}
+
+function gone(threadId: string): AgentmaticError {
+  return new AgentmaticError("Conflict", `thread ${threadOf(threadId)} was deleted or pruned while it was read`);
 }

@@ -142,7 +142,10 @@ export class LangGraphGraph {
     return snapshot;
   }
 
-  /** Both of a thread: its runs, and LangGraph's state. Throws `ThreadBusy` while a run is not over. */
+  /**
+   * Both of a thread: its runs, and then LangGraph's state. After an error the state may still be there, whole: call it again.
+   * Throws `ThreadBusy` while a run is not over.
+   */
   async deleteThread(threadId: string): Promise<void> {
     const store = this.#needStore("deleteThread");
     await store.deleteThread(threadId);

@@ -1,6 +1,7 @@
 // Graphs of LangGraph.js over AgentmaticSaver: the same as over its own memory saver, in every store.
 import { Annotation, Command, DeltaChannel, interrupt, MemorySaver, START, StateGraph } from "@langchain/langgraph";
 import { afterEach, describe, expect, it } from "vitest";
+import { overriding } from "../../adapters/_shared/overriding.ts";
 import { AgentmaticSaver } from "../../adapters/langgraph/mod.ts";
 import { MemorySaver as Store } from "../../src/checkpoint/memory.ts";
 import { systemPorts } from "../../src/ports.ts";
@@ -148,6 +149,29 @@ it("a fork that answers anew leaves the first line's DeltaChannel as it was", as
   expect((await graph.invoke(answer("Bob"), asked.config)).log).toEqual(["in", "Bob", "yes"]);
   expect((await graph.getState(first.config)).values.log).toEqual(["in", "Ann", "yes"]);
 });
+
+it.each(["get", "list"] as const)(
+  "a DeltaChannel whose thread goes before its second %s is not read in part",
+  async (call) => {
+    const store = new Store();
+    const log = () => new DeltaChannel<string[], string[]>((all, more) => [...(all ?? []), ...more.flat()]);
+    const builder = new StateGraph(Annotation.Root({ log }))
+      .addNode("add", () => ({ log: ["a"] }))
+      .addEdge(START, "add");
+    const writer = new AgentmaticSaver(store);
+    for (let turn = 0; turn < 25; turn++) await builder.compile({ checkpointer: writer }).invoke({ log: [] }, at);
+    const { config } = (await writer.getTuple(at))!;
+    let calls = 0;
+    const late = async (...given: unknown[]) => {
+      if (++calls === 2) await writer.deleteThread(at.configurable.thread_id);
+      return Reflect.apply(store[call], store, given);
+    };
+    const checkpointer = new AgentmaticSaver(overriding(store, { [call]: late }));
+    await expect(builder.compile({ checkpointer }).getState(at)).rejects.toMatchObject({ code: "Conflict" });
+    expect(await checkpointer.getTuple(config)).toBeUndefined();
+    expect(await checkpointer.getDeltaChannelHistory({ config, channels: ["log"] })).toEqual({ log: { writes: [] } });
+  },
+);
 
 it("the second answer to one node waits for nobody", async () => {
   // For who waits for a claim to write something, time stands still.
