@@ -50,7 +50,7 @@ export type Parameter = string | number | boolean | Uint8Array | null;
 export interface RunOptions {
   /** Goes before the others that wait: what keeps a claim alive, or ends a superstep. */
   readonly urgent?: boolean;
-  /** May take minutes: such go one at a time, on a connection beyond the others, which a lease may need meanwhile. */
+  /** May take minutes: such go one at a time, each on a connection of its own, as a lease may need the others meanwhile. */
   readonly aside?: boolean;
   /** A batch that collides with others is thrown back, for the caller to divide; all else is tried again as it is. */
   readonly batch?: boolean;
@@ -68,7 +68,7 @@ export class Client {
   readonly #asideGate: Gate;
   readonly #watch: Watch;
   readonly #closing: AbortController = new AbortController();
-  /** Beside a pool of the caller's it has only the connection that listens. */
+  /** Beside a pool of the caller's it has only the connection that listens, and that of a statement `aside`. */
   readonly #pool: Pool;
   /** The caller's pool may lead elsewhere than it did. */
   #isInDoubt = false;
@@ -114,6 +114,7 @@ export class Client {
         if (turn) await turn;
         try {
           if (this.#closing.signal.aborted) throw closed();
+          if (options.aside) return await this.#sendAside(limitMs, statement, parameters);
           return whole(await this.#send(limitMs, statement, parameters));
         } finally {
           gate.leave();
@@ -133,6 +134,11 @@ export class Client {
         }
       }
     }
+  }
+
+  /** Rejects where the client is closed meanwhile. */
+  pause(ms: number): Promise<void> {
+    return sleep(this.#options.ports.timers, ms, this.#closing.signal);
   }
 
   /** Hears one channel, from its first listener on. */
@@ -165,6 +171,17 @@ export class Client {
     if (!sql) return this.#open().then((fresh) => this.#answer(fresh.sql, fresh, limitMs, statement, parameters));
     const send = () => this.#answer(sql, undefined, limitMs, statement, parameters);
     return this.#isInDoubt ? this.#clearDoubt(sql).then(send) : send();
+  }
+
+  /** Not on a pool of the caller's either: the driver would send others after it on the same connection. */
+  async #sendAside(limitMs: number, statement: string, parameters: readonly Parameter[]): Promise<Rows> {
+    const session = await this.#open();
+    session.spentMs = Number.NEGATIVE_INFINITY;
+    try {
+      return await this.#answer(session.sql, session, limitMs, statement, parameters);
+    } finally {
+      await session.close();
+    }
   }
 
   async #open(): Promise<Session> {
@@ -232,9 +249,9 @@ export class Client {
   }
 
   async #wait(tries: number): Promise<void> {
-    const { timers, random } = this.#options.ports;
+    const { random } = this.#options.ports;
     const most = Math.min(retryWaitMs.first * 2 ** tries, retryWaitMs.most);
-    await sleep(timers, most * (0.5 + random.next() / 2), this.#closing.signal);
+    await this.pause(most * (0.5 + random.next() / 2));
   }
 }
 

@@ -1,113 +1,106 @@
-/** The statements that delete a thread: all of it, or nothing (docs/decisions/0026). */
-import { Buffer } from "node:buffer";
+/** Threads that go as a whole: by their id, or by their age (docs/decisions/0026). */
+import { compareCodePoints } from "../../src/checkpoint/order.ts";
+import { checkIdle, checkLimit } from "../../src/checkpoint/refusals.ts";
+import { type ExpireRequest, threadQueryMax } from "../../src/checkpoint/saver.ts";
+import { AgentmaticError } from "../../src/errors.ts";
+import { answerMarginMs } from "./client.ts";
+import { gaveWay, type Large, largeLimitMs } from "./deletion-statements.ts";
+import { checkText, wholeMs } from "./literals.ts";
+import { hourMs } from "./migrations.ts";
+import { againMax } from "./runs.ts";
+import type { Store } from "./store.ts";
 
-/** A thread with more rows in one table, or more bytes, is large: its head is not held while they go. */
-const rowsMax = 2_000;
-const bytesMax = 32 * 1024 * 1024;
-/** Runs that go between two looks at the head. */
-const runsMax = 500;
-/** Of a large thread's deletion, with the wait for another one of the same thread. */
-export const largeLimitMs: number = 10 * 60 * 1000;
-/** The SQLSTATE by which that says that it has left the thread as it was: object_in_use. */
-export const gaveWay = "55006";
+/** Threads that `expire` deletes at the same time. */
+const expireLanes = 4;
+/** Between two looks at a thread that another statement is deleting. */
+const pollMs = 200;
 
-export interface DeletionStatements {
-  readonly deleteThread: string;
-  deleteLarge(threadId: string, beforeMs: number | null): string;
-}
-
-export function deletionStatements(schema: string): DeletionStatements {
-  return {
-    deleteThread: deleteThread(schema),
-    deleteLarge: (threadId, beforeMs) => deleteLarge(schema, threadId, beforeMs),
+export async function expire(store: Store, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
+  checkLimit(limit, threadQueryMax);
+  await store.ready();
+  // Times are whole: what lies before this one lies before the next whole one.
+  const before = wholeMs(Math.ceil(beforeMs));
+  const rows = await store.client.run(store.statements.idle, [before, Math.floor(before / hourMs), limit]);
+  const idle = rows.map(([threadId]) => String(threadId)).sort(compareCodePoints);
+  const gone = new Set<string>();
+  const queue = idle.values();
+  const lane = async () => {
+    for (const threadId of queue) if (await new Deletion(store, threadId, before).run()) gone.add(threadId);
   };
+  await Promise.all(Array.from({ length: expireLanes }, lane));
+  return idle.filter((threadId) => gone.has(threadId));
 }
 
-/** The key of the advisory lock that a large deletion holds. Who takes rows out of a thread asks for it before the head. */
-export function deletionLock(schema: string, threadId: string): string {
-  return `hashtextextended('agentmatic ${schema} ' || ${threadId}, 0)`;
+export async function deleteThread(store: Store, threadId: string, withRunId?: string): Promise<void> {
+  await store.checkIds({ threadId });
+  checkText("withRunId", withRunId ?? "");
+  await new Deletion(store, threadId, null).run(withRunId);
 }
 
-/** By a list, not by a join: where one thread has most runs, that would be planned as a walk along all. */
-export function lessSpecs(schema: string): string {
-  return `DELETE FROM ${schema}.specs d WHERE d.run_id = ANY (ARRAY(SELECT run_id FROM less_runs))`;
+export function beingDeleted(threadId: string): AgentmaticError {
+  return new AgentmaticError("Unavailable", `thread ${threadId} is being deleted`, { retryAfterMs: pollMs });
 }
 
-/** The head stays, so that its epoch goes on and no old fence comes into force again. */
-const emptied = `epoch = h.epoch + 1, holder = '', commit_id = NULL, seq = 0, checkpoint_id = NULL, run_id = NULL,
-  touched_hour = NULL`;
+class Deletion {
+  readonly #store: Store;
+  readonly #threadId: string;
+  /** Of an expiry: only where the thread was not used since. */
+  readonly #beforeMs: number | null;
+  /** An answer was lost: what is found gone, or being deleted, may be so by this very call. */
+  #isLost = false;
+  readonly #onLost: () => void = () => {
+    this.#isLost = true;
+  };
 
-/**
- * $2: only where it was touched before that time; null for any. Answers verdict and active run; no row where there is no such
- * thread. `large`: it may be deleted, but not by this statement.
- */
-function deleteThread(schema: string): string {
-  const rows = (table: string) => `DELETE FROM ${schema}.${table} d USING judged j
-      WHERE j.verdict = 'ok' AND d.thread_id = j.thread_id`;
-  const much = (table: string, bytes: string) => `(SELECT count(*) > ${rowsMax} OR sum(bytes) > ${bytesMax} FROM (
-          SELECT ${bytes} AS bytes FROM ${schema}.${table} t WHERE t.thread_id = l.thread_id LIMIT ${rowsMax + 1}) x)`;
-  const input = `(SELECT octet_length(s.input) FROM ${schema}.specs s WHERE s.run_id = t.run_id)`;
-  return `WITH seen AS MATERIALIZED (
-      SELECT h.epoch, h.seq, h.tickets FROM ${schema}.threads h WHERE h.thread_id = $1
-    ), locked AS MATERIALIZED (
-      SELECT h.* FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE
-    ), judged AS MATERIALIZED (
-      -- Each of the three only grows: equal, they say that nothing came between this statement's view and its lock.
-      SELECT l.thread_id, l.active_run, CASE
-        WHEN l.active_run IS NOT NULL THEN 'busy'
-        WHEN (s.epoch, s.seq, s.tickets) IS DISTINCT FROM (l.epoch, l.seq, l.tickets) THEN 'again'
-        WHEN l.touched_hour IS NULL AND $2::bigint IS NOT NULL THEN 'gone'
-        WHEN l.touched_ms >= $2::bigint THEN 'used'
-        WHEN ${much("checkpoints", "octet_length(t.written) + octet_length(t.body)")}
-          OR ${much("writes", "octet_length(t.data)")} OR ${much("runs", input)} THEN 'large'
-        ELSE 'ok' END AS verdict
-      FROM locked l LEFT JOIN seen s ON true
-    ), emptied AS (
-      UPDATE ${schema}.threads h SET ${emptied} FROM judged j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
-    ), less_checkpoints AS (${rows("checkpoints")}), less_writes AS (${rows("writes")}), less_runs AS (
-      ${rows("runs")} RETURNING d.run_id
-    ), less_specs AS (${lessSpecs(schema)})
-    SELECT verdict, active_run FROM judged`;
-}
+  constructor(store: Store, threadId: string, beforeMs: number | null) {
+    this.#store = store;
+    this.#threadId = threadId;
+    this.#beforeMs = beforeMs;
+  }
 
-/**
- * One message, so one transaction, in which the rows go first and the head last. Where a run has come by then it fails with
- * `gaveWay`, and so all is back. Such a run may wait for a task's write or for a record, so that the head is looked at as those
- * go. What was the session's limit for a statement is here the limit for each wait for a row.
- *
- * A block takes no parameters: the id stands in it as hexadecimal digits.
- */
-function deleteLarge(schema: string, threadId: string, beforeMs: number | null): string {
-  const unchanged = `h.thread_id = id AND h.active_run IS NULL AND h.touched_hour IS NOT NULL
-    AND (h.epoch, h.tickets) = (seen.epoch, seen.tickets) ${beforeMs === null ? "" : `AND h.touched_ms < ${beforeMs}`}`;
-  const orGiveWay = `IF NOT FOUND THEN RAISE 'the thread has changed, and is not deleted' USING ERRCODE = '${gaveWay}'; END IF;`;
-  const look = `PERFORM FROM ${schema}.threads h WHERE ${unchanged}; ${orGiveWay}`;
-  return `DO $limit$ BEGIN PERFORM set_config('agentmatic.wait', current_setting('statement_timeout'), true); END $limit$;
-SET LOCAL statement_timeout = ${largeLimitMs};
-SET LOCAL enable_seqscan = off;
-SET LOCAL jit = off;
-DO $deletion$
-DECLARE
-  id text := convert_from(decode('${Buffer.from(threadId).toString("hex")}', 'hex'), 'UTF8');
-  seen record;
-  part record;
-BEGIN
-  PERFORM pg_advisory_xact_lock(${deletionLock(schema, "id")});
-  PERFORM set_config('lock_timeout', current_setting('agentmatic.wait'), true);
-  SELECT h.epoch, h.tickets INTO seen FROM ${schema}.threads h WHERE h.thread_id = id;
-  ${look}
-  DELETE FROM ${schema}.checkpoints d WHERE d.thread_id = id;
-  FOR part IN SELECT DISTINCT w.ns, w.checkpoint_id FROM ${schema}.writes w WHERE w.thread_id = id LOOP
-    ${look}
-    DELETE FROM ${schema}.writes d WHERE d.thread_id = id AND d.ns = part.ns AND d.checkpoint_id = part.checkpoint_id;
-  END LOOP;
-  FOR part IN SELECT array_agg(r.run_id) AS ids FROM ${schema}.runs r WHERE r.thread_id = id GROUP BY r.ticket / ${runsMax} LOOP
-    ${look}
-    DELETE FROM ${schema}.runs d WHERE d.run_id = ANY (part.ids);
-    DELETE FROM ${schema}.specs d WHERE d.run_id = ANY (part.ids);
-  END LOOP;
-  UPDATE ${schema}.threads h SET ${emptied} WHERE ${unchanged};
-  ${orGiveWay}
-END
-$deletion$`;
+  /** Whether this call has deleted the thread. Throws `ThreadBusy`, but not for an expiry. */
+  async run(withRunId?: string): Promise<boolean> {
+    const { client, statements } = this.#store;
+    const parameters = [this.#threadId, this.#beforeMs, withRunId ?? null];
+    for (let tries = 0, waitedMs = 0; tries < againMax; ) {
+      const [row = []] = await client.run(statements.deleteThread, parameters, { onLost: this.#onLost });
+      const [verdict = "gone", activeRun, epoch, seq, tickets] = row;
+      const seen = { epoch: Number(epoch), seq: Number(seq), tickets: Number(tickets) };
+      if (verdict === "deleting" && (this.#beforeMs === null || this.#isLost)) {
+        if (waitedMs > largeLimitMs) throw beingDeleted(this.#threadId);
+        await client.pause(pollMs);
+        waitedMs += pollMs;
+      } else if (verdict === "large" || verdict === "again") {
+        tries += 1;
+        if (verdict === "again") continue;
+        if (await this.#large(seen)) return true;
+      } else return this.#settle(verdict, activeRun);
+      // Much time may have passed: a thread that was begun anew under this id is not the one that was meant.
+      if (!(await this.#remains(seen))) return this.#isLost;
+    }
+    throw new AgentmaticError("Unavailable", `thread ${this.#threadId}: others changed it ${againMax} times meanwhile`);
+  }
+
+  #settle(verdict: unknown, activeRun: unknown): boolean {
+    if (verdict === "busy" && this.#beforeMs === null) checkIdle(this.#threadId, String(activeRun));
+    return verdict === "ok" || (verdict === "gone" && this.#isLost);
+  }
+
+  /** False where it gave way to somebody; the short statement then says to whom. */
+  async #large(seen: Large): Promise<boolean> {
+    const { client, statements } = this.#store;
+    const options = { aside: true, limitMs: largeLimitMs + answerMarginMs, onLost: this.#onLost };
+    try {
+      await client.run(statements.deleteLarge(this.#threadId, seen, this.#beforeMs), [], options);
+      return true;
+    } catch (error) {
+      if (AgentmaticError.is(error) && error.details.sqlstate === gaveWay) return false;
+      throw error;
+    }
+  }
+
+  async #remains({ epoch, tickets }: Large): Promise<boolean> {
+    const [row] = await this.#store.client.run(this.#store.statements.remains, [this.#threadId, epoch, tickets]);
+    return row?.[0] === true;
+  }
 }

@@ -267,7 +267,7 @@ export function claim(schema: string): string {
         ELSE 'take' END AS verdict
       FROM ${lockedEntries(schema, claimColumns)} LEFT JOIN LATERAL (
         SELECT t.run_id, t.status, t.attempt FROM ${schema}.runs t
-        WHERE t.run_id = e.my_run AND t.thread_id || '' = h.thread_id FOR UPDATE) r ON true
+        WHERE t.run_id = e.my_run AND h.active_run || '' = e.my_run FOR UPDATE) r ON true
     ), taken AS (
       UPDATE ${schema}.threads h SET epoch = greatest(h.epoch + 1, j.proposed), holder = j.my_nonce
       FROM judged j WHERE j.verdict = 'take' AND h.thread_id = j.thread_id

@@ -1,5 +1,5 @@
 /** The statements about a thread's history as a whole. Those that change it lock its head first (P17). */
-import { deletionLock, lessSpecs } from "./deletion.ts";
+import { lessSpecs, notBeingDeleted } from "./deletion-statements.ts";
 
 export interface HistoryStatements {
   readonly commits: string;
@@ -46,11 +46,11 @@ export function historyStatements(schema: string): HistoryStatements {
 /** `judged`: the thread's head, locked, and whether it is as the caller saw it: $2 to $5, and in version $9 of its row. */
 function asSeen(schema: string): string {
   return `locked AS MATERIALIZED (
-      SELECT h.*, h.xmin::text AS version FROM ${schema}.threads h
-      WHERE h.thread_id = $1 AND (SELECT true FROM pg_advisory_xact_lock_shared(${deletionLock(schema, "$1")})) FOR UPDATE
+      SELECT h.*, h.xmin::text AS version FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE
     ), judged AS MATERIALIZED (
       SELECT l.thread_id, l.active_run, CASE
         WHEN l.active_run IS NOT NULL THEN 'busy'
+        WHEN NOT ${notBeingDeleted(schema)} THEN 'deleting'
         WHEN (l.epoch, l.seq, l.tickets, l.touched_ms, l.version)
           IS DISTINCT FROM ($2::bigint, $3::bigint, $4::bigint, $5::bigint, $9::text) THEN 'again'
         ELSE 'ok' END AS verdict

@@ -133,8 +133,14 @@ function updateRun(schema: string): string {
   return `WITH locked AS MATERIALIZED (
       SELECT h.* FROM ${schema}.threads h
       WHERE h.thread_id = (SELECT r.thread_id FROM ${schema}.runs r WHERE r.run_id = $1) FOR UPDATE
+    ), ended AS MATERIALIZED (
+      -- It changes no more, and needs no lock: that may be a large deletion's, for minutes.
+      SELECT r.* FROM ${schema}.runs r WHERE r.run_id = $1 AND r.status NOT IN ${live}
+    ), changing AS MATERIALIZED (
+      SELECT r.* FROM locked l JOIN ${schema}.runs r ON r.run_id = $1 AND r.thread_id = l.thread_id
+      WHERE NOT EXISTS (SELECT FROM ended) FOR UPDATE OF r
     ), subject AS MATERIALIZED (
-      SELECT r.* FROM locked l JOIN ${schema}.runs r ON r.run_id = $1 AND r.thread_id = l.thread_id FOR UPDATE OF r
+      SELECT * FROM ended UNION ALL SELECT * FROM changing
     ), successor AS MATERIALIZED (
       SELECT x.run_id FROM locked l CROSS JOIN LATERAL (
         ${successorOf(schema, "l", `$2 NOT IN ${live} AND l.active_run = $1`)}) x

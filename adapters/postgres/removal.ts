@@ -10,6 +10,7 @@ import { type HistoryRow, type Needs, type Pruning, trimmed } from "../../src/ch
 import { checkIdle } from "../../src/checkpoint/refusals.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Parameter } from "./client.ts";
+import { beingDeleted } from "./deletion.ts";
 import { byteArray, intArray } from "./literals.ts";
 import { bytes, json } from "./rows.ts";
 import type { Store } from "./store.ts";
@@ -71,6 +72,7 @@ async function removeAsSeen(
 ): Promise<number | false> {
   const [row] = await store.client.run(store.statements.remove, [threadId, ...standing.seen, ...more], { onLost });
   if (row?.[0] === "busy") checkIdle(threadId, row[1] as string | null);
+  if (row?.[0] === "deleting") throw beingDeleted(threadId);
   if (row?.[0] !== "ok") return false;
   standing.version = String(row[3]);
   return Number(row[2]);

@@ -36,9 +36,10 @@ import type { RunRecord, RunState } from "../../src/run/record.ts";
 import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store.ts";
 import { type Batches, makeBatches, queueMax, refusal } from "./batches.ts";
 import { answerMarginMs, Client } from "./client.ts";
+import { deleteThread, expire } from "./deletion.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./documents.ts";
 import { CommitEntry, checkClaimer, checkWrite } from "./entries.ts";
-import { commits, deleteRun, deleteThread, expire, prune, threads, touch } from "./history.ts";
+import { commits, deleteRun, prune, threads, touch } from "./history.ts";
 import { renew } from "./leases.ts";
 import type { Listener } from "./listener.ts";
 import { checkText } from "./literals.ts";
@@ -310,8 +311,8 @@ export class PostgresSaver implements Saver {
     return rows.map(([ns]) => String(ns));
   }
 
-  deleteThread(threadId: string): Promise<void> {
-    return deleteThread(this.#store, threadId);
+  deleteThread(threadId: string, withRunId?: string): Promise<void> {
+    return deleteThread(this.#store, threadId, withRunId);
   }
 
   commits(query: CommitsQuery): Promise<readonly StoredCommit[]> {

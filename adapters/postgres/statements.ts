@@ -1,5 +1,5 @@
 /** Every statement of the store, over the tables of migrations.ts. */
-import { type DeletionStatements, deletionStatements } from "./deletion.ts";
+import { type DeletionStatements, deletionStatements } from "./deletion-statements.ts";
 import { type CommitShape, claim, commit, putWrites, renew } from "./fenced.ts";
 import { type HistoryStatements, historyStatements } from "./past.ts";
 import { type RecordStatements, recordStatements } from "./records.ts";

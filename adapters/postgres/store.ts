@@ -29,6 +29,7 @@ export interface StoreOptions {
 /** What the parts of the saver see of the client. */
 export interface Connection {
   run(statement: string, parameters: readonly Parameter[], options?: RunOptions): Promise<Rows>;
+  pause(ms: number): Promise<void>;
   close(): Promise<void>;
 }
 
@@ -47,6 +48,7 @@ export class Store {
     const explain = (error: AgentmaticError) => this.#explain(error);
     this.client = {
       run: (statement, parameters, given) => client.run(statement, parameters, given, explain),
+      pause: (ms) => client.pause(ms),
       close: () => client.close(),
     };
     client.vouch = (ask) => this.#vouch(ask);

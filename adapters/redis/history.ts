@@ -103,15 +103,21 @@ export async function deleteRun(store: Store, runId: string): Promise<void> {
     // A busy thread is no matter where others have deleted the run meanwhile.
     if (await recordOf(store, runId, threadId)) throw thrown;
   }
+  await forgetRun(store, runId, threadId, token);
+}
+
+async function forgetRun(store: Store, runId: string, threadId: string, token: string): Promise<void> {
   store.places.delete(runId);
   if ((await store.onIndex(index.settle, [runId, threadId, token, "gone"])) === 0) return;
   await store.onIndex(index.clean, [runId, threadId, ""]);
 }
 
-export async function deleteThread(store: Store, threadId: string): Promise<void> {
+export async function deleteThread(store: Store, threadId: string, withRunId = ""): Promise<void> {
   await store.checkIds({ threadId });
-  const [verdict, found] = (await store.onThread(removeThread, threadId, [""])) as readonly Reply[];
+  const place = withRunId === "" ? undefined : await located(store, withRunId);
+  const [verdict, found] = (await store.onThread(removeThread, threadId, ["", withRunId])) as readonly Reply[];
   if (verdict === "busy") checkIdle(threadId, String(found));
+  if (place?.threadId === threadId) await forgetRun(store, withRunId, threadId, place.token);
   if (verdict === "gone") await forget(store, threadId, found as readonly string[]);
 }
 

@@ -207,8 +207,8 @@ export class ScriptedSaver implements Saver {
 
   // History.
 
-  deleteThread(threadId: string): Promise<void> {
-    return history.deleteThread(this.#store, threadId);
+  deleteThread(threadId: string, withRunId?: string): Promise<void> {
+    return history.deleteThread(this.#store, threadId, withRunId);
   }
 
   commits(query: CommitsQuery): Promise<readonly StoredCommit[]> {

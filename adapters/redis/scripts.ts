@@ -155,16 +155,16 @@ export const commitUnfenced: string = committing(false);
 /**
  * Leaves the epoch, raised, the count of tickets, and when the thread was touched last behind (P2). Begins by a removal, so
  * that it is taken without memory too.
- * ARGV: "" or the time before which the thread must have been touched last.
+ * ARGV: "" or the time before which the thread must have been touched last; a run that goes with it, if it is the only live one.
  */
 export const removeThread: string = `${thread}
 local h = redis.call('HMGET', H, 'active', 'touched', 'tickets')
 if not h[3] then return {'none'} end
-if h[1] then return {'busy', h[1], h[2]} end
+if h[1] and (h[1] ~= ARGV[2] or namesUnder('q', nil, 2)[2]) then return {'busy', h[1], h[2]} end
 if ARGV[1] ~= '' and (not h[2] or tonumber(h[2]) >= tonumber(ARGV[1])) then return {'young', h[2]} end
 local runs = {}
 for i, name in ipairs(namesUnder('r')) do runs[i] = string.sub(name, 2) end
-redis.call('HDEL', H, 'nonce', 'commit', 'seq', 'checkpoint', 'run', 'touched')
+redis.call('HDEL', H, 'nonce', 'commit', 'seq', 'checkpoint', 'run', 'touched', 'active')
 redis.call('UNLINK', D, Z)
 redis.call('HINCRBY', H, 'epoch', 1)
 if h[2] then redis.call('HSET', H, 'was', h[2]) end

@@ -63,22 +63,27 @@ export function deleteRun(store: Store, runId: string): Promise<void> {
   });
 }
 
-/** `unless`: says of the thread as it is now that it must stay. Resolves with whether it is gone. */
-export function deleteThread(
-  store: Store,
-  threadId: string,
-  unless: (thread: Thread) => boolean = () => false,
-): Promise<boolean> {
+interface Deletion {
+  /** Says of the thread as it is now that it must stay. */
+  readonly unless?: (thread: Thread) => boolean;
+  readonly withRunId?: string | undefined;
+}
+
+/** Resolves with whether it is gone. */
+export function deleteThread(store: Store, threadId: string, { unless, withRunId }: Deletion): Promise<boolean> {
   return again(threadId, async () => {
     const thread = await store.heads.read(threadId);
-    if (!thread || unless(thread)) return false;
-    checkIdle(threadId, thread.activeRun);
-    const runs: Remains["runs"][number][] = thread.deletedRun ? [thread.deletedRun] : [];
+    if (!thread || unless?.(thread)) return false;
+    if (thread.runs.some(({ runId }) => runId !== withRunId)) checkIdle(threadId, thread.activeRun);
+    const live = thread.runs.map(({ runId, token }) => ({ runId, token }));
+    const runs = thread.deletedRun ? [thread.deletedRun, ...live] : [...live];
     for await (const part of store.reader.parts(thread)) {
       for (const entry of part) if (entry.kind === "end") runs.push({ runId: entry.run.runId, token: entry.run.token });
     }
     const epoch = thread.epoch + 1;
-    const emptied: Pick<Thread, "head" | "rootSeq" | "nonce" | "tail" | "tree" | "loose"> = {
+    const emptied: Partial<Thread> = {
+      activeRun: null,
+      runs: [],
       head: emptyHead,
       rootSeq: 0,
       nonce: "",
@@ -89,6 +94,7 @@ export function deleteThread(
     const tombstone: Thread = { ...thread, ...emptied, epoch, life: thread.life + 1, deleted: true };
     await noted(store, thread, { runs, keys: [] }, () => store.heads.change(threadId, replacing(thread, tombstone)));
     await clearRemains(store, threadId);
+    for (const { runId, token } of live) await store.client.delete([store.keys.liveRun(runId, token)]);
     await dropUnder(store, store.keys.thread(threadId), ({ key }) => epochOf(key) < epoch);
     return true;
   });
@@ -99,7 +105,7 @@ export async function expire(store: Store, request: ExpireRequest): Promise<read
     thread.touchedMs >= request.beforeMs || thread.deleted || thread.activeRun !== null;
   const gone: string[] = [];
   for (const threadId of await idleSince(store, request)) {
-    if (await deleteThread(store, threadId, isUsed)) gone.push(threadId);
+    if (await deleteThread(store, threadId, { unless: isUsed })) gone.push(threadId);
   }
   return gone;
 }

@@ -284,9 +284,9 @@ export class S3Saver implements Saver {
     return namespaces(this.#store, query);
   }
 
-  async deleteThread(threadId: string): Promise<void> {
+  async deleteThread(threadId: string, withRunId?: string): Promise<void> {
     await this.#store.checkIds({ threadId });
-    await deleteThread(this.#store, threadId);
+    await deleteThread(this.#store, threadId, { withRunId });
   }
 
   async commits(query: CommitsQuery): Promise<readonly StoredCommit[]> {

@@ -42,6 +42,7 @@ import {
   selectOfRunBefore,
   selectRemain,
   selectTaskWrites,
+  selectWaiting,
   setHead,
   setHeldHead,
 } from "./statements.ts";
@@ -176,10 +177,10 @@ export function listNamespaces(session: Session, { threadId, afterSeq, after, li
 }
 
 /** Leaves the thread's row as a tombstone with a higher epoch (P2). */
-export function deleteThread(session: Session, threadId: string): void {
+export function deleteThread(session: Session, threadId: string, withRunId?: string): void {
   const thread = findThread(session, threadId);
   if (!thread) return;
-  checkIdle(threadId, thread);
+  if (thread.active !== withRunId || session.sql(selectWaiting).get(thread.id)) checkIdle(threadId, thread);
   session.sql(deleteSpecs).run(thread.id);
   session.sql(deleteRuns).run(thread.id);
   session.sql(deleteCheckpoints).run(thread.id);

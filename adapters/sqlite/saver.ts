@@ -242,10 +242,10 @@ export class SqliteSaver implements Saver {
     return this.#read((session) => checkpoints.listNamespaces(session, query));
   }
 
-  async deleteThread(threadId: string): Promise<void> {
+  async deleteThread(threadId: string, withRunId?: string): Promise<void> {
     const { zone } = await this.identity();
     checkIds(zone, threadId);
-    return this.#write((session) => checkpoints.deleteThread(session, threadId));
+    return this.#write((session) => checkpoints.deleteThread(session, threadId, withRunId));
   }
 
   // History.

@@ -35,7 +35,7 @@ export const releaseThread: string = `
 export const leaveTombstone: string = `
   UPDATE agentmatic_threads
   SET epoch = epoch + 1, nonce = '', commit_id = NULL, seq = 0, checkpoint_id = NULL, run_id = NULL,
-    deleted = 1
+    active = NULL, deleted = 1
   WHERE id = ?`;
 
 export const touchThread: string = `
@@ -59,6 +59,10 @@ const selectRun = `
   FROM agentmatic_runs r JOIN agentmatic_specs s ON s.id = r.id JOIN agentmatic_threads t ON t.id = r.thread`;
 
 export const selectRunById: string = `${selectRun} WHERE r.run = ?`;
+
+/** A row where a thread has a second live run. */
+export const selectWaiting: string = `
+  SELECT 1 FROM agentmatic_runs WHERE thread = ? AND live = 1 LIMIT 1 OFFSET 1`;
 
 export interface RunFilters {
   readonly thread: boolean;

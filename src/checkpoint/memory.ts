@@ -301,10 +301,11 @@ export class MemorySaver implements Saver {
     return pageOf(new Set(there.map(({ checkpoint }) => checkpoint.ns)), after, limit);
   }
 
-  async deleteThread(threadId: string): Promise<void> {
+  async deleteThread(threadId: string, withRunId?: string): Promise<void> {
     this.#checkIds(threadId);
     const thread = this.#store.threads.get(threadId);
     if (!thread) return;
+    if (thread.activeRun === withRunId && !thread.waiting?.length) thread.activeRun = null;
     checkIdle(threadId, thread.activeRun);
     for (const [runId, run] of this.#store.runs) if (run.spec.threadId === threadId) this.#store.runs.delete(runId);
     entomb(thread);

@@ -196,8 +196,11 @@ export interface Saver extends RunStore, HistoryStore, DocumentStore {
   list(query: CheckpointQuery): Promise<readonly StoredCheckpoint[]>;
   /** Namespaces in which the thread has checkpoints, each once, by code point. */
   namespaces(query: NamespaceQuery): Promise<readonly string[]>;
-  /** Removes a thread's data and its ended runs, leaves a tombstone with the epoch (P2). `ThreadBusy` with a live run. */
-  deleteThread(threadId: string): Promise<void>;
+  /**
+   * Removes a thread's data and its ended runs, leaves a tombstone with the epoch (P2). `ThreadBusy` with a live run, unless
+   * `withRunId` is the only one: that goes in the same step, so that nobody begins on what it has left unfinished.
+   */
+  deleteThread(threadId: string, withRunId?: string): Promise<void>;
 
   /** Overwrites what deleted data leaves in the store's files. Absent where the store's own server looks after that. */
   scrub?(): Promise<void>;

@@ -185,8 +185,8 @@ export class RegionalSaver implements Saver {
     return await this.#of(query.threadId).namespaces(query);
   }
 
-  async deleteThread(threadId: string): Promise<void> {
-    await this.#of(threadId).deleteThread(threadId);
+  async deleteThread(threadId: string, withRunId?: string): Promise<void> {
+    await this.#of(threadId).deleteThread(threadId, withRunId);
   }
 
   async commits(query: CommitsQuery): Promise<readonly StoredCommit[]> {

@@ -292,8 +292,8 @@ export class TransformedSaver implements Saver {
     return this.#inner.namespaces(query);
   }
 
-  deleteThread(threadId: string): Promise<void> {
-    return this.#inner.deleteThread(threadId);
+  deleteThread(threadId: string, withRunId?: string): Promise<void> {
+    return this.#inner.deleteThread(threadId, withRunId);
   }
 
   async commits(query: CommitsQuery): Promise<readonly StoredCommit[]> {

@@ -150,6 +150,27 @@ const deleteBusy: ConformanceCase = {
   },
 };
 
+const deleteWithRun: ConformanceCase = {
+  name: "a thread is deleted together with the run that is named, where that is its only live one",
+  rules: ["P2", "P3"],
+  async run({ open }) {
+    const saver = await open();
+    const holding = await held(saver);
+    const { threadId, runId } = holding;
+    await committed(saver, holding);
+    await rejects(saver.deleteThread(threadId, "another"), "ThreadBusy");
+    const waiting = (await admitted(saver, { threadId })).spec.runId;
+    for (const named of [runId, waiting]) await rejects(saver.deleteThread(threadId, named), "ThreadBusy");
+    await saver.updateRun(waiting, endState(await stored(saver, waiting), "cancelled"));
+    await (await open()).deleteThread(threadId, runId);
+    refused(await saver.commit([nextCommit(holding)]), "FencedOut");
+    equal(await dump(saver, threadId, [runId]), { head: undefined, checkpoints: [], runs: [undefined] }, "the thread");
+    equal(await saver.listRuns({ statuses: ["queued", "running"], limit: 10 }), [], "live runs");
+    check((await admitted(saver, { threadId })).active, "the thread to be free");
+    check((await admitted(saver, { runId })).active, "the run's id to be free");
+  },
+};
+
 const tombstone: ConformanceCase = {
   name: "a deleted thread leaves its epoch behind: made anew, it fences out what is older, and starts from nothing",
   rules: ["P2"],
@@ -200,6 +221,7 @@ export const threadCases: readonly ConformanceCase[] = [
   listing,
   deleted,
   deleteBusy,
+  deleteWithRun,
   tombstone,
   sameRunAgain,
 ];

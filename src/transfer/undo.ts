@@ -31,7 +31,7 @@ export async function undo(given: Import, thrown: unknown): Promise<void> {
     if (!record || record.state.status === "succeeded") return;
     if (named && !isTerminal(record.state.status) && AgentmaticError.is(error, ...another)) return;
     const [first] = await saver.commits({ threadId, afterSeq: 0, limit: 1 });
-    if (first?.checkpoint.runId === runId) await clear(given, error);
+    if (first?.checkpoint.runId === runId) await clear(given);
     else await giveUp(given, error);
     // Not before the data: it must never be there without its rule.
     await new ThreadRules(saver, ports.ids).takeBack(threadId, runId);
@@ -52,19 +52,18 @@ async function giveUp({ saver, runId }: Import, error: AgentmaticError): Promise
 }
 
 /**
- * Runs that wait for the thread end first: none of them must begin on a part of it. The thread had no checkpoints before; with
- * it go the records of runs that ended without one.
+ * Runs that wait for the thread end first, and the import holds it until it is gone: none must begin on a part of it. The thread
+ * had no checkpoints before; with it go the records of runs that ended without one.
  */
-async function clear({ saver, threadId, runId }: Import, error: AgentmaticError): Promise<void> {
+async function clear({ saver, threadId, runId }: Import): Promise<void> {
   const text = `thread ${threadId}: the import that this run has waited for has failed; start it again`;
   const lost = new AgentmaticError("Conflict", text);
   for (let tries = 1; ; tries++) {
     for await (const { spec } of liveRuns(saver, threadId)) {
       if (spec.runId !== runId) await fail(saver, spec.runId, lost);
     }
-    await fail(saver, runId, error);
     try {
-      return await saver.deleteThread(threadId);
+      return await saver.deleteThread(threadId, runId);
     } catch (thrown) {
       if (!AgentmaticError.is(thrown, "ThreadBusy") || tries === triesMax) throw thrown;
     }

@@ -1,7 +1,9 @@
 // A large thread goes as a whole or not at all. A row that the test has locked holds its deletion up in the middle.
+import postgres from "postgres";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import type { PostgresSaver, PostgresSaverOptions } from "../../adapters/postgres/mod.ts";
 import { admitted, claimRequest, finished, held, holdingOf, taskWrites } from "../../src/testing/fixture.ts";
+import { until } from "../support/wait.ts";
 import { Network, Stage } from "./postgres-fixture.ts";
 import { earlierRuns, longThread } from "./postgres-long-thread.ts";
 
@@ -92,16 +94,15 @@ test("a thread that is read while it expires stays whole", async () => {
   expect(await counts()).toEqual(whole);
 });
 
-test("a deletion that is broken off has taken nothing, and leaves its session's limit as it was", async () => {
-  const { saver, threadId } = await large({ statementTimeoutMs: 1_000 });
+test("a deletion that is broken off has taken nothing", async () => {
+  const { saver, threadId } = await large();
   const { pid, outcome, goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId));
   await stage.admin`SELECT pg_cancel_backend(${pid})`;
   expect(await outcome).toMatchObject({ code: "DeadlineExceeded" });
   expect(await counts()).toEqual(whole);
   await goOn();
   await saver.deleteThread(threadId);
-  await stage.lockHead(threadId);
-  await expect(saver.touch(threadId, laterMs)).rejects.toMatchObject({ code: "DeadlineExceeded" });
+  expect(await counts()).toEqual(none);
 });
 
 test("a deletion may take longer than other statements", async () => {
@@ -117,20 +118,62 @@ test("P7: an expiry whose connection is cut in the middle names its thread", asy
   const { saver, threadId } = await large({ url: network.url });
   const { goOn } = await heldUp(threadId, "writes", () => expire(saver));
   network.cut();
-  await stage.waiting(2);
   expect(await goOn()).toEqual([threadId]);
   expect(await counts()).toEqual(none);
 });
 
-test("a second expiry and a prune wait for it without the head, and find nothing left", async () => {
+test("P7: a deletion whose answer is lost leaves alone the thread that has been begun anew since", async () => {
+  await using network = await Network.to(stage.url);
+  const { saver, threadId } = await large({ url: network.url });
+  const other = await stage.saver();
+  const { goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId));
+  const comeBack = await network.refuse();
+  const outcome = goOn();
+  await until(async () => (await other.head(threadId)) === undefined, { what: "the thread's end" });
+  await finished(other, await held(other, { threadId }));
+  await comeBack();
+  expect(await outcome).toBeUndefined();
+  expect(await counts()).toMatchObject({ checkpoints: 1, runs: 1 });
+});
+
+test("others who want something of the thread do not wait on the server", async () => {
   const { saver, threadId } = await large();
-  const second = await stage.saver({ statementTimeoutMs: 10_000 });
+  const second = await stage.saver({ connections: 1 });
   const { goOn } = await heldUp(threadId, "runs", () => expire(saver));
-  const others = Promise.all([expire(second), second.prune({ threadId })]);
-  await stage.waiting(3);
-  await stage.rows("SELECT FROM $.threads FOR UPDATE NOWAIT");
+  const deleting = second.deleteThread(threadId);
+  expect(await expire(second)).toEqual([]);
+  await expect(second.prune({ threadId })).rejects.toThrow(/is being deleted/);
   expect(await goOn()).toEqual([threadId]);
-  expect(await others).toEqual([[], 0]);
+  await deleting;
+});
+
+test("a late claim or change of a run that is over does not wait for its row", async () => {
+  const saver = await stage.saver();
+  const { threadId, runId } = await longThread(stage, saver, 3);
+  const record = (await saver.getRun(runId))!;
+  await stage.lock("runs", threadId);
+  await expect(saver.claim(claimRequest(record))).rejects.toMatchObject({ code: "StaleAttempt" });
+  await expect(saver.updateRun(runId, record.state)).rejects.toMatchObject({ code: "Conflict" });
+});
+
+test("a pool that was handed in stays free for others", async () => {
+  const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
+  const { saver, threadId } = await large({ sql });
+  const { goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId));
+  await finished(saver, await held(saver));
+  expect(await goOn()).toBeUndefined();
+  await sql.end();
+});
+
+test("the run that is named goes with it, and what that writes meanwhile", async () => {
+  const { saver, threadId } = await large();
+  const holding = await held(saver, { threadId });
+  const { goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId, holding.runId));
+  expect(await saver.putWrites([{ fence: holding.fence, writes: [taskWrites(holding, "late")] }])).toEqual([
+    { ok: true },
+  ]);
+  expect(await goOn()).toBeUndefined();
+  expect(await counts()).toEqual(none);
 });
 
 test("few rows of many bytes are a large thread too", async () => {

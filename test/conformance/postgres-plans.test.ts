@@ -36,6 +36,8 @@ test("every statement, planned while its tables are empty, reads the growing one
     const texts: [string, string][] = Object.entries(all).flatMap(([name, text]): [string, string][] => {
       if (name === "commit") return shapes.map((shape) => [`commit ${JSON.stringify(shape)}`, all.commit(shape)]);
       if (name === "admit") return Object.entries(all.admit).map(([how, each]) => [`admit ${how}`, each]);
+      // A block, which is planned anew each time.
+      if (name === "deleteLarge") return [];
       return [[name, String(text)]];
     });
     for (const [name, text] of texts) {

@@ -242,6 +242,9 @@ export const operations: readonly Operation[] = [
     saver.putDocument({ key: `limit/${prefix}`, version: "v1", expected: null, value: new Uint8Array(3) }),
   ),
   about("deleteThread", ["idle"], (saver, prefix) => saver.deleteThread(`${prefix}idle`)),
+  about("deleteThread with its run", ["queued"], (saver, prefix) =>
+    saver.deleteThread(`${prefix}queued`, `${prefix}queued-1`),
+  ),
   about("deleteRun", ["idle"], (saver, prefix) => saver.deleteRun(`${prefix}idle-1`)),
   about("prune", ["idle"], (saver, prefix) => saver.prune({ threadId: `${prefix}idle` }), ["0"]),
   {

@@ -78,9 +78,9 @@ const deleteRun = (run: string): Move => ({
   name: `deleteRun ${run}`,
   act: ({ saver, prefix }) => saver.deleteRun(`${prefix}${run}`),
 });
-const deleteThread = (thread: string): Move => ({
-  name: `deleteThread ${thread}`,
-  act: ({ saver, prefix }) => saver.deleteThread(`${prefix}${thread}`),
+const deleteThread = (thread: string, run?: string): Move => ({
+  name: `deleteThread ${thread}${run ? ` with ${run}` : ""}`,
+  act: ({ saver, prefix }) => saver.deleteThread(`${prefix}${thread}`, run && `${prefix}${run}`),
 });
 const getRun = (run: string): Move => ({
   name: `getRun ${run}`,
@@ -151,6 +151,7 @@ export const scenes: readonly Scene[] = [
       admit("r2", "queued"),
       admit("r2", "queued", "reject"),
       deleteThread("queued"),
+      deleteThread("queued", "queued-1"),
       deleteRun("queued-1"),
       getRun("queued-1"),
       runsOf("queued"),
@@ -182,6 +183,7 @@ export const scenes: readonly Scene[] = [
     ],
     rows: [
       [changed("busy-1", "hand off"), claimed("busy-1", "busy", 2)],
+      [ended("busy-2"), deleteThread("busy", "busy-1")],
       [finish, claimed("busy-2", "busy")],
       [ended("busy-2"), finish, deleteRun("busy-1")],
       [ended("busy-2"), ended("busy-1"), deleteThread("busy"), admit("busy-1", "busy")],

@@ -1,4 +1,5 @@
 import { describe, expect, test } from "vitest";
+import { overriding } from "../../../adapters/_shared/overriding.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, END, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
@@ -112,6 +113,21 @@ describe("a run on the thread of an import that fails", () => {
     expect((await saver.listRuns({ threadId: "c", limit: 10 })).length).toBe(1);
   });
 
+  test("does not get its turn where it comes just before the thread is deleted", async () => {
+    const saver = new MemorySaver();
+    await counter(saver).invoke({ n: 0 }, { threadId: "a" });
+    let isActive: boolean | undefined;
+    const to = overriding(breaking(saver, 2, tooBig), {
+      async deleteThread(threadId, withRunId) {
+        isActive ??= (await admitted(saver, { threadId })).active;
+        await saver.deleteThread(threadId, withRunId);
+      },
+    });
+    await expect(copyThread(saver, "a", { threadId: "b", to })).rejects.toThrow(/takes too much/);
+    expect(isActive).toBe(false);
+    expect([await saver.head("b"), await saver.listRuns({ threadId: "b", limit: 10 })]).toEqual([undefined, []]);
+  });
+
   test("ends with it where it has waited for it: nothing of the import is left to build on", async () => {
     const saver = new MemorySaver();
     const graph = counter(saver);
@@ -145,7 +161,7 @@ describe("a run on the thread of an import that fails", () => {
     await expect(copyThread(saver, "a", { threadId: "b", to: broken, runId: "copy" })).rejects.toThrow(
       /takes too much/,
     );
-    expect(hadTurn).toEqual(["copy"]);
+    expect(hadTurn).toEqual([]);
     expect(await saver.head("b")).toBeUndefined();
   });
 });
