@@ -11,7 +11,7 @@ import type { DeletedRun, Thread } from "./thread.ts";
 
 export interface Remains {
   readonly runs: readonly Pick<DeletedRun, "runId" | "token">[];
-  /** What the head names before the removal; those go that it names no longer. */
+  /** What the head names before the removal; those go that it names no longer. Of a deletion: the marks of its live runs. */
   readonly keys: readonly string[];
   /** With this the keys begin of what the removal writes, which nothing names if it does not come about. */
   readonly made?: string;
@@ -63,7 +63,7 @@ async function clear(store: Store, threadId: string, note: Note): Promise<boolea
     const named = await store.reader.named(thread);
     await store.client.delete(note.keys.filter((key) => !named.has(key)));
     await dropUnder(store, note.made, ({ key }) => !named.has(key));
-  }
+  } else if (thread.life > note.life && note.keys.length > 0) await store.client.delete(note.keys);
   const runs = note.runs.filter(({ token }) => thread.life > note.life || isDeleted(thread, token));
   for (let from = 0; from < runs.length; from += buriedAtOnce) {
     await Promise.all(runs.slice(from, from + buriedAtOnce).map((run) => store.records.bury(run)));

@@ -80,6 +80,7 @@ export function deleteThread(store: Store, threadId: string, { unless, withRunId
     for await (const part of store.reader.parts(thread)) {
       for (const entry of part) if (entry.kind === "end") runs.push({ runId: entry.run.runId, token: entry.run.token });
     }
+    const marks = live.map(({ runId, token }) => store.keys.liveRun(runId, token));
     const epoch = thread.epoch + 1;
     const emptied: Partial<Thread> = {
       activeRun: null,
@@ -92,9 +93,8 @@ export function deleteThread(store: Store, threadId: string, { unless, withRunId
       loose: false,
     };
     const tombstone: Thread = { ...thread, ...emptied, epoch, life: thread.life + 1, deleted: true };
-    await noted(store, thread, { runs, keys: [] }, () => store.heads.change(threadId, replacing(thread, tombstone)));
+    await noted(store, thread, { runs, keys: marks }, () => store.heads.change(threadId, replacing(thread, tombstone)));
     await clearRemains(store, threadId);
-    for (const { runId, token } of live) await store.client.delete([store.keys.liveRun(runId, token)]);
     await dropUnder(store, store.keys.thread(threadId), ({ key }) => epochOf(key) < epoch);
     return true;
   });

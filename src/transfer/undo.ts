@@ -4,9 +4,9 @@ import { AgentmaticError, errorValue } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { ThreadRules } from "../residency/thread-rules.ts";
 import { changeRecord } from "../run/ledger.ts";
-import { isTerminal } from "../run/record.ts";
+import { isTerminal, type RunRecord } from "../run/record.ts";
 import { liveRuns } from "../run/store.ts";
-import { end } from "../run/transitions.ts";
+import { end, requestCancel } from "../run/transitions.ts";
 
 export interface Import {
   readonly saver: Saver;
@@ -31,8 +31,8 @@ export async function undo(given: Import, thrown: unknown): Promise<void> {
     if (!record || record.state.status === "succeeded") return;
     if (named && !isTerminal(record.state.status) && AgentmaticError.is(error, ...another)) return;
     const [first] = await saver.commits({ threadId, afterSeq: 0, limit: 1 });
-    if (first?.checkpoint.runId === runId) await clear(given);
-    else await giveUp(given, error);
+    if (first?.checkpoint.runId !== runId) await giveUp(given, error);
+    else if (!(await seize(given)) || !(await clear(given))) return;
     // Not before the data: it must never be there without its rule.
     await new ThreadRules(saver, ports.ids).takeBack(threadId, runId);
   } catch (failure) {
@@ -52,10 +52,35 @@ async function giveUp({ saver, runId }: Import, error: AgentmaticError): Promise
 }
 
 /**
- * Runs that wait for the thread end first, and the import holds it until it is gone: none must begin on a part of it. The thread
- * had no checkpoints before; with it go the records of runs that ended without one.
+ * Another call with the same id may be at the import. The wish to cancel turns away those who come later, and a claim those who
+ * are there. False where one of them has brought it to its end.
  */
-async function clear({ saver, threadId, runId }: Import): Promise<void> {
+async function seize({ saver, ports, threadId, runId }: Import): Promise<boolean> {
+  const owner = ports.ids.next();
+  for (let tries = 1; ; tries++) {
+    const { status, attempt } = (await changeRecord(saver, runId, requestCancel)).state;
+    if (isTerminal(status)) return status !== "succeeded";
+    try {
+      await saver.claim({ threadId, runId, attempt, owner, nonce: ports.ids.next() });
+      return true;
+    } catch (thrown) {
+      if (!AgentmaticError.is(thrown, "StaleAttempt") || tries === triesMax) throw thrown;
+    }
+  }
+}
+
+/** Throws `Conflict` for an import that nobody may go on with. */
+export function checkWanted({ spec, state }: RunRecord): void {
+  if (!state.cancelRequested) return;
+  const text = `runId: import ${spec.runId} of thread ${spec.threadId} is being taken back; if it stays so, call deleteThread(threadId, runId)`;
+  throw new AgentmaticError("Conflict", text);
+}
+
+/**
+ * Runs that wait for the thread end first, and the import holds it until it is gone: none must begin on a part of it. The thread
+ * had no checkpoints before; with it go the records of runs that ended without one. False where a new import is in its place.
+ */
+async function clear({ saver, threadId, runId }: Import): Promise<boolean> {
   const text = `thread ${threadId}: the import that this run has waited for has failed; start it again`;
   const lost = new AgentmaticError("Conflict", text);
   for (let tries = 1; ; tries++) {
@@ -63,10 +88,15 @@ async function clear({ saver, threadId, runId }: Import): Promise<void> {
       if (spec.runId !== runId) await fail(saver, spec.runId, lost);
     }
     try {
-      return await saver.deleteThread(threadId, runId);
+      await saver.deleteThread(threadId, runId);
+      return true;
     } catch (thrown) {
-      if (!AgentmaticError.is(thrown, "ThreadBusy") || tries === triesMax) throw thrown;
+      if (!AgentmaticError.is(thrown, "ThreadBusy", "Unavailable") || tries === triesMax) throw thrown;
     }
+    // It may be gone all the same, and another thread in its place. A store that stays away ends it here.
+    const state = (await saver.getRun(runId))?.state;
+    if (!state) return true;
+    if (state.status === "succeeded" || !(state.cancelRequested || isTerminal(state.status))) return false;
   }
 }
 

@@ -13,7 +13,7 @@ import { handOff } from "../run/transitions.ts";
 import { writeCommits } from "./commits.ts";
 import type { ThreadPart, ThreadStart } from "./part.ts";
 import { isShown, readCommits } from "./thread.ts";
-import { undo } from "./undo.ts";
+import { checkWanted, undo } from "./undo.ts";
 
 export interface WriteOptions {
   /** What the thread is called in this store; as where it came from unless given. */
@@ -65,12 +65,14 @@ export async function writeThread(
     const admit = () => admitted(saver, { ...start, callers }, threadId, runId, ports);
     const known = earlier && (await admit());
     if (known && isTerminal(known.state.status)) return await written(saver, known);
+    if (known) checkWanted(known);
     if (!known && (await firstCommit(saver, threadId))) throw exists(threadId);
     const commits = await readCommits(start, iterator);
     const record = known ?? (await admit());
     const own = record.spec.runId;
     try {
       const claim = await claimed(saver, record, ports);
+      checkWanted(claim.record);
       const before = await firstCommit(saver, threadId);
       if (before && before.checkpoint.runId !== own) throw exists(threadId);
       // Bound before anything of it is there, and not before it is certain that it may come.

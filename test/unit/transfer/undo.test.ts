@@ -128,6 +128,35 @@ describe("a run on the thread of an import that fails", () => {
     expect([await saver.head("b"), await saver.listRuns({ threadId: "b", limit: 10 })]).toEqual([undefined, []]);
   });
 
+  test("cannot go on with it under the same id while it is taken back, however often that is tried", async () => {
+    const saver = new MemorySaver();
+    await counter(saver).invoke({ n: 0 }, { threadId: "a" });
+    const copy = (to: Saver) => copyThread(saver, "a", { threadId: "b", runId: "copy", to });
+    let second: unknown;
+    const to = overriding(breaking(saver, 2, tooBig), {
+      async deleteThread(threadId, withRunId) {
+        if (second) return await saver.deleteThread(threadId, withRunId);
+        second = await copy(saver).catch((thrown: unknown) => thrown);
+        throw new AgentmaticError("Unavailable", "out of reach");
+      },
+    });
+    await expect(copy(to)).rejects.toThrow(/takes too much/);
+    expect(second).toMatchObject({ code: "Conflict" });
+    expect(await saver.head("b")).toBeUndefined();
+    expect(await copy(saver)).toMatchObject({ checkpoints: 121 });
+  });
+
+  test("keeps the thread where it has brought the import to its end just before", async () => {
+    const saver = new MemorySaver();
+    await counter(saver).invoke({ n: 0 }, { threadId: "a" });
+    const copy = (to: Saver) => copyThread(saver, "a", { threadId: "b", runId: "copy", to });
+    const to = overriding(breaking(saver, 2, tooBig), {
+      updateRun: (runId, next) => copy(saver).then(() => saver.updateRun(runId, next)),
+    });
+    await expect(copy(to)).rejects.toThrow(/takes too much/);
+    expect(await linesOf(saver, "b")).toHaveLength((await linesOf(saver, "a")).length);
+  });
+
   test("ends with it where it has waited for it: nothing of the import is left to build on", async () => {
     const saver = new MemorySaver();
     const graph = counter(saver);
@@ -161,7 +190,7 @@ describe("a run on the thread of an import that fails", () => {
     await expect(copyThread(saver, "a", { threadId: "b", to: broken, runId: "copy" })).rejects.toThrow(
       /takes too much/,
     );
-    expect(hadTurn).toEqual([]);
+    expect(hadTurn).toEqual(["copy"]);
     expect(await saver.head("b")).toBeUndefined();
   });
 });
