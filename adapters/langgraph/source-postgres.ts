@@ -132,13 +132,13 @@ export class PostgresSource implements Source {
           value: typed(write.type, write.blob, `thread ${threadId}, channel ${channel}`),
         };
       }),
-      values: (channels) => this.#values(threadId, ns, channels, versions),
+      values: (channels) => this.#values(threadId, [checkpointId, ns], channels, versions),
     };
   }
 
   async #values(
     threadId: string,
-    ns: string,
+    [checkpointId, ns]: CheckpointKey,
     channels: readonly string[],
     versions: SourceCheckpoint["versions"],
   ): Promise<ReadonlyMap<string, Typed>> {
@@ -151,6 +151,10 @@ export class PostgresSource implements Source {
         AS wanted (channel, version) USING (channel, version)
       WHERE b.thread_id = ${threadId} AND b.checkpoint_ns = ${ns}`,
     );
+    if (rows.length < channels.length) {
+      const own = this.#byKeys("checkpoints", threadId, [[checkpointId, ns]]);
+      if ((await reading(this.#sql, (sql) => sql`SELECT 1 FROM ${own}`)).length === 0) throw changed(threadId);
+    }
     const there = rows.filter(({ type }) => type !== "empty");
     return new Map(
       there.map(({ channel, type, blob }) => {

@@ -281,6 +281,17 @@ describe.each([
   });
 });
 
+it("values that were deleted in LangGraph.js's Postgres after their checkpoint was read are not taken for empty", async () => {
+  const from = await postgresOrigin();
+  const source = await openSource(from.url);
+  open.push(from, source);
+  await fill(from.checkpointer);
+  const { value: first } = await source.checkpoints("done")[Symbol.asyncIterator]().next();
+  expect((await first.values(["never written"])).size).toBe(0);
+  await from.checkpointer.deleteThread("done");
+  await expect(first.values(Object.keys(first.versions))).rejects.toMatchObject({ code: "Conflict" });
+});
+
 describe("the URL of LangGraph.js's Postgres", () => {
   it("may lead to a pooler, and say what it says to a store", async () => {
     const from = await postgresOrigin();
