@@ -136,6 +136,10 @@ export class Client {
     }
   }
 
+  get clock(): Ports["clock"] {
+    return this.#options.ports.clock;
+  }
+
   /** Rejects where the client is closed meanwhile. */
   pause(ms: number): Promise<void> {
     return sleep(this.#options.ports.timers, ms, this.#closing.signal);

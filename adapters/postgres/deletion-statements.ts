@@ -46,6 +46,9 @@ export function notBeingDeleted(schema: string): string {
   return `pg_try_advisory_xact_lock_shared(${lockOf(schema, "$1")})`;
 }
 
+/** No thread has this id. One large deletion at a time in a store: behind a pooler each keeps one of few connections. */
+const anyThread = "''";
+
 function lockOf(schema: string, threadId: string): string {
   return `hashtextextended('agentmatic ${schema} ' || ${threadId}, 0)`;
 }
@@ -120,7 +123,7 @@ DECLARE
   held boolean := (SELECT h.active_run IS NOT NULL FROM ${schema}.threads h WHERE h.thread_id = id);
   part record;
 BEGIN
-  PERFORM WHERE pg_try_advisory_xact_lock(${lockOf(schema, "id")});
+  PERFORM WHERE pg_try_advisory_xact_lock(${lockOf(schema, anyThread)}) AND pg_try_advisory_xact_lock(${lockOf(schema, "id")});
   ${orGiveWay}
   ${look}
   DELETE FROM ${schema}.checkpoints d WHERE d.thread_id = id;

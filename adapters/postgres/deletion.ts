@@ -12,7 +12,7 @@ import type { Store } from "./store.ts";
 
 /** Threads that `expire` deletes at the same time. */
 const expireLanes = 4;
-/** Between two looks at a thread that another statement is deleting. */
+/** Between two looks at a thread whose deletion has to wait for another. */
 const pollMs = 200;
 
 export async function expire(store: Store, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
@@ -62,23 +62,28 @@ class Deletion {
   async run(withRunId?: string): Promise<boolean> {
     const { client, statements } = this.#store;
     const parameters = [this.#threadId, this.#beforeMs, withRunId ?? null];
-    for (let tries = 0, waitedMs = 0; tries < againMax; ) {
+    const untilMs = client.clock.monotonicMs() + largeLimitMs;
+    for (let tries = 0; tries < againMax; ) {
       const [row = []] = await client.run(statements.deleteThread, parameters, { onLost: this.#onLost });
       const [verdict = "gone", activeRun, epoch, seq, tickets] = row;
       const seen = { epoch: Number(epoch), seq: Number(seq), tickets: Number(tickets) };
-      if (verdict === "deleting" && (this.#beforeMs === null || this.#isLost)) {
-        if (waitedMs > largeLimitMs) throw beingDeleted(this.#threadId);
-        await client.pause(pollMs);
-        waitedMs += pollMs;
-      } else if (verdict === "large" || verdict === "again") {
+      if (verdict === "again") {
         tries += 1;
-        if (verdict === "again") continue;
-        if (await this.#large(seen)) return true;
-      } else return this.#settle(verdict, activeRun);
+        continue;
+      }
+      if (verdict !== "large" && verdict !== "deleting") return this.#settle(verdict, activeRun);
+      if (verdict === "large" && (await this.#large(seen))) return true;
+      // The next sweep finds it again.
+      if (this.#beforeMs !== null && !this.#isLost) return false;
+      if (client.clock.monotonicMs() > untilMs) break;
+      await client.pause(pollMs);
       // Much time may have passed: a thread that was begun anew under this id is not the one that was meant.
       if (!(await this.#remains(seen))) return this.#isLost;
     }
-    throw new AgentmaticError("Unavailable", `thread ${this.#threadId}: others changed it ${againMax} times meanwhile`);
+    throw new AgentmaticError(
+      "Unavailable",
+      `thread ${this.#threadId}: others were in the way of its deletion, again and again`,
+    );
   }
 
   #settle(verdict: unknown, activeRun: unknown): boolean {
@@ -86,7 +91,7 @@ class Deletion {
     return verdict === "ok" || (verdict === "gone" && this.#isLost);
   }
 
-  /** False where it gave way to somebody; the short statement then says to whom. */
+  /** False where it gave way to somebody: a run, a reader, or another deletion. */
   async #large(seen: Large): Promise<boolean> {
     const { client, statements } = this.#store;
     const options = { aside: true, limitMs: largeLimitMs + answerMarginMs, onLost: this.#onLost };

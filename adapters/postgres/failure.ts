@@ -22,6 +22,10 @@ const lostCodes: ReadonlySet<string> = new Set([
 
 // https://www.postgresql.org/docs/current/errcodes-appendix.html
 const lostStates = /^(08|57P0[1235]|53300|25006)/;
+const lostReasons: ReadonlyMap<string, string> = new Map([
+  ["READ_ONLY", "the server is a follower, or takes no writes"],
+  ["53300", "53300: the server, or the role, allows no further connection"],
+]);
 const collisionStates: ReadonlySet<string> = new Set(["40001", "40P01", "55P03"]);
 const byState: readonly [RegExp, ErrorCode, string][] = [
   [/^(3F000|42P01|42703)$/, "FailedPrecondition", "the schema is not set up for this version: call setup() once"],
@@ -91,7 +95,7 @@ export function failure(thrown: unknown): AgentmaticError {
   if (thrown instanceof AgentmaticError) return thrown;
   const { code, message } = fields(thrown);
   if (isLost(thrown)) {
-    const why = code === "READ_ONLY" ? "the server is a follower, or takes no writes" : String(code);
+    const why = lostReasons.get(String(code)) ?? String(code);
     return new AgentmaticError("Unavailable", `Postgres cannot be reached now (${why})`, { cause: bare(thrown) });
   }
   const pooler = ofPooler(thrown);

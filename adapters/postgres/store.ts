@@ -2,7 +2,7 @@
 
 import type { StoreIdentity } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import type { Ids } from "../../src/ports.ts";
+import type { Ids, Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { Client, Parameter, RunOptions } from "./client.ts";
 import { failure } from "./failure.ts";
@@ -29,6 +29,7 @@ export interface StoreOptions {
 /** What the parts of the saver see of the client. */
 export interface Connection {
   run(statement: string, parameters: readonly Parameter[], options?: RunOptions): Promise<Rows>;
+  readonly clock: Ports["clock"];
   pause(ms: number): Promise<void>;
   close(): Promise<void>;
 }
@@ -48,6 +49,7 @@ export class Store {
     const explain = (error: AgentmaticError) => this.#explain(error);
     this.client = {
       run: (statement, parameters, given) => client.run(statement, parameters, given, explain),
+      clock: client.clock,
       pause: (ms) => client.pause(ms),
       close: () => client.close(),
     };

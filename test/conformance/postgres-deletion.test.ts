@@ -147,6 +147,18 @@ test("others who want something of the thread do not wait on the server", async 
   await deleting;
 });
 
+test("large threads go one at a time, whoever deletes them", async () => {
+  const { saver, threadId } = await large();
+  const second = await large();
+  const { goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId));
+  const deleting = second.saver.deleteThread(second.threadId);
+  expect(await expire(second.saver)).toEqual([]);
+  expect(await counts()).toMatchObject({ checkpoints: 2 * whole.checkpoints });
+  expect(await goOn()).toBeUndefined();
+  await deleting;
+  expect(await counts()).toEqual(none);
+});
+
 test("a late claim or change of a run that is over does not wait for its row", async () => {
   const saver = await stage.saver();
   const { threadId, runId } = await longThread(stage, saver, 3);
