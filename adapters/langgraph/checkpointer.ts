@@ -109,23 +109,20 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     if (begins)
       this.#writers.begin(config, thread, this.#writer(thread, await this.#seen(thread, wanted), runOf(config)));
     const found = await this.#saver.get(thread, ns, wanted);
-    if (!found) {
-      this.#handedOut.note(config, false);
-      return undefined;
-    }
+    if (!found) return undefined;
     const known = knownOf(found.checkpoint);
     const writer = this.#writers.of(config, ns, thread);
     writer?.learn(ns, known);
     if (!writer) this.#writers.read(found.checkpoint, wanted !== undefined);
     else if (writer.isFork && wanted !== undefined) writer.keep(found.writes);
     const tuple = await tupleOf(found, known, this.serde);
-    this.#handedOut.note(tuple.config, true);
+    this.#handedOut.note(tuple.config);
     return await migrated(tuple, found, this.#saver, this);
   }
 
   async *list(config: RunnableConfig, options: CheckpointListOptions = {}): AsyncGenerator<CheckpointTuple> {
     for await (const tuple of listTuples(this.#saver, this, config, options)) {
-      this.#handedOut.note(tuple.config, true);
+      this.#handedOut.note(tuple.config);
       yield tuple;
     }
   }

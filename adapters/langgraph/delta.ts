@@ -24,10 +24,10 @@ const handedOutMax = 4_096;
 export class HandedOut {
   readonly #keys: Set<string> = new Set();
 
-  note(config: RunnableConfig, isThere: boolean): void {
+  note(config: RunnableConfig): void {
     const key = keyOf(config);
     this.#keys.delete(key);
-    if (isThere) this.#keys.add(key);
+    this.#keys.add(key);
     if (this.#keys.size > handedOutMax) this.#keys.delete(this.#keys.values().next().value!);
   }
 

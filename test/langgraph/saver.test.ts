@@ -168,8 +168,13 @@ it.each(["get", "list"] as const)(
     };
     const checkpointer = new AgentmaticSaver(overriding(store, { [call]: late }));
     await expect(builder.compile({ checkpointer }).getState(at)).rejects.toMatchObject({ code: "Conflict" });
+    // One reader finds it gone while another, who has it in hand, has yet to ask for its history.
     expect(await checkpointer.getTuple(config)).toBeUndefined();
-    expect(await checkpointer.getDeltaChannelHistory({ config, channels: ["log"] })).toEqual({ log: { writes: [] } });
+    const asked = { config, channels: ["log"] };
+    await expect(checkpointer.getDeltaChannelHistory(asked)).rejects.toMatchObject({ code: "Conflict" });
+    expect(await new AgentmaticSaver(store).getDeltaChannelHistory(asked)).toEqual({ log: { writes: [] } });
+    expect((await builder.compile({ checkpointer }).getState(config)).values).toEqual({});
+    expect(await builder.compile({ checkpointer }).invoke({ log: [] }, config)).toEqual({ log: ["a"] });
   },
 );
 
