@@ -7,11 +7,13 @@ import { systemPorts } from "../ports.ts";
 import { ThreadRules } from "../residency/thread-rules.ts";
 import { importGraph } from "../run/holder.ts";
 import { isTerminal, type RunRecord } from "../run/record.ts";
-import { eachRun } from "../run/store.ts";
+import { type RunQuery, runQueryMax } from "../run/store.ts";
 import type { ThreadPart } from "./part.ts";
 
 /** Commits, or runs, that are read at once: a state of a megabyte each stays within what a process has. */
 const pageSize = 50;
+/** What a longer page of runs would weigh, were all as large as the largest so far. */
+const pageBytes = 8 * 1024 * 1024;
 
 /**
  * The thread as it stands now; what a run adds meanwhile is left out. Throws `NotFound` for a thread without commits,
@@ -25,8 +27,7 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
   const bound = await new ThreadRules(saver, systemPorts.ids).of(threadId);
   const residency = bound ?? (runId === null ? undefined : (await saver.getRun(runId))?.spec.residency);
   const callers = new Set<string>();
-  // A copy is how a thread is saved from a store in which some record is damaged.
-  for await (const run of eachRun(saver, { threadId, limit: pageSize, strict: false })) {
+  for await (const run of runsOf(saver, threadId)) {
     checkWhole(head, run);
     for (const caller of callersOf(run.spec)) callers.add(caller);
   }
@@ -48,6 +49,20 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
   }
   if (!stands) throw new AgentmaticError("Conflict", `thread ${threadId} changed while it was read; read it again`);
   yield { type: "end", commits };
+}
+
+/** For each page a store may have to sort all runs of the thread, so pages grow while their runs are small. */
+async function* runsOf(saver: Saver, threadId: string): AsyncGenerator<RunRecord, void> {
+  let largest = 1;
+  // A copy is how a thread is saved from a store in which some record is damaged.
+  for (let query: RunQuery = { threadId, limit: pageSize, strict: false }; ; ) {
+    const page = await saver.listRuns(query);
+    yield* page;
+    if (page.length < query.limit) return;
+    for (const { spec } of page) largest = Math.max(largest, spec.input.length + (spec.settings?.length ?? 0));
+    const fitting = Math.max(pageSize, Math.floor(pageBytes / largest));
+    query = { ...query, after: page.at(-1)!.spec.runId, limit: Math.min(2 * query.limit, fitting, runQueryMax) };
+  }
 }
 
 /** An import may also have come to its end since the head was read. */

@@ -1,0 +1,25 @@
+import { expect, test, vi } from "vitest";
+import { MemorySaver } from "../../../src/mod.ts";
+import { finished, held } from "../../../src/testing/fixture.ts";
+import { readThread } from "../../../src/transfer/read.ts";
+
+/** Reads a thread whose runs have inputs of these sizes. Resolves with how many runs each page had. */
+async function pagesOf(inputBytes: readonly number[]): Promise<number[]> {
+  const saver = new MemorySaver();
+  const callers = inputBytes.map((_, at) => String(at).padStart(5, "0"));
+  for (const [at, caller] of callers.entries()) {
+    const input = new Uint8Array(inputBytes[at]!);
+    await finished(saver, await held(saver, { threadId: "t", runId: caller, caller, input }));
+  }
+  const listRuns = vi.spyOn(saver, "listRuns");
+  expect((await readThread(saver, "t").next()).value).toMatchObject({ callers });
+  return listRuns.mock.settledResults.map(({ value }) => value.length);
+}
+
+test("an export finds every caller of thousands of runs in few pages", async () => {
+  expect((await pagesOf(Array(3_000).fill(10))).length).toBeLessThan(10);
+});
+
+test("its pages stay short once a run had a large input", async () => {
+  expect(Math.max(...(await pagesOf([1024 * 1024, ...Array(300).fill(10)])))).toBe(50);
+});
