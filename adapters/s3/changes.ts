@@ -67,14 +67,17 @@ export function admitting({ spec, token, life, coordinator, whenBusy, since }: A
 }
 
 export interface TakingBack extends Pick<DeletedRun, "runId" | "token">, Pick<Admitting, "life" | "since"> {
+  readonly threadId: string;
   /** What the head may forget: its own object says it by now. */
   readonly before: DeletedRun | undefined;
 }
 
 /** Nobody can admit the run by this token any more; answers the run where somebody has. */
-export function takingBack({ runId, token, life, since, before }: TakingBack): Change<RunView | undefined> {
-  return (thread) => {
-    if (thread?.life !== life || isDeleted(thread, token)) return { thread, answer: undefined };
+export function takingBack({ threadId, runId, token, life, since, before }: TakingBack): Change<RunView | undefined> {
+  return (found) => {
+    // Where there is no head yet, the admission could still make one.
+    const thread = found ?? { ...newThread(threadId), deleted: true };
+    if (thread.life !== life || isDeleted(thread, token)) return { thread: found, answer: undefined };
     const there = viewOf(thread, runId, token);
     if (there) return { thread, answer: there };
     if ((thread.tail[0]?.pos ?? thread.nextPos) > since) throw new Again();

@@ -130,6 +130,7 @@ export const scenes: readonly Scene[] = [
       admit("r", "new", "reject"),
       admit("r", "new", "enqueue", another),
       admit("r", elsewhere),
+      admit("r", elsewhere, "enqueue", another),
       admit("r2", "new", "reject"),
       deleteThread("new"),
       deleteRun("r"),
@@ -138,6 +139,8 @@ export const scenes: readonly Scene[] = [
     rows: [
       [admit("r", "new"), claimed("r", "new")],
       [admit("r2", "new"), admit("r", "new")],
+      [admit("r2", "new"), admit("r", "new", "enqueue", another)],
+      [admit("r", "new", "enqueue", another), ended("r"), deleteRun("r")],
     ],
   },
   {

@@ -20,6 +20,9 @@ const fates: readonly Fate[] = ["goes on", "is gone", "is late"];
 
 /** Those that have found something: always tried, and first. */
 const telling: readonly string[] = [
+  "new: admit r to new, reject | admit r2 to new, enqueue, admit r to new with another input, enqueue |",
+  "new: admit r to new, enqueue | admit r to elsewhere with another input, enqueue |",
+  "new: admit r to elsewhere with another input, enqueue | admit r to new with another input, enqueue, end r, deleteRun r |",
   "queued: admit r2 to queued, enqueue | admit r2 to queued, reject |",
   "queued: admit queued-1 to queued, reject | end queued-1, deleteRun queued-1, admit queued-1 to elsewhere, enqueue |",
   "queued: admit queued-1 to queued, reject | end queued-1, deleteThread queued, admit queued-1 to queued with another input, enqueue |",

@@ -26,7 +26,7 @@ export function titleOf({ scene, held, row, fate, knows }: Plot): string {
 
 interface Step {
   readonly move: Move;
-  /** The id is another's as long as an admission or a deletion of it is under way: that changes nothing. */
+  /** On Redis the id is another's as long as an admission or a deletion of it is under way: that changes nothing. */
   readonly early: boolean;
 }
 
@@ -60,7 +60,7 @@ export async function tried(
   const steps: Step[] = [];
   const ask = async (move: Move, saver: Saver) => {
     answers.push(await told(move, saver, prefix));
-    steps.push({ move, early: answers.at(-1) === early });
+    steps.push({ move, early: saver.kind === "redis" && answers.at(-1) === early });
   };
   for (const move of row) {
     await ask(move, quick);
