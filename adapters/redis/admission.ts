@@ -11,10 +11,11 @@ import { isTerminal, type RunRecord, type RunSpec } from "../../src/run/record.t
 import type { Admission, Admitted } from "../../src/run/store.ts";
 import { claimedState, initialState } from "../../src/run/transitions.ts";
 import { checkClaimer } from "./checkpoints.ts";
-import { reserve, touched, withdraw } from "./indexes.ts";
+import { evict } from "./eviction.ts";
+import { reserve, touched } from "./indexes.ts";
 import { specText, stateText, tokenOf, toRecord } from "./records.ts";
 import { toTaken } from "./rows.ts";
-import { clean, recordOf, settleLater } from "./runs.ts";
+import { recordOf, settleLater } from "./runs.ts";
 import { admit as admitScript } from "./scripts.ts";
 import type { Store } from "./store.ts";
 import { checkText } from "./text.ts";
@@ -22,7 +23,7 @@ import type { Reply } from "./transport.ts";
 
 /** An entry may be cleaned away where its record does not come within an hour: one written before this is written again. */
 const entryAgeMaxMs = 60_000;
-/** Times that an admission begins anew: its entry was too old, or another thread's that has gone. */
+/** Times that an admission begins anew: its entry was too old or another thread's, or it was barred. */
 const triesMax = 20;
 
 export async function admit(store: Store, admission: Admission): Promise<Admitted> {
@@ -37,25 +38,30 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
   const args = [runId, whenBusy, specText(spec), state, String(spec.createdAtMs), token];
   if (claimer) args.push(claimer.owner, claimer.nonce);
   const entry = [runId, threadId, token, String(spec.createdAtMs)];
-  let looked: string | undefined;
+  let bars = "0";
   for (let tries = 0; tries < triesMax; tries++) {
     const startedMs = store.ports.clock.monotonicMs();
     const other = await store.onIndex(reserve, entry);
     if (typeof other === "string") {
       const there = await recordOf(store, runId, other);
       if (there) return sameRun(spec, { record: there.record, created: false });
-      // Without its record the entry may go, or has become another's meanwhile: then this begins anew.
-      if (!(await clean(store, runId, other)) && other === looked) throw underWay(runId);
-      looked = other;
+      // Whether its writer is dead or slow, half an admission keeps no id.
+      await evict(store, other, [runId], { bar: true });
       continue;
     }
     let lost = false;
     const onLost = () => {
       lost = true;
     };
-    const [verdict, found, head] = (await store.onThread(admitScript, threadId, args, { onLost })) as readonly Reply[];
+    const reply = await store.onThread(admitScript, threadId, [bars, ...args], { onLost });
+    const [verdict, found, head] = reply as readonly Reply[];
+    if (verdict === "barred") {
+      bars = String(found);
+      continue;
+    }
     if (verdict === "busy") {
-      await takeBack(store, entry);
+      // A call without an answer may still arrive. An entry that stays behind is found to have no record later.
+      await evict(store, threadId, [runId], { token, bar: lost }).catch(() => {});
       throw threadBusy(threadId, String(found));
     }
     if (store.ports.clock.monotonicMs() - startedMs > entryAgeMaxMs) continue;
@@ -80,17 +86,7 @@ function made({ spec, coordinator, claimer }: Admission, reply: Reply, claim: Ta
   return { record: { ...record, state: claimedState(record, claimer.owner, claim.head) }, created: true, claim };
 }
 
-function underWay(runId: string): AgentmaticError {
-  const message = `runId: ${runId} is being admitted with another input, or its admission was broken off within the hour`;
-  return new AgentmaticError("AlreadyExists", message);
-}
-
 function sameRun(spec: RunSpec, admitted: Admitted): Admitted {
   if (admitted.record.spec.inputHash === spec.inputHash) return admitted;
   throw new AgentmaticError("AlreadyExists", `runId: ${spec.runId} was admitted with another input`);
-}
-
-/** An entry that stays behind is found to have no record, and cleaned away. */
-async function takeBack(store: Store, entry: readonly string[]): Promise<void> {
-  await store.onIndex(withdraw, entry.slice(0, 3)).catch(() => {});
 }

@@ -21,6 +21,7 @@ import {
   threadQueryMax,
 } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
+import { evict } from "./eviction.ts";
 import * as index from "./indexes.ts";
 import * as reads from "./reads.ts";
 import * as removals from "./removals.ts";
@@ -108,8 +109,7 @@ export async function deleteRun(store: Store, runId: string): Promise<void> {
 
 async function forgetRun(store: Store, runId: string, threadId: string, token: string): Promise<void> {
   store.places.delete(runId);
-  if ((await store.onIndex(index.settle, [runId, threadId, token, "gone"])) === 0) return;
-  await store.onIndex(index.clean, [runId, threadId, ""]);
+  await evict(store, threadId, [runId], { token });
 }
 
 export async function deleteThread(store: Store, threadId: string, withRunId = ""): Promise<void> {
@@ -168,7 +168,8 @@ async function expireOne(store: Store, threadId: string, beforeMs: number): Prom
 /** Takes a deleted thread out of the index; looks once more, for it may have been made anew meanwhile. */
 async function forget(store: Store, threadId: string, runs: readonly string[]): Promise<void> {
   for (const runId of runs) store.places.delete(runId);
-  await store.onIndex(index.forget, [threadId, ...runs]);
+  await evict(store, threadId, runs);
+  await store.onIndex(index.forget, [threadId]);
   const reply = (await store.onThread(reads.head, threadId, [])) as readonly Reply[];
   const touchedMs = reply[4];
   if (touchedMs !== null) await store.onIndex(index.touched, [threadId, String(touchedMs)]);

@@ -4,6 +4,7 @@
  * A run's entry is written before its record, so that no record is ever without one; a record decides whether an entry
  * is true. An admission leaves a token in `open`: that which made the record until its run ends, others until they are
  * answered. While there is one, the entry stays, whatever becomes of the run: another record may be about to need it.
+ * Only who has barred those admissions may evict it. In `open` stands `<seconds>[!<mark>] <token> …`.
  */
 import { numbers } from "./lua.ts";
 
@@ -16,6 +17,10 @@ local function memberOf(run, thread) return run .. '\\0' .. thread end
 local function threadOf(run)
   local found = redis.call('ZRANGEBYLEX', RUNS, '[' .. run .. '\\0', '(' .. run .. '\\1', 'LIMIT', '0', '1')[1]
   return found and string.sub(found, #run + 2)
+end
+local function without(open, token)
+  local from, to = string.find(open, ' ' .. token, 1, true)
+  return from and token ~= '' and string.sub(open, 1, from - 1) .. string.sub(open, to + 1) or open
 end
 local function isOld(open)
   local since = tonumber(string.match(open, '^%d+'))
@@ -42,38 +47,60 @@ redis.call('ZADD', TOUCHED, 'NX', at, thread)
 return false
 `;
 
-/** ARGV: run, thread, token. */
-export const withdraw: string = `${index}
-local run, thread, token = unpack(ARGV)
-local open = redis.call('HGET', OPEN, run)
-local from, to = string.find(open or '', ' ' .. token, 1, true)
-if not from then return 0 end
-local rest = string.sub(open, 1, from - 1) .. string.sub(open, to + 1)
-if string.find(rest, ' ', 1, true) then
-  redis.call('HSET', OPEN, run, rest)
-  return 0
+/**
+ * Marks entries until they are reserved again (eviction.ts). ARGV: thread, "bar" for those with open admissions too, a token that
+ * is taken back or "", a fresh id, runs. Answers run and mark of each. A mark that is there is shared, so that rivals do not undo
+ * each other's work; a new one has the server's time, so that a call that arrives twice does not put the same one back. Begins by a
+ * removal, so that it is taken without memory too.
+ */
+export const mark: string = `${index}
+local thread, mode, token = ARGV[1], ARGV[2], ARGV[3]
+local fresh, marked = '!' .. table.concat(redis.call('TIME'), '.') .. ARGV[4], {}
+for i = 5, #ARGV do
+  local run = ARGV[i]
+  if redis.call('ZSCORE', RUNS, memberOf(run, thread)) then
+    local open = without(redis.call('HGET', OPEN, run) or '0', token)
+    local since, mark, tokens = string.match(open, '^(%d*)(%S*)(.*)')
+    if mode == 'bar' or tokens == '' or isOld(open) then
+      if mark == '' then mark = fresh end
+      table.insert(marked, run)
+      table.insert(marked, mark)
+    end
+    redis.call('HDEL', OPEN, run)
+    redis.call('HSET', OPEN, run, since .. mark .. tokens)
+  end
 end
-redis.call('HDEL', OPEN, run)
-redis.call('ZREM', RUNS, memberOf(run, thread))
-redis.call('ZREM', LIVE, memberOf(run, thread))
-return 1
+return marked
+`;
+
+/** Takes the entries away that still have their marks, and answers how many. ARGV: thread; run and mark of each. */
+export const evict: string = `${index}
+local count = 0
+for i = 2, #ARGV, 2 do
+  local run = ARGV[i]
+  if string.match(redis.call('HGET', OPEN, run) or '', '^%d*(%S*)') == ARGV[i + 1] then
+    redis.call('HDEL', OPEN, run)
+    redis.call('ZREM', LIVE, memberOf(run, ARGV[1]))
+    count = count + redis.call('ZREM', RUNS, memberOf(run, ARGV[1]))
+  end
+end
+return count
 `;
 
 /**
- * An admission is settled. Where others of the same run are not, "+" says that there is a record, so that none of them
- * takes the entry back. ARGV: run, thread, its token ("" for all, as of records without one), "over" where the run is,
- * "gone" where its record is, else "".
+ * An admission is settled. Where others of the same run are not, its entry stays live. ARGV: run, thread, its token ("" for
+ * all, as of records without one), "over" where the run is, else "".
  */
 export const settle: string = `${index}
 local run, thread, token, over = unpack(ARGV)
-local open = redis.call('HGET', OPEN, run) or ''
-local from, to = string.find(open, ' ' .. token, 1, true)
-local rest = from and string.sub(open, 1, from - 1) .. string.sub(open, to + 1) or open
-if token ~= '' and string.find(rest, ' [^*+]') and not isOld(open) then
-  redis.call('HSET', OPEN, run, string.gsub(rest, ' %+', '') .. (over == 'gone' and '' or ' +'))
+local open = without(redis.call('HGET', OPEN, run) or '', token)
+if token ~= '' and string.find(open, ' [^*]') and not isOld(open) then
+  redis.call('HSET', OPEN, run, open)
   return 0
 end
 redis.call('HDEL', OPEN, run)
+local marked = string.match(open, '^%d*!%S*')
+if marked then redis.call('HSET', OPEN, run, marked) end
 if over ~= '' then redis.call('ZREM', LIVE, memberOf(run, thread)) end
 return 1
 `;
@@ -87,33 +114,6 @@ return threadOf(ARGV[1]) or false
 export const listRuns: string = `${index}
 local from = ARGV[2] == '' and '-' or '[' .. ARGV[2] .. '\\1'
 return redis.call('ZRANGEBYLEX', ARGV[1] == 'live' and LIVE or RUNS, from, '+', 'LIMIT', 0, ARGV[3])
-`;
-
-/** ARGV: run. */
-export const openOf: string = `${index}
-return redis.call('HGET', OPEN, ARGV[1]) or ''
-`;
-
-/**
- * Takes an entry away whose record is not there. ARGV: run, thread, what `openOf` answered before the record was looked
- * for.
- */
-export const clean: string = `${index}
-local run, thread, seen = unpack(ARGV)
-local open = redis.call('HGET', OPEN, run) or ''
-if open ~= seen then return 0 end
-if not isOld(open) then return 0 end
-redis.call('ZREM', RUNS, memberOf(run, thread))
-redis.call('ZREM', LIVE, memberOf(run, thread))
-redis.call('HDEL', OPEN, run)
-return 1
-`;
-
-/** Puts back what was taken away too early. ARGV: run, thread, "1" while it is not over. */
-export const restore: string = `${index}
-redis.call('ZADD', RUNS, '0', memberOf(ARGV[1], ARGV[2]))
-if ARGV[3] == '1' then redis.call('ZADD', LIVE, '0', memberOf(ARGV[1], ARGV[2])) end
-return 1
 `;
 
 /** ARGV: "" or the thread after which they come, count. */
@@ -136,17 +136,10 @@ redis.call('ZADD', TOUCHED, 'GT', ARGV[2], ARGV[1])
 return 1
 `;
 
-/** ARGV: thread, its runs. One whose id is being admitted again stays. */
+/** ARGV: thread. */
 export const forget: string = `${index}
 redis.call('ZREM', THREADS, ARGV[1])
 redis.call('ZREM', TOUCHED, ARGV[1])
-for i = 2, #ARGV do
-  if not string.find(redis.call('HGET', OPEN, ARGV[i]) or '', ' [^+]') then
-    redis.call('HDEL', OPEN, ARGV[i])
-    redis.call('ZREM', RUNS, memberOf(ARGV[i], ARGV[1]))
-    redis.call('ZREM', LIVE, memberOf(ARGV[i], ARGV[1]))
-  end
-end
 return 1
 `;
 

@@ -5,6 +5,7 @@ import { checkLimit } from "../../src/checkpoint/refusals.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { isTerminal, type RunRecord, type RunState, type RunStatus } from "../../src/run/record.ts";
 import { type Member, membersMax, type RunQuery, runQueryMax } from "../../src/run/store.ts";
+import { evict } from "./eviction.ts";
 import * as index from "./indexes.ts";
 import { liveIds, record as recordScript, runIds } from "./reads.ts";
 import { sameState, stateText, tokenOf, toRecord } from "./records.ts";
@@ -103,7 +104,7 @@ export async function listRuns(store: Store, query: RunQuery): Promise<readonly 
       const reply = replies[at]!;
       if (Array.isArray(reply)) found.push(toRecord(reply));
       else if (reply === null && ghosts++ < ghostsMax && query.threadId === undefined)
-        await clean(store, runId, threadId);
+        await evict(store, threadId, [runId]);
       else if (live && reply !== null) {
         const [status, token] = String(reply).split(" ", 2);
         if (isTerminal(status as RunStatus)) settleLater(store, runId, threadId, token!);
@@ -145,17 +146,6 @@ function filterOf({ statuses, coordinator, notCoordinator }: RunQuery): readonly
     coordinator === undefined ? "" : `=${coordinator}`,
     notCoordinator === undefined ? "" : `=${notCoordinator}`,
   ];
-}
-
-/** Takes an entry away that has no record, unless its admission may still be under way; and looks once more. */
-export async function clean(store: Store, runId: string, threadId: string): Promise<boolean> {
-  const open = await store.onIndex(index.openOf, [runId]);
-  if (await recordOf(store, runId, threadId)) return false;
-  if ((await store.onIndex(index.clean, [runId, threadId, String(open)])) !== 1) return false;
-  const found = await recordOf(store, runId, threadId);
-  if (!found) return true;
-  await store.onIndex(index.restore, [runId, threadId, isTerminal(found.record.state.status) ? "0" : "1"]);
-  return false;
 }
 
 /** The live index is a hint: an entry of a run that is over is found to be so by whoever lists it. */

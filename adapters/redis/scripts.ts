@@ -16,17 +16,19 @@ end
 `;
 
 /**
- * ARGV: run, "reject" or "enqueue", spec, state, time of admission, token of the index; owner and nonce where it is for a
- * claimer. Answers the verdict (`anew` where the thread had been deleted before), what it found or made, and the head with
- * the epoch before it where the claimer holds the thread.
+ * ARGV: the thread's count of bars as it was known before the entry was written, run, "reject" or "enqueue", spec, state,
+ * time of admission, token of the index; owner and nonce where it is for a claimer. Answers the verdict (`anew` where the
+ * thread had been deleted before), what it found or made, and the head with the epoch before it where the claimer holds the
+ * thread.
  */
 export const admit: string = `${claiming}
-local run, busy, spec, state, at, token, owner, nonce = unpack(ARGV)
-local epoch, commit, seq, checkpoint, headRun, holder, active, tickets, touched, was = unpack(redis.call('HMGET', H,
-  'epoch', 'commit', 'seq', 'checkpoint', 'run', 'nonce', 'active', 'tickets', 'touched', 'was'))
+local known, run, busy, spec, state, at, token, owner, nonce = unpack(ARGV)
+local epoch, commit, seq, checkpoint, headRun, holder, active, tickets, touched, was, bars = unpack(redis.call('HMGET', H,
+  'epoch', 'commit', 'seq', 'checkpoint', 'run', 'nonce', 'active', 'tickets', 'touched', 'was', 'bars'))
 if tickets and redis.call('HEXISTS', D, 'state:' .. run) == 1 then
   return {'there', record(run), active == run and holder == nonce and {epoch, commit, seq, checkpoint, headRun}}
 end
+if (bars or '0') ~= known then return {'barred', bars or '0'} end
 if active and busy == 'reject' then return {'busy', active} end
 local ticket = int((tonumber(tickets) or 0) + 1)
 local takes = nonce ~= nil and not active
@@ -43,6 +45,22 @@ redis.call('HSET', H, unpack(head))
 redis.call('ZADD', Z, '0', 'q' .. padded(ticket) .. '\\0' .. run, '0', 'r' .. run)
 local verdict = tickets and not touched and 'anew' or 'made'
 return {verdict, {ticket, active and '0' or '1', seq or '0'}, takes and {epoch, commit, seq, checkpoint, headRun}}
+`;
+
+/**
+ * Answers run and mark of those that have no record (eviction.ts). ARGV: "bar" where admissions that are on their way are then
+ * to be sent back to the index, else ""; run and mark of each.
+ */
+export const absent: string = `${thread}
+local found = {}
+for i = 2, #ARGV, 2 do
+  if redis.call('HEXISTS', D, 'state:' .. ARGV[i]) == 0 then
+    table.insert(found, ARGV[i])
+    table.insert(found, ARGV[i + 1])
+  end
+end
+if ARGV[1] == 'bar' and found[1] then redis.call('HINCRBY', H, 'bars', 1) end
+return found
 `;
 
 /** ARGV: run, revision, state. The lease is a field of its own, which only its holder counts up. */

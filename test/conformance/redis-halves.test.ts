@@ -1,7 +1,7 @@
 // P12, P21: what is written in two steps, the index and the thread, and what a prune does in several: broken off between
 // any two of them nothing is lost, nothing is half there, and what is left over is found and cleaned away.
 import { expect, test } from "vitest";
-import { reserve } from "../../adapters/redis/indexes.ts";
+import { evict, mark, reserve } from "../../adapters/redis/indexes.ts";
 import type { RedisSaver } from "../../adapters/redis/mod.ts";
 import { systemPorts } from "../../src/ports.ts";
 import {
@@ -69,8 +69,6 @@ test("P12: what a broken-off admission has left stays while it may still go on, 
   await brokenOff(stage, "lost", "thread");
   await saver.listRuns({ limit: 10 });
   expect(await entries(stage, "live")).toEqual(["lost\0thread"]);
-  const elsewhere = saver.admit({ spec: newSpec({ runId: "lost" }), coordinator: null, whenBusy: "enqueue" });
-  await expect(elsewhere).rejects.toMatchObject({ code: "AlreadyExists" });
   await age(stage);
   await saver.listRuns({ limit: 10 });
   expect([await entries(stage, "live"), await entries(stage, "runs")]).toEqual([[], []]);
@@ -78,6 +76,43 @@ test("P12: what a broken-off admission has left stays while it may still go on, 
   expect(await saver.getRun("lost")).toEqual(record);
   await age(stage);
   expect(await saver.listRuns({ statuses: ["queued"], limit: 10 })).toEqual([record]);
+});
+
+test.each([1, 60])(
+  "P12: %i broken-off admissions keep no id from another thread, nor runs from their own",
+  async (count) => {
+    await using stage = await Stage.open();
+    const saver = await stage.saver();
+    for (let made = 0; made < count; made++) await brokenOff(stage, "run", "first");
+    await admitted(saver, { runId: "run", threadId: "second" });
+    expect([await entries(stage, "live"), await entries(stage, "runs")]).toEqual([["run\0second"], ["run\0second"]]);
+    expect([await saver.head("first"), await saver.threads({ limit: 10 })]).toEqual([undefined, []]);
+    await finished(saver, await held(saver, { threadId: "first" }));
+  },
+);
+
+test("P12: a mark that arrives twice evicts no entry that was reserved in between", async () => {
+  await using stage = await Stage.open();
+  const ask = (script: string, ...args: string[]) =>
+    stage.ask("EVAL", script, "5", ...indexKeys(stage), "thread", ...args);
+  const markBy = (id: string) => ask(mark, "bar", "", id, "run") as Promise<string[]>;
+  await brokenOff(stage, "run", "thread");
+  const marked = await markBy("rival");
+  expect(await markBy("another")).toEqual(marked);
+  await brokenOff(stage, "run", "thread");
+  await markBy("rival");
+  await ask(evict, ...marked);
+  expect(await entries(stage, "runs")).toEqual(["run\0thread"]);
+});
+
+test("a deleted thread of more runs than one script evicts leaves nothing in the index", async () => {
+  await using stage = await Stage.open();
+  const saver = await stage.saver();
+  const records = await Promise.all(Array.from({ length: 1_100 }, () => admitted(saver, { threadId: "many" })));
+  await Promise.all(records.map((one) => saver.updateRun(one.spec.runId, endState(one, "cancelled"))));
+  await expect.poll(() => entries(stage, "live")).toEqual([]);
+  await saver.deleteThread("many");
+  expect(await stage.ask("EXISTS", ...indexKeys(stage))).toBe(0);
 });
 
 test("P12: a refused admission takes its entry back, but not where another of the same run has made it", async () => {

@@ -24,13 +24,6 @@ export function titleOf({ scene, held, row, fate, knows }: Plot): string {
   return `${scene.thread}: ${held.name} | ${others} | ${fate}${knows ? "" : ", from afar"}`;
 }
 
-interface Step {
-  readonly move: Move;
-  /** On Redis the id is another's as long as an admission or a deletion of it is under way: that changes nothing. */
-  readonly early: boolean;
-}
-
-const early = "throws AlreadyExists";
 const referencePrefix = prefixOf(0);
 
 export function prefixOf(trial: number): string {
@@ -57,10 +50,10 @@ export async function tried(
   await Promise.race([reached, late]);
   if (over) return undefined;
   const answers: string[] = [];
-  const steps: Step[] = [];
+  const made: Move[] = [];
   const ask = async (move: Move, saver: Saver) => {
     answers.push(await told(move, saver, prefix));
-    steps.push({ move, early: saver.kind === "redis" && answers.at(-1) === early });
+    made.push(move);
   };
   for (const move of row) {
     await ask(move, quick);
@@ -73,25 +66,22 @@ export async function tried(
   }
   answers.push(await look(last, prefix, scene));
   const found = answers.map((text) => text.replaceAll(prefix, referencePrefix));
-  const allowed = await outcomes(plot, steps);
+  const allowed = await outcomes(plot, made);
   return allowed.some((one) => one.every((text, at) => text === found[at])) ? "" : difference(found, allowed);
 }
 
-async function outcomes({ scene, held, fate }: Plot, steps: readonly Step[]): Promise<string[][]> {
-  const ways = [steps.map((step) => ({ ...step, early: false })), ...(steps.some((one) => one.early) ? [steps] : [])];
+async function outcomes({ scene, held, fate }: Plot, made: readonly Move[]): Promise<string[][]> {
   const found: string[][] = [];
-  for (const way of ways) {
-    for (let at = fate === "is gone" ? -1 : 0; at <= way.length; at++) {
-      const saver = new MemorySaver();
-      await prepare(saver, referencePrefix, [scene.thread]);
-      const answers: string[] = [];
-      let own = "";
-      for (const [index, step] of [...way, undefined].entries()) {
-        if (index === at) own = await told(held, saver, referencePrefix);
-        if (step) answers.push(step.early ? early : await told(step.move, saver, referencePrefix));
-      }
-      found.push([...answers, ...(fate === "is gone" ? [] : [own]), await look(saver, referencePrefix, scene)]);
+  for (let at = fate === "is gone" ? -1 : 0; at <= made.length; at++) {
+    const saver = new MemorySaver();
+    await prepare(saver, referencePrefix, [scene.thread]);
+    const answers: string[] = [];
+    let own = "";
+    for (const [index, move] of [...made, undefined].entries()) {
+      if (index === at) own = await told(held, saver, referencePrefix);
+      if (move) answers.push(await told(move, saver, referencePrefix));
     }
+    found.push([...answers, ...(fate === "is gone" ? [] : [own]), await look(saver, referencePrefix, scene)]);
   }
   return found;
 }

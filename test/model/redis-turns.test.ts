@@ -1,0 +1,138 @@
+/**
+ * Clients admit one run id to two threads, end it and delete it, while their scripts reach a real server one by one in a random
+ * order. After each script the index must know of every record: else an accepted run would never be found or placed.
+ */
+import { setImmediate as turn } from "node:timers/promises";
+import { expect, test } from "vitest";
+import { admit } from "../../adapters/redis/admission.ts";
+import { Client } from "../../adapters/redis/client.ts";
+import { deleteRun, deleteThread } from "../../adapters/redis/history.ts";
+import * as index from "../../adapters/redis/indexes.ts";
+import { getRun, listRuns, recordOf, updateRun } from "../../adapters/redis/runs.ts";
+import * as scripts from "../../adapters/redis/scripts.ts";
+import { Store } from "../../adapters/redis/store.ts";
+import { TcpTransport } from "../../adapters/redis/tcp.ts";
+import type { Reply } from "../../adapters/redis/transport.ts";
+import { AgentmaticError } from "../../src/errors.ts";
+import { systemPorts as ports } from "../../src/ports.ts";
+import { isTerminal } from "../../src/run/record.ts";
+import { admitted, endState, newSpec } from "../../src/testing/fixture.ts";
+import { Stage } from "../conformance/redis-fixture.ts";
+import { isLong, replayable } from "../support/seed.ts";
+
+const trials = isLong ? 5_000 : 200;
+const clients = 4;
+const movesEach = 4;
+const threads = ["a", "b"];
+const names = new Map(Object.entries({ ...index, ...scripts }).map(([name, source]) => [source, name]));
+
+/** Carries a script out, and says what happened. */
+type Waiting = () => Promise<string>;
+
+/** Its scripts wait for their turn, once it has a line. */
+class Queued extends Client {
+  line: Waiting[] | undefined;
+
+  override run(...call: Parameters<Client["run"]>): Promise<Reply> {
+    const { line } = this;
+    if (!line) return super.run(...call);
+    const [source, keys, args] = call;
+    return new Promise((resolve) => {
+      line.push(async () => {
+        const reply = await super.run(...call);
+        resolve(reply);
+        const said = [names.get(source) ?? "other", /{.*}/.exec(keys[0]!), ...args, "→", reply];
+        return said.map((part) => String(part).slice(0, 26)).join(" ");
+      });
+    });
+  }
+}
+
+const admission = (whenBusy: "enqueue" | "reject") => (store: Store, threadId: string) =>
+  admit(store, { spec: newSpec({ runId: "r", threadId, inputHash: threadId }), coordinator: null, whenBusy });
+
+async function end(store: Store, runId = "r"): Promise<void> {
+  const record = await getRun(store, runId);
+  if (record) await updateRun(store, runId, endState(record, "cancelled"));
+}
+
+const moves: readonly ((store: Store, threadId: string) => Promise<unknown>)[] = [
+  admission("enqueue"),
+  admission("enqueue"),
+  admission("reject"),
+  admission("reject"),
+  (store) => end(store, "ahead"),
+  (store) => end(store).then(() => deleteRun(store, "r")),
+  (store, threadId) => end(store).then(() => deleteThread(store, threadId)),
+  (store, threadId) => deleteThread(store, threadId, "r"),
+  (store) => listRuns(store, { limit: 10 }),
+];
+
+async function play(store: Store, random: () => number): Promise<void> {
+  const pick = <T>(list: readonly T[]) => list[Math.floor(random() * list.length)]!;
+  for (let made = 0; made < movesEach; made++) {
+    await pick(moves)(store, pick(threads)).catch((thrown) => {
+      if (!AgentmaticError.is(thrown, "AlreadyExists", "ThreadBusy", "Conflict", "NotFound")) throw thrown;
+    });
+  }
+}
+
+async function problem(store: Store): Promise<string | undefined> {
+  const entries = (which: string) => store.onIndex(index.listRuns, [which, "ahead", "9"]) as Promise<string[]>;
+  const records = threads.map((threadId) => recordOf(store, "r", threadId));
+  const [all, live, ...found] = await Promise.all([entries("all"), entries("live"), ...records]);
+  if (all.length > 1) return "the run has two entries";
+  for (const { threadId, record } of found.flatMap((one) => one ?? [])) {
+    const entry = `r\0${threadId}`;
+    if (!all.includes(entry)) return `the run in ${threadId} has no entry`;
+    if (!isTerminal(record.state.status) && !live.includes(entry))
+      return `the run in ${threadId} is not listed as live`;
+  }
+  return undefined;
+}
+
+test(
+  "P12: Redis' index knows of every run, in whatever order the scripts of several clients arrive",
+  async () => {
+    await using stage = await Stage.open();
+    const saver = await stage.saver();
+    await using stack = new AsyncDisposableStack();
+    const transport = stack.adopt(new TcpTransport({ url: stage.url, timeoutMs: 10_000, ports }), (one) => one.close());
+    const open = async (line?: Waiting[]) => {
+      const client = new Queued(transport, ports);
+      const place = { prefix: stage.prefix, zone: undefined, region: undefined };
+      const store = new Store({ ...place, client, durability: "none", unfenced: false, ports });
+      await store.ready();
+      client.line = line;
+      return store;
+    };
+    const line: Waiting[] = [];
+    const observer = await open();
+    const stores = await Promise.all(Array.from({ length: clients }, () => open(line)));
+    await replayable(async (random) => {
+      let evicted = 0;
+      for (let trial = 0; trial < trials; trial++) {
+        await stage.ask(
+          "DEL",
+          ...observer.keys.index,
+          ...threads.flatMap((threadId) => observer.keys.thread(threadId)),
+        );
+        if (random() < 0.3) await admitted(saver, { runId: "ahead", threadId: "a" });
+        const playing = Promise.all(stores.map((store) => play(store, random)));
+        // How likely the same client goes on, so that others stand still for long.
+        const streak = random();
+        const trace: string[] = [];
+        for (await turn(); line.length > 0; await turn()) {
+          const [next] = line.splice(random() < streak ? -1 : Math.floor(random() * line.length), 1);
+          trace.push(await next!());
+          const found = await problem(observer);
+          if (found) expect.fail(`${found}, in trial ${trial}, after:\n${trace.join("\n")}`);
+        }
+        await playing;
+        evicted += trace.filter((one) => /^evict .* 1$/.test(one)).length;
+      }
+      expect(evicted).toBeGreaterThan(0);
+    });
+  },
+  trials * 200,
+);
