@@ -45,6 +45,8 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
     if (typeof other === "string") {
       const there = await recordOf(store, runId, other);
       if (there) return sameRun(spec, { record: there.record, created: false });
+      // Rivals that bar each other faster than one of them writes its record would all fail.
+      if (tries > 0) await store.client.backOff(tries - 1);
       // Whether its writer is dead or slow, half an admission keeps no id.
       await evict(store, other, [runId], { bar: true });
       continue;
@@ -61,10 +63,12 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
     }
     if (verdict === "busy") {
       // A call without an answer may still arrive. An entry that stays behind is found to have no record later.
-      await evict(store, threadId, [runId], { token, bar: lost }).catch(() => {});
+      await evict(store, threadId, [runId], lost ? { bar: true } : { token }).catch(() => {});
       throw threadBusy(threadId, String(found));
     }
     if (store.ports.clock.monotonicMs() - startedMs > entryAgeMaxMs) continue;
+    // The first call may have made a run that was deleted since, together with its entry.
+    if (lost && verdict !== "there") continue;
     store.places.set(runId, threadId);
     const claim = claimer && head ? toTaken(threadId, claimer.nonce, head) : undefined;
     // Who deleted the thread may have taken it out of the index since it was put there, and have found no record yet.

@@ -70,7 +70,7 @@ export class Client {
         } catch (thrown) {
           if (!isLost(thrown) || lost >= lostMax) throw failure(this.transport.name, thrown);
           options.onLost?.();
-          await this.#wait(lost);
+          await this.backOff(lost);
         }
       }
     } finally {
@@ -98,7 +98,8 @@ export class Client {
     return sha;
   }
 
-  async #wait(tries: number): Promise<void> {
+  /** Longer with each try, and by chance. Throws once the client is closed. */
+  async backOff(tries: number): Promise<void> {
     const most = Math.min(retryWaitMs.first * 2 ** tries, retryWaitMs.most);
     await sleep(this.#ports.timers, most * (0.5 + this.#ports.random.next() / 2), this.#closing.signal);
   }

@@ -9,6 +9,8 @@ import type { Store } from "./store.ts";
 
 /** Entries in one script, which holds up all others. */
 const entriesMax = 1_000;
+/** Evictions of more go one after the other: hundreds at once would stand before this client's commits for a second. */
+const fewMax = 50;
 
 interface Eviction {
   /** Of an admission that needs its entry no more. */
@@ -22,14 +24,19 @@ export async function evict(
   store: Store,
   threadId: string,
   runIds: readonly string[],
-  { token = "", bar = false }: Eviction = {},
+  how: Eviction = {},
 ): Promise<void> {
-  const mode = bar ? "bar" : "";
   for (let from = 0; from < runIds.length; from += entriesMax) {
-    const args = [threadId, mode, token, store.ports.ids.next(), ...runIds.slice(from, from + entriesMax)];
-    const marked = (await store.onIndex(index.mark, args)) as readonly string[];
-    if (marked.length === 0) continue;
-    const empty = (await store.onThread(absent, threadId, [mode, ...marked])) as readonly string[];
-    if (empty.length > 0) await store.onIndex(index.evict, [threadId, ...empty]);
+    const step = () => evictPart(store, threadId, runIds.slice(from, from + entriesMax), how);
+    await (runIds.length > fewMax ? store.evictions.run("", step) : step());
   }
+}
+
+async function evictPart(store: Store, threadId: string, runIds: readonly string[], how: Eviction): Promise<void> {
+  const mode = how.bar ? "bar" : "";
+  const args = [threadId, mode, how.token ?? "", store.ports.ids.next(), ...runIds];
+  const marked = (await store.onIndex(index.mark, args)) as readonly string[];
+  if (marked.length === 0) return;
+  const empty = (await store.onThread(absent, threadId, [mode, ...marked])) as readonly string[];
+  if (empty.length > 0) await store.onIndex(index.evict, [threadId, ...empty]);
 }

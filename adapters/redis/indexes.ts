@@ -28,7 +28,7 @@ local function isOld(open)
 end
 `;
 
-/** Tokens of one run's admissions that are remembered; beyond it none is taken back. */
+/** Tokens of one run's admissions that are remembered; beyond it `*` stands for them, which only grows old. */
 const openCharsMax = 512;
 
 /** ARGV: run, thread, token, time. Answers the thread that the run is of, if that is another. */
@@ -59,15 +59,17 @@ local fresh, marked = '!' .. table.concat(redis.call('TIME'), '.') .. ARGV[4], {
 for i = 5, #ARGV do
   local run = ARGV[i]
   if redis.call('ZSCORE', RUNS, memberOf(run, thread)) then
-    local open = without(redis.call('HGET', OPEN, run) or '0', token)
-    local since, mark, tokens = string.match(open, '^(%d*)(%S*)(.*)')
+    local open = redis.call('HGET', OPEN, run) or '0'
+    local since, mark, tokens = string.match(without(open, token), '^(%d*)(%S*)(.*)')
     if mode == 'bar' or tokens == '' or isOld(open) then
       if mark == '' then mark = fresh end
       table.insert(marked, run)
       table.insert(marked, mark)
     end
-    redis.call('HDEL', OPEN, run)
-    redis.call('HSET', OPEN, run, since .. mark .. tokens)
+    if since .. mark .. tokens ~= open then
+      redis.call('HDEL', OPEN, run)
+      redis.call('HSET', OPEN, run, since .. mark .. tokens)
+    end
   end
 end
 return marked
@@ -94,7 +96,7 @@ return count
 export const settle: string = `${index}
 local run, thread, token, over = unpack(ARGV)
 local open = without(redis.call('HGET', OPEN, run) or '', token)
-if token ~= '' and string.find(open, ' [^*]') and not isOld(open) then
+if token ~= '' and string.find(open, ' ') and not isOld(open) then
   redis.call('HSET', OPEN, run, open)
   return 0
 end
@@ -129,8 +131,9 @@ export const listUntouched: string = `${index}
 return redis.call('ZRANGEBYSCORE', TOUCHED, '-inf', '(' .. ARGV[1], 'LIMIT', ARGV[2], ARGV[3])
 `;
 
-/** ARGV: thread, time. */
+/** ARGV: thread, time. Begins by a removal, so that threads expire without memory too. */
 export const touched: string = `${index}
+redis.call('ZREM', THREADS, ARGV[1])
 redis.call('ZADD', THREADS, '0', ARGV[1])
 redis.call('ZADD', TOUCHED, 'GT', ARGV[2], ARGV[1])
 return 1

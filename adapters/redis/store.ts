@@ -7,6 +7,7 @@ import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { Client, RunOptions } from "./client.ts";
 import { identity, make } from "./indexes.ts";
 import { type Keys, makeKeys } from "./keys.ts";
+import { Lines } from "./lines.ts";
 import { Places } from "./places.ts";
 import { checkServer, type Durability } from "./settings.ts";
 import type { Reply } from "./transport.ts";
@@ -36,6 +37,7 @@ export class Store {
   readonly ports: Ports;
   /** Which thread a run is of, as far as this process has seen. */
   readonly places: Places = new Places();
+  readonly evictions: Lines = new Lines();
   readonly #options: StoreOptions;
   #known: Promise<StoreIdentity> | undefined;
 

@@ -33,6 +33,9 @@ type Waiting = () => Promise<string>;
 class Queued extends Client {
   line: Waiting[] | undefined;
 
+  /** The line alone decides who is late. */
+  override async backOff(): Promise<void> {}
+
   override run(...call: Parameters<Client["run"]>): Promise<Reply> {
     const { line } = this;
     if (!line) return super.run(...call);

@@ -1,0 +1,133 @@
+// P12: entries leave the index while other calls are slow, repeated or late (decision 0027).
+import { afterEach, expect, test, vi } from "vitest";
+import { Client, type RunOptions } from "../../adapters/redis/client.ts";
+import * as index from "../../adapters/redis/indexes.ts";
+import { absent, admit } from "../../adapters/redis/scripts.ts";
+import type { Reply } from "../../adapters/redis/transport.ts";
+import type { Saver } from "../../src/checkpoint/saver.ts";
+import { admitted, endState, finished, held, stored } from "../../src/testing/fixture.ts";
+import { startRedis } from "../support/redis.ts";
+import { Stage } from "./redis-fixture.ts";
+
+type Around = (send: () => Promise<Reply>, options?: RunOptions) => Promise<Reply>;
+
+const run = { runId: "r", threadId: "t" };
+const original = Client.prototype.run;
+const hooks = new Map<string, Around>();
+
+/** `around` takes the place of the next call of that script. */
+function once(script: string, around: Around): void {
+  hooks.set(script, around);
+  vi.spyOn(Client.prototype, "run").mockImplementation(function (this: Client, ...call) {
+    const hook = hooks.get(call[0]);
+    hooks.delete(call[0]);
+    const send = () => original.apply(this, call);
+    return hook ? hook(send, call[3]) : send();
+  });
+}
+
+afterEach(() => {
+  const unused = hooks.size;
+  hooks.clear();
+  vi.restoreAllMocks();
+  expect(unused).toBe(0);
+});
+
+const cancelled = async (saver: Saver) => saver.updateRun("r", endState(await stored(saver, "r"), "cancelled"));
+const queued = (saver: Saver) => saver.listRuns({ statuses: ["queued"], limit: 10 });
+
+test("an admission that is sent again after its run was deleted is found", async () => {
+  await using stage = await Stage.open();
+  const [saver, other] = [await stage.saver(), await stage.saver()];
+  once(admit, async (send, options) => {
+    await send();
+    options?.onLost?.();
+    await cancelled(other);
+    await other.deleteRun("r");
+    return send();
+  });
+  expect([await admitted(saver, run)]).toEqual(await queued(other));
+});
+
+test("a slow admission is found, however many of the same run came and went meanwhile", async () => {
+  await using stage = await Stage.open();
+  const [saver, other] = [await stage.saver(), await stage.saver()];
+  once(admit, async (send) => {
+    await Promise.all(Array.from({ length: 30 }, () => admitted(other, run)));
+    await cancelled(other);
+    await other.deleteRun("r");
+    return send();
+  });
+  expect([await admitted(saver, run)]).toEqual(await queued(other));
+});
+
+test("a refused admission makes no run when its first call arrives after all", async () => {
+  await using stage = await Stage.open();
+  const saver = await stage.saver();
+  const ahead = await held(saver, { threadId: "t" });
+  let late: (() => Promise<Reply>) | undefined;
+  once(admit, (send, options) => {
+    late = send;
+    options?.onLost?.();
+    return send();
+  });
+  await expect(admitted(saver, run, "reject")).rejects.toMatchObject({ code: "ThreadBusy" });
+  await finished(saver, ahead);
+  await late!();
+  expect(await saver.listRuns({ threadId: "t", statuses: ["queued"], limit: 10 })).toEqual([]);
+});
+
+test("a run's end that reaches the index during its deletion leaves no entry", async () => {
+  await using stage = await Stage.open();
+  const saver = await stage.saver();
+  await admitted(saver, run);
+  once(index.settle, async (settle) => {
+    once(absent, (send) => settle().then(send));
+    return 1;
+  });
+  await cancelled(saver);
+  await saver.deleteRun("r");
+  expect(await stage.ask("ZCARD", `${stage.prefix}:{index}:runs`)).toBe(0);
+});
+
+test("a slow deletion leaves no mark on the run that another thread has by now", async () => {
+  await using stage = await Stage.open();
+  const [saver, other] = [await stage.saver(), await stage.saver()];
+  await admitted(saver, run);
+  await cancelled(saver);
+  once(index.mark, async (send) => {
+    await admitted(other, { runId: "r", threadId: "elsewhere" });
+    await cancelled(other);
+    await expect.poll(() => stage.ask("HLEN", `${stage.prefix}:{index}:open`)).toBe(0);
+    const marked = await send();
+    expect(marked).toEqual([]);
+    return marked;
+  });
+  await saver.deleteRun("r");
+  expect((await saver.getRun("r"))?.spec.threadId).toBe("elsewhere");
+});
+
+test("of rivals for one id whose records are slow to write, one wins and the others are told so", async () => {
+  await using stage = await Stage.open();
+  const saver = await stage.saver();
+  vi.spyOn(Client.prototype, "run").mockImplementation(async function (this: Client, ...call) {
+    for (let trips = call[0] === admit ? 30 : 0; trips > 0; trips--) await this.command(["PING"]);
+    return original.apply(this, call);
+  });
+  const rivals = [..."abcdefgh"].map((name) => admitted(saver, { runId: "r", threadId: name, inputHash: name }));
+  const ends = await Promise.allSettled(rivals);
+  expect(ends.flatMap((one) => (one.status === "rejected" ? one.reason.code : []))).toEqual(
+    Array(7).fill("AlreadyExists"),
+  );
+}, 30_000);
+
+test("a server without memory expires a thread behind one that was touched since", async () => {
+  await using server = await startRedis();
+  await using stage = await Stage.open(server.url);
+  const saver = await stage.saver();
+  for (const threadId of ["a", "b"]) await finished(saver, await held(saver, { threadId }));
+  const beforeMs = 2 ** 50;
+  await saver.touch("a", beforeMs);
+  await stage.ask("CONFIG", "SET", "maxmemory", "1");
+  expect(await saver.expire({ beforeMs, limit: 1 })).toEqual(["b"]);
+});
