@@ -131,3 +131,33 @@ test("a server without memory expires a thread behind one that was touched since
   await stage.ask("CONFIG", "SET", "maxmemory", "1");
   expect(await saver.expire({ beforeMs, limit: 1 })).toEqual(["b"]);
 });
+
+test("a list leaves the entry of a refused admission whose first call is not barred yet", async () => {
+  await using stage = await Stage.open();
+  const saver = await stage.saver();
+  const ahead = await held(saver, { threadId: "t" });
+  once(admit, (late, options) => {
+    options?.onLost?.();
+    once(absent, async (send) => {
+      await saver.listRuns({ limit: 10 });
+      await finished(saver, ahead);
+      await late();
+      return send();
+    });
+    return late();
+  });
+  await expect(admitted(saver, run, "reject")).rejects.toMatchObject({ code: "ThreadBusy" });
+  expect(await queued(saver)).toMatchObject([{ spec: run }]);
+});
+
+test("threads of many runs leave the index one after the other", async () => {
+  await using stage = await Stage.open();
+  const saver = await stage.saver();
+  for (const threadId of ["a", "b"]) {
+    for (let made = 0; made < 60; made++) await finished(saver, await held(saver, { threadId }));
+  }
+  const { mock } = vi.spyOn(Client.prototype, "run");
+  await Promise.all([saver.deleteThread("a"), saver.deleteThread("b")]);
+  const steps = mock.calls.map(([script]) => [index.mark, index.evict].indexOf(script)).filter((at) => at >= 0);
+  expect(steps).toEqual([0, 1, 0, 1]);
+});
