@@ -33,7 +33,8 @@ async function zombie(cluster: Cluster): Promise<{ worker: WorkerProcess; t: num
   return { worker, t, held };
 }
 
-describe.runIf(process.platform === "linux").concurrent("zombies", () => {
+describe.runIf(process.platform === "linux")("zombies", () => {
+  // Not beside the others: their verdicts hold this process for seconds, and a coordinator that was held counts afresh.
   test.each(storeKinds)(
     "%s: a frozen worker's runs go on elsewhere; thawed it writes nothing and serves new runs",
     async (kind) => {
@@ -74,7 +75,7 @@ describe.runIf(process.platform === "linux").concurrent("zombies", () => {
     },
   );
 
-  test("sqlite: P20: a worker frozen inside a transaction is killed by who started it, and its runs go on", async () => {
+  test.concurrent("sqlite: P20: a worker frozen inside a transaction is killed by who started it, and its runs go on", async () => {
     await using cluster = await Cluster.open("sqlite");
     const workers = await cluster.startWorkers(2);
     const coordinator = cluster.coordinator(workers.map(({ address }) => address));
@@ -99,35 +100,38 @@ describe.runIf(process.platform === "linux").concurrent("zombies", () => {
     expect(await cluster.verdict()).toMatchObject(clean(cluster.accepted.length));
   });
 
-  test.each(storeKinds)("%s: with the fence switched off the same checker finds what a zombie does", async (kind) => {
-    await using cluster = await Cluster.open(kind);
-    const workers = await cluster.startWorkers(3, {
-      env: { AGENTMATIC_UNSAFE_NO_FENCE: "1", AGENTMATIC_LOG: "error" },
-    });
-    const coordinator = cluster.coordinator(
-      workers.map(({ address }) => address),
-      { silentMs: 1_000 },
-    );
-    await cluster.ready(coordinator, 3);
-    const ends = await Promise.all(
-      Array.from({ length: runs }, (_, n) => startRelay(cluster, coordinator, `r${n}`, input)),
-    );
-    await until(() => cluster.latest().length === runs, { what: "every run to be at work" });
-    const { worker, t, held } = await zombie(cluster);
-    await until(() => handoffs(cluster.starts(), worker.pid, t).length === held.length, { what: "the hand-offs" });
-    worker.child.signal("SIGCONT");
-    await until(async () => (await metric(worker, "agentmatic_active_runs")) === 0, {
-      what: "the zombie to come to an end",
-      timeoutMs: 30_000,
-    });
-    await Promise.allSettled(ends.map(({ end }) => end));
-    const verdict = await cluster.verdict().catch(AgentmaticError.from);
-    if (verdict instanceof AgentmaticError) {
-      // It has overwritten a commit that later ones take a piece from: then there is no history left to check.
-      expect(verdict).toMatchObject({ code: "DataLoss", message: expect.stringMatching(/of commit \d+ is missing/) });
-      return;
-    }
-    console.info(`${kind}, no fence: ${JSON.stringify({ ...verdict, complaints: verdict.complaints.length })}`);
-    expect(verdict.committedTwice).toBeGreaterThan(0);
-  });
+  test.concurrent.each(storeKinds)(
+    "%s: with the fence switched off the same checker finds what a zombie does",
+    async (kind) => {
+      await using cluster = await Cluster.open(kind);
+      const workers = await cluster.startWorkers(3, {
+        env: { AGENTMATIC_UNSAFE_NO_FENCE: "1", AGENTMATIC_LOG: "error" },
+      });
+      const coordinator = cluster.coordinator(
+        workers.map(({ address }) => address),
+        { silentMs: 1_000 },
+      );
+      await cluster.ready(coordinator, 3);
+      const ends = await Promise.all(
+        Array.from({ length: runs }, (_, n) => startRelay(cluster, coordinator, `r${n}`, input)),
+      );
+      await until(() => cluster.latest().length === runs, { what: "every run to be at work" });
+      const { worker, t, held } = await zombie(cluster);
+      await until(() => handoffs(cluster.starts(), worker.pid, t).length === held.length, { what: "the hand-offs" });
+      worker.child.signal("SIGCONT");
+      await until(async () => (await metric(worker, "agentmatic_active_runs")) === 0, {
+        what: "the zombie to come to an end",
+        timeoutMs: 30_000,
+      });
+      await Promise.allSettled(ends.map(({ end }) => end));
+      const verdict = await cluster.verdict().catch(AgentmaticError.from);
+      if (verdict instanceof AgentmaticError) {
+        // It has overwritten a commit that later ones take a piece from: then there is no history left to check.
+        expect(verdict).toMatchObject({ code: "DataLoss", message: expect.stringMatching(/of commit \d+ is missing/) });
+        return;
+      }
+      console.info(`${kind}, no fence: ${JSON.stringify({ ...verdict, complaints: verdict.complaints.length })}`);
+      expect(verdict.committedTwice).toBeGreaterThan(0);
+    },
+  );
 });
