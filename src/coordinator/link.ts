@@ -2,8 +2,8 @@
  * One coordinator's link to one worker address: connects, says hello, listens for heartbeats, connects again.
  *
  * A broken stream is tried again at once before the worker counts as lost (PROTOCOL.md P14); a worker that says nothing
- * for `silentMs` counts as silent, unless its pulse says that a node holds its event loop. Neither is more than a guess:
- * the fence makes a wrong one harmless.
+ * for `silentMs`, over however many connections, counts as silent, unless its pulse says that a node holds its event loop.
+ * Neither is more than a guess: the fence makes a wrong one harmless.
  */
 import { AgentmaticError } from "../errors.ts";
 import type { WorkerView } from "../placement/view.ts";
@@ -52,6 +52,10 @@ export interface LinkListener {
 const outboundMax = 4_096;
 const retryFirstMs = 100;
 const retryMaxMs = 2_000;
+/** A try to connect that fails only after so long was not refused: the transport has given up waiting. */
+const unansweredMs = 2_000;
+/** Heartbeats' periods without one, after which the worker's pulse is listened for. */
+const doubtBeats = 2;
 /** How often silence is looked for, as a part of the limit. */
 const checksPerLimit = 20;
 /** However long the worker may be silent, it is to hear of us more often. */
@@ -192,33 +196,41 @@ export class WorkerLink {
     return this.#up && this.#out?.push(frame) === true;
   }
 
+  /** Its stream has broken, and its runs wait for the verdict. */
+  get #missed(): boolean {
+    return this.#info !== undefined && !this.#up && !this.#reported;
+  }
+
   async #connectLoop(): Promise<void> {
-    const { ports } = this.#options;
+    const { ports, silentMs } = this.#options;
+    let reached = false;
     let hurried = 0;
     for (let delayMs = 0; !this.#closed.signal.aborted; ) {
       if (delayMs > 0)
         await sleep(ports.timers, delayMs * (0.5 + ports.random.next() / 2), this.#closed.signal).catch(() => {});
       if (this.#closed.signal.aborted) return;
-      const before = this.#info?.workerId;
       const startMs = ports.clock.monotonicMs();
-      const reached = await this.#connectOnce();
+      if (!this.#missed || this.held) this.#heardMs = startMs;
+      // The silence so far counts on, but for the time that one new connection needs.
+      else if (reached) this.#heardMs = Math.max(this.#heardMs, startMs - silentMs / 2);
+      reached = await this.#connectOnce();
+      const tookMs = ports.clock.monotonicMs() - startMs;
       this.#onTried();
       if (this.#closed.signal.aborted) return;
+      if (this.#silent) this.#report("silent");
       if (reached) {
         // Its stream has ended. Once more at once: only a worker that does not answer now is lost. A stream that ends as
         // soon as it begins is no reason to hurry.
-        const brief = ports.clock.monotonicMs() - startMs < retryMaxMs;
-        hurried = brief ? hurried + 1 : 0;
+        hurried = tookMs < retryMaxMs ? hurried + 1 : 0;
         delayMs = hurried > 1 ? Math.min(retryMaxMs, retryFirstMs * 2 ** Math.min(hurried, 8)) : 0;
-        if (this.#silent) this.#report("silent");
         continue;
       }
       hurried = 0;
       // A held loop answers no new connection either, nor the pings on the old one.
-      const held = this.held;
-      if (before !== undefined && !held) this.#report("lost");
+      const mayLive = this.held || (this.#missed && tookMs >= unansweredMs);
+      if (!mayLive) this.#report("lost");
       this.#options.listener.changed(this);
-      delayMs = held ? retryFirstMs : Math.min(retryMaxMs, Math.max(retryFirstMs, delayMs * 2));
+      delayMs = mayLive ? retryFirstMs : Math.min(retryMaxMs, Math.max(retryFirstMs, delayMs * 2));
     }
   }
 
@@ -237,7 +249,6 @@ export class WorkerLink {
     const out = new Channel<ToWorker>(outboundMax);
     this.#out = out;
     this.#silent = false;
-    this.#heardMs = this.#options.ports.clock.monotonicMs();
     const stopWatch = this.#watchSilence(connection);
     let welcomed = false;
     try {
@@ -317,13 +328,18 @@ export class WorkerLink {
     let tickMs = ports.clock.monotonicMs();
     let cancel: () => void = () => {};
     this.#beatMs = tickMs;
-    const check = () => {
+    const tick = () => {
       const nowMs = ports.clock.monotonicMs();
       // After a pause of our own nothing was heard because nobody listened: start afresh.
       if (nowMs - tickMs > silentMs / 2) this.#heardMs = nowMs;
       tickMs = nowMs;
-      // In good time to hear it before the limit.
-      if (this.#info && nowMs - this.#heardMs >= silentMs / 2) this.#pulse.listen(this.#info);
+      return nowMs;
+    };
+    const check = () => {
+      const nowMs = tick();
+      // In good time to hear it before the limit, and before the transport gives the stream up.
+      const doubtMs = Math.min(silentMs / 2, doubtBeats * (this.#info?.heartbeatMs ?? silentMs));
+      if (this.#info && nowMs - this.#heardMs >= doubtMs) this.#pulse.listen(this.#info);
       if (nowMs - Math.max(this.#heardMs, this.#pulse.heardMs) >= silentMs) {
         this.#silent = true;
         connection.abort(new AgentmaticError("Unavailable", `worker ${this.address} was silent for ${silentMs} ms`));
@@ -334,6 +350,9 @@ export class WorkerLink {
       cancel = ports.timers.after(periodMs, check);
     };
     cancel = ports.timers.after(periodMs, check);
-    return () => cancel();
+    return () => {
+      tick();
+      cancel();
+    };
   }
 }

@@ -1,5 +1,6 @@
 /** Nodes that compute for long in real workers: busy, not dead (PROTOCOL.md P5, P14). */
 import { expect, test } from "vitest";
+import { sampled } from "../support/seed.ts";
 import { until } from "../support/wait.ts";
 import { bind } from "./bind.ts";
 import { clean } from "./checker.ts";
@@ -10,9 +11,12 @@ import { Load, startRelay } from "./load.ts";
 const small: RelayInput = { rounds: 3, width: 2, ms: 20 };
 
 /** One run computes for `ms` in its first attempt while others come and go. */
-async function compute(cluster: Cluster, ms: number, busyMs?: number) {
+async function compute(cluster: Cluster, ms: number, { busyMs, ...limits }: { busyMs?: number; silentMs?: number }) {
   const workers = await cluster.startWorkers(2, busyMs === undefined ? {} : { busyMs });
-  const coordinator = cluster.coordinator(workers.map(({ address }) => address));
+  const coordinator = cluster.coordinator(
+    workers.map(({ address }) => address),
+    limits,
+  );
   const handedOff: string[] = [];
   coordinator.observe((event) => void (event.type === "handoff" && handedOff.push(event.runId)));
   await cluster.ready(coordinator, 2);
@@ -33,22 +37,26 @@ async function compute(cluster: Cluster, ms: number, busyMs?: number) {
   return { worker, handedOff };
 }
 
-test("a node that computes for ten seconds costs no hand-off, and no task runs twice", async () => {
-  await using cluster = await Cluster.open("sqlite");
-  const { worker, handedOff } = await compute(cluster, 10_000);
-  const verdict = await cluster.verdict();
-  const delay = await metric(worker, "agentmatic_event_loop_delay_seconds");
-  console.info(
-    `${verdict.accepted} runs beside it, hand-offs ${handedOff.length}, tasks twice ${verdict.repeatedInFlight}`,
-  );
-  expect(handedOff).toEqual([]);
-  expect(verdict).toMatchObject({ ...clean(cluster.accepted.length), repeatedInFlight: 0, staleStarts: 0 });
-  expect(delay).toBeGreaterThan(8);
-});
+// The default, and one that outlasts the pings of two connections.
+test.each(sampled([3_000, 30_000]))(
+  "a node that computes for ten seconds costs no hand-off, and no task runs twice (silentMs %i)",
+  async (silentMs) => {
+    await using cluster = await Cluster.open("sqlite");
+    const { worker, handedOff } = await compute(cluster, 10_000, { silentMs });
+    const verdict = await cluster.verdict();
+    const delay = await metric(worker, "agentmatic_event_loop_delay_seconds");
+    console.info(
+      `${verdict.accepted} runs beside it, hand-offs ${handedOff.length}, tasks twice ${verdict.repeatedInFlight}`,
+    );
+    expect(handedOff).toEqual([]);
+    expect(verdict).toMatchObject({ ...clean(cluster.accepted.length), repeatedInFlight: 0, staleStarts: 0 });
+    expect(delay).toBeGreaterThan(8);
+  },
+);
 
 test("beyond --busy-ms it counts as silent, and its run goes on elsewhere", async () => {
   await using cluster = await Cluster.open("sqlite");
-  const { handedOff } = await compute(cluster, 10_000, 2_000);
+  const { handedOff } = await compute(cluster, 10_000, { busyMs: 2_000 });
   expect(handedOff).toContain("hog");
   expect(cluster.starts("hog")).toHaveLength(2);
   expect(await cluster.verdict()).toMatchObject(clean(cluster.accepted.length));

@@ -105,23 +105,26 @@ test.each([
   },
 );
 
-test("a coordinator that sees the worker alive takes its lease for good after another one has died", async () => {
-  const { stage, starts, reached } = await scene();
-  const first = stage.lead();
-  await stage.do(first.coordinator.start(stage.request()));
-  const second = stage.lead();
-  await stage.do(second.coordinator.connect());
-  const events = watch(second.coordinator);
-  const proc = await stage.do(reached);
-  first.proc.kill();
-  await stage.until(() => false, pingsMs);
-  stage.cut();
-  await stage.until(() => false, heldMs);
-  proc.resume();
-  expect(await stage.until(() => stage.record().status === "succeeded")).toBe(true);
-  expect(starts).toEqual(["r one 1", "r two 1", "r three 1"]);
-  expect(events).toEqual([]);
-});
+test.each([1_500, 20_000])(
+  "a coordinator that sees the worker alive takes its lease for good after another one has died (silentMs %i)",
+  async (silentMs) => {
+    const { stage, starts, reached } = await scene();
+    const first = stage.lead();
+    await stage.do(first.coordinator.start(stage.request()));
+    const second = stage.lead({ silentMs });
+    await stage.do(second.coordinator.connect());
+    const events = watch(second.coordinator);
+    const proc = await stage.do(reached);
+    first.proc.kill();
+    await stage.until(() => false, pingsMs);
+    stage.cut();
+    await stage.until(() => false, heldMs);
+    proc.resume();
+    expect(await stage.until(() => stage.record().status === "succeeded")).toBe(true);
+    expect(starts).toEqual(["r one 1", "r two 1", "r three 1"]);
+    expect(events).toEqual([]);
+  },
+);
 
 test.each([
   ["is killed while its loop is held", true, (proc: Proc) => proc.kill()],
@@ -141,4 +144,67 @@ test.each([
   expect(await stage.do(handle.end, 3_000)).toMatchObject({ status: "succeeded" });
   expect(stage.record()).toMatchObject({ attempt: 2 });
   expect(events.filter(({ type }) => type === "handoff")).toHaveLength(1);
+});
+
+/** A run whose worker has just stopped answering, behind a transport that gives up each connection after `pingsMs`. */
+async function unanswered(silentMs: number, pulse: boolean) {
+  const { stage, starts, reached } = await scene({ pulse });
+  const lead = stage.lead({ silentMs });
+  const events = watch(lead.coordinator);
+  const handle = await stage.do(lead.coordinator.start(stage.request()));
+  const proc = await stage.do(reached);
+  const fromMs = stage.sim.nowMs;
+  /** Milliseconds until the worker was given up; undefined where it was not within `limitMs`. */
+  const downAfterMs = async (limitMs: number) => {
+    while (stage.sim.nowMs - fromMs < limitMs) {
+      if (await stage.until(() => events.length > 0, pingsMs)) return stage.sim.nowMs - fromMs;
+      stage.cut();
+    }
+    return undefined;
+  };
+  return { stage, starts, lead, events, handle, proc, downAfterMs };
+}
+
+test.each([1_500, 3_000, 4_000, 20_000])(
+  "a worker is silent after a silentMs of %i, however many connections are given up meanwhile",
+  async (silentMs) => {
+    const { stage, events, handle, downAfterMs } = await unanswered(silentMs, false);
+    const afterMs = await downAfterMs(2 * silentMs);
+    // Its last heartbeat may be half a second old.
+    expect(afterMs).toBeGreaterThanOrEqual(silentMs - 500);
+    expect(afterMs).toBeLessThan(1.5 * silentMs);
+    expect(events[0]).toMatchObject({ type: "worker-down", reason: "silent" });
+    expect(await stage.do(handle.end)).toMatchObject({ status: "succeeded" });
+  },
+);
+
+test.each([
+  ["with a pulse, for longer than that", true, 60_000],
+  ["without a pulse, for less than that", false, 15_000],
+])("under a long silentMs a held worker keeps its run: %s", async (_what, pulse, forMs) => {
+  const { stage, starts, handle, proc, downAfterMs } = await unanswered(20_000, pulse);
+  expect(await downAfterMs(forMs)).toBeUndefined();
+  proc.resume();
+  expect(await stage.do(handle.end)).toMatchObject({ status: "succeeded" });
+  expect(starts).toEqual(["r one 1", "r two 1", "r three 1"]);
+});
+
+test("a worker that dies within a long silentMs is lost at once", async () => {
+  const { stage, events, proc, downAfterMs } = await unanswered(60_000, false);
+  expect(await downAfterMs(10_000)).toBeUndefined();
+  await stage.until(() => false, pingsMs);
+  proc.kill();
+  stage.cut();
+  await stage.until(() => events.length > 0, 500);
+  expect(events[0]).toMatchObject({ type: "worker-down", reason: "lost" });
+});
+
+test("a coordinator's own pause is no part of a worker's silence, though it breaks the connection", async () => {
+  const { stage, lead, events } = await unanswered(3_000, false);
+  lead.proc.pause();
+  stage.cut();
+  await stage.until(() => false, 10_000);
+  lead.proc.resume();
+  expect(await stage.until(() => events.length > 0, 2_900)).toBe(false);
+  expect(await stage.until(() => events.length > 0, 500)).toBe(true);
 });
