@@ -34,14 +34,15 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
   checkText("fromCheckpointId", spec.fromCheckpointId ?? "");
   if (claimer) checkClaimer(claimer);
   const state = stateText(initialState(coordinator), spec.fromCheckpointId);
-  const token = store.ports.ids.next();
-  const args = [runId, whenBusy, specText(spec), state, String(spec.createdAtMs), token];
-  if (claimer) args.push(claimer.owner, claimer.nonce);
-  const entry = [runId, threadId, token, String(spec.createdAtMs)];
+  const atMs = String(spec.createdAtMs);
+  const args = [runId, whenBusy, specText(spec), state, atMs];
+  const claiming = claimer ? [claimer.owner, claimer.nonce] : [];
+  let token = store.ports.ids.next();
+  let replaced = "";
   let bars = "0";
   for (let tries = 0; tries < triesMax; tries++) {
     const startedMs = store.ports.clock.monotonicMs();
-    const other = await store.onIndex(reserve, entry);
+    const other = await store.onIndex(reserve, [runId, threadId, token, atMs, replaced]);
     if (typeof other === "string") {
       const there = await recordOf(store, runId, other);
       if (there) return sameRun(spec, { record: there.record, created: false });
@@ -55,24 +56,26 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
     const onLost = () => {
       lost = true;
     };
-    const reply = await store.onThread(admitScript, threadId, [bars, ...args], { onLost });
+    const reply = await store.onThread(admitScript, threadId, [bars, ...args, token, ...claiming], { onLost });
     const [verdict, found, head] = reply as readonly Reply[];
     if (verdict === "barred") {
       bars = String(found);
+      // A copy of the call may have made a run that is deleted by now, and whose end takes its token back.
+      replaced = token;
+      token = store.ports.ids.next();
       continue;
     }
     if (verdict === "busy") {
       // A call without an answer may still arrive. An entry that stays behind is found to have no record later.
       await evict(store, threadId, [runId], lost ? { bar: true } : { token }).catch(() => {});
+      if (lost && (await recordOf(store, runId, threadId))) continue;
       throw threadBusy(threadId, String(found));
     }
     if (store.ports.clock.monotonicMs() - startedMs > entryAgeMaxMs) continue;
-    // The first call may have made a run that was deleted since, together with its entry.
-    if (lost && verdict !== "there") continue;
     store.places.set(runId, threadId);
     const claim = claimer && head ? toTaken(threadId, claimer.nonce, head) : undefined;
     // Who deleted the thread may have taken it out of the index since it was put there, and have found no record yet.
-    if (verdict === "anew" || lost) await store.onIndex(touched, [threadId, String(spec.createdAtMs)]);
+    if (verdict === "anew" || lost) await store.onIndex(touched, [threadId, atMs]);
     if (verdict !== "there") return made(admission, found!, claim);
     const record = toRecord(found!);
     const own = tokenOf(found!) === token;

@@ -9,7 +9,7 @@
 import { numbers } from "./lua.ts";
 
 /** An admission that is open for longer than this, in seconds, has lost its process: then its entry may go. */
-const openSecondsMax = 3_600;
+export const openSecondsMax = 3_600;
 
 const index = `${numbers}
 local RUNS, LIVE, OPEN, THREADS, TOUCHED = unpack(KEYS)
@@ -31,12 +31,12 @@ end
 /** Tokens of one run's admissions that are remembered; beyond it `*` stands for them, which only grows old. */
 const openCharsMax = 512;
 
-/** ARGV: run, thread, token, time. Answers the thread that the run is of, if that is another. */
+/** ARGV: run, thread, token, time; a token that it replaces. Answers the thread that the run is of, if that is another. */
 export const reserve: string = `${index}
-local run, thread, token, at = unpack(ARGV)
+local run, thread, token, at, replaced = unpack(ARGV)
 local known = threadOf(run)
 if known and known ~= thread then return known end
-local tokens = string.match(redis.call('HGET', OPEN, run) or '', ' .*') or ''
+local tokens = without(string.match(redis.call('HGET', OPEN, run) or '', ' .*') or '', replaced or '')
 if not string.find(tokens, ' ' .. token, 1, true) then tokens = tokens .. ' ' .. token end
 if #tokens > ${openCharsMax} then tokens = ' *' end
 redis.call('HSET', OPEN, run, redis.call('TIME')[1] .. tokens)

@@ -2,7 +2,7 @@
  * Names of keys. All of a thread's stand under one hash tag (https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/#hash-tags),
  * so that one script may touch them on any cluster:
  *
- * - `<prefix>:{t:<thread>}:head`, a hash: epoch, nonce, commit, seq, checkpoint, run, active, tickets, touched, was (before a deletion), pruned, bars
+ * - `<prefix>:{t:<thread>}:head`, a hash: epoch, nonce, commit, seq, checkpoint, run, active, tickets, touched, was (before a deletion), pruned; bars.ts's
  * - `<prefix>:{t:<thread>}:data`, a hash: commits (`m:`, `v:`), names (`n:`), task writes (`w:`), run records
  * - `<prefix>:{t:<thread>}:order`, a sorted set read by name only: commits (`c`), the queue (`q`), runs (`r`), writes (`w`)
  * - `<prefix>:{index}:…`: which thread a run is of, live runs, threads; hints that are written before what they point at

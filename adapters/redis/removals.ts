@@ -2,13 +2,14 @@
  * A prune in steps, each of which leaves every checkpoint that can be seen whole: first those that go are hidden, then
  * what nobody needs is dropped. A hidden commit is one without its name in the order.
  */
+import { barring } from "./bars.ts";
 import { reading, thread } from "./lua.ts";
 
 /**
  * The one step that must find the thread idle, and as it was when the plan was made. ARGV: epoch, seq, tickets and last
  * prune then; this prune; "" or a run whose record goes with them; commits.
  */
-export const hide: string = `${reading}
+export const hide: string = `${reading}${barring}
 local h = redis.call('HMGET', H, 'epoch', 'seq', 'tickets', 'pruned', 'active')
 if h[5] then return {'busy', h[5]} end
 for i = 1, 3 do
@@ -29,7 +30,7 @@ for i = 7, #ARGV do
 end
 if ARGV[6] ~= '' then
   redis.call('HDEL', D, 'spec:' .. ARGV[6], 'state:' .. ARGV[6], 'lease:' .. ARGV[6])
-  redis.call('ZREM', Z, 'r' .. ARGV[6])
+  if redis.call('ZREM', Z, 'r' .. ARGV[6]) == 1 then bar(ARGV[6]) end
 end
 redis.call('HSET', H, 'pruned', ARGV[5])
 return {'ok'}

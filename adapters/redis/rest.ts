@@ -139,9 +139,9 @@ export class RestTransport implements Transport {
       return controller.signal;
     };
     try {
-      // All that is stored is UTF-8, so that answers need no base64. Even with `retry: false` the client of 1.39 sends a
-      // request twice where the connection fails: every script may be carried out twice.
-      const plain = { retry: false, responseEncoding: false, automaticDeserialization: false } as const;
+      // All that is stored is UTF-8, so that answers need no base64. With `retry: false` the client of 1.39 sends a
+      // request twice where the connection fails, and an admission must know of that.
+      const plain = { retry: { retries: 0 }, responseEncoding: false, automaticDeserialization: false } as const;
       return new Redis({ url, token, signal, ...plain, enableTelemetry: false, enableAutoPipelining: false });
     } catch {
       throw invalid("url", "is not a URL of a Redis REST service");

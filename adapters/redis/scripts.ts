@@ -2,6 +2,7 @@
  * The steps that write a thread, each one script: it compares and writes in one go, so that nothing can come between.
  * Each may be carried out twice: the second time it finds what it did the first time (P7, P21).
  */
+import { barred, barring } from "./bars.ts";
 import { reading, thread } from "./lua.ts";
 
 /** What a claim makes of a run's state `s`, on a head with that number and checkpoint: as `claimedState` (P1, P8). */
@@ -21,14 +22,14 @@ end
  * thread had been deleted before), what it found or made, and the head with the epoch before it where the claimer holds the
  * thread.
  */
-export const admit: string = `${claiming}
+export const admit: string = `${claiming}${barred}
 local known, run, busy, spec, state, at, token, owner, nonce = unpack(ARGV)
 local epoch, commit, seq, checkpoint, headRun, holder, active, tickets, touched, was, bars = unpack(redis.call('HMGET', H,
   'epoch', 'commit', 'seq', 'checkpoint', 'run', 'nonce', 'active', 'tickets', 'touched', 'was', 'bars'))
 if tickets and redis.call('HEXISTS', D, 'state:' .. run) == 1 then
   return {'there', record(run), active == run and holder == nonce and {epoch, commit, seq, checkpoint, headRun}}
 end
-if (bars or '0') ~= known then return {'barred', bars or '0'} end
+if bars and isBarred(run, tonumber(bars) - tonumber(known)) then return {'barred', bars} end
 if active and busy == 'reject' then return {'busy', active} end
 local ticket = int((tonumber(tickets) or 0) + 1)
 local takes = nonce ~= nil and not active
@@ -51,15 +52,15 @@ return {verdict, {ticket, active and '0' or '1', seq or '0'}, takes and {epoch, 
  * Answers run and mark of those that have no record (eviction.ts). ARGV: "bar" where admissions that are on their way are then
  * to be sent back to the index, else ""; run and mark of each.
  */
-export const absent: string = `${thread}
+export const absent: string = `${thread}${barring}
 local found = {}
 for i = 2, #ARGV, 2 do
   if redis.call('HEXISTS', D, 'state:' .. ARGV[i]) == 0 then
     table.insert(found, ARGV[i])
     table.insert(found, ARGV[i + 1])
+    if ARGV[1] == 'bar' then bar(ARGV[i]) end
   end
 end
-if ARGV[1] == 'bar' and found[1] then redis.call('HINCRBY', H, 'bars', 1) end
 return found
 `;
 
@@ -175,15 +176,16 @@ export const commitUnfenced: string = committing(false);
  * that it is taken without memory too.
  * ARGV: "" or the time before which the thread must have been touched last; a run that goes with it, if it is the only live one.
  */
-export const removeThread: string = `${thread}
+export const removeThread: string = `${thread}${barring}
 local h = redis.call('HMGET', H, 'active', 'touched', 'tickets')
 if not h[3] then return {'none'} end
 if h[1] and (h[1] ~= ARGV[2] or namesUnder('q', nil, 2)[2]) then return {'busy', h[1], h[2]} end
 if ARGV[1] ~= '' and (not h[2] or tonumber(h[2]) >= tonumber(ARGV[1])) then return {'young', h[2]} end
 local runs = {}
 for i, name in ipairs(namesUnder('r')) do runs[i] = string.sub(name, 2) end
-redis.call('HDEL', H, 'nonce', 'commit', 'seq', 'checkpoint', 'run', 'touched', 'active')
+redis.call('HDEL', H, 'nonce', 'commit', 'seq', 'checkpoint', 'run', 'touched', 'active', 'barred')
 redis.call('UNLINK', D, Z)
+if runs[1] then bar() end
 redis.call('HINCRBY', H, 'epoch', 1)
 if h[2] then redis.call('HSET', H, 'was', h[2]) end
 return {'gone', runs}

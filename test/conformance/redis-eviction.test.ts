@@ -1,15 +1,18 @@
 // P12: entries leave the index while other calls are slow, repeated or late (decision 0027).
 import { afterEach, expect, test, vi } from "vitest";
-import { Client, type RunOptions } from "../../adapters/redis/client.ts";
+import { listedMax } from "../../adapters/redis/bars.ts";
+import { Client } from "../../adapters/redis/client.ts";
 import * as index from "../../adapters/redis/indexes.ts";
 import { absent, admit } from "../../adapters/redis/scripts.ts";
 import type { Reply } from "../../adapters/redis/transport.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { admitted, endState, finished, held, stored } from "../../src/testing/fixture.ts";
 import { startRedis } from "../support/redis.ts";
+import { RestProxy } from "../support/redis-rest.ts";
 import { Stage } from "./redis-fixture.ts";
 
-type Around = (send: () => Promise<Reply>, options?: RunOptions) => Promise<Reply>;
+/** `again` is what the client does where it has had no answer to `send`. */
+type Around = (send: () => Promise<Reply>, again: () => Promise<Reply>) => Promise<Reply>;
 
 const run = { runId: "r", threadId: "t" };
 const original = Client.prototype.run;
@@ -19,11 +22,31 @@ const hooks = new Map<string, Around>();
 function once(script: string, around: Around): void {
   hooks.set(script, around);
   vi.spyOn(Client.prototype, "run").mockImplementation(function (this: Client, ...call) {
-    const hook = hooks.get(call[0]);
-    hooks.delete(call[0]);
+    const [source, , , options] = call;
+    const hook = hooks.get(source);
+    hooks.delete(source);
     const send = () => original.apply(this, call);
-    return hook ? hook(send, call[3]) : send();
+    const again = () => {
+      options?.onLost?.();
+      return send();
+    };
+    return hook ? hook(send, again) : send();
   });
+}
+
+/** The next admission's request fails, and reaches the service when the returned function is called. */
+function delayAdmission(meanwhile?: () => unknown): () => Promise<string> {
+  const { fetch } = globalThis;
+  let kept: Parameters<typeof fetch>;
+  once(admit, (send) => {
+    vi.spyOn(globalThis, "fetch").mockImplementationOnce(async (...request) => {
+      kept = request;
+      await meanwhile?.();
+      throw new TypeError("fetch failed");
+    });
+    return send();
+  });
+  return async () => (await fetch(...kept)).text();
 }
 
 afterEach(() => {
@@ -39,11 +62,11 @@ const queued = (saver: Saver) => saver.listRuns({ statuses: ["queued"], limit: 1
 test("an admission that is sent again after its run was deleted is found", async () => {
   await using stage = await Stage.open();
   const [saver, other] = [await stage.saver(), await stage.saver()];
-  once(admit, async (send, options) => {
+  once(admit, async (send) => {
     await send();
-    options?.onLost?.();
     await cancelled(other);
     await other.deleteRun("r");
+    // As Deno's fetch does, without a word.
     return send();
   });
   expect([await admitted(saver, run)]).toEqual(await queued(other));
@@ -63,17 +86,13 @@ test("a slow admission is found, however many of the same run came and went mean
 
 test("a refused admission makes no run when its first call arrives after all", async () => {
   await using stage = await Stage.open();
-  const saver = await stage.saver();
+  await using proxy = await RestProxy.before(stage.url);
+  const saver = await stage.saver({ url: proxy.url, token: proxy.token });
   const ahead = await held(saver, { threadId: "t" });
-  let late: (() => Promise<Reply>) | undefined;
-  once(admit, (send, options) => {
-    late = send;
-    options?.onLost?.();
-    return send();
-  });
+  const late = delayAdmission();
   await expect(admitted(saver, run, "reject")).rejects.toMatchObject({ code: "ThreadBusy" });
   await finished(saver, ahead);
-  await late!();
+  expect(await late()).toContain("barred");
   expect(await saver.listRuns({ threadId: "t", statuses: ["queued"], limit: 10 })).toEqual([]);
 });
 
@@ -132,22 +151,87 @@ test("a server without memory expires a thread behind one that was touched since
   expect(await saver.expire({ beforeMs, limit: 1 })).toEqual(["b"]);
 });
 
-test("a list leaves the entry of a refused admission whose first call is not barred yet", async () => {
+test("an admission is not refused where its first call makes the run before it is barred", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const ahead = await held(saver, { threadId: "t" });
-  once(admit, (late, options) => {
-    options?.onLost?.();
+  once(admit, (late, again) => {
     once(absent, async (send) => {
       await saver.listRuns({ limit: 10 });
       await finished(saver, ahead);
       await late();
       return send();
     });
-    return late();
+    return again();
   });
-  await expect(admitted(saver, run, "reject")).rejects.toMatchObject({ code: "ThreadBusy" });
-  expect(await queued(saver)).toMatchObject([{ spec: run }]);
+  expect([await admitted(saver, run, "reject")]).toEqual(await queued(saver));
+});
+
+test.each(["itself", "another"])("a late request does not bring back a deleted run that %s has made", async (maker) => {
+  await using stage = await Stage.open();
+  await using proxy = await RestProxy.before(stage.url);
+  const [saver, other] = [await stage.saver({ url: proxy.url, token: proxy.token }), await stage.saver()];
+  const late = delayAdmission(() => maker === "another" && admitted(other, run));
+  await admitted(saver, run);
+  await cancelled(saver);
+  await expect.poll(() => stage.ask("HLEN", `${stage.prefix}:{index}:open`)).toBe(0);
+  await saver.deleteThread("t");
+  expect(await late()).toContain("barred");
+  expect(await saver.listRuns({ threadId: "t", limit: 10 })).toEqual([]);
+});
+
+test("a run that is made anew stays live when the end of the one before reaches the index late", async () => {
+  await using stage = await Stage.open();
+  const [saver, other] = [await stage.saver(), await stage.saver()];
+  let late: (() => Promise<Reply>) | undefined;
+  once(index.settle, async (send) => {
+    late = send;
+    return 1;
+  });
+  once(admit, async (send, again) => {
+    await send();
+    await cancelled(other);
+    await other.deleteRun("r");
+    return again();
+  });
+  const record = await admitted(saver, run);
+  await late!();
+  expect(await queued(other)).toEqual([record]);
+});
+
+/** How often an admission of `run` has to ask its thread. */
+async function callsToAdmit(saver: Saver): Promise<number> {
+  const { mock } = vi.spyOn(Client.prototype, "run").mockClear();
+  await admitted(saver, run);
+  return mock.calls.filter(([script]) => script === admit).length;
+}
+
+test.each([
+  [listedMax, 1],
+  [listedMax + 1, 2],
+])("after %i other runs were deleted an admission takes %i calls, and leaves no token", async (count, calls) => {
+  await using stage = await Stage.open();
+  const saver = await stage.saver();
+  for (let made = 0; made < count; made++) {
+    const record = await admitted(saver, { threadId: "t" });
+    await saver.updateRun(record.spec.runId, endState(record, "cancelled"));
+    await saver.deleteRun(record.spec.runId);
+  }
+  expect(await callsToAdmit(saver)).toBe(calls);
+  await cancelled(saver);
+  await expect.poll(() => stage.ask("HLEN", `${stage.prefix}:{index}:open`)).toBe(0);
+});
+
+test.each([
+  [3_500, 2],
+  [3_600, 1],
+])("%i seconds after its thread was deleted an admission takes %i calls", async (seconds, calls) => {
+  await using stage = await Stage.open();
+  const saver = await stage.saver();
+  await finished(saver, await held(saver, { threadId: "t" }));
+  await saver.deleteThread("t");
+  await stage.ask("HINCRBY", stage.key("t", "head"), "barredAt", String(-seconds));
+  expect(await callsToAdmit(saver)).toBe(calls);
 });
 
 test("threads of many runs leave the index one after the other", async () => {

@@ -115,7 +115,7 @@ test.each(Object.entries(ways))(
     await using way = await open(stage);
     const { saver, losing } = way;
     await saver.getRun("warm-up");
-    /** Loses the first answers after the call. Over REST the client itself sends each request twice. */
+    /** Loses the first answers after the call. */
     const withLoss = async <T>(call: () => Promise<T>): Promise<T> => {
       let left = 3;
       losing.onAnswer = () => left-- <= 0;

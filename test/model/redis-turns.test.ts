@@ -1,6 +1,7 @@
 /**
  * Clients admit one run id to two threads, end it and delete it, while their scripts reach a real server one by one in a random
- * order. After each script the index must know of every record: else an accepted run would never be found or placed.
+ * order. Some calls are given up, and arrive later all the same. After each script the index must know of every record: else an
+ * accepted run would never be found or placed.
  */
 import { setImmediate as turn } from "node:timers/promises";
 import { expect, test } from "vitest";
@@ -32,17 +33,27 @@ type Waiting = () => Promise<string>;
 /** Its scripts wait for their turn, once it has a line. */
 class Queued extends Client {
   line: Waiting[] | undefined;
+  /** True with that likelihood. */
+  chance: (part: number) => boolean = () => false;
 
   /** The line alone decides who is late. */
   override async backOff(): Promise<void> {}
 
-  override run(...call: Parameters<Client["run"]>): Promise<Reply> {
+  override async run(...[source, keys, args, options]: Parameters<Client["run"]>): Promise<Reply> {
+    while (this.chance(source === scripts.admit ? 0.3 : 0.05)) {
+      void this.#send(source, keys, args);
+      if (this.chance(0.2)) throw new AgentmaticError("Cancelled", "the client has given up");
+      options?.onLost?.();
+    }
+    return this.#send(source, keys, args);
+  }
+
+  #send(source: string, keys: readonly string[], args: readonly string[]): Promise<Reply> {
     const { line } = this;
-    if (!line) return super.run(...call);
-    const [source, keys, args] = call;
+    if (!line) return super.run(source, keys, args);
     return new Promise((resolve) => {
       line.push(async () => {
-        const reply = await super.run(...call);
+        const reply = await super.run(source, keys, args);
         resolve(reply);
         const said = [names.get(source) ?? "other", /{.*}/.exec(keys[0]!), ...args, "→", reply];
         return said.map((part) => String(part).slice(0, 26)).join(" ");
@@ -75,7 +86,7 @@ async function play(store: Store, random: () => number): Promise<void> {
   const pick = <T>(list: readonly T[]) => list[Math.floor(random() * list.length)]!;
   for (let made = 0; made < movesEach; made++) {
     await pick(moves)(store, pick(threads)).catch((thrown) => {
-      if (!AgentmaticError.is(thrown, "AlreadyExists", "ThreadBusy", "Conflict", "NotFound")) throw thrown;
+      if (!AgentmaticError.is(thrown, "AlreadyExists", "ThreadBusy", "Conflict", "NotFound", "Cancelled")) throw thrown;
     });
   }
 }
@@ -101,18 +112,20 @@ test(
     const saver = await stage.saver();
     await using stack = new AsyncDisposableStack();
     const transport = stack.adopt(new TcpTransport({ url: stage.url, timeoutMs: 10_000, ports }), (one) => one.close());
-    const open = async (line?: Waiting[]) => {
+    const open = async (turns?: Pick<Queued, "line" | "chance">) => {
       const client = new Queued(transport, ports);
       const place = { prefix: stage.prefix, zone: undefined, region: undefined };
       const store = new Store({ ...place, client, durability: "none", unfenced: false, ports });
       await store.ready();
-      client.line = line;
+      Object.assign(client, turns);
       return store;
     };
     const line: Waiting[] = [];
     const observer = await open();
-    const stores = await Promise.all(Array.from({ length: clients }, () => open(line)));
     await replayable(async (random) => {
+      let lossy = false;
+      const chance = (part: number) => lossy && random() < part;
+      const stores = await Promise.all(Array.from({ length: clients }, () => open({ line, chance })));
       let evicted = 0;
       for (let trial = 0; trial < trials; trial++) {
         await stage.ask(
@@ -120,6 +133,7 @@ test(
           ...observer.keys.index,
           ...threads.flatMap((threadId) => observer.keys.thread(threadId)),
         );
+        lossy = trial % 2 === 1;
         if (random() < 0.3) await admitted(saver, { runId: "ahead", threadId: "a" });
         const playing = Promise.all(stores.map((store) => play(store, random)));
         // How likely the same client goes on, so that others stand still for long.
