@@ -196,9 +196,9 @@ export class WorkerLink {
     return this.#up && this.#out?.push(frame) === true;
   }
 
-  /** Its stream has broken, and its runs wait for the verdict. */
+  /** Between connections: its runs wait for the verdict. */
   get #missed(): boolean {
-    return this.#info !== undefined && !this.#up && !this.#reported;
+    return this.#info !== undefined && !this.#reported;
   }
 
   async #connectLoop(): Promise<void> {
@@ -206,13 +206,14 @@ export class WorkerLink {
     let reached = false;
     let hurried = 0;
     for (let delayMs = 0; !this.#closed.signal.aborted; ) {
+      const unheardMs = ports.clock.monotonicMs() - Math.max(this.#heardMs, this.#pulse.heardMs);
       if (delayMs > 0)
         await sleep(ports.timers, delayMs * (0.5 + ports.random.next() / 2), this.#closed.signal).catch(() => {});
       if (this.#closed.signal.aborted) return;
       const startMs = ports.clock.monotonicMs();
-      if (!this.#missed || this.held) this.#heardMs = startMs;
-      // The silence so far counts on, but for the time that one new connection needs.
-      else if (reached) this.#heardMs = Math.max(this.#heardMs, startMs - silentMs / 2);
+      // The silence so far counts on: not our own wait, and not the time that the first new connection needs.
+      const countedMs = reached ? Math.min(unheardMs, silentMs / 2) : unheardMs;
+      this.#heardMs = startMs - (this.#missed ? countedMs : 0);
       reached = await this.#connectOnce();
       const tookMs = ports.clock.monotonicMs() - startMs;
       this.#onTried();

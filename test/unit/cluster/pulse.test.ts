@@ -189,6 +189,43 @@ test.each([
   expect(starts).toEqual(["r one 1", "r two 1", "r three 1"]);
 });
 
+test("silence counts from the last beat of a pulse", async () => {
+  const { proc, downAfterMs } = await unanswered(20_000, true);
+  expect(await downAfterMs(10_000)).toBeUndefined();
+  proc.heldSinceMs = undefined;
+  const afterMs = await downAfterMs(60_000);
+  expect(afterMs).toBeGreaterThan(29_000);
+  expect(afterMs).toBeLessThan(32_000);
+});
+
+test("a connection that breaks just before the limit is followed by one that has half of it", async () => {
+  const { downAfterMs } = await unanswered(3_200, false);
+  expect(await downAfterMs(10_000)).toBeGreaterThanOrEqual(pingsMs + 1_600);
+});
+
+test("a coordinator's pause between two connections is no part of a worker's silence", async () => {
+  const { stage, lead, events, downAfterMs } = await unanswered(20_000, false);
+  await downAfterMs(2 * pingsMs);
+  await stage.until(() => false, 40);
+  lead.proc.pause();
+  await stage.until(() => false, 30_000);
+  lead.proc.resume();
+  expect(await stage.until(() => events.length > 0, 14_000)).toBe(false);
+});
+
+test("a worker that was given up has the whole limit for each new connection", async () => {
+  const { stage, lead, downAfterMs } = await unanswered(3_000, false);
+  await downAfterMs(10_000);
+  const before = new Set(stage.world.links);
+  const tries = new Set<unknown>();
+  await stage.until(() => {
+    for (const link of stage.world.links) if (!before.has(link)) tries.add(link);
+    return false;
+  }, 6_000);
+  expect(tries.size).toBe(2);
+  await stage.do(lead.coordinator.close());
+});
+
 test("a worker that dies within a long silentMs is lost at once", async () => {
   const { stage, events, proc, downAfterMs } = await unanswered(60_000, false);
   expect(await downAfterMs(10_000)).toBeUndefined();
