@@ -30,7 +30,7 @@ for i = 7, #ARGV do
 end
 if ARGV[6] ~= '' then
   redis.call('HDEL', D, 'spec:' .. ARGV[6], 'state:' .. ARGV[6], 'lease:' .. ARGV[6])
-  if redis.call('ZREM', Z, 'r' .. ARGV[6]) == 1 then bar(ARGV[6]) end
+  if redis.call('ZREM', Z, 'r' .. ARGV[6]) == 1 then bar({ARGV[6]}) end
 end
 redis.call('HSET', H, 'pruned', ARGV[5])
 return {'ok'}

@@ -58,7 +58,7 @@ for i = 2, #ARGV, 2 do
   if redis.call('HEXISTS', D, 'state:' .. ARGV[i]) == 0 then
     table.insert(found, ARGV[i])
     table.insert(found, ARGV[i + 1])
-    if ARGV[1] == 'bar' then bar(ARGV[i]) end
+    if ARGV[1] == 'bar' then bar({ARGV[i]}) end
   end
 end
 return found
@@ -183,9 +183,9 @@ if h[1] and (h[1] ~= ARGV[2] or namesUnder('q', nil, 2)[2]) then return {'busy',
 if ARGV[1] ~= '' and (not h[2] or tonumber(h[2]) >= tonumber(ARGV[1])) then return {'young', h[2]} end
 local runs = {}
 for i, name in ipairs(namesUnder('r')) do runs[i] = string.sub(name, 2) end
-redis.call('HDEL', H, 'nonce', 'commit', 'seq', 'checkpoint', 'run', 'touched', 'active', 'barred')
+redis.call('HDEL', H, 'nonce', 'commit', 'seq', 'checkpoint', 'run', 'touched', 'active')
 redis.call('UNLINK', D, Z)
-if runs[1] then bar() end
+bar(runs)
 redis.call('HINCRBY', H, 'epoch', 1)
 if h[2] then redis.call('HSET', H, 'was', h[2]) end
 return {'gone', runs}

@@ -1,6 +1,6 @@
 // P12: entries leave the index while other calls are slow, repeated or late (decision 0027).
 import { afterEach, expect, test, vi } from "vitest";
-import { listedMax } from "../../adapters/redis/bars.ts";
+import { listedMax, togetherMax } from "../../adapters/redis/bars.ts";
 import { Client } from "../../adapters/redis/client.ts";
 import * as index from "../../adapters/redis/indexes.ts";
 import { absent, admit } from "../../adapters/redis/scripts.ts";
@@ -175,6 +175,7 @@ test.each(["itself", "another"])("a late request does not bring back a deleted r
   await admitted(saver, run);
   await cancelled(saver);
   await expect.poll(() => stage.ask("HLEN", `${stage.prefix}:{index}:open`)).toBe(0);
+  await ended(saver, "second");
   await saver.deleteThread("t");
   expect(await late()).toContain("barred");
   expect(await saver.listRuns({ threadId: "t", limit: 10 })).toEqual([]);
@@ -199,6 +200,25 @@ test("a run that is made anew stays live when the end of the one before reaches 
   expect(await queued(other)).toEqual([record]);
 });
 
+async function ended(saver: Saver, runId: string): Promise<string> {
+  await saver.updateRun(runId, endState(await admitted(saver, { runId, threadId: "t" }), "cancelled"));
+  return runId;
+}
+
+test.each([0, listedMax])("a deleted run is barred behind %i old bars and before a new one", async (count) => {
+  await using stage = await Stage.open();
+  const saver = await stage.saver();
+  for (let made = 0; made < count; made++) await saver.deleteRun(await ended(saver, `other${made}`));
+  await saver.deleteRun(await ended(saver, "r"));
+  const { mock } = vi.spyOn(Client.prototype, "run");
+  await ended(saver, "r");
+  const at = mock.calls.findLastIndex(([script]) => script === admit);
+  await stage.ask("HINCRBY", stage.key("t", "head"), "barredAt", "-3600");
+  await saver.deleteRun("r");
+  await saver.deleteRun(await ended(saver, "later"));
+  expect(await original.apply(mock.contexts[at], mock.calls[at]!)).toContain("barred");
+});
+
 /** How often an admission of `run` has to ask its thread. */
 async function callsToAdmit(saver: Saver): Promise<number> {
   const { mock } = vi.spyOn(Client.prototype, "run").mockClear();
@@ -212,24 +232,22 @@ test.each([
 ])("after %i other runs were deleted an admission takes %i calls, and leaves no token", async (count, calls) => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
-  for (let made = 0; made < count; made++) {
-    const record = await admitted(saver, { threadId: "t" });
-    await saver.updateRun(record.spec.runId, endState(record, "cancelled"));
-    await saver.deleteRun(record.spec.runId);
-  }
+  for (let made = 0; made < count; made++) await saver.deleteRun(await ended(saver, `other${made}`));
   expect(await callsToAdmit(saver)).toBe(calls);
   await cancelled(saver);
   await expect.poll(() => stage.ask("HLEN", `${stage.prefix}:{index}:open`)).toBe(0);
 });
 
 test.each([
-  [3_500, 2],
-  [3_600, 1],
-])("%i seconds after its thread was deleted an admission takes %i calls", async (seconds, calls) => {
+  [0, togetherMax, 1],
+  [3_500, togetherMax + 1, 2],
+  [3_600, togetherMax + 1, 1],
+])("%i seconds after a thread of %i runs was deleted an admission takes %i calls", async (seconds, count, calls) => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
-  await finished(saver, await held(saver, { threadId: "t" }));
+  for (let made = 0; made < count; made++) await ended(saver, `other${made}`);
   await saver.deleteThread("t");
+  expect(await stage.ask("OBJECT", "ENCODING", stage.key("t", "head"))).toBe("listpack");
   await stage.ask("HINCRBY", stage.key("t", "head"), "barredAt", String(-seconds));
   expect(await callsToAdmit(saver)).toBe(calls);
 });
