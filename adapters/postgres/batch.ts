@@ -18,6 +18,8 @@ const dividedMin = 48;
 const shareMin = 32;
 /** The part of its share that a statement must have to go beside others. */
 const enough = 0.75;
+/** Of those who are at work, so many may wait to begin: more would be missing from the others' statements. */
+const beginning = 1 / 8;
 /** How long too few wait for more where no statement is answered: those in flight may wait for a lock. */
 export const holdMaxMs = 10;
 
@@ -28,6 +30,8 @@ export interface BatchOptions<E, A> {
   readonly lanes: number;
   /** Among so many statements the lines are shared under load; `lanes` at most. The other lanes are for when one is slow. */
   readonly abreast: number;
+  /** Where its entries begin what goes on in another batcher: under that one's load they wait for more of their kind. */
+  readonly leadsTo?: { readonly load: number };
   readonly timers: Pick<Timers, "after">;
   readonly entriesMax: number;
   /** A batch ends with the entry that passes this, so that one large entry still goes. */
@@ -64,9 +68,13 @@ class Waiting<E, A> {
 }
 
 /** What waits of one line; it is kept while a statement has some of its entries, too. */
-interface Line<E, A> {
+class Line<E, A> {
   readonly key: string;
-  readonly waiting: Waiting<E, A>[];
+  readonly waiting: Waiting<E, A>[] = [];
+
+  constructor(key: string) {
+    this.key = key;
+  }
 }
 
 export class Batcher<E, A> {
@@ -89,6 +97,8 @@ export class Batcher<E, A> {
   #cancelHold: (() => void) | undefined;
   /** The last statement had one entry: who comes alone need not wait for others. */
   #isAlone = true;
+  /** Some were left over from a statement, for their size or their line: they have waited for others once. */
+  #isBehind = false;
 
   constructor(options: BatchOptions<E, A>) {
     this.#options = options;
@@ -107,16 +117,22 @@ export class Batcher<E, A> {
         return;
       }
       const key = this.#options.line(entry);
-      const line = this.#lines.get(key);
+      (this.#lines.get(key) ?? this.#begin(key)).waiting.push(waiting);
       this.#queued += 1;
-      if (line) line.waiting.push(waiting);
-      else {
-        const begun = { key, waiting: [waiting] };
-        this.#lines.set(key, begun);
-        this.#ready.push(begun);
-      }
       this.#schedule();
     });
+  }
+
+  /** Lines that wait or are in flight; 0 where they are few, or the server has none of them. */
+  get load(): number {
+    return this.#inFlight > 0 && this.#lines.size >= shareMin ? this.#lines.size : 0;
+  }
+
+  #begin(key: string): Line<E, A> {
+    const line = new Line<E, A>(key);
+    this.#lines.set(key, line);
+    this.#ready.push(line);
+    return line;
   }
 
   /** What is handed in together goes together; where many come, also what else has arrived in this process by then. */
@@ -139,8 +155,11 @@ export class Batcher<E, A> {
 
   /** The server has work, and what waits is little beside it. */
   #isTooFew(): boolean {
-    if (this.#inFlight < Math.min(this.#options.abreast, 2) || this.#lines.size < shareMin) return false;
-    return this.#ready.length < Math.min(this.#share() * enough, this.#options.entriesMax);
+    const { abreast, entriesMax, leadsTo } = this.#options;
+    const isBusy = this.#inFlight >= Math.min(abreast, 2) && this.#lines.size >= shareMin;
+    const load = leadsTo && !this.#isBehind ? leadsTo.load : 0;
+    const wanted = Math.max(isBusy ? this.#share() * enough : 0, load * beginning);
+    return this.#ready.length < Math.min(wanted, entriesMax);
   }
 
   #share(): number {
@@ -151,20 +170,25 @@ export class Batcher<E, A> {
     this.#cancelHold?.();
     this.#cancelHold = undefined;
     const { lines, batch } = this.#take();
+    this.#isBehind = this.#ready.length > 0;
     this.#inFlight += 1;
     void this.#finish(lines, batch);
   }
 
   async #finish(lines: readonly Line<E, A>[], batch: readonly Waiting<E, A>[]): Promise<void> {
     const later = await this.#issue(batch);
-    this.#inFlight -= 1;
-    this.#putBack(lines, later);
-    if (batch.length === 1) this.#pump();
-    else {
-      // After all promises that follow from these answers, and before the answers of other connections are read.
-      this.#scheduled = true;
-      process.nextTick(this.#scheduledPump);
+    if (batch.length === 1) {
+      this.#putBack(lines, later);
+      this.#pump();
+      return;
     }
+    // After all promises that follow from these answers, and before the answers of other connections are read. Who goes on at
+    // once finds its line still there.
+    this.#scheduled = true;
+    process.nextTick(() => {
+      this.#putBack(lines, later);
+      this.#scheduledPump();
+    });
   }
 
   /** With all runs in one statement this process and the server would take turns to wait; with shares both have work. */
@@ -241,13 +265,17 @@ export class Batcher<E, A> {
     else refuse(thrown);
   }
 
+  /** Of a statement that is over. */
   #putBack(lines: readonly Line<E, A>[], later: readonly Waiting<E, A>[]): void {
+    this.#inFlight -= 1;
     for (const waiting of [...later].reverse())
       this.#lines.get(this.#options.line(waiting.entry))?.waiting.unshift(waiting);
     this.#queued += later.length;
+    const ready = this.#ready.length;
     for (const line of lines) {
       if (line.waiting.length === 0) this.#lines.delete(line.key);
       else this.#ready.push(line);
     }
+    this.#isBehind ||= this.#ready.length > ready;
   }
 }

@@ -3,7 +3,7 @@ import { refused, stale } from "../../src/checkpoint/refusals.ts";
 import type { Claim, ClaimRequest, Commit, Fence, TaskWritesRequest, WriteResult } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { Timers } from "../../src/ports.ts";
-import type { Taken } from "../../src/run/claim.ts";
+import { noHead, type Taken } from "../../src/run/claim.ts";
 import type { RunRecord } from "../../src/run/record.ts";
 import type { Admission, Admitted } from "../../src/run/store.ts";
 import { claimedState } from "../../src/run/transitions.ts";
@@ -36,7 +36,7 @@ export type AdmitAnswer = Admitted | "known" | "busy";
 
 export type AdmitBatcher = Batcher<AdmitEntry, AdmitAnswer>;
 
-type Lanes = Pick<BatchOptions<never, never>, "lanes" | "abreast" | "timers">;
+type Lanes = Pick<BatchOptions<never, never>, "lanes" | "abreast" | "timers" | "leadsTo">;
 
 export interface Batches {
   /** Each answers with the results of a batch of one, as the saver gives them. */
@@ -53,11 +53,13 @@ export interface Batches {
 export function makeBatches(store: Store, lanes: number, isPlanned: boolean, timers: Timers): Batches {
   const wide = { lanes, abreast: lanes > 2 ? lanes - 1 : lanes, timers };
   const small = { lanes: Math.min(lanes, smallLanes), abreast: 1, timers };
+  const commits = commitBatcher(store, wide, isPlanned);
+  const first = { ...small, leadsTo: commits };
   return {
-    commits: commitBatcher(store, wide, isPlanned),
+    commits,
     writes: writesBatcher(store, wide),
     claims: claimBatcher(store, small),
-    admits: { enqueue: admitBatcher(store, small, "enqueue"), reject: admitBatcher(store, small, "reject") },
+    admits: { enqueue: admitBatcher(store, first, "enqueue"), reject: admitBatcher(store, first, "reject") },
   };
 }
 
@@ -166,11 +168,13 @@ function admitBatcher(store: Store, lanes: Lanes, whenBusy: Admission["whenBusy"
   return new Batcher<AdmitEntry, AdmitAnswer>({
     ...limits(lanes),
     line: ({ spec }) => spec.threadId,
-    bytes: ({ encoded, spec }) => encoded.length + spec.input.length,
+    bytes: ({ encoded, spec, first }) => encoded.length + spec.input.length + (first?.bytes ?? 0),
     joins: () => false,
     async send(entries) {
       const options = { batch: entries.length > 1 };
-      const rows = await store.client.run(store.statements.admit[whenBusy], admitParameters(entries), options);
+      const opens = entries.some(({ first }) => first);
+      const statement = (opens ? store.statements.open : store.statements.admit)[whenBusy];
+      const rows = await store.client.run(statement, admitParameters(entries, opens), options);
       const made = new Map(rows.map((row) => [Number(row[0]), row]));
       return entries.map((entry, index) => toAdmitted(entry, made.get(index + 1)));
     },
@@ -179,13 +183,14 @@ function admitBatcher(store: Store, lanes: Lanes, whenBusy: Admission["whenBusy"
 
 function toAdmitted(entry: AdmitEntry, row: Row | undefined): AdmitAnswer {
   if (!row) return "known";
-  const { spec, state, claimer } = entry;
+  const { spec, state, claimer, first } = entry;
   const [, ticket, active, seq, epoch, commitId, checkpointId, headRun] = row;
   if (ticket === null) return "busy";
   const record: RunRecord = { spec, state, ticket: Number(ticket), active: active === true, headSeq: Number(seq) };
   if (!claimer || epoch === null) return { record, created: true };
   const claim = toTaken(spec.threadId, claimer.nonce, [epoch, commitId, seq, checkpointId, headRun]);
-  return { record: { ...record, state: claimedState(record, claimer.owner, claim.head) }, created: true, claim };
+  const before = first && commitId === first.commit.commitId ? noHead : claim.head;
+  return { record: { ...record, state: claimedState(record, claimer.owner, before) }, created: true, claim };
 }
 
 /** From the epoch and the head's columns. */

@@ -1,5 +1,6 @@
 /** The statements that delete a thread: all of it, or nothing (docs/decisions/0026). */
 import { Buffer } from "node:buffer";
+import { runsOf } from "./fenced.ts";
 
 /** A thread with more rows in one table, or more bytes, is large: its head is not held while they go. */
 const rowsMax = 2_000;
@@ -33,7 +34,7 @@ export function deletionStatements(schema: string): DeletionStatements {
     deleteThread: deleteThread(schema),
     deleteLarge: (threadId, seen, beforeMs) => deleteLarge(schema, threadId, seen, beforeMs),
     remains: `SELECT (SELECT k.epoch FROM ${schema}.checkpoints k WHERE k.thread_id = $1 ORDER BY k.seq LIMIT 1) <= $2::bigint
-      OR (SELECT min(r.ticket) FROM ${schema}.runs r WHERE r.thread_id = $1) <= $3::bigint
+      OR EXISTS (SELECT FROM ${runsOf(schema, "$1")} r WHERE r.ticket <= $3::bigint)
       FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE OF h`,
   };
 }
@@ -59,8 +60,8 @@ export function lessSpecs(schema: string): string {
 }
 
 /** The head stays, so that its epoch goes on and no old fence comes into force again. */
-const emptied = `epoch = h.epoch + 1, holder = '', commit_id = NULL, seq = 0, checkpoint_id = NULL, run_id = NULL,
-  active_run = NULL, touched_hour = NULL`;
+const emptied = `epoch = h.epoch + 1, held_by = '', commit_id = NULL, seq = 0, checkpoint_id = NULL, run_id = NULL,
+  active_run = NULL, first_run = NULL, touched_hour = NULL`;
 
 /**
  * $2: only where it was touched before that time; null for any. $3: a run that may go with it. Answers verdict, active run and
@@ -69,8 +70,10 @@ const emptied = `epoch = h.epoch + 1, holder = '', commit_id = NULL, seq = 0, ch
 function deleteThread(schema: string): string {
   const rows = (table: string) => `DELETE FROM ${schema}.${table} d USING judged j
       WHERE j.verdict = 'ok' AND d.thread_id = j.thread_id`;
-  const much = (table: string, bytes: string) => `(SELECT count(*) > ${rowsMax} OR sum(bytes) > ${bytesMax} FROM (
-          SELECT ${bytes} AS bytes FROM ${schema}.${table} t WHERE t.thread_id = l.thread_id LIMIT ${rowsMax + 1}) x)`;
+  const own = (table: string) => `${schema}.${table} t WHERE t.thread_id = l.thread_id`;
+  const runs = `${runsOf(schema, "$1")} t`;
+  const much = (those: string, bytes: string) => `(SELECT count(*) > ${rowsMax} OR sum(bytes) > ${bytesMax} FROM (
+          SELECT ${bytes} AS bytes FROM ${those} LIMIT ${rowsMax + 1}) x)`;
   const input = `(SELECT octet_length(s.input) FROM ${schema}.specs s WHERE s.run_id = t.run_id)`;
   return `WITH seen AS MATERIALIZED (
       SELECT h.epoch, h.seq, h.tickets FROM ${schema}.threads h WHERE h.thread_id = $1
@@ -84,14 +87,16 @@ function deleteThread(schema: string): string {
         WHEN l.touched_hour IS NULL AND $2::bigint IS NOT NULL THEN 'gone'
         WHEN l.touched_ms >= $2::bigint THEN 'used'
         WHEN NOT ${notBeingDeleted(schema)} THEN 'deleting'
-        WHEN ${much("checkpoints", "octet_length(t.written) + octet_length(t.body)")}
-          OR ${much("writes", "octet_length(t.data)")} OR ${much("runs", input)} THEN 'large'
+        WHEN ${much(own("checkpoints"), "octet_length(t.written) + octet_length(t.body)")}
+          OR ${much(own("writes"), "octet_length(t.data)")} OR ${much(runs, input)} THEN 'large'
         ELSE 'ok' END AS verdict
       FROM locked l LEFT JOIN seen s ON true
     ), emptied AS (
       UPDATE ${schema}.threads h SET ${emptied} FROM judged j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
     ), less_checkpoints AS (${rows("checkpoints")}), less_writes AS (${rows("writes")}), less_runs AS (
-      ${rows("runs")} RETURNING d.run_id
+      DELETE FROM ${schema}.runs d WHERE d.run_id = ANY (ARRAY(
+        SELECT t.run_id FROM ${runs} WHERE (SELECT j.verdict = 'ok' FROM judged j)))
+      RETURNING d.run_id
     ), less_specs AS (${lessSpecs(schema)})
     SELECT verdict, active_run, epoch, seq, tickets FROM judged`;
 }
@@ -131,7 +136,7 @@ BEGIN
     ${look}
     DELETE FROM ${schema}.writes d WHERE d.thread_id = id AND d.ns = part.ns AND d.checkpoint_id = part.checkpoint_id;
   END LOOP;
-  FOR part IN SELECT array_agg(r.run_id) AS ids FROM ${schema}.runs r WHERE r.thread_id = id GROUP BY r.ticket / ${runsMax} LOOP
+  FOR part IN SELECT array_agg(r.run_id) AS ids FROM ${runsOf(schema, "id")} r GROUP BY r.ticket / ${runsMax} LOOP
     ${look}
     DELETE FROM ${schema}.runs d WHERE d.run_id = ANY (part.ids);
     DELETE FROM ${schema}.specs d WHERE d.run_id = ANY (part.ids);

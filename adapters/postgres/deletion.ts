@@ -12,6 +12,8 @@ import type { Store } from "./store.ts";
 
 /** Threads that `expire` deletes at the same time. */
 const expireLanes = 4;
+/** Of at least so many of the oldest threads the lowest ids go first, as in the other stores. */
+const candidatesMin = 100;
 /** Between two looks at a thread whose deletion has to wait for another. */
 const pollMs = 200;
 
@@ -20,8 +22,10 @@ export async function expire(store: Store, { beforeMs, limit }: ExpireRequest): 
   await store.ready();
   // Times are whole: what lies before this one lies before the next whole one.
   const before = wholeMs(Math.ceil(beforeMs));
-  const rows = await store.client.run(store.statements.idle, [before, Math.floor(before / hourMs), limit]);
-  const idle = rows.map(([threadId]) => String(threadId)).sort(compareCodePoints);
+  const most = Math.max(limit, candidatesMin);
+  const rows = await store.client.run(store.statements.idle, [before, Math.floor(before / hourMs), most]);
+  const candidates = rows.map(([threadId]) => String(threadId));
+  const idle = candidates.sort(compareCodePoints).slice(0, limit);
   const gone = new Set<string>();
   const queue = idle.values();
   const lane = async () => {

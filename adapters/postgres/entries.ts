@@ -21,7 +21,7 @@ import type { Parameter } from "./client.ts";
 import { entriesParameters, type Value } from "./columns.ts";
 import { type CommitShape, commitColumns, endColumns } from "./fenced.ts";
 import { byteArray, checkText, intArray, textArray, wholeMs } from "./literals.ts";
-import { admitColumns } from "./records.ts";
+import { admitColumns, openColumns } from "./records.ts";
 import { encodeJson } from "./rows.ts";
 
 /** A commit with its payload encoded, so that a retry costs nothing and its size is known before it is queued. */
@@ -192,15 +192,33 @@ export function claimParameters(entries: readonly ClaimRequest[]): string[] {
 export interface AdmitEntry extends Pick<Admission, "spec" | "claimer"> {
   readonly state: RunState;
   readonly encoded: Uint8Array;
+  /** Committed with it where it makes the thread. */
+  readonly first: CommitEntry | undefined;
 }
 
 /** Throws `InvalidArgument`, naming the field, for texts that Postgres cannot hold. */
-export function admitEntry({ spec, coordinator, claimer }: Admission): AdmitEntry {
+export function admitEntry(admission: Admission, first?: Commit): AdmitEntry {
+  const { spec, coordinator, claimer } = admission;
   checkText("coordinator", coordinator ?? "");
   if (claimer) checkClaimer(claimer);
   checkText("fromCheckpointId", spec.fromCheckpointId ?? "");
   const encoded = encodeJson(specJson(spec));
-  return { spec, state: initialState(coordinator), encoded, ...(claimer ? { claimer } : {}) };
+  const entry = { spec, state: initialState(coordinator), encoded, first: first && firstEntry(admission, first) };
+  return claimer ? { ...entry, claimer } : entry;
+}
+
+/** Undefined where it is not the commit that a new thread can begin with, or cannot be stored: one of its own then says why. */
+function firstEntry({ spec, claimer }: Admission, first: Commit): CommitEntry | undefined {
+  const { fence, checkpoint } = first;
+  const isClaimed = fence.threadId === spec.threadId && fence.epoch === 1 && fence.nonce === claimer?.nonce;
+  const isFirst = first.expectedHead === null && first.seq === 1 && checkpoint?.parentId === null;
+  if (!isClaimed || !isFirst || first.finish || first.writes?.length) return undefined;
+  if (checkpoint.ns !== "" || checkpoint.runId !== spec.runId || sources(checkpoint, 1) !== "{}") return undefined;
+  try {
+    return new CommitEntry(first);
+  } catch {
+    return undefined;
+  }
 }
 
 export function checkClaimer({ owner, nonce }: Claimer): void {
@@ -209,8 +227,16 @@ export function checkClaimer({ owner, nonce }: Claimer): void {
   checkText("owner", owner);
 }
 
-export function admitParameters(entries: readonly AdmitEntry[]): Parameter[] {
-  const rows = entries.map(({ spec, state, encoded, claimer }) => [
+/** `opens`: for the statement that takes first commits. */
+export function admitParameters(entries: readonly AdmitEntry[], opens: boolean): Parameter[] {
+  return entriesParameters(opens ? openColumns : admitColumns, entries.map(admitValues));
+}
+
+/** In the order of `openColumns`. */
+function admitValues({ spec, state, encoded, claimer, first }: AdmitEntry): Value[] {
+  const checkpoint = first?.commit.checkpoint;
+  const atMs = checkpoint?.atMs === undefined ? null : wholeMs(checkpoint.atMs);
+  return [
     spec.threadId,
     spec.runId,
     state.coordinator,
@@ -218,10 +244,16 @@ export function admitParameters(entries: readonly AdmitEntry[]): Parameter[] {
     spec.fromCheckpointId ?? null,
     encoded,
     spec.input,
-    wholeMs(spec.createdAtMs),
+    Math.max(wholeMs(spec.createdAtMs), atMs ?? 0),
     claimer?.owner ?? null,
     claimer?.nonce ?? "",
     claimer ? 1 : 0,
-  ]);
-  return entriesParameters(admitColumns, rows);
+    first?.commit.commitId ?? null,
+    checkpoint?.checkpointId ?? null,
+    checkpoint?.step ?? null,
+    first?.versions ?? null,
+    first?.written ?? null,
+    checkpoint?.body ?? null,
+    atMs,
+  ];
 }

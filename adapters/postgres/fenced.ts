@@ -14,7 +14,7 @@ import { hourMs } from "./migrations.ts";
 /** What `toRecord` reads of a record: the run's columns of `r`, the spec's of the named alias. */
 export function recordColumns(spec: string): string {
   return `${spec}.spec, ${spec}.input, r.status, r.revision, r.attempt, r.poison, r.owner, r.coordinator, r.lease,
-      r.claim_seq, r.base_set, r.base, r.cancel_requested, r.outcome, r.history, r.ticket`;
+      r.claimed_seq, r.base_set, r.base, r.cancel_requested, r.outcome, r.history, r.ticket`;
 }
 
 /** The statuses that are not terminal. */
@@ -27,7 +27,7 @@ const fenceColumns: Columns = [
 ];
 
 function inForce(entry: string): string {
-  return `h.epoch = ${entry}.my_epoch AND h.holder = ${entry}.my_nonce AND h.holder <> ''`;
+  return `h.epoch = ${entry}.my_epoch AND h.held_by = ${entry}.my_nonce AND h.held_by <> ''`;
 }
 
 function isNext(entry: string): string {
@@ -86,8 +86,8 @@ function commitOne(schema: string, unfenced: boolean, { own, writes, ends }: Com
   return `WITH moved AS (
       UPDATE ${schema}.threads h SET commit_id = ${e.my_commit}, seq = ${e.my_seq}, ${touched(`${e.at_ms}`)}
         ${own ? `, checkpoint_id = ${e.checkpoint_id}, run_id = ${e.run_id}` : ""}
-        ${ends ? ", holder = '', active_run = NULL" : ""}
-      WHERE h.thread_id = ${e.thread_id} AND h.epoch = ${e.my_epoch} AND h.holder = ${e.my_nonce} AND h.holder <> ''
+        ${ends ? ", held_by = '', active_run = NULL" : ""}
+      WHERE h.thread_id = ${e.thread_id} AND h.epoch = ${e.my_epoch} AND h.held_by = ${e.my_nonce} AND h.held_by <> ''
         AND h.commit_id IS NOT DISTINCT FROM ${e.expected} AND h.seq = ${e.my_seq} - 1
         ${ends ? `AND h.active_run = ${e.ends} AND h.waiting = 0` : ""}
       RETURNING h.thread_id, 1 AS n
@@ -99,7 +99,7 @@ function commitOne(schema: string, unfenced: boolean, { own, writes, ends }: Com
     FROM moved ${unfenced ? upsert : ""}`.replaceAll(/\s+/g, " ");
 }
 
-const stored = `thread_id, seq, epoch, ns, checkpoint_id, parent_id, run_id, step, versions, sources, written, body, at_ms`;
+export const stored = `thread_id, seq, epoch, ns, checkpoint_id, parent_id, run_id, step, versions, sources, written, body, at_ms`;
 
 /**
  * Answers one row: the ordinals of the commits that were taken, null for none. The update itself locks the heads, in the
@@ -110,7 +110,7 @@ function commitMany(schema: string, unfenced: boolean, { writes, ends }: CommitS
   const columns = ends ? [...commitColumns, ...endColumns] : commitColumns;
   return `WITH moved AS (
       UPDATE ${schema}.threads h SET commit_id = e.my_commit, seq = e.my_seq, ${touched("e.at_ms")},
-        ${ends ? "holder = CASE WHEN e.ends IS NULL THEN h.holder ELSE '' END," : ""}
+        ${ends ? "held_by = CASE WHEN e.ends IS NULL THEN h.held_by ELSE '' END," : ""}
         ${ends ? "active_run = CASE WHEN e.ends IS NULL THEN h.active_run END," : ""}
         ${atCheckpoint("e")}
       FROM (${entries(columns)}) e
@@ -195,7 +195,7 @@ export function touched(atMs: string): string {
   return `touched_ms = greatest(h.touched_ms, ${atMs}), touched_hour = greatest(h.touched_ms, ${atMs}) / ${hourMs}`;
 }
 
-const releasing = `holder = CASE WHEN j.ending THEN '' ELSE h.holder END,
+const releasing = `held_by = CASE WHEN j.ending THEN '' ELSE h.held_by END,
         active_run = CASE WHEN j.ending THEN j.next_run ELSE h.active_run END,
         waiting = h.waiting - CASE WHEN j.next_run IS NULL THEN 0 ELSE 1 END,`;
 
@@ -208,7 +208,7 @@ const upsert = `ON CONFLICT (thread_id, seq) DO UPDATE SET epoch = excluded.epoc
 function ended(schema: string, run: string, status: string, outcome: string): string {
   return `ended AS (
       UPDATE ${schema}.runs r SET status = ${status}, outcome = ${outcome}, revision = r.revision + 1
-      FROM moved m WHERE r.run_id = ${run} AND r.status || '' IN ${live}
+      FROM moved m WHERE ${run} IS NOT NULL AND r.run_id = ${run} AND r.status || '' IN ${live}
     )`;
 }
 
@@ -263,18 +263,18 @@ export function claim(schema: string): string {
         WHEN r.run_id IS NULL OR h.active_run IS DISTINCT FROM r.run_id THEN 'inactive'
         WHEN r.status NOT IN ${live} THEN 'ended'
         WHEN r.attempt <> e.my_attempt THEN 'attempt'
-        WHEN h.holder = e.my_nonce THEN 'same'
+        WHEN h.held_by = e.my_nonce THEN 'same'
         ELSE 'take' END AS verdict
       FROM ${lockedEntries(schema, claimColumns)} LEFT JOIN LATERAL (
         SELECT t.run_id, t.status, t.attempt FROM ${schema}.runs t
         WHERE t.run_id = e.my_run AND h.active_run || '' = e.my_run FOR UPDATE) r ON true
     ), taken AS (
-      UPDATE ${schema}.threads h SET epoch = greatest(h.epoch + 1, j.proposed), holder = j.my_nonce
+      UPDATE ${schema}.threads h SET epoch = greatest(h.epoch + 1, j.proposed), held_by = j.my_nonce
       FROM judged j WHERE j.verdict = 'take' AND h.thread_id = j.thread_id
       RETURNING j.n, h.epoch
     ), begun AS (
       UPDATE ${schema}.runs r SET ${begin("status", "'running'")}, ${begin("revision", "r.revision + 1")},
-        ${begin("owner", "j.my_owner")}, ${begin("lease", "r.lease + 1")}, ${begin("claim_seq", "j.seq")},
+        ${begin("owner", "j.my_owner")}, ${begin("lease", "r.lease + 1")}, ${begin("claimed_seq", "j.seq")},
         base = CASE WHEN r.base_set THEN r.base ELSE coalesce(s.from_checkpoint_id, j.checkpoint_id) END, base_set = true
       FROM judged j JOIN ${schema}.specs s ON s.run_id = j.my_run
       WHERE j.verdict IN ('take', 'same') AND r.run_id = j.my_run
@@ -290,10 +290,17 @@ function begin(column: string, value: string): string {
   return `${column} = CASE WHEN j.verdict = 'take' THEN ${value} ELSE r.${column} END`;
 }
 
+/** The runs of a thread, as a table: the one that has made it by its id, the others along their index. */
+export function runsOf(schema: string, threadId: string): string {
+  return `(SELECT * FROM ${schema}.runs WHERE thread_id = ${threadId} AND NOT is_first UNION ALL
+        SELECT * FROM ${schema}.runs WHERE thread_id = ${threadId} AND is_first
+        AND run_id = (SELECT first_run FROM ${schema}.threads WHERE thread_id = ${threadId}))`;
+}
+
 /** The waiting run with the lowest ticket. All of them came after the active one, whose ticket never changes. */
 export function successorOf(schema: string, head: string, condition: string): string {
   return `SELECT r.run_id FROM ${schema}.runs r WHERE ${condition} AND ${head}.waiting > 0
-        AND r.thread_id = ${head}.thread_id AND r.status IN ${live}
+        AND r.thread_id = ${head}.thread_id AND NOT r.is_first AND r.status IN ${live}
         AND r.ticket > (SELECT a.ticket FROM ${schema}.runs a WHERE a.run_id = ${head}.active_run)
         ORDER BY r.ticket LIMIT 1 FOR UPDATE OF r`;
 }

@@ -120,7 +120,22 @@ const third: Migration = (schema) => `
     value bytea NOT NULL
   );`;
 
-export const migrations: readonly Migration[] = [first, second, third];
+/**
+ * A new thread's id lands on any page of each index that has it, which in a large store is read and logged whole for that: two
+ * of five do without it now (docs/decisions/0029). Two columns get new names, so that a worker of format 3 is stopped
+ * at once: it would look for a thread's runs without an index.
+ */
+const fourth: Migration = (schema) => `
+  ALTER TABLE ${schema}.threads RENAME COLUMN holder TO held_by;
+  ALTER TABLE ${schema}.runs RENAME COLUMN claim_seq TO claimed_seq;
+  -- A run that makes its thread is found from the head, and is not in the index. Those of older formats stay in it.
+  ALTER TABLE ${schema}.threads ADD COLUMN first_run text COLLATE "C";
+  ALTER TABLE ${schema}.runs ADD COLUMN is_first boolean NOT NULL DEFAULT false;
+  DROP INDEX ${schema}.runs_thread, ${schema}.threads_touched;
+  CREATE INDEX runs_thread ON ${schema}.runs (thread_id, ticket) WHERE NOT is_first;
+  CREATE INDEX threads_touched ON ${schema}.threads (touched_hour);`;
+
+export const migrations: readonly Migration[] = [first, second, third, fourth];
 
 export const format: number = migrations.length;
 

@@ -32,7 +32,7 @@ export function historyStatements(schema: string): HistoryStatements {
         touched_hour = CASE WHEN h.touched_hour IS NOT NULL THEN $3::integer END
       WHERE h.thread_id = $1 AND h.touched_ms < $2::bigint`,
     idle: `SELECT h.thread_id FROM ${schema}.threads h WHERE h.touched_hour <= $2::integer AND h.touched_ms < $1::bigint
-      AND h.active_run IS NULL ORDER BY h.touched_hour, h.thread_id LIMIT $3::bigint`,
+      AND h.active_run IS NULL ORDER BY h.touched_hour LIMIT $3::bigint`,
     standing: `SELECT h.epoch, h.seq, h.tickets, h.touched_ms, h.checkpoint_id, h.active_run, h.xmin::text
       FROM ${schema}.threads h WHERE h.thread_id = $1`,
     index: `SELECT k.seq, k.ns, k.checkpoint_id, k.run_id, k.versions, k.at_ms, k.hollow, octet_length(k.written)

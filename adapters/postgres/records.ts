@@ -1,11 +1,13 @@
 /** The statements about run records and members. Those that change a record lock its thread's head first (P17). */
 import { type Columns, entries } from "./columns.ts";
-import { live, recordColumns, successorOf, told, touched } from "./fenced.ts";
+import { live, recordColumns, runsOf, stored, successorOf, told, touched } from "./fenced.ts";
 import { hourMs } from "./migrations.ts";
 
 export interface RecordStatements {
   /** `reject`: a busy thread takes no further run. */
   readonly admit: { readonly enqueue: string; readonly reject: string };
+  /** The same, where some of the entries have a first commit for a thread that they make. */
+  readonly open: { readonly enqueue: string; readonly reject: string };
   readonly getRun: string;
   /**
    * As `getRun`, then the thread's holder, epoch and head of the same moment. Answered only once what it has read is as
@@ -30,11 +32,12 @@ export function recordStatements(schema: string): RecordStatements {
   const activeTicket = `SELECT a.ticket FROM ${schema}.runs a
     WHERE a.run_id = (SELECT t.active_run FROM ${schema}.threads t WHERE t.thread_id = $6)`;
   return {
-    admit: { enqueue: admit(schema, true), reject: admit(schema, false) },
+    admit: { enqueue: admit(schema, true, false), reject: admit(schema, false, false) },
+    open: { enqueue: admit(schema, true, true), reject: admit(schema, false, true) },
     getRun: `SELECT ${record} FROM ${schema}.runs r ${found} WHERE r.run_id = $1`,
     // A row's lock is written to the log, so that the commit waits for a synchronous follower. Not on the row that is
     // read: after a wait that would be newer than its thread.
-    confirmRun: `SELECT ${record}, h.holder, h.epoch, h.commit_id, h.seq, h.checkpoint_id, h.run_id
+    confirmRun: `SELECT ${record}, h.held_by, h.epoch, h.commit_id, h.seq, h.checkpoint_id, h.run_id
       FROM ${schema}.runs r ${found}
       WHERE r.run_id = $1 AND EXISTS (SELECT FROM ${schema}.runs l WHERE l.run_id = $1 FOR UPDATE)`,
     // By status one at a time, so that each is a walk along the index, and short whatever the number of ended runs. The
@@ -47,8 +50,8 @@ export function recordStatements(schema: string): RecordStatements {
     // Of a thread's runs, which may be those of years, the live ones begin with the active one. Id and status are offered to
     // no index: where threads are few, a plan would walk along all runs.
     listThreadRuns: `SELECT ${record} FROM (
-        SELECT r.* FROM ${schema}.runs r WHERE r.thread_id = $6
-        AND r.ticket >= CASE WHEN $4::text[] <@ '{queued,running}' THEN (${activeTicket}) ELSE 0 END
+        SELECT r.* FROM ${runsOf(schema, "$6")} r
+        WHERE r.ticket >= CASE WHEN $4::text[] <@ '{queued,running}' THEN (${activeTicket}) ELSE 0 END
         AND r.run_id || '' > $1 ${others} AND r.status || '' = ANY ($4::text[]) ORDER BY r.run_id || '' LIMIT $5::bigint
       ) r ${found} ORDER BY r.run_id`,
     updateRun: updateRun(schema),
@@ -75,20 +78,29 @@ export function recordStatements(schema: string): RecordStatements {
  *
  * Known runs are counted, and not joined, because of a join further down: where the planner expects that one entry at
  * most is new, it compares each with each.
+ *
+ * With `opens` a head that is made is at the entry's first commit from the start, and one that was there stays where it is.
  */
-function admit(schema: string, enqueue: boolean): string {
+function admit(schema: string, enqueue: boolean, opens: boolean): string {
+  const head = opens
+    ? "(e.first IS NOT NULL)::int, e.first, e.first_id, CASE WHEN e.first IS NOT NULL THEN e.run_id END"
+    : "0, NULL, NULL, NULL";
+  // Where the thread stood when it was claimed.
+  const before = (column: string, none: string) =>
+    opens ? `CASE WHEN ${opened} THEN ${none} ELSE ${column} END` : column;
   return `WITH entry AS MATERIALIZED (
-      SELECT e.* FROM (${entries(admitColumns)}) e CROSS JOIN LATERAL (
+      SELECT e.* FROM (${entries(opens ? openColumns : admitColumns)}) e CROSS JOIN LATERAL (
         SELECT count(*) AS known FROM ${schema}.runs r WHERE r.run_id = e.run_id) x
       WHERE x.known < 1
     ), seat AS (
-      INSERT INTO ${schema}.threads AS h (thread_id, epoch, holder, seq, active_run, waiting, tickets, touched_ms,
-        touched_hour)
-      SELECT e.thread_id, e.claims, e.nonce, 0, e.run_id, 0, 1, e.created_ms, e.created_ms / ${hourMs} FROM entry e ORDER BY e.thread_id COLLATE "C"
+      INSERT INTO ${schema}.threads AS h (thread_id, epoch, held_by, seq, commit_id, checkpoint_id, run_id, active_run,
+        first_run, waiting, tickets, touched_ms, touched_hour)
+      SELECT e.thread_id, e.claims, e.nonce, ${head}, e.run_id, e.run_id, 0, 1, e.used_ms, e.used_ms / ${hourMs}
+      FROM entry e ORDER BY e.thread_id COLLATE "C"
       ON CONFLICT (thread_id) DO UPDATE SET tickets = h.tickets + 1, active_run = coalesce(h.active_run, excluded.active_run),
         waiting = h.waiting + CASE WHEN h.active_run IS NULL THEN 0 ELSE 1 END,
         epoch = h.epoch + CASE WHEN h.active_run IS NULL THEN excluded.epoch ELSE 0 END,
-        holder = CASE WHEN h.active_run IS NULL THEN excluded.holder ELSE h.holder END,
+        held_by = CASE WHEN h.active_run IS NULL THEN excluded.held_by ELSE h.held_by END,
         ${touched("excluded.touched_ms")}
       ${enqueue ? "" : "WHERE h.active_run IS NULL"}
       RETURNING h.thread_id, h.tickets, h.active_run, h.seq, h.epoch, h.commit_id, h.checkpoint_id, h.run_id AS head_run
@@ -98,17 +110,27 @@ function admit(schema: string, enqueue: boolean): string {
       FROM seat s JOIN entry e ON e.thread_id = s.thread_id
     ), made AS (
       INSERT INTO ${schema}.runs (run_id, thread_id, ticket, status, revision, attempt, poison, owner, coordinator, lease,
-        claim_seq, base_set, base, cancel_requested, outcome, history)
+        claimed_seq, base_set, base, cancel_requested, outcome, history, is_first)
       SELECT run_id, thread_id, tickets, CASE claimed WHEN 1 THEN 'running' ELSE 'queued' END, 1 + claimed, 1, 0,
-        CASE claimed WHEN 1 THEN owner END, coordinator, claimed, CASE claimed WHEN 1 THEN seq END, claimed = 1,
-        CASE claimed WHEN 1 THEN coalesce(from_checkpoint_id, checkpoint_id) END, false, NULL, history
+        CASE claimed WHEN 1 THEN owner END, coordinator, claimed, CASE claimed WHEN 1 THEN ${before("seq", "0")} END, claimed = 1,
+        CASE claimed WHEN 1 THEN coalesce(from_checkpoint_id, ${before("checkpoint_id", "NULL")}) END, false, NULL, history,
+        tickets = 1
       FROM seated
     ), described AS (
       INSERT INTO ${schema}.specs (run_id, from_checkpoint_id, spec, input)
       SELECT run_id, from_checkpoint_id, spec, input FROM seated
-    )
+    )${opens ? `, stored AS (${storeFirst(schema)})` : ""}
     SELECT n, tickets, active_run = run_id, seq, CASE claimed WHEN 1 THEN epoch END, commit_id, checkpoint_id, head_run
     FROM seated ${enqueue ? "" : turnedAway}`;
+}
+
+/** Of a row of `seated`. Ticket 1 is given with the head's row and never again: a deleted thread keeps its count. */
+const opened = "tickets = 1 AND commit_id = first";
+
+function storeFirst(schema: string): string {
+  return `INSERT INTO ${schema}.checkpoints (${stored})
+      SELECT thread_id, 1, epoch, '', first_id, NULL, run_id, step, versions, '{}', written, body, at_ms
+      FROM seated WHERE ${opened}`;
 }
 
 const turnedAway = `UNION ALL SELECT n, NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM entry
@@ -122,10 +144,21 @@ export const admitColumns: Columns = [
   ["from_checkpoint_id", "text"],
   ["spec", "bytea"],
   ["input", "bytea"],
-  ["created_ms", "bigint"],
+  ["used_ms", "bigint"],
   ["owner", "text"],
   ["nonce", "text"],
   ["claims", "bigint"],
+];
+
+export const openColumns: Columns = [
+  ...admitColumns,
+  ["first", "text"],
+  ["first_id", "text"],
+  ["step", "bigint"],
+  ["versions", "bytea"],
+  ["written", "bytea"],
+  ["body", "bytea"],
+  ["at_ms", "bigint"],
 ];
 
 /** Answers one row: the record as written or as found, and verdict; none where the run is not in the store. */
@@ -153,14 +186,14 @@ function updateRun(schema: string): string {
       FROM locked l JOIN subject r ON true LEFT JOIN successor x ON true
     ), written AS (
       UPDATE ${schema}.runs r SET status = $2, revision = $3::bigint, attempt = $4::bigint, poison = $5::bigint, owner = $6,
-        coordinator = $7, claim_seq = $8::bigint, base_set = $9::boolean, base = $10, cancel_requested = $11::boolean,
+        coordinator = $7, claimed_seq = $8::bigint, base_set = $9::boolean, base = $10, cancel_requested = $11::boolean,
         outcome = $12::text::bytea, history = $13::text::bytea
       FROM judged j WHERE j.verdict = 'ok' AND r.run_id = $1
       RETURNING r.*
     ), released AS (
       UPDATE ${schema}.threads h SET
         epoch = h.epoch + CASE WHEN j.active THEN 1 ELSE 0 END,
-        holder = CASE WHEN j.active THEN '' ELSE h.holder END,
+        held_by = CASE WHEN j.active THEN '' ELSE h.held_by END,
         active_run = CASE WHEN j.active THEN j.next_run ELSE h.active_run END,
         waiting = h.waiting - CASE WHEN j.active AND j.next_run IS NULL THEN 0 ELSE 1 END
       FROM judged j WHERE j.verdict = 'ok' AND j.ending AND h.thread_id = j.thread_id

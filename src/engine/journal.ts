@@ -6,7 +6,7 @@ import type { Claim, Commit, RunFinish, Saver, StoredCheckpoint, TaskWrites } fr
 import { AgentmaticError, errorValue } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import type { TraceContext } from "../run/record.ts";
-import { type Attributes, noSpan, noSpans, type Span, type Spans } from "../telemetry/spans.ts";
+import { type Attributes, noSpan, type Span, type Spans } from "../telemetry/spans.ts";
 import { type Answer, commitDurably, isTaken, patiently, putWritesDurably } from "./durable.ts";
 import { Outside, outside } from "./outside.ts";
 import { numbered } from "./snapshot.ts";
@@ -61,14 +61,20 @@ export class NoJournal implements Journal {
   }
 }
 
+/** Of an attempt that begins before its claim is made. */
+export interface Opening {
+  /** Taken, or `FencedOut`: it is never issued again. */
+  commit(commit: Commit): Answer;
+}
+
 export interface StoreJournalOptions {
   readonly saver: Saver;
   readonly claim: Claim;
+  /** Stands in for the saver's `commit` until the thread has its first one. */
+  readonly opening?: Opening | undefined;
   readonly ports: Ports;
-  readonly spans: Spans;
-  readonly trace: () => TraceContext | undefined;
-  /** Attributes by which spans name the run. */
-  readonly ids: () => Attributes;
+  /** Absent where no spans are made. `ids`: attributes by which they name the run. */
+  readonly traced?: (() => { spans: Spans; trace: TraceContext | undefined; ids: Attributes }) | undefined;
 }
 
 /** A copy of it stays among V8's young objects, where a literal that waits for the store may not (decision 0023). */
@@ -162,7 +168,8 @@ export class StoreJournal implements Journal {
   #write(make: (seq: number) => CommitParts): number | Promise<number> {
     const commit = this.#next(make);
     const span = this.#span(commit);
-    const answer = this.options.saver.commit([commit]);
+    const { saver, opening } = this.options;
+    const answer = opening && commit.seq === 1 ? opening.commit(commit) : saver.commit([commit]);
     return answer instanceof Promise ? this.#awaited(answer, commit, span) : this.#answered(answer, commit, span);
   }
 
@@ -220,15 +227,16 @@ export class StoreJournal implements Journal {
   }
 
   #span(commit: Commit): Span {
-    const { saver, spans, trace, ids } = this.options;
-    if (spans === noSpans) return noSpan;
+    const { saver, traced } = this.options;
+    if (!traced) return noSpan;
+    const { spans, trace, ids } = traced();
     const attributes = {
-      ...ids(),
+      ...ids,
       "agentmatic.store": saver.kind,
       "agentmatic.seq": commit.seq,
       "agentmatic.checkpoint.bytes": bytesOf(commit),
     };
-    return spans.start("agentmatic.checkpoint.write", attributes, trace());
+    return spans.start("agentmatic.checkpoint.write", attributes, trace);
   }
 }
 

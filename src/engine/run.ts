@@ -22,7 +22,7 @@ import { carried } from "./carried.ts";
 import { fieldsOf, withWrites } from "./commands.ts";
 import { patiently } from "./durable.ts";
 import { readEdit } from "./edit.ts";
-import type { StoreJournal } from "./journal.ts";
+import type { Opening, StoreJournal } from "./journal.ts";
 import { openJournal } from "./late-journals.ts";
 import type { HeldLease } from "./lease.ts";
 import { timeLimit } from "./limit.ts";
@@ -45,6 +45,8 @@ export interface RunOptions {
   readonly documents: Documents;
   readonly claim: Claim;
   readonly lease: HeldLease;
+  /** Where the claim is still to be made: that happens with the input's commit. */
+  readonly opening?: Opening | undefined;
   readonly ports: Ports;
   /** Which kinds of events somebody wants now; others are not made. */
   readonly wants: (kind: EventKind) => boolean;
@@ -123,7 +125,7 @@ class Attempt {
       stop: this.#stop,
       journal: this.#journal,
       answers: this.#answers,
-      check: () => lease.check()?.catch((thrown: unknown) => this.#unconfirmed(thrown)),
+      check: checkOf(lease, stop),
       draining: options.draining,
       saver: options.saver,
       documents: options.documents,
@@ -170,13 +172,6 @@ class Attempt {
     }
   }
 
-  /** It ends the attempt: a node that has called a task would take it for that task's failure. */
-  #unconfirmed(thrown: unknown): never {
-    const reason = new Outside(thrown);
-    this.#stop.stop(reason);
-    throw reason;
-  }
-
   /** The attempt is over without a word to the store; the run goes on elsewhere. */
   #stopped(error: AgentmaticError): RunEnd {
     return this.#end("queued", error);
@@ -195,15 +190,10 @@ class Attempt {
   }
 
   #openJournal(spans: Spans): StoreJournal {
-    const { saver, claim, ports } = this.#options;
-    const options = {
-      saver,
-      claim,
-      ports,
-      spans,
-      trace: () => this.#scope.trace,
-      ids: () => idsOf(this.#scope, false),
-    };
+    const { saver, claim, opening, ports } = this.#options;
+    const traced =
+      spans === noSpans ? undefined : () => ({ spans, trace: this.#scope.trace, ids: idsOf(this.#scope, false) });
+    const options = { saver, claim, opening, ports, traced };
     return openJournal(this.#settings.durability ?? "sync", options, (thrown) => this.#stop.stop(thrown));
   }
 
@@ -365,6 +355,16 @@ class Attempt {
     end.live = outcome;
     return end;
   }
+}
+
+/** One that fails ends the attempt: a node that has called a task would take it for that task's failure. */
+function checkOf(lease: HeldLease, stop: Stop): RunScope["check"] {
+  return () =>
+    lease.check()?.catch((thrown: unknown) => {
+      const reason = new Outside(thrown);
+      stop.stop(reason);
+      throw reason;
+    });
 }
 
 /** Made once: an error's stack costs as much as several supersteps. */

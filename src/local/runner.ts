@@ -26,7 +26,8 @@ import { type Admitted, activeRun } from "../run/store.ts";
 import { deadState, end as endState, handOff, isPoison, requestCancel } from "../run/transitions.ts";
 import { StillWatch } from "../run/watch.ts";
 import { installedMetrics } from "../telemetry/metrics.ts";
-import { installedSpans } from "../telemetry/spans.ts";
+import { installedSpans, noSpans } from "../telemetry/spans.ts";
+import { type Opening, Openings } from "./opening.ts";
 import { Outlet } from "./outlet.ts";
 
 export interface LocalRunnerOptions {
@@ -47,6 +48,8 @@ interface Held {
   readonly claimedMs: number;
   /** What the thread was bound to before the claim; with a new run it is in the record. */
   readonly threads?: ResidencyRule | undefined;
+  /** Where the claim is still to be made. */
+  readonly opening?: Opening;
 }
 
 export const leaseMsDefault = 10_000;
@@ -61,6 +64,7 @@ export class LocalRunner implements Runner {
   readonly #incarnation: string;
   readonly #gates: Gates = countingGates(installedMetrics);
   readonly #binder: Binder;
+  readonly #openings: Openings;
 
   constructor(options: LocalRunnerOptions) {
     const { saver = new MemorySaver() } = options;
@@ -68,6 +72,7 @@ export class LocalRunner implements Runner {
     this.#leaseMs = options.leaseMs ?? leaseMsDefault;
     this.#leases = new LeaseKeeper(saver, options.ports, { leaseMs: this.#leaseMs });
     this.#incarnation = options.ports.ids.next();
+    this.#openings = new Openings(options.plan, saver);
     const { region = "", ports } = options;
     const zones = new Zones(options.zones);
     this.#binder = new Binder({
@@ -88,11 +93,20 @@ export class LocalRunner implements Runner {
     const claimedMs = ports.clock.monotonicMs();
     const mayBeRuled = () => within.length > 0 || this.#binder.needs({ ...context, threadId });
     const asked = { graph: graph.name, threadId, trace: context.trace, mayBeRuled };
-    const admitted = await installedSpans().admit(asked, async (trace) => {
+    const outlet = request.events.length > 0 ? new Outlet() : undefined;
+    const spans = installedSpans();
+    let opening: Opening | undefined;
+    let begun: Promise<RunEnd> | undefined;
+    const admitted = await spans.admit(asked, async (trace) => {
       const given = makeSpec(trace ? { ...request, context: { ...context, trace } } : request, ports);
       const spec = mayBeRuled() ? await this.#binder.bind(given, within) : given;
       const admission = { spec, coordinator: null, whenBusy: request.whenBusy ?? "enqueue", claimer } as const;
-      const admit = () => admitRun(saver, admission);
+      const admit = () => opening?.admitted() ?? admitRun(saver, admission);
+      // A cancel or a rule may keep the input out of the thread; a wrong guess would leave spans, and a `whole` that was used.
+      if (!signal && !mayBeRuled() && spans === noSpans && !request.whole) opening = this.#openings.of(admission);
+      if (opening)
+        begun = this.#execute({ claim: opening.claim, claimedMs, opening }, request, outlet, undefined, control);
+      begun?.catch(nothing);
       try {
         return await (spec.residency ? this.#binder.witness.admit(spec, admit) : admit());
       } catch (thrown) {
@@ -100,8 +114,11 @@ export class LocalRunner implements Runner {
       }
     });
     const { spec } = admitted.record;
-    const outlet = request.events.length > 0 ? new Outlet() : undefined;
-    const end = this.#drive(admitted, claimedMs, request, outlet, signal, control).catch((thrown: unknown) => {
+    this.#openings.learn(admitted, opening);
+    const drive = (from: Admitted) => this.#drive(from, claimedMs, request, outlet, signal, control);
+    const goOn = async () => drive({ record: await this.#read(spec.runId), created: false });
+    const driven = opening?.isTaken ? begun!.then((end) => (isTerminal(end.status) ? end : goOn())) : drive(admitted);
+    const end = driven.catch((thrown: unknown) => {
       throw ofAccepted(thrown, spec.runId);
     });
     if (!outlet) return { runId: spec.runId, events: new Silence(end), end };
@@ -146,10 +163,14 @@ export class LocalRunner implements Runner {
         await patiently(ports, () => this.#whileWaiting(mine, signal));
         await this.#pause(threadId);
       }
-      const next = await patiently(ports, () => saver.getRun(runId));
-      if (!next) throw new AgentmaticError("NotFound", `run ${runId} is gone from the store`);
-      mine = next;
+      mine = await this.#read(runId);
     }
+  }
+
+  async #read(runId: string): Promise<RunRecord> {
+    const record = await patiently(this.#options.ports, () => this.#options.saver.getRun(runId));
+    if (!record) throw new AgentmaticError("NotFound", `run ${runId} is gone from the store`);
+    return record;
   }
 
   async #whileWaiting(mine: RunRecord, signal: AbortSignal | undefined): Promise<void> {
@@ -241,7 +262,7 @@ export class LocalRunner implements Runner {
   }
 
   async #execute(
-    { claim, claimedMs, threads }: Held,
+    { claim, claimedMs, threads, opening }: Held,
     request: RunRequest,
     outlet?: Outlet,
     signal?: AbortSignal,
@@ -251,10 +272,11 @@ export class LocalRunner implements Runner {
     const { spec } = claim.record;
     const { witness } = this.#binder;
     const check = () => this.#binder.checkClaim(spec, plan.residency, threads);
-    const residency = await witness.claimed(claim.record, this.#incarnation, check);
+    const residency = opening ? undefined : await witness.claimed(claim.record, this.#incarnation, check);
     const stop = new Stop();
     const ignore = signal && cancelWith(signal, stop);
-    const lease = this.#leases.hold(claim, claimedMs, stop);
+    const hold = () => this.#leases.hold(claim, claimedMs, stop);
+    const lease = opening ? opening.leased(hold, stop) : hold();
     try {
       const end = await executeRun({
         plan,
@@ -262,6 +284,7 @@ export class LocalRunner implements Runner {
         documents: saver,
         claim,
         lease,
+        opening,
         ports,
         wants: outlet ? (kind) => request.events.includes(kind) : no,
         emit: outlet ? outlet.emit : nothing,

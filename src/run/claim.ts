@@ -20,6 +20,8 @@ export interface ThreadHead {
   readonly runId: string | null;
 }
 
+export const noHead: ThreadHead = { commitId: null, seq: 0, checkpointId: null, runId: null };
+
 export interface Claimer {
   /** Incarnation id of the claiming worker. */
   readonly owner: string;

@@ -15,14 +15,17 @@ const live: readonly RunStatus[] = ["queued", "running"];
 /** Runs that begin and end while a new one looks for its place. */
 const triesMax = 20;
 
-type Asked = Omit<Admission, "whenBusy"> & { readonly whenBusy: WhenBusy };
+export type Asked = Omit<Admission, "whenBusy"> & { readonly whenBusy: WhenBusy };
 
 /** `admit` of the store, for all strategies. Throws `Conflict` where the thread never stands still. */
 export function admitRun(store: RunStore, asked: Asked): Promise<Admitted> {
-  const { whenBusy } = asked;
   // Handed on as it is: this is on the way of every run.
-  if (whenBusy === "reject" || whenBusy === "enqueue") return store.admit(asked as Admission);
-  return displacing(store, asked, whenBusy);
+  return isPlain(asked) ? store.admit(asked) : displacing(store, asked, asked.whenBusy as "interrupt" | "rollback");
+}
+
+/** True where the store decides by itself. */
+export function isPlain<A extends Asked>(asked: A): asked is A & Admission {
+  return asked.whenBusy === "reject" || asked.whenBusy === "enqueue";
 }
 
 async function displacing(

@@ -29,13 +29,13 @@ beforeAll(async () => {
   const load = [
     "ALTER TABLE $.checkpoints SET UNLOGGED",
     `INSERT INTO $.threads SELECT 't' || t, c.epoch, '', 'x', ${each}, 'c' || ${each}, 'r' || t,
-      CASE WHEN t % ${liveEvery} = 0 THEN 'r' || t END, 0, 1, t * 60000::bigint, t / 60
+      CASE WHEN t % ${liveEvery} = 0 THEN 'r' || t END, 0, 1, t * 60000::bigint, t / 60, 'r' || t
       FROM $.threads c, generate_series(1, ${threads}) t`,
     `INSERT INTO $.runs SELECT 'r' || t, 't' || t, 1, CASE WHEN t % ${liveEvery} = 0 THEN 'running' ELSE 'succeeded' END,
-      r.revision, r.attempt, r.poison, r.owner, 'gone', r.lease, r.claim_seq, r.base_set, r.base, r.cancel_requested,
-      r.outcome, r.history FROM $.runs r, generate_series(1, ${threads}) t`,
+      r.revision, r.attempt, r.poison, r.owner, 'gone', r.lease, r.claimed_seq, r.base_set, r.base, r.cancel_requested,
+      r.outcome, r.history, true FROM $.runs r, generate_series(1, ${threads}) t`,
     `INSERT INTO $.runs SELECT 'q' || g, 't0', -g, 'succeeded', r.revision, r.attempt, r.poison, r.owner, 'gone', r.lease,
-      r.claim_seq, r.base_set, r.base, r.cancel_requested, r.outcome, r.history
+      r.claimed_seq, r.base_set, r.base, r.cancel_requested, r.outcome, r.history
       FROM $.runs r, generate_series(1, 100000) g WHERE r.run_id = 'r0'`,
     `INSERT INTO $.specs SELECT 'r' || t, NULL, s.spec, s.input FROM $.specs s, generate_series(1, ${threads}) t`,
     `INSERT INTO $.checkpoints SELECT 't' || g / ${each} + 1, g % ${each} + 1, 1,
@@ -89,6 +89,8 @@ const asked: readonly (readonly [string, (all: ReturnType<typeof statements>) =>
       ["", null, null, "{queued,running}", 1_000, "t0"] as never,
       30,
     ],
+    ["all runs of a thread", (all) => all.listThreadRuns, ["", null, null, "{succeeded}", 1_000, "t77"] as never, 30],
+    ["what remains of a thread", (all) => all.remains, ["t77", 0, 0] as never, 30],
     ["find expired threads", (all) => all.idle, [7_200_000, 2, page.limit] as never, 40],
     ["a page of threads", (all) => all.threads, ["t5", page.limit] as never, 40],
     ["a page of commits", (all) => all.commits, ["t0", 25_000, page.limit] as never, 80],

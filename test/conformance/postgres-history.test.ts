@@ -241,7 +241,7 @@ test("where one thread has had all the runs there are, its live ones are found w
   await longThread(stage, saver, 3);
   for (const statement of [
     `INSERT INTO $.runs SELECT 'old' || g, thread_id, 1 + g, status, revision, attempt, poison, owner, coordinator, lease,
-      claim_seq, base_set, base, cancel_requested, outcome, history FROM $.runs, generate_series(1, 20000) g`,
+      claimed_seq, base_set, base, cancel_requested, outcome, history FROM $.runs, generate_series(1, 20000) g`,
     "INSERT INTO $.specs SELECT 'old' || g, NULL, spec, input FROM $.specs, generate_series(1, 20000) g",
     "UPDATE $.threads SET tickets = 20001",
     "ANALYZE $.runs, $.specs, $.threads",

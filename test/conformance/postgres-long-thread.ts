@@ -33,7 +33,7 @@ export async function longThread(stage: Stage, saver: PostgresSaver, commits: nu
 export async function earlierRuns(stage: Stage, runId: string, count: number): Promise<void> {
   await stage.admin.unsafe(
     `INSERT INTO "${stage.schema}".runs SELECT r.run_id || '-' || g, r.thread_id, -g, r.status, r.revision, r.attempt, r.poison,
-      r.owner, r.coordinator, r.lease, r.claim_seq, r.base_set, r.base, r.cancel_requested, r.outcome, r.history
+      r.owner, r.coordinator, r.lease, r.claimed_seq, r.base_set, r.base, r.cancel_requested, r.outcome, r.history
       FROM "${stage.schema}".runs r, generate_series(1, $2::int) g WHERE r.run_id = $1`,
     [runId, count],
   );

@@ -7,7 +7,8 @@ import { expect, test } from "vitest";
 import { format } from "../../adapters/postgres/migrations.ts";
 import { PostgresSaver } from "../../adapters/postgres/mod.ts";
 import { MemorySaver } from "../../src/checkpoint/memory.ts";
-import { admitted, claimRequest, committed, held, nextCommit, stored } from "../../src/testing/fixture.ts";
+import { end } from "../../src/run/transitions.ts";
+import { admitted, claimRequest, committed, finished, held, nextCommit, stored } from "../../src/testing/fixture.ts";
 import { read, tellFirst, tellSecond, tellThird } from "../fixtures/sqlite/story.ts";
 import { canonical } from "../model/answers.ts";
 import { createDatabase } from "../support/postgres.ts";
@@ -57,6 +58,7 @@ test("there is a stored schema of every format", () => {
 test.each([
   [2, tellSecond],
   [3, tellThird],
+  [4, tellThird],
 ])("format %i reads as it was written", async (version, tell) => {
   const saver = new PostgresSaver({ url: await older(version) });
   await saver.setup();
@@ -64,6 +66,34 @@ test.each([
   await tell(reference);
   expect(canonical(await read(saver))).toBe(canonical(await read(reference)));
   await saver.close();
+});
+
+test.each([3, 4])("a thread's runs of format %i are found, followed and deleted beside new ones", async (version) => {
+  const url = await older(version);
+  await using saver = new PostgresSaver({ url });
+  await saver.setup();
+  const runsOf = async (threadId: string) =>
+    (await saver.listRuns({ threadId, limit: 10 })).map(({ spec }) => spec.runId);
+  await finished(saver, await held(saver, { threadId: "forked", runId: "forked-3" }));
+  expect(await runsOf("forked")).toEqual(["forked-1", "forked-2", "forked-3"]);
+  await saver.deleteThread("forked");
+  for (const runId of ["forked-1", "forked-2", "forked-3"]) expect(await saver.getRun(runId)).toBeUndefined();
+  await saver.updateRun("flying-1", end(await stored(saver, "flying-1"), "cancelled", { checkpointId: null }));
+  expect(await saver.getRun("flying-2")).toMatchObject({ active: true });
+});
+
+test("no statement of format 3 that needs a claim or reads a record gets through on a migrated store", async () => {
+  const url = await older(3);
+  await using saver = new PostgresSaver({ url });
+  const sql = postgres(url, { max: 1 });
+  const statements = [
+    () => sql`SELECT holder FROM agentmatic.threads`,
+    () => sql`SELECT claim_seq FROM agentmatic.runs`,
+  ];
+  for (const statement of statements) await statement();
+  await saver.setup();
+  for (const statement of statements) await expect(statement()).rejects.toMatchObject({ code: "42703" });
+  await sql.end();
 });
 
 test("many processes migrate at once: one does, the others find it done", async () => {
@@ -97,7 +127,7 @@ test("a process that runs while its store is taken to a newer format is told bot
   const saver = await stage.saver();
   const holding = await held(saver);
   await committed(saver, holding);
-  await stage.rows(`ALTER TABLE $.threads RENAME COLUMN holder TO other; ALTER TABLE $.checkpoints RENAME COLUMN written
+  await stage.rows(`ALTER TABLE $.threads RENAME COLUMN held_by TO other; ALTER TABLE $.checkpoints RENAME COLUMN written
     TO other; UPDATE $.meta SET format = ${format + 1}`);
   const plain = {
     code: "FailedPrecondition",

@@ -4,7 +4,6 @@ import type { Claim, Commit, Saver, WriteResult } from "../../../src/checkpoint/
 import { StoreJournal } from "../../../src/engine/journal.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { noSpans } from "../../../src/telemetry/spans.ts";
 
 const fence = { threadId: "t", epoch: 1, nonce: "n" };
 const head = { commitId: null, seq: 0, checkpointId: null, runId: null };
@@ -29,8 +28,7 @@ function laterStore(refuses: (seq: number) => boolean = () => false) {
   return { taken, saver: { kind: "later", commit } as unknown as Saver };
 }
 
-const journalOn = (saver: Saver) =>
-  new StoreJournal({ saver, claim, ports: systemPorts, spans: noSpans, trace: () => undefined, ids: () => ({}) });
+const journalOn = (saver: Saver) => new StoreJournal({ saver, claim, ports: systemPorts });
 
 it("commits that are issued together are sent one after the other, each on the one before", async () => {
   const { taken, saver } = laterStore();

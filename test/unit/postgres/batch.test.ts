@@ -128,3 +128,43 @@ test("a few do not wait while a lane is free", async () => {
   }
   expect(sent).toEqual([[0], [1], [2], [3]]);
 });
+
+test("beside the load that they lead to, few wait for an eighth as many, or for a bounded time", async () => {
+  const { sent, entries, alarms } = batcher(2, 1, turn, { leadsTo: { load: 80 } });
+  const first = Array.from({ length: 9 }, (_, entry) => entries.add(entry));
+  await turn();
+  expect(sent).toEqual([]);
+  await Promise.all([...first, entries.add(9)]);
+  expect(sent.splice(0).map((batch) => batch.length)).toEqual([10]);
+  void entries.add(10);
+  await turn();
+  await turn();
+  expect([sent, [...alarms.values()]]).toEqual([[], [holdMaxMs]]);
+  for (const ring of alarms.keys()) ring();
+  expect(sent).toEqual([[10]]);
+});
+
+test.each([
+  ["on one line", { line: () => "one" }],
+  ["too large to go together", { bytes: () => 2_000 }],
+])("those %s wait for that once, and not one after the other", async (_, more) => {
+  const { sent, entries, alarms } = batcher(2, 1, turn, { leadsTo: { load: 80 }, ...more });
+  const all = Promise.all([1, 2, 3, 4].map((entry) => entries.add(entry)));
+  await turn();
+  for (const ring of [...alarms.keys()]) ring();
+  await all;
+  expect(sent).toEqual([[1], [2], [3], [4]]);
+});
+
+test("a batcher has a load while many of its lines wait or are in flight, and none after", async () => {
+  const { entries } = batcher();
+  const loadOf = async (count: number) => {
+    const all = Promise.all(Array.from({ length: count }, (_, entry) => entries.add(entry)));
+    await undefined;
+    const { load } = entries;
+    await all;
+    await turn();
+    return load;
+  };
+  expect([await loadOf(1), await loadOf(40), entries.load]).toEqual([0, 40, 0]);
+});

@@ -1,0 +1,263 @@
+/** A run on a new thread is admitted together with its input's checkpoint, and nobody can tell but by the round trips (P1, P7, P8, P12). */
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { PostgresSaver } from "../../adapters/postgres/mod.ts";
+import type { Commit, Saver } from "../../src/checkpoint/saver.ts";
+import { Annotation, END, MemorySaver, START, StateGraph } from "../../src/mod.ts";
+import { noHead } from "../../src/run/claim.ts";
+import type { RunSpec } from "../../src/run/record.ts";
+import { requestCancel } from "../../src/run/transitions.ts";
+import { limited } from "../../src/savers/limited.ts";
+import {
+  finished,
+  finishOf,
+  freshId,
+  type Holding,
+  handedOff,
+  held,
+  newSpec,
+  nextCommit,
+  stored,
+} from "../../src/testing/fixture.ts";
+import { Network, Stage } from "./postgres-fixture.ts";
+import { Meter } from "./postgres-meter.ts";
+
+let stage: Stage;
+let saver: PostgresSaver;
+
+beforeEach(async () => {
+  stage = await Stage.open();
+  saver = await stage.saver();
+});
+
+afterEach(() => stage[Symbol.asyncDispose]());
+
+/** An admission, and the commit that would follow it on a new thread. */
+function opening(given: Partial<RunSpec> = {}, whenBusy: "enqueue" | "reject" = "enqueue") {
+  const spec = newSpec(given);
+  const { threadId, runId } = spec;
+  const claimer = { owner: "worker", nonce: freshId("nonce") };
+  const fence = { threadId, epoch: 1, nonce: claimer.nonce };
+  const holding: Holding = { threadId, runId, fence, head: noHead, versions: {} };
+  return { admission: { spec, coordinator: null, whenBusy, claimer }, first: nextCommit(holding), holding };
+}
+
+const commitsOf = (store: Saver, threadId: string) => store.commits({ threadId, afterSeq: 0, limit: 100 });
+
+test.each(["enqueue", "reject"] as const)("%s: it leaves what an admission and a commit leave", async (whenBusy) => {
+  const { admission, first } = opening({}, whenBusy);
+  const { runId, threadId } = admission.spec;
+  const reference = await stage.saver({ schema: `${stage.schema}_two` });
+  await reference.admit(admission);
+  expect(await reference.commit([first])).toEqual([{ ok: true }]);
+  const answer = await saver.opener!.open(admission, first);
+  const claim = { fence: first.fence, head: await reference.head(threadId) };
+  expect(answer).toEqual({ created: true, record: await reference.getRun(runId), claim });
+  for (const table of ["threads", "runs", "specs", "checkpoints"])
+    expect(await stage.rows(`SELECT * FROM $.${table}`)).toEqual(
+      await stage.rows(`SELECT * FROM ${stage.schema}_two.${table}`),
+    );
+  expect(await saver.opener!.open(admission, first)).toEqual({ ...answer, created: false });
+  expect(await commitsOf(saver, threadId)).toHaveLength(1);
+});
+
+test("in one batch, only those that make their threads are committed", async () => {
+  const [used, busy, deleted] = [await held(saver), await held(saver), await held(saver)];
+  for (const one of [used, deleted]) await finished(saver, one);
+  await saver.deleteThread(deleted.threadId);
+  const all = [opening(), ...[used, busy, deleted].map(({ threadId }) => opening({ threadId }))];
+  const plain = opening();
+  const answers = await Promise.all([
+    ...all.map(({ admission, first }) => saver.opener!.open(admission, first)),
+    saver.admit(plain.admission),
+  ]);
+  expect(answers.map(({ claim }) => claim?.head.seq)).toEqual([1, 1, undefined, 0, 0]);
+  const rows = await stage.rows("SELECT run_id FROM $.checkpoints ORDER BY run_id");
+  expect(rows.map(({ run_id }) => run_id)).toEqual([all[0]!.holding.runId, used.runId].sort());
+  for (const { record } of answers) expect(await saver.getRun(record.spec.runId)).toEqual(record);
+});
+
+test.each<[string, (first: Commit, holding: Holding) => Commit]>([
+  ["another epoch", (first) => ({ ...first, fence: { ...first.fence, epoch: 2 } })],
+  ["another nonce", (first) => ({ ...first, fence: { ...first.fence, nonce: freshId("nonce") } })],
+  ["a head before it", (first) => ({ ...first, expectedHead: "other" })],
+  ["the run's end", (first, holding) => ({ ...first, finish: finishOf(holding) })],
+  ["a called graph's checkpoint", (_, holding) => nextCommit(holding, { ns: "inside" })],
+  ["an id that cannot be stored", (_, holding) => nextCommit(holding, { checkpointId: "\0" })],
+])("a first commit with %s is left out, and the run is admitted", async (_, spoil) => {
+  const { admission, first, holding } = opening();
+  const { claim } = await saver.opener!.open(admission, spoil(first, holding));
+  expect(claim).toEqual({ fence: holding.fence, head: noHead });
+  expect(await commitsOf(saver, holding.threadId)).toEqual([]);
+});
+
+test("of two processes that make one thread at once, one commits and the other waits its turn", async () => {
+  const other = await stage.saver();
+  for (let round = 0; round < 30; round++) {
+    const threadId = freshId("thread");
+    const both = [opening({ threadId }), opening({ threadId })];
+    const answers = await Promise.all(
+      [saver, other].map((one, at) => one.opener!.open(both[at]!.admission, both[at]!.first)),
+    );
+    const winners = answers.filter(({ claim }) => claim).map(({ record }) => record.spec.runId);
+    expect(winners).toHaveLength(1);
+    expect((await commitsOf(saver, threadId)).map(({ checkpoint }) => checkpoint.runId)).toEqual(winners);
+  }
+});
+
+test("the run that made a thread is among its runs until it is deleted, whoever has its id then", async () => {
+  const first = await held(saver);
+  await finished(saver, first);
+  const { threadId, runId } = first;
+  const runsOf = async () => (await saver.listRuns({ threadId, limit: 10 })).map(({ ticket }) => ticket);
+  expect(await runsOf()).toEqual([1]);
+  await saver.deleteRun(runId);
+  await finished(saver, await held(saver, { threadId, runId }));
+  expect(await runsOf()).toEqual([2]);
+  await saver.deleteRun(runId);
+  const elsewhere = await held(saver, { runId });
+  expect(await runsOf()).toEqual([]);
+  await saver.deleteThread(threadId);
+  expect((await stored(saver, runId)).spec.threadId).toBe(elsewhere.threadId);
+});
+
+/** Two nodes; `seen` has the notes that each start of the first was given. */
+async function notes(checkpointer: Saver, during: (runId: string) => Promise<unknown> = async () => {}) {
+  const seen: string[][] = [];
+  const reducer = (a: string[], b: string[]) => {
+    if (b.includes("bad")) throw new Error("a bad note");
+    return [...a, ...b];
+  };
+  const graph = new StateGraph({ notes: Annotation<string[]>({ reducer, default: () => [] }) })
+    .addNode("a", async (state, ctx) => {
+      seen.push(state.notes);
+      await during(ctx.runId);
+      return { notes: ["a"] };
+    })
+    .addNode("b", () => ({ notes: ["b"] }))
+    .addEdge(START, "a")
+    .addEdge("a", "b")
+    .addEdge("b", END)
+    .compile({ checkpointer });
+  // The first run asks where the store is, and a connection asks about each statement at its first use.
+  for (const threadId of ["warm", "warmer"]) await graph.invoke({ notes: [] }, { threadId: freshId(threadId) });
+  seen.length = 0;
+  return { graph, seen };
+}
+
+test("a run of two steps on a new thread is three round trips, and four where the input has to be a commit of its own", async () => {
+  await using meter = await Meter.at(stage.url);
+  const far = await stage.saver({ url: meter.url, connections: 1 });
+  const turnsOf = async (store: Saver, config: object = {}) => {
+    const { graph } = await notes(store);
+    await graph.invoke({ notes: [] }, { threadId: freshId("thread"), ...config });
+    const before = meter.turns;
+    await graph.invoke({ notes: [] }, { threadId: freshId("thread"), ...config });
+    return meter.turns - before;
+  };
+  expect(await turnsOf(far)).toBe(3);
+  expect(await turnsOf(far, { signal: new AbortController().signal })).toBe(4);
+  expect(await turnsOf(far, { durability: "async" })).toBe(4);
+  expect(await turnsOf(limited(far, {}))).toBe(4);
+  await far.close();
+});
+
+test("a subclass sees every commit", async () => {
+  const seqs: number[] = [];
+  class Watching extends PostgresSaver {
+    override commit(batch: readonly Commit[]) {
+      seqs.push(...batch.map(({ seq }) => seq));
+      return super.commit(batch);
+    }
+  }
+  await using watching = new Watching({ url: stage.url, schema: stage.schema });
+  await notes(watching);
+  expect(seqs).toEqual([1, 2, 3, 1, 2, 3]);
+});
+
+test("events, histories, errors and nodes' starts are those of the memory saver, whether the guess is right or wrong", async () => {
+  const story = async (store: Saver) => {
+    const { graph, seen } = await notes(store);
+    const told: unknown[] = [];
+    for (const [at, name] of ["p", "p", "q", "r", "s", "bad", "t", "u", "v", "w", "w", "p"].entries()) {
+      const config = { threadId: name, runId: `run-${at}` };
+      try {
+        for await (const event of graph.stream({ notes: [name] }, { ...config, streamMode: ["values", "updates"] }))
+          told.push(event);
+      } catch (thrown) {
+        told.push(String(thrown));
+      }
+      const { state, ticket } = await stored(store, config.runId);
+      told.push(state.status, state.attempt, state.base, state.claimSeq, ticket);
+      for await (const { values, next } of graph.getStateHistory({ threadId: name })) told.push([values, next]);
+    }
+    return { told, seen };
+  };
+  expect(await story(saver)).toEqual(await story(new MemorySaver()));
+});
+
+test("calls of one moment on a new thread keep their order", async () => {
+  const { graph } = await notes(saver);
+  const results = await Promise.all([
+    graph.invoke({ notes: ["1"] }, { threadId: "t" }),
+    graph.invoke({ notes: ["2"] }, { threadId: "t", durability: "exit" }),
+    graph.invoke({ notes: ["3"] }, { threadId: "t" }),
+  ]);
+  expect(results.at(-1)?.notes.join("")).toBe("1ab2ab3ab");
+});
+
+/** Loses the next answer; the statement is issued again once `meanwhile` is over. */
+function loseNext(network: Network, meanwhile: () => Promise<unknown> = async () => {}): void {
+  network.onAnswer = () => {
+    network.onAnswer = () => true;
+    void network.refuse().then((accept) => meanwhile().finally(accept));
+    return false;
+  };
+}
+
+test("P7: where its answer is lost the input is committed once, told once, and the run goes on", async () => {
+  await using network = await Network.to(stage.url);
+  const { graph, seen } = await notes(await stage.saver({ url: network.url, connections: 1 }));
+  let before: unknown;
+  loseNext(network, async () => {
+    before = [(await saver.head("t"))?.seq, seen.length];
+  });
+  const told: unknown[] = [];
+  for await (const event of graph.stream({ notes: ["in"] }, { threadId: "t", streamMode: "values" })) told.push(event);
+  expect(before).toEqual([1, 0]);
+  expect(told).toEqual([{ notes: ["in"] }, { notes: ["in", "a"] }, { notes: ["in", "a", "b"] }]);
+  expect((await commitsOf(saver, "t")).map(({ checkpoint }) => checkpoint.step)).toEqual([0, 1, 2]);
+});
+
+test("a run that is cancelled before the answer has come starts no node", async () => {
+  await using network = await Network.to(stage.url);
+  const { graph, seen } = await notes(await stage.saver({ url: network.url, connections: 1 }));
+  loseNext(network, async () => saver.updateRun("r", requestCancel(await stored(saver, "r"))));
+  await expect(graph.invoke({ notes: [] }, { threadId: "t", runId: "r" })).rejects.toMatchObject({ code: "Cancelled" });
+  expect(seen).toEqual([]);
+});
+
+test("a run whose time is over before the answer has come starts no node", async () => {
+  await using network = await Network.to(stage.url);
+  const { graph, seen } = await notes(await stage.saver({ url: network.url, connections: 1 }));
+  loseNext(network);
+  const late = graph.invoke({ notes: [] }, { threadId: "t", timeout: 1 });
+  await expect(late).rejects.toMatchObject({ code: "DeadlineExceeded" });
+  expect(seen).toEqual([]);
+});
+
+test("P3: fenced out, the call follows its run to the end, with the input applied once", async () => {
+  let isTaken = false;
+  const { graph, seen } = await notes(saver, async (runId) => {
+    if (runId !== "r" || isTaken) return;
+    isTaken = true;
+    await saver.claim({
+      threadId: "t",
+      runId,
+      attempt: (await handedOff(saver, runId)).state.attempt,
+      owner: "gone",
+      nonce: freshId("nonce"),
+    });
+  });
+  expect(await graph.invoke({ notes: ["in"] }, { threadId: "t", runId: "r" })).toEqual({ notes: ["in", "a", "b"] });
+  expect(seen).toEqual([["in"], ["in"]]);
+}, 30_000);
