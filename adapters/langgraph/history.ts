@@ -1,9 +1,11 @@
 /** What is done with a thread as a whole, while no invoke is at it. */
+
 import type { SerializerProtocol } from "@langchain/langgraph-checkpoint";
 import { letGoIdle } from "../../src/checkpoint/left-claims.ts";
-import type { Saver, ThreadHead } from "../../src/checkpoint/saver.ts";
+import type { Saver } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
+import { noHead } from "../../src/run/claim.ts";
 import { zoned } from "../../src/run/ids.ts";
 import type { RunRecord } from "../../src/run/record.ts";
 import { runQueryMax } from "../../src/run/store.ts";
@@ -14,7 +16,6 @@ import { isNeeded, neededSince } from "./needs.ts";
 
 /** Invokes that may come in the way of a deletion or a prune, one after the other, before it fails. */
 const claimsMax = 10;
-const noHead: ThreadHead = { commitId: null, seq: 0, checkpointId: null, runId: null };
 
 /** Throws `ThreadBusy` where invokes keep taking the thread. */
 export async function removeThread(saver: Saver, threadId: string): Promise<void> {

@@ -15,6 +15,7 @@ import {
 import { checkIdle } from "../../src/checkpoint/refusals.ts";
 import type { ExpireRequest, PruneRequest } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
+import { noHead } from "../../src/run/claim.ts";
 import { Again, isDeleted, replacing, withDeleted } from "./changes.ts";
 import { type CommitEntry, type Entry, placeKey, type Ref } from "./entries.ts";
 import { epochOf } from "./keys.ts";
@@ -25,7 +26,7 @@ import { steady } from "./reader.ts";
 import { clearRemains, dropUnder, noted, type Remains } from "./remains.ts";
 import { againMax, find } from "./runs.ts";
 import type { Store } from "./store.ts";
-import { emptyHead, type Thread } from "./thread.ts";
+import type { Thread } from "./thread.ts";
 
 const noBytes = new Uint8Array(0);
 
@@ -85,7 +86,7 @@ export function deleteThread(store: Store, threadId: string, { unless, withRunId
     const emptied: Partial<Thread> = {
       activeRun: null,
       runs: [],
-      head: emptyHead,
+      head: noHead,
       rootSeq: 0,
       nonce: "",
       tail: [],

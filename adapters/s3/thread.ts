@@ -1,5 +1,7 @@
 /** What a thread's head object holds, and how it is written: all that decides, and the newest part of the history. */
+
 import type { ThreadHead } from "../../src/checkpoint/saver.ts";
+import { noHead } from "../../src/run/claim.ts";
 import { damaged, pack, unpack } from "./container.ts";
 import { type Entry, type HeadRun, type Ref, readEntry, readRef, writeEntry, writeRef } from "./entries.ts";
 
@@ -40,7 +42,6 @@ export interface DeletedRun {
 }
 
 export const stampsMax = 16;
-export const emptyHead: ThreadHead = { commitId: null, seq: 0, checkpointId: null, runId: null };
 
 export function newThread(threadId: string): Thread {
   return {
@@ -48,7 +49,7 @@ export function newThread(threadId: string): Thread {
     life: 1,
     epoch: 0,
     nonce: "",
-    head: emptyHead,
+    head: noHead,
     rootSeq: 0,
     activeRun: null,
     runs: [],

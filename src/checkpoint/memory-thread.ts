@@ -1,5 +1,7 @@
 /** A thread as the memory saver keeps it: its head, its checkpoints, and the writes beside them. */
+
 import { AgentmaticError } from "../errors.ts";
+import { noHead } from "../run/claim.ts";
 import { compareWrites } from "./order.ts";
 import { fromRuns, toRuns } from "./pieces.ts";
 import { type HistoryRow, hollowed, type Pruning } from "./prune.ts";
@@ -27,15 +29,13 @@ export interface Thread {
   writes: Map<string, Map<string, TaskWrites>> | undefined;
 }
 
-const emptyHead: ThreadHead = { commitId: null, seq: 0, checkpointId: null, runId: null };
-
 export function newThread(pages: Pages): Thread {
   return {
     epoch: 0,
     deleted: false,
     touchedMs: 0,
     nonce: "",
-    head: emptyHead,
+    head: noHead,
     activeRun: null,
     waiting: undefined,
     nextTicket: 1,
@@ -52,7 +52,7 @@ export function entomb(thread: Thread): void {
   thread.newestRoot = 0;
   thread.newest = undefined;
   thread.writes = undefined;
-  thread.head = emptyHead;
+  thread.head = noHead;
   thread.nonce = "";
   thread.epoch += 1;
   thread.deleted = true;
