@@ -11,6 +11,7 @@ const tools = join(dirname(dirname(fileURLToPath(import.meta.url))), "tools");
 const packages = {
   node: ["nodejs=24.16.0"],
   postgres: ["postgresql=18.6"],
+  valkey: ["valkey-server=9.1.0"],
   kubernetes: ["kubernetes-client=1.34.3", "kubernetes-helm=4.2.0"],
 };
 

@@ -70,6 +70,11 @@ const tools: Record<string, Tool> = {
         ? undefined
         : "put redis-server 7 into PATH, run the command again where apt-get reaches its mirror, or set AGENTMATIC_TEST_REDIS=redis://… to a server's URL",
   },
+  valkey: {
+    what: "a Valkey server, for the tests, into tools/valkey",
+    conda: true,
+    missing: () => missingPrograms("valkey", ["valkey-server"], "put micromamba there, which brings it"),
+  },
   dns: {
     what: "the name server dnsmasq, for the tests, into tools/dns",
     debs: dnsDebs,

@@ -10,11 +10,12 @@ import { until } from "../support/wait.ts";
 import type { FaultHarness, FaultServer } from "./harness.ts";
 import { answer, type Operation, operations, prepare, show } from "./operations.ts";
 import { harness as postgres } from "./postgres.ts";
-import { harness as redis } from "./redis.ts";
+import { harness as redis, valkey } from "./redis.ts";
 import { type Fault, Relay } from "./relay.ts";
 import { harness as s3 } from "./s3.ts";
 
-const harnesses: readonly FaultHarness[] = [postgres, redis, s3];
+/** The same client and scripts on Redis' sibling: in the long run only. */
+const harnesses: readonly FaultHarness[] = [postgres, redis, s3, ...(isLong ? [valkey] : [])];
 
 const faults: readonly (readonly [string, Fault])[] = [
   ["cut before the request", { on: "request", after: 0, action: "cut" }],

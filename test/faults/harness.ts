@@ -2,7 +2,7 @@
 import type { Saver } from "../../src/checkpoint/saver.ts";
 
 export interface FaultHarness {
-  /** The saver's `kind`. */
+  /** The saver's `kind`, and its server where that is not the usual one. */
   readonly name: string;
   /** True where an operation takes so many requests that `npm test` meets each with a third of the faults only. */
   readonly isDear?: boolean;

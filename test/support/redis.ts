@@ -13,10 +13,13 @@ export const redisDebs: readonly string[] = ["redis-server", "redis-tools", "lib
 const advice = "run `npm run tools`, install your system's package, or set AGENTMATIC_TEST_REDIS to a server's URL";
 const startMsMax = 10_000;
 const versionMin = 7;
+const tools = join(import.meta.dirname, "..", "..", "tools");
+
+type Program = NonNullable<ReturnType<typeof findProgram>>;
 
 /** Of tools/redis, else of PATH; undefined where there is none, or an older one. */
-export function findRedis(): ReturnType<typeof findProgram> {
-  const program = findProgram(join(import.meta.dirname, "..", "..", "tools", "redis"), "redis-server");
+export function findRedis(): Program | undefined {
+  const program = findProgram(join(tools, "redis"), "redis-server");
   if (!program) return undefined;
   const env = { ...process.env, ...program.env };
   const { stdout } = spawnSync(program.path, ["--version"], { env, encoding: "utf8" });
@@ -39,6 +42,17 @@ const settings: RedisSettings = {
 export async function startRedis(more: RedisSettings = {}): Promise<RedisServer> {
   const program = findRedis();
   if (!program) throw new Error(`no Redis ${versionMin}: ${advice}`);
+  return await started(program, more);
+}
+
+/** The same of Valkey, which has gone its own way since Redis 7.2. */
+export async function startValkey(): Promise<RedisServer> {
+  const program = findProgram(join(tools, "valkey"), "valkey-server");
+  if (!program) throw new Error("no Valkey: run `npm run tools`, or put valkey-server into PATH");
+  return await started(program, {});
+}
+
+async function started(program: Program, more: RedisSettings): Promise<RedisServer> {
   const server = new RedisServer(program, await freePort(), more);
   await server.start();
   return server;
@@ -47,13 +61,13 @@ export async function startRedis(more: RedisSettings = {}): Promise<RedisServer>
 export class RedisServer implements AsyncDisposable {
   readonly url: string;
   readonly port: number;
-  readonly #program: NonNullable<ReturnType<typeof findRedis>>;
+  readonly #program: Program;
   readonly #settings: RedisSettings;
   readonly #folder: string = mkdtempSync(join(tmpdir(), "agentmatic-redis-"));
   #child: ChildProcess | undefined;
   #log = "";
 
-  constructor(program: NonNullable<ReturnType<typeof findRedis>>, port: number, more: RedisSettings) {
+  constructor(program: Program, port: number, more: RedisSettings) {
     this.#program = program;
     this.port = port;
     this.url = `redis://127.0.0.1:${port}`;
