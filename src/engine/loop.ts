@@ -11,6 +11,7 @@ import type { Caller } from "./caller.ts";
 import { commandsOf, withWrites } from "./commands.ts";
 import { finishedIn, outcomesOf } from "./done.ts";
 import { checkedInput, identified } from "./intake.ts";
+import { Issued, type Rest } from "./issued.ts";
 import type { CommitParts, Entry } from "./journal.ts";
 import { type CheckpointFields, Ledger, withWritten } from "./ledger.ts";
 import { stepLimit, stepsOf } from "./limit.ts";
@@ -36,7 +37,7 @@ import type { Waiting } from "./stop.ts";
 import { Superstep, type SuperstepOptions, type SuperstepResult } from "./superstep.ts";
 import { runEntry } from "./task.ts";
 import { timeStep, writtenIn } from "./telemetry.ts";
-import { type ToldCommit, tellCommit } from "./told.ts";
+import { tellCommit } from "./told.ts";
 import { Turn } from "./turn.ts";
 import { unstorableState } from "./unstorable.ts";
 
@@ -47,12 +48,6 @@ export interface LoopOptions {
   readonly trace: TraceContext | undefined;
   /** Absent for the root. */
   readonly caller?: Caller;
-}
-
-/** How a graph came to rest. `interrupted` without interrupts: at a breakpoint. */
-export interface Rest {
-  readonly status: "succeeded" | "interrupted";
-  readonly interrupts: readonly Interrupt[];
 }
 
 /** Undefined where the graph goes on. */
@@ -184,7 +179,9 @@ export class GraphLoop implements Waiting {
       // Defaults become part of the first checkpoint, so that a later change of the default leaves the thread alone.
       if (this.#snapshot.checkpointId === "") this.#note(Object.keys(this.#snapshot.values));
     }
-    return this.#commit(applyInput(this.#plan, this.#snapshot, result, this.#line, finished), "input", []);
+    const issued = this.#commit(applyInput(this.#plan, this.#snapshot, result, this.#line, finished), "input", []);
+    const committed = (seq: number) => this.#committed(issued, seq);
+    return issued.seq instanceof Promise ? issued.seq.then(committed) : committed(issued.seq);
   }
 
   /** What the conditional edges of START make of an input. */
@@ -253,14 +250,17 @@ export class GraphLoop implements Waiting {
         this.leftover = superstep.unsaved;
         throw thrown;
       }
-      const after = this.#after(superstep.result);
-      const rest = after instanceof Promise ? await after : after;
+      const next = this.#after(superstep.result);
+      const rest =
+        next instanceof Promise
+          ? await next
+          : this.#committed(next, next.seq instanceof Promise ? await next.seq : next.seq);
       timed?.();
       if (rest) return rest;
     }
   }
 
-  #after(result: SuperstepResult): MaybeRest {
+  #after(result: SuperstepResult): Issued | Promise<Rest> {
     if (result.waits) return this.#rest("interrupted", result.interrupts, [...result.unsaved, ...result.interrupted]);
     let advanced: Advanced;
     try {
@@ -288,7 +288,7 @@ export class GraphLoop implements Waiting {
   }
 
   /** Commits a superstep; with a rest where nothing is due after it, or where a breakpoint stops the graph there. */
-  #commit(advanced: Advanced, source: Source, outcomes: readonly TaskOutcome[]): MaybeRest {
+  #commit(advanced: Advanced, source: Source, outcomes: readonly TaskOutcome[]): Issued {
     const { snapshot } = advanced;
     const due = snapshot.next.length + snapshot.sends.length > 0;
     const stops = stopsAt(this.#plan, this.isRoot ? this.#scope.settings : undefined, snapshot, outcomes, due);
@@ -298,10 +298,7 @@ export class GraphLoop implements Waiting {
     const { journal } = this.#scope;
     const entry = journal.keeps ? this.#entry(advanced, source, taken, outcomes, rest) : nothingKept;
     const seq = entry.finishes ? journal.finish(entry) : journal.commit(entry);
-    const done = { source, parentId: this.#snapshot.checkpointId || null, snapshot, outcomes };
-    if (!(seq instanceof Promise)) return this.#committed(done, taken, rest, seq);
-    // Copies stay among V8's young objects, where literals that wait for the store may not (decision 0023).
-    return seq.then(this.#committed.bind(this, { ...done, snapshot: { ...snapshot } }, taken, rest));
+    return new Issued({ source, parentId: this.#snapshot.checkpointId || null, snapshot, outcomes }, taken, rest, seq);
   }
 
   /** What the journal makes of a superstep once its number is known; with the run's end where the root graph rests. */
@@ -322,15 +319,15 @@ export class GraphLoop implements Waiting {
     return { ns: this.#ns, make, finishes: finish !== undefined };
   }
 
-  #committed(done: ToldCommit, taken: number, rest: Rest | undefined, seq: number): Rest | undefined {
+  #committed(done: Issued, seq: number): Rest | undefined {
     this.#news?.follow(this.#snapshot.values);
     this.#snapshot = done.snapshot;
-    this.#taken = taken;
+    this.#taken = done.taken;
     this.#beside = empty;
     this.#fresh = true;
     this.#scope.around?.progress();
     tellCommit(this.#scope, this.#plan, this.#ns, seq, done);
-    return rest;
+    return done.rest;
   }
 
   /** The graph comes to rest without a checkpoint: what waiting tasks asked is stored beside the current one. */

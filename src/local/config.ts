@@ -207,7 +207,9 @@ export function settingsOf(plan: Plan, config: InvokeConfig, subgraphs: boolean)
   checkSignal("signal", config.signal);
   if (config.control !== undefined && typeof config.control?.stopsHere !== "function")
     throw invalid("control", "must be a RunControl");
-  const { configurable, context, durability, maxConcurrency, budget, interruptBefore, interruptAfter } = config;
+  const { configurable, context, maxConcurrency, budget, interruptBefore, interruptAfter } = config;
+  // What holds anyway is not stored with each run, and read again by each attempt.
+  const durability = config.durability === "sync" ? undefined : config.durability;
   if (context !== undefined && !isObject(context)) throw invalid("context", "must be an object");
   const own = configurable && withoutPlace(configurable);
   const given = own || context ? { ...own, ...context } : undefined;
