@@ -70,6 +70,8 @@ function commitBatcher(store: Store, lanes: Lanes, isPlanned: boolean): Batcher<
     bytes: ({ bytes }) => bytes,
     // A second commit of a thread builds on the first, which a statement cannot see while it writes it (P18).
     joins: () => false,
+    // The columns that only they have are short then.
+    leads: ({ outcome }) => outcome !== null,
     async send(entries) {
       const fitting = shapeOf(entries);
       const shape: CommitShape = fitting.form === "many" && !isPlanned ? { ...fitting, form: "judged" } : fitting;
@@ -100,12 +102,15 @@ export function refusal(thrown: unknown): readonly WriteResult[] {
 const taken: readonly WriteResult[] = [{ ok: true }];
 
 /** Which of so many commits a short statement has taken. */
-export function takenOf(rows: Rows, { form }: CommitShape, count: number): (index: number) => boolean {
+export function takenOf(rows: Rows, { form }: Pick<CommitShape, "form">, count: number): (index: number) => boolean {
   if (form === "one") return () => rows.count > 0;
-  const ordinals = String(rows[0]?.[0] ?? "{}").slice(1, -1);
-  const all = ordinals === "" ? [] : ordinals.split(",");
-  if (all.length === count) return () => true;
-  const those = new Set(all.map(Number));
+  const [taken, ordinals] = rows[0] ?? [];
+  if (Number(taken) === count) return () => true;
+  const those = new Set(
+    String(ordinals ?? "")
+      .split(",")
+      .map(Number),
+  );
   return (index) => those.has(index + 1);
 }
 
@@ -172,12 +177,27 @@ function admitBatcher(store: Store, lanes: Lanes, whenBusy: Admission["whenBusy"
     joins: () => false,
     async send(entries) {
       const options = { batch: entries.length > 1 };
+      if (entries.length > 1 && entries.every(({ first }) => first && !first.isDoubtful))
+        return await openNew(store, entries);
       const opens = entries.some(({ first }) => first);
       const statement = (opens ? store.statements.open : store.statements.admit)[whenBusy];
       const rows = await store.client.run(statement, admitParameters(entries, opens), options);
       const made = new Map(rows.map((row) => [Number(row[0]), row]));
       return entries.map((entry, index) => toAdmitted(entry, made.get(index + 1)));
     },
+  });
+}
+
+/** By a shorter statement, where all expect to make their threads. Who was wrong goes once more, the usual way. */
+async function openNew(store: Store, entries: readonly AdmitEntry[]): Promise<(AdmitAnswer | typeof again)[]> {
+  const rows = await store.client.run(store.statements.openNew, admitParameters(entries, true), { batch: true });
+  const isTaken = takenOf(rows, { form: "many" }, entries.length);
+  return entries.map((entry, index) => {
+    const first = entry.first!;
+    first.isDoubtful = !isTaken(index);
+    if (first.isDoubtful) return again;
+    const { commitId, checkpoint } = first.commit;
+    return toAdmitted(entry, [index + 1, 1, true, 1, 1, commitId, checkpoint!.checkpointId, entry.spec.runId]);
   });
 }
 

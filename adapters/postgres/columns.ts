@@ -41,7 +41,7 @@ export function entriesParameters(columns: Columns, rows: readonly (readonly Val
     return bytes - value.length + 1;
   };
   columns.forEach(([, type], index) => {
-    const values = rows.map((row) => row[index]);
+    const values = columnOf(rows, index);
     if (type === "text") parameters.push(textArray(values as (string | null)[]));
     else if (type === "bigint") parameters.push(intArray(values as (number | null)[]));
     else {
@@ -51,6 +51,15 @@ export function entriesParameters(columns: Columns, rows: readonly (readonly Val
   });
   if (hasBytes(columns)) parameters.push(Buffer.concat(pieces, bytes));
   return parameters;
+}
+
+/** Without the nulls at its end: `unnest` fills up an array that is shorter than the others. */
+function columnOf(rows: readonly (readonly Value[])[], index: number): Value[] {
+  let length = rows.length;
+  while (length > 0 && rows[length - 1]![index] === null) length--;
+  const values = new Array<Value>(length);
+  for (let at = 0; at < length; at++) values[at] = rows[at]![index]!;
+  return values;
 }
 
 function arraysOf(columns: Columns): Columns {

@@ -189,7 +189,8 @@ export function claimParameters(entries: readonly ClaimRequest[]): string[] {
 }
 
 /** An admission with its texts encoded, so that its size is known before it is queued. */
-export interface AdmitEntry extends Pick<Admission, "spec" | "claimer"> {
+export interface AdmitEntry extends Pick<Admission, "spec"> {
+  readonly claimer: Claimer | undefined;
   readonly state: RunState;
   readonly encoded: Uint8Array;
   /** Committed with it where it makes the thread. */
@@ -203,8 +204,7 @@ export function admitEntry(admission: Admission, first?: Commit): AdmitEntry {
   if (claimer) checkClaimer(claimer);
   checkText("fromCheckpointId", spec.fromCheckpointId ?? "");
   const encoded = encodeJson(specJson(spec));
-  const entry = { spec, state: initialState(coordinator), encoded, first: first && firstEntry(admission, first) };
-  return claimer ? { ...entry, claimer } : entry;
+  return { spec, claimer, state: initialState(coordinator), encoded, first: first && firstEntry(admission, first) };
 }
 
 /** Undefined where it is not the commit that a new thread can begin with, or cannot be stored: one of its own then says why. */
@@ -232,6 +232,8 @@ export function admitParameters(entries: readonly AdmitEntry[], opens: boolean):
   return entriesParameters(opens ? openColumns : admitColumns, entries.map(admitValues));
 }
 
+const noHistory = encodeJson(initialState(null).history);
+
 /** In the order of `openColumns`. */
 function admitValues({ spec, state, encoded, claimer, first }: AdmitEntry): Value[] {
   const checkpoint = first?.commit.checkpoint;
@@ -240,7 +242,7 @@ function admitValues({ spec, state, encoded, claimer, first }: AdmitEntry): Valu
     spec.threadId,
     spec.runId,
     state.coordinator,
-    encodeJson(state.history),
+    noHistory,
     spec.fromCheckpointId ?? null,
     encoded,
     spec.input,

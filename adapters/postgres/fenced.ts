@@ -102,7 +102,7 @@ function commitOne(schema: string, unfenced: boolean, { own, writes, ends }: Com
 export const stored = `thread_id, seq, epoch, ns, checkpoint_id, parent_id, run_id, step, versions, sources, written, body, at_ms`;
 
 /**
- * Answers one row: the ordinals of the commits that were taken, null for none. The update itself locks the heads, in the
+ * Answers one row: the commits that were taken, as `counted` says. The update itself locks the heads, in the
  * order in which the join hands them over. In a session with the settings of `plans` that is the order of the entries, each
  * of which is looked up by itself (P18); in others it may be another.
  */
@@ -120,8 +120,11 @@ function commitMany(schema: string, unfenced: boolean, { writes, ends }: CommitS
     ), stored AS (${store(schema, unfenced)})
     ${writes ? `, kept AS (${keepWrites(schema, afterEntries(columns), "moved")})` : ""}
     ${ends ? `, ${ended(schema, "m.ends", "m.end_status", "m.outcome")}` : ""}
-    SELECT array_agg(n)::text FROM moved`;
+    SELECT ${counted} FROM moved`;
 }
+
+/** Of entries: how many, and their ordinals between commas, null for none. */
+export const counted = "count(*), array_to_string(array_agg(n), ',')";
 
 /**
  * Always true. Expecting few entries, the planner looks up the head of each, also in a new table. Only where it was analyzed

@@ -13,7 +13,7 @@ export function textArray(values: readonly (string | null)[]): string {
 
 /** Numbers must be safe integers. */
 export function intArray(values: readonly (number | null)[]): string {
-  return `{${values.map((value) => value ?? "NULL").join(",")}}`;
+  return `{${(values.includes(null) ? values.map((value) => value ?? "NULL") : values).join(",")}}`;
 }
 
 export function byteArray(values: readonly (Uint8Array | null)[]): string {

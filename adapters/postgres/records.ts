@@ -1,6 +1,6 @@
 /** The statements about run records and members. Those that change a record lock its thread's head first (P17). */
 import { type Columns, entries } from "./columns.ts";
-import { live, recordColumns, runsOf, stored, successorOf, told, touched } from "./fenced.ts";
+import { counted, live, recordColumns, runsOf, stored, successorOf, told, touched } from "./fenced.ts";
 import { hourMs } from "./migrations.ts";
 
 export interface RecordStatements {
@@ -8,6 +8,8 @@ export interface RecordStatements {
   readonly admit: { readonly enqueue: string; readonly reject: string };
   /** The same, where some of the entries have a first commit for a thread that they make. */
   readonly open: { readonly enqueue: string; readonly reject: string };
+  /** For entries that all have one, and expect to make their threads. */
+  readonly openNew: string;
   readonly getRun: string;
   /**
    * As `getRun`, then the thread's holder, epoch and head of the same moment. Answered only once what it has read is as
@@ -34,6 +36,7 @@ export function recordStatements(schema: string): RecordStatements {
   return {
     admit: { enqueue: admit(schema, true, false), reject: admit(schema, false, false) },
     open: { enqueue: admit(schema, true, true), reject: admit(schema, false, true) },
+    openNew: openNew(schema),
     getRun: `SELECT ${record} FROM ${schema}.runs r ${found} WHERE r.run_id = $1`,
     // A row's lock is written to the log, so that the commit waits for a synchronous follower. Not on the row that is
     // read: after a wait that would be newer than its thread.
@@ -93,8 +96,7 @@ function admit(schema: string, enqueue: boolean, opens: boolean): string {
         SELECT count(*) AS known FROM ${schema}.runs r WHERE r.run_id = e.run_id) x
       WHERE x.known < 1
     ), seat AS (
-      INSERT INTO ${schema}.threads AS h (thread_id, epoch, held_by, seq, commit_id, checkpoint_id, run_id, active_run,
-        first_run, waiting, tickets, touched_ms, touched_hour)
+      INSERT INTO ${schema}.threads AS h (${headColumns})
       SELECT e.thread_id, e.claims, e.nonce, ${head}, e.run_id, e.run_id, 0, 1, e.used_ms, e.used_ms / ${hourMs}
       FROM entry e ORDER BY e.thread_id COLLATE "C"
       ON CONFLICT (thread_id) DO UPDATE SET tickets = h.tickets + 1, active_run = coalesce(h.active_run, excluded.active_run),
@@ -109,8 +111,7 @@ function admit(schema: string, enqueue: boolean, opens: boolean): string {
         CASE WHEN s.active_run = e.run_id THEN e.claims ELSE 0 END AS claimed
       FROM seat s JOIN entry e ON e.thread_id = s.thread_id
     ), made AS (
-      INSERT INTO ${schema}.runs (run_id, thread_id, ticket, status, revision, attempt, poison, owner, coordinator, lease,
-        claimed_seq, base_set, base, cancel_requested, outcome, history, is_first)
+      INSERT INTO ${schema}.runs (${runColumns})
       SELECT run_id, thread_id, tickets, CASE claimed WHEN 1 THEN 'running' ELSE 'queued' END, 1 + claimed, 1, 0,
         CASE claimed WHEN 1 THEN owner END, coordinator, claimed, CASE claimed WHEN 1 THEN ${before("seq", "0")} END, claimed = 1,
         CASE claimed WHEN 1 THEN coalesce(from_checkpoint_id, ${before("checkpoint_id", "NULL")}) END, false, NULL, history,
@@ -119,18 +120,49 @@ function admit(schema: string, enqueue: boolean, opens: boolean): string {
     ), described AS (
       INSERT INTO ${schema}.specs (run_id, from_checkpoint_id, spec, input)
       SELECT run_id, from_checkpoint_id, spec, input FROM seated
-    )${opens ? `, stored AS (${storeFirst(schema)})` : ""}
+    )${opens ? `, stored AS (${storeFirst(schema, `seated WHERE ${opened}`)})` : ""}
     SELECT n, tickets, active_run = run_id, seq, CASE claimed WHEN 1 THEN epoch END, commit_id, checkpoint_id, head_run
     FROM seated ${enqueue ? "" : turnedAway}`;
 }
 
+/**
+ * Answers one row: the entries that have made their threads, as `counted` says. Those are as `admit` would leave
+ * them; of the others nothing is written, and nothing said. Where a run's id is known from another thread the statement fails on
+ * the key, as a whole.
+ *
+ * `IS TRUE` keeps the planner from making a join of it, in which it may compare each with each.
+ */
+function openNew(schema: string): string {
+  return `WITH entry AS MATERIALIZED (${entries(openColumns)}), seat AS (
+      INSERT INTO ${schema}.threads (${headColumns})
+      SELECT thread_id, 1, nonce, 1, first, first_id, run_id, run_id, run_id, 0, 1, used_ms, used_ms / ${hourMs} FROM entry
+      ON CONFLICT (thread_id) DO NOTHING RETURNING thread_id
+    ), made AS (
+      INSERT INTO ${schema}.runs (${runColumns})
+      SELECT run_id, thread_id, 1, 'running', 2, 1, 0, owner, coordinator, 1, 0, true, from_checkpoint_id, false, NULL, history, true
+      FROM ${seatedNew}
+    ), described AS (
+      INSERT INTO ${schema}.specs (run_id, from_checkpoint_id, spec, input)
+      SELECT run_id, from_checkpoint_id, spec, input FROM ${seatedNew}
+    ), stored AS (${storeFirst(schema, seatedNew)})
+    SELECT ${counted} FROM ${seatedNew}`;
+}
+
+const seatedNew = "entry WHERE (thread_id IN (SELECT thread_id FROM seat)) IS TRUE";
+
+const headColumns = `thread_id, epoch, held_by, seq, commit_id, checkpoint_id, run_id, active_run, first_run, waiting, tickets,
+        touched_ms, touched_hour`;
+
+const runColumns = `run_id, thread_id, ticket, status, revision, attempt, poison, owner, coordinator, lease, claimed_seq, base_set,
+        base, cancel_requested, outcome, history, is_first`;
+
 /** Of a row of `seated`. Ticket 1 is given with the head's row and never again: a deleted thread keeps its count. */
 const opened = "tickets = 1 AND commit_id = first";
 
-function storeFirst(schema: string): string {
+function storeFirst(schema: string, those: string): string {
   return `INSERT INTO ${schema}.checkpoints (${stored})
-      SELECT thread_id, 1, epoch, '', first_id, NULL, run_id, step, versions, '{}', written, body, at_ms
-      FROM seated WHERE ${opened}`;
+      SELECT thread_id, 1, 1, '', first_id, NULL, run_id, step, versions, '{}', written, body, at_ms
+      FROM ${those}`;
 }
 
 const turnedAway = `UNION ALL SELECT n, NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM entry

@@ -110,9 +110,9 @@ export class Store {
 
   /** As `ready`. Throws `InvalidArgument` or `ResidencyViolation` for ids that this store cannot hold. */
   async checkIds(ids: Readonly<Record<string, string>>): Promise<StoreIdentity> {
-    for (const [field, id] of Object.entries(ids)) checkId(field, id);
+    for (const field in ids) checkId(field, ids[field]);
     const identity = this.#found ?? (await this.ready());
-    for (const [field, id] of Object.entries(ids)) checkZone(identity.zone, `${field} ${id}`, id);
+    for (const field in ids) checkZone(identity.zone, `${field} ${ids[field]}`, ids[field]!);
     return identity;
   }
 

@@ -24,6 +24,12 @@ const batches: Readonly<Record<string, Value[][]>> = {
     ["b", null, "", everyByte.subarray(92, 95)],
     ["a", empty, " {é,🙂} ", everyByte.subarray(0, 1)],
   ],
+  "nulls at the end of a column, and before it": [
+    ["d", null, null, everyByte],
+    ["c", everyByte, "note", null],
+    ["b", null, null, empty],
+    ["a", null, null, null],
+  ],
   "texts that would end their element": [
     ["b", everyByte.subarray(255), '","', empty],
     ["a", everyByte, "\\", everyByte],

@@ -76,6 +76,84 @@ test("in one batch, only those that make their threads are committed", async () 
   for (const { record } of answers) expect(await saver.getRun(record.spec.runId)).toEqual(record);
 });
 
+/** In one batch. */
+function openAll(store: PostgresSaver, all: readonly ReturnType<typeof opening>[]) {
+  return all.map(({ admission, first }) => store.opener!.open(admission, first));
+}
+
+test.each(["enqueue", "reject"] as const)(
+  "%s: new threads together are left as each alone leaves its own",
+  async (how) => {
+    const all = [
+      opening({}, how),
+      opening({ fromCheckpointId: "base" }, how),
+      opening({ input: new Uint8Array(0) }, how),
+    ];
+    const alone = await stage.saver({ schema: `${stage.schema}_two` });
+    const expected = [];
+    for (const { admission, first } of all) expected.push(await alone.opener!.open(admission, first));
+    await using meter = await Meter.at(stage.url);
+    await using far = await stage.saver({ url: meter.url, connections: 1 });
+    // A connection asks about each statement at its first use.
+    const warm = [opening({}, how), opening({}, how)];
+    for (const store of [far, alone]) await Promise.all(openAll(store, warm));
+    const before = meter.turns;
+    expect(await Promise.all(openAll(far, all))).toEqual(expected);
+    expect(meter.turns - before).toBe(1);
+    for (const table of ["threads", "runs", "specs", "checkpoints"])
+      expect(await stage.rows(`SELECT * FROM $.${table} ORDER BY 1`)).toEqual(
+        await stage.rows(`SELECT * FROM ${stage.schema}_two.${table} ORDER BY 1`),
+      );
+  },
+);
+
+test("of those that all expect a new thread, who is wrong is answered as without the guess", async () => {
+  const [used, busy, deleted] = [await held(saver), await held(saver), await held(saver)];
+  for (const one of [used, deleted]) await finished(saver, one);
+  await saver.deleteThread(deleted.threadId);
+  const repeated = opening();
+  await saver.opener!.open(repeated.admission, repeated.first);
+  const fresh = opening();
+  const wrong = [used, busy, deleted, fresh.holding].map(({ threadId }) => opening({ threadId }));
+  const answers = await Promise.all(openAll(saver, [fresh, repeated, ...wrong]));
+  expect(answers.map(({ created, claim, record }) => [created, claim?.head.seq, record.ticket])).toEqual([
+    [true, 1, 1],
+    [false, 1, 1],
+    [true, 1, 2],
+    [true, undefined, 2],
+    [true, 0, 2],
+    [true, undefined, 2],
+  ]);
+  const rows = await stage.rows("SELECT run_id FROM $.checkpoints ORDER BY run_id");
+  expect(rows.map(({ run_id }) => run_id)).toEqual([fresh.holding.runId, repeated.holding.runId, used.runId].sort());
+  for (const { record } of answers) expect(await saver.getRun(record.spec.runId)).toEqual(record);
+});
+
+test("a run id that is known from another thread is refused alone, and makes no thread", async () => {
+  const { runId } = await held(saver);
+  const all = [opening(), opening({ runId, inputHash: "another" }), opening(), opening()];
+  const ends = await Promise.allSettled(openAll(saver, all));
+  const told = ends.map((end) => (end.status === "fulfilled" ? end.value.claim?.head.seq : end.reason.code));
+  expect(told).toEqual([1, "AlreadyExists", 1, 1]);
+  expect(await stage.rows("SELECT thread_id FROM $.threads")).toHaveLength(4);
+});
+
+test("of two processes that make the same threads at once, in opposite orders, one commits on each", async () => {
+  const other = await stage.saver();
+  for (let round = 0; round < 10; round++) {
+    const ids = Array.from({ length: 20 }, () => freshId("thread"));
+    const [mine, theirs] = [ids, ids.toReversed()].map((each) => each.map((threadId) => opening({ threadId })));
+    const answers = await Promise.all([...openAll(saver, mine!), ...openAll(other, theirs!)]);
+    for (const threadId of ids) {
+      const both = answers.filter(({ record }) => record.spec.threadId === threadId);
+      const winners = both.filter(({ claim }) => claim).map(({ record }) => record.spec.runId);
+      expect(both.map(({ record }) => record.ticket).sort()).toEqual([1, 2]);
+      expect(winners).toHaveLength(1);
+      expect((await commitsOf(saver, threadId)).map(({ checkpoint }) => checkpoint.runId)).toEqual(winners);
+    }
+  }
+});
+
 test.each<[string, (first: Commit, holding: Holding) => Commit]>([
   ["another epoch", (first) => ({ ...first, fence: { ...first.fence, epoch: 2 } })],
   ["another nonce", (first) => ({ ...first, fence: { ...first.fence, nonce: freshId("nonce") } })],
@@ -226,6 +304,19 @@ test("P7: where its answer is lost the input is committed once, told once, and t
   expect(before).toEqual([1, 0]);
   expect(told).toEqual([{ notes: ["in"] }, { notes: ["in", "a"] }, { notes: ["in", "a", "b"] }]);
   expect((await commitsOf(saver, "t")).map(({ checkpoint }) => checkpoint.step)).toEqual([0, 1, 2]);
+});
+
+test("P7: where the answer for several new threads is lost, each has its claim and its one commit", async () => {
+  await using network = await Network.to(stage.url);
+  const far = await stage.saver({ url: network.url, connections: 1 });
+  await Promise.all(openAll(far, [opening(), opening()]));
+  const all = [opening(), opening(), opening()];
+  loseNext(network);
+  const answers = await Promise.all(openAll(far, all));
+  expect(answers.map(({ created, claim }) => [created, claim?.fence, claim?.head.commitId])).toEqual(
+    all.map(({ first }) => [false, first.fence, first.commitId]),
+  );
+  for (const { holding } of all) expect(await commitsOf(saver, holding.threadId)).toHaveLength(1);
 });
 
 test("a run that is cancelled before the answer has come starts no node", async () => {

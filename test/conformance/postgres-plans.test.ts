@@ -19,7 +19,7 @@ interface Node {
 /** Tables of a few rows, which are read whole. */
 const small = new Set(["meta", "members"]);
 /** Statements that are given a hundred entries at once. */
-const batches = new Set(["admit", "open", "claim", "commit", "putWrites", "renew"]);
+const batches = new Set(["admit", "open", "openNew", "claim", "commit", "putWrites", "renew"]);
 
 test("every statement, planned while its tables are empty, reads the growing ones by an index condition", async () => {
   await using stage = await Stage.open();
