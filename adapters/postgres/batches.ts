@@ -177,8 +177,7 @@ function admitBatcher(store: Store, lanes: Lanes, whenBusy: Admission["whenBusy"
     joins: () => false,
     async send(entries) {
       const options = { batch: entries.length > 1 };
-      if (entries.length > 1 && entries.every(({ first }) => first && !first.isDoubtful))
-        return await openNew(store, entries);
+      if (entries.length > 1 && entries.every(({ first }) => first)) return await openNew(store, entries);
       const opens = entries.some(({ first }) => first);
       const statement = (opens ? store.statements.open : store.statements.admit)[whenBusy];
       const rows = await store.client.run(statement, admitParameters(entries, opens), options);
@@ -188,15 +187,16 @@ function admitBatcher(store: Store, lanes: Lanes, whenBusy: Admission["whenBusy"
   });
 }
 
-/** By a shorter statement, where all expect to make their threads. Who was wrong goes once more, the usual way. */
+/** By a shorter statement, where all expect to make their threads. Who was wrong goes once more, without its commit. */
 async function openNew(store: Store, entries: readonly AdmitEntry[]): Promise<(AdmitAnswer | typeof again)[]> {
   const rows = await store.client.run(store.statements.openNew, admitParameters(entries, true), { batch: true });
   const isTaken = takenOf(rows, { form: "many" }, entries.length);
   return entries.map((entry, index) => {
-    const first = entry.first!;
-    first.isDoubtful = !isTaken(index);
-    if (first.isDoubtful) return again;
-    const { commitId, checkpoint } = first.commit;
+    if (!isTaken(index)) {
+      entry.first = undefined;
+      return again;
+    }
+    const { commitId, checkpoint } = entry.first!.commit;
     return toAdmitted(entry, [index + 1, 1, true, 1, 1, commitId, checkpoint!.checkpointId, entry.spec.runId]);
   });
 }

@@ -193,8 +193,8 @@ export interface AdmitEntry extends Pick<Admission, "spec"> {
   readonly claimer: Claimer | undefined;
   readonly state: RunState;
   readonly encoded: Uint8Array;
-  /** Committed with it where it makes the thread. */
-  readonly first: CommitEntry | undefined;
+  /** Committed with it where it makes the thread; dropped once the thread is known to be there. */
+  first: CommitEntry | undefined;
 }
 
 /** Throws `InvalidArgument`, naming the field, for texts that Postgres cannot hold. */

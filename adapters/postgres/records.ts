@@ -130,7 +130,8 @@ function admit(schema: string, enqueue: boolean, opens: boolean): string {
  * them; of the others nothing is written, and nothing said. Where a run's id is known from another thread the statement fails on
  * the key, as a whole.
  *
- * `IS TRUE` keeps the planner from making a join of it, in which it may compare each with each.
+ * Heads are made in the order in which `entry` has them, that of their ids (P18). `IS TRUE` keeps the planner from making a join
+ * of `seatedNew`, in which it may compare each with each.
  */
 function openNew(schema: string): string {
   return `WITH entry AS MATERIALIZED (${entries(openColumns)}), seat AS (

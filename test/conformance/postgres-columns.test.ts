@@ -50,3 +50,11 @@ test.each([true, false])("each row has its own values, and empty is not null; pr
     await sql.end();
   }
 });
+
+test("nulls at the end of a column are not sent", () => {
+  const rows = [
+    ["a", null, "note", null],
+    ["b", null, null, null],
+  ];
+  expect(entriesParameters(columns, rows).slice(0, -1)).toEqual(['{"a","b"}', "{}", "{}", '{"note"}', "{}", "{}"]);
+});

@@ -129,6 +129,32 @@ test("of those that all expect a new thread, who is wrong is answered as without
   for (const { record } of answers) expect(await saver.getRun(record.spec.runId)).toEqual(record);
 });
 
+test("a wrong guess among several costs one round trip more", async () => {
+  const used = await held(saver);
+  await using meter = await Meter.at(stage.url);
+  await using far = await stage.saver({ url: meter.url, connections: 1 });
+  const openBoth = () => Promise.all(openAll(far, [opening(), opening({ threadId: used.threadId })]));
+  await openBoth();
+  const before = meter.turns;
+  await openBoth();
+  expect(meter.turns - before).toBe(2);
+});
+
+test("P18: new threads are made in the order of their ids", async () => {
+  const make = `INSERT INTO ${stage.schema}.threads (thread_id, epoch, held_by, seq, waiting, tickets, touched_ms)
+    VALUES ($1, 0, '', 0, 0, 0, 0) ON CONFLICT DO NOTHING`;
+  const { answers } = await stage.admin.begin(async (other) => {
+    // Less than it takes the server to look for a deadlock.
+    await other`SET LOCAL lock_timeout = 100`;
+    await other.unsafe(make, ["a"]);
+    const answers = openAll(saver, [opening({ threadId: "b" }), opening({ threadId: "a" })]);
+    await stage.waiting(1);
+    expect((await other.unsafe(make, ["b"])).count).toBe(1);
+    return { answers };
+  });
+  expect((await Promise.all(answers)).map(({ claim }) => claim?.head.seq)).toEqual([0, 0]);
+});
+
 test("a run id that is known from another thread is refused alone, and makes no thread", async () => {
   const { runId } = await held(saver);
   const all = [opening(), opening({ runId, inputHash: "another" }), opening(), opening()];
@@ -237,6 +263,15 @@ test("a run of two steps on a new thread is three round trips, and four where th
   expect(await turnsOf(far, { durability: "async" })).toBe(4);
   expect(await turnsOf(limited(far, {}))).toBe(4);
   await far.close();
+});
+
+test("the durability that holds anyway is not stored", async () => {
+  const { graph } = await notes(saver);
+  const hasSettings = async (durability: "sync" | "exit") => {
+    await graph.invoke({ notes: [] }, { threadId: durability, runId: durability, durability });
+    return (await stored(saver, durability)).spec.settings !== undefined;
+  };
+  expect([await hasSettings("sync"), await hasSettings("exit")]).toEqual([false, true]);
 });
 
 test("a subclass sees every commit", async () => {

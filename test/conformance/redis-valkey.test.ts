@@ -14,7 +14,7 @@ const missing = await available(async () => {
 
 runSuite("redis saver on Valkey", async () => redisContext({ url: server!.url }), missing);
 
-test.each([
+test.runIf(missing === undefined).each([
   ["maxmemory-policy", "allkeys-lru"],
   ["appendfsync", "everysec"],
 ])("a Valkey whose %s is %s is refused", async (setting, value) => {
