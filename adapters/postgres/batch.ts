@@ -44,7 +44,7 @@ export interface BatchOptions<E, A> {
   /** Whether the later entry of a line may go in the same statement as the earlier one. */
   joins(earlier: E, later: E): boolean;
   /** True for those that are to stand before the others of their statement. Only where no entry `joins` another. */
-  leads?(entry: E): boolean;
+  standsFirst?(entry: E): boolean;
   /** One answer for each entry, an error where that entry alone failed; throws where the whole statement did. */
   send(entries: readonly E[]): Promise<readonly (A | AgentmaticError | typeof again)[]>;
   /** True where the statement may have failed because of some of its entries only. */
@@ -211,7 +211,7 @@ export class Batcher<E, A> {
       const first = waiting[0]!.entry;
       do {
         const next = waiting.shift()!;
-        if (this.#options.leads?.(next.entry)) batch.unshift(next);
+        if (this.#options.standsFirst?.(next.entry)) batch.unshift(next);
         else batch.push(next);
         bytes += this.#options.bytes(next.entry);
       } while (waiting.length > 0 && !isFull() && this.#options.joins(first, waiting[0]!.entry));

@@ -71,7 +71,7 @@ function commitBatcher(store: Store, lanes: Lanes, isPlanned: boolean): Batcher<
     // A second commit of a thread builds on the first, which a statement cannot see while it writes it (P18).
     joins: () => false,
     // The columns that only they have are short then.
-    leads: ({ outcome }) => outcome !== null,
+    standsFirst: ({ outcome }) => outcome !== null,
     async send(entries) {
       const fitting = shapeOf(entries);
       const shape: CommitShape = fitting.form === "many" && !isPlanned ? { ...fitting, form: "judged" } : fitting;

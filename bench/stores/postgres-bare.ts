@@ -69,8 +69,9 @@ export async function bareRuns(atOnce: number, url: string): Promise<Sampler> {
       lives.map(({ admission, commits }) => admitEntry(admission, commits[0])),
       true,
     );
-    const admitted = await sql.unsafe(texts.open.enqueue, admissions, { prepare: true }).values();
-    if (admitted.length !== batch) throw new Error("a run was refused");
+    const admitted = await sql.unsafe(texts.openNew, admissions, { prepare: true }).values();
+    const isTaken = takenOf(admitted, { form: "many" }, batch);
+    if (!lives.every((_, index) => isTaken(index))) throw new Error("a run was refused");
     for (let index = 1; index <= steps; index++)
       await send(
         sql,

@@ -46,8 +46,8 @@ async function oneAfterTheOther(count: number, add: (entry: number) => Promise<n
   await Promise.all(Array.from({ length: count }, (_, entry) => late(entry)));
 }
 
-test("those that lead stand first in their statement, and each has its own answer", async () => {
-  const { sent, entries } = batcher(1, 1, turn, { leads: (entry) => entry % 2 === 0 });
+test("those that are to stand first in their statement do, and each has its own answer", async () => {
+  const { sent, entries } = batcher(1, 1, turn, { standsFirst: (entry) => entry % 2 === 0 });
   const all = [1, 2, 3, 4, 5];
   expect(await Promise.all(all.map((entry) => entries.add(entry)))).toEqual(all);
   expect(sent).toEqual([[4, 2, 1, 3, 5]]);
