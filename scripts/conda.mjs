@@ -12,6 +12,7 @@ const packages = {
   node: ["nodejs=24.16.0"],
   postgres: ["postgresql=18.6"],
   valkey: ["valkey-server=9.1.0"],
+  minio: ["minio-server=2025.01.20.14.49.07"],
   kubernetes: ["kubernetes-client=1.34.3", "kubernetes-helm=4.2.0"],
 };
 

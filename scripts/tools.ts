@@ -103,6 +103,11 @@ const tools: Record<string, Tool> = {
         ? undefined
         : "put ceph-mon, ceph-osd and radosgw into PATH, run the command again where apt-get reaches Debian 12's mirror, or set AGENTMATIC_TEST_S3=http://KEY:SECRET@host:port to an S3 server's URL",
   },
+  minio: {
+    what: "a second S3 server, MinIO, for the tests, into tools/minio",
+    conda: true,
+    missing: () => missingPrograms("minio", ["minio"], "put micromamba there, which brings it"),
+  },
   go: {
     what: "Go and etcd's Raft library, to compare with, into tools/go",
     debs: goDebs,

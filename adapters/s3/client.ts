@@ -3,7 +3,7 @@ import type { ListObjectsV2CommandInput, ListObjectsV2CommandOutput, S3Client } 
 import { commitBytesMax } from "../../src/checkpoint/limits.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
-import { failure, foreign, isLost, isMissing, isRefused, isUnchanged } from "./failure.ts";
+import { failure, foreign, isLost, isMissing, isRefused, isReset, isThrottled, isUnchanged } from "./failure.ts";
 import { Gate } from "./gate.ts";
 
 type Sdk = typeof import("@aws-sdk/client-s3");
@@ -49,6 +49,8 @@ const deleteMax = 1000;
 const queueMax = 10_000;
 const triesMax = 4;
 const backoffMs = 50;
+/** R2 may take one write a second to a key (https://developers.cloudflare.com/r2/platform/limits/): shorter pauses only use up tries. */
+const throttledMs = 1_000;
 /** A big object may take longer than a small one: this many bytes a millisecond, on top of the limit. */
 const bytesPerMs = 1024;
 
@@ -99,14 +101,15 @@ export class Client {
   }
 
   /** One try: what became of a lost one only a read can tell (P7). */
-  async putIf(key: string, body: Uint8Array, condition: Condition): Promise<Put> {
+  async putIf(key: string, body: Uint8Array, condition: Condition, bareEtags: boolean = this.bareEtags): Promise<Put> {
     try {
       const etag = await this.#once("PUT", body.length, (client, sdk, signal) =>
-        this.#put(client, sdk, signal, key, body, conditionOf(condition, this.bareEtags)),
+        this.#put(client, sdk, signal, key, body, conditionOf(condition, bareEtags)),
       );
       return { kind: "written", etag };
     } catch (thrown) {
       if (isRefused(thrown)) return { kind: "refused" };
+      if (isThrottled(thrown)) await this.#easeOff();
       if (isLost(thrown)) return { kind: "unknown", error: failure(thrown, "PUT") };
       throw failure(thrown, "PUT");
     }
@@ -227,9 +230,15 @@ export class Client {
         return await this.#once(what, bytes, request);
       } catch (thrown) {
         if (tries === triesMax || !isLost(thrown)) throw thrown;
-        await sleep(timers, backoffMs * 2 ** tries * (0.5 + random.next() / 2));
+        if (isThrottled(thrown)) await this.#easeOff();
+        else if (tries > 1 || !isReset(thrown)) await sleep(timers, backoffMs * 2 ** tries * (0.5 + random.next() / 2));
       }
     }
+  }
+
+  #easeOff(): Promise<void> {
+    const { timers, random } = this.#options.ports;
+    return sleep(timers, throttledMs * (1 + random.next() / 4));
   }
 
   async #once<T>(what: string, bytes: number, request: Request<T>): Promise<T> {

@@ -27,6 +27,17 @@ export function isMissing(thrown: unknown): boolean {
   return status === 404 && name === "NoSuchKey";
 }
 
+/** How R2 says that a key is written too often. */
+export function isThrottled(thrown: unknown): boolean {
+  return facts(thrown).status === 429;
+}
+
+/** Mostly of a kept connection that the server has closed meanwhile: MinIO does so after each condition that did not hold. */
+export function isReset(thrown: unknown): boolean {
+  const { code }: { code?: unknown } = Object(thrown);
+  return code === "ECONNRESET" || code === "EPIPE";
+}
+
 export function isUnchanged(thrown: unknown): boolean {
   return facts(thrown).status === 304;
 }

@@ -10,8 +10,14 @@ const hex = "0123456789abcdef";
 const liveMark = "!";
 const afterLiveMark = '"';
 const epochDigits = 16;
+/** Servers that keep objects as files (MinIO, SeaweedFS) take 255 bytes between two slashes; a mark's token needs room, too. */
+const partMax = 200;
+/** No id holds the bracket: a longer id's folder is never a shorter one's object or folder, and sorts behind that one's marks. */
+const goesOn = ")/";
 
 export class Keys {
+  /** Format 1 has each id in one piece. The store says which it is before any key with an id is asked for. */
+  cutsIds = true;
   readonly #prefix: string;
 
   constructor(prefix: string) {
@@ -32,7 +38,7 @@ export class Keys {
   }
 
   head(threadId: string): string {
-    return this.heads + encodeId(threadId);
+    return this.heads + this.#named(threadId);
   }
 
   get runs(): string {
@@ -40,7 +46,7 @@ export class Keys {
   }
 
   run(runId: string): string {
-    return this.runs + encodeId(runId);
+    return this.runs + this.#named(runId);
   }
 
   /** One small object for each run that is not over, for those who look for work. */
@@ -49,12 +55,12 @@ export class Keys {
   }
 
   liveRun(runId: string, token: string): string {
-    return `${this.live}${encodeId(runId)}${liveMark}${token}`;
+    return `${this.live}${this.#named(runId)}${liveMark}${token}`;
   }
 
   /** Sorts behind every mark of this run, and before those of the next. */
   liveAfter(runId: string): string {
-    return `${this.live}${encodeId(runId)}${afterLiveMark}`;
+    return `${this.live}${this.#named(runId)}${afterLiveMark}`;
   }
 
   /** The run's own object and its token, from the key of its mark. */
@@ -65,7 +71,7 @@ export class Keys {
 
   /** All that a thread's head names: pages of its history, big values. */
   thread(threadId: string): string {
-    return `${this.#prefix}data/${encodeId(threadId)}/`;
+    return `${this.#prefix}data/${this.#named(threadId)}/`;
   }
 
   data(threadId: string, epoch: number, token: string): string {
@@ -74,7 +80,7 @@ export class Keys {
 
   /** Notes of what removals have yet to take away. */
   remains(threadId: string): string {
-    return `${this.#prefix}remains/${encodeId(threadId)}/`;
+    return `${this.#prefix}remains/${this.#named(threadId)}/`;
   }
 
   get members(): string {
@@ -82,7 +88,7 @@ export class Keys {
   }
 
   member(memberId: string): string {
-    return this.members + encodeId(memberId);
+    return this.members + this.#named(memberId);
   }
 
   /** `under`: the word and the slash with which keys of documents begin. */
@@ -92,7 +98,16 @@ export class Keys {
 
   document(key: string): string {
     const name = key.indexOf("/") + 1;
-    return this.documentsUnder(key.slice(0, name)) + encodeId(key.slice(name));
+    return this.documentsUnder(key.slice(0, name)) + this.#named(key.slice(name));
+  }
+
+  /** Cut at the same places in all ids, so that their order stays. */
+  #named(id: string): string {
+    const text = encodeId(id);
+    if (!this.cutsIds) return text;
+    let named = text.slice(0, partMax);
+    for (let at = partMax; at < text.length; at += partMax) named += goesOn + text.slice(at, at + partMax);
+    return named;
   }
 }
 

@@ -16,8 +16,6 @@ interface Found {
 }
 
 const triesMax = 40;
-/** Members whose beats this process counts; mostly there is one. */
-const rememberedMax = 64;
 const readsAtOnce = 32;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
@@ -26,7 +24,6 @@ export class Members {
   readonly #store: Store;
   /** Beats of one member in this process, one after the other. */
   readonly #turns: Map<string, Promise<unknown>> = new Map();
-  readonly #last: Map<string, Found> = new Map();
   #trimming: Promise<void> | undefined;
   #trimAgain: Promise<void> | undefined;
 
@@ -63,9 +60,9 @@ export class Members {
     const { client, keys, ports } = this.#store;
     const key = keys.member(memberId);
     const stamps = new Set<string>();
-    // What this process wrote last, mostly, is what is there: then a beat is one request.
-    let found = this.#last.get(memberId);
     for (let tries = 1; tries <= triesMax; tries++) {
+      // Not what this process wrote last: members are deleted, and MinIO takes any `If-Match` where there is no object.
+      const found = await this.#read(key);
       if (found && stamps.has(found.member.stamp)) return found.member.beat;
       const stamp = ports.ids.next();
       stamps.add(stamp);
@@ -73,23 +70,12 @@ export class Members {
       const condition = found ? { match: found.etag } : "absent";
       const etag = await client.insist(key, encoder.encode(JSON.stringify(member)), condition);
       if (etag !== undefined) {
-        this.#remember(memberId, { member, etag });
         if (!found) await this.#trim();
         return member.beat;
       }
-      found = await this.#read(key);
       if (tries > 1) await sleep(ports.timers, 5 * Math.min(tries, 20) * (0.5 + ports.random.next()));
     }
     throw new AgentmaticError("Unavailable", `member ${memberId}: others changed it ${triesMax} times meanwhile`);
-  }
-
-  #remember(memberId: string, found: Found): void {
-    this.#last.delete(memberId);
-    this.#last.set(memberId, found);
-    for (const oldest of this.#last.keys()) {
-      if (this.#last.size <= rememberedMax) break;
-      this.#last.delete(oldest);
-    }
   }
 
   async #read(key: string): Promise<Found | undefined> {

@@ -11,8 +11,8 @@ import { checkConditions } from "./probe.ts";
 import { Reader } from "./reader.ts";
 import { Records } from "./records.ts";
 
-/** The stored format that this version writes. */
-const format = 1;
+/** Of the stores that this version makes. One of format 1 stays so, as its keys cannot be changed in one step (keys.ts). */
+const format = 2;
 const triesMax = 5;
 /** What may be put off, at the same time; beyond that it is left to others. */
 const laterMax = 64;
@@ -89,6 +89,7 @@ export class Store {
       throw new AgentmaticError("FailedPrecondition", text, { details: { field, given: mine, stored: its } });
     }
     this.client.bareEtags = found.bareEtags;
+    this.keys.cutsIds = found.format > 1;
     const identity = { id: found.id, zone: found.zone, region: found.region, format: found.format };
     this.#known = Promise.resolve(identity);
     return identity;

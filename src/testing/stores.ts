@@ -223,6 +223,32 @@ const badIds: ConformanceCase = {
   },
 };
 
+const longIds: ConformanceCase = {
+  name: "long ids that begin alike stay apart, and are listed in their order, page by page",
+  rules: ["port"],
+  async run({ open }) {
+    const saver = await open();
+    const ids = [199, 200, 201, 256].map((length) => "a".repeat(length));
+    ids.push(`${"a".repeat(200)}b`, "b", ...[22, 23, 45, 85].map((length) => "語".repeat(length)));
+    const holdings = await Promise.all(ids.map((id) => held(saver, { threadId: id, runId: id })));
+    // Large enough to be kept apart from its checkpoint, where a store does so.
+    const value = (id: string) => bytes(id.padEnd(20_000));
+    for (const holding of holdings) await committed(saver, holding, { values: { text: value(holding.runId) } });
+    for (const [at, after] of [undefined, ...ids].entries()) {
+      const [page, next] = [{ limit: 2, ...(after === undefined ? {} : { after }) }, ids.slice(at, at + 2)];
+      equal(await saver.threads(page), next, `threads from the one at ${at}`);
+      for (const query of [page, { ...page, statuses: ["running"] as const }]) {
+        const runIds = (await saver.listRuns(query)).map(({ spec }) => spec.runId);
+        equal(runIds, next, `runs from the one at ${at}`);
+      }
+    }
+    for (const id of ids) {
+      equal((await saver.get(id, ""))?.checkpoint.values.text, value(id), "value after the ids before it have gone");
+      await saver.deleteThread(id, id);
+    }
+  },
+};
+
 export const storeCases: readonly ConformanceCase[] = [
   setupAtOnce,
   identity,
@@ -232,4 +258,5 @@ export const storeCases: readonly ConformanceCase[] = [
   membersBound,
   zones,
   badIds,
+  longIds,
 ];

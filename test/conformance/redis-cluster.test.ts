@@ -5,7 +5,7 @@ import { committed, held } from "../../src/testing/fixture.ts";
 import type { RedisServer } from "../support/redis.ts";
 import { ask, RedisCluster } from "../support/redis-cluster.ts";
 import { available, redisContext } from "./redis.ts";
-import { runSuite } from "./redis-suite.ts";
+import { runSuite } from "./suite.ts";
 
 let cluster: RedisCluster | undefined;
 let nodes: readonly RedisServer[] = [];

@@ -3,7 +3,7 @@ import { afterAll } from "vitest";
 import { sharedRedis } from "../support/redis.ts";
 import { RestProxy } from "../support/redis-rest.ts";
 import { available, redisContext } from "./redis.ts";
-import { runSuite } from "./redis-suite.ts";
+import { runSuite } from "./suite.ts";
 
 let proxy: RestProxy | undefined;
 afterAll(() => proxy?.[Symbol.asyncDispose]());

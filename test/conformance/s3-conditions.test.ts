@@ -15,6 +15,8 @@ test.each<[string, Habits]>([
   ["overwrites an object in spite of If-None-Match: *", { ignoresIfNoneMatch: true }],
   ["overwrites an object in spite of If-Match with another ETag", { ignoresIfMatch: true }],
   ["refuses If-Match with the object's own ETag", { refusesIfMatch: true }],
+  ["takes several writes with If-None-Match: * that come at the same time", { checksAhead: "if-none-match" }],
+  ["takes several writes with If-Match that come at the same time", { checksAhead: "if-match" }],
 ])("P22: setup() refuses an endpoint that %s, and leaves nothing there", async (failing, habits) => {
   await using double = await S3Double.open(habits);
   await using saver = saverOn(double);
@@ -28,12 +30,19 @@ test.each<[string, Habits]>([
   expect([...double.objects.keys()]).toEqual([]);
 });
 
+test("P22: writes race with the ETag as the endpoint compares it", async () => {
+  await using double = await S3Double.open({ etags: "bare", checksAhead: "if-match" });
+  await using saver = saverOn(double);
+  await expect(saver.setup()).rejects.toThrow("takes several writes with If-Match");
+});
+
 test.each(["bare", "quoted"] as const)(
   "P22: setup() takes an endpoint that compares %s ETags, and others go by it",
   async (etags) => {
     await using double = await S3Double.open({ etags });
     await using first = saverOn(double);
     await first.setup();
+    expect([...double.objects.keys()]).toEqual(["/runs/agentmatic"]);
     expect(await first.beat("m")).toBe(1);
     await using second = saverOn(double);
     // Reads the format object, and does not try anew.

@@ -1,12 +1,13 @@
 // What older versions wrote is read for ever, and written on.
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { PutObjectCommand } from "@aws-sdk/client-s3";
+import { ListObjectsV2Command, PutObjectCommand } from "@aws-sdk/client-s3";
 import { expect, test } from "vitest";
+import { encodeId } from "../../adapters/s3/keys.ts";
 import { S3Saver } from "../../adapters/s3/mod.ts";
 import { MemorySaver } from "../../src/checkpoint/memory.ts";
 import { committed, finished, held } from "../../src/testing/fixture.ts";
-import { prefix, read, tell } from "../fixtures/s3/story.ts";
+import { longId, prefix, read, tell, tellLong } from "../fixtures/s3/story.ts";
 import { canonical } from "../model/answers.ts";
 import { createBucket } from "../support/s3.ts";
 
@@ -20,16 +21,21 @@ async function stored(format: number, change: (key: string, body: Buffer) => Buf
     const Body = change(Key, Buffer.from(text, "base64"));
     await client.send(new PutObjectCommand({ Bucket: bucket, Key, Body }));
   }
-  return new S3Saver({ bucket, client, prefix });
+  const keys = async () => {
+    const { Contents = [] } = await client.send(new ListObjectsV2Command({ Bucket: bucket }));
+    return Contents.map(({ Key }) => Key);
+  };
+  return Object.assign(new S3Saver({ bucket, client, prefix }), { keys });
 }
 
-test("objects of format 1 read as they were written, and their threads go on", async () => {
-  await using saver = await stored(1);
+test.each([1, 2])("objects of format %i read as they were written, and their threads go on", async (format) => {
+  await using saver = await stored(format);
   await saver.setup();
   const memory = new MemorySaver({ region: "eu-west-1" });
   await tell(memory);
+  if (format > 1) await tellLong(memory);
   expect(canonical(await read(saver))).toBe(canonical(await read(memory)));
-  expect(await saver.identity()).toMatchObject({ region: "eu-west-1", format: 1 });
+  expect(await saver.identity()).toMatchObject({ region: "eu-west-1", format });
   for (const one of [saver, memory]) {
     expect(await one.prune({ threadId: "paged", keepLast: 5 })).toBe(76);
     const holding = await held(one, { threadId: "paged", runId: "paged-2" });
@@ -40,12 +46,20 @@ test("objects of format 1 read as they were written, and their threads go on", a
   expect(await listed(saver)).toBe(await listed(memory));
 });
 
+test("in a store of format 1 a long id stays in one piece, where processes of that format look for it", async () => {
+  await using saver = await stored(1);
+  await tellLong(saver);
+  const id = encodeId(longId);
+  expect(await saver.keys()).toEqual(expect.arrayContaining([`${prefix}/heads/${id}`, `${prefix}/runs/${id}`]));
+  expect((await saver.get(longId, ""))?.checkpoint.checkpointId).toBe("l1");
+});
+
 test("a store of a newer format is refused, by number", async () => {
   const newer = (key: string, body: Buffer) =>
-    key.endsWith("/agentmatic") ? Buffer.from(body.toString().replace('"format":1', '"format":2')) : body;
+    key.endsWith("/agentmatic") ? Buffer.from(body.toString().replace('"format":1', '"format":3')) : body;
   await using saver = await stored(1, newer);
   await expect(saver.setup()).rejects.toMatchObject({ code: "FailedPrecondition" });
-  await expect(saver.head("paged")).rejects.toThrow("has format 2, this version knows 1");
+  await expect(saver.head("paged")).rejects.toThrow("has format 3, this version knows 2");
 });
 
 test("damaged objects are DataLoss that names the object, and disturb no other thread", async () => {

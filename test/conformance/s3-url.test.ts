@@ -24,7 +24,7 @@ test("--store s3://…: endpoint, path style and residency stand in the URL", as
   const query = `endpoint=${place.endpoint}&path_style=true&agentmatic_region=eu-west-1&agentmatic_zone=eu`;
   const store = await openStore(`s3://${place.bucket}/by-url?${query}`);
   await store.setup();
-  expect(await store.identity()).toMatchObject({ region: "eu-west-1", zone: "eu", format: 1 });
+  expect(await store.identity()).toMatchObject({ region: "eu-west-1", zone: "eu", format: 2 });
   const holding = await held(store, { threadId: "eu::t", runId: "eu::r" });
   await committed(store, holding);
   await finished(store, holding);

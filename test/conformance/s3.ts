@@ -14,7 +14,7 @@ export const harness: Harness = {
   async available() {
     return process.env.AGENTMATIC_TEST_S3 || findGateway() ? undefined : s3Advice;
   },
-  create,
+  create: async () => contextOn(await place()),
 };
 
 function place(): Promise<TestBucket> {
@@ -22,8 +22,7 @@ function place(): Promise<TestBucket> {
   return bucket;
 }
 
-async function create(): Promise<HarnessContext> {
-  const { options } = await place();
+export function contextOn({ options }: TestBucket): HarnessContext {
   const folder = `case-${randomBytes(6).toString("hex")}`;
   const clients: S3Saver[] = [];
   return {

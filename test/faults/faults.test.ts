@@ -12,10 +12,10 @@ import { answer, type Operation, operations, prepare, show } from "./operations.
 import { harness as postgres } from "./postgres.ts";
 import { harness as redis, valkey } from "./redis.ts";
 import { type Fault, Relay } from "./relay.ts";
-import { harness as s3 } from "./s3.ts";
+import { minio, harness as s3 } from "./s3.ts";
 
-/** The same client and scripts on Redis' sibling: in the long run only. */
-const harnesses: readonly FaultHarness[] = [postgres, redis, s3, ...(isLong ? [valkey] : [])];
+/** The same savers on a second server each: in the long run only. */
+const harnesses: readonly FaultHarness[] = [postgres, redis, s3, ...(isLong ? [valkey, minio] : [])];
 
 const faults: readonly (readonly [string, Fault])[] = [
   ["cut before the request", { on: "request", after: 0, action: "cut" }],

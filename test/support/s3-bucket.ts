@@ -9,6 +9,7 @@ import {
   PutObjectCommand,
   type S3Client,
 } from "@aws-sdk/client-s3";
+import type { Clock } from "../../src/ports.ts";
 
 interface Stored {
   readonly body: Uint8Array;
@@ -20,6 +21,9 @@ export class S3Bucket {
   readonly #objects: Map<string, Stored> = new Map();
   /** Keys in one answer to a LIST, which a server may make fewer than were asked for. */
   pageMax = 1_000;
+  /** A write to a key that was written less than a second ago by this clock is answered with 429, as R2 may. */
+  throttledBy: Pick<Clock, "monotonicMs"> | undefined;
+  readonly #writtenMs: Map<string, number> = new Map();
 
   /** Of all objects, as text. */
   get bodies(): string[] {
@@ -52,6 +56,7 @@ export class S3Bucket {
   }
 
   #put({ Key = "", Body, IfMatch, IfNoneMatch }: PutObjectCommand["input"]): unknown {
+    this.#throttle(Key);
     const there = this.#objects.get(Key);
     if (IfMatch !== undefined && !there) throw refusal(404, "NoSuchKey");
     if ((IfNoneMatch !== undefined && there) || (IfMatch !== undefined && IfMatch !== there?.etag)) {
@@ -61,6 +66,13 @@ export class S3Bucket {
     const etag = `"${createHash("md5").update(body).digest("hex")}"`;
     this.#objects.set(Key, { body, etag, modified: new Date() });
     return { ETag: etag };
+  }
+
+  #throttle(key: string): void {
+    if (!this.throttledBy) return;
+    const nowMs = this.throttledBy.monotonicMs();
+    if (nowMs - (this.#writtenMs.get(key) ?? Number.NEGATIVE_INFINITY) < 1_000) throw refusal(429, "TooManyRequests");
+    this.#writtenMs.set(key, nowMs);
   }
 
   /** Keys are ASCII, which sorts as UTF-8 does. */

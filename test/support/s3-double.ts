@@ -1,4 +1,4 @@
-// The smallest S3 endpoint, in memory: shows endpoints that do not keep conditions, which no real server here does.
+// The smallest S3 endpoint, in memory: shows the ways in which real ones do not keep conditions.
 import { createHash } from "node:crypto";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -11,7 +11,12 @@ export interface Habits {
   readonly etags?: "bare" | "quoted";
   /** Refuses every `If-Match`, its own ETag included. */
   readonly refusesIfMatch?: boolean;
+  /** Looks at this condition, and writes later without another look: as soon as a second writer has got as far. */
+  readonly checksAhead?: "if-none-match" | "if-match";
 }
+
+/** How long a write that was checked ahead waits for a second one. */
+const aheadMsMax = 500;
 
 export class S3Double implements AsyncDisposable {
   readonly objects: Map<string, Buffer> = new Map();
@@ -19,6 +24,7 @@ export class S3Double implements AsyncDisposable {
   seen: (request: { readonly method: string }) => void = () => {};
   readonly #habits: Habits;
   readonly #server: Server;
+  #letGo: (() => void) | undefined;
 
   private constructor(habits: Habits) {
     this.#habits = habits;
@@ -64,8 +70,8 @@ export class S3Double implements AsyncDisposable {
     to.end(`<ListBucketResult><IsTruncated>false</IsTruncated>${contents.join("")}</ListBucketResult>`);
   }
 
-  #put(key: string, body: Buffer, from: IncomingMessage, to: ServerResponse): void {
-    const { ignoresIfNoneMatch, ignoresIfMatch, refusesIfMatch, etags = "quoted" } = this.#habits;
+  async #put(key: string, body: Buffer, from: IncomingMessage, to: ServerResponse): Promise<void> {
+    const { ignoresIfNoneMatch, ignoresIfMatch, refusesIfMatch, checksAhead, etags = "quoted" } = this.#habits;
     const there = this.objects.get(key);
     const none = from.headers["if-none-match"] === "*" && !ignoresIfNoneMatch;
     const match = ignoresIfMatch ? undefined : from.headers["if-match"];
@@ -74,8 +80,18 @@ export class S3Double implements AsyncDisposable {
       to.writeHead(412, { "content-type": "application/xml" }).end("<Error><Code>PreconditionFailed</Code></Error>");
       return;
     }
+    if (checksAhead && checksAhead in from.headers) await this.#second();
     this.objects.set(key, body);
     to.writeHead(200, { etag: etagOf(body) }).end();
+  }
+
+  async #second(): Promise<void> {
+    if (this.#letGo) return this.#letGo();
+    await new Promise<void>((resolve) => {
+      this.#letGo = resolve;
+      setTimeout(resolve, aheadMsMax).unref();
+    });
+    this.#letGo = undefined;
   }
 }
 

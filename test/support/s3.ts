@@ -16,7 +16,7 @@ import type { S3SaverOptions } from "../../adapters/s3/mod.ts";
 export interface S3Server {
   /** `http://KEY:SECRET@host:port`. */
   readonly url: string;
-  /** Kills the gateway, which loses what it had not answered and nothing else; starts it again on the same port. */
+  /** Kills the server, which loses what it had not answered and nothing else; starts it again on the same port. */
   kill(): Promise<void>;
   start(): Promise<void>;
   stop(): Promise<void>;

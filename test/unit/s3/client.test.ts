@@ -41,6 +41,17 @@ test("calls end in time where nothing answers or heeds a signal, however many wa
   expect(stage.clock.monotonicMs()).toBeLessThan(10 * timeoutMs);
 });
 
+test("after a connection that was closed the next try comes at once, and those after it do not", async () => {
+  const stage = await staged();
+  const times: number[] = [];
+  stage.answer = () => {
+    times.push(stage.clock.monotonicMs());
+    return Promise.reject(Object.assign(new Error("socket hang up"), { code: "ECONNRESET" }));
+  };
+  expect(await stage.clock.settle(stage.many(1))).toEqual(["Unavailable"]);
+  expect(times.slice(1).map((ms, before) => ms > times[before]!)).toEqual([false, true, true]);
+});
+
 test("a long wait behind requests that are answered is no failure, also after a silence", async () => {
   const stage = await staged();
   stage.answer = () => new Promise(() => {});

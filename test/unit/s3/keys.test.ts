@@ -62,6 +62,25 @@ test("the longest id has a key within S3's 1,024 bytes, prefix and all", () => {
   }
 });
 
+test("long ids are cut into parts that can be names of files, and keep their order, that of their marks too", () =>
+  replayable((random) => {
+    const keys = new Keys("");
+    const pick = () => alphabet[Math.floor(random() * alphabet.length)]!;
+    // They differ around the places where they are cut.
+    const starts = ["a".repeat(197), "é".repeat(32), "é".repeat(66), "é".repeat(99)];
+    const ending = () => Array.from({ length: Math.floor(random() * 5) }, pick).join("");
+    const ids = [...new Set(starts.flatMap((start) => Array.from({ length: 100 }, () => start + ending())))];
+    ids.sort(compareCodePoints);
+    const marks = ids.flatMap((id) => [keys.liveRun(id, "t".repeat(22)), keys.liveAfter(id)]);
+    const [heads, folders] = [ids.map((id) => keys.head(id)), ids.map((id) => keys.thread(id))];
+    for (const all of [marks, heads]) expect([...new Set(all)].sort()).toEqual(all);
+    for (const part of [...marks, ...heads].flatMap((key) => key.split("/")))
+      expect(part).toMatch(/^(?!\.\.?$).{1,255}$/);
+    expect(heads.filter((head) => heads.some((other) => other.startsWith(`${head}/`)))).toEqual([]);
+    expect(folders.filter((one) => folders.some((other) => other !== one && other.startsWith(one)))).toEqual([]);
+    expect(ids.map((id) => keys.runOfLive(keys.liveRun(id, "t")).key)).toEqual(ids.map((id) => keys.run(id)));
+  }));
+
 test("marks of live runs sort by their run, and a start behind a run leaves out all of its own", () => {
   const keys = new Keys("");
   const marks = ["a", "a-1", "a0", "b"].map((id) => keys.liveRun(id, "zzz"));

@@ -1,17 +1,22 @@
-/** Runs the whole conformance suite over a way to reach Redis that is not the harness's. */
+/** Runs the conformance suite on a server, or by a way to it, that is not the saver's harness's. */
 import { describe, expect, test } from "vitest";
-import { saverCases, title } from "../../src/testing/mod.ts";
+import { type ConformanceCase, saverCases, title } from "../../src/testing/mod.ts";
 import type { HarnessContext } from "./harness.ts";
 
 const caseTimeoutMs = 120_000;
-/** The race is between scripts, and run in full over TCP: here it is the way there that counts. */
+/** The race is run in full by the harness: here it is the server, or the way there, that counts. */
 const raceRounds = 50;
 
-export function runSuite(name: string, create: () => Promise<HarnessContext>, missing: string | undefined): void {
+export function runSuite(
+  name: string,
+  create: () => Promise<HarnessContext>,
+  missing: string | undefined,
+  cases: readonly ConformanceCase[] = saverCases,
+): void {
   describe(name, () => {
     test("can be tested here", () => expect(missing).toBeUndefined());
     if (missing !== undefined) return;
-    test.each(saverCases.map((one) => [title(one), one] as const))(
+    test.each(cases.map((one) => [title(one), one] as const))(
       "%s",
       async (_, one) => {
         await using stack = new AsyncDisposableStack();

@@ -1,0 +1,50 @@
+// A MinIO server of a process's own, on a free loopback port: it keeps objects as files, which Ceph's gateway does not.
+import { randomBytes } from "node:crypto";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { findProgram } from "../../scripts/debs.ts";
+import { freePort } from "./ports.ts";
+import { type Child, start } from "./process.ts";
+import type { S3Server } from "./s3.ts";
+
+export const minioAdvice = "no MinIO: run `npm run tools`, or put minio into PATH";
+const startMsMax = 30_000;
+
+export function findMinio(): string | undefined {
+  return findProgram(join(import.meta.dirname, "..", "..", "tools", "minio"), "minio")?.path;
+}
+
+/** Throws an Error that says what to do where there is no MinIO. */
+export async function startMinio(): Promise<S3Server> {
+  const program = findMinio();
+  if (!program) throw new Error(minioAdvice);
+  const folder = mkdtempSync(join(tmpdir(), "agentmatic-minio-"));
+  const [key, secret] = [randomBytes(8).toString("hex"), randomBytes(16).toString("hex")];
+  const address = `127.0.0.1:${await freePort()}`;
+  // Else it would serve a console on all addresses, and ask its makers for a newer version.
+  const env = { MINIO_ROOT_USER: key, MINIO_ROOT_PASSWORD: secret, MINIO_BROWSER: "off", MINIO_UPDATE: "off" };
+  const flags = ["--address", address, "--certs-dir", join(folder, "certs")];
+  let child: Child | undefined;
+  const server: S3Server = {
+    url: `http://${key}:${secret}@${address}`,
+    async start() {
+      child = await start(program, ["server", ...flags, join(folder, "data")], { env });
+      await child.line(/^API: /, { timeoutMs: startMsMax });
+    },
+    async kill() {
+      await child?.kill();
+    },
+    async stop() {
+      await server.kill();
+      rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
+    },
+  };
+  try {
+    await server.start();
+    return server;
+  } catch (error) {
+    await server.stop();
+    throw error;
+  }
+}

@@ -1,0 +1,27 @@
+// R2 may take one write a second to a key, and answer the others with 429: https://developers.cloudflare.com/r2/platform/limits/
+import { expect, test } from "vitest";
+import { S3Saver } from "../../../adapters/s3/mod.ts";
+import { virtualPorts } from "../../../src/testing/clock.ts";
+import { committed, finished, held } from "../../../src/testing/fixture.ts";
+import { S3Bucket } from "../../support/s3-bucket.ts";
+import { replayable } from "../../support/seed.ts";
+
+test("a store is set up and written to where each key takes one write a second", () =>
+  replayable(async (random) => {
+    const ports = virtualPorts({ random });
+    const bucket = new S3Bucket();
+    bucket.throttledBy = ports.clock;
+    const saver = new S3Saver({ bucket: "runs", client: bucket.client(), ports });
+    // Loads the SDK, which takes real time.
+    await expect(saver.identity()).rejects.toThrow("is not set up");
+    const twoRuns = async () => {
+      await saver.setup();
+      for (const runId of ["first", "second"]) {
+        const holding = await held(saver, { threadId: "thread", runId });
+        await committed(saver, holding);
+        await finished(saver, holding);
+      }
+      return [await saver.beat("member"), await saver.beat("member"), (await saver.head("thread"))?.seq];
+    };
+    expect(await ports.settle(twoRuns())).toEqual([1, 2, 4]);
+  }));
