@@ -66,6 +66,10 @@ export function checkPrefix(prefix: string): void {
 /** https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucketnamingrules.html, and the longer names of old buckets. */
 export function checkBucket(bucket: string): void {
   if (!/^[A-Za-z0-9][A-Za-z0-9._-]{1,254}$/.test(bucket)) throw invalid("bucket", `"${bucket}" is not a bucket's name`);
+  // It keeps conditions, so that `setup` would take it: https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectsV2.html
+  if (bucket.endsWith("--x-s3")) {
+    throw invalid("bucket", `"${bucket}" is a directory bucket (S3 Express), which does not list its keys in order`);
+  }
 }
 
 /** Throws `InvalidArgument`, never repeating the URL: it may hold a password. */

@@ -51,6 +51,17 @@ async function stepped(saver: S3Saver, holding: Holding, steps: number, size = 1
     await committed(saver, holding, { values: { text: bytes("x".repeat(size)) } });
 }
 
+test("setup() of a store that is there, and a sign of life", async () => {
+  const { saver, count } = await metered(freshId("setup"));
+  await using _ = saver;
+  // The larger where the endpoint compares bare ETags, as Ceph's gateway does.
+  expect(await count(() => saver.setup())).toBeOneOf(
+    [10, 12].map((each) => ({ PutObject: each, GetObject: each, DeleteObject: 2 })),
+  );
+  await saver.beat("member");
+  expect(await count(() => saver.beat("member"))).toEqual({ GetObject: 1, PutObject: 1 });
+});
+
 test("a run on a new thread: one read and three writes to admit, one to claim, for each superstep and to end", async () => {
   const { saver, count } = await metered(freshId("run"));
   await using _ = saver;

@@ -33,6 +33,7 @@ test("names that could not stand before keys, and endpoints with credentials, ar
   for (const prefix of ["/a", "a//b", "..", "a/../b", "é", "x".repeat(129)])
     expect(() => checkPrefix(prefix)).toThrow("prefix");
   for (const bucket of ["", "a", "a b", "-a"]) expect(() => checkBucket(bucket)).toThrow("bucket");
+  expect(() => checkBucket("runs--euw1-az1--x-s3")).toThrow("is a directory bucket");
   expect(() => checkEndpoint("ftp://host")).toThrow("endpoint");
   expect(() => checkEndpoint("https://key:secret@host")).toThrow(/^endpoint: must not hold credentials$/);
 });
