@@ -33,7 +33,7 @@ export interface ClientOptions {
   /** Statements that may wait for a connection. */
   readonly queueMax: number;
   readonly prepare: boolean;
-  /** Sessions get the settings of `plans`. */
+  /** Sessions get the settings of `plans` and `usual`. */
   readonly isPlanned: boolean;
   /** The driver's `ssl`; undefined: none is said. */
   readonly tls: Tls | undefined;
@@ -216,6 +216,7 @@ export class Client {
   ): Promise<Rows> {
     const { prepare, ports } = this.#options;
     const query = sql.unsafe(statement, [...parameters], { prepare: prepare && parameters.length > 0 }).values();
+    if (prepare) Object.defineProperty(query, "retried", parametersAfresh);
     return new Promise((resolve, reject) => {
       const onSilent = () => {
         // Once for all that were under way with it.
@@ -267,6 +268,19 @@ function dropParameters(query: object): void {
   Object.assign(query, { args: [], parameters: [] });
 }
 
+/**
+ * Where the server has lost a prepared statement, postgres 3.4.9 notes that in the query and sends it again, with parameters that it has
+ * turned into text already: bytes would be stored as the bytes of their hexadecimal digits, and true as false. Without those it
+ * makes them anew.
+ */
+const parametersAfresh: PropertyDescriptor = {
+  configurable: true,
+  set(this: { parameters: unknown }, error: unknown) {
+    Object.defineProperty(this, "retried", { value: error });
+    this.parameters = undefined;
+  },
+};
+
 /** A connection that waits all its life. */
 const earsOnly = { idle_timeout: 0, max_lifetime: 0 } as const;
 
@@ -283,7 +297,7 @@ function settingsOf(options: ClientOptions): Settings {
     onnotice: () => {},
     connection: {
       application_name: "agentmatic",
-      ...(options.isPlanned ? plans : {}),
+      ...(options.isPlanned ? { ...plans, ...usual } : {}),
       ...serverLimits(options.statementTimeoutMs),
     },
   };
@@ -301,6 +315,12 @@ function settingsOf(options: ClientOptions): Settings {
  * JIT. Left to choose, the server plans small batches anew each time (0.57 instead of 0.25 ms of its time).
  */
 export const plans = { enable_seqscan: "off", jit: "off", plan_cache_mode: "force_generic_plan" } as const;
+
+/**
+ * As a new server has them, whatever the database or the role say. Sessions that are not ours to set are refused for the first two
+ * (store.ts); at a stricter level more of their statements collide.
+ */
+const usual = { bytea_output: "hex", array_nulls: "on", default_transaction_isolation: "read committed" } as const;
 
 /** Below the heartbeat limit, so that a statement that waits for a lock is over before its worker counts as dead (P19). */
 function serverLimits(timeoutMs: number): Record<string, number> {

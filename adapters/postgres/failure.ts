@@ -30,6 +30,9 @@ const collisionStates: ReadonlySet<string> = new Set(["40001", "40P01", "55P03"]
 const byState: readonly [RegExp, ErrorCode, string][] = [
   [/^(3F000|42P01|42703)$/, "FailedPrecondition", "the schema is not set up for this version: call setup() once"],
   [/^3D000$/, "FailedPrecondition", "the database does not exist"],
+  [/^22P05$/, "InvalidArgument", "an id or a name has a character that the database's encoding lacks: it takes UTF8"],
+  // The driver says this too for whatever its own second try has failed of.
+  [/^26000$/, "Unavailable", "a prepared statement has gone: behind a pooler that loses them, say prepare: false"],
   [/^28/, "Unauthenticated", "the user or password was refused"],
   [/^42501$/, "PermissionDenied", "the user lacks a privilege"],
   [/^53/, "ResourceExhausted", "the server is out of disk, memory or connections"],

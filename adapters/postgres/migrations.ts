@@ -141,7 +141,8 @@ export const format: number = migrations.length;
 
 /**
  * One message, so one transaction, that takes a schema from any older format to this one; a newer one it leaves alone.
- * Those who come at the same time wait at the lock and then find it done. What is there already needs no privilege.
+ * Those who come at the same time wait at the lock and then find it done: in the catalog's tables, as `to_regnamespace` and its like
+ * answer from what the session remembers of before the wait. What is there already needs no privilege.
  */
 export function setupStatement(
   name: string,
@@ -149,15 +150,16 @@ export function setupStatement(
 ): string {
   const schema = `"${name}"`;
   const steps = migrations.map((sql, at) => `IF stored <= ${at} THEN ${sql(schema)}\nEND IF;`).join("\n");
-  return `SET LOCAL statement_timeout = ${limitMs};
+  return `SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+SET LOCAL statement_timeout = ${limitMs};
 DO $setup$
 DECLARE
   stored integer := 0;
   now_ms bigint := extract(epoch FROM now()) * 1000;
 BEGIN
   PERFORM pg_advisory_xact_lock(hashtextextended(${literal(`agentmatic ${name}`)}, 0));
-  IF to_regnamespace(${literal(schema)}) IS NULL THEN CREATE SCHEMA ${schema}; END IF;
-  IF to_regclass(${literal(`${schema}.meta`)}) IS NULL THEN
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = ${literal(name)}) THEN CREATE SCHEMA ${schema}; END IF;
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = ${literal(name)} AND tablename = 'meta') THEN
     -- Never changed: an older version must be able to read a newer one's format.
     CREATE TABLE ${schema}.meta (
       one boolean PRIMARY KEY DEFAULT true CHECK (one),

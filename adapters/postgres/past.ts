@@ -79,7 +79,7 @@ function remove(schema: string): string {
     ), removed AS (
       DELETE FROM ${schema}.checkpoints d USING found f WHERE NOT f.stays AND d.thread_id = f.thread_id AND d.seq = f.seq
     ), emptied AS (
-      UPDATE ${schema}.checkpoints d SET hollow = true, versions = '\\x7b7d', sources = '{}', body = '',
+      UPDATE ${schema}.checkpoints d SET hollow = true, versions = '{}', sources = '{}', body = '',
         written = coalesce(f.kept, d.written)
       FROM found f WHERE f.stays AND d.thread_id = f.thread_id AND d.seq = f.seq
     ), less_writes AS (

@@ -32,7 +32,8 @@ export interface Statements extends RecordStatements, DocumentStatements, Histor
 export function statements(name: string, unfenced: boolean): Statements {
   const schema = `"${name}"`;
   return {
-    identity: `SELECT format, store_id, zone, region, current_setting('synchronous_commit') FROM ${schema}.meta`,
+    identity: `SELECT format, store_id, zone, region, current_setting('synchronous_commit'),
+      current_setting('bytea_output'), current_setting('array_nulls') FROM ${schema}.meta`,
     ...recordStatements(schema),
     ...documentStatements(schema),
     claim: claim(schema),

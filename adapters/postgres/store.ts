@@ -140,13 +140,16 @@ export class Store {
 
   #identityOf([row]: readonly Row[]): StoreIdentity | undefined {
     const { schema } = this.#options;
-    const [stored, id, zone, region, durability] = row ?? [];
+    const [stored, id, zone, region, durability, bytes, nulls] = row ?? [];
     if (this.#id !== undefined && id !== this.#id) {
       const text = `the Postgres schema "${schema}" is not the store that this process began with: where that is meant, start it again`;
       throw new AgentmaticError("Unavailable", text);
     }
     // Under "off" the server answers before the disk has it: acknowledged commits would be lost with the server.
     if (durability === "off") throw mismatch(schema, "is on a server with synchronous_commit = off");
+    // The driver reads bytes as hexadecimal digits only, and batches have nulls in their arrays.
+    const odd = bytes === "escape" ? "bytea_output = escape" : nulls === "off" ? "array_nulls = off" : undefined;
+    if (odd) throw mismatch(schema, `is reached by sessions with ${odd}: give the role the default, by ALTER ROLE`);
     return row && { id: String(id), zone: String(zone), region: String(region), format: Number(stored) };
   }
 }

@@ -4,7 +4,7 @@ import postgres from "postgres";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { isLost } from "../../adapters/postgres/failure.ts";
 import { PostgresSaver } from "../../adapters/postgres/mod.ts";
-import { admitted } from "../../src/testing/fixture.ts";
+import { admitted, bytes, stored } from "../../src/testing/fixture.ts";
 import { saverCases, title } from "../../src/testing/mod.ts";
 import { type PgBouncer, startPgBouncer } from "../support/pgbouncer.ts";
 import { createDatabase } from "../support/postgres.ts";
@@ -54,10 +54,19 @@ test("a URL says that it leads to a pooler, and then no setting is sent that the
   await sql.end();
 });
 
-test("prepared statements go through a pooler that knows them", async () => {
+test("with prepared statements all is stored as it is, whether the pooler knows them or not", async () => {
   await using saver = new PostgresSaver({ url: pooler.url, pooler: true, prepare: true });
   await saver.setup();
-  await admitted(saver);
+  // More at once than the pooler has sessions, so that a statement meets one that has not prepared it.
+  const lane = async (index: number) => {
+    for (let round = 0; round < 10; round++) {
+      const put = { key: `pooled/${index}-${round}`, version: "1", expected: null, value: bytes(`value ${round}`) };
+      await saver.putDocument(put);
+      expect((await saver.getDocument(put.key))?.value).toEqual(put.value);
+      expect((await stored(saver, (await admitted(saver)).spec.runId)).spec.input).toEqual(bytes("hello"));
+    }
+  };
+  await Promise.all(Array.from({ length: 6 }, (_, index) => lane(index)));
 });
 
 test("the pooler's own refusal says what is wrong", async () => {

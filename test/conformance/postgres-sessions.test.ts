@@ -1,0 +1,90 @@
+// Sessions that are not as a new server makes them: other settings, prepared statements that have gone, what they remember.
+import postgres from "postgres";
+import { expect, test } from "vitest";
+import { PostgresSaver } from "../../adapters/postgres/mod.ts";
+import { requestCancel } from "../../src/run/transitions.ts";
+import { admitted, bytes, committed, finished, held, stored } from "../../src/testing/fixture.ts";
+import { createDatabase } from "../support/postgres.ts";
+import { Stage } from "./postgres-fixture.ts";
+
+/** Whose sessions all begin with the setting. */
+async function stageWith(setting: string): Promise<Stage> {
+  const stage = await Stage.open();
+  await stage.rows(`ALTER DATABASE "${new URL(stage.url).pathname.slice(1)}" SET ${setting}`);
+  return stage;
+}
+
+test("P19: bytes and flags are stored as they are where the server has forgotten a prepared statement", async () => {
+  await using stage = await Stage.open();
+  const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
+  const saver = await stage.saver({ sql, connections: 1 });
+  for (const round of ["prepared", "forgotten"]) {
+    const holding = await held(saver);
+    await committed(saver, holding, { values: { text: bytes(round) } });
+    await saver.updateRun(holding.runId, requestCancel(await stored(saver, holding.runId)));
+    expect((await saver.get(holding.threadId, ""))?.checkpoint.values).toEqual({ text: bytes(round) });
+    const { spec, state } = await stored(saver, holding.runId);
+    expect([spec.input, state.cancelRequested]).toEqual([bytes("hello"), true]);
+    // As the pool's owner may, and as a pooler that does not know them makes it look.
+    await sql`DEALLOCATE ALL`;
+  }
+  await sql.end();
+});
+
+test.each(["read committed", "repeatable read"])(
+  "setups that have waited for each other see what the first has made, where sessions are at %s",
+  async (level) => {
+    await using stage = await stageWith(`default_transaction_isolation = '${level}'`);
+    const pools = [1, 2].map(() => postgres(stage.url, { max: 1, onnotice: () => {} }));
+    // A session remembers that the schema is not there, and a wait for an advisory lock does not make it look again.
+    for (const sql of pools) await sql`SELECT to_regnamespace(${stage.schema})`;
+    const holder = await stage.admin.reserve();
+    await holder`SELECT pg_advisory_lock(hashtextextended(${`agentmatic ${stage.schema}`}, 0))`;
+    const savers = Promise.allSettled(pools.map((sql) => stage.saver({ sql })));
+    await stage.waiting(2);
+    await holder`SELECT pg_advisory_unlock_all()`;
+    holder.release();
+    expect((await savers).filter(({ status }) => status === "rejected")).toEqual([]);
+    for (const sql of pools) await sql.end();
+  },
+);
+
+test.each([
+  ["bytea_output", "escape"],
+  ["array_nulls", "off"],
+])("%s = %s is changed in the saver's own sessions, and refused in those of others", async (name, value) => {
+  await using stage = await stageWith(`${name} = '${value}'`);
+  const saver = await stage.saver();
+  const holding = await held(saver);
+  await committed(saver, holding, { values: { text: bytes("text") } });
+  expect((await saver.get(holding.threadId, ""))?.checkpoint.values).toEqual({ text: bytes("text") });
+  const refusal = { code: "FailedPrecondition", message: expect.stringContaining(`${name} = ${value}`) };
+  await expect(stage.saver({ pooler: true })).rejects.toMatchObject(refusal);
+});
+
+test("what a prune leaves is read where backslashes in strings are escapes", async () => {
+  await using stage = await stageWith("standard_conforming_strings = off");
+  const saver = await stage.saver();
+  const holding = await held(saver);
+  const { threadId } = holding;
+  for (const name of ["old", "new"]) await committed(saver, holding, { values: { [name]: bytes(name) } });
+  await finished(saver, holding);
+  await saver.prune({ threadId, keepLast: 1 });
+  const [first] = await saver.commits({ threadId, afterSeq: 0, limit: 1 });
+  expect(first?.checkpoint).toMatchObject({ versions: {}, values: { old: bytes("old") } });
+});
+
+test("an id that the database's encoding cannot hold is InvalidArgument, and disturbs no other", async () => {
+  const url = new URL(await createDatabase());
+  const admin = postgres(url.href, { max: 1 });
+  const name = `${url.pathname.slice(1)}_latin`;
+  await admin`CREATE DATABASE ${admin(name)} ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0`;
+  await using stack = new AsyncDisposableStack();
+  stack.defer(() => admin`DROP DATABASE ${admin(name)} WITH (FORCE)`.then(() => admin.end()));
+  url.pathname = name;
+  const saver = stack.use(new PostgresSaver({ url: url.href }));
+  await saver.setup();
+  const [latin, other] = await Promise.allSettled(["é", "語"].map((threadId) => admitted(saver, { threadId })));
+  expect(latin).toMatchObject({ value: { spec: { threadId: "é" } } });
+  expect(other).toMatchObject({ reason: { code: "InvalidArgument", message: expect.stringContaining("UTF8") } });
+});
