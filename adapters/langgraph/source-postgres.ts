@@ -190,5 +190,10 @@ export class PostgresSource implements Source {
 
 /** By the transaction, not by a setting of the session: a pooler takes none. */
 async function reading<T>(sql: Sql, body: (sql: TransactionSql) => PromiseLike<T>): Promise<T> {
-  return (await sql.begin("read only", async (within) => ({ read: await body(within) }))).read as T;
+  const transaction = async (within: TransactionSql) => {
+    // The driver reads bytes in no other form.
+    await within`SET LOCAL bytea_output = 'hex'`;
+    return { read: await body(within) };
+  };
+  return (await sql.begin("read only", transaction)).read as T;
 }

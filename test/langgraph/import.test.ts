@@ -307,6 +307,19 @@ describe("the URL of LangGraph.js's Postgres", () => {
     expect(await everything(new AgentmaticSaver(store), "done")).toEqual(await everything(from.checkpointer, "done"));
   });
 
+  it("may lead to a database that gives its bytes with escapes", async () => {
+    const from = await postgresOrigin();
+    open.push(from);
+    await fill(from.checkpointer);
+    const theirs = await everything(from.checkpointer, "done");
+    await from.execute(`ALTER DATABASE "${new URL(from.url).pathname.slice(1)}" SET bytea_output = 'escape'`);
+    const source = await openSource(from.url);
+    open.push(source);
+    const store = new MemorySaver();
+    await importThreads(source, store);
+    expect(await everything(new AgentmaticSaver(store), "done")).toEqual(theirs);
+  });
+
   it.each([
     "postgres://u:hunter2#x@127.0.0.1/db",
     "postgres://u:hunter2%zz@127.0.0.1/db",
