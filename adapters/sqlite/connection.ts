@@ -3,6 +3,7 @@ import { existsSync } from "node:fs";
 import { dirname } from "node:path";
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Database, openDatabase, type Row, type Statement } from "./driver.ts";
+import { checkOneName } from "./files.ts";
 
 export type Synchronous = "full" | "normal";
 
@@ -28,6 +29,7 @@ export interface Connection extends Session {
  */
 export async function openExisting(path: string, synchronous: Synchronous): Promise<Connection> {
   if (!existsSync(path)) throw new AgentmaticError("FailedPrecondition", `SQLite ${path}: no such file; run setup()`);
+  checkOneName(path);
   return connect(await openDatabase(path), synchronous);
 }
 
@@ -35,6 +37,7 @@ export async function openExisting(path: string, synchronous: Synchronous): Prom
 export async function openOrCreate(path: string, synchronous: Synchronous): Promise<Connection> {
   const folder = dirname(path);
   if (!existsSync(folder)) throw new AgentmaticError("FailedPrecondition", `SQLite ${path}: no folder ${folder}`);
+  checkOneName(path);
   return connect(await openDatabase(path), synchronous);
 }
 

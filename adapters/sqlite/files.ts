@@ -22,14 +22,14 @@ export class Files {
     try {
       // The working directory may change, and so may where a link leads.
       const real = realpathSync(path);
-      this.#known = [real, `${real}-wal`].map((file) => [file, idOf(file)]);
+      this.#known = [real, `${real}-wal`, `${real}-shm`].map((file) => [file, idOf(file)]);
     } catch {
       // Deno's permissions may be for a link, and not for where it leads.
       this.#known = [];
     }
   }
 
-  /** Throws `FailedPrecondition` where the store or its log is not the file that was opened. */
+  /** Throws `FailedPrecondition` where the store, its log or the file of its locks is not the file that was opened. */
   check(): void {
     const nowMs = this.#clock.monotonicMs();
     if (nowMs - this.#lookedMs < lookMs) return;
@@ -39,6 +39,26 @@ export class Files {
       throw new AgentmaticError("FailedPrecondition", text);
     }
     this.#lookedMs = nowMs;
+  }
+}
+
+/**
+ * Throws `FailedPrecondition` for a file with hard links: each name has a log and locks of its own
+ * (https://www.sqlite.org/howtocorrupt.html#multiple_links_to_the_same_file). Before it is opened, as that may write to it.
+ */
+export function checkOneName(path: string): void {
+  if (namesOf(path) < 2) return;
+  const text = `SQLite ${path}: the file has several names (hard links), under which writers would not see each other`;
+  throw new AgentmaticError("FailedPrecondition", text);
+}
+
+/** 0 where it is no file that can be looked at: to open it says why. */
+function namesOf(path: string): number {
+  try {
+    const found = statSync(path);
+    return found.isFile() ? found.nlink : 0;
+  } catch {
+    return 0;
   }
 }
 

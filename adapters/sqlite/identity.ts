@@ -50,6 +50,14 @@ export async function makeOrMigrate(
   retry: Retry,
   { path, id, zone, region }: Wanted & { readonly path: string; readonly id: string },
 ): Promise<void> {
+  // Ids are listed in the order of their bytes, which is that of their code points in UTF-8 only.
+  const text = await retry(() => connection.sql<{ encoding: string }>("PRAGMA encoding").get());
+  if (text?.encoding !== "UTF-8") {
+    throw new AgentmaticError(
+      "FailedPrecondition",
+      `SQLite ${path}: its encoding is ${text?.encoding}; it must be UTF-8`,
+    );
+  }
   // Of a new file only. A superstep of a kilobyte is one row: of these a third of a page of 4 KiB would stay empty.
   await retry(() => connection.sql("PRAGMA page_size = 8192").run());
   const mode = await retry(() => connection.sql<{ journal_mode: string }>("PRAGMA journal_mode = WAL").get());
