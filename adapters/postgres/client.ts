@@ -29,6 +29,8 @@ export interface ClientOptions {
   readonly url: string | undefined;
   /** A pool of the caller's, which this client neither sets up nor ends. */
   readonly sql: Sql | undefined;
+  /** Statements go over that pool's connections; else over own ones with its settings. */
+  readonly isShared: boolean;
   readonly connections: number;
   /** Statements that may wait for a connection. */
   readonly queueMax: number;
@@ -68,7 +70,7 @@ export class Client {
   readonly #asideGate: Gate;
   readonly #watch: Watch;
   readonly #closing: AbortController = new AbortController();
-  /** Beside a pool of the caller's it has only the connection that listens, and that of a statement `aside`. */
+  /** Beside a pool that is shared it has only the connection that listens, and that of a statement `aside`. */
   readonly #pool: Pool;
   /** The caller's pool may lead elsewhere than it did. */
   #isInDoubt = false;
@@ -169,7 +171,7 @@ export class Client {
   }
 
   #send(limitMs: number, statement: string, parameters: readonly Parameter[]): Promise<Rows> {
-    const { sql } = this.#options;
+    const sql = this.#options.isShared ? this.#options.sql : undefined;
     const session = sql ? undefined : this.#pool.take();
     if (session) return this.#answer(session.sql, session, limitMs, statement, parameters);
     if (!sql) return this.#open().then((fresh) => this.#answer(fresh.sql, fresh, limitMs, statement, parameters));
@@ -215,7 +217,8 @@ export class Client {
     parameters: readonly Parameter[],
   ): Promise<Rows> {
     const { prepare, ports } = this.#options;
-    const query = sql.unsafe(statement, [...parameters], { prepare: prepare && parameters.length > 0 }).values();
+    const options = { prepare: prepare && parameters.length > 0, onexecute: session ? undefined : nothingBehind };
+    const query = sql.unsafe(statement, [...parameters], options).values();
     if (prepare) Object.defineProperty(query, "retried", parametersAfresh);
     return new Promise((resolve, reject) => {
       const onSilent = () => {
@@ -280,6 +283,9 @@ const parametersAfresh: PropertyDescriptor = {
     this.parameters = undefined;
   },
 };
+
+/** Tells the driver's pool to send no query behind this one: of two that it tries again on one connection it mixes the answers up. */
+const nothingBehind = () => false;
 
 /** A connection that waits all its life. */
 const earsOnly = { idle_timeout: 0, max_lifetime: 0 } as const;

@@ -1,1 +1,2 @@
-export { PostgresSaver, type PostgresSaverOptions } from "./saver.ts";
+export type { PostgresSaverOptions } from "./options.ts";
+export { PostgresSaver } from "./saver.ts";

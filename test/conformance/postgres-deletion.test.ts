@@ -170,7 +170,7 @@ test("a late claim or change of a run that is over does not wait for its row", a
 
 test("a pool that was handed in stays free for others", async () => {
   const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
-  const { saver, threadId } = await large({ sql });
+  const { saver, threadId } = await large({ sql, shareConnections: true });
   const { goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId));
   await finished(saver, await held(saver));
   expect(await goOn()).toBeUndefined();

@@ -210,7 +210,7 @@ describe("another store at the same address", () => {
     await using stage = await Stage.open();
     const sql = postgres(stage.url);
     onTestFinished(() => sql.end());
-    const saver = await stage.saver(whose === "own" ? {} : { sql });
+    const saver = await stage.saver(whose === "own" ? {} : { sql, shareConnections: true });
     await saver.members();
     await stage.rows("UPDATE $.meta SET store_id = 'another'");
     await expect(saver.identity()).rejects.toMatchObject(astray);

@@ -17,7 +17,7 @@ async function stageWith(setting: string): Promise<Stage> {
 test("P19: bytes and flags are stored as they are where the server has forgotten a prepared statement", async () => {
   await using stage = await Stage.open();
   const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
-  const saver = await stage.saver({ sql, connections: 1 });
+  const saver = await stage.saver({ sql, shareConnections: true, connections: 1 });
   for (const round of ["prepared", "forgotten"]) {
     const holding = await held(saver);
     await committed(saver, holding, { values: { text: bytes(round) } });
@@ -31,6 +31,38 @@ test("P19: bytes and flags are stored as they are where the server has forgotten
   await sql.end();
 });
 
+const document = (name: string, version = "1") => ({
+  key: `pooled/${name}`,
+  version,
+  expected: null,
+  value: bytes(name),
+});
+
+test("P19: two statements that a shared connection has forgotten get each its own answer", async () => {
+  await using stage = await Stage.open();
+  const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
+  const saver = await stage.saver({ sql, shareConnections: true });
+  await saver.putDocument(document("there"));
+  await sql`DEALLOCATE ALL`;
+  const puts = [document("new"), document("there", "2")].map((put) => saver.putDocument(put));
+  expect(await Promise.allSettled(puts)).toMatchObject([{ status: "fulfilled" }, { reason: { code: "Conflict" } }]);
+  await sql.end();
+});
+
+test("P19: what the owner of a pool does on its connections does not reach the saver's", async () => {
+  await using stage = await Stage.open();
+  const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
+  const saver = await stage.saver({ sql });
+  await sql`BEGIN`;
+  await saver.putDocument(document("kept"));
+  await sql`ROLLBACK`;
+  // A query that cannot be made, behind one that is under way: the driver gives it the next one's answer, and so on.
+  for (const query of [sql`SELECT 1`, sql`SELECT ${undefined as never}`]) query.catch(() => {});
+  const found = await Promise.all(["kept", "absent"].map((name) => saver.getDocument(document(name).key)));
+  expect(found.map((one) => one?.value)).toEqual([bytes("kept"), undefined]);
+  await sql.end({ timeout: 0 });
+});
+
 test.each(["read committed", "repeatable read"])(
   "setups that have waited for each other see what the first has made, where sessions are at %s",
   async (level) => {
@@ -40,7 +72,7 @@ test.each(["read committed", "repeatable read"])(
     for (const sql of pools) await sql`SELECT to_regnamespace(${stage.schema})`;
     const holder = await stage.admin.reserve();
     await holder`SELECT pg_advisory_lock(hashtextextended(${`agentmatic ${stage.schema}`}, 0))`;
-    const savers = Promise.allSettled(pools.map((sql) => stage.saver({ sql })));
+    const savers = Promise.allSettled(pools.map((sql) => stage.saver({ sql, shareConnections: true })));
     await stage.waiting(2);
     await holder`SELECT pg_advisory_unlock_all()`;
     holder.release();

@@ -169,18 +169,29 @@ test("setup needs no privilege where all is there, and its user none but on the 
   await stage.rows(`DROP OWNED BY ${role}; DROP ROLE ${role}`);
 });
 
-test("a pool that is handed in is shared, and stays its owner's to end", async () => {
-  await using stage = await Stage.open();
-  const sql = postgres(stage.url, { max: 2, prepare: false, transform: postgres.camel });
-  const saver = await stage.saver({ sql, connections: 2, prepare: false });
-  const holding = await held(saver);
-  await committed(saver, holding);
-  expect((await saver.get(holding.threadId, ""))?.checkpoint.seq).toBe(1);
-  await saver.close();
-  await expect(saver.head(holding.threadId)).rejects.toMatchObject({ code: "FailedPrecondition" });
-  expect((await sql`SELECT 1 AS one`)[0]?.one).toBe(1);
-  await sql.end();
-});
+test.each([true, false])(
+  "a pool that is handed in stays its owner's to end; shareConnections: %s",
+  async (shareConnections) => {
+    await using stage = await Stage.open();
+    const sql = postgres(stage.url, {
+      max: 1,
+      prepare: false,
+      transform: postgres.camel,
+      connection: { application_name: stage.schema },
+    });
+    await sql`SELECT`;
+    const saver = await stage.saver({ sql, shareConnections, connections: 2, prepare: false });
+    const holding = await held(saver);
+    await committed(saver, holding);
+    expect((await saver.get(holding.threadId, ""))?.checkpoint.seq).toBe(1);
+    const sessions = await stage.admin`SELECT FROM pg_stat_activity WHERE application_name = ${stage.schema}`;
+    expect(sessions.length).toBe(shareConnections ? 1 : 2);
+    await saver.close();
+    await expect(saver.head(holding.threadId)).rejects.toMatchObject({ code: "FailedPrecondition" });
+    expect((await sql`SELECT 1 AS one`)[0]?.one).toBe(1);
+    await sql.end();
+  },
+);
 
 test("members beyond the most are dropped, the oldest beats first", async () => {
   await using stage = await Stage.open();

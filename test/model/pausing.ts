@@ -80,7 +80,8 @@ export const stores: Readonly<Record<"s3" | "redis" | "postgres", () => Promise<
     const options = { max: 4, idle_timeout: 1, fetch_types: false, onnotice: () => {}, connection: plans };
     const sql = postgres(await createDatabase(), options);
     // Without a time limit: a statement that is held is not to be issued again.
-    const open = (gate?: Gate) => new PostgresSaver({ sql: gate ? behind(gate, sql) : sql, statementTimeoutMs: 0 });
+    const open = (gate?: Gate) =>
+      new PostgresSaver({ sql: gate ? behind(gate, sql) : sql, shareConnections: true, statementTimeoutMs: 0 });
     await open().setup();
     return async () => ({ open, [Symbol.asyncDispose]: async () => {} });
   },
