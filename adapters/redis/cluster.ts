@@ -98,6 +98,13 @@ export class ClusterTransport implements Transport {
       // A server that is of no cluster refuses: that is no mistake of the caller's, who did not name it.
       const told = readSlots(await ask(["CLUSTER", "SLOTS"]).catch(() => []), address);
       if (!hasMost(this.#discovery.map!, told)) throw lost("ANOTHER_CLUSTER");
+      // Only the node with the store's id is asked for it: the others are to go on while that one is away.
+      const { mark } = this.#discovery;
+      if (!mark || told.owners[slotOf(mark.key)]?.name !== address.name) return;
+      await ask(["HGET", mark.key, mark.field]).then(mark.vouch, (thrown: unknown) => {
+        // The slot is on its way to another node.
+        if (!redirectOf(thrown, address)) throw thrown;
+      });
     };
     return new TcpTransport({ ...this.#options, address, greet });
   }

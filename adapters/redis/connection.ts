@@ -87,8 +87,7 @@ export class Connection {
       if (isAsked) this.#client!.sendCommand(["ASKING"]).catch(() => {});
       return (await this.#client!.sendCommand(args)) as Reply;
     } catch (rejection) {
-      const thrown =
-        this.#driver && rejection instanceof this.#driver.ErrorReply ? new Refusal(rejection.message) : rejection;
+      const thrown = this.#named(rejection);
       // Another connection may lead to the server that takes writes now.
       if (!(thrown instanceof Refusal) || isMoved(thrown)) this.end();
       throw thrown;
@@ -127,7 +126,13 @@ export class Connection {
     this.#client = client;
     client.on("error", (thrown) => this.end(thrown));
     await client.connect();
-    await this.#options.greet?.((args) => client.sendCommand(args) as Promise<Reply>);
+    const refuse = (rejection: unknown) => Promise.reject(this.#named(rejection));
+    await this.#options.greet?.((args) => client.sendCommand(args).catch(refuse) as Promise<Reply>);
+  }
+
+  /** The server's own no becomes a `Refusal`. */
+  #named(rejection: unknown): unknown {
+    return this.#driver && rejection instanceof this.#driver.ErrorReply ? new Refusal(rejection.message) : rejection;
   }
 
   /** A silent server is not told from one that is gone: what waits here is issued again on another connection. */

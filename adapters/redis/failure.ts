@@ -28,6 +28,7 @@ const byWord: Readonly<Record<string, readonly [ErrorCode, string]>> = {
 
 const byText: readonly [RegExp, ErrorCode, string][] = [
   [/cluster support disabled/i, "FailedPrecondition", "the server is of no cluster: leave out the option cluster"],
+  [/DB index is out|SELECT is not allowed/i, "FailedPrecondition", "the server has no database of the URL's number"],
   [/max number of clients/i, "Unavailable", "the server has its most of clients"],
   [/max (daily |monthly )?request|limit exceeded|too large/i, "ResourceExhausted", "a limit of the service was passed"],
   [/user executing the script can't/i, "PermissionDenied", "the user may not call a command that a script needs"],

@@ -28,6 +28,9 @@ export function parseUrl(given: string, field = "url"): Location {
   if (!url || !/^(rediss?|upstash\+https?):\/\/./.test(given) || url.hostname === "") throw invalid(field, form);
   checkCredentials(given, field);
   const [user, password] = [decode(url.username, field), decode(url.password, field)];
+  // The client would pass it over, and take database 0.
+  if (url.searchParams.has("db"))
+    throw invalid(field, 'does not know "db": say the number as in "redis://host:6379/3"');
   const found: Record<string, string> = {};
   for (const [name, value] of [...url.searchParams]) {
     if (!name.startsWith(ours)) continue;

@@ -29,26 +29,65 @@ export async function checkServer(client: Client, key: string, durability: Durab
     const found = `redis_version: the server is Redis ${info.get("redis_version")}`;
     throw new AgentmaticError("FailedPrecondition", `${found}; Redis ${versionMin} or Valkey is needed`);
   }
-  const servers = (await client.command(["CONFIG", "GET", ...names])).map(readSettings);
-  if (servers.length === 0 || servers.some(({ size }) => size === 0)) {
-    logger.log(
-      "warn",
-      "the server does not show its settings: see to it that it neither evicts keys nor loses writes",
-      {
-        store: "redis",
-        needed: "maxmemory-policy noeviction, appendonly yes, appendfsync always",
-      },
-    );
-  }
-  // A script sees one node of a cluster only.
-  const infos = servers.length > 1 ? (await client.command(["INFO", "replication"])).map(readInfo) : [];
-  const replicasOf = (index: number) => Number((infos[index] ?? info).get("connected_slaves") ?? 0);
-  const all = servers.flatMap((shown, index) => (shown.size > 0 ? problems(shown, replicasOf(index), durability) : []));
+  checkRole(info, durability, logger);
+  const servers = await serversOf(client, info);
+  const all = servers.flatMap(({ settings, info }) =>
+    problems(settings.size > 0 ? settings : policyIn(info), replicasOf(settings, info), durability),
+  );
   for (const problem of all) {
     const text = `${problem.setting}: is "${problem.found}" on this server: ${problem.why}`;
     const instead = `set it to "${problem.wanted}", or say durability: "${problem.level}" where that is meant`;
     throw new AgentmaticError("FailedPrecondition", `${text}; ${instead}`, { details: { setting: problem.setting } });
   }
+  const hidden = servers.filter(({ settings }) => settings.size === 0).map(({ info }) => info);
+  if (hidden.length > 0) warnOfHidden(hidden, logger);
+}
+
+/** Names and values, of `CONFIG GET` or `INFO`; empty where the server has not told. */
+type Told = ReadonlyMap<string, string>;
+
+/** A replica that is read-only needs no look: it refuses writes itself, and may be promoted in a moment. */
+function checkRole(info: Told, durability: Durability, logger: Logger): void {
+  if (info.get("role") !== "slave" || info.get("slave_read_only") !== "0") return;
+  const text = "the server is a replica that takes writes: they are gone when it next copies its master";
+  if (durability !== "none") {
+    const setting = "replica-read-only";
+    const instead = 'give the URL of the master, or say durability: "none" where that is meant';
+    throw new AgentmaticError("FailedPrecondition", `${setting}: ${text}; ${instead}`, { details: { setting } });
+  }
+  logger.log("warn", text, { store: "redis" });
+}
+
+/** Those that take writes, one at least. `seen` is what a script was told. */
+async function serversOf(client: Client, seen: Told): Promise<readonly { settings: Told; info: Told }[]> {
+  const shown = (await client.command(["CONFIG", "GET", ...names])).map(readSettings);
+  // A script sees one node of a cluster only.
+  const infos = shown.length === 1 ? [] : (await client.command(["INFO"])).map(readInfo);
+  return Array.from({ length: Math.max(shown.length, infos.length, 1) }, (_, index) => ({
+    settings: shown[index] ?? new Map(),
+    info: infos[index] ?? seen,
+  }));
+}
+
+/** Not `aof_enabled` too: services that keep a log of their own say 0 there. */
+function policyIn(info: Told): Told {
+  return new Map([["maxmemory-policy", info.get("maxmemory_policy") ?? ""]]);
+}
+
+/** They count only where one can see whether they are waited for. */
+function replicasOf(settings: Told, info: Told): number {
+  return settings.size > 0 ? Number(info.get("connected_slaves") ?? 0) : 0;
+}
+
+function warnOfHidden(infos: readonly Told[], logger: Logger): void {
+  // A service may have policies of its own, whose names say nothing.
+  const keeps = infos.every((info) => /^(noeviction$|volatile-)/.test(info.get("maxmemory_policy") ?? ""));
+  const duty = keeps ? "loses no writes" : "neither evicts keys nor loses writes";
+  logger.log("warn", `the server does not show its settings: see to it that it ${duty}`, {
+    store: "redis",
+    needed: `${keeps ? "" : "maxmemory-policy noeviction, "}appendonly yes, appendfsync always`,
+    ...(infos.some((info) => info.get("aof_enabled") === "0") ? { found: "aof_enabled:0" } : {}),
+  });
 }
 
 interface Problem {

@@ -40,6 +40,8 @@ export class Store {
   readonly evictions: Lines = new Lines();
   readonly #options: StoreOptions;
   #known: Promise<StoreIdentity> | undefined;
+  /** Of the store that was first seen to fit: no other is read or written. */
+  #id: string | undefined;
 
   constructor(options: StoreOptions) {
     this.#options = options;
@@ -51,6 +53,8 @@ export class Store {
 
   async setup(): Promise<void> {
     const { client, durability, zone = "", region = "", ports } = this.#options;
+    // A store that has been wiped is not made anew by who knew it before.
+    if (this.#id !== undefined) await this.identity(startTries);
     await checkServer(client, this.keys.meta[0]!, durability, ports.logger);
     await client.run(make, this.keys.meta, [String(format), ports.ids.next(), zone, region]);
     await this.identity(startTries);
@@ -58,12 +62,14 @@ export class Store {
 
   /**
    * Read anew at every call, and told soon where the server is away: this is what probes ask. Throws
-   * `FailedPrecondition` where the store is not the one that the caller says it is.
+   * `FailedPrecondition` where the store is not the one that the caller says it is, `Unavailable` where it is not
+   * the one that was seen first.
    */
   async identity(lostTries: number = probeTries): Promise<StoreIdentity> {
     const { client, zone, region } = this.#options;
     const reply = (await client.run(identity, this.keys.meta, [], { lostTries })) as readonly (string | null)[];
     const [stored, id, storedZone, storedRegion] = reply;
+    this.#vouch(id);
     if (!stored) throw this.#mismatch("is not set up: call setup() once");
     const found = { id: id ?? "", zone: storedZone ?? "", region: storedRegion ?? "", format: Number(stored) };
     if (!(found.format <= format)) {
@@ -75,11 +81,13 @@ export class Store {
     if (region !== undefined && region !== found.region) {
       throw this.#mismatch(`lies in region "${found.region}", not in region "${region}"`);
     }
-    client.transport.recognize?.({ key: this.keys.meta[0]!, field: "id", value: found.id });
+    this.#id = found.id;
+    const vouch = (told: Reply) => this.#vouch(told);
+    client.transport.recognize?.({ key: this.keys.meta[0]!, field: "id", value: found.id, vouch });
     return found;
   }
 
-  /** The identity, read once in the life of this object: nothing is read or written before it was seen to fit. */
+  /** The identity, read once unless another store turns up: nothing is read or written before it was seen to fit. */
   ready(): Promise<StoreIdentity> {
     this.#known ??= this.identity(startTries).catch((error: unknown) => {
       this.#known = undefined;
@@ -101,6 +109,14 @@ export class Store {
 
   onIndex(script: string, args: readonly string[], options?: RunOptions): Promise<Reply> {
     return this.client.run(script, this.keys.index, args, options);
+  }
+
+  #vouch(id: Reply | undefined): void {
+    if (this.#id === undefined || (id ?? "") === this.#id) return;
+    // Open connections and REST greet nobody: every call asks anew from now on, until the store is back.
+    this.#known = undefined;
+    const problem = "is not the store that this process began with: where that is meant, start it again";
+    throw new AgentmaticError("Unavailable", `the Redis store "${this.#options.prefix}" ${problem}`);
   }
 
   #mismatch(problem: string): AgentmaticError {

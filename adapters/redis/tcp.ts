@@ -1,11 +1,11 @@
 /** One Redis server over TCP. Two connections: long answers to reads must not stand before a lease's renewal. */
 import { Connection, type ConnectionOptions } from "./connection.ts";
 import { closed } from "./failure.ts";
-import { commandOf, type Lane, type Reply, type ScriptCall, type Transport } from "./transport.ts";
+import { commandOf, type Lane, type Mark, type Reply, type ScriptCall, type Transport } from "./transport.ts";
 
 export class TcpTransport implements Transport {
   readonly name = "Redis";
-  readonly #options: ConnectionOptions;
+  #options: ConnectionOptions;
   readonly #lanes: Map<Lane, Connection> = new Map();
   #closed = false;
 
@@ -24,6 +24,11 @@ export class TcpTransport implements Transport {
 
   async command(args: readonly string[]): Promise<readonly Reply[]> {
     return [await this.#send("writes", args, false)];
+  }
+
+  /** An address may come to lead elsewhere: a name is given to another server, or the server starts again empty. */
+  recognize({ key, field, vouch }: Mark): void {
+    this.#options = { ...this.#options, greet: async (ask) => vouch(await ask(["HGET", key, field])) };
   }
 
   async close(): Promise<void> {

@@ -25,7 +25,7 @@ export interface Transport {
    * service that does not offer them refuses.
    */
   command(args: readonly string[]): Promise<readonly Reply[]>;
-  /** For one that finds servers by itself: what only those of this store have. */
+  /** For one that makes connections, or finds servers by itself: what only those of this store have. */
   recognize?(mark: Mark): void;
   close(): Promise<void>;
 }
@@ -35,6 +35,8 @@ export interface Mark {
   readonly key: string;
   readonly field: string;
   readonly value: string;
+  /** Told what a new connection has found there: throws where that is another store's. */
+  readonly vouch: (found: Reply) => void;
 }
 
 /** Long answers must not stand before a lease's renewal. */

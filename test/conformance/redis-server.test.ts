@@ -2,11 +2,12 @@
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import type { Durability } from "../../adapters/redis/mod.ts";
+import { type Durability, RedisSaver } from "../../adapters/redis/mod.ts";
 import { problems } from "../../adapters/redis/settings.ts";
 import { type Logger, systemPorts } from "../../src/ports.ts";
 import { committed, finished, held, taskWrites } from "../../src/testing/fixture.ts";
 import { type RedisServer, startRedis } from "../support/redis.ts";
+import { ask, RedisCluster } from "../support/redis-cluster.ts";
 import { RestProxy } from "../support/redis-rest.ts";
 import { Stage } from "./redis-fixture.ts";
 
@@ -99,6 +100,65 @@ test("P21: a server that does not show its settings is taken, with a warning tha
   await stage.saver({ url: proxy.url, token: proxy.token, ports });
   const warning = expect.stringMatching(/^warn: the server does not show its settings/);
   expect(lines).toEqual([warning, warning]);
+});
+
+test("P21: without CONFIG an evicting server is refused by its INFO, and warnings leave out what that shows", async () => {
+  const fields: unknown[] = [];
+  const logger: Logger = { log: (_level, _message, given) => void fields.push(given) };
+  await stage.ask("ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
+  await using proxy = await RestProxy.before(server.url);
+  const ways = [{ url: server.url.replace("//", "//limited:pass@") }, { url: proxy.url, token: proxy.token }];
+  for (const way of ways) {
+    await configure({ "maxmemory-policy": "allkeys-lru", appendonly: "no" });
+    const refusal = { code: "FailedPrecondition", details: { setting: "maxmemory-policy" } };
+    await expect(stage.saver(way)).rejects.toMatchObject(refusal);
+    await stage.saver({ ...way, durability: "none" });
+    await configure({ "maxmemory-policy": "noeviction" });
+    await stage.saver({ ...way, ports: { ...systemPorts, logger } });
+    const told = { store: "redis", needed: "appendonly yes, appendfsync always", found: "aof_enabled:0" };
+    expect(fields.splice(0)).toEqual([told]);
+  }
+});
+
+test("P21: without CONFIG the INFO of every master of a cluster is looked at", async () => {
+  await using cluster = await RedisCluster.start(2);
+  for (const node of cluster.nodes)
+    await ask(node, "ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
+  await using saver = new RedisSaver({ url: cluster.nodes[0]!.url.replace("//", "//limited:pass@"), cluster: true });
+  for (const node of cluster.nodes) {
+    await ask(node, "CONFIG", "SET", "maxmemory-policy", "allkeys-lru");
+    await expect(saver.setup()).rejects.toMatchObject({ details: { setting: "maxmemory-policy" } });
+    await ask(node, "CONFIG", "SET", "maxmemory-policy", "noeviction");
+  }
+  await saver.setup();
+});
+
+test("P21: a replica that takes writes is refused, or warned of where all may be lost", async () => {
+  await using replica = await startRedis({ "replica-read-only": "no" });
+  const lines: string[] = [];
+  const logger: Logger = { log: (level, message) => void lines.push(`${level}: ${message}`) };
+  const options = { url: replica.url, ports: { ...systemPorts, logger } };
+  // On a master the setting means nothing.
+  await stage.saver(options);
+  await ask(replica, "REPLICAOF", "127.0.0.1", "1");
+  for (const durability of ["always", "everysec"] as const) {
+    const refusal = { code: "FailedPrecondition", details: { setting: "replica-read-only" } };
+    await expect(stage.saver({ ...options, durability })).rejects.toMatchObject(refusal);
+  }
+  await stage.saver({ ...options, durability: "none" });
+  await ask(replica, "CONFIG", "SET", "replica-read-only", "yes");
+  await stage.saver(options);
+  expect(lines).toEqual([expect.stringMatching(/^warn: the server is a replica that takes writes/)]);
+});
+
+test("a database that the server has not is a FailedPrecondition that says so, and no secret", async () => {
+  await stage.ask("ACL", "SETUSER", "whole", "on", ">secret", "~*", "+@all");
+  const url = server.url.replace("//", "//whole:secret@");
+  const refused = stage.saver({ url: `${url}/99` });
+  await expect(refused).rejects.toMatchObject({ code: "FailedPrecondition" });
+  await expect(refused).rejects.toThrow("has no database of the URL's number");
+  await expect(refused).rejects.not.toThrow("secret");
+  await stage.saver({ url: `${url}/3` });
 });
 
 test("a wrong password, token or privilege is an error of its own kind that repeats no secret", async () => {

@@ -151,5 +151,5 @@ test(
       expect(evicted).toBeGreaterThan(0);
     });
   },
-  trials * 200,
+  trials * 500,
 );

@@ -13,6 +13,8 @@ test.each([
   ["BUSY Redis is busy running a script.", "Unavailable", true],
   ["ERR max number of clients reached", "Unavailable", true],
   ["MOVED 3999 127.0.0.1:6381", "FailedPrecondition", false],
+  ["ERR DB index is out of range", "FailedPrecondition", false],
+  ["ERR SELECT is not allowed in cluster mode", "FailedPrecondition", false],
   ["WRONGTYPE Operation against a key holding the wrong kind of value", "FailedPrecondition", false],
   ["WRONGPASS invalid username-password pair", "Unauthenticated", false],
   ["NOPERM this user has no permissions to run the 'evalsha' command", "PermissionDenied", false],

@@ -36,6 +36,12 @@ test.each([
   expect(parse).not.toThrow("secret");
 });
 
+test("a database in the query, which the client would pass over, is refused by its name", () => {
+  const parse = () => parseUrl("redis://:secret@host?db=3");
+  expect(parse).toThrow(/^url: does not know "db"/);
+  expect(parse).not.toThrow("secret");
+});
+
 test("REST's variables go before REDIS_URL, and one without the other is an error", () => {
   const rest = { UPSTASH_REDIS_REST_URL: "https://name.upstash.io", UPSTASH_REDIS_REST_TOKEN: "token" };
   const tcp = { REDIS_URL: "redis://host" };
