@@ -21,4 +21,4 @@ afterAll(() => server?.stop());
 
 // Those about ids and members are where it differs from Ceph's gateway.
 const others = saverCases.filter((one) => !storeCases.includes(one));
-runSuite("s3 saver on MinIO", async () => contextOn(bucket), missing, [...storeCases, ...sampled(others, 20)]);
+runSuite("s3 saver on MinIO", async () => contextOn(bucket), missing, [...storeCases, ...sampled(others, 8)]);

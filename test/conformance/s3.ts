@@ -25,11 +25,17 @@ function place(): Promise<TestBucket> {
 export function contextOn({ options }: TestBucket): HarnessContext {
   const folder = `case-${randomBytes(6).toString("hex")}`;
   const clients: S3Saver[] = [];
+  // Not again for each client: it takes some 25 requests.
+  const setUp = new Set<string>();
   return {
     async open({ store = "main", zone = "", region = "", setup = true }: OpenOptions = {}) {
       const client = new S3Saver({ ...options(), prefix: `${folder}/${store}`, zone, region });
       clients.push(client);
-      if (setup) await client.setup();
+      const which = JSON.stringify([store, zone, region]);
+      if (setup && !setUp.has(which)) {
+        await client.setup();
+        setUp.add(which);
+      }
       return client;
     },
     async dispose() {

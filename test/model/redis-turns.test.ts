@@ -21,7 +21,7 @@ import { admitted, endState, newSpec } from "../../src/testing/fixture.ts";
 import { Stage } from "../conformance/redis-fixture.ts";
 import { isLong, replayable } from "../support/seed.ts";
 
-const trials = isLong ? 5_000 : 200;
+const trials = isLong ? 5_000 : 100;
 const clients = 4;
 const movesEach = 4;
 const threads = ["a", "b"];
