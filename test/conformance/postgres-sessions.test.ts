@@ -94,6 +94,33 @@ test.each([
   await expect(stage.saver({ pooler: true })).rejects.toMatchObject(refusal);
 });
 
+test("the saver's own sessions are at read committed, so that a write that has waited for another need not be sent again", async () => {
+  await using stage = await stageWith("default_transaction_isolation = 'serializable'");
+  const saver = await stage.saver();
+  await stage.rows(`ALTER TABLE $.members ADD COLUMN level text DEFAULT current_setting('transaction_isolation')`);
+  await saver.beat("member");
+  expect(await stage.rows("SELECT level FROM $.members")).toEqual([{ level: "read committed" }]);
+});
+
+test("what fails in the driver's own second try of a forgotten statement is Unavailable, and so is tried again", async () => {
+  await using stage = await Stage.open();
+  const sql = postgres(stage.url, { max: 1, onnotice: () => {}, connection: { statement_timeout: 500 } });
+  const saver = await stage.saver({ sql, shareConnections: true });
+  const holding = await held(saver);
+  await saver.touch(holding.threadId, 2_000_000_000_000);
+  await sql`DEALLOCATE ALL`;
+  await stage.lockHead(holding.threadId);
+  const failure = { code: "Unavailable", details: { sqlstate: "26000" } };
+  await expect(saver.touch(holding.threadId, 2_000_000_000_001)).rejects.toMatchObject(failure);
+  await sql.end();
+});
+
+test("connections cannot be shared without a pool", () => {
+  expect(() => new PostgresSaver({ url: "postgres://db/x", shareConnections: true })).toThrow(
+    "shareConnections: needs a pool",
+  );
+});
+
 test("what a prune leaves is read where backslashes in strings are escapes", async () => {
   await using stage = await stageWith("standard_conforming_strings = off");
   const saver = await stage.saver();
