@@ -2,7 +2,7 @@
  * Where an attempt writes: the store, under the claim's fence, or nowhere. All graphs of a run write into one line of
  * commits, so that commits are issued one after the other, each building on the one before.
  */
-import type { Claim, Commit, RunFinish, Saver, StoredCheckpoint, TaskWrites } from "../checkpoint/saver.ts";
+import type { Claim, Commit, Fence, RunFinish, Saver, StoredCheckpoint, TaskWrites } from "../checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import type { TraceContext } from "../run/record.ts";
@@ -86,6 +86,11 @@ export class StoreJournal implements Journal {
   readonly durable: boolean = true;
   readonly piecesPerRead: number | undefined;
   protected readonly options: StoreJournalOptions;
+  // Of the options, for each commit: after a wait for the store every object on the way has left the processor's caches.
+  readonly #saver: Saver;
+  readonly #fence: Fence;
+  readonly #nonce: string;
+  readonly #traced: StoreJournalOptions["traced"];
   #commitId: string | null;
   #seq: number;
   /** The run's last checkpoint that the store has taken. */
@@ -100,7 +105,11 @@ export class StoreJournal implements Journal {
   constructor(options: StoreJournalOptions) {
     this.options = options;
     this.piecesPerRead = options.saver.piecesPerRead;
-    const { head, record } = options.claim;
+    const { fence, head, record } = options.claim;
+    this.#saver = options.saver;
+    this.#fence = fence;
+    this.#nonce = fence.nonce;
+    this.#traced = options.traced;
     this.#commitId = head.commitId;
     this.#seq = head.seq;
     this.#rootId = head.runId === record.spec.runId ? head.checkpointId : null;
@@ -168,8 +177,8 @@ export class StoreJournal implements Journal {
   #write(make: (seq: number) => CommitParts): number | Promise<number> {
     const commit = this.#next(make);
     const span = this.#span(commit);
-    const { saver, opening } = this.options;
-    const answer = opening && commit.seq === 1 ? opening.commit(commit) : saver.commit([commit]);
+    const opening = commit.seq === 1 && this.options.opening;
+    const answer = opening ? opening.commit(commit) : this.#saver.commit([commit]);
     return answer instanceof Promise ? this.#awaited(answer, commit, span) : this.#answered(answer, commit, span);
   }
 
@@ -207,10 +216,10 @@ export class StoreJournal implements Journal {
   }
 
   #next(make: (seq: number) => CommitParts): Commit {
-    const { fence } = this.options.claim;
+    const fence = this.#fence;
     const seq = this.#seq + 1;
     const { checkpoint, writes, finish } = make(seq);
-    const commitId = fence.nonce + numbered(++this.#issued);
+    const commitId = this.#nonce + numbered(++this.#issued);
     const expectedHead = this.#commitId;
     // Most have nothing else: one that grows field by field costs several times as much.
     if (checkpoint && !writes && !finish) return { ...blank, fence, expectedHead, commitId, seq, checkpoint };
@@ -227,12 +236,11 @@ export class StoreJournal implements Journal {
   }
 
   #span(commit: Commit): Span {
-    const { saver, traced } = this.options;
-    if (!traced) return noSpan;
-    const { spans, trace, ids } = traced();
+    if (!this.#traced) return noSpan;
+    const { spans, trace, ids } = this.#traced();
     const attributes = {
       ...ids,
-      "agentmatic.store": saver.kind,
+      "agentmatic.store": this.#saver.kind,
       "agentmatic.seq": commit.seq,
       "agentmatic.checkpoint.bytes": bytesOf(commit),
     };

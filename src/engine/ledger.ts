@@ -82,6 +82,9 @@ export interface Loaded {
   readonly outdated: ReadonlySet<string>;
 }
 
+/** What the parts of one checkpoint have in common; empty between two. */
+const texts: Texts = new Map();
+
 const noTasks: ReadonlySet<string> = new Set();
 
 /** A copy of it stays among V8's young objects, where a literal that waits for the store may not (decision 0023). */
@@ -102,8 +105,6 @@ export class Ledger {
   /** So many pieces become one, once: half of those that a read may fold, so that there is room for as many of these. */
   readonly #mergeAt: number;
   readonly #entries: Map<string, Entry> = new Map();
-  /** What one checkpoint's parts have in common. */
-  readonly #texts: Texts = new Map();
 
   /** `piecesPerRead`: the store's wish. */
   constructor(plan: Plan, piecesPerRead: number = piecesMax) {
@@ -116,11 +117,17 @@ export class Ledger {
    * `StateNotSerializable` with the path of the value that cannot be stored.
    */
   checkpoint(snapshot: Snapshot, seq: number, fields: CheckpointFields): NewCheckpoint {
+    try {
+      return this.#checkpoint(snapshot, seq, fields);
+    } finally {
+      if (texts.size > 0) texts.clear();
+    }
+  }
+
+  #checkpoint(snapshot: Snapshot, seq: number, fields: CheckpointFields): NewCheckpoint {
     const values: Record<string, Uint8Array> = {};
     const changes: Record<string, Uint8Array> = {};
-    const texts = this.#texts;
-    if (texts.size > 0) texts.clear();
-    for (const name of fields.changed) this.#write(name, snapshot.values, fields.written, seq, values, changes, texts);
+    for (const name of fields.changed) this.#write(name, snapshot.values, fields.written, seq, values, changes);
     const versions: Record<string, number> = {};
     let deltas: Record<string, readonly number[]> | undefined;
     for (const [name, entry] of this.#entries) {
@@ -187,7 +194,6 @@ export class Ledger {
     seq: number,
     values: Record<string, Uint8Array>,
     changes: Record<string, Uint8Array>,
-    texts: Texts,
   ): void {
     const kind = this.#plan.channels.get(name)?.kind;
     if (kind === "untracked") return;
@@ -215,7 +221,7 @@ export class Ledger {
       changes[name] = bytes;
       return;
     }
-    const list = isShortList(value) ? textsOf(name, value, before, written, texts) : undefined;
+    const list = isShortList(value) ? textsOf(name, value, before, written) : undefined;
     const bytes = encodeJson(list ? listOf(list) : jsonOf(value, name, texts), name);
     values[name] = bytes;
     const entry: Entry = { version: seq, fullBytes: bytes.length, seqs: [], tail: [], pieceBytes: 0 };
@@ -249,7 +255,6 @@ function textsOf(
   list: readonly unknown[],
   before: Entry | undefined,
   written: ReadonlySet<unknown>,
-  texts: Texts,
 ): readonly string[] {
   return list.map((item, index) => {
     const stands = before?.items !== undefined && Object.is(before.items[index], item) && !written.has(item);

@@ -221,7 +221,7 @@ export class GraphLoop implements Waiting {
     const scope = this.#scope;
     const turn = new Turn(scope.ports);
     for (;;) {
-      const tasks = planTasks(this.#plan, this.#snapshot, this.#ns);
+      let tasks: Task[] | undefined = planTasks(this.#plan, this.#snapshot, this.#ns);
       if (tasks.length === 0) return await this.#rest("succeeded", []);
       if (this.#taken >= stepsOf(this.#plan, scope)) throw stepLimit(this.#plan, this.#taken, tasks);
       if (scope.draining()) {
@@ -239,7 +239,7 @@ export class GraphLoop implements Waiting {
         scope.stop.check();
       }
       const timed = timeStep(scope);
-      const superstep = this.#superstepOf(tasks);
+      let superstep: Superstep | undefined = this.#superstepOf(tasks);
       try {
         // Awaited only where there is something to wait for: an await costs as much as a short node.
         const running = superstep.run();
@@ -251,6 +251,8 @@ export class GraphLoop implements Waiting {
         throw thrown;
       }
       const next = this.#after(superstep.result);
+      // Else they live as long as the store takes, and the garbage collector copies those of all runs that wait.
+      tasks = superstep = undefined;
       const rest =
         next instanceof Promise
           ? await next

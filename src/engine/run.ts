@@ -83,6 +83,9 @@ export function executeRun(options: RunOptions): Promise<RunEnd> {
   return new Attempt(options).run();
 }
 
+/** One for all runs that have none of their own: it is read at every superstep. */
+const usual: RunSettings = Object.freeze({});
+
 class Attempt {
   readonly #options: RunOptions;
   readonly #stop: Stop;
@@ -100,7 +103,7 @@ class Attempt {
     const { spec, state } = claim.record;
     this.#options = options;
     this.#stop = stop;
-    this.#settings = spec.settings ? readSettings(decodeValue(spec.settings)) : {};
+    this.#settings = spec.settings ? readSettings(decodeValue(spec.settings)) : usual;
     const { runId, threadId, correlationId, maxSteps } = spec;
     const residency = options.residency ?? spec.residency;
     const content = all.content?.under(residency);
