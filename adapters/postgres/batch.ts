@@ -61,6 +61,8 @@ class Waiting<E, A> {
   readonly resolve: (answer: A) => void;
   readonly refuse: (thrown: unknown) => void;
   tries = 0;
+  /** The one behind it in its line. */
+  next: Waiting<E, A> | undefined = undefined;
 
   constructor(entry: E, resolve: (answer: A) => void, refuse: (thrown: unknown) => void) {
     this.entry = entry;
@@ -69,13 +71,38 @@ class Waiting<E, A> {
   }
 }
 
-/** What waits of one line; it is kept while a statement has some of its entries, too. */
+/**
+ * What waits of one line; it is kept while a statement has some of its entries, too. Linked: mostly it is one, and an array
+ * would be two more objects to fetch from memory for each.
+ */
 class Line<E, A> {
   readonly key: string;
-  readonly waiting: Waiting<E, A>[] = [];
+  first: Waiting<E, A> | undefined = undefined;
+  #last: Waiting<E, A> | undefined = undefined;
 
   constructor(key: string) {
     this.key = key;
+  }
+
+  push(waiting: Waiting<E, A>): void {
+    if (this.#last) this.#last.next = waiting;
+    else this.first = waiting;
+    this.#last = waiting;
+  }
+
+  unshift(waiting: Waiting<E, A>): void {
+    waiting.next = this.first;
+    this.first = waiting;
+    this.#last ??= waiting;
+  }
+
+  /** Of a line that has one. */
+  shift(): Waiting<E, A> {
+    const waiting = this.first!;
+    this.first = waiting.next;
+    waiting.next = undefined;
+    if (!this.first) this.#last = undefined;
+    return waiting;
   }
 }
 
@@ -119,7 +146,7 @@ export class Batcher<E, A> {
         return;
       }
       const key = this.#options.line(entry);
-      (this.#lines.get(key) ?? this.#begin(key)).waiting.push(waiting);
+      (this.#lines.get(key) ?? this.#begin(key)).push(waiting);
       this.#queued += 1;
       this.#schedule();
     });
@@ -207,14 +234,14 @@ export class Batcher<E, A> {
     const isFull = () => batch.length >= entriesMax || bytes > this.#options.bytesMax;
     let count = 0;
     while (count < linesMax && !isFull()) {
-      const { waiting } = this.#ready[count++]!;
-      const first = waiting[0]!.entry;
+      const line = this.#ready[count++]!;
+      const first = line.first!.entry;
       do {
-        const next = waiting.shift()!;
+        const next = line.shift();
         if (this.#options.standsFirst?.(next.entry)) batch.unshift(next);
         else batch.push(next);
         bytes += this.#options.bytes(next.entry);
-      } while (waiting.length > 0 && !isFull() && this.#options.joins(first, waiting[0]!.entry));
+      } while (line.first && !isFull() && this.#options.joins(first, line.first.entry));
     }
     this.#queued -= batch.length;
     this.#isAlone = batch.length === 1;
@@ -271,13 +298,12 @@ export class Batcher<E, A> {
   /** Of a statement that is over. */
   #putBack(lines: readonly Line<E, A>[], later: readonly Waiting<E, A>[]): void {
     this.#inFlight -= 1;
-    for (const waiting of [...later].reverse())
-      this.#lines.get(this.#options.line(waiting.entry))?.waiting.unshift(waiting);
+    for (const waiting of [...later].reverse()) this.#lines.get(this.#options.line(waiting.entry))?.unshift(waiting);
     this.#queued += later.length;
     const ready = this.#ready.length;
     for (const line of lines) {
-      if (line.waiting.length === 0) this.#lines.delete(line.key);
-      else this.#ready.push(line);
+      if (line.first) this.#ready.push(line);
+      else this.#lines.delete(line.key);
     }
     this.#isBehind ||= this.#ready.length > ready;
   }

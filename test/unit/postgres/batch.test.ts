@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { turn } from "../../../adapters/_shared/turn.ts";
-import { Batcher, type BatchOptions, holdMaxMs } from "../../../adapters/postgres/batch.ts";
+import { again, Batcher, type BatchOptions, holdMaxMs } from "../../../adapters/postgres/batch.ts";
 
 /** What goes into each statement; each takes a turn, or until `answered` resolves. */
 function batcher(
@@ -51,6 +51,29 @@ test("those that are to stand first in their statement do, and each has its own 
   const all = [1, 2, 3, 4, 5];
   expect(await Promise.all(all.map((entry) => entries.add(entry)))).toEqual(all);
   expect(sent).toEqual([[4, 2, 1, 3, 5]]);
+});
+
+test.each([
+  ["nothing waits behind them", []],
+  ["others wait behind them", [3, 4]],
+])("entries of a line that are to go again keep their order where %s", async (_, behind) => {
+  const sent: number[][] = [];
+  const later: Promise<number>[] = [];
+  const { entries } = batcher(2, 2, turn, {
+    line: () => "one",
+    joins: () => true,
+    entriesMax: 2,
+    async send(batch) {
+      sent.push([...batch]);
+      if (sent.length === 1) later.push(...behind.map((entry) => entries.add(entry)));
+      if (sent.length === 2) later.push(entries.add(5));
+      await turn();
+      return sent.length === 1 ? [again, again] : batch;
+    },
+  });
+  expect(await Promise.all([entries.add(1), entries.add(2)])).toEqual([1, 2]);
+  expect(await Promise.all(later)).toEqual([...behind, 5]);
+  expect(sent.flat()).toEqual([1, 2, 1, 2, ...behind, 5]);
 });
 
 test("where many come those of one turn go together, and one that comes alone goes at once", async () => {
