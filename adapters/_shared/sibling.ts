@@ -42,6 +42,11 @@ const steadyMs = 60_000;
  * with 1 MiB, which hundreds of runs at once outlive: that took a fifth of what a durable step costs.
  */
 const youngFlag = "--min-semi-space-size=16";
+/**
+ * With that much room V8 judges from its first collection on which literals make lasting objects. Where hundreds of runs have just
+ * begun that is all of them, and from then on each step leaves its garbage in the old generation (docs/decisions/0023).
+ */
+const tenureFlag = "--no-allocation-site-pretenuring";
 
 export interface SiblingOptions {
   readonly place: Place;
@@ -194,16 +199,18 @@ export class Sibling {
 function runtimeFlags(): readonly string[] {
   const { execArgv, versions } = process;
   if (versions.bun || versions.deno || execArgv.some((flag) => flag.includes("semi-space-size"))) return execArgv;
-  return [...execArgv, youngFlag];
+  return [...execArgv, youngFlag, tenureFlag];
 }
 
 /** What this process was told of its place, once: what it starts itself is not told. */
 export function takePlace(): Place | undefined {
   const text = process.env[placeVariable];
   delete process.env[placeVariable];
-  // Nodes may start threads with the flags of their process, and a thread refuses this one.
-  const own = text ? process.execArgv.lastIndexOf(youngFlag) : -1;
-  if (own >= 0) process.execArgv.splice(own, 1);
+  // Nodes may start threads with the flags of their process, and a thread refuses these.
+  for (const flag of text ? [youngFlag, tenureFlag] : []) {
+    const own = process.execArgv.lastIndexOf(flag);
+    if (own >= 0) process.execArgv.splice(own, 1);
+  }
   return text ? (JSON.parse(text) as Place) : undefined;
 }
 

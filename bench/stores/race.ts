@@ -40,10 +40,15 @@ export interface RaceOptions {
 const defaultWarmups = 2;
 
 /**
- * The same for all. The first as a server of many runs is started (docs/guide/cluster.md). Without the second V8 takes a racer
+ * The same for all. The first two as a server of many runs is started (docs/guide/cluster.md). Without the last V8 takes a racer
  * that waits for its turn for idle, and gives up its heap and compiled code: only one that prepares would have them back in time.
  */
-const execArgv = [...process.execArgv, "--min-semi-space-size=16", "--no-memory-reducer"];
+const execArgv = [
+  ...process.execArgv,
+  "--min-semi-space-size=16",
+  "--no-allocation-site-pretenuring",
+  "--no-memory-reducer",
+];
 
 /** Resolves with its tables. `program` answers to `--racer RACE/INDEX PLACE` by `serve`. */
 export async function run(race: Race, program: string, { rounds, sampleMs }: RaceOptions): Promise<string> {
