@@ -181,15 +181,3 @@ redis.call('HDEL', BEATS, ARGV[1])
 redis.call('ZREM', TURNS, ARGV[1])
 return 1
 `;
-
-/** Made once; of many at the same time the first. ARGV: format, id, zone, region. */
-export const make: string = `
-if redis.call('EXISTS', KEYS[1]) == 0 then
-  redis.call('HSET', KEYS[1], 'format', ARGV[1], 'id', ARGV[2], 'zone', ARGV[3], 'region', ARGV[4])
-end
-return 1
-`;
-
-export const identity: string = `
-return redis.call('HMGET', KEYS[1], 'format', 'id', 'zone', 'region')
-`;

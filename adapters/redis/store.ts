@@ -5,7 +5,7 @@ import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { Client, RunOptions } from "./client.ts";
-import { identity, make } from "./indexes.ts";
+import { identity, make } from "./identity.ts";
 import { type Keys, makeKeys } from "./keys.ts";
 import { Lines } from "./lines.ts";
 import { Places } from "./places.ts";
@@ -63,13 +63,17 @@ export class Store {
   /**
    * Read anew at every call, and told soon where the server is away: this is what probes ask. Throws
    * `FailedPrecondition` where the store is not the one that the caller says it is, `Unavailable` where it is not
-   * the one that was seen first.
+   * the one that was seen first, `PermissionDenied` where the user may write, and not call all that scripts do.
    */
   async identity(lostTries: number = probeTries): Promise<StoreIdentity> {
     const { client, zone, region } = this.#options;
     const reply = (await client.run(identity, this.keys.meta, [], { lostTries })) as readonly (string | null)[];
-    const [stored, id, storedZone, storedRegion] = reply;
+    const [stored, id, storedZone, storedRegion, lacks] = reply;
     this.#vouch(id);
+    if (lacks) {
+      const text = `the user may not call ${lacks}, and would leave scripts half done: allow that by ACL SETUSER`;
+      throw new AgentmaticError("PermissionDenied", `the Redis store "${this.#options.prefix}": ${text}`);
+    }
     if (!stored) throw this.#mismatch("is not set up: call setup() once");
     const found = { id: id ?? "", zone: storedZone ?? "", region: storedRegion ?? "", format: Number(stored) };
     if (!(found.format <= format)) {

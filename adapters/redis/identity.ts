@@ -1,0 +1,51 @@
+/** The scripts of a store's identity. KEYS: its meta. */
+
+/** Made once; of many at the same time the first. ARGV: format, id, zone, region. */
+export const make: string = `
+if redis.call('EXISTS', KEYS[1]) == 0 then
+  redis.call('HSET', KEYS[1], 'format', ARGV[1], 'id', ARGV[2], 'zone', ARGV[3], 'region', ARGV[4])
+end
+return 1
+`;
+
+/** All that the store's scripts call, each with how many arguments it takes at least. */
+export const writing: Readonly<Record<string, number>> = { HDEL: 2, HINCRBY: 3, HSET: 3, UNLINK: 1, ZADD: 3, ZREM: 2 };
+export const reading: Readonly<Record<string, number>> = {
+  EXISTS: 1,
+  HEXISTS: 2,
+  HGET: 2,
+  HMGET: 2,
+  TIME: 0,
+  ZCARD: 1,
+  ZRANGE: 3,
+  ZRANGEBYLEX: 3,
+  ZRANGEBYSCORE: 3,
+  ZREVRANGE: 3,
+  ZREVRANGEBYLEX: 3,
+  ZSCORE: 2,
+};
+
+/**
+ * Answers: format, id, zone, region, and the commands that this user lacks, between spaces. Redis takes nothing back where a script
+ * meets one of those halfway. Who may write nothing leaves nothing half done, and lacks none; nor where the server cannot be
+ * asked (https://redis.io/docs/latest/develop/programmability/lua-api/#redis.acl_check_cmd).
+ */
+export const identity: string = `
+local lacks, key = {}, KEYS[1]
+local function mayAny(commands)
+  local any = false
+  for _, command in ipairs(commands) do
+    local asked, may = pcall(function() return redis.acl_check_cmd(unpack(command)) end)
+    if asked and not may then lacks[#lacks + 1] = command[1] else any = true end
+  end
+  return any
+end
+if mayAny(${calls(writing)}) then mayAny(${calls(reading)}) else lacks = {} end
+local found = redis.call('HMGET', key, 'format', 'id', 'zone', 'region')
+found[5] = table.concat(lacks, ' ')
+return found
+`;
+
+function calls(commands: Readonly<Record<string, number>>): string {
+  return `{${Object.entries(commands).map(([name, count]) => `{'${name}'${", key".repeat(count)}}`)}}`;
+}
