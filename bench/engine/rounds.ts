@@ -62,6 +62,22 @@ export function figureOf(name: string, samples: readonly number[]): Figure {
   return { name, median, min: sorted[0]!, max: sorted.at(-1)!, samples: sorted.length };
 }
 
+/**
+ * The two samples between which the true median lies with a confidence of 95 % at least, however samples are distributed, if they
+ * are independent (by the sign test: Conover, Practical Nonparametric Statistics, 3.2). Undefined for fewer than six.
+ */
+export function medianInterval(samples: readonly number[]): readonly [number, number] | undefined {
+  const sorted = [...samples].sort((a, b) => a - b);
+  const count = sorted.length;
+  let outer = 0;
+  // The chances that exactly, and that at most, `outer` of them are below the median.
+  for (let exactly = 2 ** -count, atMost = exactly; atMost <= 0.025; atMost += exactly) {
+    exactly *= (count - outer) / (outer + 1);
+    outer++;
+  }
+  return outer === 0 ? undefined : [sorted[outer - 1]!, sorted[count - outer]!];
+}
+
 /** Milliseconds that `work` takes. */
 export async function timed(work: () => Promise<unknown>): Promise<number> {
   const startMs = performance.now();

@@ -50,7 +50,12 @@ function round(value: number): number {
   return Number(digits(value));
 }
 
-export function verdicts<Median>(aims: readonly Aim<Median>[], median: (name: string) => Median): string {
+/** `intervals`: a further column, with a text for each aim. */
+export function verdicts<Median>(
+  aims: readonly Aim<Median>[],
+  median: (name: string) => Median,
+  intervals?: readonly string[],
+): string {
   const rows = aims.map(({ what, least, most, of }) => {
     const value = of(median);
     if (least === undefined && most === undefined) return [what, "", digits(value), ""];
@@ -58,7 +63,12 @@ export function verdicts<Median>(aims: readonly Aim<Median>[], median: (name: st
     const aim = least === undefined ? `at most ${most}` : `at least ${least}`;
     return [what, aim, digits(value), isReached ? "reached" : "missed"];
   });
-  return markdown(["aim", "", "measured", ""], rows);
+  const head = ["aim", "", "measured", ""];
+  if (!intervals) return markdown(head, rows);
+  return markdown(
+    [...head, "95 % sure"],
+    rows.map((row, index) => [...row, intervals[index]!]),
+  );
 }
 
 export function markdown(head: readonly string[], rows: readonly (readonly string[])[]): string {

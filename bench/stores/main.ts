@@ -11,14 +11,14 @@ import { cpus, loadavg, totalmem } from "node:os";
 import process from "node:process";
 import { parseArgs } from "node:util";
 import { installPeers } from "./peers.ts";
-import { postgresRace, postgresWrites } from "./postgres.ts";
+import { postgresPair, postgresRace, postgresWrites } from "./postgres.ts";
 import { type Race, run, serve } from "./race.ts";
 import { redisRace } from "./redis.ts";
 import { s3Race } from "./s3.ts";
 import { sizes, sizesTitle } from "./sizes.ts";
 import { sqliteRace } from "./sqlite.ts";
 
-const races: readonly Race[] = [postgresRace, postgresWrites, redisRace, sqliteRace, s3Race];
+const races: readonly Race[] = [postgresRace, postgresPair, postgresWrites, redisRace, sqliteRace, s3Race];
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,

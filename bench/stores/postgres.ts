@@ -11,7 +11,7 @@ import { SharedServer } from "../../test/support/postgres.ts";
 import { partAim, stepsAim, writeAim } from "./aims.ts";
 import { dbosRuns, langgraphRuns } from "./peers.ts";
 import { bareCommits, bareRows, bareRuns, bareSteps } from "./postgres-bare.ts";
-import type { Place, Race } from "./race.ts";
+import type { Place, Race, Racer } from "./race.ts";
 import { serverTime } from "./server-time.ts";
 import { commits, runs, type Sample } from "./work.ts";
 
@@ -33,14 +33,18 @@ async function start(): Promise<Place> {
   return { place, stop: () => server.stop(), serverTime: () => serverTime(pid) };
 }
 
+const most: Racer = { name: names.most, unit: "steps", open: async (url) => runs(256, new PostgresSaver({ url })) };
+const bare: Racer = { name: names.steps, unit: "steps", open: (url) => bareSteps(256, url) };
+const part = partAim("… as a part of what a bare loop of the same statement reaches", names.most, names.steps);
+
 export const postgresRace: Race = {
   name: "postgres",
   title: "Postgres",
   start,
   racers: [
     { name: "agentmatic, 64 runs at once", unit: "steps", open: async (url) => runs(64, new PostgresSaver({ url })) },
-    { name: names.most, unit: "steps", open: async (url) => runs(256, new PostgresSaver({ url })) },
-    { name: names.steps, unit: "steps", open: (url) => bareSteps(256, url) },
+    most,
+    bare,
     { name: names.life, unit: "steps", open: (url) => bareRuns(256, url) },
     { name: names.full, unit: "commits", open: (url) => bareCommits(256, url) },
     { name: "LangGraph.js, 64 runs at once", unit: "steps", open: (url) => langgraphRuns(64, url) },
@@ -49,7 +53,7 @@ export const postgresRace: Race = {
   ],
   aims: [
     stepsAim(names.most),
-    partAim("… as a part of what a bare loop of the same statement reaches", names.most, names.steps),
+    part,
     partAim("… of full batches of all their statements", names.most, names.life),
     {
       what: "… the same by processor time, the server's included",
@@ -61,6 +65,19 @@ export const postgresRace: Race = {
       of: (median) => median(names.most).perSecond / median(names.full).perSecond,
     },
   ],
+};
+
+/**
+ * Two of those once more, for five times the rounds. A round of all takes half a minute, and the server vacuums once a minute:
+ * that falls on the same racer again and again, and nine rounds of one program have come to 0.57 and to 0.72.
+ */
+export const postgresPair: Race = {
+  name: "postgres-pair",
+  title: "Postgres, runs and the bare loop alone",
+  start,
+  length: 5,
+  racers: [most, bare],
+  aims: [stepsAim(names.most), part],
 };
 
 /** By themselves: after half a minute of others' work each first has to come back to the processor's caches. */

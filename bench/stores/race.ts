@@ -2,7 +2,7 @@
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import process from "node:process";
-import { type Contender, figureOf, interleaved } from "../engine/rounds.ts";
+import { type Contender, figureOf, interleaved, medianInterval } from "../engine/rounds.ts";
 import { type Aim, digits, markdown, verdicts } from "../engine/table.ts";
 import type { Sample, Sampler } from "./work.ts";
 
@@ -28,6 +28,8 @@ export interface Race {
   readonly aims: readonly Aim<Sample>[];
   /** Rounds before those that count; 2 if not given. */
   readonly warmups?: number;
+  /** So many times the rounds of other races; 1 if not given. */
+  readonly length?: number;
   start(): Promise<Place>;
 }
 
@@ -68,7 +70,10 @@ export async function run(race: Race, program: string, { rounds, sampleMs }: Rac
       };
       return { name, sample };
     });
-    const samples = await interleaved(contenders, { rounds, warmups: race.warmups ?? defaultWarmups });
+    const samples = await interleaved(contenders, {
+      rounds: rounds * (race.length ?? 1),
+      warmups: race.warmups ?? defaultWarmups,
+    });
     return tables(race, samples);
   } finally {
     for (const child of children) if (child.connected) child.disconnect();
@@ -129,9 +134,11 @@ function tables({ racers, aims }: Race, samples: readonly (readonly Sample[])[])
   const places = new Map(racers.map(({ name }, index) => [name, index]));
   const paired = aims.map((aim) => {
     const values = samples[0]!.map((_, round) => aim.of((name) => samples[places.get(name)!]![round]!));
-    return { ...aim, of: () => figureOf(aim.what, values).median };
+    const interval = medianInterval(values)?.map(digits).join(" to ") ?? "too few rounds";
+    return { ...aim, of: () => figureOf(aim.what, values).median, interval };
   });
-  return `${table}\n\n${verdicts(paired, (name) => medians.get(name)!)}`;
+  const intervals = paired.map(({ interval }) => interval);
+  return `${table}\n\n${verdicts(paired, (name) => medians.get(name)!, intervals)}`;
 }
 
 function medianOf(samples: readonly Sample[]): Sample {

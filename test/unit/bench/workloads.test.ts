@@ -4,7 +4,7 @@ import { chainGraph, plainChain } from "../../../bench/engine/chain.ts";
 import { type Mode, modes, runConfig } from "../../../bench/engine/libraries.ts";
 import { mapGraph, plainMap } from "../../../bench/engine/map.ts";
 import { agents } from "../../../bench/engine/react.ts";
-import { measure } from "../../../bench/engine/rounds.ts";
+import { measure, medianInterval } from "../../../bench/engine/rounds.ts";
 import { plainSupervisor, supervisorGraph } from "../../../bench/engine/supervisor.ts";
 import { table } from "../../../bench/engine/table.ts";
 
@@ -65,4 +65,15 @@ describe("figures", () => {
     const rows = table([of("plain calls", 2), of("agentmatic", 4), of("LangGraph.js", 400)], "ms").split("\n");
     expect(rows.at(3)).toBe("| agentmatic | 4.00 | 4.00 to 4.00 | 1 | 2.00 × | 100 × |");
   });
+});
+
+// The ranks are those of the sign test's tables.
+it.each([
+  [5, undefined],
+  [6, [1, 6]],
+  [9, [2, 8]],
+  [20, [6, 15]],
+  [45, [16, 30]],
+])("the interval of the median of %i samples", (count, ranks) => {
+  expect(medianInterval(Array.from({ length: count }, (_, index) => count - index))).toEqual(ranks);
 });
