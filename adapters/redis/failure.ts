@@ -31,7 +31,11 @@ const byText: readonly [RegExp, ErrorCode, string][] = [
   [/DB index is out|SELECT is not allowed/i, "FailedPrecondition", "the server has no database of the URL's number"],
   [/max number of clients/i, "Unavailable", "the server has its most of clients"],
   [/max (daily |monthly )?request|limit exceeded|too large/i, "ResourceExhausted", "a limit of the service was passed"],
-  [/user executing the script can't/i, "PermissionDenied", "the user may not call a command that a script needs"],
+  [
+    /user executing the script can't|ACL failure in script/i,
+    "PermissionDenied",
+    "the user may not call a command that a script needs",
+  ],
   [/unauthori[sz]ed/i, "Unauthenticated", "the token was refused"],
 ];
 

@@ -26,7 +26,7 @@ export const reading: Readonly<Record<string, number>> = {
 };
 
 /**
- * Answers: format, id, zone, region, and the commands that this user lacks, between spaces. Redis takes nothing back where a script
+ * Answers a list of format, id, zone and region; or a text, the commands that this user lacks. Redis takes nothing back where a script
  * meets one of those halfway. Who may write nothing leaves nothing half done, and lacks none; nor where the server cannot be
  * asked (https://redis.io/docs/latest/develop/programmability/lua-api/#redis.acl_check_cmd).
  */
@@ -41,9 +41,8 @@ local function mayAny(commands)
   return any
 end
 if mayAny(${calls(writing)}) then mayAny(${calls(reading)}) else lacks = {} end
-local found = redis.call('HMGET', key, 'format', 'id', 'zone', 'region')
-found[5] = table.concat(lacks, ' ')
-return found
+if #lacks > 0 then return table.concat(lacks, ' ') end
+return redis.call('HMGET', key, 'format', 'id', 'zone', 'region')
 `;
 
 function calls(commands: Readonly<Record<string, number>>): string {

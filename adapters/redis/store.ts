@@ -53,8 +53,8 @@ export class Store {
 
   async setup(): Promise<void> {
     const { client, durability, zone = "", region = "", ports } = this.#options;
-    // A store that has been wiped is not made anew by who knew it before.
-    if (this.#id !== undefined) await this.identity(startTries);
+    // A store that has been wiped is not made anew by who knew it before, nor one by a user who cannot work with it.
+    await this.#read(startTries);
     await checkServer(client, this.keys.meta[0]!, durability, ports.logger);
     await client.run(make, this.keys.meta, [String(format), ports.ids.next(), zone, region]);
     await this.identity(startTries);
@@ -67,13 +67,7 @@ export class Store {
    */
   async identity(lostTries: number = probeTries): Promise<StoreIdentity> {
     const { client, zone, region } = this.#options;
-    const reply = (await client.run(identity, this.keys.meta, [], { lostTries })) as readonly (string | null)[];
-    const [stored, id, storedZone, storedRegion, lacks] = reply;
-    this.#vouch(id);
-    if (lacks) {
-      const text = `the user may not call ${lacks}, and would leave scripts half done: allow that by ACL SETUSER`;
-      throw new AgentmaticError("PermissionDenied", `the Redis store "${this.#options.prefix}": ${text}`);
-    }
+    const [stored, id, storedZone, storedRegion] = await this.#read(lostTries);
     if (!stored) throw this.#mismatch("is not set up: call setup() once");
     const found = { id: id ?? "", zone: storedZone ?? "", region: storedRegion ?? "", format: Number(stored) };
     if (!(found.format <= format)) {
@@ -113,6 +107,17 @@ export class Store {
 
   onIndex(script: string, args: readonly string[], options?: RunOptions): Promise<Reply> {
     return this.client.run(script, this.keys.index, args, options);
+  }
+
+  async #read(lostTries: number): Promise<readonly (string | null)[]> {
+    const reply = await this.client.run(identity, this.keys.meta, [], { lostTries });
+    if (typeof reply === "string") {
+      const text = `the user may not call ${reply}, and would leave scripts half done: allow that by ACL SETUSER`;
+      throw new AgentmaticError("PermissionDenied", `the Redis store "${this.#options.prefix}": ${text}`);
+    }
+    const found = reply as readonly (string | null)[];
+    this.#vouch(found[1]);
+    return found;
   }
 
   #vouch(id: Reply | undefined): void {

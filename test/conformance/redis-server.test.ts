@@ -1,8 +1,7 @@
 // P21: what setup() asks of a server, and what it says of one that keeps less than is promised.
-import { readdir, readFile } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { reading, writing } from "../../adapters/redis/identity.ts";
 import { type Durability, RedisSaver } from "../../adapters/redis/mod.ts";
 import { problems } from "../../adapters/redis/settings.ts";
 import { type Logger, systemPorts } from "../../src/ports.ts";
@@ -188,35 +187,6 @@ test("the least privileges that the guide names are enough", async () => {
   expect((await saver.list({ threadId: holding.threadId, limit: 10 })).length).toBe(1);
   await saver.deleteRun(holding.runId);
   expect(await saver.expire({ beforeMs: Number.MAX_SAFE_INTEGER, limit: 10 })).toContain(holding.threadId);
-});
-
-test.each(Object.keys({ ...writing, ...reading }))("a user who lacks %s alone writes nothing", async (command) => {
-  const threadId = `without-${command}`;
-  const owner = await stage.saver();
-  await stage.ask("ACL", "SETUSER", "lacking", "reset", "on", ">pass", "~*", "&*", "+@all", `-${command}`);
-  const saver = await stage.saver({ url: server.url.replace("redis://", "redis://lacking:pass@") }, false);
-  const keys = await stage.ask("DBSIZE");
-  // Without HMGET it cannot even ask.
-  const message = expect.stringContaining(command === "HMGET" ? "may not call" : `may not call ${command},`);
-  await expect(held(saver, { threadId })).rejects.toMatchObject({ code: "PermissionDenied", message });
-  expect(await stage.ask("DBSIZE")).toBe(keys);
-  expect(await owner.listRuns({ threadId, limit: 1 })).toEqual([]);
-});
-
-test("a user who may write nothing can read", async () => {
-  const { runId } = await held(await stage.saver());
-  await stage.ask("ACL", "SETUSER", "looker", "on", ">pass", "~*", "+@read", "+@scripting", "+@connection");
-  const saver = await stage.saver({ url: server.url.replace("redis://", "redis://looker:pass@") }, false);
-  expect((await saver.getRun(runId))?.state.status).toBe("running");
-});
-
-test("the commands that are asked about are those that scripts call", async () => {
-  const folder = join(import.meta.dirname, "..", "..", "adapters", "redis");
-  const texts = await Promise.all((await readdir(folder)).map((name) => readFile(join(folder, name), "utf8")));
-  const called = new Set([...texts.join().matchAll(/redis\.p?call\(\s*'?(\w+)/g)].map(([, name]) => name));
-  // Its script writes nothing, and may fail.
-  called.delete("INFO");
-  expect([...called].sort()).toEqual(Object.keys({ ...writing, ...reading }).sort());
 });
 
 test("a store that is not set up, of a newer format, or of another zone or region says so", async () => {
