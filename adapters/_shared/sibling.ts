@@ -196,10 +196,11 @@ export class Sibling {
 }
 
 /** Those of this process; Node is told of the young generation too, unless somebody has. */
-function runtimeFlags(): readonly string[] {
+export function runtimeFlags(): readonly string[] {
   const { execArgv, versions } = process;
-  if (versions.bun || versions.deno || execArgv.some((flag) => flag.includes("semi-space-size"))) return execArgv;
-  return [...execArgv, youngFlag, tenureFlag];
+  if (versions.bun || versions.deno) return execArgv;
+  const unless = (said: string, flag: string) => (execArgv.some((given) => given.includes(said)) ? [] : [flag]);
+  return [...execArgv, ...unless("semi-space-size", youngFlag), ...unless("pretenuring", tenureFlag)];
 }
 
 /** What this process was told of its place, once: what it starts itself is not told. */

@@ -70,9 +70,9 @@ export function medianInterval(samples: readonly number[]): readonly [number, nu
   const sorted = [...samples].sort((a, b) => a - b);
   const count = sorted.length;
   let outer = 0;
-  // The chances that exactly, and that at most, `outer` of them are below the median.
-  for (let exactly = 2 ** -count, atMost = exactly; atMost <= 0.025; atMost += exactly) {
-    exactly *= (count - outer) / (outer + 1);
+  // The chances that exactly, and that at most, `outer` of them are below the median; the first as its logarithm, as it may be tiny.
+  for (let exactly = -count, atMost = 2 ** exactly; atMost <= 0.025; atMost += 2 ** exactly) {
+    exactly += Math.log2((count - outer) / (outer + 1));
     outer++;
   }
   return outer === 0 ? undefined : [sorted[outer - 1]!, sorted[count - outer]!];

@@ -74,6 +74,7 @@ it.each([
   [9, [2, 8]],
   [20, [6, 15]],
   [45, [16, 30]],
+  [2_000, [956, 1_045]],
 ])("the interval of the median of %i samples", (count, ranks) => {
   expect(medianInterval(Array.from({ length: count }, (_, index) => count - index))).toEqual(ranks);
 });
