@@ -69,7 +69,7 @@ export const postgresRace: Race = {
 
 /**
  * Two of those once more, for five times the rounds. A round of all takes half a minute, and the server vacuums once a minute:
- * that falls on the same racer again and again, and nine rounds of one program have come to 0.57 and to 0.72.
+ * that may fall on the same racer again and again, and nine rounds of one program have come to 0.57 and to 0.72.
  */
 export const postgresPair: Race = {
   name: "postgres-pair",
