@@ -100,7 +100,6 @@ class Line<E, A> {
   shift(): Waiting<E, A> {
     const waiting = this.first!;
     this.first = waiting.next;
-    waiting.next = undefined;
     if (!this.first) this.#last = undefined;
     return waiting;
   }

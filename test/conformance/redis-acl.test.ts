@@ -2,7 +2,7 @@
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { reading, writing } from "../../adapters/redis/identity.ts";
+import { identity, reading, writing } from "../../adapters/redis/identity.ts";
 import { held } from "../../src/testing/fixture.ts";
 import { type RedisServer, startRedis, startValkey } from "../support/redis.ts";
 import { Stage } from "./redis-fixture.ts";
@@ -42,6 +42,13 @@ describe.each([
     await stage.saver();
     await expect(held(saver)).rejects.toMatchObject(refused);
     expect(await stage.ask("KEYS", `${stage.prefix}:*`)).toEqual([`${stage.prefix}:{meta}`]);
+  });
+
+  test("where a server cannot be asked about commands, nobody is refused", async () => {
+    await using stage = await Stage.open(server.url);
+    const { id } = await (await stage.saver()).identity();
+    const without = `local redis = { call = redis.call }${identity}`;
+    expect(await stage.ask("EVAL", without, "1", `${stage.prefix}:{meta}`)).toContain(id);
   });
 
   test("a user who may write nothing can read, and is told why a write is refused", async () => {

@@ -229,3 +229,17 @@ test.each(["sync", "exit"] as const)(
     expect((await graph.invoke({ n: 22 }, thread)).last).toBe("changed at 12");
   },
 );
+
+test("an object that several runs write is stored as it is at each time, also after a state that could not be stored", async () => {
+  const shared = { times: 0 };
+  const list = () => Annotation<unknown[]>({ reducer: (all, more) => [...all, ...more], default: () => [] });
+  const graph = new StateGraph({ log: list() })
+    .addNode("count", () => ({ log: ++shared.times === 2 ? [shared, () => "not storable"] : [shared] }))
+    .addEdge(START, "count")
+    .compile({ checkpointer: new MemorySaver() });
+  await graph.invoke({}, { threadId: "first" });
+  await expect(graph.invoke({}, { threadId: "second" })).rejects.toMatchObject({ code: "StateNotSerializable" });
+  await graph.invoke({}, { threadId: "third" });
+  expect((await graph.getState({ threadId: "first" }))?.values.log).toEqual([{ times: 1 }]);
+  expect((await graph.getState({ threadId: "third" }))?.values.log).toEqual([{ times: 3 }]);
+});

@@ -76,6 +76,24 @@ test.each([
   expect(sent.flat()).toEqual([1, 2, 1, 2, ...behind, 5]);
 });
 
+test("an entry that waits for a lane to go again is not lost to the next one of its line", async () => {
+  const sent: number[] = [];
+  let later: Promise<number> | undefined;
+  const { entries } = batcher(1, 1, turn, {
+    line: (entry) => (entry === 9 ? "other" : "one"),
+    entriesMax: 1,
+    async send(batch) {
+      sent.push(...batch);
+      if (batch[0] === 9) later = entries.add(2);
+      await turn();
+      return sent.length === 1 ? [again] : batch;
+    },
+  });
+  expect(await Promise.all([entries.add(1), entries.add(9)])).toEqual([1, 9]);
+  expect(await later).toBe(2);
+  expect(sent).toEqual([1, 9, 1, 2]);
+});
+
 test("where many come those of one turn go together, and one that comes alone goes at once", async () => {
   const { sent, entries } = batcher();
   await Promise.all([1, 2, 3].map((entry) => entries.add(entry)));
