@@ -5,8 +5,6 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
 import { expect, test } from "vitest";
 import { formatAddress } from "../../adapters/_shared/address.ts";
 import { ClusterConfig } from "../../adapters/cluster/mod.ts";
@@ -22,6 +20,7 @@ import {
   silentLogger,
   systemPorts,
 } from "../../src/mod.ts";
+import { heldMemory } from "../support/memory.ts";
 import { bind } from "./bind.ts";
 
 const long = process.env.AGENTMATIC_TEST_LONG === "1";
@@ -33,16 +32,7 @@ const runsPerThread = 50;
 /** A record or an event that is kept of each is more; few runs and supersteps have all that is compiled late on their account. */
 const bytesMax = long ? 4 : 250;
 
-setFlagsFromString("--expose-gc");
-const gc = runInNewContext("gc") as () => void;
-
-async function heapBytes(): Promise<number> {
-  for (let n = 0; n < 4; n++) {
-    await new Promise((resolve) => setImmediate(resolve));
-    gc();
-  }
-  return process.memoryUsage().heapUsed;
-}
+const heapBytes = async () => (await heldMemory()).heapUsed;
 
 const trivial = new StateGraph({ n: Annotation<number>() })
   .addNode("one", ({ n }) => ({ n: n + 1 }))

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { Command, CompiledGraph, decodeValue, MemorySaver, type StreamMode } from "../../src/mod.ts";
 import type { RunEvent } from "../../src/run/events.ts";
+import { heldMemory } from "../support/memory.ts";
 import { until } from "../support/wait.ts";
 import { bind } from "./bind.ts";
 import { Cluster } from "./cluster.ts";
@@ -90,7 +91,11 @@ test("a reader that does not read makes the run wait, however far away its worke
   const config = { threadId: "t", runId: "r", durability: "exit", streamMode: "custom" } as const;
   const events = graph.stream(input, config);
   await events.next();
-  const rssBefore = process.memoryUsage.rss();
+  const held = async () => {
+    const { heapUsed, external } = await heldMemory();
+    return heapUsed + external;
+  };
+  const before = await held();
   const { metrics } = cluster.workers[0]!;
   const busy = async () => (await fetch(`http://${metrics}/metrics`)).ok;
   // A hundred megabytes of words, of which only some may be under way.
@@ -103,7 +108,7 @@ test("a reader that does not read makes the run wait, however far away its worke
     expect(await busy()).toBe(true);
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
-  expect(process.memoryUsage.rss() - rssBefore).toBeLessThan(80_000_000);
+  expect((await held()) - before).toBeLessThan(80_000_000);
   let rest = 1;
   for await (const part of events) rest += (part as string).length === 100_000 ? 1 : 0;
   expect(rest).toBe(1_000);

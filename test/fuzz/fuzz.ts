@@ -1,8 +1,7 @@
 /** Gives a decoder one odd input after the other, and tells what it did that no decoder may do. */
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
 import { Worker } from "node:worker_threads";
 import { AgentmaticError, type ErrorCode } from "../../src/errors.ts";
+import { heldMemory } from "../support/memory.ts";
 import { mutated } from "./mutate.ts";
 
 export interface Target<Input = unknown> {
@@ -115,17 +114,8 @@ function shown(input: unknown): string {
   return JSON.stringify(input, (_key, value) => (value instanceof Uint8Array ? shown(value) : value)).slice(0, 1_000);
 }
 
-let collect: (() => void) | undefined;
-
 async function heldMb(): Promise<number> {
-  setFlagsFromString("--expose-gc");
-  collect ??= runInNewContext("gc") as () => void;
-  // What one collection finds unused lets go of more, in a later turn.
-  for (let count = 0; count < 3; count++) {
-    collect();
-    await new Promise((resolve) => setImmediate(resolve));
-  }
-  const { heapUsed, external } = process.memoryUsage();
+  const { heapUsed, external } = await heldMemory();
   return Math.round((heapUsed + external) / 1e6);
 }
 

@@ -1,11 +1,10 @@
 /** What coordinators, workers and callers may do to each other: each case broke something once. */
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, Command, encodeValue, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import type { Worker } from "../../../src/worker/worker.ts";
 import { cpuMs } from "../../support/cpu.ts";
+import { collectGarbage, heldMemory } from "../../support/memory.ts";
 import { until } from "../../support/wait.ts";
 import { gather, list, newRun, Stage, steps } from "./stage.ts";
 
@@ -209,8 +208,6 @@ test("what a fork does anew has idempotency keys of its own", async () => {
 });
 
 test("nothing of a run stays in coordinator and worker once it has ended", async () => {
-  setFlagsFromString("--expose-gc");
-  const gc = runInNewContext("gc") as () => void;
   const signals: WeakRef<AbortSignal>[] = [];
   const stage = new Stage(
     steps((_name, ctx) => {
@@ -229,10 +226,7 @@ test("nothing of a run stays in coordinator and worker once it has ended", async
   };
   for (let i = 0; i < 100; i++) await stage.do(run(i));
   await stage.until(() => false, 10_000);
-  for (let i = 0; i < 5; i++) {
-    await new Promise((resolve) => setTimeout(resolve, 5));
-    gc();
-  }
+  await collectGarbage();
   expect(signals.filter((ref) => ref.deref()).length).toBeLessThan(15);
   expect(channels.filter((ref) => ref.deref()).length).toBeLessThan(5);
 });
@@ -330,10 +324,10 @@ test("events for a coordinator that does not read do not pile up without bound w
   const { coordinator, proc } = stage.lead();
   await stage.do(coordinator.start(stage.request({ events: ["custom"] })));
   await stage.until(() => worker.active === 1);
-  const before = process.memoryUsage().arrayBuffers;
+  const before = (await heldMemory()).arrayBuffers;
   proc.pause();
   await stage.until(() => spoken);
-  const kept = process.memoryUsage().arrayBuffers - before;
+  const kept = (await heldMemory()).arrayBuffers - before;
   expect(kept).toBeLessThan(50_000_000);
 });
 

@@ -1,6 +1,4 @@
 /** Defects of coordinator and worker, one test each, in virtual time. */
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
 import { expect, test } from "vitest";
 import { Coordinator } from "../../../src/coordinator/coordinator.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
@@ -8,11 +6,10 @@ import { MemorySaver, systemPorts } from "../../../src/mod.ts";
 import type { EventKind } from "../../../src/run/events.ts";
 import type { Dialer, ToCoordinator, WorkerEndpoint, WorkerInfo } from "../../../src/run/link.ts";
 import { Proc } from "../../sim/world.ts";
+import { collectGarbage } from "../../support/memory.ts";
 import { gather, logs, Stage, steps } from "./stage.ts";
 
 test("a link keeps nothing of the frames that it has passed on", async () => {
-  setFlagsFromString("--expose-gc");
-  const gc = runInNewContext("gc") as () => void;
   const seen: WeakRef<Uint8Array>[] = [];
   const passed = Promise.withResolvers<void>();
   const worker: WorkerInfo = {
@@ -57,10 +54,7 @@ test("a link keeps nothing of the frames that it has passed on", async () => {
   const coordinator = new Coordinator({ saver: new MemorySaver(), dialer, workers: ["w"], ports: systemPorts });
   await coordinator.connect();
   await passed.promise;
-  await new Promise((resolve) => setTimeout(resolve, 10));
-  gc();
-  await new Promise((resolve) => setTimeout(resolve, 10));
-  gc();
+  await collectGarbage();
   const kept = seen.filter((ref) => ref.deref() !== undefined).length;
   await coordinator.close();
   expect(kept).toBeLessThan(10);

@@ -1,6 +1,4 @@
 /** Defects of running in this process, one test each. */
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
 import { expect, test } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { AgentmaticError } from "../../../src/errors.ts";
@@ -10,6 +8,7 @@ import { makeSpec } from "../../../src/run/spec.ts";
 import { end as endState } from "../../../src/run/transitions.ts";
 import { admitted } from "../../../src/testing/fixture.ts";
 import { crowd } from "../../support/crowd.ts";
+import { heldMemory } from "../../support/memory.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
@@ -207,14 +206,10 @@ test("events that nobody reads do not pile up without bound within a step", { ti
     .addEdge(START, "talk")
     .compile({ checkpointer: new MemorySaver() });
   const spoken = Promise.withResolvers<void>();
-  setFlagsFromString("--expose-gc");
-  const gc = runInNewContext("gc") as () => void;
-  gc();
-  const before = process.memoryUsage().arrayBuffers;
+  const before = (await heldMemory()).arrayBuffers;
   const handle = await graph.start({ n: 0 }, { threadId: "t" }, ["custom"]);
   await spoken.promise;
-  gc();
-  const kept = process.memoryUsage().arrayBuffers - before;
+  const kept = (await heldMemory()).arrayBuffers - before;
   for await (const _event of handle.events) break;
   expect(kept).toBeLessThan(50_000_000);
 });
