@@ -20,6 +20,7 @@ import {
 } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { Claimer } from "../../src/run/claim.ts";
+import { unordered } from "./client.ts";
 import * as reads from "./reads.ts";
 import { toRecord } from "./records.ts";
 import { metaText, nameOf, toCheckpoints, toHead, toTaken, writeName, writeText } from "./rows.ts";
@@ -67,9 +68,19 @@ export async function putWrites(store: Store, { fence, writes }: TaskWritesReque
   return (await store.onThread(scripts.putWrites, fence.threadId, args)) === "ok" ? ok : refused(fence);
 }
 
-export async function commit(store: Store, entry: Commit, args: readonly string[]): Promise<WriteResult> {
-  const { fence, finish } = entry;
-  const verdict = await store.onThread(store.unfenced ? scripts.commitUnfenced : scripts.commit, fence.threadId, args);
+/** Never rejects. */
+export function commit(store: Store, entry: Commit, args: readonly string[]): Promise<WriteResult> {
+  const script = store.unfenced ? scripts.commitUnfenced : scripts.commit;
+  return store
+    .onThread(script, entry.fence.threadId, args, unordered)
+    .then((verdict) => judge(store, entry, verdict), failed);
+}
+
+export function failed(thrown: unknown): WriteResult {
+  return { ok: false, error: AgentmaticError.from(thrown) };
+}
+
+function judge(store: Store, { fence, finish }: Commit, verdict: Reply): WriteResult {
   if (verdict === "fenced") return refused(fence);
   if (verdict === "conflict") {
     return { ok: false, error: new AgentmaticError("Conflict", `thread ${fence.threadId}: the head is another`) };

@@ -59,12 +59,23 @@ export class Connection {
   #driver: Driver | undefined;
   #client: DriverClient | undefined;
   #calls = 0;
+  #isOpen = false;
 
   constructor(options: ConnectionOptions) {
     this.#options = options;
     this.#watch = new Watch(options.ports.timers, options.timeoutMs, () => this.#giveUp());
     this.#opening = this.#openInTime();
     this.#opening.catch((thrown: unknown) => this.end(thrown));
+  }
+
+  /** It has been greeted, and has not ended: a call goes out at once. */
+  get isOpen(): boolean {
+    return this.#isOpen;
+  }
+
+  /** Those that are not answered yet. */
+  get calls(): number {
+    return this.#calls;
   }
 
   get isOver(): boolean {
@@ -80,8 +91,10 @@ export class Connection {
     this.#calls += 1;
     let settled: (() => void) | undefined;
     try {
-      await this.#opening;
-      this.#ending.signal.throwIfAborted();
+      if (!this.#isOpen) {
+        await this.#opening;
+        this.#ending.signal.throwIfAborted();
+      }
       settled = this.#watch.begin();
       // It holds for the next command only: nothing may come between. Where it is refused, that one is as well.
       if (isAsked) this.#client!.sendCommand(["ASKING"]).catch(() => {});
@@ -100,6 +113,7 @@ export class Connection {
   /** At once. The answers that are waited for are lost. */
   end(reason: unknown = lost("CONNECTION_CLOSED")): void {
     if (this.isOver) return;
+    this.#isOpen = false;
     this.#watch.close();
     if (this.#client?.isOpen) this.#client.destroy();
     this.#ending.abort(reason);
@@ -128,6 +142,7 @@ export class Connection {
     await client.connect();
     const refuse = (rejection: unknown) => Promise.reject(this.#named(rejection));
     await this.#options.greet?.((args) => client.sendCommand(args).catch(refuse) as Promise<Reply>);
+    this.#isOpen = !this.isOver;
   }
 
   /** The server's own no becomes a `Refusal`. */

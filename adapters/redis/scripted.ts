@@ -21,7 +21,7 @@ import type {
   ThreadsQuery,
   WriteResult,
 } from "../../src/checkpoint/saver.ts";
-import { AgentmaticError, invalid, type OptionNames } from "../../src/errors.ts";
+import { invalid, type OptionNames } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import {
   type DocumentPut,
@@ -167,7 +167,7 @@ export class ScriptedSaver implements Saver {
 
   async putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
     await this.#store.ready();
-    return Promise.all(batch.map((request) => settle(() => checkpoints.putWrites(this.#store, request))));
+    return Promise.all(batch.map((request) => checkpoints.putWrites(this.#store, request).catch(checkpoints.failed)));
   }
 
   async commit(batch: readonly Commit[]): Promise<readonly WriteResult[]> {
@@ -181,10 +181,12 @@ export class ScriptedSaver implements Saver {
 
   /** Made ready at once: what the caller does to its bytes afterwards changes nothing. */
   #commit(entry: Commit): Promise<WriteResult> {
-    return settle(() => {
+    try {
       const args = checkpoints.commitArguments(entry);
       return this.#lines.run(entry.fence.threadId, () => checkpoints.commit(this.#store, entry, args));
-    });
+    } catch (thrown) {
+      return Promise.resolve(checkpoints.failed(thrown));
+    }
   }
 
   // Reads.
@@ -253,12 +255,4 @@ function checkOptions({ prefix, zone = "", region = "", durability, timeoutMs }:
     throw invalid("durability", `must be one of ${durabilities.join(", ")}`);
   }
   if (!(Number.isFinite(timeoutMs) && timeoutMs > 0)) throw invalid("timeoutMs", "must be above 0");
-}
-
-async function settle(work: () => Promise<WriteResult>): Promise<WriteResult> {
-  try {
-    return await work();
-  } catch (thrown) {
-    return { ok: false, error: AgentmaticError.from(thrown) };
-  }
 }

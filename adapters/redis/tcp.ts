@@ -1,12 +1,14 @@
-/** One Redis server over TCP. Two connections: long answers to reads must not stand before a lease's renewal. */
+/** One Redis server over TCP. Two connections, as long answers to reads must not stand before a lease's renewal; spares under load. */
 import { Connection, type ConnectionOptions } from "./connection.ts";
 import { closed } from "./failure.ts";
+import { Spares } from "./spares.ts";
 import { commandOf, type Lane, type Mark, type Reply, type ScriptCall, type Transport } from "./transport.ts";
 
 export class TcpTransport implements Transport {
   readonly name = "Redis";
   #options: ConnectionOptions;
   readonly #lanes: Map<Lane, Connection> = new Map();
+  readonly #spares: Spares = new Spares();
   #closed = false;
 
   constructor(options: ConnectionOptions) {
@@ -14,7 +16,7 @@ export class TcpTransport implements Transport {
   }
 
   get isIdle(): boolean {
-    return [...this.#lanes.values()].every(({ isIdle }) => isIdle);
+    return this.#spares.isIdle && [...this.#lanes.values()].every(({ isIdle }) => isIdle);
   }
 
   /** `isAsked`: as of a connection's `send`. */
@@ -34,15 +36,20 @@ export class TcpTransport implements Transport {
   async close(): Promise<void> {
     this.#closed = true;
     for (const connection of this.#lanes.values()) connection.end();
+    this.#spares.end();
   }
 
   #send(lane: Lane, args: readonly string[], isAsked: boolean): Promise<Reply> {
     if (this.#closed) return Promise.reject(closed());
-    let connection = this.#lanes.get(lane);
+    const usual = lane === "unordered" ? "writes" : lane;
+    let connection = this.#lanes.get(usual);
     if (!connection || connection.isOver) {
       connection = new Connection(this.#options);
-      this.#lanes.set(lane, connection);
+      this.#lanes.set(usual, connection);
+      // They lead where it did: else a call would find out of one after the other that the server is gone.
+      if (usual === "writes") this.#spares.end();
     }
+    if (lane === "unordered" && connection.isOpen) connection = this.#spares.beside(connection, this.#options);
     return connection.send(args, isAsked);
   }
 }

@@ -39,8 +39,11 @@ export interface Mark {
   readonly vouch: (found: Reply) => void;
 }
 
-/** Long answers must not stand before a lease's renewal. */
-export type Lane = "writes" | "reads";
+/**
+ * `reads` are apart, as long answers must not stand before a lease's renewal. `unordered`: writes that may pass others and be
+ * passed, as whatever builds on one waits for its answer.
+ */
+export type Lane = "writes" | "unordered" | "reads";
 
 /** The server's own no, such as `OOM command not allowed when used memory > 'maxmemory'`. */
 export class Refusal extends Error {

@@ -14,6 +14,7 @@ import { settings } from "../../adapters/redis/connection.ts";
 import { makeKeys } from "../../adapters/redis/keys.ts";
 import { RedisSaver } from "../../adapters/redis/mod.ts";
 import { commit as script } from "../../adapters/redis/scripts.ts";
+import { sparesMax } from "../../adapters/redis/spares.ts";
 import { findProgram } from "../../scripts/debs.ts";
 import { startRedis } from "../../test/support/redis.ts";
 import { partAim, stepsAim, writeAim } from "./aims.ts";
@@ -72,10 +73,14 @@ async function serverOf(url: string): Promise<number> {
 async function bareCommits(threads: number, url: string): Promise<Sampler> {
   const saver = saverAt(url);
   const lines = await Promise.all(Array.from({ length: threads }, () => Line.on(saver)));
-  const client = await createClient({ url, ...settings }).connect();
-  const sha = await client.scriptLoad(script);
+  // As many as the saver has under load.
+  const clients = await Promise.all(
+    Array.from({ length: 1 + sparesMax }, () => createClient({ url, ...settings }).connect()),
+  );
+  const sha = await clients[0]!.scriptLoad(script);
   const keys = makeKeys(prefix);
   return lanes(threads, 1, async (lane) => {
+    const client = clients[lane % clients.length]!;
     const commit = lines[lane]!.next();
     const names = keys.thread(commit.fence.threadId);
     const args = commitArguments(commit);

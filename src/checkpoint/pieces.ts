@@ -73,8 +73,10 @@ export function readVersions(json: unknown): Versions {
 }
 
 /** Every commit that a checkpoint's values and pieces lie in. */
-export function sourcesOf({ versions, deltas = {} }: Versions): Set<number> {
-  return new Set([...Object.values(versions), ...Object.values(deltas).flat()]);
+export function sourcesOf({ versions, deltas }: Versions): Set<number> {
+  const sources = new Set(Object.values(versions));
+  if (deltas) for (const seqs of Object.values(deltas)) for (const seq of seqs) sources.add(seq);
+  return sources;
 }
 
 /** A checkpoint's values and pieces from the commits that wrote them. Throws `DataLoss` where one is missing. */

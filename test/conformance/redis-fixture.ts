@@ -72,10 +72,13 @@ export class Network implements AsyncDisposable {
   turns = 0;
   /** What clients have sent so far. */
   sentBytes = 0;
+  /** Connections that come now are accepted, and never answered. */
+  ignoresNew = false;
   readonly #target: URL;
   readonly #relay: Server;
   readonly #sockets: Set<Socket> = new Set();
   readonly #silent: Set<Socket> = new Set();
+  #held: (() => void)[] | undefined;
 
   private constructor(target: URL, relay: Server, port: number) {
     const url = new URL(target);
@@ -107,6 +110,16 @@ export class Network implements AsyncDisposable {
     this.#sockets.clear();
   }
 
+  /** Keeps what the server answers back until the returned function is called. */
+  holdAnswers(): () => void {
+    const held: (() => void)[] = [];
+    this.#held = held;
+    return () => {
+      this.#held = undefined;
+      for (const pass of held) pass();
+    };
+  }
+
   /** Refuses connections until the returned function is called. */
   async refuse(): Promise<() => Promise<void>> {
     const { port } = new URL(this.url);
@@ -122,6 +135,10 @@ export class Network implements AsyncDisposable {
   }
 
   #join(client: Socket): void {
+    if (this.ignoresNew) {
+      this.#silent.add(client.on("error", () => {}));
+      return;
+    }
     const server = dial(Number(this.#target.port), this.#target.hostname);
     let clientMaySpeak = true;
     for (const [socket, other] of [[client, server] as const, [server, client] as const]) {
@@ -140,7 +157,8 @@ export class Network implements AsyncDisposable {
     });
     server.on("data", (data) => {
       clientMaySpeak = true;
-      if (this.onAnswer()) client.write(data);
+      if (this.#held) this.#held.push(() => client.write(data));
+      else if (this.onAnswer()) client.write(data);
       else client.destroy();
     });
   }

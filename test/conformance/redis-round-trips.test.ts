@@ -99,9 +99,23 @@ test.each(Object.entries(ways))("P21: what a step costs over %s, in round trips"
   ).toBe(1);
 });
 
-test.each(Object.entries(ways))("P21: commits of a hundred threads are one round trip over %s", async (_, open) => {
+test("P21: commits of a hundred threads wait for no answer over TCP, on however many connections", async () => {
   await using stage = await Stage.open();
-  await using way = await open(stage);
+  await using network = await Network.to(stage.url);
+  const [saver, other] = [await stage.saver({ url: network.url, timeoutMs: 60_000 }), await stage.saver()];
+  const all = await Promise.all(Array.from({ length: 100 }, () => held(other)));
+  await Promise.all(all.map((holding) => committed(saver, holding)));
+  const release = network.holdAnswers();
+  const answers = saver.commit(all.map((holding) => nextCommit(holding)));
+  const seqs = () => Promise.all(all.map(async ({ threadId }) => (await other.head(threadId))?.seq));
+  await expect.poll(seqs, { timeout: 10_000 }).toEqual(all.map(() => 2));
+  release();
+  expect((await answers).every((result) => result.ok)).toBe(true);
+});
+
+test("P21: commits of a hundred threads are one round trip over REST", async () => {
+  await using stage = await Stage.open();
+  await using way = await ways.REST!(stage);
   const other = await stage.saver();
   const all = await Promise.all(Array.from({ length: 100 }, () => held(other)));
   const commit = async () => {

@@ -1,0 +1,143 @@
+/** Under load a saver writes over more connections than one, and is none the worse where it cannot have them. */
+import { expect, test } from "vitest";
+import type { RedisSaver } from "../../adapters/redis/mod.ts";
+import { crowded, dialEveryMs, share, sparesMax, unneededMs } from "../../adapters/redis/spares.ts";
+import { type Ports, systemPorts } from "../../src/ports.ts";
+import { advance, committed, held, nextCommit, taskWrites } from "../../src/testing/fixture.ts";
+import { startRedis } from "../support/redis.ts";
+import { Network, Stage } from "./redis-fixture.ts";
+
+const threads = crowded * (sparesMax + 2);
+
+/** A server of its own, as its clients are counted; the saver's clock goes on only where it is told to. */
+async function open(stack: AsyncDisposableStack) {
+  const server = stack.use(await startRedis());
+  const stage = stack.use(await Stage.open(server.url));
+  const network = stack.use(await Network.to(server.url));
+  const time = { nowMs: 0 };
+  const warnings: string[] = [];
+  const ports: Ports = {
+    ...systemPorts,
+    clock: { ...systemPorts.clock, monotonicMs: () => time.nowMs },
+    logger: { log: (_level, message) => void warnings.push(message) },
+  };
+  const saver = await stage.saver({ url: network.url, ports, timeoutMs: 3_000 });
+  const all = await Promise.all(Array.from({ length: threads }, () => held(saver)));
+  const clients = async () => String(await stage.ask("CLIENT", "LIST")).split("\n");
+  return {
+    stage,
+    network,
+    saver,
+    time,
+    warnings,
+    first: all[0]!,
+    /** The saver's connections that have carried a script. */
+    writers: async () => (await clients()).filter((line) => /name=agentmatic .*cmd=eval/.test(line)).length,
+    connections: async () => (await clients()).filter((line) => line.includes("name=agentmatic ")).length,
+    /** A commit of each thread, all at once. */
+    async step(passMs = dialEveryMs) {
+      time.nowMs += passMs;
+      const commits = all.map((holding) => nextCommit(holding));
+      expect((await saver.commit(commits)).filter(({ ok }) => !ok)).toEqual([]);
+      for (const [index, holding] of all.entries()) advance(holding, commits[index]!);
+    },
+    async expectWhole(reader: RedisSaver) {
+      const heads = await Promise.all(all.map(({ threadId }) => reader.head(threadId)));
+      expect(heads.map((head) => head?.commitId)).toEqual(all.map(({ head }) => head.commitId));
+    },
+  };
+}
+
+async function loaded(stack: AsyncDisposableStack) {
+  const scene = await open(stack);
+  await expect.poll(() => scene.step().then(scene.writers), { timeout: 10_000 }).toBe(1 + sparesMax);
+  return scene;
+}
+
+async function calm(stack: AsyncDisposableStack) {
+  const scene = await open(stack);
+  scene.time.nowMs += unneededMs + 1;
+  await committed(scene.saver, scene.first);
+  await expect.poll(scene.connections).toBe(1);
+  return scene;
+}
+
+test("load takes spare connections, up to their bound, and they are given back without it", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { saver, step, connections, time, first, expectWhole } = await loaded(stack);
+  for (let count = 0; count < 3; count++) await step();
+  await committed(saver, first);
+  expect(await connections()).toBe(1 + sparesMax);
+  time.nowMs += unneededMs + 1;
+  await committed(saver, first);
+  await expect.poll(connections).toBe(1);
+  await expectWhole(saver);
+});
+
+test("task writes keep their order: they all take one connection", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { saver, first } = await loaded(stack);
+  // The first ones are large, and would be passed.
+  const batch = Array.from({ length: threads }, (_, at) => {
+    const data = new Uint8Array(at < share ? 100_000 : 1).fill(at === threads - 1 ? 66 : 65);
+    return { fence: first.fence, writes: [{ ...taskWrites(first, "t"), data }] };
+  });
+  await saver.putWrites(batch);
+  expect((await saver.get(first.threadId, ""))?.writes.map(({ data }) => data.at(-1))).toEqual([66]);
+});
+
+test("a saver that is closed leaves no spare", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { saver, connections } = await loaded(stack);
+  await saver.close();
+  await expect.poll(connections).toBe(0);
+});
+
+test("a server that takes no more clients costs no commit, and is not asked at every call", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { stage, saver, step, connections, expectWhole } = await calm(stack);
+  await stage.ask("CONFIG", "SET", "maxclients", "2");
+  const rejected = async () => Number(/rejected_connections:(\d+)/.exec(String(await stage.ask("INFO", "stats")))![1]);
+  await step();
+  await expect.poll(rejected).toBe(1);
+  for (let count = 0; count < 5; count++) await step(0);
+  expect(await rejected()).toBe(1);
+  await stage.ask("CONFIG", "SET", "maxclients", "100");
+  await expect.poll(() => step().then(connections), { timeout: 10_000 }).toBe(1 + sparesMax);
+  await expectWhole(saver);
+});
+
+test("no commit waits for a spare that does not open", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { network, step, warnings } = await calm(stack);
+  network.ignoresNew = true;
+  for (let count = 0; count <= sparesMax; count++) await step();
+  expect(warnings).toEqual([]);
+});
+
+test("answers that are lost on any of the connections leave each commit there once", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { stage, network, step, expectWhole } = await loaded(stack);
+  for (const lostAt of [4, 3, 2, 1]) {
+    let answers = 0;
+    network.onAnswer = () => ++answers !== lostAt;
+    while (answers < lostAt) await step();
+  }
+  await expectWhole(await stage.saver());
+});
+
+test("spares go with a connection that has fallen silent: no call waits for them as well", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { network, saver, step, first, warnings } = await loaded(stack);
+  network.silence();
+  await committed(saver, first);
+  await step();
+  expect(warnings).toEqual(["Redis is silent: opening a new connection"]);
+});
+
+test("spares that have lain still for long are not trusted", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { step, connections } = await loaded(stack);
+  await step(unneededMs + 1);
+  await expect.poll(connections).toBe(2);
+});
