@@ -43,11 +43,12 @@ import {
   selectRemain,
   selectTaskWrites,
   selectWaiting,
+  setEndingHead,
   setHead,
   setHeldHead,
 } from "./statements.ts";
 import { checkText, checkTime } from "./text.ts";
-import { checkIdle, findThread, holds, type ThreadRow } from "./threads.ts";
+import { checkIdle, findThread, holds, noteRow, type ThreadRow } from "./threads.ts";
 
 interface CheckpointRow {
   readonly seq: number;
@@ -105,34 +106,23 @@ const ok: WriteResult = { ok: true };
 
 /** `unfenced` is the test hook that takes every commit and puts it in the place of what is there. */
 export function writeCommit(session: Session, prepared: PreparedCommit, unfenced: boolean): WriteResult {
-  const { fence, checkpoint, commitId, expectedHead, seq, writes = [], finish: end } = prepared.commit;
-  // Most are a checkpoint and no more. To read the thread's row for it would take a quarter of its time.
-  if (checkpoint && writes.length === 0 && !end && !unfenced && moveHeldHead(session, prepared.commit)) {
-    storeCheckpoint(session, prepared, unfenced);
-    return ok;
+  const { commit } = prepared;
+  const { fence, checkpoint, writes, finish: end } = commit;
+  const row = moveHeldHead(session, commit) ?? moveHead(session, commit, unfenced);
+  if (row === undefined) return ok;
+  if (checkpoint) storeCheckpoint(session, row, prepared, unfenced);
+  if (writes) for (const write of writes) insertWrite(session, row, write);
+  if (end) {
+    finish(session, end);
+    session.rows.delete(fence.threadId);
   }
-  const thread = findThread(session, fence.threadId);
-  if (!thread) throw fencedOut(fence);
-  // A finishing commit leaves no holder behind, so its repetition is known by the commit id alone: ids are random.
-  if (thread.commit_id === commitId && thread.epoch === fence.epoch) return ok;
-  if (!unfenced) {
-    if (!holds(thread, fence)) throw fencedOut(fence);
-    if (thread.commit_id !== expectedHead || thread.seq !== seq - 1) {
-      throw new AgentmaticError("Conflict", `thread ${fence.threadId}: the head is another`);
-    }
-    if (end && end.runId !== thread.active) throw invalid("finish.runId", `${end.runId} does not hold the thread`);
-  }
-  session.sql(setHead).run(...headColumns(prepared.commit));
-  if (checkpoint) storeCheckpoint(session, prepared, unfenced);
-  for (const write of writes) insertWrite(session, thread, write);
-  if (end) finish(session, end);
   return ok;
 }
 
 export function putWrites(session: Session, { fence, writes }: TaskWritesRequest, unfenced: boolean): WriteResult {
   const thread = findThread(session, fence.threadId);
   if (!thread || !(unfenced || holds(thread, fence))) throw fencedOut(fence);
-  for (const write of writes) insertWrite(session, thread, write);
+  for (const write of writes) insertWrite(session, thread.id, write);
   return ok;
 }
 
@@ -199,25 +189,51 @@ function newestOf(session: Session, thread: ThreadRow, ns: string): CheckpointRo
   return session.sql<CheckpointRow>(selectNewest).get(thread.id, ns);
 }
 
-/** False, with nothing changed, where fence or head are others, and for what may be a repetition. */
-function moveHeldHead(session: Session, commit: Commit): boolean {
-  const { fence, commitId, expectedHead, seq } = commit;
-  if (commitId === expectedHead) return false;
-  return session.sql(setHeldHead).run(...headColumns(commit), fence.epoch, fence.nonce, expectedHead, seq - 1) > 0;
+/**
+ * Without a read of the thread's row, which would take a quarter of the time. Answers its key; undefined, with nothing changed,
+ * where that is not known, where fence or head are others, and for what may be a repetition.
+ */
+function moveHeldHead(session: Session, commit: Commit): number | undefined {
+  const { fence, commitId, expectedHead, seq, finish: end } = commit;
+  const row = session.rows.get(fence.threadId);
+  if (row === undefined || commitId === expectedHead) return undefined;
+  const values = headColumns(commit, row);
+  values.push(fence.threadId, fence.epoch, fence.nonce, expectedHead, seq - 1);
+  if (end) values.push(end.runId);
+  return session.sql(end ? setEndingHead : setHeldHead).run(...values) > 0 ? row : undefined;
 }
 
-function headColumns({ fence, commitId, seq, checkpoint }: Commit): SqlValue[] {
+/** Answers the key of the thread's row; undefined where this very commit is there. Throws why it is refused. */
+function moveHead(session: Session, commit: Commit, unfenced: boolean): number | undefined {
+  const { fence, commitId, expectedHead, seq, finish: end } = commit;
+  const thread = findThread(session, fence.threadId);
+  if (!thread) throw fencedOut(fence);
+  // A finishing commit leaves no holder behind, so its repetition is known by the commit id alone: ids are random.
+  if (thread.commit_id === commitId && thread.epoch === fence.epoch) return undefined;
+  if (!unfenced) {
+    if (!holds(thread, fence)) throw fencedOut(fence);
+    if (thread.commit_id !== expectedHead || thread.seq !== seq - 1) {
+      throw new AgentmaticError("Conflict", `thread ${fence.threadId}: the head is another`);
+    }
+    if (end && end.runId !== thread.active) throw invalid("finish.runId", `${end.runId} does not hold the thread`);
+  }
+  session.sql(setHead).run(...headColumns(commit, thread.id));
+  noteRow(session, fence.threadId, thread.id);
+  return thread.id;
+}
+
+function headColumns({ commitId, seq, checkpoint }: Commit, row: number): SqlValue[] {
   const root = checkpoint?.ns === "" ? checkpoint : undefined;
-  return [commitId, seq, root?.checkpointId ?? null, root?.runId ?? null, checkpoint?.atMs ?? 0, fence.threadId];
+  return [commitId, seq, root?.checkpointId ?? null, root?.runId ?? null, checkpoint?.atMs ?? 0, row];
 }
 
-function storeCheckpoint(session: Session, prepared: PreparedCommit, unfenced: boolean): void {
+function storeCheckpoint(session: Session, row: number, prepared: PreparedCommit, unfenced: boolean): void {
   const { fence, seq } = prepared.commit;
   const { ns, checkpointId, parentId, runId, step, body, atMs = 0 } = prepared.commit.checkpoint!;
   session
     .sql(unfenced ? replaceCheckpoint : insertCheckpoint)
     .run(
-      fence.threadId,
+      row,
       seq,
       ns,
       checkpointId,
@@ -232,10 +248,8 @@ function storeCheckpoint(session: Session, prepared: PreparedCommit, unfenced: b
     );
 }
 
-function insertWrite(session: Session, thread: ThreadRow, write: TaskWrites): void {
-  session
-    .sql(insertTaskWrite)
-    .run(thread.id, write.ns, write.checkpointId, write.taskId, write.kind, write.path, write.data);
+function insertWrite(session: Session, row: number, write: TaskWrites): void {
+  session.sql(insertTaskWrite).run(row, write.ns, write.checkpointId, write.taskId, write.kind, write.path, write.data);
 }
 
 function stored(session: Session, threadId: string, thread: ThreadRow, row: CheckpointRow): StoredCheckpoint {

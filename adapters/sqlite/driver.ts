@@ -12,6 +12,8 @@ export type Row = Record<string, SqlValue>;
 export interface Statement<R> {
   /** Of a statement that writes: how many rows it has changed. */
   run(...values: SqlValue[]): number;
+  /** Of a statement that makes one row: its key. */
+  insert(...values: SqlValue[]): number;
   get(...values: SqlValue[]): R | undefined;
   all(...values: SqlValue[]): R[];
 }
@@ -45,6 +47,7 @@ function nodeStatement<R>(db: DatabaseSync, sql: string): Statement<R> {
   const statement = db.prepare(sql);
   return {
     run: (...values) => Number(statement.run(...values).changes),
+    insert: (...values) => Number(statement.run(...values).lastInsertRowid),
     get: (...values) => (statement.get(...values) as R | undefined) ?? undefined,
     all: (...values) => statement.all(...values) as R[],
   };
@@ -83,7 +86,7 @@ interface BunDatabase {
 }
 
 interface BunStatement {
-  run(...values: SqlValue[]): { readonly changes: number };
+  run(...values: SqlValue[]): { readonly changes: number; readonly lastInsertRowid: number | bigint };
   get(...values: SqlValue[]): unknown;
   all(...values: SqlValue[]): unknown[];
   finalize(): void;
@@ -116,6 +119,7 @@ async function openBun(path: string): Promise<Database> {
 function bunStatement<R>(statement: BunStatement): Statement<R> {
   return {
     run: (...values) => statement.run(...values).changes,
+    insert: (...values) => Number(statement.run(...values).lastInsertRowid),
     get: (...values) => (statement.get(...values) as R | null) ?? undefined,
     all: (...values) => statement.all(...values) as R[],
   };

@@ -27,9 +27,13 @@ export function readIdentity(session: Session, path: string): StoreIdentity {
 
 /** Throws `FailedPrecondition` where a newer version has migrated the file since it was opened. */
 export function checkStoredFormat(session: Session, path: string): void {
-  const row = session.sql<{ value: string }>("SELECT value FROM agentmatic_meta WHERE name = 'format'").get();
-  checkFormat(path, Number(row?.value));
+  const row = session.sql<{ value: string | null }>(otherFormat).get();
+  if (row) checkFormat(path, Number(row.value ?? undefined));
 }
+
+/** No row where all is well, as at the beginning of nearly each transaction: to make one costs more than to look. */
+const otherFormat = `
+  SELECT value FROM (SELECT (SELECT value FROM agentmatic_meta WHERE name = 'format') AS value) WHERE value IS NOT '${format}'`;
 
 /** Throws `FailedPrecondition`, naming both, where the process was told another zone or region than the store has. */
 export function checkIdentity(path: string, stored: StoreIdentity, wanted: Wanted): void {

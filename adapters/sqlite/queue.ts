@@ -6,9 +6,9 @@
  * A job must check before it writes: one that throws having only read leaves the others of its transaction as they
  * are. One that fails while writing costs them a second run, each under a savepoint of its own.
  */
-import { setImmediate } from "node:timers";
 import { AgentmaticError } from "../../src/errors.ts";
 import { sleep } from "../../src/ports.ts";
+import { turn } from "../_shared/turn.ts";
 import { blocked, delayMs, type Waits } from "./backoff.ts";
 import type { Connection, Session } from "./connection.ts";
 import { failure, isBusy } from "./failure.ts";
@@ -19,6 +19,9 @@ import { checkStoredFormat } from "./identity.ts";
 export const queuedMax = 10_000;
 /** A transaction takes no further job after this time, so that the event loop gets its turn. */
 const transactionMsMax = 10;
+/** For so long, and so many times, one writer alone goes on without such a turn, which costs it a twentieth. */
+const aloneMsMax = 2;
+const aloneMax = 8;
 
 /**
  * SQLite's lock is not fair: who asks again at once gets it again, and the others' waits grow to half a second. So one
@@ -59,6 +62,10 @@ export class WriteQueue {
   /** When another process's lock was last met, and for how long this one has held it since it last gave way. */
   #refusedMs = Number.NEGATIVE_INFINITY;
   #heldMs = 0;
+  /** The last transaction had one job; when the event loop last had its turn, and how many went without one since. */
+  #isAlone = false;
+  #turnMs = Number.NEGATIVE_INFINITY;
+  #inRow = 0;
 
   constructor(connection: Connection, options: QueueOptions) {
     this.#connection = connection;
@@ -88,8 +95,7 @@ export class WriteQueue {
     let refusals = 0;
     while (this.#entries.length > 0) {
       if (this.#shouldGiveWay()) await sleep(timers, giveWayMs);
-      // The event loop's turn: what the last transaction's answers set off joins the next one.
-      await new Promise<void>((resolve) => setImmediate(resolve));
+      await this.#gather();
       const began = clock.monotonicMs();
       if (this.#transact()) {
         refusals = 0;
@@ -102,6 +108,15 @@ export class WriteQueue {
       if (this.#entries.length > 0) await sleep(timers, delayMs(++refusals, random));
     }
     this.#draining = undefined;
+  }
+
+  /** The event loop's turn: what the last transaction's answers set off joins the next one. Who writes alone takes fewer. */
+  #gather(): Promise<void> | undefined {
+    const nowMs = this.#options.waits.clock.monotonicMs();
+    if (this.#isAlone && nowMs - this.#turnMs < aloneMsMax && this.#inRow++ < aloneMax) return undefined;
+    this.#turnMs = nowMs;
+    this.#inRow = 0;
+    return turn();
   }
 
   #shouldGiveWay(): boolean {
@@ -127,6 +142,7 @@ export class WriteQueue {
       for (const entry of taken) entry.reject(failure(this.#options.path, error));
       return true;
     }
+    this.#isAlone = this.#entries.length === 1;
     this.#entries = this.#entries.slice(done.length);
     for (const [entry, outcome] of done) {
       if ("error" in outcome) entry.reject(failure(this.#options.path, outcome.error));

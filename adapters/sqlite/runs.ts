@@ -14,6 +14,7 @@ import {
   giveTicket,
   insertRun,
   insertSpec,
+  insertThread,
   raiseEpoch,
   releaseThread,
   selectCancel,
@@ -22,7 +23,7 @@ import {
   selectState,
   updateState,
 } from "./statements.ts";
-import { findThread, headOf, holds, newThread } from "./threads.ts";
+import { findThread, headOf, holds, newThread, noteRow } from "./threads.ts";
 
 interface RunRow {
   readonly id: number;
@@ -51,7 +52,8 @@ export function admit(session: Session, { spec, coordinator, whenBusy, claimer }
   const { runId, threadId } = spec;
   const existing = findRun(session, runId)?.record;
   if (existing) return known(session, existing, spec, claimer);
-  const thread = findThread(session, threadId) ?? newThread;
+  const found = findThread(session, threadId);
+  const thread = found ?? newThread;
   if (thread.active !== null && whenBusy === "reject") {
     throw threadBusy(threadId, thread.active);
   }
@@ -62,11 +64,14 @@ export function admit(session: Session, { spec, coordinator, whenBusy, claimer }
   const state = taker ? claimedState({ spec, state: queued }, taker.owner, head) : queued;
   const specText = JSON.stringify(specJson(spec));
   const touched = Math.max(thread.touched, spec.createdAtMs);
-  session.sql(giveTicket).run(threadId, epoch, nonce, ticket, thread.active ?? runId, touched);
-  session
+  const columns = [epoch, nonce, ticket, thread.active ?? runId, touched];
+  if (found) session.sql(giveTicket).run(...columns, found.id);
+  const row = found?.id ?? session.sql(insertThread).insert(...columns, threadId);
+  if (taker) noteRow(session, threadId, row);
+  const id = session
     .sql(insertRun)
-    .run(runId, threadId, ticket, ...stateColumns(state), state.lease, Number(state.cancelRequested), stateText(state));
-  session.sql(insertSpec).run(specText, spec.input, runId);
+    .insert(runId, row, ticket, ...stateColumns(state), state.lease, Number(state.cancelRequested), stateText(state));
+  session.sql(insertSpec).run(specText, spec.input, id);
   const record = { spec, state, ticket, active, headSeq: head.seq };
   return taker
     ? { record, created: true, claim: { fence: { threadId, epoch, nonce }, head } }

@@ -8,11 +8,11 @@ export const selectThread: string = `
 
 const threadByName = "(SELECT id FROM agentmatic_threads WHERE thread = ?)";
 
-/** Makes the thread where there is none. */
+export const insertThread: string = `
+  INSERT INTO agentmatic_threads (epoch, nonce, tickets, active, touched, thread, seq) VALUES (?, ?, ?, ?, ?, ?, 0)`;
+
 export const giveTicket: string = `
-  INSERT INTO agentmatic_threads (thread, epoch, nonce, seq, tickets, active, touched) VALUES (?, ?, ?, 0, ?, ?, ?)
-  ON CONFLICT (thread) DO UPDATE SET epoch = excluded.epoch, nonce = excluded.nonce, tickets = excluded.tickets,
-    active = excluded.active, touched = excluded.touched, deleted = 0`;
+  UPDATE agentmatic_threads SET epoch = ?, nonce = ?, tickets = ?, active = ?, touched = ?, deleted = 0 WHERE id = ?`;
 
 export const raiseEpoch: string = `
   UPDATE agentmatic_threads SET epoch = ?, nonce = ? WHERE id = ?`;
@@ -22,9 +22,13 @@ export const setHead: string = `
   UPDATE agentmatic_threads
   SET commit_id = ?, seq = ?, checkpoint_id = coalesce(?, checkpoint_id), run_id = coalesce(?, run_id),
     touched = max(touched, ?)
-  WHERE thread = ?`;
+  WHERE id = ?`;
 
-export const setHeldHead: string = `${setHead} AND epoch = ? AND nonce = ? AND nonce <> '' AND commit_id IS ? AND seq = ?`;
+/** The row's key is only a hint, so that its thread is compared too. */
+export const setHeldHead: string = `
+  ${setHead} AND +thread = ? AND epoch = ? AND nonce = ? AND nonce <> '' AND commit_id IS ? AND seq = ?`;
+
+export const setEndingHead: string = `${setHeldHead} AND active = ?`;
 
 /** The next active run is the one with the lowest ticket that has not ended. */
 export const releaseThread: string = `
@@ -97,10 +101,10 @@ export function selectRuns(filters: RunFilters): string {
 
 export const insertRun: string = `
   INSERT INTO agentmatic_runs (run, thread, ticket, live, status, coordinator, revision, lease, cancel, state)
-  VALUES (?, ${threadByName}, ?, 1, ?, ?, ?, ?, ?, ?)`;
+  VALUES (?, ?, ?, 1, ?, ?, ?, ?, ?, ?)`;
 
 export const insertSpec: string = `
-  INSERT INTO agentmatic_specs (spec, input, id) VALUES (?, ?, (SELECT id FROM agentmatic_runs WHERE run = ?))`;
+  INSERT INTO agentmatic_specs (spec, input, id) VALUES (?, ?, ?)`;
 
 export const selectState: string = `
   SELECT id, thread, state FROM agentmatic_runs WHERE run = ?`;
@@ -131,7 +135,7 @@ export const deleteRun: string = `
 const intoCheckpoints = `
   INTO agentmatic_checkpoints
     (thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, versions, body, changed, at_ms)
-  VALUES (${threadByName}, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`;
+  VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`;
 
 export const insertCheckpoint: string = `INSERT ${intoCheckpoints}`;
 

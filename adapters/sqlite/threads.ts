@@ -28,6 +28,14 @@ export function findThread(session: Session, threadId: string): ThreadRow | unde
   return session.sql<ThreadRow>(selectThread).get(threadId);
 }
 
+/** Threads whose runs end elsewhere are never forgotten one by one. */
+const rowsMax = 10_000;
+
+export function noteRow({ rows }: Session, threadId: string, row: number): void {
+  if (rows.size >= rowsMax) rows.clear();
+  rows.set(threadId, row);
+}
+
 /** What a thread is before its first run. */
 export const newThread: Omit<ThreadRow, "id"> = {
   epoch: 0,

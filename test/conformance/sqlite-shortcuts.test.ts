@@ -1,0 +1,125 @@
+/** What the SQLite saver leaves out for speed costs nothing else: looks at rows, compilations, turns of the event loop. */
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { DatabaseSync } from "node:sqlite";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { openExisting } from "../../adapters/sqlite/connection.ts";
+import { SqliteSaver, type SqliteSaverOptions } from "../../adapters/sqlite/mod.ts";
+import * as statements from "../../adapters/sqlite/statements.ts";
+import { systemPorts } from "../../src/ports.ts";
+import { committed, finishOf, held, newSpec, nextCommit } from "../../src/testing/fixture.ts";
+
+let folder: string;
+let path: string;
+
+beforeEach(async () => {
+  folder = await mkdtemp(join(tmpdir(), "agentmatic-sqlite-"));
+  path = join(folder, "store.db");
+});
+
+afterEach(async () => {
+  vi.restoreAllMocks();
+  await rm(folder, { recursive: true, force: true });
+});
+
+async function ready(options: Partial<SqliteSaverOptions> = {}): Promise<SqliteSaver> {
+  const saver = new SqliteSaver({ path, ...options });
+  await saver.setup();
+  return saver;
+}
+
+test("a row that was undone and given to another thread takes no commit of the first", async () => {
+  const inTransaction = vi.fn().mockImplementationOnce(() => {
+    throw new Error("the disk is full");
+  });
+  await using saver = await ready({ inTransaction });
+  const claimer = { owner: "worker", nonce: "the same" };
+  const admit = (threadId: string) =>
+    saver.admit({ spec: newSpec({ threadId }), coordinator: null, whenBusy: "reject", claimer });
+  await expect(admit("undone")).rejects.toThrow();
+  const { fence } = (await admit("other")).claim!;
+  const commit = { ...nextCommit(await held(saver)), fence: { ...fence, threadId: "undone" } };
+  expect(await saver.commit([commit])).toMatchObject([{ ok: false, error: { code: "FencedOut" } }]);
+  expect(await saver.head("other")).toBeUndefined();
+});
+
+test("a thread whose row is known ends no run but its active one", async () => {
+  await using saver = await ready();
+  const holding = await held(saver);
+  await committed(saver, holding);
+  const { runId } = await held(saver);
+  const commit = nextCommit(holding, { finish: { ...finishOf(holding), runId } });
+  expect(await saver.commit([commit])).toMatchObject([{ ok: false, error: { code: "InvalidArgument" } }]);
+  expect((await saver.head(holding.threadId))?.seq).toBe(1);
+  expect((await saver.getRun(runId))?.state.status).toBe("running");
+});
+
+interface Authorizing {
+  setAuthorizer(ask: () => number): void;
+}
+
+// SQLite asks the authorizer while it compiles, and only then. Node has one since 24.10.
+test.runIf("setAuthorizer" in DatabaseSync.prototype)("no statement is compiled a second time", async () => {
+  await (await ready()).close();
+  const prepare = vi.spyOn(DatabaseSync.prototype, "prepare");
+  const connection = await openExisting(path, "normal");
+  const ask = vi.fn(() => 0);
+  (prepare.mock.contexts[0] as Authorizing).setAuthorizer(ask);
+  const filters = { thread: true, coordinator: true, notCoordinator: false, after: true, statuses: 2, live: true };
+  const compiled = Object.entries(statements).filter(([, text]) => {
+    const sql = typeof text === "string" ? text : text(filters);
+    const statement = connection.sql(sql);
+    ask.mockClear();
+    try {
+      statement.all(...Array.from(sql.matchAll(/\?(?!\d)/g), () => 1));
+    } catch (thrown) {
+      // Compiled it is by then.
+      expect(String(thrown)).toMatch(/cannot store|constraint failed/);
+    }
+    return ask.mock.calls.length > 0;
+  });
+  connection.close();
+  expect(compiled.map(([name]) => name)).toEqual([]);
+});
+
+test.each([
+  { disk: "takes no time", commitMs: 0, most: 9 },
+  { disk: "is slow", commitMs: 5, most: 1 },
+])("one writer alone lets the event loop have its turns where the disk $disk", async ({ commitMs, most }) => {
+  let [nowMs, inRow, longest] = [0, 0, 0];
+  await using saver = await ready({
+    ports: { ...systemPorts, clock: { ...systemPorts.clock, monotonicMs: () => nowMs } },
+    inTransaction() {
+      nowMs += commitMs;
+      longest = Math.max(longest, ++inRow);
+      setImmediate(() => {
+        inRow = 0;
+      });
+    },
+  });
+  const holding = await held(saver);
+  for (let count = 0; count < 40; count++) await committed(saver, holding);
+  expect(longest).toBe(most);
+});
+
+test("writes that come one by one from outside share transactions, also after one writer alone", async () => {
+  const inTransaction = vi.fn();
+  const clock = { ...systemPorts.clock, monotonicMs: () => 0 };
+  await using saver = await ready({ inTransaction, ports: { ...systemPorts, clock } });
+  const all = await Promise.all(Array.from({ length: 64 }, () => held(saver)));
+  await committed(saver, await held(saver));
+  inTransaction.mockClear();
+  const arrive = () => new Promise((resolve) => setImmediate(resolve));
+  await Promise.all(all.map((holding) => arrive().then(() => committed(saver, holding))));
+  expect(inTransaction.mock.calls.length).toBeLessThanOrEqual(9);
+});
+
+test("a file whose format number is gone takes no write", async () => {
+  await using saver = await ready();
+  const holding = await held(saver);
+  const db = new DatabaseSync(path);
+  db.exec("DELETE FROM agentmatic_meta WHERE name = 'format'");
+  db.close();
+  expect(await saver.commit([nextCommit(holding)])).toMatchObject([{ ok: false, error: { code: "DataLoss" } }]);
+});
