@@ -11,7 +11,6 @@ import { isTerminal, type RunRecord, type RunSpec } from "../../src/run/record.t
 import type { Admission, Admitted } from "../../src/run/store.ts";
 import { claimedState, initialState } from "../../src/run/transitions.ts";
 import { checkClaimer } from "./checkpoints.ts";
-import { unordered } from "./client.ts";
 import { evict } from "./eviction.ts";
 import { reserve, touched } from "./indexes.ts";
 import { specText, stateText, tokenOf, toRecord } from "./records.ts";
@@ -43,7 +42,7 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
   let bars = "0";
   for (let tries = 0; tries < triesMax; tries++) {
     const startedMs = store.ports.clock.monotonicMs();
-    const other = await store.onIndex(reserve, [runId, threadId, token, atMs, replaced], unordered);
+    const other = await store.onIndex(reserve, [runId, threadId, token, atMs, replaced]);
     if (typeof other === "string") {
       const there = await recordOf(store, runId, other);
       if (there) return sameRun(spec, { record: there.record, created: false });
@@ -57,10 +56,7 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
     const onLost = () => {
       lost = true;
     };
-    const reply = await store.onThread(admitScript, threadId, [bars, ...args, token, ...claiming], {
-      lane: "unordered",
-      onLost,
-    });
+    const reply = await store.onThread(admitScript, threadId, [bars, ...args, token, ...claiming], { onLost });
     const [verdict, found, head] = reply as readonly Reply[];
     if (verdict === "barred") {
       bars = String(found);

@@ -20,7 +20,6 @@ import {
 } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { Claimer } from "../../src/run/claim.ts";
-import { unordered } from "./client.ts";
 import * as reads from "./reads.ts";
 import { toRecord } from "./records.ts";
 import { metaText, nameOf, toCheckpoints, toHead, toTaken, writeName, writeText } from "./rows.ts";
@@ -31,6 +30,8 @@ import { checkText, packText } from "./text.ts";
 import type { Reply } from "./transport.ts";
 
 const ok: WriteResult = { ok: true };
+/** Of one thread there is one commit under way at a time. */
+const unordered = { lane: "unordered" } as const;
 /** Checkpoints in one answer: a longer list comes in several. */
 const pageMax = 100;
 

@@ -18,8 +18,6 @@ export interface RunOptions {
   readonly onLost?: () => void;
 }
 
-export const unordered: RunOptions = { lane: "unordered" };
-
 export class Client {
   readonly transport: Transport;
   readonly #ports: Ports;

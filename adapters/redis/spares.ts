@@ -13,44 +13,57 @@ export const share = 32;
 export const crowded = 80;
 /** Between two dials: a server that has its most of clients is not to be asked at every call. */
 export const dialEveryMs = 250;
-/** They are given back to the server after so long without need. */
-export const unneededMs = 10_000;
+/** Each is given back to the server after so long without a call. */
+export const unusedMs = 10_000;
+
+interface Spare {
+  readonly connection: Connection;
+  usedMs: number;
+}
 
 export class Spares {
-  #all: Connection[] = [];
+  #all: Spare[] = [];
   #dialledMs = Number.NEGATIVE_INFINITY;
-  #neededMs = Number.NEGATIVE_INFINITY;
 
   get isIdle(): boolean {
-    return this.#all.every(({ isIdle }) => isIdle);
+    return this.#all.every(({ connection }) => connection.isIdle);
   }
 
   /** Which one is to take the next call: the first that has room, else the one that has least. */
   beside(main: Connection, options: ConnectionOptions): Connection {
-    if (main.calls < share && this.#all.length === 0) return main;
+    if (main.calls < crowded && this.#all.length === 0) return main;
     const nowMs = options.ports.clock.monotonicMs();
-    // Also where they are needed again: what has lain still for long may have been dropped on the way, without a word.
-    if (nowMs - this.#neededMs > unneededMs && this.isIdle) this.end();
-    if (main.calls < share) return main;
-    this.#neededMs = nowMs;
-    let least = main;
+    this.#dropUnused(nowMs);
+    let least: Spare | undefined;
+    let calls = main.calls;
     for (const spare of this.#all) {
-      if (!spare.isOpen) continue;
-      if (spare.calls < share) return spare;
-      if (spare.calls < least.calls) least = spare;
+      if (calls < share) break;
+      if (!spare.connection.isOpen || spare.connection.calls >= calls) continue;
+      least = spare;
+      calls = spare.connection.calls;
     }
-    if (least.calls >= crowded && nowMs - this.#dialledMs >= dialEveryMs) this.#dial(options, nowMs);
-    return least;
+    if (calls >= crowded) this.#dial(options, nowMs);
+    if (!least) return main;
+    least.usedMs = nowMs;
+    return least.connection;
   }
 
   /** At once. The answers that are waited for are lost. */
   end(): void {
-    for (const spare of this.#all.splice(0)) spare.end();
+    for (const { connection } of this.#all.splice(0)) connection.end();
+  }
+
+  /** Also where they are needed again: what has lain still for long may have been dropped on the way, without a word. */
+  #dropUnused(nowMs: number): void {
+    for (const { connection, usedMs } of this.#all) {
+      if (nowMs - usedMs > unusedMs && connection.isIdle) connection.end();
+      if (connection.isOver) this.#all = this.#all.filter((other) => other.connection !== connection);
+    }
   }
 
   #dial(options: ConnectionOptions, nowMs: number): void {
+    if (this.#all.length >= sparesMax || nowMs - this.#dialledMs < dialEveryMs) return;
     this.#dialledMs = nowMs;
-    this.#all = this.#all.filter(({ isOver }) => !isOver);
-    if (this.#all.length < sparesMax) this.#all.push(new Connection(options));
+    this.#all.push({ connection: new Connection(options), usedMs: nowMs });
   }
 }

@@ -1,9 +1,9 @@
 /** Under load a saver writes over more connections than one, and is none the worse where it cannot have them. */
 import { expect, test } from "vitest";
 import type { RedisSaver } from "../../adapters/redis/mod.ts";
-import { crowded, dialEveryMs, share, sparesMax, unneededMs } from "../../adapters/redis/spares.ts";
+import { crowded, dialEveryMs, share, sparesMax, unusedMs } from "../../adapters/redis/spares.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
-import { advance, committed, held, nextCommit, taskWrites } from "../../src/testing/fixture.ts";
+import { admitted, advance, committed, held, nextCommit, taskWrites } from "../../src/testing/fixture.ts";
 import { startRedis } from "../support/redis.ts";
 import { Network, Stage } from "./redis-fixture.ts";
 
@@ -34,12 +34,13 @@ async function open(stack: AsyncDisposableStack) {
     /** The saver's connections that have carried a script. */
     writers: async () => (await clients()).filter((line) => /name=agentmatic .*cmd=eval/.test(line)).length,
     connections: async () => (await clients()).filter((line) => line.includes("name=agentmatic ")).length,
-    /** A commit of each thread, all at once. */
-    async step(passMs = dialEveryMs) {
+    /** A commit of each thread, or of so many, all at once. */
+    async step(passMs = dialEveryMs, count = threads) {
       time.nowMs += passMs;
-      const commits = all.map((holding) => nextCommit(holding));
+      const some = all.slice(0, count);
+      const commits = some.map((holding) => nextCommit(holding));
       expect((await saver.commit(commits)).filter(({ ok }) => !ok)).toEqual([]);
-      for (const [index, holding] of all.entries()) advance(holding, commits[index]!);
+      for (const [index, holding] of some.entries()) advance(holding, commits[index]!);
     },
     async expectWhole(reader: RedisSaver) {
       const heads = await Promise.all(all.map(({ threadId }) => reader.head(threadId)));
@@ -54,24 +55,30 @@ async function loaded(stack: AsyncDisposableStack) {
   return scene;
 }
 
-async function calm(stack: AsyncDisposableStack) {
-  const scene = await open(stack);
-  scene.time.nowMs += unneededMs + 1;
-  await committed(scene.saver, scene.first);
-  await expect.poll(scene.connections).toBe(1);
-  return scene;
-}
-
 test("load takes spare connections, up to their bound, and they are given back without it", async () => {
   await using stack = new AsyncDisposableStack();
   const { saver, step, connections, time, first, expectWhole } = await loaded(stack);
   for (let count = 0; count < 3; count++) await step();
   await committed(saver, first);
   expect(await connections()).toBe(1 + sparesMax);
-  time.nowMs += unneededMs + 1;
+  time.nowMs += unusedMs + 1;
   await committed(saver, first);
   await expect.poll(connections).toBe(1);
   await expectWhole(saver);
+});
+
+test("a spare that is still needed does not keep the others", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { step, connections } = await loaded(stack);
+  for (let count = 0; count < 3; count++) await step(unusedMs / 2, share + 1);
+  await expect.poll(connections).toBe(2);
+});
+
+test("admissions to one thread get their tickets in the order of the calls", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { saver } = await loaded(stack);
+  const records = await Promise.all(Array.from({ length: threads }, () => admitted(saver, { threadId: "t" })));
+  expect(records.map(({ ticket }) => ticket)).toEqual(records.map((_, at) => at + 1));
 });
 
 test("task writes keep their order: they all take one connection", async () => {
@@ -95,7 +102,7 @@ test("a saver that is closed leaves no spare", async () => {
 
 test("a server that takes no more clients costs no commit, and is not asked at every call", async () => {
   await using stack = new AsyncDisposableStack();
-  const { stage, saver, step, connections, expectWhole } = await calm(stack);
+  const { stage, saver, step, connections, expectWhole } = await open(stack);
   await stage.ask("CONFIG", "SET", "maxclients", "2");
   const rejected = async () => Number(/rejected_connections:(\d+)/.exec(String(await stage.ask("INFO", "stats")))![1]);
   await step();
@@ -109,7 +116,7 @@ test("a server that takes no more clients costs no commit, and is not asked at e
 
 test("no commit waits for a spare that does not open", async () => {
   await using stack = new AsyncDisposableStack();
-  const { network, step, warnings } = await calm(stack);
+  const { network, step, warnings } = await open(stack);
   network.ignoresNew = true;
   for (let count = 0; count <= sparesMax; count++) await step();
   expect(warnings).toEqual([]);
@@ -138,6 +145,6 @@ test("spares go with a connection that has fallen silent: no call waits for them
 test("spares that have lain still for long are not trusted", async () => {
   await using stack = new AsyncDisposableStack();
   const { step, connections } = await loaded(stack);
-  await step(unneededMs + 1);
+  await step(unusedMs + 1);
   await expect.poll(connections).toBe(2);
 });
