@@ -1,4 +1,5 @@
 import { defineConfig } from "vitest/config";
+import { Sequencer } from "./test/support/sequencer.ts";
 
 const units = ["test/unit/**/*.test.ts"];
 // Tests that start many processes run after all the others, and those that kill and freeze them at last.
@@ -17,6 +18,7 @@ export default defineConfig({
     globalSetup: ["test/support/global-setup.ts"],
     setupFiles: ["test/support/setup.ts"],
     pool: "forks",
+    sequence: { sequencer: Sequencer },
     projects: [
       {
         extends: true,
