@@ -22,13 +22,14 @@ import type { RunEnd } from "../run/link.ts";
 import { isTerminal, type ResidencyRule, type RunRecord, type RunState } from "../run/record.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner.ts";
 import { makeSpec } from "../run/spec.ts";
-import { type Admitted, activeRun } from "../run/store.ts";
+import type { Admitted } from "../run/store.ts";
 import { deadState, end as endState, handOff, isPoison, requestCancel } from "../run/transitions.ts";
 import { StillWatch } from "../run/watch.ts";
 import { installedMetrics } from "../telemetry/metrics.ts";
 import { installedSpans, noSpans } from "../telemetry/spans.ts";
 import { type Opening, Openings } from "./opening.ts";
 import { Outlet } from "./outlet.ts";
+import { Waiting } from "./waiting.ts";
 
 export interface LocalRunnerOptions {
   readonly plan: Plan;
@@ -53,7 +54,6 @@ interface Held {
 }
 
 export const leaseMsDefault = 10_000;
-const pollMs = 50;
 /** Looks at a run of another graph version at the head of the thread before it counts as in the way for good. */
 const strangerPolls = 5;
 
@@ -65,6 +65,7 @@ export class LocalRunner implements Runner {
   readonly #gates: Gates = countingGates(installedMetrics);
   readonly #binder: Binder;
   readonly #openings: Openings;
+  readonly #waiting: Waiting;
 
   constructor(options: LocalRunnerOptions) {
     const { saver = new MemorySaver() } = options;
@@ -73,6 +74,7 @@ export class LocalRunner implements Runner {
     this.#leases = new LeaseKeeper(saver, options.ports, { leaseMs: this.#leaseMs });
     this.#incarnation = options.ports.ids.next();
     this.#openings = new Openings(options.plan, saver);
+    this.#waiting = new Waiting(saver, options.ports.timers);
     const { region = "", ports } = options;
     const zones = new Zones(options.zones);
     this.#binder = new Binder({
@@ -136,7 +138,7 @@ export class LocalRunner implements Runner {
     signal?: AbortSignal,
     control?: RunControl,
   ): Promise<RunEnd> {
-    const { saver, ports } = this.#options;
+    const { ports } = this.#options;
     const { runId, threadId } = admitted.spec;
     const watch = new StillWatch(ports.clock, this.#leaseMs);
     let strangers = 0;
@@ -148,7 +150,7 @@ export class LocalRunner implements Runner {
     if (held && held.claim.head.seq > 0) held = { ...held, threads: await this.#boundSince(admitted) };
     for (let mine = admitted; ; ) {
       if (isTerminal(mine.state.status)) return await patiently(ports, () => this.#ended(mine));
-      const active = mine.active ? mine : await patiently(ports, () => activeRun(saver, threadId));
+      const active = mine.active ? mine : await patiently(ports, () => this.#waiting.active(threadId));
       const own = active?.spec.runId === runId;
       if (active && (held || this.#mayExecute(active, own && created, watch))) {
         if (own) {
@@ -161,7 +163,7 @@ export class LocalRunner implements Runner {
         strangers = active ? this.#inTheWay(active, watch, strangers) : 0;
         if (strangers > strangerPolls) return await this.#blocked(runId, active!);
         await patiently(ports, () => this.#whileWaiting(mine, signal));
-        await this.#pause(threadId);
+        await this.#waiting.pause(threadId);
       }
       mine = await this.#read(runId);
     }
@@ -189,19 +191,6 @@ export class LocalRunner implements Runner {
       await this.#change(spec.runId, (mine) => endState(mine, "failed", { checkpointId: null, error }));
       throw thrown;
     }
-  }
-
-  /** Until it is worth another look: a moment, or less where the store tells that the thread has come to its next run. */
-  async #pause(threadId: string): Promise<void> {
-    const { saver, ports } = this.#options;
-    const { promise, resolve } = Promise.withResolvers<void>();
-    const cancel = ports.timers.after(pollMs, resolve);
-    const ignore = saver.releases?.listen((released) => {
-      if (released === threadId) resolve();
-    });
-    await promise;
-    cancel();
-    ignore?.();
   }
 
   /** A run that this call has made, while nobody has it; any other, also one that a repeated id names, only once it has stood still for a whole lease (P4). */
@@ -298,6 +287,7 @@ export class LocalRunner implements Runner {
         control,
         config,
       });
+      if (isTerminal(end.status)) this.#waiting.wake(spec.threadId);
       if (isTerminal(end.status) || end.error?.code === "FencedOut") return end;
       throw end.error ? fromErrorValue(end.error) : new AgentmaticError("Internal", "the run stopped without a reason");
     } finally {

@@ -1,0 +1,55 @@
+/**
+ * Runs of this process that wait for one thread look at it together. A look reads all of the thread's live runs: with one for
+ * each, two hundred that wait leave the store no time for the run that they wait for.
+ */
+import type { Saver } from "../checkpoint/saver.ts";
+import type { Timers } from "../ports.ts";
+import type { RunRecord } from "../run/record.ts";
+import { activeRun } from "../run/store.ts";
+
+const pollMs = 50;
+
+export class Waiting {
+  readonly #saver: Saver;
+  readonly #timers: Timers;
+  readonly #looks: Map<string, Promise<RunRecord | undefined>> = new Map();
+  readonly #pauses: Map<string, { readonly over: Promise<void>; end(): void }> = new Map();
+
+  constructor(saver: Saver, timers: Timers) {
+    this.#saver = saver;
+    this.#timers = timers;
+  }
+
+  /** The run whose turn it is, or was when a look that is still under way began. */
+  active(threadId: string): Promise<RunRecord | undefined> {
+    const look =
+      this.#looks.get(threadId) ?? activeRun(this.#saver, threadId).finally(() => this.#looks.delete(threadId));
+    this.#looks.set(threadId, look);
+    return look;
+  }
+
+  /** Until it is worth another look: a moment, or less where it is told that the thread has come to its next run. */
+  pause(threadId: string): Promise<void> {
+    const known = this.#pauses.get(threadId);
+    if (known) return known.over;
+    const { promise: over, resolve } = Promise.withResolvers<void>();
+    const cancel = this.#timers.after(pollMs, () => this.wake(threadId));
+    const ignore = this.#saver.releases?.listen((released) => {
+      if (released === threadId) this.wake(threadId);
+    });
+    const end = () => {
+      cancel();
+      ignore?.();
+      resolve();
+    };
+    this.#pauses.set(threadId, { over, end });
+    return over;
+  }
+
+  wake(threadId: string): void {
+    const pause = this.#pauses.get(threadId);
+    if (!pause) return;
+    this.#pauses.delete(threadId);
+    pause.end();
+  }
+}
