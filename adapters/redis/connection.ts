@@ -65,7 +65,11 @@ export class Connection {
     this.#options = options;
     this.#watch = new Watch(options.ports.timers, options.timeoutMs, () => this.#giveUp());
     this.#opening = this.#openInTime();
-    this.#opening.catch((thrown: unknown) => this.end(thrown));
+    // Together with the calls that wait for it, and no sooner: a later one would pass them.
+    const opened = () => {
+      this.#isOpen = !this.isOver;
+    };
+    this.#opening.then(opened, (thrown: unknown) => this.end(thrown));
   }
 
   /** It has been greeted, and has not ended: a call goes out at once. */
@@ -142,7 +146,6 @@ export class Connection {
     await client.connect();
     const refuse = (rejection: unknown) => Promise.reject(this.#named(rejection));
     await this.#options.greet?.((args) => client.sendCommand(args).catch(refuse) as Promise<Reply>);
-    this.#isOpen = !this.isOver;
   }
 
   /** The server's own no becomes a `Refusal`. */

@@ -29,7 +29,7 @@ export function findThread(session: Session, threadId: string): ThreadRow | unde
 }
 
 /** Threads whose runs end elsewhere are never forgotten one by one. */
-const rowsMax = 10_000;
+export const rowsMax = 10_000;
 
 export function noteRow({ rows }: Session, threadId: string, row: number): void {
   if (rows.size >= rowsMax) rows.clear();

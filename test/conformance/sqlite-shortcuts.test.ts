@@ -7,6 +7,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { openExisting } from "../../adapters/sqlite/connection.ts";
 import { SqliteSaver, type SqliteSaverOptions } from "../../adapters/sqlite/mod.ts";
 import * as statements from "../../adapters/sqlite/statements.ts";
+import { noteRow, rowsMax } from "../../adapters/sqlite/threads.ts";
 import { systemPorts } from "../../src/ports.ts";
 import { committed, finishOf, held, newSpec, nextCommit } from "../../src/testing/fixture.ts";
 
@@ -53,6 +54,14 @@ test("a thread whose row is known ends no run but its active one", async () => {
   expect(await saver.commit([commit])).toMatchObject([{ ok: false, error: { code: "InvalidArgument" } }]);
   expect((await saver.head(holding.threadId))?.seq).toBe(1);
   expect((await saver.getRun(runId))?.state.status).toBe("running");
+});
+
+test("the rows that are known have a bound", async () => {
+  await (await ready()).close();
+  const connection = await openExisting(path, "normal");
+  for (let row = 0; row <= rowsMax; row++) noteRow(connection, `t${row}`, row);
+  connection.close();
+  expect(connection.rows.size).toBeLessThanOrEqual(rowsMax);
 });
 
 interface Authorizing {
@@ -111,8 +120,13 @@ test("writes that come one by one from outside share transactions, also after on
   await committed(saver, await held(saver));
   inTransaction.mockClear();
   const arrive = () => new Promise((resolve) => setImmediate(resolve));
-  await Promise.all(all.map((holding) => arrive().then(() => committed(saver, holding))));
+  const oneByOne = () => Promise.all(all.map((holding) => arrive().then(() => committed(saver, holding))));
+  await oneByOne();
   expect(inTransaction.mock.calls.length).toBeLessThanOrEqual(9);
+  // Now it is known to have company.
+  inTransaction.mockClear();
+  await oneByOne();
+  expect(inTransaction).toHaveBeenCalledTimes(1);
 });
 
 test("a file whose format number is gone takes no write", async () => {
