@@ -1,5 +1,7 @@
 /** Batches of the port turned into the parameters of one statement: a column of every entry is one array. */
+
 import { checkSizes } from "../../src/checkpoint/limits.ts";
+import { opens } from "../../src/checkpoint/opener.ts";
 import { packChanged } from "../../src/checkpoint/pack.ts";
 import { checkPieces, sourcesOf, toRuns, versionsJson } from "../../src/checkpoint/pieces.ts";
 import type {
@@ -208,12 +210,8 @@ export function admitEntry(admission: Admission, first?: Commit): AdmitEntry {
 }
 
 /** Undefined where it is not the commit that a new thread can begin with, or cannot be stored: one of its own then says why. */
-function firstEntry({ spec, claimer }: Admission, first: Commit): CommitEntry | undefined {
-  const { fence, checkpoint } = first;
-  const isClaimed = fence.threadId === spec.threadId && fence.epoch === 1 && fence.nonce === claimer?.nonce;
-  const isFirst = first.expectedHead === null && first.seq === 1 && checkpoint?.parentId === null;
-  if (!isClaimed || !isFirst || first.finish || first.writes?.length) return undefined;
-  if (checkpoint.ns !== "" || checkpoint.runId !== spec.runId || sources(checkpoint, 1) !== "{}") return undefined;
+function firstEntry(admission: Admission, first: Commit): CommitEntry | undefined {
+  if (!opens(admission, first) || sources(first.checkpoint!, 1) !== "{}") return undefined;
   try {
     return new CommitEntry(first);
   } catch {

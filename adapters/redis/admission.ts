@@ -3,16 +3,18 @@
  * comes first, so that whatever happens between them leaves an entry without a record, which is nothing (P12).
  */
 
+import { opens } from "../../src/checkpoint/opener.ts";
 import { threadBusy } from "../../src/checkpoint/refusals.ts";
+import type { Commit } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { checkStored } from "../../src/residency/gates.ts";
-import type { Taken } from "../../src/run/claim.ts";
+import { noHead, type Taken } from "../../src/run/claim.ts";
 import { isTerminal, type RunRecord, type RunSpec } from "../../src/run/record.ts";
 import type { Admission, Admitted } from "../../src/run/store.ts";
 import { claimedState, initialState } from "../../src/run/transitions.ts";
-import { checkClaimer } from "./checkpoints.ts";
+import { checkClaimer, textsOf } from "./checkpoints.ts";
 import { evict } from "./eviction.ts";
-import { reserve, touched } from "./indexes.ts";
+import { touched } from "./indexes.ts";
 import { specText, stateText, tokenOf, toRecord } from "./records.ts";
 import { toTaken } from "./rows.ts";
 import { recordOf, settleLater } from "./runs.ts";
@@ -26,7 +28,8 @@ const entryAgeMaxMs = 60_000;
 /** Times that an admission begins anew: its entry was too old or another thread's, or it was barred. */
 const triesMax = 20;
 
-export async function admit(store: Store, admission: Admission): Promise<Admitted> {
+/** `first`: as of an `Opener`. */
+export async function admit(store: Store, admission: Admission, first?: Commit): Promise<Admitted> {
   const { spec, coordinator, whenBusy, claimer } = admission;
   const { runId, threadId } = spec;
   await store.checkIds({ threadId, runId });
@@ -36,13 +39,13 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
   const state = stateText(initialState(coordinator), spec.fromCheckpointId);
   const atMs = String(spec.createdAtMs);
   const args = [runId, whenBusy, specText(spec), state, atMs];
-  const claiming = claimer ? [claimer.owner, claimer.nonce] : [];
+  const claiming = claimer ? [claimer.owner, claimer.nonce, ...firstArguments(store, admission, first)] : [];
   let token = store.ports.ids.next();
   let replaced = "";
   let bars = "0";
   for (let tries = 0; tries < triesMax; tries++) {
     const startedMs = store.ports.clock.monotonicMs();
-    const other = await store.onIndex(reserve, [runId, threadId, token, atMs, replaced]);
+    const other = await store.reservations.add([runId, threadId, token, atMs, replaced]);
     if (typeof other === "string") {
       const there = await recordOf(store, runId, other);
       if (there) return sameRun(spec, { record: there.record, created: false });
@@ -85,12 +88,26 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
   throw new AgentmaticError("Unavailable", `run ${runId}: its admission had to begin anew ${triesMax} times`);
 }
 
+/** None where it cannot be stored with the admission: a commit of its own then says why. */
+function firstArguments(store: Store, admission: Admission, first: Commit | undefined): readonly string[] {
+  if (!first || !store.hasSteps || !opens(admission, first)) return [];
+  try {
+    const { name, meta, values } = textsOf(first);
+    const { checkpointId, atMs = 0 } = first.checkpoint!;
+    return [first.commitId, checkpointId, String(atMs), name, meta, values];
+  } catch {
+    return [];
+  }
+}
+
 /** The script answers only what it has decided: the input is not sent back. */
 function made({ spec, coordinator, claimer }: Admission, reply: Reply, claim: Taken | undefined): Admitted {
   const [ticket, active, headSeq] = (reply as readonly string[]).map(Number) as [number, number, number];
   const record: RunRecord = { spec, state: initialState(coordinator), ticket, active: active === 1, headSeq };
   if (!claimer || !claim) return { record, created: true };
-  return { record: { ...record, state: claimedState(record, claimer.owner, claim.head) }, created: true, claim };
+  // Only a new thread's first run finds a commit of its own there, which came after the claim.
+  const claimedAt = ticket === 1 ? noHead : claim.head;
+  return { record: { ...record, state: claimedState(record, claimer.owner, claimedAt) }, created: true, claim };
 }
 
 function sameRun(spec: RunSpec, admitted: Admitted): Admitted {

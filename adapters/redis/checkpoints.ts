@@ -25,11 +25,12 @@ import { toRecord } from "./records.ts";
 import { metaText, nameOf, toCheckpoints, toHead, toTaken, writeName, writeText } from "./rows.ts";
 import { settleLater } from "./runs.ts";
 import * as scripts from "./scripts.ts";
+import { failed, ok } from "./steps.ts";
 import type { Store } from "./store.ts";
 import { checkText, packText } from "./text.ts";
+import { isStep, type Step, tipsOf } from "./tip.ts";
 import type { Reply } from "./transport.ts";
 
-const ok: WriteResult = { ok: true };
 /** Of one thread there is one commit under way at a time. */
 const unordered = { lane: "unordered" } as const;
 /** Checkpoints in one answer: a longer list comes in several. */
@@ -69,16 +70,41 @@ export async function putWrites(store: Store, { fence, writes }: TaskWritesReque
   return (await store.onThread(scripts.putWrites, fence.threadId, args)) === "ok" ? ok : refused(fence);
 }
 
+/** What a commit stores, as texts: what the caller does to its bytes afterwards changes nothing. */
+export interface Texts {
+  /** The field of its checkpoint's name; that, meta and values are "" where it has none. */
+  readonly name: string;
+  readonly meta: string;
+  readonly values: string;
+  /** Of its end and its task writes. */
+  readonly more: readonly string[];
+}
+
 /** Never rejects. */
-export function commit(store: Store, entry: Commit, args: readonly string[]): Promise<WriteResult> {
+export function commit(store: Store, entry: Commit, texts: Texts): Promise<WriteResult> {
+  if (!store.hasSteps || !isStep(entry)) return commitWhole(store, entry, texts);
+  const whole = () => commitWhole(store, entry, texts);
+  return store.steps.take(store.keys.data(entry.fence.threadId), stepArguments(entry, texts), whole);
+}
+
+export function stepArguments(entry: Step, { name, meta, values }: Texts): readonly string[] {
+  const [before, after] = tipsOf(entry);
+  return [before, after, String(entry.seq), String(entry.checkpoint.atMs ?? 0), name, meta, values];
+}
+
+function commitWhole(store: Store, entry: Commit, texts: Texts): Promise<WriteResult> {
   const script = store.unfenced ? scripts.commitUnfenced : scripts.commit;
   return store
-    .onThread(script, entry.fence.threadId, args, unordered)
+    .onThread(script, entry.fence.threadId, wholeArguments(entry, texts), unordered)
     .then((verdict) => judge(store, entry, verdict), failed);
 }
 
-export function failed(thrown: unknown): WriteResult {
-  return { ok: false, error: AgentmaticError.from(thrown) };
+export function wholeArguments(entry: Commit, { name, meta, values, more }: Texts): readonly string[] {
+  const { fence, expectedHead, commitId, seq, checkpoint } = entry;
+  const args = [String(fence.epoch), fence.nonce, expectedHead ?? "", commitId, String(seq), name, meta, values];
+  if (!checkpoint) return args.concat(["", "", "", ""], more);
+  const { ns, checkpointId, runId, atMs = 0 } = checkpoint;
+  return args.concat([ns, checkpointId, runId, String(atMs)], more);
 }
 
 function judge(store: Store, { fence, finish }: Commit, verdict: Reply): WriteResult {
@@ -96,37 +122,23 @@ function judge(store: Store, { fence, finish }: Commit, verdict: Reply): WriteRe
 }
 
 /** Throws `InvalidArgument`, naming the field, and `StateNotSerializable` for what is too big. */
-export function commitArguments(entry: Commit): readonly string[] {
-  const { fence, expectedHead, commitId, seq, checkpoint, writes = [], finish } = entry;
+export function textsOf(entry: Commit): Texts {
+  const { fence, commitId, seq, checkpoint, writes, finish } = entry;
   if (commitId === "") throw invalid("commitId", "must not be empty");
   checkText("commitId", commitId);
-  const tooBig = checkSizes(entry);
-  if (tooBig) throw tooBig;
-  const args = [String(fence.epoch), fence.nonce, expectedHead ?? "", commitId, String(seq)];
-  args.push(...(checkpoint ? checkpointArguments(entry, checkpoint) : ["", "", "", "", "", "", ""]));
-  if (!finish && writes.length === 0) return args;
-  const end = finish ? [finish.runId, finish.status, JSON.stringify(finish.outcome)] : ["", "", ""];
-  return [...args, ...end, ...writeArguments(writes)];
-}
-
-function checkpointArguments({ fence, seq }: Commit, checkpoint: NonNullable<Commit["checkpoint"]>): string[] {
-  const { ns, checkpointId, parentId, runId, values, changes = {}, atMs = 0 } = checkpoint;
-  const wrong = checkPieces(checkpoint, seq);
+  const wrong = checkSizes(entry) ?? (checkpoint && checkPieces(checkpoint, seq));
   if (wrong) throw wrong;
-  checkText("checkpoint.ns", ns);
-  checkText("checkpoint.checkpointId", checkpointId);
-  checkText("checkpoint.parentId", parentId ?? "");
-  checkText("checkpoint.runId", runId);
-  const empty = Object.keys(values).length === 0 && Object.keys(changes).length === 0;
-  return [
-    `n:${nameOf(checkpoint)}`,
-    `c${ns}\0${String(seq).padStart(16, "0")}\0${runId}`,
-    checkpointId,
-    ns === "" ? runId : "",
-    metaText(checkpoint, fence.epoch),
-    empty ? "" : packText(values, changes),
-    String(atMs),
-  ];
+  const end = finish ? [finish.runId, finish.status, JSON.stringify(finish.outcome)] : ["", "", ""];
+  const more = finish || writes?.length ? [...end, ...writeArguments(writes ?? [])] : [];
+  if (!checkpoint) return { name: "", meta: "", values: "", more };
+  checkText("checkpoint.ns", checkpoint.ns);
+  checkText("checkpoint.checkpointId", checkpoint.checkpointId);
+  checkText("checkpoint.parentId", checkpoint.parentId ?? "");
+  checkText("checkpoint.runId", checkpoint.runId);
+  const { values, changes = {} } = checkpoint;
+  const isEmpty = Object.keys(values).length === 0 && Object.keys(changes).length === 0;
+  const meta = metaText(checkpoint, fence.epoch);
+  return { name: `n:${nameOf(checkpoint)}`, meta, values: isEmpty ? "" : packText(values, changes), more };
 }
 
 function writeArguments(writes: readonly TaskWrites[]): string[] {

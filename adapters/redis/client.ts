@@ -12,6 +12,8 @@ export const callsMax = 10_000;
 
 export interface RunOptions {
   readonly lane?: Lane;
+  /** For how many calls it stands; 1 if not given. */
+  readonly weight?: number;
   /** Tries after the first where answers are lost; 8 if not given. */
   readonly lostTries?: number;
   /** Called where an answer was lost, so that the call is about to be issued a second time. */
@@ -39,7 +41,7 @@ export class Client {
       const message = `${this.transport.name}: ${callsMax} calls wait for an answer already`;
       return Promise.reject(new AgentmaticError("ResourceExhausted", message, { retryAfterMs: 100 }));
     }
-    return this.#settled(() => this.#script(source, keys, args, options.lane ?? "writes"), options);
+    return this.#settled(() => this.#script(source, keys, args, options), options);
   }
 
   /** As `run`, for a command without a script: an answer of each server, none where there is no such command. */
@@ -60,8 +62,8 @@ export class Client {
   }
 
   async #settled<T>(call: () => Promise<T>, options: RunOptions): Promise<T> {
-    const lostMax = options.lostTries ?? lostTriesMax;
-    this.#calls += 1;
+    const { lostTries: lostMax = lostTriesMax, weight = 1 } = options;
+    this.#calls += weight;
     try {
       for (let lost = 0; ; lost++) {
         if (this.#closing.signal.aborted) throw this.#closing.signal.reason;
@@ -74,17 +76,18 @@ export class Client {
         }
       }
     } finally {
-      this.#calls -= 1;
+      this.#calls -= weight;
     }
   }
 
   /** By its hash; with its text where the server has been restarted, or never saw it. */
-  #script(source: string, keys: readonly string[], args: readonly string[], lane: Lane): Promise<Reply> {
+  #script(source: string, keys: readonly string[], args: readonly string[], options: RunOptions): Promise<Reply> {
+    const { lane = "writes", weight = 1 } = options;
     const sha = this.#shaOf(source);
-    if (typeof sha !== "string") return sha.then(() => this.#script(source, keys, args, lane));
-    return this.transport.script({ sha, source: undefined, keys, args }, lane).catch((thrown: unknown) => {
+    if (typeof sha !== "string") return sha.then(() => this.#script(source, keys, args, options));
+    return this.transport.script({ sha, source: undefined, keys, args, weight }, lane).catch((thrown: unknown) => {
       if (!(thrown instanceof Refusal) || thrown.word !== "NOSCRIPT") throw thrown;
-      return this.transport.script({ sha, source, keys, args }, lane);
+      return this.transport.script({ sha, source, keys, args, weight }, lane);
     });
   }
 

@@ -77,7 +77,7 @@ export class Connection {
     return this.#isOpen;
   }
 
-  /** Those that are not answered yet. */
+  /** Those that are not answered yet, each by its weight. */
   get calls(): number {
     return this.#calls;
   }
@@ -91,8 +91,8 @@ export class Connection {
   }
 
   /** Rejects as a `Transport` does. `isAsked`: another node of a cluster has answered `ASK`, and named this one. */
-  async send(args: readonly string[], isAsked = false): Promise<Reply> {
-    this.#calls += 1;
+  async send(args: readonly string[], isAsked = false, weight = 1): Promise<Reply> {
+    this.#calls += weight;
     let settled: (() => void) | undefined;
     try {
       if (!this.#isOpen) {
@@ -109,7 +109,7 @@ export class Connection {
       if (!(thrown instanceof Refusal) || isMoved(thrown)) this.end();
       throw thrown;
     } finally {
-      this.#calls -= 1;
+      this.#calls -= weight;
       settled?.();
     }
   }

@@ -31,20 +31,36 @@ end
 /** Tokens of one run's admissions that are remembered; beyond it `*` stands for them, which only grows old. */
 const openCharsMax = 512;
 
-/** ARGV: run, thread, token, time; a token that it replaces. Answers the thread that the run is of, if that is another. */
+/**
+ * ARGV, for each of several: run, thread, token, time, "" or a token that it replaces. Answers for each the thread that the run is
+ * of, if that is another, else 0.
+ */
 export const reserve: string = `${index}
-local run, thread, token, at, replaced = unpack(ARGV)
-local known = threadOf(run)
-if known and known ~= thread then return known end
-local tokens = without(string.match(redis.call('HGET', OPEN, run) or '', ' .*') or '', replaced or '')
-if not string.find(tokens, ' ' .. token, 1, true) then tokens = tokens .. ' ' .. token end
-if #tokens > ${openCharsMax} then tokens = ' *' end
-redis.call('HSET', OPEN, run, redis.call('TIME')[1] .. tokens)
-redis.call('ZADD', RUNS, '0', memberOf(run, thread))
-redis.call('ZADD', LIVE, '0', memberOf(run, thread))
-redis.call('ZADD', THREADS, '0', thread)
-redis.call('ZADD', TOUCHED, 'NX', at, thread)
-return false
+local now, answers, taken, opens, runs, threads, times = redis.call('TIME')[1], {}, {}, {}, {}, {}, {}
+for i = 1, #ARGV, 5 do
+  local run, thread, token, at, replaced = unpack(ARGV, i, i + 4)
+  local before = taken[run]
+  local known = before and threads[before] or threadOf(run)
+  if known and known ~= thread then answers[#answers + 1] = known
+  else
+    local open = before and opens[before] or redis.call('HGET', OPEN, run)
+    local tokens = open and without(string.match(open, ' .*') or '', replaced) or ''
+    if not string.find(tokens, ' ' .. token, 1, true) then tokens = tokens .. ' ' .. token end
+    if #tokens > ${openCharsMax} then tokens = ' *' end
+    local n = #runs + 2
+    opens[n - 1], opens[n], runs[n - 1], runs[n] = run, now .. tokens, '0', memberOf(run, thread)
+    threads[n - 1], threads[n], times[n - 1], times[n] = '0', thread, at, thread
+    answers[#answers + 1], taken[run] = 0, n
+  end
+end
+if runs[1] then
+  redis.call('HSET', OPEN, unpack(opens))
+  redis.call('ZADD', RUNS, unpack(runs))
+  redis.call('ZADD', LIVE, unpack(runs))
+  redis.call('ZADD', THREADS, unpack(threads))
+  redis.call('ZADD', TOUCHED, 'NX', unpack(times))
+end
+return answers
 `;
 
 /**
@@ -90,21 +106,22 @@ return count
 `;
 
 /**
- * An admission is settled. Where others of the same run are not, its entry stays live. ARGV: run, thread, its token ("" for
- * all, as of records without one), "over" where the run is, else "".
+ * Admissions are settled. Where others of the same run are not, its entry stays live. ARGV, for each of several: run, thread, its
+ * token ("" for all, as of records without one), "over" where the run is, else "". Answers for each 1, or 0 where it stays.
  */
 export const settle: string = `${index}
-local run, thread, token, over = unpack(ARGV)
-local open = without(redis.call('HGET', OPEN, run) or '', token)
-if token ~= '' and string.find(open, ' ') and not isOld(open) then
-  redis.call('HSET', OPEN, run, open)
-  return 0
+local answers = {}
+for i = 1, #ARGV, 4 do
+  local run, thread, token, over = unpack(ARGV, i, i + 3)
+  local open = without(redis.call('HGET', OPEN, run) or '', token)
+  local stays = token ~= '' and string.find(open, ' ') and not isOld(open)
+  local left = stays and open or string.match(open, '^%d*!%S*')
+  redis.call('HDEL', OPEN, run)
+  if left then redis.call('HSET', OPEN, run, left) end
+  if not stays and over ~= '' then redis.call('ZREM', LIVE, memberOf(run, thread)) end
+  answers[#answers + 1] = stays and 0 or 1
 end
-redis.call('HDEL', OPEN, run)
-local marked = string.match(open, '^%d*!%S*')
-if marked then redis.call('HSET', OPEN, run, marked) end
-if over ~= '' then redis.call('ZREM', LIVE, memberOf(run, thread)) end
-return 1
+return answers
 `;
 
 /** ARGV: run. */

@@ -3,6 +3,7 @@
  * and at no later one (https://redis.io/docs/latest/develop/programmability/eval-intro/), so that none is carried out by
  * half; those that free memory begin by a removal, which is always taken.
  */
+import { spans, tips } from "./tip.ts";
 
 /** Numbers as texts, as they are stored; a zero-padded one sorts by name as by size. */
 export const numbers = `
@@ -16,38 +17,30 @@ local function larger(a, b)
 end
 `;
 
-/** KEYS of a thread: head, data, order. Positions in a state are those of `toState` in records.ts. */
-export const thread: string = `${numbers}
+/** KEYS of a thread: head, data, order. */
+export const heads: string = `${numbers}
 local H, D, Z = KEYS[1], KEYS[2], KEYS[3]
+${tips}`;
+
+/** After `heads`. Positions in a state are those of `toState` in records.ts. */
+export const records = `
 local function ended(status) return status ~= 'queued' and status ~= 'running' end
 local function stateOf(run)
   local raw = redis.call('HGET', D, 'state:' .. run)
   return raw and cjson.decode(raw)
 end
 local function record(run)
-  local r = redis.call('HMGET', D, 'spec:' .. run, 'state:' .. run, 'lease:' .. run)
+  local r = redis.call('HMGET', D, 'spec:' .. run, 'state:' .. run, 'lease:' .. run, 'tip')
   if not r[2] then return false end
   local h = redis.call('HMGET', H, 'active', 'seq')
-  return {r[1], r[2], r[3] or '0', h[1] == run and '1' or '0', h[2] or '0'}
+  local _, tipSeq = readTip(r[4])
+  return {r[1], r[2], r[3] or '0', h[1] == run and '1' or '0', larger(h[2], tipSeq) or '0'}
 end
 local function namesUnder(prefix, from, count)
   local lo = from and '(' .. from or '[' .. prefix
   local hi = '(' .. string.sub(prefix, 1, -2) .. string.char(string.byte(prefix, -1) + 1)
   if count then return redis.call('ZRANGEBYLEX', Z, lo, hi, 'LIMIT', 0, count) end
   return redis.call('ZRANGEBYLEX', Z, lo, hi)
-end
--- The queue's names are q, 16 digits, NUL, the run's id.
-local function release(run, ticket, fenceOut)
-  local was = redis.call('HGET', H, 'active')
-  if was == run then
-    redis.call('HSET', H, 'nonce', '')
-    if fenceOut then redis.call('HINCRBY', H, 'epoch', 1) end
-  end
-  redis.call('ZREM', Z, 'q' .. padded(tonumber(ticket)) .. '\\0' .. run)
-  if was ~= run then return end
-  local waiting = namesUnder('q', nil, 1)[1]
-  if waiting then redis.call('HSET', H, 'active', string.sub(waiting, 19))
-  else redis.call('HDEL', H, 'active') end
 end
 local function putWrite(name, value)
   redis.call('HSET', D, 'w:' .. name, value)
@@ -61,6 +54,25 @@ local function dropWrites(name)
 end
 `;
 
+/**
+ * After `heads`: takes a run that is over out of the queue, whose names are q, 16 digits, NUL, the run's id. Where it is the active
+ * one nobody holds the thread any more, and its head is written as `h` has it.
+ */
+export const releasing = `
+local function release(h, run, ticket)
+  redis.call('ZREM', Z, 'q' .. padded(ticket) .. '\\0' .. run)
+  if h.active ~= run then return end
+  h.nonce = ''
+  writeHead(h)
+  redis.call('HDEL', D, 'tip', 'at')
+  local waiting = ticket ~= h.tickets and redis.call('ZRANGEBYLEX', Z, '[q', '(r', 'LIMIT', '0', '1')[1]
+  if waiting then redis.call('HSET', H, 'active', string.sub(waiting, 19))
+  else redis.call('HDEL', H, 'active') end
+end
+`;
+
+export const thread: string = `${heads}${records}`;
+
 /** HMGET takes its fields from Lua's stack, which is not endless. */
 const many = `
 local function getMany(key, fields)
@@ -73,11 +85,8 @@ local function getMany(key, fields)
 end
 `;
 
-/** A commit's head: ns, checkpoint, parent, run, step, epoch, time, and the runs of commits that its values lie in. */
-export const reading: string = `${thread}${many}
-local function headOf(meta) return cjson.decode(string.sub(meta, 1, string.find(meta, '\\n', 1, true) - 1)) end
+export const reading: string = `${thread}${spans}${many}
 local function nameOf(head) return head[1] .. '\\0' .. head[2] end
-local function orderOf(head, seq) return 'c' .. head[1] .. '\\0' .. padded(tonumber(seq)) .. '\\0' .. head[4] end
 local function addWrites(into, name)
   local names = namesUnder('w' .. name .. '\\0')
   local fields = {}

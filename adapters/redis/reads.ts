@@ -1,5 +1,6 @@
 /** Scripts that read a thread. Each sees one state of it; long lists come in pages. */
-import { reading, thread } from "./lua.ts";
+import { heads, reading, thread } from "./lua.ts";
+import { spans } from "./tip.ts";
 
 /** ARGV: run; then "" or a list of statuses, "" or "=" and a coordinator, "" or "=" and one that it must not be. */
 export const record: string = `${thread}
@@ -30,20 +31,21 @@ for i, name in ipairs(runs) do runs[i] = string.sub(name, 19) end
 return runs
 `;
 
-export const head: string = `${thread}
-return redis.call('HMGET', H, 'commit', 'seq', 'checkpoint', 'run', 'touched', 'active')
+export const head: string = `${heads}
+local h = readHead()
+return {h.commit, h.seq, h.checkpoint, h.run, h.touched, h.active}
 `;
 
 /** ARGV: ns, "current", "named" or "newest", checkpoint. */
 export const get: string = `${reading}
 local ns, which, checkpoint = unpack(ARGV)
-if which == 'current' then checkpoint = redis.call('HGET', H, 'checkpoint') end
+if which == 'current' then checkpoint = readHead().checkpoint end
 if not checkpoint then return false end
 local seq
 if which == 'newest' then
   local lo, hi = '[c' .. ns .. '\\0', '(c' .. ns .. '\\1'
   local newest = redis.call('ZREVRANGEBYLEX', Z, hi, lo, 'LIMIT', 0, 1)[1]
-  seq = newest and int(tonumber(string.sub(newest, #ns + 3, #ns + 18)))
+  seq = newest and int((select(2, spanOf(newest))))
 else
   seq = redis.call('HGET', D, 'n:' .. ns .. '\\0' .. checkpoint)
 end
@@ -63,33 +65,46 @@ if before ~= '' then
   if not below then return {page({}), ''} end
 end
 if below ~= '' then hi = '(c' .. ns .. '\\0' .. padded(tonumber(below)) end
-local seqs, seen, wanted = {}, 0, tonumber(count)
+local seqs, seen, wanted, top = {}, 0, tonumber(count), (tonumber(below) or math.huge) - 1
+-- True once they are enough.
+local function take(first, last, ofRun)
+  if run ~= '' and run ~= '=' .. ofRun then return false end
+  for seq = math.min(last, top), first, -1 do
+    seqs[#seqs + 1] = int(seq)
+    if #seqs == wanted then return true end
+  end
+end
+local h = ns == '' and readHead(true)
+if h and h.unlisted and take(h.unlisted, tonumber(h.seq), h.run) then return {page(seqs), seqs[wanted]} end
 while true do
   local names = redis.call('ZREVRANGEBYLEX', Z, hi, lo, 'LIMIT', 0, 200)
   for _, name in ipairs(names) do
-    local digits = string.sub(name, #ns + 3, #ns + 18)
-    below = int(tonumber(digits))
-    if run == '' or string.sub(name, #ns + 20) == string.sub(run, 2) then seqs[#seqs + 1] = below end
-    hi = '(c' .. ns .. '\\0' .. digits
-    if #seqs == wanted then return {page(seqs), below} end
+    if take(spanOf(name)) then return {page(seqs), seqs[wanted]} end
   end
-  seen = seen + #names
   if #names < 200 then return {page(seqs), ''} end
-  if seen >= 5000 then return {page(seqs), below} end
+  local first = spanOf(names[200])
+  seen, hi = seen + 200, '(c' .. ns .. '\\0' .. padded(first)
+  if seen >= 5000 then return {page(seqs), int(first)} end
 end
 `;
 
 /** Jumps from one namespace to the next. ARGV: "" or "=" and the namespace after which to look, commit, count. */
-export const namespaces: string = `${thread}
+export const namespaces: string = `${heads}${spans}
 local after, seq, count = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
 local lo = after == '' and '[c' or '[c' .. string.sub(after, 2) .. '\\1'
 local found = {}
+local h = after == '' and readHead(true)
+if h and h.unlisted then
+  if tonumber(h.seq) > seq then found[1] = '' end
+  after, lo = '=', '[c\\1'
+  if #found == count then return {found, after} end
+end
 for _ = 1, 2000 do
   local name = redis.call('ZRANGEBYLEX', Z, lo, '(d', 'LIMIT', 0, 1)[1]
   if not name then return {found, ''} end
   local ns = string.sub(name, 2, string.find(name, '\\0', 1, true) - 1)
   local newest = redis.call('ZREVRANGEBYLEX', Z, '(c' .. ns .. '\\1', '[c' .. ns .. '\\0', 'LIMIT', 0, 1)[1]
-  if tonumber(string.sub(newest, #ns + 3, #ns + 18)) > seq then found[#found + 1] = ns end
+  if select(2, spanOf(newest)) > seq then found[#found + 1] = ns end
   after = '=' .. ns
   if #found == count then return {found, after} end
   lo = '[c' .. ns .. '\\1'
@@ -103,7 +118,7 @@ return {found, after}
  */
 export const commits: string = `${reading}
 local at, wanted, whole = tonumber(ARGV[1]), tonumber(ARGV[2]), ARGV[3] == '1'
-local last = tonumber(redis.call('HGET', H, 'seq')) or 0
+local last, listed = tonumber(readHead(true).seq) or 0, redis.call('HGET', H, 'seq')
 local rows, writes, seen, size = {}, {}, 0, 0
 while at < last do
   if #rows >= wanted or seen >= 5000 or size >= 1048576 then return {rows, writes, int(at)} end
@@ -111,10 +126,9 @@ while at < last do
   local seq = int(at)
   local meta = redis.call('HGET', D, 'm:' .. seq)
   if meta then
-    local head = headOf(meta)
-    local hollow = not redis.call('ZSCORE', Z, orderOf(head, seq))
+    local hollow = not isSeen(meta, seq, listed)
     local values = whole and redis.call('HGET', D, 'v:' .. seq) or ''
-    if whole and not hollow then addWrites(writes, nameOf(head)) end
+    if whole and not hollow then addWrites(writes, nameOf(headOf(meta))) end
     size = size + #meta + #values
     rows[#rows + 1] = {seq, meta, hollow and '1' or '0', values}
   end

@@ -1,6 +1,6 @@
 /**
  * A prune in steps, each of which leaves every checkpoint that can be seen whole: first those that go are hidden, then
- * what nobody needs is dropped. A hidden commit is one without its name in the order.
+ * what nobody needs is dropped. A hidden commit is one that no span of the order has.
  */
 import { barring } from "./bars.ts";
 import { reading, thread } from "./lua.ts";
@@ -21,7 +21,7 @@ for i = 7, #ARGV do
   if meta then
     local head = headOf(meta)
     local name = nameOf(head)
-    redis.call('ZREM', Z, orderOf(head, ARGV[i]))
+    takeOut(head[1], tonumber(ARGV[i]))
     if redis.call('HGET', D, 'n:' .. name) == ARGV[i] then
       redis.call('HDEL', D, 'n:' .. name)
       dropWrites(name)
@@ -45,9 +45,10 @@ const unlessOvertaken = `if (redis.call('HGET', H, 'pruned') or '') ~= ARGV[1] t
 /** ARGV: last prune; commits. One that can be seen stays: the thread was made anew meanwhile. */
 export const drop: string = `${reading}
 ${unlessOvertaken}
+local listed = redis.call('HGET', H, 'seq')
 for i = 2, #ARGV do
   local meta = redis.call('HGET', D, 'm:' .. ARGV[i])
-  if meta and not redis.call('ZSCORE', Z, orderOf(headOf(meta), ARGV[i])) then
+  if meta and not isSeen(meta, ARGV[i], listed) then
     redis.call('HDEL', D, 'm:' .. ARGV[i], 'v:' .. ARGV[i])
   end
 end
@@ -57,9 +58,10 @@ return 1
 /** Begins by a removal, so that it is taken without memory too. ARGV: last prune; commit, meta, values for each. */
 export const shrink: string = `${reading}
 ${unlessOvertaken}
+local listed = redis.call('HGET', H, 'seq')
 for i = 2, #ARGV, 3 do
   local meta = redis.call('HGET', D, 'm:' .. ARGV[i])
-  if meta and not redis.call('ZSCORE', Z, orderOf(headOf(meta), ARGV[i])) then
+  if meta and not isSeen(meta, ARGV[i], listed) then
     redis.call('HDEL', D, 'm:' .. ARGV[i], 'v:' .. ARGV[i])
     redis.call('HSET', D, 'm:' .. ARGV[i], ARGV[i + 1], 'v:' .. ARGV[i], ARGV[i + 2])
   end

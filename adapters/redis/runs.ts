@@ -150,7 +150,7 @@ function filterOf({ statuses, coordinator, notCoordinator }: RunQuery): readonly
 
 /** The live index is a hint: an entry of a run that is over is found to be so by whoever lists it. */
 export function settleLater(store: Store, runId: string, threadId: string, token: string, over = true): void {
-  store.onIndex(index.settle, [runId, threadId, token, over ? "over" : ""], { lostTries: 1 }).catch(() => {});
+  store.settlements.add([runId, threadId, token, over ? "over" : ""]).catch(() => {});
 }
 
 export async function beat(store: Store, memberId: string): Promise<number> {

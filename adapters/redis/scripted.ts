@@ -9,6 +9,7 @@ import type {
   CommitsQuery,
   ExpireRequest,
   NamespaceQuery,
+  Opener,
   PruneRequest,
   RenewRequest,
   RenewResult,
@@ -40,6 +41,7 @@ import { Lines } from "./lines.ts";
 import { checkPrefix } from "./location.ts";
 import * as runs from "./runs.ts";
 import { type Durability, durabilities } from "./settings.ts";
+import { failed } from "./steps.ts";
 import { Store } from "./store.ts";
 import type { Transport } from "./transport.ts";
 
@@ -81,6 +83,7 @@ export class ScriptedSaver implements Saver {
   readonly #store: Store;
   /** A thread's commits one after the other: each builds on the one before, and may have to be issued again. */
   readonly #lines: Lines = new Lines();
+  readonly #opener: Opener = { saver: this, open: (admission, first) => admit(this.#store, admission, first) };
 
   /** Throws `InvalidArgument`, naming the option. */
   constructor(options: StoreOptions, open: (options: { timeoutMs: number; ports: Ports }) => Transport) {
@@ -108,6 +111,12 @@ export class ScriptedSaver implements Saver {
   }
 
   // The run store.
+
+  /** None where a subclass or a patch has its own `admit` or `commit`, which would not see what it writes. */
+  get opener(): Opener | undefined {
+    const own = ScriptedSaver.prototype;
+    return this.#store.hasSteps && this.admit === own.admit && this.commit === own.commit ? this.#opener : undefined;
+  }
 
   admit(admission: Admission): Promise<Admitted> {
     return admit(this.#store, admission);
@@ -167,7 +176,7 @@ export class ScriptedSaver implements Saver {
 
   async putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
     await this.#store.ready();
-    return Promise.all(batch.map((request) => checkpoints.putWrites(this.#store, request).catch(checkpoints.failed)));
+    return Promise.all(batch.map((request) => checkpoints.putWrites(this.#store, request).catch(failed)));
   }
 
   async commit(batch: readonly Commit[]): Promise<readonly WriteResult[]> {
@@ -182,10 +191,10 @@ export class ScriptedSaver implements Saver {
   /** Made ready at once: what the caller does to its bytes afterwards changes nothing. */
   #commit(entry: Commit): Promise<WriteResult> {
     try {
-      const args = checkpoints.commitArguments(entry);
-      return this.#lines.run(entry.fence.threadId, () => checkpoints.commit(this.#store, entry, args));
+      const texts = checkpoints.textsOf(entry);
+      return this.#lines.run(entry.fence.threadId, () => checkpoints.commit(this.#store, entry, texts));
     } catch (thrown) {
-      return Promise.resolve(checkpoints.failed(thrown));
+      return Promise.resolve(failed(thrown));
     }
   }
 

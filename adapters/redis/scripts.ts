@@ -3,7 +3,8 @@
  * Each may be carried out twice: the second time it finds what it did the first time (P7, P21).
  */
 import { barred, barring } from "./bars.ts";
-import { reading, thread } from "./lua.ts";
+import { heads, records, releasing, thread } from "./lua.ts";
+import { spans } from "./tip.ts";
 
 /** What a claim makes of a run's state `s`, on a head with that number and checkpoint: as `claimedState` (P1, P8). */
 const claiming = `${thread}
@@ -18,14 +19,18 @@ end
 
 /**
  * ARGV: the thread's count of bars as it was known before the entry was written, run, "reject" or "enqueue", spec, state,
- * time of admission, token of the index; owner and nonce where it is for a claimer. Answers the verdict (`anew` where the
- * thread had been deleted before), what it found or made, and the head with the epoch before it where the claimer holds the
- * thread.
+ * time of admission, token of the index; owner and nonce where it is for a claimer; id, checkpoint, time, field of its name, meta and
+ * values of a first commit, which is taken where the thread is new. Answers the verdict (`anew` where the thread had been deleted
+ * before), what it found or made, and the head with the epoch before it where the claimer holds the thread.
  */
 export const admit: string = `${claiming}${barred}
-local known, run, busy, spec, state, at, token, owner, nonce = unpack(ARGV)
+local known, run, busy, spec, state, at, token, owner, nonce = unpack(ARGV, 1, 9)
 local epoch, commit, seq, checkpoint, headRun, holder, active, tickets, touched, was, bars = unpack(redis.call('HMGET', H,
   'epoch', 'commit', 'seq', 'checkpoint', 'run', 'nonce', 'active', 'tickets', 'touched', 'was', 'bars'))
+if active then
+  local h = readHead()
+  commit, seq, checkpoint, headRun = h.commit, h.seq, h.checkpoint, h.run
+end
 if tickets and redis.call('HEXISTS', D, 'state:' .. run) == 1 then
   return {'there', record(run), active == run and holder == nonce and {epoch, commit, seq, checkpoint, headRun}}
 end
@@ -41,7 +46,15 @@ if takes then
   head[7], head[8], head[9], head[10] = 'epoch', epoch, 'nonce', nonce
   claimed(state, owner, seq, checkpoint)
 end
-redis.call('HSET', D, 'spec:' .. run, spec, 'state:' .. run, cjson.encode(state), 'lease:' .. run, takes and '1' or '0')
+local data = {'spec:' .. run, spec, 'state:' .. run, cjson.encode(state), 'lease:' .. run, takes and '1' or '0'}
+local first = not tickets and ARGV[10]
+if first then
+  commit, seq, checkpoint, headRun = first, '1', ARGV[11], run
+  data[9], data[10], data[11], data[12], data[13], data[14] = 'at', ARGV[12], ARGV[13], seq, 'm:1', ARGV[14]
+  if ARGV[15] ~= '' then data[15], data[16] = 'v:1', ARGV[15] end
+end
+if takes then data[7], data[8] = 'tip', tipOf(epoch, nonce, run, seq, commit) end
+redis.call('HSET', D, unpack(data))
 redis.call('HSET', H, unpack(head))
 redis.call('ZADD', Z, '0', 'q' .. padded(ticket) .. '\\0' .. run, '0', 'r' .. run)
 local verdict = tickets and not touched and 'anew' or 'made'
@@ -65,7 +78,7 @@ return found
 `;
 
 /** ARGV: run, revision, state. The lease is a field of its own, which only its holder counts up. */
-export const update: string = `${thread}
+export const update: string = `${thread}${releasing}
 local run = ARGV[1]
 local s = stateOf(run)
 if not s then return {'none'} end
@@ -73,26 +86,31 @@ if ended(s[1]) or int(tonumber(s[2]) + 1) ~= ARGV[2] then return {'conflict', re
 local new = cjson.decode(ARGV[3])
 new[12], new[13], new[14] = s[12], s[13], s[14]
 redis.call('HSET', D, 'state:' .. run, cjson.encode(new))
-if ended(new[1]) then release(run, s[12], true) end
+if ended(new[1]) then
+  local h = readHead()
+  release(h, run, s[12])
+  if h.active == run then redis.call('HINCRBY', H, 'epoch', 1) end
+end
 return {'ok', record(run)}
 `;
 
 /** ARGV: run, attempt, nonce, proposed epoch, owner. */
 export const claim: string = `${claiming}
 local run, attempt, nonce, proposed, owner = unpack(ARGV)
-local h = redis.call('HMGET', H, 'epoch', 'nonce', 'seq', 'checkpoint', 'active')
+local h = readHead()
 local s = stateOf(run)
-if not s or h[5] ~= run then return {'inactive'} end
+if not s or h.active ~= run then return {'inactive'} end
 if ended(s[1]) then return {'ended', s[1]} end
 if s[3] ~= attempt then return {'attempt', s[3]} end
-if h[2] ~= nonce then
-  local epoch = math.max((tonumber(h[1]) or 0) + 1, tonumber(proposed))
-  redis.call('HSET', H, 'epoch', int(epoch), 'nonce', nonce)
-  claimed(s, owner, h[3], h[4])
-  redis.call('HSET', D, 'state:' .. run, cjson.encode(s))
+if h.nonce ~= nonce then
+  h.epoch, h.nonce = int(math.max((tonumber(h.epoch) or 0) + 1, tonumber(proposed))), nonce
+  redis.call('HSET', H, 'epoch', h.epoch, 'nonce', nonce)
+  if h.unlisted then writeHead(h) end
+  claimed(s, owner, h.seq, h.checkpoint)
+  redis.call('HSET', D, 'state:' .. run, cjson.encode(s), 'tip', tipOf(h.epoch, nonce, run, h.seq, h.commit))
   redis.call('HINCRBY', D, 'lease:' .. run, 1)
 end
-return {'ok', record(run), redis.call('HMGET', H, 'epoch', 'commit', 'seq', 'checkpoint', 'run')}
+return {'ok', record(run), {h.epoch, h.commit, h.seq, h.checkpoint, h.run}}
 `;
 
 /** ARGV: epoch, nonce, run. */
@@ -113,55 +131,64 @@ return 'ok'
 `;
 
 const fence = `
-if h[1] ~= epoch or h[2] ~= nonce or nonce == '' then return 'fenced' end
-if (h[3] or '') ~= expected or (tonumber(h[4]) or 0) + 1 ~= tonumber(seq) then return 'conflict' end
+if h.epoch ~= epoch or h.nonce ~= nonce or nonce == '' then return 'fenced' end
+if (h.commit or '') ~= expected or (tonumber(h.seq) or 0) + 1 ~= tonumber(seq) then return 'conflict' end
 `;
 
-const replacing = `${reading}
+const replacing = `${spans}
+if h.unlisted then writeHead(h) end
+h.unlisted = nil
 local old = meta ~= '' and redis.call('HGET', D, 'm:' .. seq)
 if old then
-  redis.call('ZREM', Z, orderOf(headOf(old), seq))
-  redis.call('HDEL', D, 'n:' .. nameOf(headOf(old)))
+  old = headOf(old)
+  takeOut(old[1], tonumber(seq))
+  redis.call('HDEL', D, 'n:' .. old[1] .. '\\0' .. old[2])
 end
 `;
 
 /**
- * ARGV: epoch, nonce, expected head, commit id, seq; field of its name, order, checkpoint and run where it is of the root
- * graph, meta, values, time (all empty where it has no checkpoint). Only where it has an end or writes: run, status and
- * outcome that it ends; then a name and a value for each write.
+ * Any commit; most go by the `steps` of tip.ts. ARGV: epoch, nonce, expected head, commit id, seq; field of its name, meta, values,
+ * ns, checkpoint, run, time (all empty where it has no checkpoint). Only where it has an end or writes: run, status and outcome that
+ * it ends; then a name and a value for each write.
  *
- * Most of what this costs the server is Lua's: each function that is defined and each call of a command, at every step.
- * So the shared functions come only after a plain superstep has been answered.
+ * Each function that is defined costs the server time at every call, so some come only where they are needed.
  */
 function committing(isFenced: boolean): string {
-  return `
-local H, D, Z = KEYS[1], KEYS[2], KEYS[3]
-local epoch, nonce, expected, id, seq, name, order, checkpoint, rootRun, meta, values, at, run = unpack(ARGV, 1, 13)
-local h = redis.call('HMGET', H, 'epoch', 'nonce', 'commit', 'seq', 'active', 'touched', 'tickets')
-if not h[7] then return 'fenced' end
+  return `${heads}
+local epoch, nonce, expected, id, seq, name, meta, values, ns, checkpoint, ofRun, at, run = unpack(ARGV, 1, 13)
+local isRoot, ends = meta ~= '' and ns == '', run and run ~= ''
+local h = readHead(${isFenced} and isRoot)
+if not h.tickets then return 'fenced' end
 -- A finishing commit leaves no holder behind, so its repetition is known by the commit id alone: ids are random.
-if h[3] == id and (h[1] or '0') == epoch then return 'ok' end
+if h.commit == id and (h.epoch or '0') == epoch then return 'ok' end
 ${isFenced ? fence : ""}
-if run and run ~= '' and h[5] ~= run then return 'ends' end
+if ends and h.active ~= run then return 'ends' end
 ${isFenced ? "" : replacing}
-if meta == '' then
-  redis.call('HSET', H, 'commit', id, 'seq', seq)
+local data, s = {false, false, 'm:' .. seq, meta, name, seq, 'v:' .. seq, values}, ends and cjson.decode(h.state)
+if ends then
+  s[1], s[2], s[10] = ARGV[14], int(s[2] + 1), ARGV[15]
+  data[1], data[2] = 'state:' .. run, cjson.encode(s)
 else
-  if values == '' then redis.call('HSET', D, 'm:' .. seq, meta, name, seq)
-  else redis.call('HSET', D, 'm:' .. seq, meta, name, seq, 'v:' .. seq, values) end
-  redis.call('ZADD', Z, '0', order)
-  if h[6] and tonumber(h[6]) >= tonumber(at) then at = h[6] end
-  if rootRun == '' then redis.call('HSET', H, 'commit', id, 'seq', seq, 'touched', at)
-  else redis.call('HSET', H, 'commit', id, 'seq', seq, 'touched', at, 'checkpoint', checkpoint, 'run', rootRun) end
+  data[1], data[2] = 'tip', ${isFenced ? "" : "(h.nonce or '') == '' and '' or "}tipOf(h.epoch, h.nonce, isRoot and ofRun or h.active, seq, id)
 end
-if not run then return 'ok' end
-${thread}
-for i = 16, #ARGV, 2 do putWrite(ARGV[i], ARGV[i + 1]) end
-if run == '' then return 'ok' end
-local s = stateOf(run)
-s[1], s[2], s[10] = ARGV[14], int(tonumber(s[2]) + 1), ARGV[15]
-redis.call('HSET', D, 'state:' .. run, cjson.encode(s))
-release(run, s[12], false)
+redis.call('HSET', D, unpack(data, 1, meta == '' and 2 or values == '' and 6 or 8))
+if h.unlisted and not (isRoot and ofRun == h.run) then
+  redis.call('ZADD', Z, '0', spanName('', h.run, h.unlisted, tonumber(h.seq)))
+  h.unlisted = nil
+end
+h.commit, h.seq, h.touched = id, seq, larger(h.touched, at)
+if isRoot then h.checkpoint, h.run, h.unlisted = checkpoint, ofRun, h.unlisted or tonumber(seq)
+elseif meta ~= '' then redis.call('ZADD', Z, '0', spanName(ns, ofRun, tonumber(seq), 0)) end
+if ARGV[16] then
+  ${records}
+  for i = 16, #ARGV, 2 do putWrite(ARGV[i], ARGV[i + 1]) end
+end
+if not ends then
+  writeHead(h)
+  return 'ok'
+end
+${releasing}
+release(h, run, s[12])
 return {'ended', s[14] or ''}
 `;
 }
@@ -177,17 +204,17 @@ export const commitUnfenced: string = committing(false);
  * ARGV: "" or the time before which the thread must have been touched last; a run that goes with it, if it is the only live one.
  */
 export const removeThread: string = `${thread}${barring}
-local h = redis.call('HMGET', H, 'active', 'touched', 'tickets')
-if not h[3] then return {'none'} end
-if h[1] and (h[1] ~= ARGV[2] or namesUnder('q', nil, 2)[2]) then return {'busy', h[1], h[2]} end
-if ARGV[1] ~= '' and (not h[2] or tonumber(h[2]) >= tonumber(ARGV[1])) then return {'young', h[2]} end
+local h = readHead()
+if not h.tickets then return {'none'} end
+if h.active and (h.active ~= ARGV[2] or namesUnder('q', nil, 2)[2]) then return {'busy', h.active} end
+if ARGV[1] ~= '' and (not h.touched or tonumber(h.touched) >= tonumber(ARGV[1])) then return {'young', h.touched} end
 local runs = {}
 for i, name in ipairs(namesUnder('r')) do runs[i] = string.sub(name, 2) end
 redis.call('HDEL', H, 'nonce', 'commit', 'seq', 'checkpoint', 'run', 'touched', 'active')
 redis.call('UNLINK', D, Z)
 bar(runs)
 redis.call('HINCRBY', H, 'epoch', 1)
-if h[2] then redis.call('HSET', H, 'was', h[2]) end
+if h.touched then redis.call('HSET', H, 'was', h.touched) end
 return {'gone', runs}
 `;
 

@@ -6,14 +6,20 @@ import type { Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { Client, RunOptions } from "./client.ts";
 import { identity, make } from "./identity.ts";
+import { reserve, settle } from "./indexes.ts";
 import { type Keys, makeKeys } from "./keys.ts";
 import { Lines } from "./lines.ts";
 import { Places } from "./places.ts";
 import { checkServer, type Durability } from "./settings.ts";
+import { Steps } from "./steps.ts";
+import { Together } from "./together.ts";
 import type { Reply } from "./transport.ts";
 
-/** The stored format: names of keys and what stands under them. */
-export const format = 1;
+/**
+ * Of the stores that this version makes: names of keys and what stands under them. 2 has unlisted commits and spans (tip.ts). One of format 1
+ * stays so, as nothing would stop the older processes that are at work on it.
+ */
+export const format = 2;
 
 /** Tries after the first, where the server does not answer: for a probe, and where a start may be waiting for it. */
 const probeTries = 1;
@@ -38,6 +44,12 @@ export class Store {
   /** Which thread a run is of, as far as this process has seen. */
   readonly places: Places = new Places();
   readonly evictions: Lines = new Lines();
+  /** The index lies under one hash tag, so that one script can do for many runs. */
+  readonly reservations: Together = new Together((args, _, weight) => this.onIndex(reserve, args, { weight }));
+  readonly settlements: Together = new Together((args) => this.onIndex(settle, args, { lostTries: 1 }));
+  readonly steps: Steps;
+  /** Commits may be left unlisted (tip.ts). Known once it is `ready`. */
+  hasSteps = false;
   readonly #options: StoreOptions;
   #known: Promise<StoreIdentity> | undefined;
   /** Of the store that was first seen to fit: no other is read or written. */
@@ -46,6 +58,7 @@ export class Store {
   constructor(options: StoreOptions) {
     this.#options = options;
     this.client = options.client;
+    this.steps = new Steps(options.client);
     this.unfenced = options.unfenced;
     this.ports = options.ports;
     this.keys = makeKeys(options.prefix);
@@ -80,6 +93,7 @@ export class Store {
       throw this.#mismatch(`lies in region "${found.region}", not in region "${region}"`);
     }
     this.#id = found.id;
+    this.hasSteps = found.format > 1 && !this.unfenced;
     const vouch = (told: Reply) => this.#vouch(told);
     client.transport.recognize?.({ key: this.keys.meta[0]!, field: "id", value: found.id, vouch });
     return found;

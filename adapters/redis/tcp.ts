@@ -6,6 +6,7 @@ import { commandOf, type Lane, type Mark, type Reply, type ScriptCall, type Tran
 
 export class TcpTransport implements Transport {
   readonly name = "Redis";
+  readonly isOneServer = true;
   #options: ConnectionOptions;
   readonly #lanes: Map<Lane, Connection> = new Map();
   readonly #spares: Spares = new Spares();
@@ -21,7 +22,7 @@ export class TcpTransport implements Transport {
 
   /** `isAsked`: as of a connection's `send`. */
   script(call: ScriptCall, lane: Lane, isAsked = false): Promise<Reply> {
-    return this.#send(lane, commandOf(call), isAsked);
+    return this.#send(lane, commandOf(call), isAsked, call.weight);
   }
 
   async command(args: readonly string[]): Promise<readonly Reply[]> {
@@ -39,7 +40,7 @@ export class TcpTransport implements Transport {
     this.#spares.end();
   }
 
-  #send(lane: Lane, args: readonly string[], isAsked: boolean): Promise<Reply> {
+  #send(lane: Lane, args: readonly string[], isAsked: boolean, weight?: number): Promise<Reply> {
     if (this.#closed) return Promise.reject(closed());
     const usual = lane === "unordered" ? "writes" : lane;
     let connection = this.#lanes.get(usual);
@@ -50,6 +51,6 @@ export class TcpTransport implements Transport {
       if (usual === "writes") this.#spares.end();
     }
     if (lane === "unordered" && connection.isOpen) connection = this.#spares.beside(connection, this.#options);
-    return connection.send(args, isAsked);
+    return connection.send(args, isAsked, weight);
   }
 }

@@ -7,9 +7,11 @@ export interface ScriptCall {
   readonly sha: string;
   /** Goes along where the server does not know the script yet. */
   readonly source: string | undefined;
-  /** All under one hash tag. */
+  /** All under one hash tag, unless the transport `isOneServer`. */
   readonly keys: readonly string[];
   readonly args: readonly string[];
+  /** For how many calls it stands; 1 if not given. */
+  readonly weight?: number;
 }
 
 /**
@@ -19,6 +21,8 @@ export interface ScriptCall {
 export interface Transport {
   /** For messages: `Redis`, `Upstash Redis`. */
   readonly name: string;
+  /** True where all keys lie on one server, as far as is known. */
+  readonly isOneServer?: boolean;
   script(call: ScriptCall, lane: Lane): Promise<Reply>;
   /**
    * INFO, CONFIG and the like: the answer of each server that takes writes, null of one that gave none where others did. A

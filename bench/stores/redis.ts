@@ -9,12 +9,12 @@ import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { createClient } from "@redis/client";
-import { commitArguments } from "../../adapters/redis/checkpoints.ts";
+import { stepArguments, textsOf } from "../../adapters/redis/checkpoints.ts";
 import { settings } from "../../adapters/redis/connection.ts";
 import { makeKeys } from "../../adapters/redis/keys.ts";
 import { RedisSaver } from "../../adapters/redis/mod.ts";
-import { commit as script } from "../../adapters/redis/scripts.ts";
 import { sparesMax } from "../../adapters/redis/spares.ts";
+import { type Step, steps as script } from "../../adapters/redis/tip.ts";
 import { findProgram } from "../../scripts/debs.ts";
 import { startRedis } from "../../test/support/redis.ts";
 import { partAim, stepsAim, writeAim } from "./aims.ts";
@@ -81,11 +81,11 @@ async function bareCommits(threads: number, url: string): Promise<Sampler> {
   const keys = makeKeys(prefix);
   return lanes(threads, 1, async (lane) => {
     const client = clients[lane % clients.length]!;
-    const commit = lines[lane]!.next();
-    const names = keys.thread(commit.fence.threadId);
-    const args = commitArguments(commit);
-    const verdict = String(await client.sendCommand(["EVALSHA", sha, String(names.length), ...names, ...args]));
-    if (verdict !== "ok") throw new Error(`a commit was refused: ${verdict}`);
+    const commit = lines[lane]!.next() as Step;
+    const names = [keys.data(commit.fence.threadId)];
+    const args = stepArguments(commit, textsOf(commit));
+    const verdict = await client.sendCommand<unknown>(["EVALSHA", sha, String(names.length), ...names, ...args]);
+    if (String(verdict) !== "1") throw new Error(`a commit was refused: ${verdict}`);
   });
 }
 

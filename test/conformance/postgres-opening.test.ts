@@ -2,22 +2,10 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { PostgresSaver } from "../../adapters/postgres/mod.ts";
 import type { Commit, Saver } from "../../src/checkpoint/saver.ts";
-import { Annotation, END, MemorySaver, START, StateGraph } from "../../src/mod.ts";
-import { noHead } from "../../src/run/claim.ts";
-import type { RunSpec } from "../../src/run/record.ts";
 import { requestCancel } from "../../src/run/transitions.ts";
 import { limited } from "../../src/savers/limited.ts";
-import {
-  finished,
-  finishOf,
-  freshId,
-  type Holding,
-  handedOff,
-  held,
-  newSpec,
-  nextCommit,
-  stored,
-} from "../../src/testing/fixture.ts";
+import { finished, freshId, handedOff, held, stored } from "../../src/testing/fixture.ts";
+import { commitsOf, notes, openAll, opening, openingTests } from "./opening.ts";
 import { Network, Stage } from "./postgres-fixture.ts";
 import { Meter } from "./postgres-meter.ts";
 
@@ -31,17 +19,7 @@ beforeEach(async () => {
 
 afterEach(() => stage[Symbol.asyncDispose]());
 
-/** An admission, and the commit that would follow it on a new thread. */
-function opening(given: Partial<RunSpec> = {}, whenBusy: "enqueue" | "reject" = "enqueue") {
-  const spec = newSpec(given);
-  const { threadId, runId } = spec;
-  const claimer = { owner: "worker", nonce: freshId("nonce") };
-  const fence = { threadId, epoch: 1, nonce: claimer.nonce };
-  const holding: Holding = { threadId, runId, fence, head: noHead, versions: {} };
-  return { admission: { spec, coordinator: null, whenBusy, claimer }, first: nextCommit(holding), holding };
-}
-
-const commitsOf = (store: Saver, threadId: string) => store.commits({ threadId, afterSeq: 0, limit: 100 });
+openingTests(() => stage.saver());
 
 test.each(["enqueue", "reject"] as const)("%s: it leaves what an admission and a commit leave", async (whenBusy) => {
   const { admission, first } = opening({}, whenBusy);
@@ -75,11 +53,6 @@ test("in one batch, only those that make their threads are committed", async () 
   expect(rows.map(({ run_id }) => run_id)).toEqual([all[0]!.holding.runId, used.runId].sort());
   for (const { record } of answers) expect(await saver.getRun(record.spec.runId)).toEqual(record);
 });
-
-/** In one batch. */
-function openAll(store: PostgresSaver, all: readonly ReturnType<typeof opening>[]) {
-  return all.map(({ admission, first }) => store.opener!.open(admission, first));
-}
 
 test.each(["enqueue", "reject"] as const)(
   "%s: new threads together are left as each alone leaves its own",
@@ -164,50 +137,6 @@ test("a run id that is known from another thread is refused alone, and makes no 
   expect(await stage.rows("SELECT thread_id FROM $.threads")).toHaveLength(4);
 });
 
-test("of two processes that make the same threads at once, in opposite orders, one commits on each", async () => {
-  const other = await stage.saver();
-  for (let round = 0; round < 10; round++) {
-    const ids = Array.from({ length: 20 }, () => freshId("thread"));
-    const [mine, theirs] = [ids, ids.toReversed()].map((each) => each.map((threadId) => opening({ threadId })));
-    const answers = await Promise.all([...openAll(saver, mine!), ...openAll(other, theirs!)]);
-    for (const threadId of ids) {
-      const both = answers.filter(({ record }) => record.spec.threadId === threadId);
-      const winners = both.filter(({ claim }) => claim).map(({ record }) => record.spec.runId);
-      expect(both.map(({ record }) => record.ticket).sort()).toEqual([1, 2]);
-      expect(winners).toHaveLength(1);
-      expect((await commitsOf(saver, threadId)).map(({ checkpoint }) => checkpoint.runId)).toEqual(winners);
-    }
-  }
-});
-
-test.each<[string, (first: Commit, holding: Holding) => Commit]>([
-  ["another epoch", (first) => ({ ...first, fence: { ...first.fence, epoch: 2 } })],
-  ["another nonce", (first) => ({ ...first, fence: { ...first.fence, nonce: freshId("nonce") } })],
-  ["a head before it", (first) => ({ ...first, expectedHead: "other" })],
-  ["the run's end", (first, holding) => ({ ...first, finish: finishOf(holding) })],
-  ["a called graph's checkpoint", (_, holding) => nextCommit(holding, { ns: "inside" })],
-  ["an id that cannot be stored", (_, holding) => nextCommit(holding, { checkpointId: "\0" })],
-])("a first commit with %s is left out, and the run is admitted", async (_, spoil) => {
-  const { admission, first, holding } = opening();
-  const { claim } = await saver.opener!.open(admission, spoil(first, holding));
-  expect(claim).toEqual({ fence: holding.fence, head: noHead });
-  expect(await commitsOf(saver, holding.threadId)).toEqual([]);
-});
-
-test("of two processes that make one thread at once, one commits and the other waits its turn", async () => {
-  const other = await stage.saver();
-  for (let round = 0; round < 30; round++) {
-    const threadId = freshId("thread");
-    const both = [opening({ threadId }), opening({ threadId })];
-    const answers = await Promise.all(
-      [saver, other].map((one, at) => one.opener!.open(both[at]!.admission, both[at]!.first)),
-    );
-    const winners = answers.filter(({ claim }) => claim).map(({ record }) => record.spec.runId);
-    expect(winners).toHaveLength(1);
-    expect((await commitsOf(saver, threadId)).map(({ checkpoint }) => checkpoint.runId)).toEqual(winners);
-  }
-});
-
 test("the run that made a thread is among its runs until it is deleted, whoever has its id then", async () => {
   const first = await held(saver);
   await finished(saver, first);
@@ -223,30 +152,6 @@ test("the run that made a thread is among its runs until it is deleted, whoever 
   await saver.deleteThread(threadId);
   expect((await stored(saver, runId)).spec.threadId).toBe(elsewhere.threadId);
 });
-
-/** Two nodes; `seen` has the notes that each start of the first was given. */
-async function notes(checkpointer: Saver, during: (runId: string) => Promise<unknown> = async () => {}) {
-  const seen: string[][] = [];
-  const reducer = (a: string[], b: string[]) => {
-    if (b.includes("bad")) throw new Error("a bad note");
-    return [...a, ...b];
-  };
-  const graph = new StateGraph({ notes: Annotation<string[]>({ reducer, default: () => [] }) })
-    .addNode("a", async (state, ctx) => {
-      seen.push(state.notes);
-      await during(ctx.runId);
-      return { notes: ["a"] };
-    })
-    .addNode("b", () => ({ notes: ["b"] }))
-    .addEdge(START, "a")
-    .addEdge("a", "b")
-    .addEdge("b", END)
-    .compile({ checkpointer });
-  // The first run asks where the store is, and a connection asks about each statement at its first use.
-  for (const threadId of ["warm", "warmer"]) await graph.invoke({ notes: [] }, { threadId: freshId(threadId) });
-  seen.length = 0;
-  return { graph, seen };
-}
 
 test("a run of two steps on a new thread is three round trips, and four where the input has to be a commit of its own", async () => {
   await using meter = await Meter.at(stage.url);
@@ -285,37 +190,6 @@ test("a subclass sees every commit", async () => {
   await using watching = new Watching({ url: stage.url, schema: stage.schema });
   await notes(watching);
   expect(seqs).toEqual([1, 2, 3, 1, 2, 3]);
-});
-
-test("events, histories, errors and nodes' starts are those of the memory saver, whether the guess is right or wrong", async () => {
-  const story = async (store: Saver) => {
-    const { graph, seen } = await notes(store);
-    const told: unknown[] = [];
-    for (const [at, name] of ["p", "p", "q", "r", "s", "bad", "t", "u", "v", "w", "w", "p"].entries()) {
-      const config = { threadId: name, runId: `run-${at}` };
-      try {
-        for await (const event of graph.stream({ notes: [name] }, { ...config, streamMode: ["values", "updates"] }))
-          told.push(event);
-      } catch (thrown) {
-        told.push(String(thrown));
-      }
-      const { state, ticket } = await stored(store, config.runId);
-      told.push(state.status, state.attempt, state.base, state.claimSeq, ticket);
-      for await (const { values, next } of graph.getStateHistory({ threadId: name })) told.push([values, next]);
-    }
-    return { told, seen };
-  };
-  expect(await story(saver)).toEqual(await story(new MemorySaver()));
-});
-
-test("calls of one moment on a new thread keep their order", async () => {
-  const { graph } = await notes(saver);
-  const results = await Promise.all([
-    graph.invoke({ notes: ["1"] }, { threadId: "t" }),
-    graph.invoke({ notes: ["2"] }, { threadId: "t", durability: "exit" }),
-    graph.invoke({ notes: ["3"] }, { threadId: "t" }),
-  ]);
-  expect(results.at(-1)?.notes.join("")).toBe("1ab2ab3ab");
 });
 
 /** Loses the next answer; the statement is issued again once `meanwhile` is over. */

@@ -5,8 +5,8 @@ import { expect, test } from "vitest";
 import { format } from "../../adapters/redis/store.ts";
 import { MemorySaver } from "../../src/checkpoint/memory.ts";
 import { equal } from "../../src/testing/assert.ts";
-import { held, holdingOf, nextCommit } from "../../src/testing/fixture.ts";
-import { read, tellFirst } from "../fixtures/sqlite/story.ts";
+import { committed, finished, held, holdingOf, nextCommit } from "../../src/testing/fixture.ts";
+import { read, tellFirst, tellSteps } from "../fixtures/sqlite/story.ts";
 import { Stage } from "./redis-fixture.ts";
 
 const fixtures = join(import.meta.dirname, "..", "fixtures", "redis");
@@ -16,20 +16,26 @@ test("there is a stored sample of every format up to this one", async () => {
   for (let number = 1; number <= format; number++) expect(files).toContain(`format-${number}.json`);
 });
 
-test("a store of format 1 reads as it was written, and goes on", async () => {
-  await using stage = await Stage.open();
-  const text = await readFile(join(fixtures, "format-1.json"), "utf8");
-  const commands = JSON.parse(text) as string[][];
+async function restored(stage: Stage, number: number) {
+  const commands = JSON.parse(await readFile(join(fixtures, `format-${number}.json`), "utf8")) as string[][];
   for (const [name, key, ...rest] of commands) await stage.ask(name!, key!.replace("stored", stage.prefix), ...rest);
-  const saver = await stage.saver();
+  return stage.saver();
+}
+
+test.each([
+  { number: 1, tell: tellFirst, pruned: 4 },
+  { number: 2, tell: tellSteps, pruned: 1 },
+])("a store of format $number reads as it was written, and goes on", async ({ number, tell, pruned }) => {
+  await using stage = await Stage.open();
+  const saver = await restored(stage, number);
   const memory = new MemorySaver({ region: "eu-west-1" });
-  await tellFirst(memory);
+  await tell(memory);
   equal(await read(saver), await read(memory), "all that the port shows");
-  expect(await saver.identity()).toMatchObject({ region: "eu-west-1", format });
+  expect(await saver.identity()).toMatchObject({ region: "eu-west-1", format: number });
   const all = { threadId: "forked", afterSeq: 0, limit: 10 };
   equal(await saver.commits(all), await memory.commits(all), "commits");
   for (const one of [saver, memory]) {
-    expect(await one.prune({ threadId: "forked" })).toBe(4);
+    expect(await one.prune({ threadId: "forked" })).toBe(pruned);
     await one.deleteRun("asked-1");
     const again = { threadId: "in-flight", runId: "flying-1", attempt: 1, owner: "w", nonce: "another one".repeat(2) };
     const holding = holdingOf(await one.claim(again), { n: 1 });
@@ -40,4 +46,17 @@ test("a store of format 1 reads as it was written, and goes on", async () => {
   equal(await read(saver), await read(memory), "all that the port shows, afterwards");
   equal(await saver.commits(all), await memory.commits(all), "commits after a prune");
   expect((await held(saver, { threadId: "deleted" })).fence.epoch).toBe(3);
+});
+
+test("a store of format 1 gets nothing that its older processes would miss: each commit is in head and order at once", async () => {
+  await using stage = await Stage.open();
+  const saver = await restored(stage, 1);
+  expect(saver.opener).toBeUndefined();
+  const holding = await held(saver, { threadId: "t", runId: "r" });
+  for (let seq = 1; seq <= 4; seq++) {
+    await (seq < 4 ? committed(saver, holding) : finished(saver, holding));
+    expect(await stage.ask("HGET", stage.key("t", "head"), "commit")).toBe(holding.head.commitId);
+    const names = Array.from({ length: seq }, (_, at) => `c\0${String(at + 1).padStart(16, "0")}\0r`);
+    expect(await stage.ask("ZRANGEBYLEX", stage.key("t", "order"), "[c", "(d")).toEqual(names);
+  }
 });

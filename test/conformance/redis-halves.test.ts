@@ -29,7 +29,7 @@ const indexKeys = (stage: Stage) => indexNames.map((name) => `${stage.prefix}:{i
 
 /** The first half of an admission, by a process that is gone before the second. */
 async function brokenOff(stage: Stage, runId: string, threadId: string): Promise<void> {
-  const args = [runId, threadId, freshId("token"), "1"];
+  const args = [runId, threadId, freshId("token"), "1", ""];
   await stage.ask("EVAL", reserve, "5", ...indexKeys(stage), ...args);
 }
 

@@ -1,0 +1,151 @@
+/** Plain supersteps write the tip alone, and those of many threads go in one script where one server has them all (P21). */
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { ScriptedSaver } from "../../adapters/redis/scripted.ts";
+import { TcpTransport } from "../../adapters/redis/tcp.ts";
+import { charsMax, togetherMax } from "../../adapters/redis/together.ts";
+import type { ScriptCall, Transport } from "../../adapters/redis/transport.ts";
+import type { Saver } from "../../src/checkpoint/saver.ts";
+import {
+  admitted,
+  advance,
+  committed,
+  finished,
+  type Holding,
+  held,
+  nextCommit,
+  type StepOptions,
+  takenOver,
+} from "../../src/testing/fixture.ts";
+import { startRedis } from "../support/redis.ts";
+import { RedisCluster } from "../support/redis-cluster.ts";
+import { Stage } from "./redis-fixture.ts";
+import { stepTests } from "./steps.ts";
+
+let stack: AsyncDisposableStack;
+let stage: Stage;
+
+beforeEach(async () => {
+  stack = new AsyncDisposableStack();
+  stage = stack.use(await Stage.open());
+});
+
+afterEach(() => stack.disposeAsync());
+
+stepTests(() => stage.saver());
+
+/** A saver whose scripts are noted. Each goes to the server that its first key is for, as behind a proxy. */
+async function watched(urls: readonly string[], serverOf: (key: string) => number = () => 0) {
+  const calls: ScriptCall[] = [];
+  const saver = new ScriptedSaver({ prefix: stage.prefix }, (reach): Transport => {
+    const servers = urls.map((url) => new TcpTransport({ url, ...reach }));
+    return {
+      name: "Redis",
+      isOneServer: true,
+      script(call, lane) {
+        if (call.source === undefined) calls.push(call);
+        return servers[serverOf(call.keys[0]!)]!.script(call, lane);
+      },
+      command: (args) => servers[0]!.command(args),
+      close: async () => void (await Promise.all(servers.map((server) => server.close()))),
+    };
+  });
+  await stack.use(saver).setup();
+  /** For how many calls each script of the work has stood. */
+  const weightsOf = async (work: () => Promise<unknown>) => {
+    calls.length = 0;
+    await work();
+    return calls.map(({ weight }) => weight);
+  };
+  return { saver, weightsOf };
+}
+
+const holdAll = (saver: Saver, count: number) =>
+  Promise.all(Array.from({ length: count }, (_, at) => held(saver, { threadId: `thread-${at}` })));
+
+/** Answers "ok", or the code of the refusal, for each. */
+async function step(saver: Saver, all: readonly Holding[], options?: StepOptions): Promise<string[]> {
+  const commits = all.map((holding) => nextCommit(holding, options));
+  return (await saver.commit(commits)).map((result, at) => {
+    if (result.ok) advance(all[at]!, commits[at]!);
+    return result.ok ? "ok" : result.error.code;
+  });
+}
+
+async function expectHeads(saver: Saver, all: readonly Holding[], seq: number): Promise<void> {
+  for (const { threadId, head } of all) expect(await saver.head(threadId)).toEqual({ ...head, seq });
+}
+
+test("a run's plain supersteps are one name in the order, and an idle thread has no tip", async () => {
+  const saver = await stage.saver();
+  const holding = await held(saver, { threadId: "t", runId: "r" });
+  for (let count = 0; count < 249; count++) await committed(saver, holding);
+  expect(await stage.ask("HGET", stage.key("t", "head"), "seq")).toBeNull();
+  const seqs = async () => (await saver.list({ threadId: "t", limit: 1000 })).map(({ checkpoint }) => checkpoint.seq);
+  const down = (from: number) => Array.from({ length: from }, (_, at) => from - at);
+  expect(await seqs()).toEqual(down(249));
+  await finished(saver, holding);
+  expect(await seqs()).toEqual(down(250));
+  expect(await stage.ask("ZLEXCOUNT", stage.key("t", "order"), "[c", "(d")).toBe(1);
+  expect(await stage.ask("HMGET", stage.key("t", "data"), "tip", "at")).toEqual([null, null]);
+});
+
+test("a list finds a run's checkpoints behind more spans of others than one script looks at", async () => {
+  const saver = await stage.saver({ durability: "none" });
+  const holding = await held(saver, { threadId: "t", runId: "r" });
+  for (let count = 0; count < 3; count++) await committed(saver, holding);
+  await finished(saver, holding);
+  const others = Array.from({ length: 5_300 }, (_, at) => ["0", `c\0${String(at + 5).padStart(16, "0")}\0other`]);
+  await stage.ask("ZADD", stage.key("t", "order"), ...others.flat());
+  const found = await saver.list({ threadId: "t", runId: "r", limit: 10 });
+  expect(found.map(({ checkpoint }) => checkpoint.seq)).toEqual([4, 3, 2, 1]);
+});
+
+test("steps and admissions of one moment share scripts, up to their bounds of number and size", async () => {
+  const { saver, weightsOf } = await watched([stage.url]);
+  const all = await holdAll(saver, togetherMax + 3);
+  expect(await weightsOf(() => step(saver, all))).toEqual([togetherMax, 3]);
+  const values = { big: new Uint8Array(charsMax / 2).fill(65) };
+  expect(await weightsOf(() => step(saver, all.slice(0, 5), { values }))).toEqual([2, 2, 1]);
+  expect(await weightsOf(() => Promise.all([admitted(saver), admitted(saver)]))).toEqual([2, 1, 1]);
+});
+
+test("P12: of one id that is admitted to two threads in one script, one is refused", async () => {
+  const saver = await stage.saver();
+  const ends = await Promise.allSettled(
+    ["a", "a", "b"].map((threadId) => admitted(saver, { runId: "r", threadId, inputHash: threadId })),
+  );
+  const told = ends.map((end) => (end.status === "fulfilled" ? end.value.spec.threadId : end.reason.code));
+  expect(told).toEqual(["a", "a", "AlreadyExists"]);
+  expect(await stage.ask("ZRANGE", `${stage.prefix}:{index}:runs`, "0", "-1")).toEqual(["r\0a"]);
+});
+
+test("who is refused in a script is refused alone, and the others go on together", async () => {
+  const { saver, weightsOf } = await watched([stage.url]);
+  const all = await holdAll(saver, 6);
+  await takenOver(saver, all[1]!);
+  await saver.deleteThread(all[2]!.threadId, all[2]!.runId);
+  await stage.ask("SET", stage.key(all[4]!.threadId, "data"), "somebody else's");
+  expect(await step(saver, all.slice(0, 4))).toEqual(["ok", "FencedOut", "FencedOut", "ok"]);
+  expect(await step(saver, all.slice(3))).toEqual(["ok", "FailedPrecondition", "ok"]);
+  await expectHeads(saver, [all[3]!], 2);
+  expect(await weightsOf(() => step(saver, [all[0]!, all[5]!]))).toEqual([2]);
+});
+
+test("behind a proxy that goes by the first key every step is on its own server, and they go one by one from then on", async () => {
+  const other = stack.use(await startRedis());
+  const { saver, weightsOf } = await watched([stage.url, other.url], (key) => Number(/thread-[13]/.test(key)));
+  const all = await holdAll(saver, 4);
+  expect(await step(saver, all)).toEqual(["ok", "ok", "ok", "ok"]);
+  expect(await weightsOf(() => step(saver, all))).toEqual([1, 1, 1, 1]);
+  await expectHeads(saver, all, 2);
+  expect((await stage.keys()).filter((key) => /thread-[13]/.test(key))).toEqual([]);
+});
+
+test("the same where the server refuses keys of several slots", async () => {
+  const cluster = stack.use(await RedisCluster.start(1));
+  const { saver, weightsOf } = await watched([cluster.nodes[0]!.url]);
+  const all = await holdAll(saver, 4);
+  expect(await step(saver, all)).toEqual(["ok", "ok", "ok", "ok"]);
+  expect(await weightsOf(() => step(saver, all))).toEqual([1, 1, 1, 1]);
+  await expectHeads(saver, all, 2);
+});

@@ -1,0 +1,180 @@
+/** For stores whose plain supersteps leave the thread's head behind: nobody can tell, whatever is asked or done in between. */
+import { expect, test } from "vitest";
+import { MemorySaver } from "../../src/checkpoint/memory.ts";
+import type { Commit, NewCheckpoint, Saver } from "../../src/checkpoint/saver.ts";
+import { equal } from "../../src/testing/assert.ts";
+import {
+  admitted,
+  advance,
+  endState,
+  finishOf,
+  type Holding,
+  handedOff,
+  holdingOf,
+  nextCommit,
+  stored,
+  taskWrites,
+} from "../../src/testing/fixture.ts";
+
+const threadId = "t";
+const startMs = 1_700_000_000_000;
+/** Of one superstep in the middle of others. */
+const latestMs = startMs + 5_000;
+
+/** The same calls on a store and on the memory saver. */
+class Twins {
+  readonly #both: readonly Saver[];
+  holding!: Holding;
+
+  constructor(saver: Saver) {
+    this.#both = [saver, new MemorySaver()];
+  }
+
+  async same<T>(what: string, call: (saver: Saver) => Promise<T>): Promise<T> {
+    const [found, wanted] = await Promise.all(this.#both.map(call));
+    equal(found, wanted, what);
+    return wanted as T;
+  }
+
+  async begin(runId: string): Promise<void> {
+    await this.same("an admission", (saver) => admitted(saver, { threadId, runId }));
+    await this.claim(runId, 1);
+  }
+
+  async claim(runId: string, attempt: number): Promise<void> {
+    const request = { threadId, runId, attempt, owner: "worker", nonce: `${runId}-${attempt}`.padEnd(22, ".") };
+    this.holding = holdingOf(await this.same("a claim", (saver) => saver.claim(request)), this.holding?.versions);
+  }
+
+  next(given: Partial<NewCheckpoint> = {}, more: Partial<Commit> = {}): Commit {
+    const usual = nextCommit(this.holding, { ns: given.ns ?? "" });
+    return { ...usual, checkpoint: { ...usual.checkpoint!, atMs: startMs + usual.seq, ...given }, ...more };
+  }
+
+  /** Answers "ok", or the code of the refusal. */
+  async commit(commit: Commit): Promise<string> {
+    const verdict = await this.same("a commit", async (saver) => {
+      const [result] = await saver.commit([commit]);
+      return result!.ok ? "ok" : result!.error.code;
+    });
+    if (verdict === "ok") advance(this.holding, commit);
+    return verdict;
+  }
+
+  /** So many plain supersteps, of which the second last is the latest. */
+  async steps(count: number): Promise<void> {
+    for (let left = count; left > 0; left--)
+      expect(await this.commit(this.next(left === 2 ? { atMs: latestMs } : {}))).toBe("ok");
+  }
+
+  async readAll(): Promise<void> {
+    await this.same("the head", (saver) => saver.head(threadId));
+    await this.same("the threads", (saver) => saver.threads({ limit: 10 }));
+    await this.same("the runs", (saver) => saver.listRuns({ limit: 10 }));
+    await this.same("the commits", (saver) => saver.commits({ threadId, afterSeq: 0, limit: 100 }));
+    for (const ns of ["", "inner"]) await this.same(`the newest of "${ns}"`, (saver) => saver.get(threadId, ns));
+    const all = await this.same("the list", (saver) => saver.list({ threadId, limit: 100 }));
+    for (const { checkpoint } of all) {
+      const { checkpointId: before, seq, runId } = checkpoint;
+      await this.same(`the list before ${seq}`, (saver) => saver.list({ threadId, before, limit: 2 }));
+      await this.same(`its run's before ${seq}`, (saver) => saver.list({ threadId, before, runId, limit: 100 }));
+      for (const page of [{ limit: 1 }, { after: "", limit: 9 }, { limit: 9 }])
+        await this.same(`namespaces from ${seq}`, (saver) =>
+          saver.namespaces({ threadId, afterSeq: seq - 1, ...page }),
+        );
+    }
+  }
+}
+
+const endings: Readonly<Record<string, (twins: Twins) => Promise<unknown>>> = {
+  "its last step": (twins) => twins.commit(twins.next({}, { finish: finishOf(twins.holding) })),
+  "a commit without a checkpoint": (twins) =>
+    twins.commit(twins.next({}, { checkpoint: undefined, finish: finishOf(twins.holding) })),
+  "a cancel": (twins) =>
+    twins.same("a cancel", async (saver) => saver.updateRun("r", endState(await stored(saver, "r"), "cancelled"))),
+  async "a hand-off and its last step"(twins) {
+    await twins.same("a hand-off", (saver) => handedOff(saver, "r"));
+    await twins.claim("r", 2);
+    await twins.readAll();
+    await twins.commit(twins.next({}, { finish: finishOf(twins.holding) }));
+  },
+};
+
+/** `open` gives a client of a new store. */
+export function stepTests(open: () => Promise<Saver>): void {
+  test("all reads are the memory saver's, after each of plain supersteps and the commits between them", async () => {
+    const twins = new Twins(await open());
+    await twins.begin("r");
+    const between: readonly (() => Commit)[] = [
+      () => twins.next({ ns: "inner" }),
+      () => twins.next({ runId: "imported" }),
+      () => twins.next({}, { writes: [taskWrites(twins.holding, "task")] }),
+      () => twins.next({}, { checkpoint: undefined }),
+    ];
+    for (const other of between) {
+      await twins.steps(3);
+      await twins.readAll();
+      expect(await twins.commit(other())).toBe("ok");
+      await twins.readAll();
+    }
+    await twins.steps(2);
+    await twins.same("a run that waits", (saver) => admitted(saver, { threadId, runId: "next" }));
+    await twins.readAll();
+  });
+
+  test.each(Object.keys(endings))(
+    "P2, P6: after %s the holder's next step is refused, and all is kept",
+    async (how) => {
+      const twins = new Twins(await open());
+      await twins.begin("r");
+      await twins.steps(5);
+      const late = twins.next();
+      await endings[how]!(twins);
+      expect(await twins.commit(late)).toBe("FencedOut");
+      await twins.readAll();
+      const expire = (beforeMs: number) => twins.same("expiry", (saver) => saver.expire({ beforeMs, limit: 10 }));
+      expect([await expire(latestMs), await expire(latestMs + 1)]).toEqual([[], [threadId]]);
+    },
+  );
+
+  test("P6, P7: a step is taken once, and on no other head than the last", async () => {
+    const twins = new Twins(await open());
+    await twins.begin("r");
+    await twins.steps(3);
+    const [step, rival] = [twins.next(), twins.next()];
+    expect([await twins.commit(step), await twins.commit(step)]).toEqual(["ok", "ok"]);
+    const next = twins.next();
+    const wrong = [rival, { ...next, expectedHead: "other" }, { ...next, seq: next.seq + 1 }];
+    for (const commit of wrong) expect(await twins.commit(commit)).toBe("Conflict");
+    for (const other of [{ epoch: 2 }, { nonce: "other" }])
+      expect(await twins.commit({ ...next, fence: { ...next.fence, ...other } })).toBe("FencedOut");
+    await twins.readAll();
+  });
+
+  test("P2: a thread that is deleted with its run takes no step of it, also once it is made anew", async () => {
+    const twins = new Twins(await open());
+    await twins.begin("r");
+    await twins.steps(3);
+    const late = twins.next();
+    await twins.same("the deletion", (saver) => saver.deleteThread(threadId, "r"));
+    expect(await twins.commit(late)).toBe("FencedOut");
+    await twins.begin("r");
+    await twins.readAll();
+    await twins.steps(3);
+    expect(await twins.commit(late)).toBe("FencedOut");
+    await twins.readAll();
+  });
+
+  test("a prune takes single checkpoints out of a run's steps, and those of the next run are seen", async () => {
+    const twins = new Twins(await open());
+    await twins.begin("r");
+    for (const age of [0, 9, 0, 0, 9, 9, 0, 9, 0]) await twins.commit(twins.next({ atMs: startMs + age }));
+    await endings["its last step"]!(twins);
+    const pruned = await twins.same("a prune", (saver) => saver.prune({ threadId, beforeMs: startMs + 1 }));
+    expect(pruned).toBe(5);
+    await twins.readAll();
+    await twins.begin("next");
+    await twins.steps(3);
+    await twins.readAll();
+  });
+}
