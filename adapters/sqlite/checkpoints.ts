@@ -24,6 +24,7 @@ import type { Session } from "./connection.ts";
 import type { SqlValue } from "./driver.ts";
 import { finish } from "./runs.ts";
 import {
+  catchUp,
   deleteCheckpoints,
   deleteRemains,
   deleteRuns,
@@ -36,6 +37,7 @@ import {
   selectAnyOf,
   selectBefore,
   selectChanged,
+  selectHindrance,
   selectNamed,
   selectNamespaces,
   selectNewest,
@@ -43,9 +45,7 @@ import {
   selectRemain,
   selectTaskWrites,
   selectWaiting,
-  setEndingHead,
   setHead,
-  setHeldHead,
 } from "./statements.ts";
 import { checkText, checkTime } from "./text.ts";
 import { checkIdle, findThread, holds, noteRow, type ThreadRow } from "./threads.ts";
@@ -103,14 +103,19 @@ export function prepareCommit(commit: Commit): PreparedCommit {
 }
 
 const ok: WriteResult = { ok: true };
+/** Of a larger commit the last columns would lie behind pages of values; and one page more is little beside those. */
+export const plainBytesMax = 4096;
 
 /** `unfenced` is the test hook that takes every commit and puts it in the place of what is there. */
 export function writeCommit(session: Session, prepared: PreparedCommit, unfenced: boolean): WriteResult {
   const { commit } = prepared;
   const { fence, checkpoint, writes, finish: end } = commit;
-  const row = moveHeldHead(session, commit) ?? moveHead(session, commit, unfenced);
+  const held = heldRow(session, commit);
+  const row = held ?? judgedRow(session, commit, unfenced);
   if (row === undefined) return ok;
-  if (checkpoint) storeCheckpoint(session, row, prepared, unfenced);
+  const leavesRow = held !== undefined && !unfenced && isPlain(prepared);
+  if (!leavesRow) session.sql(setHead).run(...headColumns(commit, row));
+  if (checkpoint) storeCheckpoint(session, row, prepared, unfenced, leavesRow ? commit.commitId : null);
   if (writes) for (const write of writes) insertWrite(session, row, write);
   if (end) {
     finish(session, end);
@@ -171,6 +176,8 @@ export function deleteThread(session: Session, threadId: string, withRunId?: str
   const thread = findThread(session, threadId);
   if (!thread) return;
   if (thread.active !== withRunId || session.sql(selectWaiting).get(thread.id)) checkIdle(threadId, thread);
+  // The tombstone keeps the time.
+  if (thread.active !== null) session.sql(catchUp).run(thread.id);
   session.sql(deleteSpecs).run(thread.id);
   session.sql(deleteRuns).run(thread.id);
   session.sql(deleteCheckpoints).run(thread.id);
@@ -190,21 +197,28 @@ function newestOf(session: Session, thread: ThreadRow, ns: string): CheckpointRo
 }
 
 /**
- * Without a read of the thread's row, which would take a quarter of the time. Answers its key; undefined, with nothing changed,
- * where that is not known, where fence or head are others, and for what may be a repetition.
+ * Without a read of the thread's row, which would take a quarter of the time. Answers its key; undefined where that is not known,
+ * where fence or head are others, for what may be a repetition, and where the row has to catch up first.
  */
-function moveHeldHead(session: Session, commit: Commit): number | undefined {
-  const { fence, commitId, expectedHead, seq, finish: end } = commit;
-  const row = session.rows.get(fence.threadId);
+function heldRow(session: Session, commit: Commit): number | undefined {
+  const { fence, commitId, expectedHead, seq, checkpoint, finish: end } = commit;
+  const { threadId, epoch, nonce } = fence;
+  const row = session.rows.get(threadId);
   if (row === undefined || commitId === expectedHead) return undefined;
-  const values = headColumns(commit, row);
-  values.push(fence.threadId, fence.epoch, fence.nonce, expectedHead, seq - 1);
-  if (end) values.push(end.runId);
-  return session.sql(end ? setEndingHead : setHeldHead).run(...values) > 0 ? row : undefined;
+  const atMs = checkpoint?.ns === "" ? (checkpoint.atMs ?? 0) : null;
+  const hindrance = session
+    .sql(selectHindrance)
+    .get(row, threadId, epoch, nonce, expectedHead, seq - 1, atMs, end?.runId ?? null);
+  return hindrance ? undefined : row;
 }
 
-/** Answers the key of the thread's row; undefined where this very commit is there. Throws why it is refused. */
-function moveHead(session: Session, commit: Commit, unfenced: boolean): number | undefined {
+/** Whether its thread's row may stay as it is. That of a thread's first commit does not: threads are listed by it. */
+function isPlain({ commit: { seq, checkpoint, finish: end }, changed }: PreparedCommit): boolean {
+  return seq > 1 && !end && checkpoint?.ns === "" && checkpoint.body.length + changed.length <= plainBytesMax;
+}
+
+/** Answers the key of the thread's row, brought up to date; undefined where this very commit is there. Throws why it is refused. */
+function judgedRow(session: Session, commit: Commit, unfenced: boolean): number | undefined {
   const { fence, commitId, expectedHead, seq, finish: end } = commit;
   const thread = findThread(session, fence.threadId);
   if (!thread) throw fencedOut(fence);
@@ -217,7 +231,7 @@ function moveHead(session: Session, commit: Commit, unfenced: boolean): number |
     }
     if (end && end.runId !== thread.active) throw invalid("finish.runId", `${end.runId} does not hold the thread`);
   }
-  session.sql(setHead).run(...headColumns(commit, thread.id));
+  session.sql(catchUp).run(thread.id);
   noteRow(session, fence.threadId, thread.id);
   return thread.id;
 }
@@ -227,7 +241,13 @@ function headColumns({ commitId, seq, checkpoint }: Commit, row: number): SqlVal
   return [commitId, seq, root?.checkpointId ?? null, root?.runId ?? null, checkpoint?.atMs ?? 0, row];
 }
 
-function storeCheckpoint(session: Session, row: number, prepared: PreparedCommit, unfenced: boolean): void {
+function storeCheckpoint(
+  session: Session,
+  row: number,
+  prepared: PreparedCommit,
+  unfenced: boolean,
+  commitId: string | null,
+): void {
   const { fence, seq } = prepared.commit;
   const { ns, checkpointId, parentId, runId, step, body, atMs = 0 } = prepared.commit.checkpoint!;
   session
@@ -245,6 +265,7 @@ function storeCheckpoint(session: Session, row: number, prepared: PreparedCommit
       body,
       prepared.changed,
       atMs,
+      commitId,
     );
 }
 

@@ -121,6 +121,10 @@ export const migrations: readonly string[] = [
     value BLOB NOT NULL
   ) STRICT, WITHOUT ROWID;
   `,
+  `
+  -- Only of a commit that has left its thread's row as it was: the last of those is the thread's head (threads.ts).
+  ALTER TABLE agentmatic_checkpoints ADD COLUMN commit_id TEXT;
+  `,
 ];
 
 function refuse(table: string, column: string): string {

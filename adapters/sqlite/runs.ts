@@ -10,6 +10,7 @@ import type { Admission, Admitted, RunQuery } from "../../src/run/store.ts";
 import { claimedState, initialState } from "../../src/run/transitions.ts";
 import type { Session } from "./connection.ts";
 import {
+  catchUp,
   countUpLease,
   giveTicket,
   insertRun,
@@ -98,7 +99,10 @@ export function updateRun(session: Session, runId: string, next: RunState): RunR
     throw new AgentmaticError("Conflict", `run ${runId} changed: it is at revision ${state.revision}`);
   }
   writeState(session, run.id, next);
-  if (isTerminal(next.status)) release(session, run.thread, runId, true);
+  if (isTerminal(next.status)) {
+    session.sql(catchUp).run(run.thread);
+    release(session, run.thread, runId, true);
+  }
   return findRun(session, runId)!.record;
 }
 

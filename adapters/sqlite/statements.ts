@@ -2,9 +2,17 @@
 
 // Threads.
 
+/** `c`: the last of the commits that the row `t` does not tell of, if there are any (threads.ts). */
+const withLast = `
+  LEFT JOIN agentmatic_checkpoints c ON c.id = (
+    SELECT id FROM agentmatic_checkpoints WHERE thread = t.id AND seq > t.seq ORDER BY seq DESC LIMIT 1
+  ) AND c.commit_id IS NOT NULL`;
+
 export const selectThread: string = `
-  SELECT id, epoch, nonce, commit_id, seq, checkpoint_id, run_id, active, tickets, touched, deleted
-  FROM agentmatic_threads WHERE thread = ?`;
+  SELECT t.id, t.epoch, nonce, coalesce(c.commit_id, t.commit_id) AS commit_id, coalesce(c.seq, t.seq) AS seq,
+    coalesce(c.checkpoint_id, t.checkpoint_id) AS checkpoint_id, coalesce(c.run_id, t.run_id) AS run_id, active, tickets,
+    max(touched, coalesce(c.at_ms, touched)) AS touched, deleted
+  FROM agentmatic_threads t ${withLast} WHERE t.thread = ?`;
 
 const threadByName = "(SELECT id FROM agentmatic_threads WHERE thread = ?)";
 
@@ -24,11 +32,22 @@ export const setHead: string = `
     touched = max(touched, ?)
   WHERE id = ?`;
 
-/** The row's key is only a hint, so that its thread is compared too. */
-export const setHeldHead: string = `
-  ${setHead} AND +thread = ? AND epoch = ? AND nonce = ? AND nonce <> '' AND commit_id IS ? AND seq = ?`;
+/** Makes the row tell of all commits. */
+export const catchUp: string = `
+  UPDATE agentmatic_threads SET (commit_id, seq, checkpoint_id, run_id, touched) = (last.commit_id, last.seq, last.checkpoint_id, last.run_id, max(touched, last.at_ms))
+  FROM (SELECT c.commit_id, c.seq, c.checkpoint_id, c.run_id, c.at_ms, t.id FROM agentmatic_threads t ${withLast} WHERE t.id = ?) AS last
+  WHERE agentmatic_threads.id = last.id AND last.seq IS NOT NULL`;
 
-export const setEndingHead: string = `${setHeldHead} AND active = ?`;
+/**
+ * No row where a commit may follow, as to make one costs more than to look. Parameters: the row's key, which is only a hint, and its
+ * thread; fence; head; the commit's time, null unless it has a root checkpoint; null or the run that it ends.
+ */
+export const selectHindrance: string = `
+  SELECT 1 WHERE NOT EXISTS (
+    SELECT 1 FROM agentmatic_threads t ${withLast}
+    WHERE t.id = ? AND +t.thread = ? AND t.epoch = ? AND nonce = ? AND nonce <> ''
+      AND coalesce(c.commit_id, t.commit_id) IS ? AND coalesce(c.seq, t.seq) = ?
+      AND (c.id IS NULL OR c.at_ms <= ?) AND active = coalesce(?, active))`;
 
 /** The next active run is the one with the lowest ticket that has not ended. */
 export const releaseThread: string = `
@@ -59,8 +78,9 @@ export const selectThreads: string = `
 // Runs.
 
 const selectRun = `
-  SELECT r.id, r.thread, r.ticket, r.lease, r.state, s.spec, s.input, t.active IS r.run AS active, t.seq
-  FROM agentmatic_runs r JOIN agentmatic_specs s ON s.id = r.id JOIN agentmatic_threads t ON t.id = r.thread`;
+  SELECT r.id, r.thread, r.ticket, r.lease, r.state, s.spec, s.input, t.active IS r.run AS active, coalesce(c.seq, t.seq) AS seq
+  FROM agentmatic_runs r JOIN agentmatic_specs s ON s.id = r.id JOIN agentmatic_threads t ON t.id = r.thread
+  ${withLast}`;
 
 export const selectRunById: string = `${selectRun} WHERE r.run = ?`;
 
@@ -134,8 +154,8 @@ export const deleteRun: string = `
 
 const intoCheckpoints = `
   INTO agentmatic_checkpoints
-    (thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, versions, body, changed, at_ms)
-  VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`;
+    (thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, versions, body, changed, at_ms, commit_id)
+  VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`;
 
 export const insertCheckpoint: string = `INSERT ${intoCheckpoints}`;
 

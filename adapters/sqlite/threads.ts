@@ -1,4 +1,10 @@
-/** The thread's row: its fence, its head and its active run. Every write of a thread is decided on it. */
+/**
+ * The thread's row: its fence, its head and its active run. Every write of a thread is decided on it.
+ *
+ * A plain superstep leaves the row as it is, which spares its transaction one page of four: the head is then the thread's last
+ * checkpoint, which has its commit's id. Such checkpoints are of the root graph, and none is older than the one before it. Any other
+ * commit and a run's end bring the row up to date, so that that of an idle thread tells all (docs/decisions/0031).
+ */
 
 import { threadBusy } from "../../src/checkpoint/refusals.ts";
 import type { Fence, ThreadHead } from "../../src/checkpoint/saver.ts";

@@ -9,7 +9,7 @@ import { SqliteSaver } from "../../adapters/sqlite/mod.ts";
 import { MemorySaver } from "../../src/checkpoint/memory.ts";
 import { equal } from "../../src/testing/assert.ts";
 import { admitted, committed, finished, held, holdingOf, stored } from "../../src/testing/fixture.ts";
-import { read, tellFirst, tellSecond, tellThird } from "../fixtures/sqlite/story.ts";
+import { read, tellFirst, tellSecond, tellSteps, tellThird } from "../fixtures/sqlite/story.ts";
 import { canonical } from "../model/answers.ts";
 
 const fixtures = join(import.meta.dirname, "..", "fixtures", "sqlite");
@@ -79,10 +79,14 @@ test("a file of format 2 reads as it was written, and is pruned on", async () =>
   expect(canonical(await read(saver))).toBe(canonical(await read(memory)));
 });
 
-test("a file of format 3 reads as it was written", async () => {
-  const saver = await opened("format-3.db");
+test.each([
+  { number: 3, tell: tellThird },
+  { number: 4, tell: tellSteps },
+])("a file of format $number reads as it was written", async ({ number, tell }) => {
+  const saver = await opened(`format-${number}.db`);
+  await saver.setup();
   const memory = new MemorySaver({ region: "eu-west-1" });
-  await tellThird(memory);
+  await tell(memory);
   expect(canonical(await read(saver))).toBe(canonical(await read(memory)));
 });
 

@@ -97,7 +97,9 @@ test("that a namespace is new is found by an index, not by a walk along its thre
   const reader = await opened();
   using prepare = vi.spyOn(DatabaseSync.prototype, "prepare");
   expect(await reader.get(threadId, "new")).toBeUndefined();
-  const asked = prepare.mock.calls.map(([text]) => text).filter((text) => text.includes("agentmatic_checkpoints"));
+  const asked = prepare.mock.calls
+    .map(([text]) => text)
+    .filter((text) => text.includes("agentmatic_checkpoints") && !text.includes("agentmatic_threads"));
   const plans = asked.map((text) => JSON.stringify(db.prepare(`EXPLAIN QUERY PLAN ${text}`).all(1, "new")));
   expect(plans).toEqual([expect.stringContaining("agentmatic_checkpoints_name (thread=? AND ns=?)")]);
 });

@@ -1,15 +1,17 @@
-/** What the SQLite saver leaves out for speed costs nothing else: looks at rows, compilations, turns of the event loop. */
+/** What the SQLite saver leaves out for speed costs nothing else: looks at rows, writes of them, compilations, turns of the event loop. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { plainBytesMax } from "../../adapters/sqlite/checkpoints.ts";
 import { openExisting } from "../../adapters/sqlite/connection.ts";
 import { SqliteSaver, type SqliteSaverOptions } from "../../adapters/sqlite/mod.ts";
 import * as statements from "../../adapters/sqlite/statements.ts";
 import { noteRow, rowsMax } from "../../adapters/sqlite/threads.ts";
 import { systemPorts } from "../../src/ports.ts";
 import { committed, finishOf, held, newSpec, nextCommit } from "../../src/testing/fixture.ts";
+import { stepTests } from "./steps.ts";
 
 let folder: string;
 let path: string;
@@ -29,6 +31,27 @@ async function ready(options: Partial<SqliteSaverOptions> = {}): Promise<SqliteS
   await saver.setup();
   return saver;
 }
+
+stepTests(async () => {
+  const saver = await ready();
+  onTestFinished(() => saver.close());
+  return saver;
+});
+
+test("a plain superstep leaves its thread's row as it is, unless it is large; other processes see it all the same", async () => {
+  await using saver = await ready();
+  await using other = await ready();
+  const db = new DatabaseSync(path);
+  const holding = await held(saver);
+  const told: unknown[] = [];
+  for (const size of [1, 1, 1, plainBytesMax, 1]) {
+    await committed(saver, holding, { values: { text: new Uint8Array(size) } });
+    expect(await other.head(holding.threadId)).toEqual(holding.head);
+    told.push(db.prepare("SELECT seq FROM agentmatic_threads").get()?.seq);
+  }
+  db.close();
+  expect(told).toEqual([1, 1, 1, 4, 4]);
+});
 
 test("a row that was undone and given to another thread takes no commit of the first", async () => {
   const inTransaction = vi.fn().mockImplementationOnce(() => {

@@ -18,7 +18,6 @@ import {
 
 const threadId = "t";
 const startMs = 1_700_000_000_000;
-/** Of one superstep in the middle of others. */
 const latestMs = startMs + 5_000;
 
 /** The same calls on a store and on the memory saver. */
@@ -61,10 +60,10 @@ class Twins {
     return verdict;
   }
 
-  /** So many plain supersteps, of which the second last is the latest. */
-  async steps(count: number): Promise<void> {
+  /** So many plain supersteps, of which one has the latest time: 1 for the last, 2 for the one before it. */
+  async steps(count: number, latest = 0): Promise<void> {
     for (let left = count; left > 0; left--)
-      expect(await this.commit(this.next(left === 2 ? { atMs: latestMs } : {}))).toBe("ok");
+      expect(await this.commit(this.next(left === latest ? { atMs: latestMs } : {}))).toBe("ok");
   }
 
   async readAll(): Promise<void> {
@@ -122,20 +121,18 @@ export function stepTests(open: () => Promise<Saver>): void {
     await twins.readAll();
   });
 
-  test.each(Object.keys(endings))(
-    "P2, P6: after %s the holder's next step is refused, and all is kept",
-    async (how) => {
-      const twins = new Twins(await open());
-      await twins.begin("r");
-      await twins.steps(5);
-      const late = twins.next();
-      await endings[how]!(twins);
-      expect(await twins.commit(late)).toBe("FencedOut");
-      await twins.readAll();
-      const expire = (beforeMs: number) => twins.same("expiry", (saver) => saver.expire({ beforeMs, limit: 10 }));
-      expect([await expire(latestMs), await expire(latestMs + 1)]).toEqual([[], [threadId]]);
-    },
-  );
+  const cases = Object.keys(endings).flatMap((how) => [1, 3].map((latest) => ({ how, latest })));
+  test.each(cases)("P2, P6: after $how the holder's next step is refused, and all is kept ($latest)", async (given) => {
+    const twins = new Twins(await open());
+    await twins.begin("r");
+    await twins.steps(6, given.latest);
+    const late = twins.next();
+    await endings[given.how]!(twins);
+    expect(await twins.commit(late)).toBe("FencedOut");
+    await twins.readAll();
+    const expire = (beforeMs: number) => twins.same("expiry", (saver) => saver.expire({ beforeMs, limit: 10 }));
+    expect([await expire(latestMs), await expire(latestMs + 1)]).toEqual([[], [threadId]]);
+  });
 
   test("P6, P7: a step is taken once, and on no other head than the last", async () => {
     const twins = new Twins(await open());
@@ -154,7 +151,7 @@ export function stepTests(open: () => Promise<Saver>): void {
   test("P2: a thread that is deleted with its run takes no step of it, also once it is made anew", async () => {
     const twins = new Twins(await open());
     await twins.begin("r");
-    await twins.steps(3);
+    await twins.steps(3, 1);
     const late = twins.next();
     await twins.same("the deletion", (saver) => saver.deleteThread(threadId, "r"));
     expect(await twins.commit(late)).toBe("FencedOut");
@@ -163,6 +160,8 @@ export function stepTests(open: () => Promise<Saver>): void {
     await twins.steps(3);
     expect(await twins.commit(late)).toBe("FencedOut");
     await twins.readAll();
+    await endings["a cancel"]!(twins);
+    await twins.same("expiry", (saver) => saver.expire({ beforeMs: latestMs, limit: 10 }));
   });
 
   test("a prune takes single checkpoints out of a run's steps, and those of the next run are seen", async () => {
