@@ -6,7 +6,7 @@
 import { opens } from "../../src/checkpoint/opener.ts";
 import { threadBusy } from "../../src/checkpoint/refusals.ts";
 import type { Commit } from "../../src/checkpoint/saver.ts";
-import { AgentmaticError } from "../../src/errors.ts";
+import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { checkStored } from "../../src/residency/gates.ts";
 import { noHead, type Taken } from "../../src/run/claim.ts";
 import { isTerminal, type RunRecord, type RunSpec } from "../../src/run/record.ts";
@@ -35,6 +35,8 @@ export async function admit(store: Store, admission: Admission, first?: Commit):
   await store.checkIds({ threadId, runId });
   checkStored(spec.residency, (await store.ready()).region);
   checkText("fromCheckpointId", spec.fromCheckpointId ?? "");
+  // The server would refuse it for all that share its script.
+  if (!Number.isFinite(spec.createdAtMs)) throw invalid("createdAtMs", "must be a finite number");
   if (claimer) checkClaimer(claimer);
   const state = stateText(initialState(coordinator), spec.fromCheckpointId);
   const atMs = String(spec.createdAtMs);

@@ -22,7 +22,7 @@ import type { Taken } from "../../src/run/claim.ts";
 import { decodeBytes, encodeBytes, unpackText } from "./text.ts";
 import type { Reply } from "./transport.ts";
 
-/** What the scripts read of a commit, in this order (see `headOf` in lua.ts). */
+/** What the scripts read of a commit, in this order (see `headOf` in tip.ts). */
 type Head = readonly [
   ns: string,
   checkpointId: string,

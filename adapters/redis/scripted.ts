@@ -58,7 +58,7 @@ export interface StoreOptions {
   durability?: Durability;
   /** Milliseconds for one answer, after which the call is issued again; 2,000 if not given, below the heartbeat limit. */
   timeoutMs?: number;
-  /** Test hook: writes are taken whatever their fence and head, to show what fences are for. Never for real data. */
+  /** Test hook, for all of a store's writers or none: writes are taken whatever their fence and head. Never for real data. */
   unsafeWithoutFence?: boolean;
   ports?: Ports;
 }

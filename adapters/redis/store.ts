@@ -46,7 +46,9 @@ export class Store {
   readonly evictions: Lines = new Lines();
   /** The index lies under one hash tag, so that one script can do for many runs. */
   readonly reservations: Together = new Together((args, _, weight) => this.onIndex(reserve, args, { weight }));
-  readonly settlements: Together = new Together((args) => this.onIndex(settle, args, { lostTries: 1 }));
+  readonly settlements: Together = new Together((args, _, weight) =>
+    this.onIndex(settle, args, { lostTries: 1, weight }),
+  );
   readonly steps: Steps;
   /** Commits may be left unlisted (tip.ts). Known once it is `ready`. */
   hasSteps = false;

@@ -14,7 +14,7 @@ export interface SqliteSaverOptions {
   busyTimeoutMs?: number;
   /** `full` (default): an answered write survives a power cut. `normal`: it survives the process, not the machine. */
   synchronous?: Synchronous;
-  /** Test hook: writes are taken whatever their fence and head, to show what fences are for. */
+  /** Test hook, for all writers of a store or none: writes are taken whatever their fence and head, to show what fences are for. */
   unsafeWithoutFence?: boolean;
   /** Test hook: keeps runs whatever their residency rule says. */
   unsafeWithoutResidency?: boolean;

@@ -15,6 +15,7 @@ import { makeKeys } from "../../adapters/redis/keys.ts";
 import { RedisSaver } from "../../adapters/redis/mod.ts";
 import { sparesMax } from "../../adapters/redis/spares.ts";
 import { type Step, steps as script } from "../../adapters/redis/tip.ts";
+import { togetherMax } from "../../adapters/redis/together.ts";
 import { findProgram } from "../../scripts/debs.ts";
 import { startRedis } from "../../test/support/redis.ts";
 import { partAim, stepsAim, writeAim } from "./aims.ts";
@@ -70,6 +71,7 @@ async function serverOf(url: string): Promise<number> {
   return Number(/^process_id:(\d+)/m.exec(info)![1]);
 }
 
+/** In full groups, on the same threads for ever: no run begins or ends. */
 async function bareCommits(threads: number, url: string): Promise<Sampler> {
   const saver = saverAt(url);
   const lines = await Promise.all(Array.from({ length: threads }, () => Line.on(saver)));
@@ -79,13 +81,12 @@ async function bareCommits(threads: number, url: string): Promise<Sampler> {
   );
   const sha = await clients[0]!.scriptLoad(script);
   const keys = makeKeys(prefix);
-  return lanes(threads, 1, async (lane) => {
-    const client = clients[lane % clients.length]!;
-    const commit = lines[lane]!.next() as Step;
-    const names = [keys.data(commit.fence.threadId)];
-    const args = stepArguments(commit, textsOf(commit));
-    const verdict = await client.sendCommand<unknown>(["EVALSHA", sha, String(names.length), ...names, ...args]);
-    if (String(verdict) !== "1") throw new Error(`a commit was refused: ${verdict}`);
+  return lanes(threads / togetherMax, togetherMax, async (lane) => {
+    const group = lines.slice(lane * togetherMax, (lane + 1) * togetherMax).map((line) => line.next() as Step);
+    const call = ["EVALSHA", sha, String(group.length), ...group.map(({ fence }) => keys.data(fence.threadId))];
+    for (const commit of group) call.push(...stepArguments(commit, textsOf(commit)));
+    const answers = await clients[lane % clients.length]!.sendCommand<number[]>(call);
+    if (answers.some((answer) => answer !== 1)) throw new Error("a commit was refused");
   });
 }
 

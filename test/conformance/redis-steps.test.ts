@@ -1,5 +1,7 @@
 /** Plain supersteps write the tip alone, and those of many threads go in one script where one server has them all (P21). */
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { reserve } from "../../adapters/redis/indexes.ts";
+import { makeKeys } from "../../adapters/redis/keys.ts";
 import { ScriptedSaver } from "../../adapters/redis/scripted.ts";
 import { TcpTransport } from "../../adapters/redis/tcp.ts";
 import { charsMax, togetherMax } from "../../adapters/redis/together.ts";
@@ -117,6 +119,16 @@ test("P12: of one id that is admitted to two threads in one script, one is refus
   const told = ends.map((end) => (end.status === "fulfilled" ? end.value.spec.threadId : end.reason.code));
   expect(told).toEqual(["a", "a", "AlreadyExists"]);
   expect(await stage.ask("ZRANGE", `${stage.prefix}:{index}:runs`, "0", "-1")).toEqual(["r\0a"]);
+});
+
+test("P12: admissions of one run in one script leave a token each, and one with a wrong time fails alone", async () => {
+  const saver = await stage.saver();
+  const args = ["first", "second"].flatMap((token) => ["r", "t", token, "1", ""]);
+  const { index } = makeKeys(stage.prefix);
+  await stage.ask("EVAL", reserve, String(index.length), ...index, ...args);
+  expect(await stage.ask("HGET", `${stage.prefix}:{index}:open`, "r")).toMatch(/^\d+ first second$/);
+  const ends = await Promise.allSettled([1, Number.NaN, 3].map((createdAtMs) => admitted(saver, { createdAtMs })));
+  expect(ends.map((end) => end.status === "fulfilled" || end.reason.code)).toEqual([true, "InvalidArgument", true]);
 });
 
 test("who is refused in a script is refused alone, and the others go on together", async () => {
