@@ -159,8 +159,8 @@ local epoch, nonce, expected, id, seq, name, meta, values, ns, checkpoint, ofRun
 local isRoot, ends = meta ~= '' and ns == '', run and run ~= ''
 local h = readHead(${isFenced} and isRoot)
 if not h.tickets then return 'fenced' end
--- A finishing commit leaves no holder behind, so its repetition is known by the commit id alone: ids are random.
-if h.commit == id and (h.epoch or '0') == epoch then return 'ok' end
+-- A finishing commit leaves no holder behind, so its repetition is known by its id and number alone: ids are random.
+if h.commit == id and h.seq == seq and (h.epoch or '0') == epoch then return 'ok' end
 ${isFenced ? fence : ""}
 if ends and h.active ~= run then return 'ends' end
 ${isFenced ? "" : replacing}

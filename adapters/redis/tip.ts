@@ -14,8 +14,8 @@ export type Step = Commit & { readonly checkpoint: NewCheckpoint };
 
 /** Whether `steps` may be asked. It takes only what the whole script would take, and write, too. */
 export function isStep(commit: Commit): commit is Step {
-  const { commitId, expectedHead, checkpoint, writes, finish } = commit;
-  return checkpoint?.ns === "" && !finish && !writes?.length && commitId !== expectedHead;
+  const { checkpoint, writes, finish } = commit;
+  return checkpoint?.ns === "" && !finish && !writes?.length;
 }
 
 /** The tip that the commit builds on, and the one that it leaves. No nonce or id that is stored has a NUL. */

@@ -198,13 +198,13 @@ function newestOf(session: Session, thread: ThreadRow, ns: string): CheckpointRo
 
 /**
  * Without a read of the thread's row, which would take a quarter of the time. Answers its key; undefined where that is not known,
- * where fence or head are others, for what may be a repetition, and where the row has to catch up first.
+ * where fence or head are others, as for a repetition, and where the row has to catch up first.
  */
 function heldRow(session: Session, commit: Commit): number | undefined {
-  const { fence, commitId, expectedHead, seq, checkpoint, finish: end } = commit;
+  const { fence, expectedHead, seq, checkpoint, finish: end } = commit;
   const { threadId, epoch, nonce } = fence;
   const row = session.rows.get(threadId);
-  if (row === undefined || commitId === expectedHead) return undefined;
+  if (row === undefined) return undefined;
   const atMs = checkpoint?.ns === "" ? (checkpoint.atMs ?? 0) : null;
   const hindrance = session
     .sql(selectHindrance)
@@ -222,8 +222,8 @@ function judgedRow(session: Session, commit: Commit, unfenced: boolean): number 
   const { fence, commitId, expectedHead, seq, finish: end } = commit;
   const thread = findThread(session, fence.threadId);
   if (!thread) throw fencedOut(fence);
-  // A finishing commit leaves no holder behind, so its repetition is known by the commit id alone: ids are random.
-  if (thread.commit_id === commitId && thread.epoch === fence.epoch) return undefined;
+  // A finishing commit leaves no holder behind, so its repetition is known by its id and number alone: ids are random.
+  if (thread.commit_id === commitId && thread.seq === seq && thread.epoch === fence.epoch) return undefined;
   if (!unfenced) {
     if (!holds(thread, fence)) throw fencedOut(fence);
     if (thread.commit_id !== expectedHead || thread.seq !== seq - 1) {

@@ -141,12 +141,13 @@ export function stepTests(open: () => Promise<Saver>): void {
     const [step, rival] = [twins.next(), twins.next()];
     expect([await twins.commit(step), await twins.commit(step)]).toEqual(["ok", "ok"]);
     const next = twins.next();
-    // Under the head's own id it counts as that one again.
-    await twins.same("a commit of the same id", (saver) => saver.commit([{ ...next, commitId: step.commitId }]));
     const wrong = [rival, { ...next, expectedHead: "other" }, { ...next, seq: next.seq + 1 }];
     for (const commit of wrong) expect(await twins.commit(commit)).toBe("Conflict");
     for (const other of [{ epoch: 2 }, { nonce: "other" }])
       expect(await twins.commit({ ...next, fence: { ...next.fence, ...other } })).toBe("FencedOut");
+    // The head's id does not make a later one a repetition.
+    for (const ns of ["", "inner"])
+      expect(await twins.commit(twins.next({ ns }, { commitId: step.commitId }))).toBe("ok");
     await twins.readAll();
   });
 
