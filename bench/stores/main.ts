@@ -13,12 +13,12 @@ import { parseArgs } from "node:util";
 import { installPeers } from "./peers.ts";
 import { postgresPair, postgresRace, postgresWrites } from "./postgres.ts";
 import { type Race, run, serve } from "./race.ts";
-import { redisRace } from "./redis.ts";
+import { redisPair, redisRace } from "./redis.ts";
 import { s3Race } from "./s3.ts";
 import { sizes, sizesTitle } from "./sizes.ts";
 import { sqliteRace } from "./sqlite.ts";
 
-const races: readonly Race[] = [postgresRace, postgresPair, postgresWrites, redisRace, sqliteRace, s3Race];
+const races: readonly Race[] = [postgresRace, postgresPair, postgresWrites, redisRace, redisPair, sqliteRace, s3Race];
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,

@@ -19,7 +19,7 @@ import { togetherMax } from "../../adapters/redis/together.ts";
 import { findProgram } from "../../scripts/debs.ts";
 import { startRedis } from "../../test/support/redis.ts";
 import { partAim, stepsAim, writeAim } from "./aims.ts";
-import type { Race } from "./race.ts";
+import type { Place, Race, Racer } from "./race.ts";
 import { serverTime } from "./server-time.ts";
 import { commits, Line, lanes, runs, type Sampler } from "./work.ts";
 
@@ -38,30 +38,46 @@ const names = {
   set: "redis-benchmark SET, 1 connection",
 };
 
+async function start(): Promise<Place> {
+  const server = await startRedis({ maxmemory: "12gb" });
+  await using saver = saverAt(server.url);
+  await saver.setup();
+  const pid = await serverOf(server.url);
+  return { place: server.url, stop: () => server[Symbol.asyncDispose](), serverTime: () => serverTime(pid) };
+}
+
+const most: Racer = { name: names.most, unit: "steps", open: async (url) => runs(256, saverAt(url)) };
+const bare: Racer = { name: names.sets, unit: "values", open: async (url) => sets(64, url) };
+const part = partAim("… as a part of redis-benchmark's SETs", names.most, names.sets);
+
 export const redisRace: Race = {
   name: "redis",
   title: "Redis",
-  async start() {
-    const server = await startRedis({ maxmemory: "12gb" });
-    await using saver = saverAt(server.url);
-    await saver.setup();
-    const pid = await serverOf(server.url);
-    return { place: server.url, stop: () => server[Symbol.asyncDispose](), serverTime: () => serverTime(pid) };
-  },
+  start,
   racers: [
     { name: "agentmatic, 64 runs at once", unit: "steps", open: async (url) => runs(64, saverAt(url)) },
-    { name: names.most, unit: "steps", open: async (url) => runs(256, saverAt(url)) },
+    most,
     { name: names.script, unit: "commits", open: (url) => bareCommits(256, url) },
-    { name: names.sets, unit: "values", open: async (url) => sets(64, url) },
+    bare,
     { name: names.commit, unit: "commits", open: (url) => commits(1, saverAt(url)) },
     { name: names.set, unit: "values", open: async (url) => sets(1, url) },
   ],
   aims: [
     stepsAim(names.most),
-    partAim("… as a part of what a bare loop of the same script reaches", names.most, names.script),
-    partAim("… of redis-benchmark's SETs", names.most, names.sets),
+    part,
+    partAim("… of what a bare loop of the same script reaches", names.most, names.script),
     writeAim("a checkpoint's write at one connection, p50, times a SET's", names.commit, names.set),
   ],
+};
+
+/** Two of those once more, for five times the rounds: the server rewrites its log now and then, in anybody's round. */
+export const redisPair: Race = {
+  name: "redis-pair",
+  title: "Redis, runs and redis-benchmark alone",
+  start,
+  length: 5,
+  racers: [most, bare],
+  aims: [stepsAim(names.most), part],
 };
 
 async function serverOf(url: string): Promise<number> {
