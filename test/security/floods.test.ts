@@ -9,7 +9,7 @@ import { connect as connectTls } from "node:tls";
 import { gzipSync } from "node:zlib";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { runtimes } from "../support/runtimes.ts";
-import { givenSeed, isLong } from "../support/seed.ts";
+import { givenSeed, isLong, sampled } from "../support/seed.ts";
 import { certificate } from "../support/tls.ts";
 import { until } from "../support/wait.ts";
 import { Attacker, executePath, opening } from "./attacker.ts";
@@ -84,7 +84,7 @@ const slow: Readonly<Record<string, { first: string | Uint8Array; next: string |
 };
 
 function connections() {
-  it.each(Object.entries(slow))("%s byte by byte", async (_name, { first, next }) => {
+  it.each(sampled(Object.entries(slow), 2))("%s byte by byte", async (_name, { first, next }) => {
     await drip(attacker.connections(40, first), next);
   });
 
@@ -163,12 +163,13 @@ describe("a worker on Node", () => {
     await allClosed();
   });
 
-  it.each([
+  const protocols = [
     ["Connect", "application/json", executePath, 500],
     ["gRPC", "application/grpc+json", executePath, 20],
     ["gRPC-web", "application/grpc-web+json", executePath, 20],
     ["a stream of gRPC", "application/grpc+json", `${executePath}Stream`, 20],
-  ])("answers by %s that nobody takes", async (_name, type, path, thousands) => {
+  ] as const;
+  it.each(sampled(protocols))("answers by %s that nobody takes", async (_name, type, path, thousands) => {
     const asked = envelopeFor(type, run(thousands));
     for (const each of Array.from({ length: 2 }, () => attacker.http2(setting(4, 0)))) {
       await attacker.flood(each, 8, (n) =>
