@@ -4,7 +4,7 @@ import type { Reply } from "./transport.ts";
 /** Entries of one script, which holds up all others. */
 export const togetherMax = 32;
 /** A group ends with the entry whose arguments take it past so many characters. */
-export const charsMax = 64 * 1024;
+export const charsMax: number = 64 * 1024;
 
 /** Given the keys and arguments of all entries in a row, it answers a list with an item for each. It rejects, and never throws. */
 type Send = (args: readonly string[], keys: readonly string[], count: number) => Promise<Reply>;
