@@ -76,6 +76,7 @@ export const postgresPair: Race = {
   title: "Postgres, runs and the bare loop alone",
   start,
   length: 5,
+  leadsIn: true,
   racers: [most, bare],
   aims: [stepsAim(names.most), part],
 };

@@ -30,6 +30,11 @@ export interface Race {
   readonly warmups?: number;
   /** So many times the rounds of other races; 1 if not given. */
   readonly length?: number;
+  /**
+   * Each sample follows some of the racer's own work, which is not counted: else it would meet what the other has left the server to
+   * write. How long that takes is by chance, so that the server's checkpoints cannot keep step with the rounds.
+   */
+  readonly leadsIn?: boolean;
   start(): Promise<Place>;
 }
 
@@ -61,7 +66,9 @@ export async function run(race: Race, program: string, { rounds, sampleMs }: Rac
       const child = fork(program, ["--racer", `${race.name}/${index}`, place], { execArgv });
       children.push(child);
       const sample = async () => {
-        await ask(child, name, { to: "prepare", sampleMs });
+        const leadMs = race.leadsIn ? sampleMs * (0.2 + 0.6 * Math.random()) : 0;
+        await ask(child, name, { to: "prepare", sampleMs: sampleMs + leadMs });
+        if (leadMs > 0) await ask(child, name, { to: "sample", sampleMs: leadMs });
         const before = serverTime?.();
         const seen = (await ask(child, name, { to: "sample", sampleMs })) as Sample;
         const after = serverTime?.();

@@ -76,6 +76,7 @@ export const redisPair: Race = {
   title: "Redis, runs and redis-benchmark alone",
   start,
   length: 5,
+  leadsIn: true,
   racers: [most, bare],
   aims: [stepsAim(names.most), part],
 };
