@@ -99,7 +99,7 @@ function commitWhole(store: Store, entry: Commit, texts: Texts): Promise<WriteRe
     .then((verdict) => judge(store, entry, verdict), failed);
 }
 
-export function wholeArguments(entry: Commit, { name, meta, values, more }: Texts): readonly string[] {
+function wholeArguments(entry: Commit, { name, meta, values, more }: Texts): readonly string[] {
   const { fence, expectedHead, commitId, seq, checkpoint } = entry;
   const args = [String(fence.epoch), fence.nonce, expectedHead ?? "", commitId, String(seq), name, meta, values];
   if (!checkpoint) return args.concat(["", "", "", ""], more);

@@ -37,6 +37,5 @@ export function makeKeys(prefix: string): Keys {
 
 /** A tag ends with the first brace. */
 function tagOf(threadId: string): string {
-  if (!/[%}]/.test(threadId)) return threadId;
   return threadId.replaceAll("%", "%25").replaceAll("}", "%7D");
 }

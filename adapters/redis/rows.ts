@@ -37,15 +37,9 @@ type Head = readonly [
 /** A commit without its values: a line for the scripts, one with the versions, the body. */
 export function metaText(checkpoint: NewCheckpoint, epoch: number): string {
   const { ns, checkpointId, parentId, runId, step, atMs = null, body } = checkpoint;
-  const sources = sourceRuns(checkpoint);
+  const sources = toRuns([...sourcesOf(checkpoint)].sort((a, b) => a - b));
   const head: Head = [ns, checkpointId, parentId, runId, step, epoch, atMs, sources];
   return `${JSON.stringify(head)}\n${JSON.stringify(versionsJson(checkpoint))}\n${encodeBytes(body)}`;
-}
-
-function sourceRuns(checkpoint: NewCheckpoint): Runs {
-  const seqs = Object.values(checkpoint.versions);
-  if (!checkpoint.deltas && seqs.length < 2) return seqs;
-  return toRuns([...sourcesOf(checkpoint)].sort((a, b) => a - b));
 }
 
 export interface Meta {

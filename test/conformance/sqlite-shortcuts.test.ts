@@ -10,7 +10,7 @@ import { SqliteSaver, type SqliteSaverOptions } from "../../adapters/sqlite/mod.
 import * as statements from "../../adapters/sqlite/statements.ts";
 import { noteRow, rowsMax } from "../../adapters/sqlite/threads.ts";
 import { systemPorts } from "../../src/ports.ts";
-import { committed, finishOf, held, newSpec, nextCommit } from "../../src/testing/fixture.ts";
+import { committed, endState, finishOf, held, newSpec, nextCommit, stored } from "../../src/testing/fixture.ts";
 import { stepTests } from "./steps.ts";
 
 let folder: string;
@@ -49,8 +49,11 @@ test("a plain superstep leaves its thread's row as it is, unless it is large; ot
     expect(await other.head(holding.threadId)).toEqual(holding.head);
     told.push(db.prepare("SELECT seq FROM agentmatic_threads").get()?.seq);
   }
+  // Expiry goes by the rows of idle threads alone.
+  await other.updateRun(holding.runId, endState(await stored(other, holding.runId), "cancelled"));
+  told.push(db.prepare("SELECT seq FROM agentmatic_threads").get()?.seq);
   db.close();
-  expect(told).toEqual([1, 1, 1, 4, 4]);
+  expect(told).toEqual([1, 1, 1, 4, 4, 5]);
 });
 
 test("a row that was undone and given to another thread takes no commit of the first", async () => {
