@@ -12,7 +12,7 @@ import { noHead, type Taken } from "../../src/run/claim.ts";
 import { isTerminal, type RunRecord, type RunSpec } from "../../src/run/record.ts";
 import type { Admission, Admitted } from "../../src/run/store.ts";
 import { claimedState, initialState } from "../../src/run/transitions.ts";
-import { checkClaimer, textsOf } from "./checkpoints.ts";
+import { checkClaimer, fieldsOf, type Texts, textsOf } from "./checkpoints.ts";
 import { evict } from "./eviction.ts";
 import { touched } from "./indexes.ts";
 import { specText, stateText, tokenOf, toRecord } from "./records.ts";
@@ -21,6 +21,7 @@ import { recordOf, settleLater } from "./runs.ts";
 import { admit as admitScript } from "./scripts.ts";
 import type { Store } from "./store.ts";
 import { checkText } from "./text.ts";
+import { type Step, tipsOf } from "./tip.ts";
 import type { Reply } from "./transport.ts";
 
 /** An entry may be cleaned away where its record does not come within an hour: one written before this is written again. */
@@ -41,7 +42,8 @@ export async function admit(store: Store, admission: Admission, first?: Commit):
   const state = stateText(initialState(coordinator), spec.fromCheckpointId);
   const atMs = String(spec.createdAtMs);
   const args = [runId, whenBusy, specText(spec), state, atMs];
-  const claiming = claimer ? [claimer.owner, claimer.nonce, ...firstArguments(store, admission, first)] : [];
+  const claiming = claimer ? [claimer.owner, claimer.nonce] : [];
+  const opening = first && openingOf(store, admission, first);
   let token = store.ports.ids.next();
   let replaced = "";
   let bars = "0";
@@ -61,8 +63,9 @@ export async function admit(store: Store, admission: Admission, first?: Commit):
     const onLost = () => {
       lost = true;
     };
-    const reply = await store.onThread(admitScript, threadId, [bars, ...args, token, ...claiming], { onLost });
-    const [verdict, found, head] = reply as readonly Reply[];
+    const all = [bars, ...args, token, ...claiming, ...(opening?.args(token) ?? [])];
+    const reply = await store.onThread(admitScript, threadId, all, { onLost });
+    const [verdict, found, head] = reply === "opened" ? [reply] : (reply as readonly Reply[]);
     if (verdict === "barred") {
       bars = String(found);
       // A copy of the call may have made a run that is deleted by now, and whose end takes its token back.
@@ -81,6 +84,7 @@ export async function admit(store: Store, admission: Admission, first?: Commit):
     const claim = claimer && head ? toTaken(threadId, claimer.nonce, head) : undefined;
     // Who deleted the thread may have taken it out of the index since it was put there, and have found no record yet.
     if (verdict === "anew" || lost) await store.onIndex(touched, [threadId, atMs]);
+    if (verdict === "opened") return opening!.admitted;
     if (verdict !== "there") return made(admission, found!, claim);
     const record = toRecord(found!);
     const own = tokenOf(found!) === token;
@@ -90,16 +94,31 @@ export async function admit(store: Store, admission: Admission, first?: Commit):
   throw new AgentmaticError("Unavailable", `run ${runId}: its admission had to begin anew ${triesMax} times`);
 }
 
-/** None where it cannot be stored with the admission: a commit of its own then says why. */
-function firstArguments(store: Store, admission: Admission, first: Commit | undefined): readonly string[] {
-  if (!first || !store.hasSteps || !opens(admission, first)) return [];
+/** All is known beforehand of a thread that begins with this run and its first commit. */
+interface Opening {
+  args(token: string): readonly string[];
+  readonly admitted: Admitted;
+}
+
+/** None where the commit cannot be stored with the admission: one of its own then says why. */
+function openingOf(store: Store, admission: Admission, first: Commit): Opening | undefined {
+  if (!store.hasSteps || !opens(admission, first)) return undefined;
+  let texts: Texts;
   try {
-    const { name, meta, values } = textsOf(first);
-    const { checkpointId, atMs = 0 } = first.checkpoint!;
-    return [first.commitId, checkpointId, String(atMs), name, meta, values];
+    texts = textsOf(first, true);
   } catch {
-    return [];
+    return undefined;
   }
+  const { spec, coordinator, claimer } = admission;
+  const { commitId, checkpoint } = first as Step;
+  const state = claimedState({ spec, state: initialState(coordinator) }, claimer!.owner, noHead);
+  const tip = `${tipsOf(first as Step)[1]}${checkpoint.atMs ?? 0}`;
+  const fence = { threadId: spec.threadId, epoch: 1, nonce: claimer!.nonce };
+  const head = { commitId, seq: 1, checkpointId: checkpoint.checkpointId, runId: spec.runId };
+  return {
+    args: (token) => [stateText(state, spec.fromCheckpointId, "1", token), tip, ...fieldsOf(first as Step, texts)],
+    admitted: { record: { spec, state, ticket: 1, active: true, headSeq: 1 }, created: true, claim: { fence, head } },
+  };
 }
 
 /** The script answers only what it has decided: the input is not sent back. */
@@ -107,9 +126,7 @@ function made({ spec, coordinator, claimer }: Admission, reply: Reply, claim: Ta
   const [ticket, active, headSeq] = (reply as readonly string[]).map(Number) as [number, number, number];
   const record: RunRecord = { spec, state: initialState(coordinator), ticket, active: active === 1, headSeq };
   if (!claimer || !claim) return { record, created: true };
-  // Only a new thread's first run finds a commit of its own there, which came after the claim.
-  const claimedAt = ticket === 1 ? noHead : claim.head;
-  return { record: { ...record, state: claimedState(record, claimer.owner, claimedAt) }, created: true, claim };
+  return { record: { ...record, state: claimedState(record, claimer.owner, claim.head) }, created: true, claim };
 }
 
 function sameRun(spec: RunSpec, admitted: Admitted): Admitted {

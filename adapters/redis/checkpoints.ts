@@ -35,6 +35,8 @@ import type { Reply } from "./transport.ts";
 const unordered = { lane: "unordered" } as const;
 /** Checkpoints in one answer: a longer list comes in several. */
 const pageMax = 100;
+/** Values of up to so many characters stand in their commit's meta: a field of their own would cost more than they do. */
+export const inlineMax = 512;
 
 export async function claim(store: Store, request: ClaimRequest): Promise<Claim> {
   const { threadId, runId, attempt, nonce, owner, proposedEpoch = 0 } = request;
@@ -72,7 +74,7 @@ export async function putWrites(store: Store, { fence, writes }: TaskWritesReque
 
 /** What a commit stores, as texts: what the caller does to its bytes afterwards changes nothing. */
 export interface Texts {
-  /** The field of its checkpoint's name; that, meta and values are "" where it has none. */
+  /** The field of its checkpoint's name; that, meta and values are "" where it has none, values also where meta has them. */
   readonly name: string;
   readonly meta: string;
   readonly values: string;
@@ -84,12 +86,31 @@ export interface Texts {
 export function commit(store: Store, entry: Commit, texts: Texts): Promise<WriteResult> {
   if (!store.hasSteps || !isStep(entry)) return commitWhole(store, entry, texts);
   const whole = () => commitWhole(store, entry, texts);
-  return store.steps.take(store.keys.data(entry.fence.threadId), stepArguments(entry, texts), whole);
+  const { threadId } = entry.fence;
+  if (!entry.finish) return store.steps.take([store.keys.data(threadId)], stepArguments(entry, texts), whole);
+  const ended = (token: string) => settleLater(store, entry.checkpoint.runId, threadId, token);
+  return store.lastSteps.take(store.keys.thread(threadId), lastArguments(entry, texts), whole, ended);
 }
 
-export function stepArguments(entry: Step, { name, meta, values }: Texts): readonly string[] {
+export function stepArguments(entry: Step, texts: Texts): readonly string[] {
   const [before, after] = tipsOf(entry);
-  return [before, after, String(entry.seq), String(entry.checkpoint.atMs ?? 0), name, meta, values];
+  const fields = fieldsOf(entry, texts);
+  return [before, after, String(entry.checkpoint.atMs ?? 0), String(fields.length), ...fields];
+}
+
+function lastArguments(entry: Step, texts: Texts): readonly string[] {
+  const { commitId, seq, checkpoint } = entry;
+  const fields = fieldsOf(entry, texts);
+  const own = [tipsOf(entry)[0], commitId, String(seq), String(checkpoint.atMs ?? 0), checkpoint.checkpointId];
+  return own.concat(texts.more, String(fields.length), fields);
+}
+
+/** What a plain step writes into its thread's data, names and values in turn. An id that tells its commit needs none (`seqOf` in lua.ts). */
+export function fieldsOf({ seq, checkpoint }: Step, { name, meta, values }: Texts): readonly string[] {
+  const fields = [`m:${seq}`, meta];
+  if (!checkpoint.checkpointId.endsWith(`.${seq - 1}`)) fields.push(name, String(seq));
+  if (values !== "") fields.push(`v:${seq}`, values);
+  return fields;
 }
 
 function commitWhole(store: Store, entry: Commit, texts: Texts): Promise<WriteResult> {
@@ -122,7 +143,7 @@ function judge(store: Store, { fence, finish }: Commit, verdict: Reply): WriteRe
 }
 
 /** Throws `InvalidArgument`, naming the field, and `StateNotSerializable` for what is too big. */
-export function textsOf(entry: Commit): Texts {
+export function textsOf(entry: Commit, mayInline: boolean): Texts {
   const { fence, commitId, seq, checkpoint, writes, finish } = entry;
   if (commitId === "") throw invalid("commitId", "must not be empty");
   checkText("commitId", commitId);
@@ -137,8 +158,10 @@ export function textsOf(entry: Commit): Texts {
   checkText("checkpoint.runId", checkpoint.runId);
   const { values, changes = {} } = checkpoint;
   const isEmpty = Object.keys(values).length === 0 && Object.keys(changes).length === 0;
-  const meta = metaText(checkpoint, fence.epoch);
-  return { name: `n:${nameOf(checkpoint)}`, meta, values: isEmpty ? "" : packText(values, changes), more };
+  const packed = isEmpty ? "" : packText(values, changes);
+  const isInline = mayInline && packed.length <= inlineMax && !packed.includes("\0");
+  const meta = metaText(checkpoint, fence.epoch, isInline ? packed : "");
+  return { name: `n:${nameOf(checkpoint)}`, meta, values: isInline ? "" : packed, more };
 }
 
 function writeArguments(writes: readonly TaskWrites[]): string[] {

@@ -22,6 +22,13 @@ local function without(open, token)
   local from, to = string.find(open, ' ' .. token, 1, true)
   return from and token ~= '' and string.sub(open, 1, from - 1) .. string.sub(open, to + 1) or open
 end
+-- Of the runs that stand first among each so many arguments: a list of them, and what is open of each by its id.
+local function opensOf(each)
+  local runs, opens = {}, {}
+  for i = 1, #ARGV, each do runs[#runs + 1] = ARGV[i] end
+  for i, open in ipairs(redis.call('HMGET', OPEN, unpack(runs))) do opens[runs[i]] = open end
+  return opens, runs
+end
 local function isOld(open)
   local since = tonumber(string.match(open, '^%d+'))
   return not since or tonumber(redis.call('TIME')[1]) - since >= ${openSecondsMax}
@@ -37,13 +44,14 @@ const openCharsMax = 512;
  */
 export const reserve: string = `${index}
 local now, answers, taken, opens, runs, threads, times = redis.call('TIME')[1], {}, {}, {}, {}, {}, {}
+local stored = opensOf(5)
 for i = 1, #ARGV, 5 do
   local run, thread, token, at, replaced = unpack(ARGV, i, i + 4)
   local before = taken[run]
   local known = before and threads[before] or threadOf(run)
   if known and known ~= thread then answers[#answers + 1] = known
   else
-    local open = before and opens[before] or redis.call('HGET', OPEN, run)
+    local open = before and opens[before] or stored[run]
     local tokens = open and without(string.match(open, ' .*') or '', replaced) or ''
     if not string.find(tokens, ' ' .. token, 1, true) then tokens = tokens .. ' ' .. token end
     if #tokens > ${openCharsMax} then tokens = ' *' end
@@ -110,17 +118,21 @@ return count
  * token ("" for all, as of records without one), "over" where the run is, else "". Answers for each 1, or 0 where it stays.
  */
 export const settle: string = `${index}
-local answers = {}
+local opens, runs = opensOf(4)
+local answers, members = {}, {}
 for i = 1, #ARGV, 4 do
   local run, thread, token, over = unpack(ARGV, i, i + 3)
-  local open = without(redis.call('HGET', OPEN, run) or '', token)
+  local open = without(opens[run] or '', token)
   local stays = token ~= '' and string.find(open, ' ') and not isOld(open)
-  local left = stays and open or string.match(open, '^%d*!%S*')
-  redis.call('HDEL', OPEN, run)
-  if left then redis.call('HSET', OPEN, run, left) end
-  if not stays and over ~= '' then redis.call('ZREM', LIVE, memberOf(run, thread)) end
+  opens[run] = stays and open or string.match(open, '^%d*!%S*')
+  if not stays and over ~= '' then members[#members + 1] = memberOf(run, thread) end
   answers[#answers + 1] = stays and 0 or 1
 end
+redis.call('HDEL', OPEN, unpack(runs))
+for _, run in ipairs(runs) do
+  if opens[run] then redis.call('HSET', OPEN, run, opens[run]) end
+end
+if members[1] then redis.call('ZREM', LIVE, unpack(members)) end
 return answers
 `;
 

@@ -3,7 +3,7 @@
  * so that one script may touch them on any cluster:
  *
  * - `<prefix>:{t:<thread>}:head`, a hash: epoch, nonce, commit, seq, checkpoint, run, active, tickets, touched, was (before a deletion), pruned; bars.ts's
- * - `<prefix>:{t:<thread>}:data`, a hash: commits (`m:`, `v:`), names (`n:`), task writes (`w:`), run records, `tip` and `at` (tip.ts)
+ * - `<prefix>:{t:<thread>}:data`, a hash: commits (`m:`, `v:`), names (`n:`), task writes (`w:`), run records, `tip` (tip.ts)
  * - `<prefix>:{t:<thread>}:order`, a sorted set read by name only: spans of commits (`c`), the queue (`q`), runs (`r`), writes (`w`)
  * - `<prefix>:{index}:…`: which thread a run is of, live runs, threads; hints that are written before what they point at
  * - `<prefix>:{members}:…`, `<prefix>:{documents}:…`, `<prefix>:{meta}`
@@ -37,5 +37,6 @@ export function makeKeys(prefix: string): Keys {
 
 /** A tag ends with the first brace. */
 function tagOf(threadId: string): string {
+  if (!/[%}]/.test(threadId)) return threadId;
   return threadId.replaceAll("%", "%25").replaceAll("}", "%7D");
 }

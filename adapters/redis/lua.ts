@@ -87,6 +87,34 @@ end
 
 export const reading: string = `${thread}${spans}${many}
 local function nameOf(head) return head[1] .. '\\0' .. head[2] end
+-- The last commit with a checkpoint of that name. The engine's ids end with a dot and their step, which on a thread of plain steps
+-- is one below the commit: those have no field for their name.
+local function seqOf(name)
+  local named, step = redis.call('HGET', D, 'n:' .. name), string.match(name, '^%z.*%.(%d+)$')
+  local told = step and int(step + 1)
+  local meta = told and redis.call('HGET', D, 'm:' .. told)
+  if meta and nameOf(headOf(meta)) == name and isSeen(meta, told, redis.call('HGET', H, 'seq')) then return larger(named, told) end
+  return named
+end
+-- Those that stand in a commit's meta, as metaText in rows.ts puts them there.
+local function valuesIn(meta)
+  local from = meta and string.find(meta, '\\n', 1, true) + 2
+  return from and string.byte(meta, from - 1) == 0 and string.sub(meta, from, string.find(meta, '\\0', from, true) - 1)
+end
+-- Commits and their values in turn, of those that have any.
+local function valuesOf(seqs)
+  local fields, changed = {}, {}
+  for i, seq in ipairs(seqs) do fields[i] = 'v:' .. seq end
+  local values, lacking, metas = getMany(D, fields), {}, {}
+  for i, seq in ipairs(seqs) do
+    if not values[i] then lacking[#lacking + 1], metas[#metas + 1] = i, 'm:' .. seq end
+  end
+  for i, meta in ipairs(getMany(D, metas)) do values[lacking[i]] = valuesIn(meta) end
+  for i, seq in ipairs(seqs) do
+    if values[i] then changed[#changed + 1], changed[#changed + 2] = seq, values[i] end
+  end
+  return changed
+end
 local function addWrites(into, name)
   local names = namesUnder('w' .. name .. '\\0')
   local fields = {}
@@ -99,7 +127,7 @@ local function addWrites(into, name)
 end
 -- Three lists of pairs: commits with their meta, commits with their values, writes.
 local function page(seqs)
-  local rows, sources, fields, asked, writes = {}, {}, {}, {}, {}
+  local rows, sources, asked, writes = {}, {}, {}, {}
   for _, seq in ipairs(seqs) do
     local meta = redis.call('HGET', D, 'm:' .. seq)
     if meta then
@@ -114,21 +142,12 @@ local function page(seqs)
           if not asked[at] then
             asked[at] = true
             sources[#sources + 1] = at
-            fields[#fields + 1] = 'v:' .. at
           end
         end
       end
       addWrites(writes, nameOf(head))
     end
   end
-  local values = getMany(D, fields)
-  local changed = {}
-  for i, source in ipairs(sources) do
-    if values[i] then
-      changed[#changed + 1] = source
-      changed[#changed + 1] = values[i]
-    end
-  end
-  return {rows, changed, writes}
+  return {rows, valuesOf(sources), writes}
 end
 `;

@@ -47,7 +47,7 @@ if which == 'newest' then
   local newest = redis.call('ZREVRANGEBYLEX', Z, hi, lo, 'LIMIT', 0, 1)[1]
   seq = newest and int((select(2, spanOf(newest))))
 else
-  seq = redis.call('HGET', D, 'n:' .. ns .. '\\0' .. checkpoint)
+  seq = seqOf(ns .. '\\0' .. checkpoint)
 end
 if not seq then return false end
 return page({seq})
@@ -61,7 +61,7 @@ export const list: string = `${reading}
 local ns, below, before, run, count = unpack(ARGV)
 local lo, hi = '[c' .. ns .. '\\0', '(c' .. ns .. '\\1'
 if before ~= '' then
-  below = redis.call('HGET', D, 'n:' .. ns .. '\\0' .. string.sub(before, 2))
+  below = seqOf(ns .. '\\0' .. string.sub(before, 2))
   if not below then return {page({}), ''} end
 end
 if below ~= '' then hi = '(c' .. ns .. '\\0' .. padded(tonumber(below)) end
@@ -127,7 +127,7 @@ while at < last do
   local meta = redis.call('HGET', D, 'm:' .. seq)
   if meta then
     local hollow = not isSeen(meta, seq, listed)
-    local values = whole and redis.call('HGET', D, 'v:' .. seq) or ''
+    local values = whole and (valuesIn(meta) or redis.call('HGET', D, 'v:' .. seq)) or ''
     if whole and not hollow then addWrites(writes, nameOf(headOf(meta))) end
     size = size + #meta + #values
     rows[#rows + 1] = {seq, meta, hollow and '1' or '0', values}

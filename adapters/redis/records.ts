@@ -10,10 +10,11 @@ export function specText(spec: RunSpec): string {
 }
 
 /**
- * Status, revision, attempt, poison, owner, coordinator, claimSeq, base, cancelRequested, outcome, history, ticket (a
- * script's to give), checkpoint of a fork, token of the admission (a script's to give). All are texts: Lua's JSON would round numbers, and change empty lists.
+ * Status, revision, attempt, poison, owner, coordinator, claimSeq, base, cancelRequested, outcome, history, ticket, checkpoint of a
+ * fork, token of the admission. Ticket and token are a script's to give, but for a new thread's. All are texts: Lua's JSON would
+ * round numbers, and change empty lists.
  */
-export function stateText(state: RunState, fromCheckpointId?: string): string {
+export function stateText(state: RunState, fromCheckpointId?: string, ticket = "", token = ""): string {
   for (const field of ["owner", "coordinator", "base"] as const) checkText(field, state[field] ?? "");
   return JSON.stringify([
     state.status,
@@ -27,8 +28,9 @@ export function stateText(state: RunState, fromCheckpointId?: string): string {
     state.cancelRequested ? "1" : "0",
     state.outcome && JSON.stringify(state.outcome),
     JSON.stringify(state.history),
-    "",
+    ticket,
     fromCheckpointId === undefined ? "" : `=${fromCheckpointId}`,
+    token,
   ]);
 }
 

@@ -21,11 +21,10 @@ for i = 7, #ARGV do
   if meta then
     local head = headOf(meta)
     local name = nameOf(head)
+    local isLast = seqOf(name) == ARGV[i]
     takeOut(head[1], tonumber(ARGV[i]))
-    if redis.call('HGET', D, 'n:' .. name) == ARGV[i] then
-      redis.call('HDEL', D, 'n:' .. name)
-      dropWrites(name)
-    end
+    if redis.call('HGET', D, 'n:' .. name) == ARGV[i] then redis.call('HDEL', D, 'n:' .. name) end
+    if isLast then dropWrites(name) end
   end
 end
 if ARGV[6] ~= '' then

@@ -34,12 +34,19 @@ type Head = readonly [
   sources: Runs,
 ];
 
-/** A commit without its values: a line for the scripts, one with the versions, the body. */
-export function metaText(checkpoint: NewCheckpoint, epoch: number): string {
+/** A line for the scripts; where they are given, the commit's values between two NULs; a line with the versions; the body. */
+export function metaText(checkpoint: NewCheckpoint, epoch: number, values = ""): string {
   const { ns, checkpointId, parentId, runId, step, atMs = null, body } = checkpoint;
-  const sources = toRuns([...sourcesOf(checkpoint)].sort((a, b) => a - b));
+  const sources = sourceRuns(checkpoint);
   const head: Head = [ns, checkpointId, parentId, runId, step, epoch, atMs, sources];
-  return `${JSON.stringify(head)}\n${JSON.stringify(versionsJson(checkpoint))}\n${encodeBytes(body)}`;
+  const inline = values === "" ? "" : `\0${values}\0`;
+  return `${JSON.stringify(head)}\n${inline}${JSON.stringify(versionsJson(checkpoint))}\n${encodeBytes(body)}`;
+}
+
+function sourceRuns(checkpoint: NewCheckpoint): Runs {
+  const seqs = Object.values(checkpoint.versions);
+  if (!checkpoint.deltas && seqs.length < 2) return seqs;
+  return toRuns([...sourcesOf(checkpoint)].sort((a, b) => a - b));
 }
 
 export interface Meta {
@@ -50,14 +57,15 @@ export interface Meta {
 
 export function readMeta(stored: string): Meta {
   const first = stored.indexOf("\n");
-  const second = stored.indexOf("\n", first + 1);
+  const from = (stored[first + 1] === "\0" ? stored.indexOf("\0", first + 2) : first) + 1;
+  const second = stored.indexOf("\n", from);
   const head = JSON.parse(stored.slice(0, first)) as Head;
   const [ns, checkpointId, parentId, runId, step, epoch, atMs] = head;
   const body = decodeBytes(stored.slice(second + 1));
   const time = atMs === null ? {} : { atMs };
   return {
     epoch,
-    versions: readVersions(JSON.parse(stored.slice(first + 1, second))),
+    versions: readVersions(JSON.parse(stored.slice(from, second))),
     checkpoint: { ns, checkpointId, parentId, runId, step, body, ...time },
   };
 }

@@ -191,7 +191,7 @@ export class ScriptedSaver implements Saver {
   /** Made ready at once: what the caller does to its bytes afterwards changes nothing. */
   #commit(entry: Commit): Promise<WriteResult> {
     try {
-      const texts = checkpoints.textsOf(entry);
+      const texts = checkpoints.textsOf(entry, this.#store.hasSteps);
       return this.#lines.run(entry.fence.threadId, () => checkpoints.commit(this.#store, entry, texts));
     } catch (thrown) {
       return Promise.resolve(failed(thrown));

@@ -19,12 +19,21 @@ end
 
 /**
  * ARGV: the thread's count of bars as it was known before the entry was written, run, "reject" or "enqueue", spec, state,
- * time of admission, token of the index; owner and nonce where it is for a claimer; id, checkpoint, time, field of its name, meta and
- * values of a first commit, which is taken where the thread is new. Answers the verdict (`anew` where the thread had been deleted
- * before), what it found or made, and the head with the epoch before it where the claimer holds the thread.
+ * time of admission, token of the index; owner and nonce where it is for a claimer; for a new thread the state after the claim,
+ * and tip and fields of a first commit. Answers `opened` where it has taken those. Else the verdict (`anew`
+ * where the thread had been deleted before), what it found or made, and the head with the epoch before it where the claimer holds
+ * the thread.
  */
-export const admit: string = `${claiming}${barred}
-local known, run, busy, spec, state, at, token, owner, nonce = unpack(ARGV, 1, 9)
+export const admit: string = `
+local known, run, busy, spec, state, at, token, owner, nonce, opening = unpack(ARGV, 1, 10)
+local function open()
+  redis.call('HSET', KEYS[2], 'spec:' .. run, spec, 'state:' .. run, opening, 'lease:' .. run, '1', 'tip', unpack(ARGV, 11))
+  redis.call('HSET', KEYS[1], 'tickets', '1', 'touched', at, 'active', run, 'epoch', '1', 'nonce', nonce)
+  redis.call('ZADD', KEYS[3], '0', 'q${"1".padStart(16, "0")}\\0' .. run, '0', 'r' .. run)
+  return 'opened'
+end
+if opening and redis.call('EXISTS', KEYS[1]) == 0 then return open() end
+${claiming}${barred}
 local epoch, commit, seq, checkpoint, headRun, holder, active, tickets, touched, was, bars = unpack(redis.call('HMGET', H,
   'epoch', 'commit', 'seq', 'checkpoint', 'run', 'nonce', 'active', 'tickets', 'touched', 'was', 'bars'))
 if active then
@@ -35,6 +44,7 @@ if tickets and redis.call('HEXISTS', D, 'state:' .. run) == 1 then
   return {'there', record(run), active == run and holder == nonce and {epoch, commit, seq, checkpoint, headRun}}
 end
 if bars and isBarred(run, tonumber(bars) - tonumber(known)) then return {'barred', bars} end
+if opening and not tickets then return open() end
 if active and busy == 'reject' then return {'busy', active} end
 local ticket = int((tonumber(tickets) or 0) + 1)
 local takes = nonce ~= nil and not active
@@ -47,12 +57,6 @@ if takes then
   claimed(state, owner, seq, checkpoint)
 end
 local data = {'spec:' .. run, spec, 'state:' .. run, cjson.encode(state), 'lease:' .. run, takes and '1' or '0'}
-local first = not tickets and ARGV[10]
-if first then
-  commit, seq, checkpoint, headRun = first, '1', ARGV[11], run
-  data[9], data[10], data[11], data[12], data[13], data[14] = 'at', ARGV[12], ARGV[13], seq, 'm:1', ARGV[14]
-  if ARGV[15] ~= '' then data[15], data[16] = 'v:1', ARGV[15] end
-end
 if takes then data[7], data[8] = 'tip', tipOf(epoch, nonce, run, seq, commit) end
 redis.call('HSET', D, unpack(data))
 redis.call('HSET', H, unpack(head))
@@ -147,7 +151,7 @@ end
 `;
 
 /**
- * Any commit; most go by the `steps` of tip.ts. ARGV: epoch, nonce, expected head, commit id, seq; field of its name, meta, values,
+ * Any commit; most go by those of plain.ts. ARGV: epoch, nonce, expected head, commit id, seq; field of its name, meta, values,
  * ns, checkpoint, run, time (all empty where it has no checkpoint). Only where it has an end or writes: run, status and outcome that
  * it ends; then a name and a value for each write.
  *

@@ -6,7 +6,6 @@
 import type { WriteResult } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Client } from "./client.ts";
-import { steps } from "./tip.ts";
 import { Together } from "./together.ts";
 import type { Reply } from "./transport.ts";
 
@@ -18,19 +17,32 @@ export function failed(thrown: unknown): WriteResult {
 
 export class Steps {
   readonly #client: Client;
-  readonly #together: Together = new Together((args, keys) => this.#send(args, keys));
+  readonly #script: string;
+  readonly #together: Together = new Together((args, keys, count) => this.#send(args, keys, count));
   #joins: boolean;
 
-  constructor(client: Client) {
+  /** `script`: one of plain.ts. */
+  constructor(client: Client, script: string) {
     this.#client = client;
+    this.#script = script;
     this.#joins = client.transport.isOneServer === true;
   }
 
-  /** `whole` commits what this script does not take, and says why not. Neither rejects. */
-  take(key: string, args: readonly string[], whole: () => Promise<WriteResult>): Promise<WriteResult> {
-    const answer = this.#joins ? this.#together.add(args, key) : this.#send(args, [key]).then(only);
+  /** `whole` commits what this script does not take, and says why not. Neither rejects. `onTaken` is given the script's answer. */
+  take(
+    keys: readonly string[],
+    args: readonly string[],
+    whole: () => Promise<WriteResult>,
+    onTaken?: (answer: string) => void,
+  ): Promise<WriteResult> {
+    const answer = this.#joins ? this.#together.add(args, keys) : this.#send(args, keys, 1).then(only);
     return answer.then(
-      (taken) => (taken === 1 ? ok : taken === 0 ? whole() : this.#elsewhere(whole)),
+      (told) => {
+        if (told === 0) return whole();
+        if (told === -1) return this.#elsewhere(whole);
+        onTaken?.(String(told));
+        return ok;
+      },
       (thrown: unknown) => {
         const error = AgentmaticError.from(thrown);
         if (error.code === "Unavailable" || error.details.redis === undefined) return failed(error);
@@ -47,8 +59,8 @@ export class Steps {
     return result;
   }
 
-  #send(args: readonly string[], keys: readonly string[]): Promise<Reply> {
-    return this.#client.run(steps, keys, args, { lane: "unordered", weight: keys.length });
+  #send(args: readonly string[], keys: readonly string[], weight: number): Promise<Reply> {
+    return this.#client.run(this.#script, keys, args, { lane: "unordered", weight });
   }
 }
 

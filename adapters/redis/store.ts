@@ -10,16 +10,17 @@ import { reserve, settle } from "./indexes.ts";
 import { type Keys, makeKeys } from "./keys.ts";
 import { Lines } from "./lines.ts";
 import { Places } from "./places.ts";
+import { lastSteps, steps } from "./plain.ts";
 import { checkServer, type Durability } from "./settings.ts";
 import { Steps } from "./steps.ts";
 import { Together } from "./together.ts";
 import type { Reply } from "./transport.ts";
 
 /**
- * Of the stores that this version makes: names of keys and what stands under them. 2 has unlisted commits and spans (tip.ts). One of format 1
- * stays so, as nothing would stop the older processes that are at work on it.
+ * Of the stores that this version makes: names of keys and what stands under them. 2 has unlisted commits and spans (tip.ts), 3 their
+ * time in the tip and small values in a commit's meta. An older store stays so, as nothing would stop the older processes that are at work on it.
  */
-export const format = 2;
+export const format = 3;
 
 /** Tries after the first, where the server does not answer: for a probe, and where a start may be waiting for it. */
 const probeTries = 1;
@@ -50,7 +51,8 @@ export class Store {
     this.onIndex(settle, args, { lostTries: 1, weight }),
   );
   readonly steps: Steps;
-  /** Commits may be left unlisted (tip.ts). Known once it is `ready`. */
+  readonly lastSteps: Steps;
+  /** Commits are written as this format has them; else as format 1 has, which all can read. Known once it is `ready`. */
   hasSteps = false;
   readonly #options: StoreOptions;
   #known: Promise<StoreIdentity> | undefined;
@@ -60,7 +62,8 @@ export class Store {
   constructor(options: StoreOptions) {
     this.#options = options;
     this.client = options.client;
-    this.steps = new Steps(options.client);
+    this.steps = new Steps(options.client, steps);
+    this.lastSteps = new Steps(options.client, lastSteps);
     this.unfenced = options.unfenced;
     this.ports = options.ports;
     this.keys = makeKeys(options.prefix);
@@ -95,7 +98,7 @@ export class Store {
       throw this.#mismatch(`lies in region "${found.region}", not in region "${region}"`);
     }
     this.#id = found.id;
-    this.hasSteps = found.format > 1 && !this.unfenced;
+    this.hasSteps = found.format === format && !this.unfenced;
     const vouch = (told: Reply) => this.#vouch(told);
     client.transport.recognize?.({ key: this.keys.meta[0]!, field: "id", value: found.id, vouch });
     return found;

@@ -28,9 +28,8 @@ type Entry = readonly [name: string, kind: "t" | "b", length: number];
  * Throws `InvalidArgument` for a name that UTF-8 cannot carry.
  */
 export function packText(values: EncodedValues, changes: EncodedValues = {}): string {
-  const parts: string[] = [];
-  const head = JSON.stringify([format, entriesOf(values, parts), entriesOf(changes, parts)]);
-  return `${head}\n${parts.join("")}`;
+  const [whole, pieces] = [partOf(values), partOf(changes)];
+  return `[${format},[${whole.entries}],[${pieces.entries}]]\n${whole.texts}${pieces.texts}`;
 }
 
 /** Throws `DataLoss` for text that `packText` cannot have made, `FailedPrecondition` for a newer format. */
@@ -51,14 +50,18 @@ export function unpackText(stored: string): Changed {
   return { values: take(head[1]), changes: take(head[2]) };
 }
 
-function entriesOf(values: EncodedValues, parts: string[]): Entry[] {
-  return Object.entries(values).map(([name, value]) => {
+/** By hand, as there is one for each superstep: lists and their JSON cost a busy process a few percent of its steps. */
+function partOf(values: EncodedValues): { entries: string; texts: string } {
+  let entries = "";
+  let texts = "";
+  for (const name of Object.keys(values)) {
     if (!name.isWellFormed()) throw invalid("values", `the name ${JSON.stringify(name)} has an unpaired surrogate`);
-    const text = asText(value);
-    const part = text ?? toBase64(value);
-    parts.push(part);
-    return [name, text === undefined ? "b" : "t", part.length];
-  });
+    const text = asText(values[name]!);
+    const part = text ?? toBase64(values[name]!);
+    entries += `${entries && ","}[${JSON.stringify(name)},"${text === undefined ? "b" : "t"}",${part.length}]`;
+    texts += part;
+  }
+  return { entries, texts };
 }
 
 function readHead(line: string): readonly [number, Entry[], Entry[]] {

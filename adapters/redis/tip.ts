@@ -3,8 +3,8 @@
  * and write that hash, two commands with few arguments, and leave head and order behind (docs/decisions/0031).
  *
  * - It is there while somebody holds the thread. Whatever changes the fence writes it anew or takes it away, in the same script.
- * - The commits after the head's `seq` up to the tip's are unlisted. Each has a checkpoint of the root graph, of the tip's run; `at`
- *   is the latest of their times.
+ * - The commits after the head's `seq` up to the tip's are unlisted. Each has a checkpoint of the root graph, of the tip's run. The
+ *   tip ends with the latest of their times; format 2 has that in the field `at`.
  * - Any other commit, a claim and a run's end bring the head up to date, and put them into the order as one span. So an idle thread
  *   has none.
  */
@@ -12,37 +12,17 @@ import type { Commit, NewCheckpoint } from "../../src/checkpoint/saver.ts";
 
 export type Step = Commit & { readonly checkpoint: NewCheckpoint };
 
-/** Whether `steps` may be asked. It takes only what the whole script would take, and write, too. */
+/** Whether the scripts of plain.ts may be asked. */
 export function isStep(commit: Commit): commit is Step {
   const { checkpoint, writes, finish } = commit;
-  return checkpoint?.ns === "" && !finish && !writes?.length;
+  return checkpoint?.ns === "" && !writes?.length && (!finish || finish.runId === checkpoint.runId);
 }
 
-/** The tip that the commit builds on, and the one that it leaves. No nonce or id that is stored has a NUL. */
+/** The tip that the commit builds on, and the one that it leaves, both up to the time. No nonce or id that is stored has a NUL. */
 export function tipsOf({ fence, expectedHead, commitId, seq, checkpoint }: Step): readonly [string, string] {
   const held = `${fence.epoch} ${fence.nonce}\0${checkpoint.runId}\0`;
-  return [`${held}${seq - 1} ${expectedHead ?? ""}`, `${held}${seq} ${commitId}`];
+  return [`${held}${seq - 1} ${expectedHead ?? ""}\0`, `${held}${seq} ${commitId}\0`];
 }
-
-/**
- * KEYS: the data of each of several threads. ARGV, for each: both tips, seq, time, field of its name, meta, values or "". Answers
- * for each 1; or, with nothing changed, 0 where the tip is another and -1 where there is none. Why, and whether it was taken before,
- * is for the whole script to say.
- */
-export const steps: string = `
-local answers = {}
-for i, data in ipairs(KEYS) do
-  local before, tip, seq, at, name, meta, values = unpack(ARGV, i * 7 - 6, i * 7)
-  local found = redis.call('HMGET', data, 'tip', 'at')
-  answers[i] = found[1] == before and 1 or found[1] and 0 or -1
-  if found[1] == before then
-    if found[2] and found[2] - at > 0 then at = found[2] end
-    if values == '' then redis.call('HSET', data, 'tip', tip, 'at', at, name, seq, 'm:' .. seq, meta)
-    else redis.call('HSET', data, 'tip', tip, 'at', at, name, seq, 'm:' .. seq, meta, 'v:' .. seq, values) end
-  end
-end
-return answers
-`;
 
 /**
  * For the other scripts, after H, D, Z and `numbers`. A commit's head is its meta's first line: ns, checkpoint, parent, run, step,
@@ -55,9 +35,9 @@ local function spanName(ns, run, first, last)
   return 'c' .. ns .. '\\0' .. padded(first) .. '\\0' .. run .. (last > first and '\\0' .. int(last) or '')
 end
 local function tipOf(epoch, nonce, run, seq, commit)
-  return epoch .. ' ' .. nonce .. '\\0' .. run .. '\\0' .. (seq or '0') .. ' ' .. (commit or '')
+  return epoch .. ' ' .. nonce .. '\\0' .. run .. '\\0' .. (seq or '0') .. ' ' .. (commit or '') .. '\\0'
 end
-local function readTip(tip) return string.match(tip or '', '%z(%Z*)%z(%d+) (.*)') end
+local function readTip(tip) return string.match(tip or '', '%z(%Z*)%z(%d+) (%Z*)%z?(.*)') end
 -- The head as it is, with 'unlisted', the first such commit, and the active run's 'state'. 'replaced': its checkpoint is not needed.
 local function readHead(replaced)
   local f = redis.call('HMGET', H, 'epoch', 'nonce', 'commit', 'seq', 'checkpoint', 'run', 'touched', 'active', 'tickets')
@@ -65,11 +45,11 @@ local function readHead(replaced)
     active = f[8], tickets = f[9]}
   if not h.active then return h end
   local found = redis.call('HMGET', D, 'tip', 'at', 'state:' .. h.active)
-  local run, seq, commit = readTip(found[1])
+  local run, seq, commit, at = readTip(found[1])
   local listed = tonumber(h.seq) or 0
   h.state = found[3]
   if not seq or tonumber(seq) <= listed then return h end
-  h.unlisted, h.commit, h.seq, h.run, h.touched = listed + 1, commit, seq, run, larger(h.touched, found[2])
+  h.unlisted, h.commit, h.seq, h.run, h.touched = listed + 1, commit, seq, run, larger(h.touched, larger(found[2], at))
   if not replaced then h.checkpoint = headOf(redis.call('HGET', D, 'm:' .. seq))[2] end
   return h
 end

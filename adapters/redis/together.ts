@@ -26,12 +26,12 @@ export class Together {
   }
 
   /** Entries are sent in the order of their calls. Rejects as `send` does. */
-  add(args: readonly string[], key?: string): Promise<Reply> {
+  add(args: readonly string[], keys: readonly string[] = []): Promise<Reply> {
     if (!this.#open) void Promise.resolve().then(() => this.#flush());
     this.#open ??= new Group();
     const group = this.#open;
     const at = group.count++;
-    if (key !== undefined) group.keys.push(key);
+    for (const key of keys) group.keys.push(key);
     for (const arg of args) {
       group.args.push(arg);
       group.chars += arg.length;

@@ -13,8 +13,9 @@ import { stepArguments, textsOf } from "../../adapters/redis/checkpoints.ts";
 import { settings } from "../../adapters/redis/connection.ts";
 import { makeKeys } from "../../adapters/redis/keys.ts";
 import { RedisSaver } from "../../adapters/redis/mod.ts";
+import { steps as script } from "../../adapters/redis/plain.ts";
 import { sparesMax } from "../../adapters/redis/spares.ts";
-import { type Step, steps as script } from "../../adapters/redis/tip.ts";
+import type { Step } from "../../adapters/redis/tip.ts";
 import { togetherMax } from "../../adapters/redis/together.ts";
 import { findProgram } from "../../scripts/debs.ts";
 import { startRedis } from "../../test/support/redis.ts";
@@ -101,7 +102,7 @@ async function bareCommits(threads: number, url: string): Promise<Sampler> {
   return lanes(threads / togetherMax, togetherMax, async (lane) => {
     const group = lines.slice(lane * togetherMax, (lane + 1) * togetherMax).map((line) => line.next() as Step);
     const call = ["EVALSHA", sha, String(group.length), ...group.map(({ fence }) => keys.data(fence.threadId))];
-    for (const commit of group) call.push(...stepArguments(commit, textsOf(commit)));
+    for (const commit of group) call.push(...stepArguments(commit, textsOf(commit, true)));
     const answers = await clients[lane % clients.length]!.sendCommand<number[]>(call);
     if (answers.some((answer) => answer !== 1)) throw new Error("a commit was refused");
   });

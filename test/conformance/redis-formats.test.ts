@@ -5,8 +5,17 @@ import { expect, test } from "vitest";
 import { format } from "../../adapters/redis/store.ts";
 import { MemorySaver } from "../../src/checkpoint/memory.ts";
 import { equal } from "../../src/testing/assert.ts";
-import { committed, finished, held, holdingOf, nextCommit } from "../../src/testing/fixture.ts";
-import { read, tellFirst, tellSteps } from "../fixtures/sqlite/story.ts";
+import {
+  advance,
+  committed,
+  endState,
+  finishOf,
+  held,
+  holdingOf,
+  nextCommit,
+  stored,
+} from "../../src/testing/fixture.ts";
+import { read, tellFirst, tellPlain, tellSteps } from "../fixtures/sqlite/story.ts";
 import { Stage } from "./redis-fixture.ts";
 
 const fixtures = join(import.meta.dirname, "..", "fixtures", "redis");
@@ -25,6 +34,7 @@ async function restored(stage: Stage, number: number) {
 test.each([
   { number: 1, tell: tellFirst, pruned: 4 },
   { number: 2, tell: tellSteps, pruned: 1 },
+  { number: 3, tell: tellPlain, pruned: 1 },
 ])("a store of format $number reads as it was written, and goes on", async ({ number, tell, pruned }) => {
   await using stage = await Stage.open();
   const saver = await restored(stage, number);
@@ -48,15 +58,43 @@ test.each([
   expect((await held(saver, { threadId: "deleted" })).fence.epoch).toBe(3);
 });
 
-test("a store of format 1 gets nothing that its older processes would miss: each commit is in head and order at once", async () => {
+test.each([1, 2])(
+  "a store of format %i gets nothing that its older processes would miss: head, order, name and values",
+  async (number) => {
+    await using stage = await Stage.open();
+    const saver = await restored(stage, number);
+    expect(saver.opener).toBeUndefined();
+    const holding = await held(saver, { threadId: "t", runId: "r" });
+    for (let seq = 1; seq <= 4; seq++) {
+      const checkpointId = `r.${seq - 1}`;
+      await committed(saver, holding, { checkpointId, ...(seq === 4 && { finish: finishOf(holding) }) });
+      expect(await stage.ask("HMGET", stage.key("t", "data"), `n:\0${checkpointId}`, `v:${seq}`)).not.toContain(null);
+      expect(await stage.ask("HGET", stage.key("t", "head"), "commit")).toBe(holding.head.commitId);
+      const names = Array.from({ length: seq }, (_, at) => `c\0${String(at + 1).padStart(16, "0")}\0r`);
+      expect(await stage.ask("ZRANGEBYLEX", stage.key("t", "order"), "[c", "(d")).toEqual(names);
+    }
+  },
+);
+
+test("a store whose number is raised goes on in the new format, in the middle of a run too", async () => {
   await using stage = await Stage.open();
-  const saver = await restored(stage, 1);
-  expect(saver.opener).toBeUndefined();
-  const holding = await held(saver, { threadId: "t", runId: "r" });
-  for (let seq = 1; seq <= 4; seq++) {
-    await (seq < 4 ? committed(saver, holding) : finished(saver, holding));
-    expect(await stage.ask("HGET", stage.key("t", "head"), "commit")).toBe(holding.head.commitId);
-    const names = Array.from({ length: seq }, (_, at) => `c\0${String(at + 1).padStart(16, "0")}\0r`);
-    expect(await stage.ask("ZRANGEBYLEX", stage.key("t", "order"), "[c", "(d")).toEqual(names);
+  const saver = await restored(stage, 2);
+  await stage.ask("HSET", `${stage.prefix}:{meta}`, "format", String(format));
+  const memory = new MemorySaver({ region: "eu-west-1" });
+  await tellSteps(memory);
+  const atMs = 1_700_000_005_001;
+  for (const one of [saver, memory]) {
+    const same = { threadId: "stepping", runId: "stepping-1", attempt: 1, owner: "worker" };
+    const holding = holdingOf(await one.claim({ ...same, nonce: same.runId.padEnd(22, ".") }), { n: 6 });
+    for (const seq of [7, 8]) {
+      const usual = nextCommit(holding, { checkpointId: `stepping-1.${seq - 1}` });
+      const commit = { ...usual, commitId: `raised-${seq}`, checkpoint: { ...usual.checkpoint!, atMs: atMs + seq } };
+      expect(await one.commit([commit])).toEqual([{ ok: true }]);
+      advance(holding, commit);
+    }
+    await one.updateRun(same.runId, endState(await stored(one, same.runId), "cancelled"));
   }
+  equal(await read(saver), await read(memory), "all that the port shows");
+  expect(await stage.ask("HEXISTS", stage.key("stepping", "data"), "v:8")).toBe(0);
+  expect(await stage.ask("HGET", stage.key("stepping", "head"), "touched")).toBe(String(atMs + 8));
 });

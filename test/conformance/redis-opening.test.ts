@@ -56,6 +56,14 @@ test("who is wrong about a new thread is answered as without the guess", async (
   for (const { record } of answers) expect(await saver.getRun(record.spec.runId)).toEqual(record);
 });
 
+test("a thread that has nothing but a bar is new", async () => {
+  const saver = await stage.saver();
+  const { admission, first } = opening();
+  await stage.ask("HSET", stage.key(admission.spec.threadId, "head"), "bars", "1");
+  expect((await saver.opener!.open(admission, first)).claim?.head.commitId).toBe(first.commitId);
+  expect(await commitsOf(saver, admission.spec.threadId)).toHaveLength(1);
+});
+
 test("P7: whichever answer of a run is lost, each of its steps is committed once", async () => {
   await using network = await Network.to(stage.url);
   const saver = await stage.saver({ url: network.url });

@@ -197,9 +197,9 @@ test("a store that is not set up, of a newer format, or of another zone or regio
   await other.saver({ zone: "eu", region: "eu-west-1" });
   await expect(other.saver({ zone: "us" })).rejects.toThrow('keeps zone "eu", not zone "us"');
   await expect(other.saver({ region: "us-east-1" })).rejects.toMatchObject({ code: "FailedPrecondition" });
-  expect(await (await other.saver()).identity()).toMatchObject({ zone: "eu", region: "eu-west-1", format: 2 });
-  await other.ask("HSET", `${other.prefix}:{meta}`, "format", "3");
-  await expect(other.saver()).rejects.toThrow("has format 3, this version knows 2");
+  expect(await (await other.saver()).identity()).toMatchObject({ zone: "eu", region: "eu-west-1", format: 3 });
+  await other.ask("HSET", `${other.prefix}:{meta}`, "format", "4");
+  await expect(other.saver()).rejects.toThrow("has format 4, this version knows 3");
 });
 
 test("keys of the prefix that hold something else are a FailedPrecondition", async () => {

@@ -1,17 +1,19 @@
 /** Plain supersteps write the tip alone, and those of many threads go in one script where one server has them all (P21). */
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { reserve } from "../../adapters/redis/indexes.ts";
+import { inlineMax } from "../../adapters/redis/checkpoints.ts";
+import { reserve, settle } from "../../adapters/redis/indexes.ts";
 import { makeKeys } from "../../adapters/redis/keys.ts";
 import { ScriptedSaver } from "../../adapters/redis/scripted.ts";
 import { TcpTransport } from "../../adapters/redis/tcp.ts";
 import { charsMax, togetherMax } from "../../adapters/redis/together.ts";
 import type { ScriptCall, Transport } from "../../adapters/redis/transport.ts";
-import type { Saver } from "../../src/checkpoint/saver.ts";
+import type { Commit, Saver } from "../../src/checkpoint/saver.ts";
 import {
   admitted,
   advance,
   committed,
   finished,
+  finishOf,
   type Holding,
   held,
   nextCommit,
@@ -65,8 +67,23 @@ const holdAll = (saver: Saver, count: number) =>
   Promise.all(Array.from({ length: count }, (_, at) => held(saver, { threadId: `thread-${at}` })));
 
 /** Answers "ok", or the code of the refusal, for each. */
-async function step(saver: Saver, all: readonly Holding[], options?: StepOptions): Promise<string[]> {
-  const commits = all.map((holding) => nextCommit(holding, options));
+function step(saver: Saver, all: readonly Holding[], options?: StepOptions): Promise<string[]> {
+  return commitAll(
+    saver,
+    all,
+    all.map((holding) => nextCommit(holding, options)),
+  );
+}
+
+function lastStep(saver: Saver, all: readonly Holding[]): Promise<string[]> {
+  return commitAll(
+    saver,
+    all,
+    all.map((holding) => nextCommit(holding, { finish: finishOf(holding) })),
+  );
+}
+
+async function commitAll(saver: Saver, all: readonly Holding[], commits: readonly Commit[]): Promise<string[]> {
   return (await saver.commit(commits)).map((result, at) => {
     if (result.ok) advance(all[at]!, commits[at]!);
     return result.ok ? "ok" : result.error.code;
@@ -91,6 +108,23 @@ test("a run's plain supersteps are one name in the order, and an idle thread has
   expect(await stage.ask("HMGET", stage.key("t", "data"), "tip", "at")).toEqual([null, null]);
 });
 
+test("a step of the engine's is one field, but for values that are long or have a NUL", async () => {
+  const saver = await stage.saver();
+  const holding = await held(saver, { threadId: "t", runId: "r" });
+  const bytes = (text: string) => new TextEncoder().encode(text);
+  const texts = ["line\nbreak, ü", "x".repeat(inlineMax), "a\0b", ""];
+  for (const [at, text] of texts.entries()) {
+    const values = { [`channel${at}`]: bytes(text) };
+    await committed(saver, holding, { checkpointId: `r.${at}`, values });
+  }
+  const fields = ((await stage.ask("HKEYS", stage.key("t", "data"))) as string[]).filter((name) => /^.:/.test(name));
+  expect(fields.sort()).toEqual(["m:1", "m:2", "m:3", "m:4", "v:2", "v:3"]);
+  const { checkpoint } = (await saver.get("t", ""))!;
+  expect(Object.values(checkpoint.values)).toEqual(texts.map(bytes));
+  const commits = await saver.commits({ threadId: "t", afterSeq: 0, limit: 10 });
+  expect(commits.flatMap((one) => Object.values(one.checkpoint.values))).toEqual(texts.map(bytes));
+});
+
 test("a list finds a run's checkpoints behind more spans of others than one script looks at", async () => {
   const saver = await stage.saver({ durability: "none" });
   const holding = await held(saver, { threadId: "t", runId: "r" });
@@ -111,6 +145,20 @@ test("steps and admissions of one moment share scripts, up to their bounds of nu
   expect(await weightsOf(() => Promise.all([admitted(saver), admitted(saver)]))).toEqual([2, 1, 1]);
 });
 
+test("P7: last steps share a script too, also after one was refused and one came twice", async () => {
+  const { saver, weightsOf } = await watched([stage.url]);
+  const all = await holdAll(saver, 6);
+  await takenOver(saver, all[1]!);
+  const twice = nextCommit(all[2]!, { finish: finishOf(all[2]!) });
+  expect(await saver.commit([twice, twice])).toEqual([{ ok: true }, { ok: true }]);
+  expect(await lastStep(saver, [all[0]!, all[1]!, all[3]!])).toEqual(["ok", "FencedOut", "ok"]);
+  expect((await weightsOf(() => lastStep(saver, all.slice(4))))[0]).toBe(2);
+  await expectHeads(saver, [all[0]!, ...all.slice(3)], 1);
+  const live = () => stage.ask("ZRANGE", `${stage.prefix}:{index}:live`, "0", "-1");
+  await expect.poll(live).toEqual([`${all[1]!.runId}\0thread-1`]);
+  expect(await stage.ask("HKEYS", `${stage.prefix}:{index}:open`)).toEqual([all[1]!.runId]);
+});
+
 test("P12: of one id that is admitted to two threads in one script, one is refused", async () => {
   const saver = await stage.saver();
   const ends = await Promise.allSettled(
@@ -127,6 +175,9 @@ test("P12: admissions of one run in one script leave a token each, and one with 
   const { index } = makeKeys(stage.prefix);
   await stage.ask("EVAL", reserve, String(index.length), ...index, ...args);
   expect(await stage.ask("HGET", `${stage.prefix}:{index}:open`, "r")).toMatch(/^\d+ first second$/);
+  const settled = ["second", "first"].flatMap((token) => ["r", "t", token, "over"]);
+  expect(await stage.ask("EVAL", settle, String(index.length), ...index, ...settled)).toEqual([0, 1]);
+  expect(await stage.ask("EXISTS", `${stage.prefix}:{index}:open`, `${stage.prefix}:{index}:live`)).toBe(0);
   const ends = await Promise.allSettled([1, Number.NaN, 3].map((createdAtMs) => admitted(saver, { createdAtMs })));
   expect(ends.map((end) => end.status === "fulfilled" || end.reason.code)).toEqual([true, "InvalidArgument", true]);
 });
@@ -149,7 +200,8 @@ test("behind a proxy that goes by the first key every step is on its own server,
   const all = await holdAll(saver, 4);
   expect(await step(saver, all)).toEqual(["ok", "ok", "ok", "ok"]);
   expect(await weightsOf(() => step(saver, all))).toEqual([1, 1, 1, 1]);
-  await expectHeads(saver, all, 2);
+  expect(await lastStep(saver, all)).toEqual(["ok", "ok", "ok", "ok"]);
+  await expectHeads(saver, all, 3);
   expect((await stage.keys()).filter((key) => /thread-[13]/.test(key))).toEqual([]);
 });
 
@@ -159,5 +211,6 @@ test("the same where the server refuses keys of several slots", async () => {
   const all = await holdAll(saver, 4);
   expect(await step(saver, all)).toEqual(["ok", "ok", "ok", "ok"]);
   expect(await weightsOf(() => step(saver, all))).toEqual([1, 1, 1, 1]);
-  await expectHeads(saver, all, 2);
+  expect(await lastStep(saver, all)).toEqual(["ok", "ok", "ok", "ok"]);
+  await expectHeads(saver, all, 3);
 });

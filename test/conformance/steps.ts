@@ -46,7 +46,10 @@ class Twins {
   }
 
   next(given: Partial<NewCheckpoint> = {}, more: Partial<Commit> = {}): Commit {
-    const usual = nextCommit(this.holding, { ns: given.ns ?? "" });
+    const { runId, head } = this.holding;
+    // Two of three are called as the engine calls a thread's plain steps.
+    const named = head.seq % 3 > 0 && { checkpointId: `${runId}.${head.seq}` };
+    const usual = nextCommit(this.holding, { ns: given.ns ?? "", ...named });
     return { ...usual, checkpoint: { ...usual.checkpoint!, atMs: startMs + usual.seq, ...given }, ...more };
   }
 
@@ -75,6 +78,7 @@ class Twins {
     const all = await this.same("the list", (saver) => saver.list({ threadId, limit: 100 }));
     for (const { checkpoint } of all) {
       const { checkpointId: before, seq, runId } = checkpoint;
+      await this.same(`checkpoint ${seq} by its name`, (saver) => saver.get(threadId, "", before));
       await this.same(`the list before ${seq}`, (saver) => saver.list({ threadId, before, limit: 2 }));
       await this.same(`its run's before ${seq}`, (saver) => saver.list({ threadId, before, runId, limit: 100 }));
       for (const page of [{ limit: 1 }, { after: "", limit: 9 }, { limit: 9 }])
@@ -87,6 +91,14 @@ class Twins {
 
 const endings: Readonly<Record<string, (twins: Twins) => Promise<unknown>>> = {
   "its last step": (twins) => twins.commit(twins.next({}, { finish: finishOf(twins.holding) })),
+  async "its last step before a run that waits"(twins) {
+    await twins.same("a run that waits", (saver) => admitted(saver, { threadId, runId: "next" }));
+    await twins.commit(twins.next({}, { finish: finishOf(twins.holding) }));
+    await twins.readAll();
+    await twins.same("a cancel", async (saver) =>
+      saver.updateRun("next", endState(await stored(saver, "next"), "cancelled")),
+    );
+  },
   "a commit without a checkpoint": (twins) =>
     twins.commit(twins.next({}, { checkpoint: undefined, finish: finishOf(twins.holding) })),
   "a cancel": (twins) =>
@@ -165,6 +177,43 @@ export function stepTests(open: () => Promise<Saver>): void {
     await twins.readAll();
     await endings["a cancel"]!(twins);
     await twins.same("expiry", (saver) => saver.expire({ beforeMs: latestMs, limit: 10 }));
+  });
+
+  test("P3: a step ends no run that waits, whoever's checkpoints the thread ends with", async () => {
+    const twins = new Twins(await open());
+    await twins.begin("r");
+    await twins.same("a run that waits", (saver) => admitted(saver, { threadId, runId: "next" }));
+    expect(await twins.commit(twins.next({ runId: "next" }))).toBe("ok");
+    const finish = { ...finishOf(twins.holding), runId: "next" };
+    expect(await twins.commit(twins.next({ runId: "next" }, { finish }))).toBe("InvalidArgument");
+    await twins.readAll();
+  });
+
+  test("a name finds the last checkpoint that has it, and none that only ends as it does", async () => {
+    const twins = new Twins(await open());
+    await twins.begin("r");
+    for (const checkpointId of ["r.2", "r.1", "r.2", "r.1", "other.4", "5"])
+      await twins.commit(twins.next({ checkpointId }));
+    const found = async (ns: string, id: string) =>
+      (await twins.same(id, (saver) => saver.get(threadId, ns, id)))?.checkpoint.seq;
+    expect([await found("", "r.1"), await found("", "r.2"), await found("", "5")]).toEqual([4, 3, 6]);
+    for (const id of ["r.4", "other.04", "other.9"]) expect(await found("", id)).toBeUndefined();
+    expect(await found("inner", "other.4")).toBeUndefined();
+  });
+
+  test("a pruned checkpoint is not found by its name and takes its writes along, though its values are needed", async () => {
+    const twins = new Twins(await open());
+    await twins.begin("r");
+    await twins.commit(twins.next({ checkpointId: "r.0" }));
+    const request = { fence: twins.holding.fence, writes: [taskWrites(twins.holding, "task")] };
+    await twins.same("a task's writes", (saver) => saver.putWrites([request]));
+    const kept = { values: {}, versions: { count: 1 } };
+    await twins.commit(twins.next(kept, { finish: finishOf(twins.holding) }));
+    await twins.same("a prune", (saver) => saver.prune({ threadId }));
+    expect(await twins.same("what is pruned", (saver) => saver.get(threadId, "", "r.0"))).toBeUndefined();
+    await twins.begin("next");
+    await twins.commit(twins.next({ checkpointId: "r.0" }));
+    expect((await twins.same("a new one of that name", (saver) => saver.get(threadId, "", "r.0")))?.writes).toEqual([]);
   });
 
   test("a prune takes single checkpoints out of a run's steps, and those of the next run are seen", async () => {

@@ -95,7 +95,8 @@ async function checkpointOf(known: Known, dice: Dice, claim: Claim, place: Place
   for (const channel of Object.keys(values)) versions.set(channel, seq);
   return {
     ns,
-    checkpointId: `${runId}.${ns === "" ? "" : ns.slice(0, 4)}${seq}`,
+    // Most end as the engine's do on a thread of plain steps, which a store may make use of.
+    checkpointId: `${runId}.${ns === "" && seq % 4 > 0 ? seq - 1 : `${ns.slice(0, 4)}-${seq}`}`,
     parentId: ns === "" ? (rootId ?? null) : null,
     runId,
     step: seq,
