@@ -22,7 +22,7 @@ import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { Claimer } from "../../src/run/claim.ts";
 import * as reads from "./reads.ts";
 import { toRecord } from "./records.ts";
-import { metaText, nameOf, toCheckpoints, toHead, toTaken, writeName, writeText } from "./rows.ts";
+import { inlined, metaText, nameOf, toCheckpoints, toHead, toTaken, writeName, writeText } from "./rows.ts";
 import { settleLater } from "./runs.ts";
 import * as scripts from "./scripts.ts";
 import { failed, ok } from "./steps.ts";
@@ -35,8 +35,6 @@ import type { Reply } from "./transport.ts";
 const unordered = { lane: "unordered" } as const;
 /** Checkpoints in one answer: a longer list comes in several. */
 const pageMax = 100;
-/** Values of up to so many characters stand in their commit's meta: a field of their own would cost more than they do. */
-export const inlineMax = 512;
 
 export async function claim(store: Store, request: ClaimRequest): Promise<Claim> {
   const { threadId, runId, attempt, nonce, owner, proposedEpoch = 0 } = request;
@@ -159,9 +157,10 @@ export function textsOf(entry: Commit, mayInline: boolean): Texts {
   const { values, changes = {} } = checkpoint;
   const isEmpty = Object.keys(values).length === 0 && Object.keys(changes).length === 0;
   const packed = isEmpty ? "" : packText(values, changes);
-  const isInline = mayInline && packed.length <= inlineMax && !packed.includes("\0");
-  const meta = metaText(checkpoint, fence.epoch, isInline ? packed : "");
-  return { name: `n:${nameOf(checkpoint)}`, meta, values: isInline ? "" : packed, more };
+  const name = `n:${nameOf(checkpoint)}`;
+  if (!mayInline) return { name, meta: metaText(checkpoint, fence.epoch), values: packed, more };
+  const { meta, values: apart } = inlined(checkpoint, fence.epoch, packed);
+  return { name, meta, values: apart, more };
 }
 
 function writeArguments(writes: readonly TaskWrites[]): string[] {

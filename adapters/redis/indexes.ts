@@ -22,7 +22,7 @@ local function without(open, token)
   local from, to = string.find(open, ' ' .. token, 1, true)
   return from and token ~= '' and string.sub(open, 1, from - 1) .. string.sub(open, to + 1) or open
 end
--- Of the runs that stand first among each so many arguments: a list of them, and what is open of each by its id.
+-- What is open, by run; and the runs as a list. ARGV has so many for each run, and its id first.
 local function opensOf(each)
   local runs, opens = {}, {}
   for i = 1, #ARGV, each do runs[#runs + 1] = ARGV[i] end

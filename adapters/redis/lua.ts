@@ -96,7 +96,7 @@ local function seqOf(name)
   if meta and nameOf(headOf(meta)) == name and isSeen(meta, told, redis.call('HGET', H, 'seq')) then return larger(named, told) end
   return named
 end
--- Those that stand in a commit's meta, as metaText in rows.ts puts them there.
+-- Those that stand in a commit's meta, as inlined() in rows.ts puts them there.
 local function valuesIn(meta)
   local from = meta and string.find(meta, '\\n', 1, true) + 2
   return from and string.byte(meta, from - 1) == 0 and string.sub(meta, from, string.find(meta, '\\0', from, true) - 1)
@@ -115,7 +115,10 @@ local function valuesOf(seqs)
   end
   return changed
 end
+local added = {}
 local function addWrites(into, name)
+  if added[name] then return end
+  added[name] = true
   local names = namesUnder('w' .. name .. '\\0')
   local fields = {}
   for i, write in ipairs(names) do fields[i] = 'w:' .. string.sub(write, 2) end

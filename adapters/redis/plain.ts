@@ -15,7 +15,7 @@ local function follow(tip, before, at)
 end
 `;
 
-/** KEYS: the data of each. ARGV, for each: both tips, time, and its fields behind their count. Answers 1. */
+/** KEYS: the data of each. ARGV, for each: both tips, time, and its fields behind their count. Answers 1; -1 without a tip. */
 export const steps: string = `${following}
 local answers, from = {}, 1
 for i, data in ipairs(KEYS) do
@@ -32,7 +32,7 @@ return answers
 
 /**
  * Those that end their run. KEYS: all three of each. ARGV, for each: the tip before, commit id, seq, time, checkpoint, run, status,
- * outcome, and its fields behind their count. Answers the token of the run's admission.
+ * outcome, and its fields behind their count. Answers the token of the run's admission; -1 without a thread.
  */
 export const lastSteps: string = `${numbers}
 local H, D, Z

@@ -127,7 +127,7 @@ while at < last do
   local meta = redis.call('HGET', D, 'm:' .. seq)
   if meta then
     local hollow = not isSeen(meta, seq, listed)
-    local values = whole and (valuesIn(meta) or redis.call('HGET', D, 'v:' .. seq)) or ''
+    local values = whole and (redis.call('HGET', D, 'v:' .. seq) or valuesIn(meta)) or ''
     if whole and not hollow then addWrites(writes, nameOf(headOf(meta))) end
     size = size + #meta + #values
     rows[#rows + 1] = {seq, meta, hollow and '1' or '0', values}

@@ -34,13 +34,30 @@ type Head = readonly [
   sources: Runs,
 ];
 
-/** A line for the scripts; where they are given, the commit's values between two NULs; a line with the versions; the body. */
-export function metaText(checkpoint: NewCheckpoint, epoch: number, values = ""): string {
-  const { ns, checkpointId, parentId, runId, step, atMs = null, body } = checkpoint;
-  const sources = sourceRuns(checkpoint);
-  const head: Head = [ns, checkpointId, parentId, runId, step, epoch, atMs, sources];
-  const inline = values === "" ? "" : `\0${values}\0`;
-  return `${JSON.stringify(head)}\n${inline}${JSON.stringify(versionsJson(checkpoint))}\n${encodeBytes(body)}`;
+/** Characters of a meta with values in it. Beyond it a field of their own costs little, and who needs them alone would read too much. */
+export const inlineMax = 1024;
+
+/** A commit without its values: a line for the scripts, one with the versions, the body. */
+export function metaText(checkpoint: NewCheckpoint, epoch: number): string {
+  return headLine(checkpoint, epoch) + restOf(checkpoint);
+}
+
+/** The same with `values` between two NULs after the first line, where they fit; else they are handed back. */
+export function inlined(checkpoint: NewCheckpoint, epoch: number, values: string): { meta: string; values: string } {
+  const head = headLine(checkpoint, epoch);
+  const rest = restOf(checkpoint);
+  const fits = values !== "" && head.length + values.length + rest.length <= inlineMax && !values.includes("\0");
+  return fits ? { meta: `${head}\0${values}\0${rest}`, values: "" } : { meta: head + rest, values };
+}
+
+function headLine(checkpoint: NewCheckpoint, epoch: number): string {
+  const { ns, checkpointId, parentId, runId, step, atMs = null } = checkpoint;
+  const head: Head = [ns, checkpointId, parentId, runId, step, epoch, atMs, sourceRuns(checkpoint)];
+  return `${JSON.stringify(head)}\n`;
+}
+
+function restOf(checkpoint: NewCheckpoint): string {
+  return `${JSON.stringify(versionsJson(checkpoint))}\n${encodeBytes(checkpoint.body)}`;
 }
 
 function sourceRuns(checkpoint: NewCheckpoint): Runs {

@@ -97,8 +97,9 @@ export class Store {
     if (region !== undefined && region !== found.region) {
       throw this.#mismatch(`lies in region "${found.region}", not in region "${region}"`);
     }
+    // Decided once: where the number is raised from 1, a tip of this process may have outlived its fence.
+    if (this.#id === undefined) this.hasSteps = found.format === format && !this.unfenced;
     this.#id = found.id;
-    this.hasSteps = found.format === format && !this.unfenced;
     const vouch = (told: Reply) => this.#vouch(told);
     client.transport.recognize?.({ key: this.keys.meta[0]!, field: "id", value: found.id, vouch });
     return found;

@@ -3,6 +3,7 @@
  * and write that hash, two commands with few arguments, and leave head and order behind (docs/decisions/0031).
  *
  * - It is there while somebody holds the thread. Whatever changes the fence writes it anew or takes it away, in the same script.
+ *   Processes that know only format 1 do not, so nothing relies on it in their stores.
  * - The commits after the head's `seq` up to the tip's are unlisted. Each has a checkpoint of the root graph, of the tip's run. The
  *   tip ends with the latest of their times; format 2 has that in the field `at`.
  * - Any other commit, a claim and a run's end bring the head up to date, and put them into the order as one span. So an idle thread

@@ -78,8 +78,9 @@ test.each([1, 2])(
 
 test("a store whose number is raised goes on in the new format, in the middle of a run too", async () => {
   await using stage = await Stage.open();
-  const saver = await restored(stage, 2);
+  await restored(stage, 2);
   await stage.ask("HSET", `${stage.prefix}:{meta}`, "format", String(format));
+  const saver = await stage.saver();
   const memory = new MemorySaver({ region: "eu-west-1" });
   await tellSteps(memory);
   const atMs = 1_700_000_005_001;
@@ -97,4 +98,14 @@ test("a store whose number is raised goes on in the new format, in the middle of
   equal(await read(saver), await read(memory), "all that the port shows");
   expect(await stage.ask("HEXISTS", stage.key("stepping", "data"), "v:8")).toBe(0);
   expect(await stage.ask("HGET", stage.key("stepping", "head"), "touched")).toBe(String(atMs + 8));
+});
+
+test("P2: who was fenced out by a process that knows no tips stays so when the number is raised", async () => {
+  await using stage = await Stage.open();
+  const saver = await restored(stage, 1);
+  const holding = await held(saver, { threadId: "t" });
+  await stage.ask("HSET", stage.key("t", "head"), "epoch", "2", "nonce", "another");
+  await stage.ask("HSET", `${stage.prefix}:{meta}`, "format", String(format));
+  await saver.identity();
+  expect(await saver.commit([nextCommit(holding)])).toMatchObject([{ error: { code: "FencedOut" } }]);
 });

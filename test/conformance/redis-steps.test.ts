@@ -1,8 +1,8 @@
 /** Plain supersteps write the tip alone, and those of many threads go in one script where one server has them all (P21). */
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { inlineMax } from "../../adapters/redis/checkpoints.ts";
 import { reserve, settle } from "../../adapters/redis/indexes.ts";
 import { makeKeys } from "../../adapters/redis/keys.ts";
+import { inlineMax } from "../../adapters/redis/rows.ts";
 import { ScriptedSaver } from "../../adapters/redis/scripted.ts";
 import { TcpTransport } from "../../adapters/redis/tcp.ts";
 import { charsMax, togetherMax } from "../../adapters/redis/together.ts";
@@ -108,7 +108,7 @@ test("a run's plain supersteps are one name in the order, and an idle thread has
   expect(await stage.ask("HMGET", stage.key("t", "data"), "tip", "at")).toEqual([null, null]);
 });
 
-test("a step of the engine's is one field, but for values that are long or have a NUL", async () => {
+test("a step of the engine's is one field, unless it is long or its values have a NUL", async () => {
   const saver = await stage.saver();
   const holding = await held(saver, { threadId: "t", runId: "r" });
   const bytes = (text: string) => new TextEncoder().encode(text);
@@ -117,8 +117,11 @@ test("a step of the engine's is one field, but for values that are long or have 
     const values = { [`channel${at}`]: bytes(text) };
     await committed(saver, holding, { checkpointId: `r.${at}`, values });
   }
+  const long = nextCommit(holding, { checkpointId: "r.4", values: { channel4: bytes("small") } });
+  await saver.commit([{ ...long, checkpoint: { ...long.checkpoint!, body: bytes("x".repeat(inlineMax)) } }]);
+  texts.push("small");
   const fields = ((await stage.ask("HKEYS", stage.key("t", "data"))) as string[]).filter((name) => /^.:/.test(name));
-  expect(fields.sort()).toEqual(["m:1", "m:2", "m:3", "m:4", "v:2", "v:3"]);
+  expect(fields.sort()).toEqual(["m:1", "m:2", "m:3", "m:4", "m:5", "v:2", "v:3", "v:5"]);
   const { checkpoint } = (await saver.get("t", ""))!;
   expect(Object.values(checkpoint.values)).toEqual(texts.map(bytes));
   const commits = await saver.commits({ threadId: "t", afterSeq: 0, limit: 10 });

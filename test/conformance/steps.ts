@@ -199,6 +199,12 @@ export function stepTests(open: () => Promise<Saver>): void {
     expect([await found("", "r.1"), await found("", "r.2"), await found("", "5")]).toEqual([4, 3, 6]);
     for (const id of ["r.4", "other.04", "other.9"]) expect(await found("", id)).toBeUndefined();
     expect(await found("inner", "other.4")).toBeUndefined();
+    const request = {
+      fence: twins.holding.fence,
+      writes: [{ ...taskWrites(twins.holding, "task"), checkpointId: "r.1" }],
+    };
+    await twins.same("a task's writes", (saver) => saver.putWrites([request]));
+    await twins.same("the list", (saver) => saver.list({ threadId, limit: 10 }));
   });
 
   test("a pruned checkpoint is not found by its name and takes its writes along, though its values are needed", async () => {
