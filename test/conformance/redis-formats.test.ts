@@ -76,6 +76,13 @@ test.each([1, 2])(
   },
 );
 
+test.each([2, 3])("the latest time of the steps that format %i has left unlisted is the thread's", async (number) => {
+  await using stage = await Stage.open();
+  const saver = await restored(stage, number);
+  await saver.updateRun("stepping-1", endState(await stored(saver, "stepping-1"), "cancelled"));
+  expect(await stage.ask("HGET", stage.key("stepping", "head"), "touched")).toBe("1700000000999");
+});
+
 test("a store whose number is raised goes on in the new format, in the middle of a run too", async () => {
   await using stage = await Stage.open();
   await restored(stage, 2);

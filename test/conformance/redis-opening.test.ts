@@ -56,6 +56,12 @@ test("who is wrong about a new thread is answered as without the guess", async (
   for (const { record } of answers) expect(await saver.getRun(record.spec.runId)).toEqual(record);
 });
 
+test("P12: a run that was opened so leaves no token and no live entry behind", async () => {
+  const { graph } = await notes(await stage.saver());
+  await graph.invoke({ notes: [] }, { threadId: freshId("thread") });
+  await expect.poll(() => stage.ask("EXISTS", `${stage.prefix}:{index}:open`, `${stage.prefix}:{index}:live`)).toBe(0);
+});
+
 test("a thread that has nothing but a bar is new", async () => {
   const saver = await stage.saver();
   const { admission, first } = opening();
