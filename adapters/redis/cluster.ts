@@ -54,7 +54,7 @@ export class ClusterTransport implements Transport {
   }
 
   async command(args: readonly string[]): Promise<readonly Reply[]> {
-    const { masters } = await this.#discovery.look();
+    const { masters } = this.#discovery.fresh ?? (await this.#discovery.look());
     const answers = await Promise.allSettled(masters.map((node) => this.#serverOf(node).command(args)));
     if (answers.every((answer) => answer.status === "rejected")) throw answers[0]!.reason;
     return answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : [null]));

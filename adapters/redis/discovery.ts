@@ -32,6 +32,11 @@ export class Discovery {
     return !this.#looking && this.#options.ports.clock.monotonicMs() - this.#lookedMs > oldMs;
   }
 
+  /** The map, where another look would have to wait for its pause. */
+  get fresh(): SlotMap | undefined {
+    return this.#options.ports.clock.monotonicMs() - this.#lookedMs < pauseMs ? this.map : undefined;
+  }
+
   /** One look for all who ask meanwhile. `failed` is asked last. Throws what the first that was asked has thrown. */
   look(failed?: Node): Promise<SlotMap> {
     this.#looking ??= this.#look(failed).finally(() => {
