@@ -30,6 +30,17 @@ test.concurrent("keys have the slots that the server gives them", async () => {
   }
 });
 
+test.concurrent("a map is taken for fresh only until another look may begin", async () => {
+  await using cluster = await RedisCluster.start(1);
+  let nowMs = 0;
+  const ports = { ...systemPorts, clock: { ...systemPorts.clock, monotonicMs: () => nowMs } };
+  const discovery = new Discovery({ url: cluster.nodes[0]!.url, timeoutMs: 5_000, ports });
+  const map = await discovery.look();
+  expect(discovery.fresh).toBe(map);
+  nowMs += 1_000;
+  expect(discovery.fresh).toBeUndefined();
+});
+
 test.concurrent("P7: a frozen node is found silent while another answers, and its threads go on at its replica", async () => {
   await using cluster = await RedisCluster.start(2, { "cluster-node-timeout": "30000" });
   const replica = await cluster.follower(0);

@@ -178,6 +178,8 @@ test("P12: admissions of one run in one script leave a token each, and one with 
   const { index } = makeKeys(stage.prefix);
   await stage.ask("EVAL", reserve, String(index.length), ...index, ...args);
   expect(await stage.ask("HGET", `${stage.prefix}:{index}:open`, "r")).toMatch(/^\d+ first second$/);
+  await stage.ask("EVAL", reserve, String(index.length), ...index, "r", "t", "second", "1", "");
+  expect(await stage.ask("HGET", `${stage.prefix}:{index}:open`, "r")).toMatch(/^\d+ first second$/);
   const settled = ["second", "first"].flatMap((token) => ["r", "t", token, "over"]);
   expect(await stage.ask("EVAL", settle, String(index.length), ...index, ...settled)).toEqual([0, 1]);
   expect(await stage.ask("EXISTS", `${stage.prefix}:{index}:open`, `${stage.prefix}:{index}:live`)).toBe(0);

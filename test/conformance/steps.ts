@@ -99,6 +99,10 @@ const endings: Readonly<Record<string, (twins: Twins) => Promise<unknown>>> = {
       saver.updateRun("next", endState(await stored(saver, "next"), "cancelled")),
     );
   },
+  async "a last step with another run's checkpoint"(twins) {
+    await twins.commit(twins.next({ runId: "imported" }));
+    await twins.commit(twins.next({ runId: "imported" }, { finish: finishOf(twins.holding) }));
+  },
   "a commit without a checkpoint": (twins) =>
     twins.commit(twins.next({}, { checkpoint: undefined, finish: finishOf(twins.holding) })),
   "a cancel": (twins) =>
