@@ -17,7 +17,9 @@ const dividedMin = 48;
 /** What is divided is not made smaller than this. */
 const shareMin = 32;
 /** The part of its share that a statement must have to go beside others. */
-const enough = 0.75;
+const enough = 3 / 4;
+/** So many times its share go undivided: the rest would be too few, and be added to the next group, which is then too large. */
+const tolerated = 4 / 3;
 /** Of those who are at work, so many may wait to begin: more would be missing from the others' statements. */
 const beginning = 1 / 8;
 /** How long too few wait for more where no statement is answered: those in flight may wait for a lock. */
@@ -30,8 +32,13 @@ export interface BatchOptions<E, A> {
   readonly lanes: number;
   /** Among so many statements the lines are shared under load; `lanes` at most. The other lanes are for when one is slow. */
   readonly abreast: number;
-  /** Where its entries begin what goes on in another batcher: under that one's load they wait for more of their kind. */
-  readonly leadsTo?: { readonly load: number };
+  /**
+   * Where its entries begin what goes on in another batcher: under that one's load they wait for more of their kind, and they go
+   * in that one's shares, so that they need not be divided there.
+   */
+  readonly leadsTo?: { readonly load: number; readonly share: number };
+  /** Lines that are on their way here through other batchers: they have their part in the shares already. */
+  coming?(): number;
   readonly timers: Pick<Timers, "after">;
   readonly entriesMax: number;
   /** A batch ends with the entry that passes this, so that one large entry still goes. */
@@ -151,9 +158,20 @@ export class Batcher<E, A> {
     });
   }
 
-  /** Lines that wait or are in flight; 0 where they are few, or the server has none of them. */
+  /** Lines that wait or are in flight. */
+  get size(): number {
+    return this.#lines.size;
+  }
+
+  /** As `size`; 0 where they are few, or the server has none of them. */
   get load(): number {
     return this.#inFlight > 0 && this.#lines.size >= shareMin ? this.#lines.size : 0;
+  }
+
+  /** Lines for one statement. With all in one this process and the server would take turns to wait; with shares both have work. */
+  get share(): number {
+    const { abreast, coming, leadsTo } = this.#options;
+    return leadsTo?.share ?? Math.max(shareMin, Math.ceil((this.#lines.size + (coming?.() ?? 0)) / abreast));
   }
 
   #begin(key: string): Line<E, A> {
@@ -186,12 +204,8 @@ export class Batcher<E, A> {
     const { abreast, entriesMax, leadsTo } = this.#options;
     const isBusy = this.#inFlight >= Math.min(abreast, 2) && this.#lines.size >= shareMin;
     const load = leadsTo && !this.#isBehind ? leadsTo.load : 0;
-    const wanted = Math.max(isBusy ? this.#share() * enough : 0, load * beginning);
+    const wanted = Math.max(isBusy ? this.share * enough : 0, load * beginning);
     return this.#ready.length < Math.min(wanted, entriesMax);
-  }
-
-  #share(): number {
-    return Math.ceil(this.#lines.size / this.#options.abreast);
   }
 
   #send(): void {
@@ -219,10 +233,10 @@ export class Batcher<E, A> {
     });
   }
 
-  /** With all runs in one statement this process and the server would take turns to wait; with shares both have work. */
   #nextLines(): number {
     const ready = this.#ready.length;
-    return ready < dividedMin ? ready : Math.min(ready, Math.max(shareMin, this.#share()));
+    const { share } = this;
+    return ready < dividedMin || ready <= share * tolerated ? ready : share;
   }
 
   #take(): { lines: Line<E, A>[]; batch: Waiting<E, A>[] } {

@@ -36,7 +36,7 @@ export type AdmitAnswer = Admitted | "known" | "busy";
 
 export type AdmitBatcher = Batcher<AdmitEntry, AdmitAnswer>;
 
-type Lanes = Pick<BatchOptions<never, never>, "lanes" | "abreast" | "timers" | "leadsTo">;
+type Lanes = Pick<BatchOptions<never, never>, "lanes" | "abreast" | "timers" | "leadsTo" | "coming">;
 
 export interface Batches {
   /** Each answers with the results of a batch of one, as the saver gives them. */
@@ -53,14 +53,11 @@ export interface Batches {
 export function makeBatches(store: Store, lanes: number, isPlanned: boolean, timers: Timers): Batches {
   const wide = { lanes, abreast: lanes > 2 ? lanes - 1 : lanes, timers };
   const small = { lanes: Math.min(lanes, smallLanes), abreast: 1, timers };
-  const commits = commitBatcher(store, wide, isPlanned);
+  const coming = (): number => admits.enqueue.size + admits.reject.size;
+  const commits = commitBatcher(store, { ...wide, coming }, isPlanned);
   const first = { ...small, leadsTo: commits };
-  return {
-    commits,
-    writes: writesBatcher(store, wide),
-    claims: claimBatcher(store, small),
-    admits: { enqueue: admitBatcher(store, first, "enqueue"), reject: admitBatcher(store, first, "reject") },
-  };
+  const admits = { enqueue: admitBatcher(store, first, "enqueue"), reject: admitBatcher(store, first, "reject") };
+  return { commits, writes: writesBatcher(store, wide), claims: claimBatcher(store, small), admits };
 }
 
 function commitBatcher(store: Store, lanes: Lanes, isPlanned: boolean): Batcher<CommitEntry, readonly WriteResult[]> {

@@ -139,6 +139,32 @@ test("those who were answered together go on together, however many promises eac
   expect(sent.map((batch) => batch.length)).toEqual(new Array(60).fill(80));
 });
 
+test.each([
+  { count: 80, coming: 160, sizes: [80] },
+  { count: 81, coming: 159, sizes: [60, 21] },
+  { count: 80, coming: 0, sizes: [32, 32, 16] },
+])("$count lines with $coming on their way go as $sizes", async ({ count, coming, sizes }) => {
+  const { sent, entries } = batcher(5, 4, turn, { coming: () => coming });
+  await Promise.all(Array.from({ length: count }, (_, entry) => entries.add(entry)));
+  expect(sent.map((batch) => batch.length)).toEqual(sizes);
+});
+
+test("runs that begin together keep their groups through steps, ends and new beginnings", async () => {
+  const steps = batcher(5, 4, turn, { coming: (): number => beginnings.entries.size });
+  const beginnings = batcher(2, 1, turn, { leadsTo: steps.entries });
+  const lane = async (first: number) => {
+    for (let run = first; run < 1_000; run += 200) {
+      await beginnings.entries.add(run);
+      for (let step = 0; step < 3; step++) await steps.entries.add(run);
+    }
+  };
+  await Promise.all(Array.from({ length: 200 }, (_, first) => lane(first)));
+  // Towards the end there are fewer to share.
+  const sizes = (sent: number[][]) => sent.filter(([run]) => run! < 600).map((batch) => batch.length);
+  expect(sizes(beginnings.sent)).toEqual(new Array(12).fill(50));
+  expect(sizes(steps.sent)).toEqual(new Array(36).fill(50));
+});
+
 /** Two statements of many are in flight, and are answered when the test says so. */
 async function busy() {
   const answers: (() => void)[] = [];
@@ -178,7 +204,7 @@ test("a few do not wait while a lane is free", async () => {
 });
 
 test("beside the load that they lead to, few wait for an eighth as many, or for a bounded time", async () => {
-  const { sent, entries, alarms } = batcher(2, 1, turn, { leadsTo: { load: 80 } });
+  const { sent, entries, alarms } = batcher(2, 1, turn, { leadsTo: { load: 80, share: 32 } });
   const first = Array.from({ length: 9 }, (_, entry) => entries.add(entry));
   await turn();
   expect(sent).toEqual([]);
@@ -196,7 +222,7 @@ test.each([
   ["on one line", { line: () => "one" }],
   ["too large to go together", { bytes: () => 2_000 }],
 ])("those %s wait for that once, and not one after the other", async (_, more) => {
-  const { sent, entries, alarms } = batcher(2, 1, turn, { leadsTo: { load: 80 }, ...more });
+  const { sent, entries, alarms } = batcher(2, 1, turn, { leadsTo: { load: 80, share: 32 }, ...more });
   const all = Promise.all([1, 2, 3, 4].map((entry) => entries.add(entry)));
   await turn();
   for (const ring of [...alarms.keys()]) ring();
