@@ -30,14 +30,11 @@ export const again: unique symbol = Symbol("again");
 export interface BatchOptions<E, A> {
   /** Statements in flight at the same time. */
   readonly lanes: number;
-  /** Among so many statements the lines are shared under load; `lanes` at most. The other lanes are for when one is slow. */
+  /** Among so many statements the lines are shared under load; `lanes` at most. */
   readonly abreast: number;
-  /**
-   * Where its entries begin what goes on in another batcher: under that one's load they wait for more of their kind, and they go
-   * in that one's shares, so that they need not be divided there.
-   */
-  readonly leadsTo?: { readonly load: number; readonly share: number };
-  /** Lines that are on their way here through other batchers: they have their part in the shares already. */
+  /** Where its entries begin what goes on in another batcher: under that one's load they wait for more of their kind. */
+  readonly leadsTo?: { readonly load: number };
+  /** Lines on their way here through other batchers. No group is divided for their absence; none waits for them, as they may be stuck. */
   coming?(): number;
   readonly timers: Pick<Timers, "after">;
   readonly entriesMax: number;
@@ -168,12 +165,6 @@ export class Batcher<E, A> {
     return this.#inFlight > 0 && this.#lines.size >= shareMin ? this.#lines.size : 0;
   }
 
-  /** Lines for one statement. With all in one this process and the server would take turns to wait; with shares both have work. */
-  get share(): number {
-    const { abreast, coming, leadsTo } = this.#options;
-    return leadsTo?.share ?? Math.max(shareMin, Math.ceil((this.#lines.size + (coming?.() ?? 0)) / abreast));
-  }
-
   #begin(key: string): Line<E, A> {
     const line = new Line<E, A>(key);
     this.#lines.set(key, line);
@@ -204,8 +195,12 @@ export class Batcher<E, A> {
     const { abreast, entriesMax, leadsTo } = this.#options;
     const isBusy = this.#inFlight >= Math.min(abreast, 2) && this.#lines.size >= shareMin;
     const load = leadsTo && !this.#isBehind ? leadsTo.load : 0;
-    const wanted = Math.max(isBusy ? this.share * enough : 0, load * beginning);
+    const wanted = Math.max(isBusy ? this.#share(0) * enough : 0, load * beginning);
     return this.#ready.length < Math.min(wanted, entriesMax);
+  }
+
+  #share(coming: number): number {
+    return Math.max(shareMin, Math.ceil((this.#lines.size + coming) / this.#options.abreast));
   }
 
   #send(): void {
@@ -233,9 +228,10 @@ export class Batcher<E, A> {
     });
   }
 
+  /** With all runs in one statement this process and the server would take turns to wait; with shares both have work. */
   #nextLines(): number {
     const ready = this.#ready.length;
-    const { share } = this;
+    const share = this.#share(this.#options.coming?.() ?? 0);
     return ready < dividedMin || ready <= share * tolerated ? ready : share;
   }
 

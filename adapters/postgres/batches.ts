@@ -51,7 +51,7 @@ export interface Batches {
  * while it is small, and would lock them in another order than all the others (P18).
  */
 export function makeBatches(store: Store, lanes: number, isPlanned: boolean, timers: Timers): Batches {
-  const wide = { lanes, abreast: lanes > 2 ? lanes - 1 : lanes, timers };
+  const wide = { lanes, abreast: lanes, timers };
   const small = { lanes: Math.min(lanes, smallLanes), abreast: 1, timers };
   const coming = (): number => admits.enqueue.size + admits.reject.size;
   const commits = commitBatcher(store, { ...wide, coming }, isPlanned);

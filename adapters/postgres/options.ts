@@ -25,7 +25,7 @@ export interface PostgresSaverOptions {
   schema?: string;
   /** Most connections at the same time, beside one that listens and one that deletes a large thread; 6 if not given. */
   connections?: number;
-  /** Statements with commits in flight at the same time; 5, or one less than the connections, if not given. */
+  /** Statements with commits in flight at the same time; 4, or one less than the connections, if not given. */
   lanes?: number;
   /** Residency zone and region of the store: written by `setup`, compared at every start. */
   zone?: string;

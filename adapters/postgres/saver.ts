@@ -52,7 +52,7 @@ import { tlsOf } from "./tls.ts";
 
 const defaultSchema = "agentmatic";
 const defaultConnections = 6;
-const defaultLanes = 5;
+const defaultLanes = 4;
 const defaultStatementTimeoutMs = 2_000;
 const poolerAnswerMs = 10_000;
 

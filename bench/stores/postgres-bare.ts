@@ -16,7 +16,7 @@ import type { Commit } from "../../src/checkpoint/saver.ts";
 import { Line, lanes, nextLife, type Sampler, steps } from "./work.ts";
 
 const texts = statements("agentmatic", false);
-/** As many as the saver shares its commits among. */
+/** As many as the saver has for commits. */
 const connections = 4;
 /** Threads that are made ahead for each millisecond of a sample: enough for 100,000 steps a second. */
 const threadsPerMs = 10;

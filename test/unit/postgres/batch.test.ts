@@ -144,13 +144,13 @@ test.each([
   { count: 81, coming: 159, sizes: [60, 21] },
   { count: 80, coming: 0, sizes: [32, 32, 16] },
 ])("$count lines with $coming on their way go as $sizes", async ({ count, coming, sizes }) => {
-  const { sent, entries } = batcher(5, 4, turn, { coming: () => coming });
+  const { sent, entries } = batcher(4, 4, turn, { coming: () => coming });
   await Promise.all(Array.from({ length: count }, (_, entry) => entries.add(entry)));
   expect(sent.map((batch) => batch.length)).toEqual(sizes);
 });
 
 test("runs that begin together keep their groups through steps, ends and new beginnings", async () => {
-  const steps = batcher(5, 4, turn, { coming: (): number => beginnings.entries.size });
+  const steps = batcher(4, 4, turn, { coming: (): number => beginnings.entries.size });
   const beginnings = batcher(2, 1, turn, { leadsTo: steps.entries });
   const lane = async (first: number) => {
     for (let run = first; run < 1_000; run += 200) {
@@ -161,8 +161,28 @@ test("runs that begin together keep their groups through steps, ends and new beg
   await Promise.all(Array.from({ length: 200 }, (_, first) => lane(first)));
   // Towards the end there are fewer to share.
   const sizes = (sent: number[][]) => sent.filter(([run]) => run! < 600).map((batch) => batch.length);
-  expect(sizes(beginnings.sent)).toEqual(new Array(12).fill(50));
-  expect(sizes(steps.sent)).toEqual(new Array(36).fill(50));
+  // Two groups that were admitted in one statement may take a step in one, too.
+  expect(new Set([...sizes(beginnings.sent), ...sizes(steps.sent)])).toEqual(new Set([50, 100]));
+  expect(sizes(steps.sent).slice(-24)).toEqual(new Array(24).fill(50));
+});
+
+test("beside two statements that are stuck, a group does not wait for a backlog that is on its way", async () => {
+  let coming = 0;
+  const { sent, entries } = batcher(4, 4, () => new Promise(() => undefined), { coming: () => coming });
+  for (let entry = 0; entry < 64; entry++) void entries.add(entry);
+  await turn();
+  coming = 10_000;
+  for (let entry = 64; entry < 128; entry++) void entries.add(entry);
+  await turn();
+  expect(sent.map((batch) => batch.length)).toEqual([32, 32, 64]);
+});
+
+test("a burst of beginnings goes at once, in as few statements as it fits", async () => {
+  const steps = batcher(4, 4, turn, { coming: (): number => beginnings.entries.size });
+  const beginnings = batcher(2, 1, () => new Promise(() => undefined), { leadsTo: steps.entries });
+  for (let entry = 0; entry < 200; entry++) void beginnings.entries.add(entry);
+  await turn();
+  expect(beginnings.sent.map((batch) => batch.length)).toEqual([100, 100]);
 });
 
 /** Two statements of many are in flight, and are answered when the test says so. */
@@ -204,7 +224,7 @@ test("a few do not wait while a lane is free", async () => {
 });
 
 test("beside the load that they lead to, few wait for an eighth as many, or for a bounded time", async () => {
-  const { sent, entries, alarms } = batcher(2, 1, turn, { leadsTo: { load: 80, share: 32 } });
+  const { sent, entries, alarms } = batcher(2, 1, turn, { leadsTo: { load: 80 } });
   const first = Array.from({ length: 9 }, (_, entry) => entries.add(entry));
   await turn();
   expect(sent).toEqual([]);
@@ -222,7 +242,7 @@ test.each([
   ["on one line", { line: () => "one" }],
   ["too large to go together", { bytes: () => 2_000 }],
 ])("those %s wait for that once, and not one after the other", async (_, more) => {
-  const { sent, entries, alarms } = batcher(2, 1, turn, { leadsTo: { load: 80, share: 32 }, ...more });
+  const { sent, entries, alarms } = batcher(2, 1, turn, { leadsTo: { load: 80 }, ...more });
   const all = Promise.all([1, 2, 3, 4].map((entry) => entries.add(entry)));
   await turn();
   for (const ring of [...alarms.keys()]) ring();
