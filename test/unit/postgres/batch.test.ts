@@ -207,6 +207,16 @@ test("one that comes beside two large statements goes once either is answered", 
   expect(alarms.size).toBe(0);
 });
 
+test("beside two large statements a third goes with three quarters of the least share", async () => {
+  const { sent, entries } = await busy();
+  for (let entry = 101; entry < 123; entry++) void entries.add(entry);
+  await turn();
+  expect(sent).toEqual([]);
+  void entries.add(123);
+  await turn();
+  expect(sent.map((batch) => batch.length)).toEqual([24]);
+});
+
 test("where neither is answered it takes a free lane after a bounded time", async () => {
   const { sent, alarms } = await busy();
   expect([...alarms.values()]).toEqual([holdMaxMs]);
