@@ -53,7 +53,7 @@ try {
   console.log(`Process 4 approves as the manager, and the agent replies: ${fourth.text}\n`);
 
   const asked = [...second.asks, ...third.asks];
-  const { table, result, ok } = report(journal.read(), server.asked.length, asked, fourth.text);
+  const { table, result, ok } = report(journal.read(), server.requests.length, asked, fourth.text);
   console.log(table);
   console.log(`RESULT ${JSON.stringify(result)}`);
   process.exitCode = ok ? 0 : 1;

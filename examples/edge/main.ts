@@ -45,7 +45,7 @@ try {
 async function store(): Promise<Record<string, string>> {
   const { UPSTASH_REDIS_REST_URL, UPSTASH_REDIS_REST_TOKEN = "" } = process.env;
   if (UPSTASH_REDIS_REST_URL) return { UPSTASH_REDIS_REST_URL, UPSTASH_REDIS_REST_TOKEN };
-  const { url, token } = await disposeLater(RestProxy.before((await disposeLater(startRedis())).url));
+  const { url, token } = await disposeLater(RestProxy.start((await disposeLater(startRedis())).url));
   return { UPSTASH_REDIS_REST_URL: url, UPSTASH_REDIS_REST_TOKEN: token };
 }
 

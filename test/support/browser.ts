@@ -58,12 +58,12 @@ export async function openBrowser(): Promise<Browser> {
     executablePath: program.path,
     // Chromium cannot start its sandbox as root.
     chromiumSandbox: process.getuid?.() !== 0,
-    env: { ...process.env, ...program.env, ...fonts() },
+    env: { ...process.env, ...program.env, ...fontEnv() },
   });
 }
 
 /** Points the browser to the fonts and font configuration that were installed with it. */
-function fonts(): Record<string, string> {
+function fontEnv(): Record<string, string> {
   const root = join(folder, "root");
   const settings = join(root, "etc", "fonts");
   return {

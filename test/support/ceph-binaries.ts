@@ -11,8 +11,8 @@ export const gatewayDebs: readonly string[] = [
   ...["libtcmalloc-minimal4"],
 ];
 
-export const s3Advice =
-  "no S3 server that keeps conditional writes: run `npm run tools`, or set AGENTMATIC_TEST_S3=http://KEY:SECRET@host:port to a server's URL";
+export const missingS3Message =
+  "No S3 server with conditional writes was found. Run `npm run tools`, or set AGENTMATIC_TEST_S3=http://KEY:SECRET@host:port.";
 
 const programs = ["ceph-mon", "ceph-osd", "monmaptool", "osdmaptool", "radosgw", "radosgw-admin"] as const;
 
@@ -32,9 +32,9 @@ export function findGateway(): Gateway | undefined {
   const paths = Object.fromEntries(found) as Gateway["paths"];
   if (!paths.radosgw.startsWith(folder)) return { paths, env: process.env, settings: {} };
   const root = join(folder, "root");
-  const places = libraries(join(root, "usr", "lib"));
-  const plugins = places.map((place) => join(place, "ceph")).find((place) => existsSync(place)) ?? "";
-  const LD_LIBRARY_PATH = [...places, plugins, ...libraries(join(root, "lib"))].join(delimiter);
+  const libraryDirs = listLibraryDirs(join(root, "usr", "lib"));
+  const plugins = libraryDirs.map((dir) => join(dir, "ceph")).find((dir) => existsSync(dir)) ?? "";
+  const LD_LIBRARY_PATH = [...libraryDirs, plugins, ...listLibraryDirs(join(root, "lib"))].join(delimiter);
   return {
     paths,
     env: { ...process.env, LD_LIBRARY_PATH },
@@ -47,7 +47,7 @@ export function findGateway(): Gateway | undefined {
 }
 
 /** Lists the multiarch library folders, such as `x86_64-linux-gnu`. */
-function libraries(base: string): string[] {
+function listLibraryDirs(base: string): string[] {
   const names = existsSync(base) ? readdirSync(base) : [];
   return names.filter((name) => name.includes("-linux-")).map((name) => join(base, name));
 }

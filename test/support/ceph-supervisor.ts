@@ -7,13 +7,13 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "nod
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { findGateway, type Gateway, s3Advice } from "./ceph-binaries.ts";
+import { findGateway, type Gateway, missingS3Message } from "./ceph-binaries.ts";
 import { freePort } from "./free-port.ts";
 import { until } from "./wait.ts";
 
-const startMsMax = 60_000;
-const stopMsMax = 5_000;
-const bytesMax = 2 * 1024 ** 3;
+const startTimeoutMs = 60_000;
+const stopTimeoutMs = 5_000;
+const capacityBytes = 2 * 1024 ** 3;
 
 const home = mkdtempSync(join(tmpdir(), "agentmatic-s3-"));
 const children: ChildProcess[] = [];
@@ -26,7 +26,7 @@ let commands = Promise.resolve();
 
 createInterface({ input: process.stdin })
   .on("line", (line) => {
-    commands = commands.then(() => command(line)).catch((error: unknown) => fail(error));
+    commands = commands.then(() => handleCommand(line)).catch((error: unknown) => fail(error));
   })
   .once("close", () => void stop());
 process.stdin.once("error", () => void stop());
@@ -34,11 +34,11 @@ process.once("SIGTERM", () => void stop());
 process.once("SIGINT", () => void stop());
 
 try {
-  if (!found) throw new Error(s3Advice);
+  if (!found) throw new Error(missingS3Message);
   await startStore(found);
   port = await freePort();
   await startGateway(found);
-  say(`ready http://${key}:${secret}@127.0.0.1:${port}`);
+  report(`ready http://${key}:${secret}@127.0.0.1:${port}`);
 } catch (error) {
   fail(error);
   await stop();
@@ -48,7 +48,7 @@ async function startStore(gateway: Gateway): Promise<void> {
   const monitor = await freePort();
   const fsid = randomUUID();
   for (const name of ["mon", "osd"]) mkdirSync(join(home, name));
-  writeFileSync(join(home, "ceph.conf"), configuration(gateway, monitor, fsid));
+  writeFileSync(join(home, "ceph.conf"), renderConfig(gateway, monitor, fsid));
   const map = join(home, "monmap");
   run(gateway, "monmaptool", "--create", "--addv", "a", `[v1:127.0.0.1:${monitor}]`, "--fsid", fsid, map);
   // Creating the OSD map up front avoids Ceph's Python tools.
@@ -60,28 +60,31 @@ async function startStore(gateway: Gateway): Promise<void> {
   run(gateway, "ceph-osd", ...config, "-i", "0", "--mkfs", "--osd-uuid", randomUUID());
   start(gateway, "ceph-osd", ...config, "-i", "0", "-f");
   const user = ["user", "create", "--uid=test", "--display-name=test", `--access-key=${key}`, `--secret=${secret}`];
-  await done(start(gateway, "radosgw-admin", ...config, ...user));
+  await waitForSuccess(start(gateway, "radosgw-admin", ...config, ...user));
 }
 
 async function startGateway(found: Gateway): Promise<void> {
   // Without tcp_nodelay, every response body waits 40 ms for a delayed ACK.
   const frontend = `--rgw-frontends=beast endpoint=127.0.0.1:${port} tcp_nodelay=1`;
   gateway = start(found, "radosgw", "-c", join(home, "ceph.conf"), "-n", "client.rgw", "-f", frontend);
-  await until(answers, { what: `the gateway to answer; it wrote: ${log("client.rgw.log")}`, timeoutMs: startMsMax });
+  await until(isResponding, {
+    what: () => `the Ceph gateway to start. Log: ${readLogTail("client.rgw.log")}`,
+    timeoutMs: startTimeoutMs,
+  });
 }
 
-async function command(line: string): Promise<void> {
+async function handleCommand(line: string): Promise<void> {
   if (line === "stop") {
-    if (gateway) await ended(gateway, "SIGKILL");
-    say("stopped");
+    if (gateway) await killAndWait(gateway, "SIGKILL");
+    report("stopped");
   }
   if (line === "start" && found) {
     await startGateway(found);
-    say("started");
+    report("started");
   }
 }
 
-function configuration(gateway: Gateway, monitor: number, fsid: string): string {
+function renderConfig(gateway: Gateway, monitor: number, fsid: string): string {
   const settings: Record<string, string | number> = {
     fsid,
     "mon initial members": "a",
@@ -107,7 +110,7 @@ function configuration(gateway: Gateway, monitor: number, fsid: string): string 
     "osd objectstore": "memstore",
     "osd class update on start": "false",
     "osd crush update on start": "false",
-    "memstore device bytes": bytesMax,
+    "memstore device bytes": capacityBytes,
     "osd data": join(home, "osd"),
     "mon data": join(home, "mon"),
     "run dir": home,
@@ -136,28 +139,28 @@ function start({ paths, env }: Gateway, name: keyof Gateway["paths"], ...args: s
   return child;
 }
 
-function done(child: ChildProcess): Promise<void> {
+function waitForSuccess(child: ChildProcess): Promise<void> {
   return new Promise((resolve, reject) => {
     const timer = setTimeout(
-      () => reject(new Error(`no store within ${startMsMax} ms: ${log("osd.0.log")}`)),
-      startMsMax,
+      () => reject(new Error(`Ceph did not start within ${startTimeoutMs} ms: ${readLogTail("osd.0.log")}`)),
+      startTimeoutMs,
     );
     child.once("exit", (code) => {
       clearTimeout(timer);
       if (code === 0) resolve();
-      else reject(new Error(`radosgw-admin ended with code ${code}: ${log("client.admin.log")}`));
+      else reject(new Error(`radosgw-admin exited with code ${code}: ${readLogTail("client.admin.log")}`));
     });
   });
 }
 
-async function answers(): Promise<boolean> {
+async function isResponding(): Promise<boolean> {
   return fetch(`http://127.0.0.1:${port}/`).then(
     () => true,
     () => false,
   );
 }
 
-function log(name: string): string {
+function readLogTail(name: string): string {
   try {
     return readFileSync(join(home, name), "utf8").slice(-2_000);
   } catch {
@@ -165,27 +168,27 @@ function log(name: string): string {
   }
 }
 
-function say(line: string): void {
+function report(line: string): void {
   if (!stopping) process.stdout.write(`${line}\n`);
 }
 
 function fail(error: unknown): void {
-  say(`failed ${JSON.stringify(error instanceof Error ? error.message : String(error))}`);
+  report(`failed ${JSON.stringify(error instanceof Error ? error.message : String(error))}`);
 }
 
 async function stop(): Promise<void> {
   if (stopping) return;
   stopping = true;
   // The data is temporary, so a clean shutdown is unnecessary.
-  await Promise.all(children.map((child) => ended(child, "SIGKILL")));
+  await Promise.all(children.map((child) => killAndWait(child, "SIGKILL")));
   rmSync(home, { recursive: true, force: true, maxRetries: 5 });
   process.exit(0);
 }
 
-function ended(child: ChildProcess, signal: NodeJS.Signals): Promise<void> {
+function killAndWait(child: ChildProcess, signal: NodeJS.Signals): Promise<void> {
   if (child.exitCode !== null || child.signalCode !== null) return Promise.resolve();
   return new Promise((resolve) => {
-    const timer = setTimeout(resolve, stopMsMax);
+    const timer = setTimeout(resolve, stopTimeoutMs);
     child.once("exit", () => {
       clearTimeout(timer);
       resolve();

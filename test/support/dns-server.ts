@@ -32,7 +32,7 @@ export interface Zone {
   readonly services?: readonly string[];
 }
 
-const editionName = "edition.test";
+const versionRecordName = "edition.test";
 
 /** Resolves only `*.test` names. */
 export class DnsServer implements AsyncDisposable {
@@ -40,7 +40,7 @@ export class DnsServer implements AsyncDisposable {
   readonly #program: NonNullable<ReturnType<typeof findDns>>;
   readonly #folder: string = mkdtempSync(join(tmpdir(), "agentmatic-dns-"));
   #zone: Zone;
-  #edition = 0;
+  #version = 0;
   #child: Child | undefined;
 
   private constructor(port: number, zone: Zone) {
@@ -101,8 +101,8 @@ export class DnsServer implements AsyncDisposable {
   }
 
   #write(): void {
-    this.#edition++;
-    const entries = [...Object.entries(this.#zone.hosts), [editionName, [this.#editionAddress]] as const];
+    this.#version++;
+    const entries = [...Object.entries(this.#zone.hosts), [versionRecordName, [this.#versionAddress]] as const];
     const lines = entries.flatMap(([name, list]) => list.map((address) => `${address} ${name}`));
     writeFileSync(this.#hosts, `${lines.join("\n")}\n`);
   }
@@ -111,11 +111,12 @@ export class DnsServer implements AsyncDisposable {
   async #waitForReload(): Promise<void> {
     const resolver = new Resolver({ timeout: 500, tries: 1 });
     resolver.setServers([this.address]);
-    const inForce = async () => (await resolver.resolve4(editionName).catch(() => []))[0] === this.#editionAddress;
-    await until(inForce, { what: `dnsmasq to answer as told; it wrote: ${this.#child?.output}` });
+    const isLoaded = async () =>
+      (await resolver.resolve4(versionRecordName).catch(() => []))[0] === this.#versionAddress;
+    await until(isLoaded, { what: () => `dnsmasq to load its records. Output: ${this.#child?.output}` });
   }
 
-  get #editionAddress(): string {
-    return `127.1.${this.#edition >> 8}.${this.#edition & 255}`;
+  get #versionAddress(): string {
+    return `127.1.${this.#version >> 8}.${this.#version & 255}`;
   }
 }

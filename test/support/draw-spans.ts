@@ -21,8 +21,8 @@ interface Row {
 export function drawSpans(spans: readonly CollectedSpan[], title: string): string {
   const rows: Row[] = [];
   const ids = new Set(spans.map(({ spanId }) => spanId));
-  const add = (of: readonly CollectedSpan[], depth: number, parent?: number) => {
-    for (const span of of.toSorted((a, b) => a.startMs - b.startMs)) {
+  const add = (siblings: readonly CollectedSpan[], depth: number, parent?: number) => {
+    for (const span of siblings.toSorted((a, b) => a.startMs - b.startMs)) {
       const at = rows.push({ span, depth, parent }) - 1;
       add(
         spans.filter(({ parentSpanId }) => parentSpanId === span.spanId),
@@ -37,28 +37,28 @@ export function drawSpans(spans: readonly CollectedSpan[], title: string): strin
   );
   const fromMs = Math.min(...spans.map(({ startMs }) => startMs));
   const scale = barsWidth / (Math.max(...spans.map(({ endMs }) => endMs)) - fromMs);
-  const places = [...new Set(rows.map(({ span }) => placeOf(span)))];
-  const colourOf = (place: string) => colours[places.indexOf(place) % colours.length];
+  const processes = [...new Set(rows.map(({ span }) => processNameOf(span)))];
+  const colourOf = (processName: string) => colours[processes.indexOf(processName) % colours.length];
   const width = textWidth + barsWidth + 2 * margin;
   const height = (rows.length + 1) * lineHeight + 2 * margin;
   const y = (row: number) => margin + (row + 1.5) * lineHeight;
   const drawn = rows.flatMap(({ span, depth, parent }, row) => {
     const x = margin + depth * 16;
     const left = margin + textWidth + (span.startMs - fromMs) * scale;
-    const long = Math.max(2, (span.endMs - span.startMs) * scale);
-    const said = `${(span.endMs - span.startMs).toFixed(1)} ms`;
-    const isRight = left + long > margin + textWidth + barsWidth - 60;
-    const beside = isRight ? `x="${round(left - 5)}" text-anchor="end"` : `x="${round(left + long + 5)}"`;
+    const barWidth = Math.max(2, (span.endMs - span.startMs) * scale);
+    const duration = `${(span.endMs - span.startMs).toFixed(1)} ms`;
+    const isRight = left + barWidth > margin + textWidth + barsWidth - 60;
+    const labelPosition = isRight ? `x="${round(left - 5)}" text-anchor="end"` : `x="${round(left + barWidth + 5)}"`;
     return [
       ...(parent === undefined ? [] : [`<path class="branch" d="M${x - 10} ${y(parent) + 7}V${y(row)}h7"/>`]),
       `<text x="${x}" y="${y(row) + 4}">${escapeXml(labelOf(span))}</text>`,
-      `<rect x="${round(left)}" y="${y(row) - 7}" width="${round(long)}" height="14" rx="2" fill="${colourOf(placeOf(span))}"/>`,
-      `<text class="ms" ${beside} y="${y(row) + 4}">${said}</text>`,
+      `<rect x="${round(left)}" y="${y(row) - 7}" width="${round(barWidth)}" height="14" rx="2" fill="${colourOf(processNameOf(span))}"/>`,
+      `<text class="ms" ${labelPosition} y="${y(row) + 4}">${duration}</text>`,
     ];
   });
-  const legend = places.map((place, index) => {
+  const legend = processes.map((processName, index) => {
     const x = margin + textWidth + index * 135;
-    return `<rect x="${x}" y="${margin}" width="12" height="12" rx="2" fill="${colourOf(place)}"/><text x="${x + 17}" y="${margin + 10}">${escapeXml(place)}</text>`;
+    return `<rect x="${x}" y="${margin}" width="12" height="12" rx="2" fill="${colourOf(processName)}"/><text x="${x + 17}" y="${margin + 10}">${escapeXml(processName)}</text>`;
   });
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" role="img" viewBox="0 0 ${width} ${height}" width="${width}" height="${height}">`,
@@ -73,11 +73,11 @@ export function drawSpans(spans: readonly CollectedSpan[], title: string): strin
 
 function labelOf({ name, attributes }: CollectedSpan): string {
   const { "agentmatic.node": node, "agentmatic.attempt": attempt } = attributes;
-  const more = node ?? (attempt === undefined ? undefined : `attempt ${attempt}`);
-  return `${name.replace("agentmatic.", "")}${more === undefined ? "" : ` ${more}`}`;
+  const suffix = node ?? (attempt === undefined ? undefined : `attempt ${attempt}`);
+  return `${name.replace("agentmatic.", "")}${suffix === undefined ? "" : ` ${suffix}`}`;
 }
 
-function placeOf({ resource }: CollectedSpan): string {
+function processNameOf({ resource }: CollectedSpan): string {
   return String(resource["service.instance.id"] ?? "coordinator");
 }
 

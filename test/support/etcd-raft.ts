@@ -19,11 +19,11 @@ const source = join(root, "test/simulation/raft", "oracle");
 const library = join("src", "go.etcd.io", "etcd", "raft");
 
 /** The first build also compiles Go's standard library, possibly on a loaded machine. */
-const buildMsMax = 300_000;
+const buildTimeoutMs = 300_000;
 
 interface Go {
   readonly path: string;
-  /** Where the library's sources and its test data are. */
+  /** The folder with the library's sources and test data. */
   readonly library: string;
   /** Variables to add to the environment. */
   readonly env: Record<string, string | undefined>;
@@ -32,14 +32,18 @@ interface Go {
 /** Finds Go in tools/go or on PATH, along with the Raft library. Returns undefined if either is missing. */
 export function findGo(): Go | undefined {
   const unpacked = join(folder, "root", "usr");
-  const own = join(unpacked, "lib", "go-1.19", "bin", "go");
-  const path = existsSync(own) ? own : findProgram(folder, "go")?.path;
-  const places = [join(unpacked, "share", "gocode"), process.env.GOPATH ?? join(homedir(), "go"), "/usr/share/gocode"];
-  const place = places.find((name) => existsSync(join(name, library)));
-  if (!path || !place) return undefined;
-  const GOROOT = path === own ? join(unpacked, "lib", "go-1.19") : undefined;
-  const env = { GOROOT, GOPATH: place, GOCACHE: join(folder, "cache"), GO111MODULE: "off" };
-  return { path, library: join(place, library), env: { ...env, CGO_ENABLED: "0" } };
+  const bundled = join(unpacked, "lib", "go-1.19", "bin", "go");
+  const path = existsSync(bundled) ? bundled : findProgram(folder, "go")?.path;
+  const candidates = [
+    join(unpacked, "share", "gocode"),
+    process.env.GOPATH ?? join(homedir(), "go"),
+    "/usr/share/gocode",
+  ];
+  const goPath = candidates.find((name) => existsSync(join(name, library)));
+  if (!path || !goPath) return undefined;
+  const GOROOT = path === bundled ? join(unpacked, "lib", "go-1.19") : undefined;
+  const env = { GOROOT, GOPATH: goPath, GOCACHE: join(folder, "cache"), GO111MODULE: "off" };
+  return { path, library: join(goPath, library), env: { ...env, CGO_ENABLED: "0" } };
 }
 
 /** Returns the path of the oracle, building it if its sources have changed. */
@@ -51,9 +55,13 @@ export async function oracleProgram(): Promise<string> {
   const go = requireTool("go", findGo);
   mkdirSync(join(folder, "oracle"), { recursive: true });
   // Another test file may be building it concurrently.
-  const fresh = `${program}.${process.pid}`;
-  const built = await run(go.path, ["build", "-o", fresh, "."], { cwd: source, env: go.env, timeoutMs: buildMsMax });
-  if (built.code !== 0) throw new Error(`the oracle could not be built: ${built.output}`);
-  renameSync(fresh, program);
+  const tempPath = `${program}.${process.pid}`;
+  const built = await run(go.path, ["build", "-o", tempPath, "."], {
+    cwd: source,
+    env: go.env,
+    timeoutMs: buildTimeoutMs,
+  });
+  if (built.code !== 0) throw new Error(`Failed to build the Raft oracle: ${built.output}`);
+  renameSync(tempPath, program);
   return program;
 }

@@ -10,7 +10,7 @@ import { until } from "./wait.ts";
 
 /** The Debian and Ubuntu package. */
 export const etcdDebs: readonly string[] = ["etcd-server"];
-const startMsMax = 20_000;
+const startTimeoutMs = 20_000;
 
 /** Looks in tools/etcd, then on PATH. */
 export function findEtcd(): ReturnType<typeof findProgram> {
@@ -44,8 +44,8 @@ export class EtcdServer {
 
   /** Waits until the server is healthy, which requires a quorum. */
   async ready(): Promise<void> {
-    const what = `etcd to answer; it wrote: ${this.#child?.output.slice(-2_000)}`;
-    await until(() => this.#isHealthy(), { what, timeoutMs: startMsMax, everyMs: 50 });
+    const what = () => `etcd to become healthy. Output: ${this.#child?.output.slice(-2_000)}`;
+    await until(() => this.#isHealthy(), { what, timeoutMs: startTimeoutMs, everyMs: 50 });
   }
 
   /** Simulates a crash. */
@@ -67,16 +67,16 @@ export class EtcdServer {
   /** Calls an endpoint of etcd's JSON gateway, such as `kv/compaction`. */
   async post(path: string, body: Readonly<Record<string, unknown>>, token = ""): Promise<Record<string, unknown>> {
     const headers: Record<string, string> = token ? { authorization: token } : {};
-    const answer = await fetch(`${this.url}/v3/${path}`, { method: "POST", headers, body: JSON.stringify(body) });
-    const value = (await answer.json()) as Record<string, unknown>;
-    if (!answer.ok) throw new Error(`etcd answered ${path} with ${JSON.stringify(value)}`);
+    const response = await fetch(`${this.url}/v3/${path}`, { method: "POST", headers, body: JSON.stringify(body) });
+    const value = (await response.json()) as Record<string, unknown>;
+    if (!response.ok) throw new Error(`etcd request ${path} failed: ${JSON.stringify(value)}`);
     return value;
   }
 
   async #isHealthy(): Promise<boolean> {
     try {
-      const answer = await fetch(`${this.#metricsUrl}/health`, { signal: AbortSignal.timeout(1_000) });
-      return ((await answer.json()) as { health: string }).health === "true";
+      const response = await fetch(`${this.#metricsUrl}/health`, { signal: AbortSignal.timeout(1_000) });
+      return ((await response.json()) as { health: string }).health === "true";
     } catch {
       return false;
     }
@@ -97,11 +97,11 @@ export class EtcdCluster implements AsyncDisposable {
   }
 
   async leader(): Promise<EtcdServer> {
-    const answers = this.servers.map(async (server) => {
+    const checks = this.servers.map(async (server) => {
       const { header, leader } = await server.post("maintenance/status", {});
       return (header as { member_id: string }).member_id === leader;
     });
-    const isLeader = await Promise.all(answers);
+    const isLeader = await Promise.all(checks);
     const found = this.servers.find((_, index) => isLeader[index]);
     if (!found) throw new Error("etcd has no leader");
     return found;
@@ -114,26 +114,26 @@ export class EtcdCluster implements AsyncDisposable {
 }
 
 /** Starts `size` servers and waits until they are healthy. */
-export async function startEtcd(size = 1, more: EtcdFlags = {}): Promise<EtcdCluster> {
+export async function startEtcd(size = 1, extraFlags: EtcdFlags = {}): Promise<EtcdCluster> {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-etcd-"));
-  const free = async () => `127.0.0.1:${await freePort()}`;
+  const freeAddress = async () => `127.0.0.1:${await freePort()}`;
   const names = Array.from({ length: size }, (_, index) => `n${index}`);
-  const peers = await Promise.all(names.map(async () => `http://${await free()}`));
+  const peers = await Promise.all(names.map(async () => `http://${await freeAddress()}`));
   const servers = await Promise.all(
     names.map(async (name, index) => {
-      const client = `${more["cert-file"] ? "https" : "http"}://${await free()}`;
+      const client = `${extraFlags["cert-file"] ? "https" : "http"}://${await freeAddress()}`;
       return new EtcdServer({
         name,
         "data-dir": join(folder, name),
         "listen-client-urls": client,
         "advertise-client-urls": client,
-        "listen-metrics-urls": `http://${await free()}`,
+        "listen-metrics-urls": `http://${await freeAddress()}`,
         "listen-peer-urls": peers[index]!,
         "initial-advertise-peer-urls": peers[index]!,
-        "initial-cluster": names.map((one, at) => `${one}=${peers[at]}`).join(),
+        "initial-cluster": names.map((member, at) => `${member}=${peers[at]}`).join(),
         logger: "zap",
         "log-level": "error",
-        ...more,
+        ...extraFlags,
       });
     }),
   );

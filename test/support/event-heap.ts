@@ -12,14 +12,14 @@ export class EventHeap<T extends TimedEvent> {
     return this.#heap;
   }
 
-  push(one: T): void {
+  push(event: T): void {
     const heap = this.#heap;
-    let at = heap.push(one) - 1;
-    for (let up = (at - 1) >> 1; at > 0 && before(one, heap[up]!); up = (at - 1) >> 1) {
-      heap[at] = heap[up]!;
-      at = up;
+    let at = heap.push(event) - 1;
+    for (let parent = (at - 1) >> 1; at > 0 && isBefore(event, heap[parent]!); parent = (at - 1) >> 1) {
+      heap[at] = heap[parent]!;
+      at = parent;
     }
-    heap[at] = one;
+    heap[at] = event;
   }
 
   pop(): T | undefined {
@@ -31,8 +31,8 @@ export class EventHeap<T extends TimedEvent> {
     for (;;) {
       let child = at * 2 + 1;
       if (child >= heap.length) break;
-      if (child + 1 < heap.length && before(heap[child + 1]!, heap[child]!)) child++;
-      if (!before(heap[child]!, last)) break;
+      if (child + 1 < heap.length && isBefore(heap[child + 1]!, heap[child]!)) child++;
+      if (!isBefore(heap[child]!, last)) break;
       heap[at] = heap[child]!;
       at = child;
     }
@@ -41,6 +41,6 @@ export class EventHeap<T extends TimedEvent> {
   }
 }
 
-function before(a: TimedEvent, b: TimedEvent): boolean {
+function isBefore(a: TimedEvent, b: TimedEvent): boolean {
   return a.atMs < b.atMs || (a.atMs === b.atMs && a.order < b.order);
 }

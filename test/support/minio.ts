@@ -9,7 +9,7 @@ import { type Child, start } from "./process.ts";
 import type { S3Server } from "./s3.ts";
 import { requireTool } from "./tools.ts";
 
-const startMsMax = 30_000;
+const startTimeoutMs = 30_000;
 
 export function findMinio(): string | undefined {
   return findProgram(join(import.meta.dirname, "..", "..", "tools", "minio"), "minio")?.path;
@@ -28,7 +28,7 @@ export async function startMinio(): Promise<S3Server> {
     url: `http://${key}:${secret}@${address}`,
     async start() {
       child = await start(program, ["server", ...flags, join(folder, "data")], { env });
-      await child.line(/^API: /, { timeoutMs: startMsMax });
+      await child.line(/^API: /, { timeoutMs: startTimeoutMs });
     },
     async kill() {
       await child?.kill();

@@ -34,7 +34,7 @@ export interface Reply {
   /** Awaited before responding. A promise that never settles simulates a hang. */
   readonly before?: Promise<unknown>;
   /** Awaited after each streamed chunk. */
-  readonly between?: (piece: number) => Promise<unknown> | undefined;
+  readonly between?: (chunkIndex: number) => Promise<unknown> | undefined;
 }
 
 /** A received request, and whether the client disconnected before the response ended. */
@@ -46,7 +46,7 @@ export interface ReceivedRequest {
 
 export type Script = readonly Reply[] | ((request: ChatRequest, index: number) => Reply | Promise<Reply>);
 
-const bodyCharsMax = 16 * 1024 * 1024;
+const maxBodyChars = 16 * 1024 * 1024;
 
 /** Picks the reply by the number of assistant messages so far, so that a retried request gets the same reply. */
 export function byTurn(replies: readonly Reply[]): Script {
@@ -57,25 +57,25 @@ export function byTurn(replies: readonly Reply[]): Script {
 }
 
 export class ModelServer {
-  readonly asked: ReceivedRequest[] = [];
+  readonly requests: ReceivedRequest[] = [];
   readonly #script: Script;
   readonly #server: Server;
 
   private constructor(script: Script) {
     this.#script = script;
     this.#server = createServer((request, response) => {
-      this.#answer(request, response).catch(() => response.destroy());
+      this.#respond(request, response).catch(() => response.destroy());
     });
   }
 
   /** Listens on a free loopback port. */
   static async listen(script: Script): Promise<ModelServer> {
-    const made = new ModelServer(script);
+    const server = new ModelServer(script);
     await new Promise<void>((resolve, reject) => {
-      made.#server.once("error", reject);
-      made.#server.listen(0, "127.0.0.1", resolve);
+      server.#server.once("error", reject);
+      server.#server.listen(0, "127.0.0.1", resolve);
     });
-    return made;
+    return server;
   }
 
   /** The base URL to configure in a provider. */
@@ -88,17 +88,17 @@ export class ModelServer {
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
-  async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #respond(request: IncomingMessage, response: ServerResponse): Promise<void> {
     if (request.method !== "POST" || request.url !== "/v1/chat/completions") {
-      return sendError(response, 404, `there is no ${request.method} ${request.url}`);
+      return sendError(response, 404, `Unknown route: ${request.method} ${request.url}`);
     }
     const body = JSON.parse(await read(request)) as ChatRequest;
-    const asked: ReceivedRequest = { body, headers: request.headers, aborted: false };
-    const index = this.asked.push(asked) - 1;
+    const received: ReceivedRequest = { body, headers: request.headers, aborted: false };
+    const index = this.requests.push(received) - 1;
     response.once("close", () => {
-      asked.aborted = !response.writableFinished;
+      received.aborted = !response.writableFinished;
     });
-    const problem = problemOf(body);
+    const problem = validateRequest(body);
     if (problem) return sendError(response, 400, problem);
     const script = this.#script;
     const reply = typeof script === "function" ? await script(body, index) : script[index];
@@ -116,7 +116,7 @@ function sendError(response: ServerResponse, status: number, message: string, he
   response.end(JSON.stringify({ error: { message, type: "error", param: null, code: null } }));
 }
 
-function problemOf({ model, messages, response_format }: ChatRequest): string | undefined {
+function validateRequest({ model, messages, response_format }: ChatRequest): string | undefined {
   if (typeof model !== "string" || !Array.isArray(messages) || messages.length === 0) return "no model or messages";
   let open = new Set<string | undefined>();
   for (const message of messages as ChatMessage[]) {
@@ -140,7 +140,7 @@ async function read(request: IncomingMessage): Promise<string> {
   request.setEncoding("utf8");
   for await (const chunk of request) {
     text += chunk;
-    if (text.length > bodyCharsMax) throw new Error("the request is too long");
+    if (text.length > maxBodyChars) throw new Error("the request is too long");
   }
   return text;
 }
@@ -191,13 +191,13 @@ async function stream(reply: Reply, { model, stream_options }: ChatRequest, resp
     const chunk = { id: "c", object: "chat.completion.chunk", created: 0, model, ...rest };
     return new Promise((sent) => response.write(`data: ${JSON.stringify(chunk)}\n\n`, sent));
   };
-  let piece = 0;
+  let chunkIndex = 0;
   for (const delta of deltasOf(reply)) {
-    if (piece === reply.breakAfter) return void response.destroy();
+    if (chunkIndex === reply.breakAfter) return void response.destroy();
     await send({ choices: [{ index: 0, delta, finish_reason: null }] });
-    await reply.between?.(piece);
+    await reply.between?.(chunkIndex);
     if (response.destroyed) return;
-    piece++;
+    chunkIndex++;
   }
   const finish = reply.calls ? "tool_calls" : "stop";
   await send({ choices: [{ index: 0, delta: {}, finish_reason: finish }] });

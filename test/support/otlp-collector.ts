@@ -51,7 +51,7 @@ export class OtlpCollector implements AsyncDisposable {
     const server = createServer(async (request, response) => {
       const read = readers[request.url ?? ""];
       const isProtobuf = request.headers["content-type"] === "application/x-protobuf";
-      if (read && isProtobuf) collector.#take(read(await bodyOf(request)) as Message);
+      if (read && isProtobuf) collector.#record(read(await bodyOf(request)) as Message);
       response.writeHead(read && isProtobuf ? 200 : 415, { "content-type": "application/x-protobuf" }).end();
     });
     await new Promise<void>((done) => server.listen(0, "127.0.0.1", done));
@@ -62,7 +62,7 @@ export class OtlpCollector implements AsyncDisposable {
     return collector;
   }
 
-  #take(request: Message): void {
+  #record(request: Message): void {
     for (const group of listOf(request.resourceSpans)) {
       const resource = attributesOf((group.resource as Message).attributes);
       for (const scope of listOf(group.scopeSpans))
@@ -100,7 +100,7 @@ function attributesOf(pairs: unknown): Readonly<Record<string, unknown>> {
 
 /** Unwraps an OTLP `AnyValue`, which has exactly one field set. */
 function readValue(value: Message): unknown {
-  const found = Object.entries(value).find(([name, each]) => name.endsWith("Value") && each !== null);
+  const found = Object.entries(value).find(([name, field]) => name.endsWith("Value") && field !== null);
   return found?.[0] === "intValue" ? Number(found[1]) : found?.[1];
 }
 

@@ -8,7 +8,7 @@ import { freePort } from "./free-port.ts";
 import { findAccount } from "./postgres-binaries.ts";
 import { requireTool } from "./tools.ts";
 
-const startMsMax = 10_000;
+const startTimeoutMs = 10_000;
 /** The pool is smaller than the clients' pools, which forces them to share server connections. */
 const poolSize = 3;
 
@@ -56,11 +56,11 @@ export async function startPgBouncer(target: string): Promise<PgBouncer> {
   process.once("exit", onExit);
   const stop = async () => {
     process.removeListener("exit", onExit);
-    await ended(child);
+    await killAndWait(child);
     rmSync(home, { recursive: true, force: true });
   };
   try {
-    await listening(child);
+    await waitUntilListening(child);
   } catch (error) {
     await stop();
     throw error;
@@ -69,14 +69,14 @@ export async function startPgBouncer(target: string): Promise<PgBouncer> {
   return { url: server.href, [Symbol.asyncDispose]: stop };
 }
 
-function listening(child: ChildProcess): Promise<void> {
+function waitUntilListening(child: ChildProcess): Promise<void> {
   return new Promise((resolve, reject) => {
     let log = "";
-    const fail = (why: string) => {
+    const fail = (reason: string) => {
       clearTimeout(timer);
-      reject(new Error(`PgBouncer ${why}: ${log}`));
+      reject(new Error(`PgBouncer ${reason}: ${log}`));
     };
-    const timer = setTimeout(() => fail(`was not ready within ${startMsMax} ms`), startMsMax);
+    const timer = setTimeout(() => fail(`was not ready within ${startTimeoutMs} ms`), startTimeoutMs);
     child.stderr?.setEncoding("utf8").on("data", (text: string) => {
       log = (log + text).slice(-4_000);
       if (!log.includes("process up")) return;
@@ -84,11 +84,11 @@ function listening(child: ChildProcess): Promise<void> {
       resolve();
     });
     child.once("error", (error) => fail(error.message));
-    child.once("close", () => fail("ended"));
+    child.once("close", () => fail("exited"));
   });
 }
 
-function ended(child: ChildProcess): Promise<void> {
+function killAndWait(child: ChildProcess): Promise<void> {
   if (child.exitCode !== null || child.signalCode !== null) return Promise.resolve();
   return new Promise((resolve) => {
     child.once("close", () => resolve());

@@ -16,17 +16,17 @@ const tools = join(import.meta.dirname, "..", "..", "tools");
 
 /** Finds the folder with initdb and postgres in tools/postgres, on PATH or in Debian's location. */
 export function findBinaries(tool: PostgresTool = "postgres"): string | undefined {
-  const own = join(tools, tool, "root", "bin");
+  const bundled = join(tools, tool, "root", "bin");
   // A system installation may lack the extension.
-  if (tool === "pgvector") return existsSync(own) ? own : undefined;
+  if (tool === "pgvector") return existsSync(bundled) ? bundled : undefined;
   const debian = "/usr/lib/postgresql";
   const versions = existsSync(debian) ? readdirSync(debian).sort((a, b) => Number(b) - Number(a)) : [];
-  const places = [
-    own,
+  const candidates = [
+    bundled,
     ...(process.env.PATH ?? "").split(delimiter),
     ...versions.map((version) => join(debian, version, "bin")),
   ];
-  return places.find((place) => existsSync(join(place, "initdb")) && existsSync(join(place, "postgres")));
+  return candidates.find((dir) => existsSync(join(dir, "initdb")) && existsSync(join(dir, "postgres")));
 }
 
 /** The account to run Postgres under: it refuses to run as root. Throws an Error if root finds no such account. */

@@ -8,9 +8,9 @@ import { join } from "node:path";
 import { freePort } from "./free-port.ts";
 import { type Account, findAccount, findBinaries, type PostgresTool, reachableBinaries } from "./postgres-binaries.ts";
 
-const portTriesMax = 5;
-const startMsMax = 30_000;
-const stopMsMax = 3_000;
+const maxPortAttempts = 5;
+const startTimeoutMs = 30_000;
+const stopTimeoutMs = 3_000;
 
 let server: ChildProcess | undefined;
 let stopping = false;
@@ -31,7 +31,7 @@ async function startServer(): Promise<string> {
   const found = findBinaries(process.argv[2] as PostgresTool | undefined);
   if (!found) {
     throw new Error(
-      "no Postgres: run `npm run tools`, install your system's package, or set AGENTMATIC_TEST_POSTGRES to a server's URL",
+      "Postgres was not found. Run `npm run tools`, install your system's package, or set AGENTMATIC_TEST_POSTGRES to a server's URL.",
     );
   }
   const account = findAccount();
@@ -39,13 +39,13 @@ async function startServer(): Promise<string> {
   const bin = reachableBinaries(found, account, home);
   const password = randomBytes(16).toString("hex");
   initialise(bin, account, password);
-  for (let tries = 1; ; tries++) {
+  for (let attempt = 1; ; attempt++) {
     const port = await freePort();
     try {
       await listen(bin, account, port);
       return `postgres://postgres:${password}@127.0.0.1:${port}/postgres`;
     } catch (error) {
-      if (tries === portTriesMax || !/address already in use/i.test((error as Error).message)) throw error;
+      if (attempt === maxPortAttempts || !/address already in use/i.test((error as Error).message)) throw error;
     }
   }
 }
@@ -86,8 +86,8 @@ function listen(bin: string, account: Account | undefined, port: number): Promis
     let log = "";
     const timer = setTimeout(() => {
       child.kill("SIGKILL");
-      reject(new Error(`Postgres was not ready within ${startMsMax} ms: ${log}`));
-    }, startMsMax);
+      reject(new Error(`Postgres was not ready within ${startTimeoutMs} ms: ${log}`));
+    }, startTimeoutMs);
     child.stderr.setEncoding("utf8").on("data", (text: string) => {
       log = (log + text).slice(-4_000);
       if (log.includes("ready to accept connections")) {
@@ -98,7 +98,7 @@ function listen(bin: string, account: Account | undefined, port: number): Promis
     child.once("error", reject);
     child.once("close", (code) => {
       clearTimeout(timer);
-      reject(new Error(`Postgres ended with code ${code}: ${log}`));
+      reject(new Error(`Postgres exited with code ${code}: ${log}`));
     });
   });
 }
@@ -109,15 +109,15 @@ async function stop(): Promise<void> {
   for (const signal of ["SIGINT", "SIGQUIT", "SIGKILL"] as const) {
     if (!server || server.exitCode !== null || server.signalCode !== null) break;
     server.kill(signal);
-    await ended(server);
+    await waitForExit(server);
   }
   rmSync(home, { recursive: true, force: true, maxRetries: 5 });
   process.exit(0);
 }
 
-function ended(child: ChildProcess): Promise<void> {
+function waitForExit(child: ChildProcess): Promise<void> {
   return new Promise((resolve) => {
-    const timer = setTimeout(resolve, stopMsMax);
+    const timer = setTimeout(resolve, stopTimeoutMs);
     child.once("exit", () => {
       clearTimeout(timer);
       resolve();

@@ -19,32 +19,32 @@ export interface PostgresServer {
  */
 export async function startPostgres(tool: PostgresTool = "postgres"): Promise<PostgresServer> {
   requireTool(tool, () => findBinaries(tool));
-  const keeper = spawn(process.execPath, [join(import.meta.dirname, "postgres-supervisor.ts"), tool], {
+  const supervisor = spawn(process.execPath, [join(import.meta.dirname, "postgres-supervisor.ts"), tool], {
     // A separate process group lets Ctrl-C stop the tests before the server.
     detached: true,
     stdio: ["pipe", "pipe", "inherit"],
     env: { ...process.env, NODE_NO_WARNINGS: "1" },
   });
-  const closed = new Promise<void>((resolve) => keeper.once("close", () => resolve()));
+  const closed = new Promise<void>((resolve) => supervisor.once("close", () => resolve()));
   const stop = async (): Promise<void> => {
-    keeper.ref();
-    keeper.stdin.end();
+    supervisor.ref();
+    supervisor.stdin.end();
     await closed;
   };
-  for await (const line of createInterface({ input: keeper.stdout })) {
-    const [, word, rest = ""] = /^(ready|failed) (.*)$/.exec(line) ?? [];
-    if (word === "failed") {
+  for await (const line of createInterface({ input: supervisor.stdout })) {
+    const [, status, rest = ""] = /^(ready|failed) (.*)$/.exec(line) ?? [];
+    if (status === "failed") {
       await stop();
       throw new Error(JSON.parse(rest) as string);
     }
-    if (word === "ready") {
+    if (status === "ready") {
       // A process that forgets to stop its server can still end, and the server ends with it.
-      keeper.unref();
-      for (const pipe of [keeper.stdin, keeper.stdout]) (pipe as unknown as { unref(): void }).unref();
+      supervisor.unref();
+      for (const pipe of [supervisor.stdin, supervisor.stdout]) (pipe as unknown as { unref(): void }).unref();
       return { url: rest, stop };
     }
   }
-  throw new Error("the Postgres keeper ended without a word");
+  throw new Error("The Postgres supervisor exited without reporting a status.");
 }
 
 /**
@@ -54,24 +54,24 @@ export async function startPostgres(tool: PostgresTool = "postgres"): Promise<Po
 export function createDatabase(): Promise<string> {
   assertToolsAllowed("postgres");
   const broker = process.env.AGENTMATIC_TEST_BROKER;
-  if (broker) return askBroker(broker);
-  own ??= new SharedServer();
-  return own.createDatabase();
+  if (broker) return requestFromBroker(broker);
+  processServer ??= new SharedServer();
+  return processServer.createDatabase();
 }
 
-let own: SharedServer | undefined;
+let processServer: SharedServer | undefined;
 
 /** A server that starts on first use. With an external server, `stop` only drops the databases created here. */
 export class SharedServer {
-  readonly #given: string | undefined = process.env.AGENTMATIC_TEST_POSTGRES;
-  readonly #made: string[] = [];
+  readonly #externalUrl: string | undefined = process.env.AGENTMATIC_TEST_POSTGRES;
+  readonly #databases: string[] = [];
   #starting: Promise<PostgresServer> | undefined;
 
   async createDatabase(): Promise<string> {
     const { url } = await this.#server();
     const name = `agentmatic_test_${randomBytes(6).toString("hex")}`;
     await administer(url, (sql) => sql`CREATE DATABASE ${sql(name)}`);
-    this.#made.push(name);
+    this.#databases.push(name);
     const database = new URL(url);
     database.pathname = `/${name}`;
     return database.href;
@@ -80,17 +80,17 @@ export class SharedServer {
   async stop(): Promise<void> {
     const server = await this.#starting?.catch(() => undefined);
     if (!server) return;
-    if (this.#given) {
+    if (this.#externalUrl) {
       await administer(server.url, async (sql) => {
-        for (const name of this.#made) await sql`DROP DATABASE IF EXISTS ${sql(name)} WITH (FORCE)`;
+        for (const name of this.#databases) await sql`DROP DATABASE IF EXISTS ${sql(name)} WITH (FORCE)`;
       });
     }
     await server.stop();
   }
 
   #server(): Promise<PostgresServer> {
-    const given = this.#given;
-    this.#starting ??= given ? Promise.resolve({ url: given, stop: async () => {} }) : startPostgres();
+    const externalUrl = this.#externalUrl;
+    this.#starting ??= externalUrl ? Promise.resolve({ url: externalUrl, stop: async () => {} }) : startPostgres();
     return this.#starting;
   }
 }
@@ -104,16 +104,16 @@ async function administer(url: string, work: (sql: postgres.Sql) => Promise<unkn
   }
 }
 
-function askBroker(path: string): Promise<string> {
+function requestFromBroker(path: string): Promise<string> {
   return new Promise((resolve, reject) => {
-    let answer = "";
+    let response = "";
     const socket = connect(path);
     socket.setEncoding("utf8").on("data", (text: string) => {
-      answer += text;
+      response += text;
     });
     socket.once("error", reject);
     socket.once("end", () => {
-      const { url, error } = JSON.parse(answer || '{"error":"the test run is over"}') as {
+      const { url, error } = JSON.parse(response || '{"error":"the test run is over"}') as {
         url?: string;
         error?: string;
       };

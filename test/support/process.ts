@@ -13,7 +13,7 @@ export interface ExitStatus {
 }
 
 // Only the tail of a child's output is kept, for error messages.
-const outputCharsMax = 1_000_000;
+const maxOutputChars = 1_000_000;
 
 /** A child process of a test. It never outlives the test's own process. */
 export class Child {
@@ -25,7 +25,7 @@ export class Child {
   readonly #lines: string[] = [];
   readonly #partial = { stdout: "", stderr: "" };
   #output = "";
-  #ending: ExitStatus | undefined;
+  #exitStatus: ExitStatus | undefined;
   #wake: () => void = () => {};
   #changed: Promise<void> = Promise.resolve();
 
@@ -34,20 +34,20 @@ export class Child {
     this.pid = child.pid;
     this.#process = child;
     this.#command = command;
-    this.#arm();
+    this.#notifyWaiters();
     for (const stream of ["stdout", "stderr"] as const) {
       child[stream]?.setEncoding("utf8");
       child[stream]?.on("data", (text: string) => this.#read(stream, text));
     }
     this.exited = new Promise((resolve) => {
       child.once("close", (code, signal) => {
-        living.delete(this);
-        this.#ending = { code, signal };
-        resolve(this.#ending);
-        this.#arm();
+        runningChildren.delete(this);
+        this.#exitStatus = { code, signal };
+        resolve(this.#exitStatus);
+        this.#notifyWaiters();
       });
     });
-    living.add(this);
+    runningChildren.add(this);
   }
 
   /** Everything the child has written so far, both streams in the order of arrival. */
@@ -56,8 +56,8 @@ export class Child {
   }
 
   /** The exit status, or undefined while the child is running. */
-  get ending(): ExitStatus | undefined {
-    return this.#ending;
+  get exitStatus(): ExitStatus | undefined {
+    return this.#exitStatus;
   }
 
   /**
@@ -69,14 +69,17 @@ export class Child {
     const deadline = performance.now() + timeoutMs;
     for (let next = options.from ?? 0; ; ) {
       const changed = this.#changed;
-      const ending = this.#ending;
+      const status = this.#exitStatus;
       for (; next < this.#lines.length; next++) {
         const match = new RegExp(pattern, pattern.flags.replace(/[gy]/g, "")).exec(this.#lines[next] ?? "");
         if (match) return match;
       }
-      if (ending) throw this.#complain(`ended (${ending.signal ?? ending.code}) without a line like ${pattern}`);
+      if (status)
+        throw this.#errorWithOutput(
+          `exited (${status.signal ?? status.code}) without printing a line matching ${pattern}`,
+        );
       if (!(await settlesBefore(changed, deadline))) {
-        throw this.#complain(`wrote no line like ${pattern} within ${timeoutMs} ms`);
+        throw this.#errorWithOutput(`printed no line matching ${pattern} within ${timeoutMs} ms`);
       }
     }
   }
@@ -88,7 +91,7 @@ export class Child {
 
   /** Sends a signal, unless the child has already exited. */
   signal(signal: NodeJS.Signals = "SIGKILL"): void {
-    if (!this.#ending) this.#process.kill(signal);
+    if (!this.#exitStatus) this.#process.kill(signal);
   }
 
   /** Kills the child with SIGKILL, frozen or not, and waits until it is gone. */
@@ -109,23 +112,23 @@ export class Child {
   }
 
   #read(stream: "stdout" | "stderr", text: string): void {
-    this.#output = (this.#output + text).slice(-outputCharsMax);
+    this.#output = (this.#output + text).slice(-maxOutputChars);
     const lines = (this.#partial[stream] + text).split(/\r?\n/);
     this.#partial[stream] = lines.pop() ?? "";
     if (lines.length === 0) return;
     this.#lines.push(...lines);
-    this.#arm();
+    this.#notifyWaiters();
   }
 
-  #arm(): void {
+  #notifyWaiters(): void {
     this.#wake();
     this.#changed = new Promise((resolve) => {
       this.#wake = resolve;
     });
   }
 
-  #complain(what: string): Error {
-    return new Error(`${this.#command} (pid ${this.pid}) ${what}; it wrote:\n${this.#output.slice(-4_000)}`);
+  #errorWithOutput(what: string): Error {
+    return new Error(`${this.#command} (pid ${this.pid}) ${what}. Output:\n${this.#output.slice(-4_000)}`);
   }
 }
 
@@ -153,27 +156,27 @@ export async function run(
   const child = await start(cmd, args, options);
   const timeoutMs = options.timeoutMs ?? 60_000;
   const inTime = await settlesBefore(child.exited, performance.now() + timeoutMs);
-  const ending = await child.kill();
-  if (!inTime) throw new Error(`${cmd} ${args.join(" ")} did not end within ${timeoutMs} ms:\n${child.output}`);
-  return { ...ending, output: child.output };
+  const status = await child.kill();
+  if (!inTime) throw new Error(`${cmd} ${args.join(" ")} did not exit within ${timeoutMs} ms:\n${child.output}`);
+  return { ...status, output: child.output };
 }
 
 async function settlesBefore(promise: Promise<unknown>, deadline: number): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined;
-  const late = new Promise<boolean>((resolve) => {
+  const timeout = new Promise<boolean>((resolve) => {
     timer = setTimeout(resolve, Math.max(0, deadline - performance.now()), false);
   });
   try {
-    return await Promise.race([promise.then(() => true), late]);
+    return await Promise.race([promise.then(() => true), timeout]);
   } finally {
     clearTimeout(timer);
   }
 }
 
-const living = new Set<Child>();
+const runningChildren = new Set<Child>();
 
 function killAll(): void {
-  for (const child of living) child.signal("SIGKILL");
+  for (const child of runningChildren) child.signal("SIGKILL");
 }
 
 // Children must also die when the test process receives a signal or loses its parent.

@@ -40,8 +40,8 @@ export class Prometheus implements AsyncDisposable {
     const [address = ""] = await freeAddresses(1);
     const flags = [`--config.file=${config}`, `--storage.tsdb.path=${folder}/data`, `--web.listen-address=${address}`];
     // The shell kills the server when stdin closes, which happens even if this process is killed.
-    const watched = `"$@" & server=$!; cat > /dev/null; kill -9 $server`;
-    const child = spawn("sh", ["-c", watched, "sh", program, ...flags], { stdio: ["pipe", "ignore", "ignore"] });
+    const watchdogScript = `"$@" & server=$!; cat > /dev/null; kill -9 $server`;
+    const child = spawn("sh", ["-c", watchdogScript, "sh", program, ...flags], { stdio: ["pipe", "ignore", "ignore"] });
     const prometheus = new Prometheus(`http://${address}`, child, folder);
     const isReady = () =>
       fetch(`http://${address}/-/ready`).then(
@@ -60,9 +60,9 @@ export class Prometheus implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    const ended = new Promise((done) => this.#child.once("exit", done));
+    const exited = new Promise((done) => this.#child.once("exit", done));
     this.#child.stdin?.end();
-    await ended;
+    await exited;
     rmSync(this.#folder, { recursive: true, force: true });
   }
 }

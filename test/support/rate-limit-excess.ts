@@ -3,7 +3,7 @@
 /** Returns the largest number of calls by which any interval exceeded the limit. */
 export function rateLimitExcess(timesMs: readonly number[], perMinute: number, burst: number): number {
   let worst = Number.NEGATIVE_INFINITY;
-  // The k-th call is allowed where k - (k0 + burst) <= (t - t0) * rate for every earlier one: keep the worst so far.
+  // Call k at time t is allowed if k - (k0 + burst) <= (t - t0) * rate for every earlier call k0 at time t0.
   let lowest = Number.POSITIVE_INFINITY;
   timesMs.forEach((atMs, index) => {
     const ahead = index - (atMs * perMinute) / 60_000;

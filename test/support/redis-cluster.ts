@@ -9,30 +9,30 @@ const slots = 16_384;
 export class RedisCluster implements AsyncDisposable {
   /** The nodes that own slots come first. */
   readonly nodes: RedisServer[] = [];
-  readonly #share: number;
+  readonly #slotsPerNode: number;
   readonly #settings: RedisSettings;
 
   private constructor(size: number, settings: RedisSettings) {
-    this.#share = slots / size;
+    this.#slotsPerNode = slots / size;
     this.#settings = settings;
   }
 
   static async start(size: 1 | 2, settings: RedisSettings = {}): Promise<RedisCluster> {
     const cluster = new RedisCluster(size, settings);
-    for (let first = 0; first < slots; first += cluster.#share) {
+    for (let first = 0; first < slots; first += cluster.#slotsPerNode) {
       await sendCommand(
         await cluster.#add(),
         "CLUSTER",
         "ADDSLOTSRANGE",
         String(first),
-        String(first + cluster.#share - 1),
+        String(first + cluster.#slotsPerNode - 1),
       );
     }
-    await cluster.formed();
+    await cluster.waitUntilReady();
     return cluster;
   }
 
-  async formed(): Promise<void> {
+  async waitUntilReady(): Promise<void> {
     for (const node of this.nodes) await waitForReply(node, ["CLUSTER", "INFO"], "cluster_state:ok");
   }
 
@@ -41,18 +41,18 @@ export class RedisCluster implements AsyncDisposable {
     const added = await this.#add();
     const id = String(await sendCommand(added, "CLUSTER", "MYID"));
     for (const node of this.nodes) await waitForReply(node, ["CLUSTER", "NODES"], `${id} `);
-    await this.formed();
+    await this.waitUntilReady();
     return added;
   }
 
   /** Waits until the first node advertises the replica, which it does once the replica has data. */
-  async listed(replica: RedisServer): Promise<void> {
+  async waitUntilAdvertised(replica: RedisServer): Promise<void> {
     await waitForReply(this.nodes[0]!, ["CLUSTER", "SLOTS"], String(await sendCommand(replica, "CLUSTER", "MYID")));
   }
 
   /** Returns the index of the slot's original owner, ignoring failovers. */
   nodeOf(slot: number): number {
-    return Math.floor(slot / this.#share);
+    return Math.floor(slot / this.#slotsPerNode);
   }
 
   /** Adds a replica of node `index` and waits until every node knows about it. */
@@ -66,12 +66,12 @@ export class RedisCluster implements AsyncDisposable {
     return replica;
   }
 
-  async caughtUp(index: number, replica: RedisServer): Promise<void> {
+  async waitForReplication(index: number, replica: RedisServer): Promise<void> {
     await waitForReply(replica, ["INFO", "replication"], "master_link_status:up");
     const offsetOf = async (node: RedisServer) =>
       Number(/master_repl_offset:(\d+)/.exec(String(await sendCommand(node, "INFO", "replication")))![1]);
     const written = await offsetOf(this.nodes[index]!);
-    await until(async () => (await offsetOf(replica)) >= written, { what: "the replica to have all" });
+    await until(async () => (await offsetOf(replica)) >= written, { what: "the replica to catch up" });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -105,6 +105,6 @@ export async function sendCommand(node: RedisServer, ...args: string[]): Promise
 }
 
 async function waitForReply(node: RedisServer, command: readonly string[], text: string): Promise<void> {
-  const says = async () => String(await sendCommand(node, ...command)).includes(text);
-  await until(says, { what: `${text} in ${command.join(" ")}`, everyMs: 50, timeoutMs: 20_000 });
+  const matches = async () => String(await sendCommand(node, ...command)).includes(text);
+  await until(matches, { what: `${text} in ${command.join(" ")}`, everyMs: 50, timeoutMs: 20_000 });
 }

@@ -5,7 +5,7 @@ import { createHash, randomBytes } from "node:crypto";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import { createClient } from "@redis/client";
 
-type Answer = { readonly result: unknown } | { readonly error: string };
+type Reply = { readonly result: unknown } | { readonly error: string };
 
 const clientOf = (url: string) => createClient({ url, RESP: 2, maintNotifications: "disabled" });
 
@@ -32,7 +32,7 @@ export class RestProxy implements AsyncDisposable {
     server.on("request", (request, response) => void this.#serve(request, response));
   }
 
-  static async before(url: string): Promise<RestProxy> {
+  static async start(url: string): Promise<RestProxy> {
     const redis = clientOf(url);
     redis.on("error", () => {});
     await redis.connect();
@@ -60,16 +60,18 @@ export class RestProxy implements AsyncDisposable {
       request.socket.destroy();
       return;
     }
-    const encode = request.headers["upstash-encoding"] === "base64" ? inBase64 : (value: unknown) => value;
+    const encode = request.headers["upstash-encoding"] === "base64" ? toBase64 : (value: unknown) => value;
     const body = JSON.parse(Buffer.concat(chunks).toString("utf8")) as unknown[];
-    const many = request.url === "/pipeline";
-    const answers = await Promise.all((many ? (body as unknown[][]) : [body]).map((args) => this.#call(args, encode)));
+    const isPipeline = request.url === "/pipeline";
+    const replies = await Promise.all(
+      (isPipeline ? (body as unknown[][]) : [body]).map((args) => this.#call(args, encode)),
+    );
     if (!this.onAnswer()) {
       request.socket.destroy();
       return;
     }
-    const failed = !many && "error" in answers[0]!;
-    send(response, failed ? 400 : 200, many ? answers : answers[0]);
+    const failed = !isPipeline && "error" in replies[0]!;
+    send(response, failed ? 400 : 200, isPipeline ? replies : replies[0]);
   }
 
   #withPrelude(command: string[]): string[] {
@@ -81,7 +83,7 @@ export class RestProxy implements AsyncDisposable {
     return ["EVAL", this.prelude + source, ...rest];
   }
 
-  async #call(args: readonly unknown[], encode: (value: unknown) => unknown): Promise<Answer> {
+  async #call(args: readonly unknown[], encode: (value: unknown) => unknown): Promise<Reply> {
     try {
       return { result: encode(await this.#redis.sendCommand(this.#withPrelude(args.map(String)))) };
     } catch (error) {
@@ -90,9 +92,9 @@ export class RestProxy implements AsyncDisposable {
   }
 }
 
-function inBase64(value: unknown): unknown {
+function toBase64(value: unknown): unknown {
   if (typeof value === "string" && value !== "OK") return Buffer.from(value).toString("base64");
-  return Array.isArray(value) ? value.map(inBase64) : value;
+  return Array.isArray(value) ? value.map(toBase64) : value;
 }
 
 function send(response: ServerResponse, status: number, body: unknown): void {

@@ -11,8 +11,8 @@ import { until } from "./wait.ts";
 
 /** Debian and Ubuntu packages for Redis and its less common libraries. The binary is in redis-tools. */
 export const redisDebs: readonly string[] = ["redis-server", "redis-tools", "libjemalloc2", "liblzf1", "libatomic1"];
-const startMsMax = 10_000;
-const versionMin = 7;
+const startTimeoutMs = 10_000;
+const minVersion = 7;
 const tools = join(import.meta.dirname, "..", "..", "tools");
 
 type Program = NonNullable<ReturnType<typeof findProgram>>;
@@ -23,7 +23,7 @@ export function findRedis(): Program | undefined {
   if (!program) return undefined;
   const env = { ...process.env, ...program.env };
   const { stdout } = spawnSync(program.path, ["--version"], { env, encoding: "utf8" });
-  return Number(/v=(\d+)/.exec(stdout ?? "")?.[1]) >= versionMin ? program : undefined;
+  return Number(/v=(\d+)/.exec(stdout ?? "")?.[1]) >= minVersion ? program : undefined;
 }
 
 /** Configuration directives that override the defaults. */
@@ -38,19 +38,19 @@ const settings: RedisSettings = {
   "maxmemory-policy": "noeviction",
 };
 
-export async function startRedis(more: RedisSettings = {}): Promise<RedisServer> {
+export async function startRedis(overrides: RedisSettings = {}): Promise<RedisServer> {
   const program = requireTool("redis", findRedis);
-  return await started(program, more);
+  return await startServer(program, overrides);
 }
 
 /** Starts Valkey, the fork of Redis 7.2. */
 export async function startValkey(): Promise<RedisServer> {
   const program = requireProgram("valkey", "valkey-server");
-  return await started(program, {});
+  return await startServer(program, {});
 }
 
-async function started(program: Program, more: RedisSettings): Promise<RedisServer> {
-  const server = new RedisServer(program, await freePort(), more);
+async function startServer(program: Program, overrides: RedisSettings): Promise<RedisServer> {
+  const server = new RedisServer(program, await freePort(), overrides);
   await server.start();
   return server;
 }
@@ -64,19 +64,19 @@ export class RedisServer implements AsyncDisposable {
   #child: ChildProcess | undefined;
   #log = "";
 
-  constructor(program: Program, port: number, more: RedisSettings) {
+  constructor(program: Program, port: number, overrides: RedisSettings) {
     this.#program = program;
     this.port = port;
     this.url = `redis://127.0.0.1:${port}`;
-    this.#settings = { ...settings, ...more, port: String(port), dir: this.#folder };
+    this.#settings = { ...settings, ...overrides, port: String(port), dir: this.#folder };
   }
 
   /** Starts the server, or restarts it with the same data and port. */
   async start(): Promise<void> {
     const flags = Object.entries(this.#settings).flatMap(([name, value]) => [`--${name}`, value]);
     // The shell kills the server when stdin closes, which happens even if this process is killed.
-    const watched = `"$@" & server=$!; cat > /dev/null; kill -9 $server`;
-    const child = spawn("sh", ["-c", watched, "sh", this.#program.path, ...flags], {
+    const watchdogScript = `"$@" & server=$!; cat > /dev/null; kill -9 $server`;
+    const child = spawn("sh", ["-c", watchdogScript, "sh", this.#program.path, ...flags], {
       cwd: this.#folder,
       env: { ...process.env, ...this.#program.env },
       stdio: ["pipe", "pipe", "pipe"],
@@ -92,7 +92,10 @@ export class RedisServer implements AsyncDisposable {
     child.stdin?.on("error", () => {});
     child.unref();
     for (const pipe of child.stdio) (pipe as unknown as { unref(): void }).unref();
-    await until(() => answers(this.port), { what: `Redis to answer; it wrote: ${this.#log}`, timeoutMs: startMsMax });
+    await until(() => respondsToPing(this.port), {
+      what: () => `Redis to start. Output: ${this.#log}`,
+      timeoutMs: startTimeoutMs,
+    });
   }
 
   /** Simulates a crash. */
@@ -101,10 +104,10 @@ export class RedisServer implements AsyncDisposable {
     this.#child = undefined;
     if (!child) return;
     child.ref();
-    const gone = new Promise((resolve) => child.once("exit", resolve));
+    const exited = new Promise((resolve) => child.once("exit", resolve));
     child.stdin?.end();
-    await gone;
-    await until(async () => !(await answers(this.port)), { what: "the end of Redis" });
+    await exited;
+    await until(async () => !(await respondsToPing(this.port)), { what: "Redis to exit" });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -113,18 +116,18 @@ export class RedisServer implements AsyncDisposable {
   }
 }
 
-let own: Promise<RedisServer> | undefined;
+let processServer: Promise<RedisServer> | undefined;
 
 /** Returns the URL of a server shared within this process. Each store needs its own key prefix. */
 export async function sharedRedis(): Promise<string> {
-  const given = process.env.AGENTMATIC_TEST_REDIS;
-  if (given) return given;
-  own ??= startRedis();
-  return (await own).url;
+  const externalUrl = process.env.AGENTMATIC_TEST_REDIS;
+  if (externalUrl) return externalUrl;
+  processServer ??= startRedis();
+  return (await processServer).url;
 }
 
 /** Returns whether the server responds to PING. */
-function answers(port: number): Promise<boolean> {
+function respondsToPing(port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = dial(port, "127.0.0.1", () => socket.write("PING\r\n"));
     const settle = (value: boolean) => {

@@ -44,9 +44,9 @@ export function runtimes(): Runtime[] {
 /** Finds a runtime's executable in tools/runtimes or on PATH. */
 export function findBinary(name: "deno" | "bun"): string | undefined {
   const installed = packages[name][`${process.platform}-${process.arch}`];
-  const places = (process.env.PATH ?? "").split(delimiter).map((folder) => join(folder, name));
-  if (installed) places.unshift(join(root, "tools", "runtimes", "node_modules", installed));
-  return places.find((place) => existsSync(place));
+  const candidates = (process.env.PATH ?? "").split(delimiter).map((folder) => join(folder, name));
+  if (installed) candidates.unshift(join(root, "tools", "runtimes", "node_modules", installed));
+  return candidates.find((path) => existsSync(path));
 }
 
 function binary(name: "deno" | "bun"): string {

@@ -16,25 +16,25 @@ export interface S3Quirks {
 }
 
 /** How long a non-atomic write waits for a second writer. */
-const aheadMsMax = 500;
+const raceWindowMs = 500;
 
 export class FakeS3Server implements AsyncDisposable {
   readonly objects: Map<string, Buffer> = new Map();
   /** Called for each request. */
-  seen: (request: { readonly method: string }) => void = () => {};
-  readonly #habits: S3Quirks;
+  onRequest: (request: { readonly method: string }) => void = () => {};
+  readonly #quirks: S3Quirks;
   readonly #server: Server;
-  #letGo: (() => void) | undefined;
+  #releaseFirstWriter: (() => void) | undefined;
 
-  private constructor(habits: S3Quirks) {
-    this.#habits = habits;
-    this.#server = createServer((from, to) => void this.#answer(from, to));
+  private constructor(quirks: S3Quirks) {
+    this.#quirks = quirks;
+    this.#server = createServer((request, response) => void this.#respond(request, response));
   }
 
-  static async open(habits: S3Quirks = {}): Promise<FakeS3Server> {
-    const double = new FakeS3Server(habits);
-    await new Promise<void>((resolve) => double.#server.listen(0, "127.0.0.1", resolve));
-    return double;
+  static async open(quirks: S3Quirks = {}): Promise<FakeS3Server> {
+    const server = new FakeS3Server(quirks);
+    await new Promise<void>((resolve) => server.#server.listen(0, "127.0.0.1", resolve));
+    return server;
   }
 
   get endpoint(): string {
@@ -46,52 +46,55 @@ export class FakeS3Server implements AsyncDisposable {
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
-  async #answer(from: IncomingMessage, to: ServerResponse): Promise<void> {
+  async #respond(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const chunks: Buffer[] = [];
-    for await (const chunk of from) chunks.push(chunk as Buffer);
-    const key = decodeURIComponent((from.url ?? "").split("?")[0]!);
-    const there = this.objects.get(key);
-    this.seen({ method: from.method ?? "" });
-    const { searchParams } = new URL(from.url ?? "", "http://double");
-    if (searchParams.has("list-type")) return this.#list(key, searchParams.get("prefix") ?? "", to);
-    if (from.method === "PUT") return this.#put(key, Buffer.concat(chunks), from, to);
-    if (from.method === "DELETE") {
+    for await (const chunk of request) chunks.push(chunk as Buffer);
+    const key = decodeURIComponent((request.url ?? "").split("?")[0]!);
+    const existing = this.objects.get(key);
+    this.onRequest({ method: request.method ?? "" });
+    const { searchParams } = new URL(request.url ?? "", "http://double");
+    if (searchParams.has("list-type")) return this.#list(key, searchParams.get("prefix") ?? "", response);
+    if (request.method === "PUT") return this.#put(key, Buffer.concat(chunks), request, response);
+    if (request.method === "DELETE") {
       this.objects.delete(key);
-      to.writeHead(204).end();
-    } else if (there) to.writeHead(200, { etag: etagOf(there), "content-length": there.length }).end(there);
-    else to.writeHead(404, { "content-type": "application/xml" }).end("<Error><Code>NoSuchKey</Code></Error>");
+      response.writeHead(204).end();
+    } else if (existing)
+      response.writeHead(200, { etag: etagOf(existing), "content-length": existing.length }).end(existing);
+    else response.writeHead(404, { "content-type": "application/xml" }).end("<Error><Code>NoSuchKey</Code></Error>");
   }
 
-  #list(bucket: string, prefix: string, to: ServerResponse): void {
+  #list(bucket: string, prefix: string, response: ServerResponse): void {
     const start = `${bucket.replace(/\/$/, "")}/`;
     const keys = [...this.objects.keys()].map((key) => key.slice(start.length)).filter((key) => key.startsWith(prefix));
     const contents = keys.sort().map((key) => `<Contents><Key>${key}</Key></Contents>`);
-    to.writeHead(200, { "content-type": "application/xml" });
-    to.end(`<ListBucketResult><IsTruncated>false</IsTruncated>${contents.join("")}</ListBucketResult>`);
+    response.writeHead(200, { "content-type": "application/xml" });
+    response.end(`<ListBucketResult><IsTruncated>false</IsTruncated>${contents.join("")}</ListBucketResult>`);
   }
 
-  async #put(key: string, body: Buffer, from: IncomingMessage, to: ServerResponse): Promise<void> {
-    const { ignoresIfNoneMatch, ignoresIfMatch, refusesIfMatch, checksAhead, etags = "quoted" } = this.#habits;
-    const there = this.objects.get(key);
-    const none = from.headers["if-none-match"] === "*" && !ignoresIfNoneMatch;
-    const match = ignoresIfMatch ? undefined : from.headers["if-match"];
-    const current = there && (etags === "bare" ? etagOf(there).replaceAll('"', "") : etagOf(there));
-    if ((none && there) || (match !== undefined && (refusesIfMatch || match !== current))) {
-      to.writeHead(412, { "content-type": "application/xml" }).end("<Error><Code>PreconditionFailed</Code></Error>");
+  async #put(key: string, body: Buffer, request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const { ignoresIfNoneMatch, ignoresIfMatch, refusesIfMatch, checksAhead, etags = "quoted" } = this.#quirks;
+    const existing = this.objects.get(key);
+    const none = request.headers["if-none-match"] === "*" && !ignoresIfNoneMatch;
+    const match = ignoresIfMatch ? undefined : request.headers["if-match"];
+    const current = existing && (etags === "bare" ? etagOf(existing).replaceAll('"', "") : etagOf(existing));
+    if ((none && existing) || (match !== undefined && (refusesIfMatch || match !== current))) {
+      response
+        .writeHead(412, { "content-type": "application/xml" })
+        .end("<Error><Code>PreconditionFailed</Code></Error>");
       return;
     }
-    if (checksAhead && checksAhead in from.headers) await this.#second();
+    if (checksAhead && checksAhead in request.headers) await this.#waitForSecondWriter();
     this.objects.set(key, body);
-    to.writeHead(200, { etag: etagOf(body) }).end();
+    response.writeHead(200, { etag: etagOf(body) }).end();
   }
 
-  async #second(): Promise<void> {
-    if (this.#letGo) return this.#letGo();
+  async #waitForSecondWriter(): Promise<void> {
+    if (this.#releaseFirstWriter) return this.#releaseFirstWriter();
     await new Promise<void>((resolve) => {
-      this.#letGo = resolve;
-      setTimeout(resolve, aheadMsMax).unref();
+      this.#releaseFirstWriter = resolve;
+      setTimeout(resolve, raceWindowMs).unref();
     });
-    this.#letGo = undefined;
+    this.#releaseFirstWriter = undefined;
   }
 }
 

@@ -20,7 +20,7 @@ interface Stored {
 export class MemoryBucket {
   readonly #objects: Map<string, Stored> = new Map();
   /** The maximum LIST page size. Servers may return fewer keys than requested. */
-  pageMax = 1_000;
+  maxPageSize = 1_000;
   /** If set, a second write to a key within one second on this clock gets a 429, as it may on R2. */
   throttledBy: Pick<Clock, "monotonicMs"> | undefined;
   readonly #writtenMs: Map<string, number> = new Map();
@@ -34,33 +34,33 @@ export class MemoryBucket {
   client(before: () => Promise<void> = async () => {}): S3Client {
     const send = async (command: unknown): Promise<unknown> => {
       await before();
-      return this.#carryOut(command);
+      return this.#execute(command);
     };
     return { send } as unknown as S3Client;
   }
 
-  #carryOut(command: unknown): unknown {
+  #execute(command: unknown): unknown {
     if (command instanceof GetObjectCommand) return this.#get(command.input);
     if (command instanceof PutObjectCommand) return this.#put(command.input);
     if (command instanceof ListObjectsV2Command) return this.#list(command.input);
     if (command instanceof DeleteObjectCommand) return this.#delete([command.input]);
     if (command instanceof DeleteObjectsCommand) return this.#delete(command.input.Delete?.Objects ?? []);
-    throw new Error("a request that this bucket does not know");
+    throw new Error("MemoryBucket does not support this command.");
   }
 
   #get({ Key = "", IfNoneMatch }: GetObjectCommand["input"]): unknown {
-    const there = this.#objects.get(Key);
-    if (!there) throw refusal(404, "NoSuchKey");
-    if (there.etag === IfNoneMatch) throw refusal(304, "NotModified");
-    return { Body: { transformToByteArray: async () => there.body.slice() }, ETag: there.etag };
+    const existing = this.#objects.get(Key);
+    if (!existing) throw s3Error(404, "NoSuchKey");
+    if (existing.etag === IfNoneMatch) throw s3Error(304, "NotModified");
+    return { Body: { transformToByteArray: async () => existing.body.slice() }, ETag: existing.etag };
   }
 
   #put({ Key = "", Body, IfMatch, IfNoneMatch }: PutObjectCommand["input"]): unknown {
     this.#throttle(Key);
-    const there = this.#objects.get(Key);
-    if (IfMatch !== undefined && !there) throw refusal(404, "NoSuchKey");
-    if ((IfNoneMatch !== undefined && there) || (IfMatch !== undefined && IfMatch !== there?.etag)) {
-      throw refusal(412, "PreconditionFailed");
+    const existing = this.#objects.get(Key);
+    if (IfMatch !== undefined && !existing) throw s3Error(404, "NoSuchKey");
+    if ((IfNoneMatch !== undefined && existing) || (IfMatch !== undefined && IfMatch !== existing?.etag)) {
+      throw s3Error(412, "PreconditionFailed");
     }
     const body = Uint8Array.from(Body as Uint8Array);
     const etag = `"${createHash("md5").update(body).digest("hex")}"`;
@@ -71,7 +71,7 @@ export class MemoryBucket {
   #throttle(key: string): void {
     if (!this.throttledBy) return;
     const nowMs = this.throttledBy.monotonicMs();
-    if (nowMs - (this.#writtenMs.get(key) ?? Number.NEGATIVE_INFINITY) < 1_000) throw refusal(429, "TooManyRequests");
+    if (nowMs - (this.#writtenMs.get(key) ?? Number.NEGATIVE_INFINITY) < 1_000) throw s3Error(429, "TooManyRequests");
     this.#writtenMs.set(key, nowMs);
   }
 
@@ -83,7 +83,7 @@ export class MemoryBucket {
     MaxKeys = 1_000,
   }: ListObjectsV2Command["input"]): unknown {
     const keys = [...this.#objects.keys()].filter((key) => key.startsWith(Prefix) && key > ContinuationToken).sort();
-    const page = keys.slice(0, Math.min(MaxKeys, this.pageMax));
+    const page = keys.slice(0, Math.min(MaxKeys, this.maxPageSize));
     return {
       Contents: page.map((Key) => ({ Key, LastModified: this.#objects.get(Key)!.modified })),
       IsTruncated: keys.length > page.length,
@@ -97,6 +97,6 @@ export class MemoryBucket {
   }
 }
 
-function refusal(httpStatusCode: number, name: string): Error {
+function s3Error(httpStatusCode: number, name: string): Error {
   return Object.assign(new Error(name), { name, $metadata: { httpStatusCode } });
 }

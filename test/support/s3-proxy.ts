@@ -16,17 +16,17 @@ export interface ProxiedRequest {
 }
 
 export class S3Proxy implements AsyncDisposable {
-  readonly seen: ProxiedRequest[] = [];
+  readonly requests: ProxiedRequest[] = [];
   /** Chooses the fault for each request. */
-  fault: (seen: ProxiedRequest) => Fault | undefined = () => undefined;
+  fault: (proxied: ProxiedRequest) => Fault | undefined = () => undefined;
   /** Awaited before a request is forwarded. */
-  before: (seen: ProxiedRequest) => Promise<void> = async () => {};
+  before: (proxied: ProxiedRequest) => Promise<void> = async () => {};
   readonly #target: URL;
   readonly #server: Server;
 
   private constructor(target: string) {
     this.#target = new URL(target);
-    this.#server = createServer((from, to) => void this.#pass(from, to));
+    this.#server = createServer((incoming, response) => void this.#handle(incoming, response));
   }
 
   static async open(target: string): Promise<S3Proxy> {
@@ -44,36 +44,36 @@ export class S3Proxy implements AsyncDisposable {
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
-  async #pass(from: IncomingMessage, to: ServerResponse): Promise<void> {
+  async #handle(incoming: IncomingMessage, response: ServerResponse): Promise<void> {
     const chunks: Buffer[] = [];
-    for await (const chunk of from) chunks.push(chunk as Buffer);
-    const { method = "", url = "", headers } = from;
+    for await (const chunk of incoming) chunks.push(chunk as Buffer);
+    const { method = "", url = "", headers } = incoming;
     const key = decodeURIComponent((url.split("?")[0] ?? "").replace(/^\/[^/]*\/?/, ""));
     const conditional =
       headers["if-match"] !== undefined || (headers["if-none-match"] !== undefined && method === "PUT");
-    const seen: ProxiedRequest = { method, key, conditional };
-    this.seen.push(seen);
-    await this.before(seen);
-    const fault = this.fault(seen);
-    if (fault === "cut") from.socket.destroy();
-    else if (fault === "refuse") to.writeHead(503, { "content-length": 0 }).end();
-    else if (typeof fault === "object") to.writeHead(fault.status).end(fault.body);
-    else if (fault !== "hang") this.#forward(from, Buffer.concat(chunks), to, fault === "lose");
+    const proxied: ProxiedRequest = { method, key, conditional };
+    this.requests.push(proxied);
+    await this.before(proxied);
+    const fault = this.fault(proxied);
+    if (fault === "cut") incoming.socket.destroy();
+    else if (fault === "refuse") response.writeHead(503, { "content-length": 0 }).end();
+    else if (typeof fault === "object") response.writeHead(fault.status).end(fault.body);
+    else if (fault !== "hang") this.#forward(incoming, Buffer.concat(chunks), response, fault === "lose");
   }
 
-  #forward(from: IncomingMessage, body: Buffer, to: ServerResponse, lose: boolean): void {
+  #forward(incoming: IncomingMessage, body: Buffer, response: ServerResponse, lose: boolean): void {
     const { hostname, port } = this.#target;
     // The Host header is signed, so it must not change.
-    const { method, url: path, headers } = from;
-    const onward = request({ hostname, port, method, path, headers }, (answer) => {
+    const { method, url: path, headers } = incoming;
+    const upstream = request({ hostname, port, method, path, headers }, (upstreamResponse) => {
       if (lose) {
-        answer.resume().once("end", () => from.socket.destroy());
+        upstreamResponse.resume().once("end", () => incoming.socket.destroy());
         return;
       }
-      to.writeHead(answer.statusCode ?? 502, answer.headers);
-      answer.pipe(to);
+      response.writeHead(upstreamResponse.statusCode ?? 502, upstreamResponse.headers);
+      upstreamResponse.pipe(response);
     });
-    onward.once("error", () => from.socket.destroy());
-    onward.end(body);
+    upstream.once("error", () => incoming.socket.destroy());
+    upstream.end(body);
   }
 }

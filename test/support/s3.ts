@@ -24,40 +24,42 @@ export interface S3Server {
   stop(): Promise<void>;
 }
 
-const emptyMax = 100;
+const maxDeletePages = 100;
 
 /** Starts a dedicated server, which takes about ten seconds. It stops when this process ends, even if it is killed. */
 export async function startS3(): Promise<S3Server> {
   requireTool("ceph", findGateway);
-  const keeper = spawn(process.execPath, [join(import.meta.dirname, "ceph-supervisor.ts")], {
+  const supervisor = spawn(process.execPath, [join(import.meta.dirname, "ceph-supervisor.ts")], {
     // A separate process group lets Ctrl-C stop the tests before the server.
     detached: true,
     stdio: ["pipe", "pipe", "inherit"],
     env: { ...process.env, NODE_NO_WARNINGS: "1" },
   });
-  const closed = new Promise<void>((resolve) => keeper.once("close", () => resolve()));
-  const lines = createInterface({ input: keeper.stdout })[Symbol.asyncIterator]();
-  const heard = async (wanted: string): Promise<string> => {
+  const closed = new Promise<void>((resolve) => supervisor.once("close", () => resolve()));
+  const lines = createInterface({ input: supervisor.stdout })[Symbol.asyncIterator]();
+  const expectStatus = async (wanted: string): Promise<string> => {
     const { value = "", done } = await lines.next();
-    const [, word, rest = ""] = /^(\w+) ?(.*)$/.exec(String(value)) ?? [];
-    if (word === wanted) return rest;
-    throw new Error(done ? "the S3 keeper ended without a word" : (JSON.parse(rest || '""') as string));
+    const [, status, rest = ""] = /^(\w+) ?(.*)$/.exec(String(value)) ?? [];
+    if (status === wanted) return rest;
+    throw new Error(
+      done ? "The S3 supervisor exited without reporting a status." : (JSON.parse(rest || '""') as string),
+    );
   };
   const stop = async (): Promise<void> => {
-    keeper.ref();
-    keeper.stdin.end();
+    supervisor.ref();
+    supervisor.stdin.end();
     await closed;
   };
-  const told = async (command: string, answer: string): Promise<void> => {
-    keeper.stdin.write(`${command}\n`);
-    await heard(answer);
+  const sendCommand = async (command: string, response: string): Promise<void> => {
+    supervisor.stdin.write(`${command}\n`);
+    await expectStatus(response);
   };
   try {
-    const url = await heard("ready");
+    const url = await expectStatus("ready");
     // A process that forgets to stop its server can still end, and the server ends with it.
-    keeper.unref();
-    for (const pipe of [keeper.stdin, keeper.stdout]) (pipe as unknown as { unref(): void }).unref();
-    return { url, stop, kill: () => told("stop", "stopped"), start: () => told("start", "started") };
+    supervisor.unref();
+    for (const pipe of [supervisor.stdin, supervisor.stdout]) (pipe as unknown as { unref(): void }).unref();
+    return { url, stop, kill: () => sendCommand("stop", "stopped"), start: () => sendCommand("start", "started") };
   } catch (error) {
     await stop();
     throw error;
@@ -85,7 +87,7 @@ export async function createBucket(server?: string): Promise<TestBucket> {
 /** Empties and deletes a bucket, to clean up an external server. */
 export async function dropBucket({ bucket, options }: TestBucket): Promise<void> {
   const { client } = options();
-  for (let page = 0; page < emptyMax; page++) {
+  for (let page = 0; page < maxDeletePages; page++) {
     const { Contents = [] } = await client.send(new ListObjectsV2Command({ Bucket: bucket }));
     if (Contents.length === 0) break;
     const Objects = Contents.map(({ Key }) => ({ Key }));
@@ -111,23 +113,23 @@ export function clientOf(url: URL, endpoint: string = url.origin): S3Client {
 /** Returns the URL, with credentials, of the server shared by the vitest run or, outside vitest, by this process. */
 export async function sharedUrl(): Promise<string> {
   const broker = process.env.AGENTMATIC_TEST_S3_BROKER;
-  if (broker) return askBroker(broker);
-  own ??= startS3();
-  return (await own).url;
+  if (broker) return requestFromBroker(broker);
+  processServer ??= startS3();
+  return (await processServer).url;
 }
 
-let own: Promise<S3Server> | undefined;
+let processServer: Promise<S3Server> | undefined;
 
-function askBroker(path: string): Promise<string> {
+function requestFromBroker(path: string): Promise<string> {
   return new Promise((resolve, reject) => {
-    let answer = "";
+    let response = "";
     const socket = connect(path);
     socket.setEncoding("utf8").on("data", (text: string) => {
-      answer += text;
+      response += text;
     });
     socket.once("error", reject);
     socket.once("end", () => {
-      const { url, error } = JSON.parse(answer || '{"error":"the test run is over"}') as {
+      const { url, error } = JSON.parse(response || '{"error":"the test run is over"}') as {
         url?: string;
         error?: string;
       };

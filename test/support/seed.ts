@@ -6,7 +6,7 @@ export function givenSeed(): number | undefined {
   const text = process.env.AGENTMATIC_TEST_SEED;
   if (!text) return undefined;
   const seed = Number(text);
-  if (!Number.isInteger(seed)) throw new Error(`AGENTMATIC_TEST_SEED is not a whole number: ${text}`);
+  if (!Number.isInteger(seed)) throw new Error(`AGENTMATIC_TEST_SEED must be an integer, got ${text}`);
   return seed;
 }
 

@@ -18,16 +18,16 @@ export const hasSmallDisks: boolean = process.platform === "linux" && run("true"
 export class SmallDisk implements Disposable {
   readonly path: string = mkdtempSync(join(tmpdir(), "agentmatic-disk-"));
   readonly #filler: string = join(this.path, "filler");
-  readonly #end = () => {
+  readonly #unmount = () => {
     run("umount", "--lazy", this.path);
     rmSync(this.path, { recursive: true, force: true });
   };
 
   constructor(bytes: number) {
     if (!run("mount", "-t", "tmpfs", "-o", `size=${bytes},mode=0777`, "tmpfs", this.path)) {
-      throw new Error(`no tmpfs could be mounted at ${this.path}`);
+      throw new Error(`Failed to mount a tmpfs at ${this.path}`);
     }
-    process.once("exit", this.#end);
+    process.once("exit", this.#unmount);
   }
 
   /** Uses up all free space. */
@@ -49,7 +49,7 @@ export class SmallDisk implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    process.off("exit", this.#end);
-    this.#end();
+    process.off("exit", this.#unmount);
+    this.#unmount();
   }
 }

@@ -3,8 +3,8 @@ export interface UntilOptions {
   timeoutMs?: number;
   /** The polling interval. Defaults to 10. */
   everyMs?: number;
-  /** Describes the condition in the timeout error. */
-  what: string;
+  /** Describes the condition in the timeout error. Pass a function to include output that arrives during the wait. */
+  what: string | (() => string);
 }
 
 type Falsy = false | 0 | "" | null | undefined;
@@ -17,7 +17,8 @@ export async function until<T>(condition: () => T | Promise<T>, options: UntilOp
     const value = await condition();
     if (value) return value as Exclude<T, Falsy>;
     if (performance.now() >= deadline) {
-      throw new Error(`waited ${timeoutMs} ms for ${what}; last seen: ${String(value)}`);
+      const description = typeof what === "string" ? what : what();
+      throw new Error(`Timed out after ${timeoutMs} ms waiting for ${description}. Last value: ${String(value)}`);
     }
     await new Promise((resolve) => setTimeout(resolve, everyMs));
   }

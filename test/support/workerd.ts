@@ -10,7 +10,7 @@ import { requirePackages } from "./tools.ts";
 import { until } from "./wait.ts";
 
 /** Later compatibility dates enable Node's modules, which the handler must not need. */
-const withoutNode = "2026-06-01";
+const defaultCompatibilityDate = "2026-06-01";
 
 /** Bundles `entry` into one file. Throws if it imports a Node module. */
 export async function bundleHandler(entry: string, minify = false): Promise<string> {
@@ -35,7 +35,7 @@ export interface Workerd extends AsyncDisposable {
 export async function startWorkerd(
   code: string,
   env: Readonly<Record<string, string>>,
-  compatibilityDate = withoutNode,
+  compatibilityDate = defaultCompatibilityDate,
 ): Promise<Workerd> {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-workerd-"));
   const port = await freePort();
@@ -68,7 +68,7 @@ const config :Workerd.Config = (
       ({ ok }) => ok,
       () => false,
     );
-  await until(ready, { what: `workerd to answer; it wrote: ${child.output}`, timeoutMs: 20_000 });
+  await until(ready, { what: () => `workerd to start. Output: ${child.output}`, timeoutMs: 20_000 });
   return {
     url,
     child,

@@ -13,13 +13,13 @@ it("finds a line in either stream, before or after it was written, and says what
   ]);
   expect((await child.line(/port (2)/))[1]).toBe("2");
   expect((await child.line(/^port (1)$/))[1]).toBe("1");
-  await expect(child.line(/port 3/, { timeoutMs: 20 })).rejects.toThrow(/no line like \/port 3\/.*port 1/s);
+  await expect(child.line(/port 3/, { timeoutMs: 20 })).rejects.toThrow(/\/port 3\/.*port 1/s);
 });
 
 it("says at once that a child ended without the line", async () => {
   const child = await start(process.execPath, ["-e", `console.log("half"); process.exitCode = 3`]);
-  await expect(child.line(/whole/, { timeoutMs: 20_000 })).rejects.toThrow(/ended \(3\) without.*half/s);
-  expect(child.ending).toEqual({ code: 3, signal: null });
+  await expect(child.line(/whole/, { timeoutMs: 20_000 })).rejects.toThrow(/\(3\).*half/s);
+  expect(child.exitStatus).toEqual({ code: 3, signal: null });
 });
 
 it("kills a frozen child", async () => {
@@ -48,7 +48,7 @@ it.each(["process.exit(0)", "process.kill(process.pid, 'SIGTERM')", "throw new E
 it("waits for a condition and names it when it does not come", async () => {
   let calls = 0;
   expect(await until(() => ++calls === 3 && "third", { what: "three calls", everyMs: 1 })).toBe("third");
-  await expect(until(() => 0, { what: "a moon", timeoutMs: 5, everyMs: 1 })).rejects.toThrow(/5 ms for a moon.*0/);
+  await expect(until(() => 0, { what: "a moon", timeoutMs: 5, everyMs: 1 })).rejects.toThrow(/5 ms.*a moon.*0/);
 });
 
 it("tells how to replay a failing seed, and replays it", async () => {

@@ -71,7 +71,7 @@ export async function deploy(system: System, counter?: RequestCounter): Promise<
 }
 
 async function stopProcess(child: Child): Promise<void> {
-  if (child.ending) console.error(`A process exited early:\n${child.output}`);
+  if (child.exitStatus) console.error(`A process exited early:\n${child.output}`);
   await child.kill();
 }
 

@@ -18,7 +18,7 @@ it("completes every step and the approval after a process is killed", async () =
 
 it("a browser page of another origin starts a run, watches it and answers", async () => {
   await using redis = await startRedis();
-  await using store = await RestProxy.before(redis.url);
+  await using store = await RestProxy.start(redis.url);
   const env = { UPSTASH_REDIS_REST_URL: store.url, UPSTASH_REDIS_REST_TOKEN: store.token };
   await using worker = await startWorkerd(await bundleHandler(join(folder, "worker.ts")), env);
   await using site = await serveSite(worker.url);

@@ -130,8 +130,8 @@ test.runIf(canIsolate)(
     const args = ["--listen", "127.0.0.1:0", "--store", "memory:", "--graphs", module];
     const command = [process.execPath, join(root, "dist", "bin", "agentmatic-worker.js"), ...args];
     await using container = await start("unshare", ["-rpf", "--kill-child", ...command]);
-    await until(() => container.ending !== undefined, { what: "the end of the container", timeoutMs: 30_000 });
-    expect(container.ending, container.output).toEqual({ code: 143, signal: null });
+    await until(() => container.exitStatus !== undefined, { what: "the end of the container", timeoutMs: 30_000 });
+    expect(container.exitStatus, container.output).toEqual({ code: 143, signal: null });
   },
   60_000,
 );

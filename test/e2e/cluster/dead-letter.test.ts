@@ -25,7 +25,7 @@ test("a dead run is listed with what killed it, read, and goes on from its last 
   let over = false;
   const tending = (async () => {
     while (!over) {
-      const dead = await until(() => over || workers.find(({ child }) => child.ending), {
+      const dead = await until(() => over || workers.find(({ child }) => child.exitStatus), {
         what: "a worker to end",
         timeoutMs: 120_000,
       });

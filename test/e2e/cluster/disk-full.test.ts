@@ -47,7 +47,7 @@ describe.runIf(hasSmallDisks).concurrent("full disks", () => {
     const back = await startRelay(cluster, coordinator, "after", small);
     await back.end;
     expect(await cluster.verdict()).toMatchObject(cleanVerdict(cluster.accepted.length));
-    for (const { child } of workers) expect(child.ending).toBeUndefined();
+    for (const { child } of workers) expect(child.exitStatus).toBeUndefined();
   });
 
   test("the log's: the worker goes on, and says later how many lines are missing", async () => {

@@ -44,7 +44,7 @@ describe.concurrent("drain", () => {
         what: "the relays to go on at the second worker",
       });
       expect(await readyz(a!)).toBe(503);
-      expect(a!.child.ending).toBeUndefined();
+      expect(a!.child.exitStatus).toBeUndefined();
       writeFileSync(gate, "");
       expect(await a!.child.exited).toEqual({ code: 0, signal: null });
       await Promise.all([held, ...ends].map(({ end }) => end));

@@ -44,7 +44,7 @@ test.concurrent.each(storeKinds)(
       });
       old.child.signal("SIGTERM");
       // 503 from the signal to the end: it may end between two looks.
-      await until(async () => old.child.ending || (await readyz(old).catch(() => 503)) === 503, { what: "503" });
+      await until(async () => old.child.exitStatus || (await readyz(old).catch(() => 503)) === 503, { what: "503" });
       expect(await old.child.exited).toEqual({ code: 0, signal: null });
       workers.shift();
       await cluster.startWorker({ listen: old.address });

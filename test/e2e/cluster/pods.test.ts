@@ -172,7 +172,7 @@ describe.runIf(canIsolate)("pods", () => {
       await submit("meanwhile");
       await pods.start(names[0]!);
       await submit("after");
-      expect(others.map(({ ending }) => ending)).toEqual([undefined, undefined]);
+      expect(others.map(({ exitStatus }) => exitStatus)).toEqual([undefined, undefined]);
     },
     podsMsMax,
   );

@@ -25,7 +25,7 @@ test.concurrent.each(storeKinds)(
     let over = false;
     const tending = (async () => {
       for (;;) {
-        const dead = await until(() => workers.find(({ child }) => child.ending) ?? (over && "over"), {
+        const dead = await until(() => workers.find(({ child }) => child.exitStatus) ?? (over && "over"), {
           what: "a worker to end",
           timeoutMs: 60_000,
         });
@@ -57,7 +57,7 @@ test.concurrent.each(storeKinds)(
     expect(deadly).toBe(lost.length);
     // The first loss came after a commit of the same attempt, so it does not count.
     expect(deadly).toBe(maxAttempts + 1);
-    expect(lost.filter(({ worker }) => all.get(worker)?.child.ending?.signal !== "SIGKILL")).toEqual([]);
+    expect(lost.filter(({ worker }) => all.get(worker)?.child.exitStatus?.signal !== "SIGKILL")).toEqual([]);
     // It stays as it is, and what it had finished stays readable.
     expect(stored!.checkpoints.at(-1)!.trail).toHaveLength(1);
 
@@ -84,6 +84,6 @@ test.concurrent.each(storeKinds)(
     expect(count).toBe(maxAttempts);
     expect(history.every(({ reason }) => reason === "silent")).toBe(true);
     expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(1), succeeded: 0 });
-    expect(workers.every(({ child }) => child.ending === undefined)).toBe(true);
+    expect(workers.every(({ child }) => child.exitStatus === undefined)).toBe(true);
   },
 );

@@ -34,7 +34,7 @@ async function worker(program = code, more: Readonly<Record<string, string>> = {
 
 beforeAll(async () => {
   code = await bundleHandler(join(import.meta.dirname, "app.ts"));
-  redis = await RestProxy.before(await sharedRedis());
+  redis = await RestProxy.start(await sharedRedis());
 });
 
 afterAll(async () => {

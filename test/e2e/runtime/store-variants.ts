@@ -25,7 +25,7 @@ export interface OpenStoreVariant extends AsyncDisposable {
 
 /** Opens a cluster with a fresh store and no workers. */
 export async function openStoreVariant({ kind, rest }: StoreVariant): Promise<OpenStoreVariant> {
-  const proxy = rest && (await RestProxy.before(await sharedRedis()));
+  const proxy = rest && (await RestProxy.start(await sharedRedis()));
   const prefix = Math.random().toString(36).slice(2);
   const url = proxy && `upstash+${proxy.url.replace("://", `://:${proxy.token}@`)}?agentmatic_prefix=${prefix}`;
   const cluster = await Cluster.open(kind, url ? { url } : {});

@@ -42,7 +42,7 @@ function attacked(start: () => Promise<Worker>) {
     console.info(lineOf(expect.getState().currentTestName, honest));
     expect(honest.failures).toEqual([]);
     expect(honest.grownBytes).toBeLessThan(grownBytesMax);
-    expect(worker.child.ending).toBeUndefined();
+    expect(worker.child.exitStatus).toBeUndefined();
   });
 }
 

@@ -93,7 +93,7 @@ it("every client ends with one answer after a worker and its replica are killed 
   const chats = await openChats("chat");
   for (const [name, chat] of chats) await chat.send(`${name} gate3`);
   for (const [name, chat] of chats) await expectStreaming(chat, `Hello ${name}`);
-  const victims = [workers.at(-1)!, replicas.find(({ child }) => !child.ending)!.child];
+  const victims = [workers.at(-1)!, replicas.find(({ child }) => !child.exitStatus)!.child];
   await addWorker();
   await Promise.all(victims.map((child) => child.kill()));
   writeFileSync(join(cwd, "gate3"), "");

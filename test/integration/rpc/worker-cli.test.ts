@@ -290,7 +290,7 @@ describe("the program", () => {
     child.signal("SIGINT");
     await until(async () => (await status("/readyz")) === 503, { what: "the drain" });
     expect(await status("/healthz")).toBe(200);
-    expect(child.ending).toBeUndefined();
+    expect(child.exitStatus).toBeUndefined();
     child.signal("SIGTERM");
     expect(await child.exited).toEqual({ code: 143, signal: null });
     await call;
@@ -329,6 +329,6 @@ describe("the program", () => {
     expect(child.output).toMatch(/"msg":"Uncaught error in a node[^"]*",.*"node":"slip",.*"graph":"fault"/);
     expect((await execute("fault", { how: "throw" })).end.error).toMatchObject({ code: "NodeFailed" });
     expect((await execute("echo", { text: "still here" })).end.status).toBe("RUN_STATUS_SUCCEEDED");
-    expect(child.ending).toBeUndefined();
+    expect(child.exitStatus).toBeUndefined();
   });
 });

@@ -62,7 +62,7 @@ export const stores: Readonly<Record<"s3" | "redis" | "postgres", () => Promise<
     await near.setup();
     return async () => {
       await using stack = new AsyncDisposableStack();
-      const proxy = stack.use(await RestProxy.before(place.url));
+      const proxy = stack.use(await RestProxy.start(place.url));
       const far = new RedisSaver({ ...place, url: proxy.url, token: proxy.token });
       stack.defer(() => far.close());
       const all = stack.move();

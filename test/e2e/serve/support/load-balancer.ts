@@ -6,7 +6,7 @@ import type { Server } from "./processes.ts";
 /** Forwards each connection to the first replica that is alive, and returns the API's URL. */
 export async function startLoadBalancer(replicas: readonly Server[]): Promise<string> {
   const server = createServer((client) => {
-    const replica = replicas.find(({ child }) => !child.ending);
+    const replica = replicas.find(({ child }) => !child.exitStatus);
     if (!replica) return void client.destroy();
     // Connection errors are expected, because replicas are killed.
     pipeline(client, connect(Number(new URL(replica.apiUrl).port), "127.0.0.1"), client, () => client.destroy());

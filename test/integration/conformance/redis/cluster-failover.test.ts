@@ -53,7 +53,7 @@ test.concurrent("P7: a frozen node is found silent while another answers, and it
   let silences = 0;
   await using saver = await saverOn(cluster, { logger: onSilence(() => silences++) });
   const [frozen, well] = [await heldOn(cluster, saver, 0), await heldOn(cluster, saver, 1)];
-  await cluster.caughtUp(0, replica);
+  await cluster.waitForReplication(0, replica);
   const before = await connectionsTo(cluster.nodes[1]!);
   const ports = { ...systemPorts, logger: onSilence(() => silences++) };
   const discovery = new ClusterDiscovery({ url: cluster.nodes[0]!.url, timeoutMs: 5_000, ports });
@@ -125,9 +125,9 @@ test.concurrent("P7: where the only master is gone, and with it the node of the 
   await using saver = await saverOn(cluster, { clock });
   // It comes when the saver knows the cluster already.
   const replica = await cluster.addReplica(0);
-  await cluster.caughtUp(0, replica);
+  await cluster.waitForReplication(0, replica);
   const holding = await admitAndClaim(saver);
-  await cluster.listed(replica);
+  await cluster.waitUntilAdvertised(replica);
   await sendCommand(replica, "CONFIG", "RESETSTAT");
   const isKnown = async () => {
     await clock.advance(60_000);
@@ -135,7 +135,7 @@ test.concurrent("P7: where the only master is gone, and with it the node of the 
     return String(await sendCommand(replica, "INFO", "commandstats")).includes("cmdstat_cluster|slots");
   };
   await until(isKnown, { what: "the saver to hear of the replica" });
-  await cluster.caughtUp(0, replica);
+  await cluster.waitForReplication(0, replica);
   await cluster.nodes[0]!.kill();
   await sendCommand(replica, "CLUSTER", "FAILOVER", "TAKEOVER");
   await commitStep(saver, holding);
@@ -170,9 +170,9 @@ test.concurrent("P7: nor is one at the URL, though connections to it have been o
 test.concurrent("P7: nor one that was made of a replica, which has kept its id", async () => {
   await using cluster = await RedisCluster.start(1);
   const replica = await cluster.addReplica(0);
-  await cluster.caughtUp(0, replica);
+  await cluster.waitForReplication(0, replica);
   await sendCommand(cluster.nodes[0]!, "SET", "written", "");
-  await cluster.listed(replica);
+  await cluster.waitUntilAdvertised(replica);
   await using saver = await saverOn(cluster);
   const holding = await admitAndClaim(saver);
   await cluster.nodes[0]!.kill();
@@ -191,7 +191,7 @@ test.concurrent("P7: where all nodes were replaced, those at the URL are known b
   const file = join(folder!, "nodes.conf");
   await writeFile(file, (await readFile(file, "utf8")).replace(id, "a".repeat(40)));
   await node.start();
-  await cluster.formed();
+  await cluster.waitUntilReady();
   expect(await idOf(node)).not.toBe(id);
   await commitStep(saver, holding);
 });

@@ -92,7 +92,7 @@ test("a slow admission is found, however many of the same run came and went mean
 
 test("a refused admission makes no run when its first call arrives after all", async () => {
   await using stage = await Stage.open();
-  await using proxy = await RestProxy.before(stage.url);
+  await using proxy = await RestProxy.start(stage.url);
   const saver = await stage.saver({ url: proxy.url, token: proxy.token });
   const ahead = await admitAndClaim(saver, { threadId: "t" });
   const late = delayAdmission();
@@ -175,7 +175,7 @@ test("an admission is not refused where its first call makes the run before it i
 
 test.each(["itself", "another"])("a late request does not bring back a deleted run that %s has made", async (maker) => {
   await using stage = await Stage.open();
-  await using proxy = await RestProxy.before(stage.url);
+  await using proxy = await RestProxy.start(stage.url);
   const [saver, other] = [await stage.saver({ url: proxy.url, token: proxy.token }), await stage.saver()];
   const late = delayAdmission(() => maker === "another" && admitRun(other, run));
   await admitRun(saver, run);

@@ -164,7 +164,7 @@ test("P21: a prune broken off after any of its requests leaves a shorter history
     await using stage = await Stage.open();
     const near = await stage.saver();
     const holding = await story(near);
-    await using proxy = await RestProxy.before(stage.url);
+    await using proxy = await RestProxy.start(stage.url);
     const far = await stage.saver({ url: proxy.url, token: proxy.token, ports: { ...hasty } });
     await far.head(holding.threadId);
     let left = requests;

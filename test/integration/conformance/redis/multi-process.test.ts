@@ -58,7 +58,7 @@ test.each(ways)(
   "P21: every runtime writes and reads the same over %s, byte for byte",
   async (way) => {
     await using stage = await Stage.open();
-    await using proxy = await RestProxy.before(stage.url);
+    await using proxy = await RestProxy.start(stage.url);
     const answers: unknown[] = [];
     for (const runtime of runtimes()) {
       const prefix = `${stage.prefix}-${runtime.name}`;

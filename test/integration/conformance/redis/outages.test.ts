@@ -84,7 +84,7 @@ async function viaTcp(stage: Stage): Promise<Way> {
 }
 
 async function viaRest(stage: Stage): Promise<Way> {
-  const proxy = await RestProxy.before(stage.url);
+  const proxy = await RestProxy.start(stage.url);
   const saver = await stage.saver({ url: proxy.url, token: proxy.token });
   return { saver, losing: proxy, [Symbol.asyncDispose]: () => proxy[Symbol.asyncDispose]() };
 }

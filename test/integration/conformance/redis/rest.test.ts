@@ -22,7 +22,7 @@ let proxy: RestProxy | undefined;
 afterAll(() => proxy?.[Symbol.asyncDispose]());
 
 const missing = await available(async () => {
-  proxy = await RestProxy.before(await sharedRedis());
+  proxy = await RestProxy.start(await sharedRedis());
   proxy.prelude = withoutJsonNull;
 });
 

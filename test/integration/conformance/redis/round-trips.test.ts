@@ -31,7 +31,7 @@ const ways: Readonly<Record<string, (stage: Stage) => Promise<Way>>> = {
     return { saver, count: () => network.turns, [Symbol.asyncDispose]: () => network[Symbol.asyncDispose]() };
   },
   async REST(stage) {
-    const proxy = await RestProxy.before(stage.url);
+    const proxy = await RestProxy.start(stage.url);
     const saver = await stage.saver({ url: proxy.url, token: proxy.token });
     return { saver, count: () => proxy.requests, [Symbol.asyncDispose]: () => proxy[Symbol.asyncDispose]() };
   },

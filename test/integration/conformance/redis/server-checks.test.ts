@@ -101,7 +101,7 @@ test("P21: a server that does not show its settings is taken, with a warning tha
   await stage.ask("ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
   const url = server.url.replace("redis://", "redis://limited:pass@");
   await stage.saver({ url, ports });
-  await using proxy = await RestProxy.before(server.url);
+  await using proxy = await RestProxy.start(server.url);
   await stage.saver({ url: proxy.url, token: proxy.token, ports });
   const warning = expect.stringMatching(/^warn: .*settings/);
   expect(lines).toEqual([warning, warning]);
@@ -111,7 +111,7 @@ test("P21: without CONFIG an evicting server is refused by its INFO, and warning
   const fields: unknown[] = [];
   const logger: Logger = { log: (_level, _message, given) => void fields.push(given) };
   await stage.ask("ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
-  await using proxy = await RestProxy.before(server.url);
+  await using proxy = await RestProxy.start(server.url);
   const ways = [{ url: server.url.replace("//", "//limited:pass@") }, { url: proxy.url, token: proxy.token }];
   for (const way of ways) {
     await configure({ "maxmemory-policy": "allkeys-lru", appendonly: "no" });
@@ -172,7 +172,7 @@ test("a wrong password, token or privilege is an error of its own kind that repe
   await expect(stage.saver({ url: as("reader:wrong-secret") })).rejects.toMatchObject({ code: "Unauthenticated" });
   await expect(stage.saver({ url: as("reader:wrong-secret") })).rejects.not.toThrow("wrong-secret");
   await expect(stage.saver({ url: as("reader:pass") })).rejects.toMatchObject({ code: "PermissionDenied" });
-  await using proxy = await RestProxy.before(server.url);
+  await using proxy = await RestProxy.start(server.url);
   const rest = { url: proxy.url, token: "wrong-secret" };
   await expect(stage.saver(rest)).rejects.toMatchObject({ code: "Unauthenticated" });
   await expect(stage.saver(rest)).rejects.not.toThrow("wrong-secret");

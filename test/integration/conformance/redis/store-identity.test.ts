@@ -35,7 +35,7 @@ test.concurrent.for(["TCP", "REST"])(
   "identity() finds another store, and all waits until the first is back (%s)",
   async (way) => {
     await using server = await startRedis();
-    await using proxy = await RestProxy.before(server.url);
+    await using proxy = await RestProxy.start(server.url);
     await using saver = new RedisSaver(way === "TCP" ? { url: server.url } : { url: proxy.url, token: proxy.token });
     await saver.setup();
     const { id } = await saver.identity();

@@ -162,7 +162,7 @@ test("an admission that the server keeps refusing says so, after a few requests"
   const isRunWrite = ({ method, key }: ProxiedRequest) => method === "PUT" && key.includes("/runs/");
   spoil(stage.proxy, s3Error(503, "SlowDown"), isRunWrite, 100);
   await expect(admitAndClaim(stage.saver)).rejects.toThrow("SlowDown");
-  expect(stage.proxy.seen.filter(isRunWrite)).toHaveLength(4);
+  expect(stage.proxy.requests.filter(isRunWrite)).toHaveLength(4);
 });
 
 test("P22: a late write of an owner that was fenced out, and whose answer is lost, is FencedOut", async () => {

@@ -171,7 +171,7 @@ onLinux(
     await Promise.all([goesOn(b), goesOn(c)]);
     expect(acknowledged(a)).toHaveLength(9);
     expect(await storedIds("a")).toEqual(acknowledged(a));
-    expect(bystander.ending).toBeUndefined();
+    expect(bystander.exitStatus).toBeUndefined();
     bystander.signal("SIGCONT");
     bystander.signal("SIGUSR2");
     await bystander.line(/^late ok$/);

@@ -70,8 +70,8 @@ for (const streamed of [false, true]) {
     expect(messages.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "tool", "assistant"]);
     expect(usage).toMatchObject({ calls: 2, inputTokens: 250, outputTokens: 30 });
     expect(usage.cost).toBeCloseTo((150 * 10 + 100 * 1 + 30 * 100) / 1e6, 12);
-    expect(server.asked.map(({ body }) => body.stream === true)).toEqual([streamed, streamed]);
-    const last = server.asked[1]!.body;
+    expect(server.requests.map(({ body }) => body.stream === true)).toEqual([streamed, streamed]);
+    const last = server.requests[1]!.body;
     expect(last.messages.map(({ role }) => role)).toEqual(["system", "user", "assistant", "tool", "tool"]);
     expect(last.messages.slice(3)).toMatchObject([
       { tool_call_id: "c1", content: '{"city":"Oslo","degrees":4}' },
@@ -104,7 +104,7 @@ test("an answer that says later is waited out for as long as the service asks", 
   const began = performance.now();
   expect((await agent.build().invoke("go", { timeout: 60_000 })).text).toBe("at last");
   expect(performance.now() - began).toBeGreaterThanOrEqual(79);
-  expect(server.asked).toHaveLength(3);
+  expect(server.requests).toHaveLength(3);
 });
 
 test("a 429 that asks to wait longer than the run has fails at once, and says how long", async () => {
@@ -115,13 +115,13 @@ test("a 429 that asks to wait longer than the run has fails at once, and says ho
     message: expect.stringMatching(/^graph "agent", node "agent": .* 429 .* 60000 ms.* \d+ ms/),
     cause: { code: "ResourceExhausted", retryAfterMs: 60_000 },
   });
-  expect(server.asked).toHaveLength(1);
+  expect(server.requests).toHaveLength(1);
 });
 
 test("without waits, a 429 is an error like another", async () => {
   const { server, agent } = await serve([{ status: 429 }]);
   await expect(agent.rateLimit(false).build().invoke("go")).rejects.toMatchObject({ cause: { statusCode: 429 } });
-  expect(server.asked).toHaveLength(1);
+  expect(server.requests).toHaveLength(1);
 });
 
 test("the budget stops a run before the call that would pass it, with a status of its own", async () => {
@@ -133,7 +133,7 @@ test("the budget stops a run before the call that would pass it, with a status o
     code: "BudgetExceeded",
     details: { node: "agent", kind: "tokens", used: 120, allowed: 200 },
   });
-  expect(server.asked).toHaveLength(1);
+  expect(server.requests).toHaveLength(1);
   expect(await saver.getRun("r")).toMatchObject({
     state: { status: "failed", outcome: { error: { code: "BudgetExceeded" } } },
   });
@@ -169,7 +169,7 @@ test("a service that fails again and again is not asked for a while, by no run o
     message: expect.stringMatching(/failed 2 times in a row/),
     retryAfterMs: expect.any(Number),
   });
-  expect(server.asked).toHaveLength(2);
+  expect(server.requests).toHaveLength(2);
 });
 
 for (const streamed of [false, true]) {
@@ -180,7 +180,7 @@ for (const streamed of [false, true]) {
     const plain = agent.retryPolicy({ maxAttempts: 1 }).build();
     const once = streamed ? drain(plain.stream("go", { streamMode: "messages" })) : plain.invoke("go");
     await expect(once).rejects.toMatchObject({ code: "NodeFailed" });
-    expect(server.asked.splice(0)).toHaveLength(1);
+    expect(server.requests.splice(0)).toHaveLength(1);
     const llm = createOpenAICompatible({ name: "test", baseURL: server.url })("small");
     const retryPolicy = { maxAttempts: 2, initialInterval: 1 };
     const graph = createReactAgent({ name: "a", llm, retryPolicy });
@@ -199,7 +199,7 @@ for (const streamed of [false, true]) {
       const { messages } = await graph.invoke(input);
       expect(messages.at(-1)).toMatchObject({ content: [{ type: "text", text: "one two three" }] });
     }
-    expect(server.asked).toHaveLength(2);
+    expect(server.requests).toHaveLength(2);
   });
 }
 
@@ -216,11 +216,11 @@ for (const streamed of [false, true]) {
       ? drain(built.stream("go", { ...config, streamMode: "messages" }))
       : built.invoke("go", config);
     run.catch(() => undefined);
-    await until(() => server.asked.length === 1, { what: "the request" });
-    expect(server.asked[0]!.aborted).toBe(false);
+    await until(() => server.requests.length === 1, { what: "the request" });
+    expect(server.requests[0]!.aborted).toBe(false);
     cancel.abort();
     await expect(run).rejects.toMatchObject({ code: "Cancelled" });
-    await until(() => server.asked[0]!.aborted, { what: "the end of the request" });
+    await until(() => server.requests[0]!.aborted, { what: "the end of the request" });
   });
 }
 
@@ -236,11 +236,11 @@ test("the final answer as a value: the schema goes to the service, what does not
   expect(output?.degrees.toFixed(1)).toBe("4.0");
   expect(messages.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "assistant"]);
   expect(usage.calls).toBe(3);
-  expect(server.asked[0]!.body.response_format).toMatchObject({
+  expect(server.requests[0]!.body.response_format).toMatchObject({
     type: "json_schema",
     json_schema: { schema: { type: "object", required: ["city", "degrees"], additionalProperties: false } },
   });
-  const again = server.asked[2]!.body.messages;
+  const again = server.requests[2]!.body.messages;
   expect(again.slice(-2)).toMatchObject([
     { role: "assistant", content: wrong.text },
     { role: "user", content: expect.stringMatching(/output\.degrees: .*number/) },
@@ -254,7 +254,7 @@ test("a model that does not come to the form ends the run, after three tries, wi
     code: "NodeFailed",
     message: expect.stringMatching(/3 attempts: output: is not JSON: /),
   });
-  expect(server.asked).toHaveLength(3);
+  expect(server.requests).toHaveLength(3);
 });
 
 async function drain(stream: AsyncIterable<unknown>): Promise<void> {

@@ -98,7 +98,7 @@ test("a big object has as much more time to come as it had to go", async () => {
 
 test("a short page is not the end of a list", async () => {
   const objects = new MemoryBucket();
-  objects.pageMax = 3;
+  objects.maxPageSize = 3;
   const client = new BucketClient({
     bucket: "runs",
     client: objects.client(),

@@ -29,7 +29,7 @@ test("changes of one turn go in one write, each on top of the one before", async
   await using double = await FakeS3Server.open();
   const heads = headsOn(double);
   let writes = 0;
-  double.seen = ({ method }) => {
+  double.onRequest = ({ method }) => {
     if (method === "PUT") writes += 1;
   };
   const views = await Promise.all(Array.from({ length: 50 }, () => heads.change("t", admission("t"))));
