@@ -22,20 +22,20 @@ const rows: Row[] = table("folder").map(([folder = "", imports = "", packages = 
 }));
 const files = readSources(["src", "adapters", "bin"]);
 
-describe("the table", () => {
+describe("the import table in ARCHITECTURE.md", () => {
   it("has a row for every folder", () => {
     expect(rows.length).toBeGreaterThan(15);
     expect([...new Set(files.map(({ path }) => layerOf(path)))].filter((unit) => !rowFor(unit))).toEqual([]);
   });
 
-  it("allows no way back: no folder reaches itself over others", () => {
+  it("has no cycle of folders", () => {
     const edges = new Map(rows.map((row) => [row.folder, row.imports.flatMap((entry) => foldersOf(entry.name, row))]));
     expect(cycles(edges)).toEqual([]);
   });
 });
 
-describe("the imports", () => {
-  it("are found", () => {
+describe("imports", () => {
+  it("are parsed in every form", () => {
     const text = [
       'import type { A } from "./a.ts"; // import "./no.ts"',
       'import {\n  b,\n  type B,\n} from "./b.ts";',
@@ -54,11 +54,11 @@ describe("the imports", () => {
     expect(code.match(/process/g)).toHaveLength(1);
   });
 
-  it("keep to the table", () => {
+  it("follow the table", () => {
     expect(files.flatMap((file) => file.imports.flatMap((entry) => violation(file, entry)))).toEqual([]);
   });
 
-  it("name files with their suffix, and files that exist", () => {
+  it("name existing files, including the extension", () => {
     const known = new Set(files.map(({ path }) => path));
     const wrong = files.flatMap(({ path, imports }) =>
       imports
@@ -80,7 +80,7 @@ describe("the imports", () => {
 });
 
 describe("src", () => {
-  it("uses nothing that only one runtime has", () => {
+  it("uses no runtime-specific APIs", () => {
     const names =
       /\b(?:(?:Deno|Bun|Buffer)\b|process\s*\.|process\s*\[|__dirname|__filename|require\s*\()|\bglobalThis\.process\b/g;
     const uses = files
@@ -98,7 +98,7 @@ describe("src", () => {
 function violation(file: SourceFile, { specifier, kind }: Import): string[] {
   const row = rowFor(layerOf(file.path));
   if (!row) return [];
-  const complaint = `${file.path} imports ${specifier} (${kind}), which ${row.folder} may not`;
+  const complaint = `${file.path} imports ${specifier} (${kind}), which ARCHITECTURE.md does not allow for ${row.folder}`;
   if (!specifier.startsWith(".")) {
     return row.packages.some((name) => name === "any" || `${specifier}/`.startsWith(`${name}/`)) ? [] : [complaint];
   }
@@ -108,12 +108,12 @@ function violation(file: SourceFile, { specifier, kind }: Import): string[] {
   return fits ? [] : [complaint];
 }
 
-/** The row of a folder: its own, or one with a `*` that matches. */
+/** Returns a folder's own row, or else a matching wildcard row. */
 function rowFor(unit: string): Row | undefined {
   return rows.find(({ folder }) => folder === unit) ?? rows.find(({ folder }) => matches(folder, unit));
 }
 
-/** Whether an entry of the second column stands for a folder. */
+/** Tests whether an entry in the table's second column covers a folder. */
 function covers(name: string, unit: string): boolean {
   if (name === "src") return unit.startsWith("src/") && !isGenerated(unit);
   return matches(/^(adapters|bin)(\/|$)/.test(name) ? name : `src/${name}`, unit);
@@ -123,7 +123,7 @@ function matches(pattern: string, unit: string): boolean {
   return pattern.endsWith("/*") ? unit.startsWith(pattern.slice(0, -1)) : pattern === unit;
 }
 
-// Rows with a `*` or with all of `src` are about adapters, which nothing of src may import: they close no circle.
+// Wildcard rows and `src` entries describe adapters. Nothing in `src` may import those, so they cannot form a cycle.
 function foldersOf(name: string, row: Row): string[] {
   if (!row.folder.startsWith("src/") || name === "src") return [];
   return rows.map(({ folder }) => folder).filter((folder) => covers(name, folder));
@@ -146,7 +146,7 @@ function resolve(path: string, specifier: string): string {
   return posix.join(posix.dirname(path), specifier);
 }
 
-/** The cells of the table of ARCHITECTURE.md whose first heading is `heading`, without backticks. */
+/** Returns the cells, without backticks, of the ARCHITECTURE.md table whose first column is `heading`. */
 function table(heading: string): string[][] {
   const lines = page.split("\n");
   const start = lines.findIndex((line) => line.startsWith(`| ${heading} |`));
@@ -161,17 +161,17 @@ function table(heading: string): string[][] {
 function list(cell: string): string[] {
   if (cell === "nothing") return [];
   const entries = cell.split(",").map((entry) => entry.trim());
-  if (entries.includes("")) throw new Error(`ARCHITECTURE.md has an empty entry in "${cell}"; write nothing`);
+  if (entries.includes("")) throw new Error(`ARCHITECTURE.md has an empty entry in "${cell}"; write "nothing" for an empty list`);
   return entries;
 }
 
 function allowed(entry: string): Allowed {
   const match = /^(\S+)(?: \((types|dynamic)\))?$/.exec(entry);
-  if (!match?.[1]) throw new Error(`ARCHITECTURE.md has an entry that is not understood: "${entry}"`);
+  if (!match?.[1]) throw new Error(`ARCHITECTURE.md has an invalid entry: "${entry}"`);
   return { name: match[1], only: match[2] as Allowed["only"] };
 }
 
-/** One cycle for each knot of the graph (a strongly connected part), as the path that shows it. */
+/** Returns at least one cycle, as a path, for each strongly connected component that has one. */
 function cycles(edges: ReadonlyMap<string, readonly string[]>): string[] {
   const done = new Set<string>();
   const found: string[] = [];

@@ -15,7 +15,7 @@ const idle: MetricsSample = {
   runsEnded: 0,
 };
 
-/** A minute of the same, with these figures and these processors busy. */
+/** Returns samples for one minute of steady load on `busyCores` CPU cores. */
 function minute(own: Partial<MetricsSample>, busy: number, grownBytes = 0): readonly MetricsSample[] {
   const first = { ...idle, ...own };
   const cpuSeconds = busy * 60;
@@ -23,11 +23,11 @@ function minute(own: Partial<MetricsSample>, busy: number, grownBytes = 0): read
   return [first, { ...first, atMs: 60_000, cpuSeconds, runSeconds, memoryBytes: first.memoryBytes + grownBytes }];
 }
 
-describe("a host's figures", () => {
+describe("host diagnosis", () => {
   test.each([
     ["few runs that wait for models", minute({}, 0.05), 4, "one process is enough", "more workers"],
     [
-      "one busy loop beside idle cores",
+      "one busy event loop with idle cores",
       minute({ activeRuns: 300, loopDelaySeconds: 0.4 }, 1),
       8,
       "use the other cores first",
@@ -38,23 +38,23 @@ describe("a host's figures", () => {
       minute({ activeRuns: 300, loopDelaySeconds: 0.4 }, 3.9),
       4,
       "a cluster would help",
-      "400 ms late",
+      "400 ms",
     ],
     [
-      "slots that are full beside an idle processor",
+      "full slots with an idle CPU",
       minute({ activeRuns: 16, slots: 16, queueDepth: 90 }, 0.1),
       4,
       "one process is enough",
       "--slots",
     ],
-    ["memory that grows", minute({}, 0.1, 5e7), 4, "one process is enough", "--max-memory"],
+    ["growing memory", minute({}, 0.1, 5e7), 4, "one process is enough", "--max-memory"],
   ])("%s", (_, looks, cores, verdict, finding) => {
     const { findings, ...seen } = diagnose(looks, cores);
     expect(seen.verdict).toBe(verdict);
     expect(findings.join("\n")).toContain(finding);
   });
 
-  test("are read from what a worker exports", () => {
+  test("parses a worker's Prometheus metrics", () => {
     const text = `# HELP agentmatic_queue_depth Accepted runs that wait for a slot.
 agentmatic_queue_depth 3
 agentmatic_run_seconds_sum{otel_scope_name="agentmatic"} 12.5
@@ -71,7 +71,7 @@ test.each([
   ["threads", "history", "t", "--limit", "0"],
   ["dev", "graphs.ts", "--workers", "1.5"],
   ["doctor", "--cores", "many"],
-])("%s %s … is refused before anybody is asked, by the option's name", async (...args) => {
+])("%s %s rejects an invalid number while parsing and names the option", async (...args) => {
   const said: string[] = [];
   const program = makeProgram({
     version: "1",

@@ -9,8 +9,8 @@ const name = fc.oneof(
   fc.string({ unit: fc.constantFrom("a", "é", "😀"), minLength: 1, maxLength: 60 }),
 );
 
-// A run that one version has admitted is known by this hash when it is sent again to another.
-test("an input's hash is the SHA-256 of its names and its bytes, each after its length", () => {
+// The hash must be stable across releases, because it identifies a run that is resubmitted after an upgrade.
+test("the input hash is the SHA-256 of the length-prefixed names and input bytes", () => {
   const inputs = fc.uint8Array({ maxLength: 600, size: "max" });
   fc.assert(
     fc.property(name, name, name, inputs, (graph, threadId, fromCheckpointId, input) => {

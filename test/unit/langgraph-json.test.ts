@@ -37,7 +37,7 @@ describe("langgraph.json", () => {
     ["http.disable_store", { http: { disable_store: "true" } }],
     ["http.cors.allow_origins", { http: { cors: { allow_origins: "https://app.example" } } }],
     ["store.index.embed", { store: { index: { embed: "acme:model" } } }],
-  ])("refuses an invalid or unsafe %s", (key, settings) => {
+  ])("rejects an invalid or unsafe %s", (key, settings) => {
     expect(() => open(settings)).toThrow(errorAt(key));
   });
 

@@ -1,4 +1,4 @@
-// An option under a wrong name is refused: whoever wrote it relies on what it would do.
+// Unknown options are rejected, because the caller relies on them having an effect.
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { ClusterConfig, jwtAccess, runsFetch, serveRuns } from "../../adapters/cluster/mod.ts";
@@ -35,7 +35,7 @@ const kept = node({}).compile({ name: "g", checkpointer: new MemorySaver() });
 const searching = { ...agent, retriever: keywordRetriever([]) };
 const cluster = { topology: "coordinator-worker", workers: ["localhost:1"] } as const;
 
-/** Types refuse most of these already; who writes JavaScript, or spreads an object, has no types. */
+/** Bypasses type checking, as JavaScript callers and object spreads do. */
 const any = (value: object) => value as never;
 
 const refused: Readonly<Record<string, () => unknown>> = {
@@ -99,6 +99,6 @@ test.for(Object.entries(refused))("%s", async ([message, attempt]) => {
   expect((thrown as Error).message).toContain(message);
 });
 
-test("what is undefined was not given", () => {
+test("ignores an unknown option that is undefined", () => {
   expect(() => createReactAgent(any({ ...agent, prompt: undefined }))).not.toThrow();
 });

@@ -1,4 +1,4 @@
-/** The clock and timers that everything has where nothing else is handed in. */
+/** Tests the default clock, timers and ID generator. */
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Annotation, START, StateGraph } from "../../src/mod.ts";
 import { systemPorts } from "../../src/ports.ts";
@@ -8,7 +8,7 @@ const dayMs = 86_400_000;
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
 
-test.each([1, 24, 60])("a timer of %i days waits for so long, and can be cancelled until then", (days) => {
+test.each([1, 24, 60])("a timer of %i days fires on time and can be cancelled until then", (days) => {
   const fired: string[] = [];
   systemPorts.timers.after(days * dayMs, () => fired.push("kept"));
   const cancel = systemPorts.timers.after(days * dayMs, () => fired.push("cancelled"));
@@ -19,11 +19,11 @@ test.each([1, 24, 60])("a timer of %i days waits for so long, and can be cancell
   expect(fired).toEqual(["kept"]);
 });
 
-test("a run that may take a month is not ended at its start", async () => {
+test("a 30-day run timeout does not fire immediately", async () => {
   vi.useRealTimers();
   const graph = new StateGraph({ n: Annotation<number>() })
     .addNode("wait", async () => {
-      // Longer than a timer that does not wait.
+      // An overflowing setTimeout fires after 1 ms, so the node must take longer than that.
       await new Promise((resolve) => systemPorts.timers.after(20, () => resolve(undefined)));
       return { n: 1 };
     })
@@ -32,25 +32,25 @@ test("a run that may take a month is not ended at its start", async () => {
   expect(await graph.invoke({}, { timeout: 30 * dayMs })).toEqual({ n: 1 });
 });
 
-test("those who ask in one turn of the event loop go on together, also under somebody's fake timers", async () => {
+test("callers that yield in the same event-loop turn resume together, even under fake timers", async () => {
   const { turn } = systemPorts.timers;
   const said: string[] = [];
   const [first, second] = [turn!(), turn!()];
-  const both = [first, second].map((own, index) => own.then(() => void said.push(`${index} goes on`)));
+  const both = [first, second].map((own, index) => own.then(() => void said.push(`${index} resumed`)));
   said.push("asked");
   await Promise.all(both);
-  expect([first === second, said]).toEqual([true, ["asked", "0 goes on", "1 goes on"]]);
+  expect([first === second, said]).toEqual([true, ["asked", "0 resumed", "1 resumed"]]);
   expect(turn!()).not.toBe(first);
 });
 
-test("no more than 32 of them go on side by side, and none is forgotten", async () => {
+test("many yielding callers all resume, in several batches", async () => {
   await systemPorts.timers.turn!();
   const all = Array.from({ length: 300 }, () => systemPorts.timers.turn!());
   expect(new Set(all).size).toBe(10);
   await Promise.all(all);
 });
 
-test("ids that are near each other begin alike for a while, and are all different", () => {
+test("ids.near returns unique IDs that share a prefix for a while", () => {
   const ids = Array.from({ length: 5_000 }, () => systemPorts.ids.near!());
   for (const id of ids) expect(id).toMatch(/^[\w-]{22}$/);
   expect(new Set(ids.map((id) => id.slice(3))).size).toBe(ids.length);

@@ -6,7 +6,7 @@ import { until } from "../support/wait.ts";
 
 const forever = "setInterval(() => {}, 1_000)";
 
-it("finds a line in either stream, before or after it was written, and says what it got instead", async () => {
+it("child.line searches stdout and stderr, and includes the output in a timeout error", async () => {
   await using child = await start(process.execPath, [
     "-e",
     `console.log("port 1"); console.error("port 2"); ${forever}`,
@@ -16,7 +16,7 @@ it("finds a line in either stream, before or after it was written, and says what
   await expect(child.line(/port 3/, { timeoutMs: 20 })).rejects.toThrow(/\/port 3\/.*port 1/s);
 });
 
-it("says at once that a child ended without the line", async () => {
+it("child.line fails as soon as the child exits without the line", async () => {
   const child = await start(process.execPath, ["-e", `console.log("half"); process.exitCode = 3`]);
   await expect(child.line(/whole/, { timeoutMs: 20_000 })).rejects.toThrow(/\(3\).*half/s);
   expect(child.exitStatus).toEqual({ code: 3, signal: null });
@@ -45,13 +45,13 @@ it.each(["process.exit(0)", "process.kill(process.pid, 'SIGTERM')", "throw new E
   },
 );
 
-it("waits for a condition and names it when it does not come", async () => {
+it("until waits for a condition and names it on timeout", async () => {
   let calls = 0;
   expect(await until(() => ++calls === 3 && "third", { what: "three calls", everyMs: 1 })).toBe("third");
   await expect(until(() => 0, { what: "a moon", timeoutMs: 5, everyMs: 1 })).rejects.toThrow(/5 ms.*a moon.*0/);
 });
 
-it("tells how to replay a failing seed, and replays it", async () => {
+it("replayable reports a seed that reproduces the failure", async () => {
   let failed = "";
   const test = (wanted?: string) => (random: () => number) => {
     failed = String(random());

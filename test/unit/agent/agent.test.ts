@@ -12,7 +12,7 @@ const add = tool({
   execute: ({ a, b }) => a + b,
 });
 
-test("reads as in the product's text, and answers with text", async () => {
+test("builds an agent that calls a tool and returns text", async () => {
   const llm = scripted([[callOf("1", "add", { a: 2, b: 3 })], "5"]);
   const agent = Agent.builder("prod").llm(llm).tools([add]).system("You add.").maxSteps(4).build();
   const { text, messages } = await agent.invoke("2 + 3?");
@@ -22,7 +22,7 @@ test("reads as in the product's text, and answers with text", async () => {
   expect(agent.graph.plan).toMatchObject({ name: "prod", maxSteps: 4 });
 });
 
-test("a thread keeps its history over two calls and over two instances", async () => {
+test("keeps a thread's history across calls and agent instances", async () => {
   const saver = new MemorySaver();
   const build = (llm = scripted(["I am Ada's.", "Ada's."])) => ({
     llm,
@@ -39,7 +39,7 @@ test("a thread keeps its history over two calls and over two instances", async (
   expect((await agent.graph.getState({ threadId: "t" }))?.values.messages).toEqual(messages);
 });
 
-test("what was said can be taken out of a thread by its id, whoever said it", async () => {
+test("removes user and assistant messages from a thread by ID", async () => {
   const llm = scripted(["one", "two"]);
   const agent = Agent.builder("prod").llm(llm).checkpoint(new MemorySaver()).build();
   const { messages } = await agent.invoke("first", { threadId: "t" });
@@ -48,7 +48,7 @@ test("what was said can be taken out of a thread by its id, whoever said it", as
   expect(llm.calls[1]!.prompt).toEqual([{ role: "user", content: [{ type: "text", text: "second" }] }]);
 });
 
-test("the same runId is the same run: the model is asked once", async () => {
+test("calls the model once for a repeated runId", async () => {
   const llm = scripted(["hello"]);
   const agent = Agent.builder("prod").llm(llm).checkpoint(new MemorySaver()).build();
   const first = await agent.invoke("hi", { threadId: "t", runId: "r" });
@@ -57,7 +57,7 @@ test("the same runId is the same run: the model is asked once", async () => {
   await expect(agent.invoke("ho", { threadId: "t", runId: "r" })).rejects.toMatchObject({ code: "AlreadyExists" });
 });
 
-test("streams the graph's events, and is resumed with a Command", async () => {
+test("streams graph events and resumes with a Command", async () => {
   const ask = tool({
     name: "ask",
     description: "Asks",
@@ -81,7 +81,7 @@ test("streams the graph's events, and is resumed with a Command", async () => {
   expect(end.messages[2]).toMatchObject({ content: [{ output: { type: "text", value: "yes" } }] });
 });
 
-test("a worker's module may export it: it is served under its name", () => {
+test("can be exported from a worker module under its name", () => {
   const agent = Agent.builder("prod").llm(scripted([])).build();
   expect(collectPlans({ agent })).toEqual([agent.graph.plan]);
   expect(collectPlans({ default: { graphs: [agent] } })[0]?.name).toBe("prod");
@@ -89,7 +89,7 @@ test("a worker's module may export it: it is served under its name", () => {
   expect(versioned.graph.plan.version).toBe("v2");
 });
 
-test("on a cluster its runs go to the cluster's runner, under the agent's name", async () => {
+test("submits runs to the cluster's runner under the agent's name", async () => {
   const requests: RunRequest[] = [];
   const saver = new MemorySaver();
   const cluster = {
@@ -105,7 +105,7 @@ test("on a cluster its runs go to the cluster's runner, under the agent's name",
   expect(requests).toMatchObject([{ threadId: "t", kind: "input", graph: { name: "prod" } }]);
 });
 
-test("stops before and after nodes, and where a function of the state says so", async () => {
+test("pauses at static and conditional breakpoints", async () => {
   const calls = [callOf("1", "add", { a: 2, b: 3 })];
   const build = () =>
     Agent.builder("prod")
@@ -127,7 +127,7 @@ test("stops before and after nodes, and where a function of the state says so", 
   expect((await long.graph.getState(at))?.next).toEqual(["agent"]);
 });
 
-test("the system prompt may be a function of the state and the run's context", async () => {
+test("accepts a system prompt that is a function of the state and context", async () => {
   const llm = scripted(["hi", "hi"]);
   const agent = Agent.builder("prod")
     .llm(llm)
@@ -142,7 +142,7 @@ test("the system prompt may be a function of the state and the run's context", a
   await expect(none.invoke("hello")).rejects.toThrow(/system: .*undefined/);
 });
 
-test("the final answer as a value: kept with the thread until its next run begins", async () => {
+test("keeps structured output in the thread until the next run starts", async () => {
   const saver = new MemorySaver();
   const ask = tool({
     name: "ask",
@@ -162,7 +162,7 @@ test("the final answer as a value: kept with the thread until its next run begin
   expect(llm.calls[0]!.responseFormat).toMatchObject({ type: "json", schema: { type: "object" } });
 });
 
-test("bad builder calls name the method", () => {
+test("rejects invalid builder arguments and names the method", () => {
   const llm = scripted([]);
   const refused = (call: () => unknown, message: RegExp) =>
     expect(call).toThrow(expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) }));
@@ -196,7 +196,7 @@ test("bad builder calls name the method", () => {
   refused(() => Agent.builder("a").llm(llm).cluster(cluster).build(), /^checkpoint: .*cluster/);
 });
 
-test("bad input is refused before a run is stored", async () => {
+test("rejects invalid input before storing a run", async () => {
   const saver = new MemorySaver();
   const agent = Agent.builder("a").llm(scripted([])).checkpoint(saver).build();
   const at = { threadId: "t", runId: "r" };
@@ -213,7 +213,7 @@ test("bad input is refused before a run is stored", async () => {
   await refused({ messages: [], other: 1 }, /^input\.other: .* no such channel/);
 });
 
-test("a model's call has its fields in one order: caches and recordings take its JSON for the key", async () => {
+test("keeps the key order of call options stable, because caches use their JSON as a key", async () => {
   const llm = scripted(["5"]);
   await Agent.builder("prod").llm(llm).tools([add]).build().invoke("2 + 3?");
   expect(Object.keys(llm.calls[0]!).slice(0, 3)).toEqual(["prompt", "tools", "toolChoice"]);

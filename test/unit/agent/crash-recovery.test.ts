@@ -1,4 +1,4 @@
-/** An agent whose process dies between or within its steps, and another one that goes on from the store. */
+/** An agent's process crashes between or during steps, and another process resumes from the store. */
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { createReactAgent, MemorySaver, MemoryStore, type Ports, tool } from "../../../src/mod.ts";
@@ -10,7 +10,7 @@ import { callOf, scripted } from "./model-helpers.ts";
 const question = { messages: { role: "user", content: "go" } } as const;
 const at = { threadId: "t", runId: "r" };
 
-test("killed after the model's answer was committed: the model is not asked again, and its tool calls are made", async () => {
+test("after a crash, runs the tool calls of a committed response without repeating the model call", async () => {
   const store = new MemoryStore();
   const ran: string[] = [];
   const make = (process: string, saver: MemorySaver, ports: Ports) => {
@@ -26,21 +26,21 @@ test("killed after the model's answer was committed: the model is not asked agai
     });
     return { llm, graph: createReactAgent({ name: "a", llm, tools: [work], checkpointer: saver, ports }) };
   };
-  // The first commit is the input's, the second the model's answer.
+  // Commit 1 stores the input, and commit 2 the model's response.
   const { saver, ports, isDead } = crashAfterWrite(store, "commit", 2);
   const first = make("first", saver, ports);
   void first.graph.invoke(question, at);
-  await until(isDead, { what: "the first process is dead" });
+  await until(isDead, { what: "the first process to crash" });
   const second = make("second", new MemorySaver({ store }), fastClockPorts());
   const end = await second.graph.invoke(question, at);
   expect(end.messages.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "assistant"]);
   expect(first.llm.calls).toHaveLength(1);
-  // Only the question that follows the tool's result.
+  // The second process makes only the model call that follows the tool result.
   expect(second.llm.calls.map(({ prompt }) => prompt.length)).toEqual([3]);
   expect(ran).toEqual(["second"]);
 });
 
-test("killed between two tool calls: the finished one is not made again, the other one has the same key", async () => {
+test("after a crash, skips a finished tool call and repeats an unfinished one with the same idempotency key", async () => {
   const store = new MemoryStore();
   const ran: string[] = [];
   const make = (process: string, saver: MemorySaver, ports: Ports) => {
@@ -70,7 +70,7 @@ test("killed between two tool calls: the finished one is not made again, the oth
   const { saver, ports, isDead } = crashAfterWrite(store, "putWrites", 1);
   const first = make("first", saver, ports);
   void first.graph.invoke(question, at);
-  await until(isDead, { what: "the quick tool's result is stored" });
+  await until(isDead, { what: "the quick tool's result to be stored" });
   const second = make("second", new MemorySaver({ store }), fastClockPorts());
   const end = await second.graph.invoke(question, at);
   expect(end.messages.slice(2, 4)).toMatchObject([
@@ -81,7 +81,7 @@ test("killed between two tool calls: the finished one is not made again, the oth
   expect(ran.sort()).toEqual(["first t/r.1|tools#0/1", "first t/r.1|tools#1/2", "second t/r.1|tools#0/1"]);
 });
 
-test("killed after whatever write, in an agent and in one inside its tool: the same conversation and account", async () => {
+test("nested agents produce the same messages and usage after a crash at any write", async () => {
   const done: string[] = [];
   let calls = 0;
   const asked: number[] = [];
@@ -119,7 +119,7 @@ test("killed after whatever write, in an agent and in one inside its tool: the s
     },
     effects: () => {
       asked.push(calls);
-      // What was in flight ran again under its key; there is no other.
+      // A call that was in flight runs again with the same key, so compare distinct keys.
       return [...new Set(done)].sort();
     },
   });

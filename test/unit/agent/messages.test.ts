@@ -11,7 +11,7 @@ const said = (text: string, id?: string): AgentMessage => ({
   ...(id === undefined ? {} : { id }),
 });
 
-test("the reducer appends, replaces by id in place, and changes neither of its values", () => {
+test("addMessages appends, replaces by ID and does not mutate its arguments", () => {
   const current = Object.freeze([said("a", "1"), said("b"), said("c", "3")]);
   expect(addMessages(current, { role: "user", content: "d" })).toEqual([...current, said("d")]);
   expect(addMessages(current, [said("A", "1"), said("n", "9"), said("N", "9")])).toEqual([
@@ -23,7 +23,7 @@ test("the reducer appends, replaces by id in place, and changes neither of its v
   expect(current).toHaveLength(3);
 });
 
-test("messages that are none are refused with their path", () => {
+test("rejects invalid messages with their path", () => {
   const cases: [unknown, string][] = [
     ["hi", "messages: must be a message"],
     [[{ role: "system", content: "x" }], "messages[0].role: must be user, assistant or tool; the system prompt"],
@@ -55,7 +55,7 @@ test("messages that are none are refused with their path", () => {
   }
 });
 
-test("messages survive the store, files and fields of the caller's own with them; models do not see the latter", () => {
+test("stores files and custom message fields, but omits custom fields from the prompt", () => {
   const url = { type: "url", url: "https://example.org/a.png" };
   const sent = [
     { role: "user", content: [{ type: "file", mediaType: "image/png", data: url }], createdAt: new Date(0) },
@@ -67,7 +67,7 @@ test("messages survive the store, files and fields of the caller's own with them
   expect(buildPrompt(undefined, back)[0]).toEqual({ role: "user", content: messages[0]!.content });
 });
 
-test("the text of a message is that of its text parts", () => {
+test("textOf joins only the text parts of a message", () => {
   const message: AgentMessage = {
     role: "assistant",
     content: [
@@ -79,7 +79,7 @@ test("the text of a message is that of its text parts", () => {
   expect([textOf(message), textOf(undefined), textOf({ role: "tool", content: [] })]).toEqual(["ab", "", ""]);
 });
 
-test("an empty text that a thread has is not shown", () => {
+test("omits empty text from the prompt", () => {
   const text = (...texts: string[]) => texts.map((one) => ({ type: "text", text: one }) as const);
   const prompt = buildPrompt(undefined, [
     said("one"),
@@ -91,7 +91,7 @@ test("an empty text that a thread has is not shown", () => {
   expect(prompt[2]!.content).toEqual(text("fine"));
 });
 
-test("a call whose result came gets no second one, in whatever messages the results stand", () => {
+test("adds a placeholder result only for tool calls that have none", () => {
   const call = (toolCallId: string) => ({ type: "tool-call", toolCallId, toolName: "t", input: {} }) as const;
   const result = (toolCallId: string): AgentMessage => ({
     role: "tool",
@@ -113,7 +113,7 @@ test("a call whose result came gets no second one, in whatever messages the resu
   expect(shown(4)).toEqual(["4 no result is known: this call may or may not have had its effect"]);
 });
 
-test("a result whose call was taken out of the conversation is not shown", () => {
+test("omits a tool result whose call was removed from the conversation", () => {
   const result = (...ids: string[]): AgentMessage => ({
     role: "tool",
     content: ids.map((toolCallId) => {
@@ -130,7 +130,7 @@ test("a result whose call was taken out of the conversation is not shown", () =>
   expect(prompt[2]!.content).toHaveLength(1);
 });
 
-test("a model of interface version 3 gets and gives files in its own form", async () => {
+test("converts files to and from the v3 model format", async () => {
   const asked: LanguageModelV3CallOptions[] = [];
   const bytes = new Uint8Array([1, 2]);
   const llm: LanguageModelV3 = {

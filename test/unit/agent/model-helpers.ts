@@ -1,4 +1,4 @@
-/** The scripted model of `agentmatic/testing`, and what the agents' tests ask of it. */
+/** Helpers for using the scripted model of `agentmatic/testing` in agent tests. */
 import type {
   LanguageModelV4CallOptions,
   LanguageModelV4Content,
@@ -11,7 +11,7 @@ import { type ScriptedModel, scriptedModel } from "../../../src/testing/mod.ts";
 export type { ScriptedModel } from "../../../src/testing/mod.ts";
 export type Answer = string | readonly LanguageModelV4Content[];
 
-/** By how many answers the prompt has already; streaming is not expected. */
+/** Creates a non-streaming model that picks its answer by the number of assistant messages in the prompt. */
 export function scripted(
   answers: readonly Answer[],
   onCall?: (options: LanguageModelV4CallOptions) => void | Promise<void>,
@@ -42,7 +42,7 @@ export function callOf(toolCallId: string, toolName: string, input: unknown): La
   return { type: "tool-call", toolCallId, toolName, input: typeof input === "string" ? input : JSON.stringify(input) };
 }
 
-/** The results of tools that a prompt ends with. */
+/** Returns the tool results at the end of a prompt. */
 export function resultsOf(prompt: LanguageModelV4Prompt): LanguageModelV4ToolResultPart[] {
   const last = prompt.at(-1);
   return last?.role === "tool" ? last.content.filter((part) => part.type === "tool-result") : [];

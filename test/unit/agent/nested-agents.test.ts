@@ -1,4 +1,4 @@
-/** Agents inside tools of other agents: one budget, one account, and questions that come up to the caller. */
+/** Agents that run inside another agent's tool share its budget and usage, and their interrupts reach its caller. */
 import { expect, test } from "vitest";
 import { z } from "zod";
 import {
@@ -20,7 +20,7 @@ import { type Answer, callOf, resultsOf, scripted } from "./model-helpers.ts";
 const go = { messages: { role: "user", content: "go" } } as const;
 const price = { inputPerMillion: 1e6, outputPerMillion: 1e6 };
 
-/** A tool that has another agent do the work and tells what that says in the end. */
+/** Creates a tool that delegates to another agent and returns that agent's last message. */
 function delegate(name: string, graph: Pick<CompiledGraph, "plan" | "subgraphState">, runs: string[] = []): Tool {
   return tool({
     name,
@@ -41,7 +41,7 @@ function inner(answers: readonly Answer[], tools: readonly Tool[] = []) {
   return { llm, graph: createReactAgent({ name: "inner", llm, tools, price }) };
 }
 
-test("what agents inside tools use is on the account of the run", async () => {
+test("adds the usage of nested agents to the run's usage", async () => {
   const look = tool({ name: "look", description: "Looks", input: z.object({}), execute: () => "seen" });
   const helper = inner([[callOf("i", "look", {})], "found"], [look]);
   const llm = scripted([
@@ -55,13 +55,13 @@ test("what agents inside tools use is on the account of the run", async () => {
     { value: "found" },
     { value: "seen" },
   ]);
-  // Two calls of its own, and two of each helper; one token in and one out for each.
+  // The outer agent and both helpers make two calls each, with one input and one output token per call.
   expect(end.usage).toMatchObject({ calls: 6, inputTokens: 6, outputTokens: 6, cost: 12 });
-  // What the helpers said to themselves stays with them.
+  // The helpers' messages do not appear in the outer conversation.
   expect(end.messages.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "tool", "tool", "assistant"]);
 });
 
-test("an agent's own budget holds for the agents inside its tools, and theirs for what they use themselves", async () => {
+test("applies the outer budget to nested agents, and a nested budget only to that agent's usage", async () => {
   const look = tool({ name: "look", description: "Looks", input: z.object({}), execute: () => "seen" });
   const answers = [[callOf("i", "look", {})], [callOf("j", "look", {})], "found"];
   const asked = async (outer: number, own?: number) => {
@@ -76,18 +76,18 @@ test("an agent's own budget holds for the agents inside its tools, and theirs fo
     );
     return [llm.calls.length, end];
   };
-  // Two tokens for each call, and four are used when the inner agent begins.
+  // Each call uses two tokens, and four are used before the inner agent starts.
   expect(await asked(8)).toEqual([2, "BudgetExceeded"]);
   expect(await asked(100, 6)).toEqual([3, 6]);
   expect(await asked(100, 4)).toEqual([2, "BudgetExceeded"]);
 });
 
-test("one budget bounds them all, and its end is the run's, not a tool's error", async () => {
+test("fails the run, not just the tool call, when a nested agent exhausts the budget", async () => {
   const look = tool({ name: "look", description: "Looks", input: z.object({}), execute: () => "seen" });
   const helper = inner([[callOf("i", "look", {})], "never said"], [look]);
   const llm = scripted([[callOf("1", "help", { task: "a" })], "never asked"]);
   const outer = createReactAgent({ name: "outer", llm, tools: [delegate("help", helper.graph)] });
-  // Two tokens for each call: the outer one's, the helper's, and then it is used up.
+  // The outer agent's call and the helper's first call use two tokens each, which exhausts the budget.
   await expect(outer.invoke(go, { budget: { tokens: 4 } })).rejects.toMatchObject({
     code: "BudgetExceeded",
     details: { used: 4, allowed: 4 },
@@ -96,13 +96,13 @@ test("one budget bounds them all, and its end is the run's, not a tool's error",
   expect((await outer.invoke(go, { budget: { tokens: 8 } })).usage).toMatchObject({ calls: 4 });
 });
 
-test("a second run of a thread has its own account", async () => {
+test("resets usage for each run of a thread", async () => {
   const llm = scripted(["one", "two"]);
   const agent = createReactAgent({ name: "a", llm, checkpointer: new MemorySaver(), budget: { tokens: 2 } });
   for (let run = 0; run < 2; run++) expect((await agent.invoke(go, { threadId: "t" })).usage.calls).toBe(1);
 });
 
-test("an agent that remembers is on the account with each of its tasks once", async () => {
+test("counts each call of a stateful nested agent once", async () => {
   const memory = createReactAgent({ name: "memory", llm: scripted(["a", "b", "c", "d", "e"]), checkpointer: true });
   const rounds = Array.from({ length: 5 }, (_, round) => [callOf(`${round}`, "help", { task: `${round}` })]);
   const llm = scripted([...rounds, "done"]);
@@ -111,7 +111,7 @@ test("an agent that remembers is on the account with each of its tasks once", as
   expect(end.usage).toMatchObject({ calls: 11, inputTokens: 11, outputTokens: 11 });
 });
 
-test("an agent that remembers says something new each time where no store keeps what it has said", async () => {
+test("a stateful nested agent appends a new message on each call even without a saver", async () => {
   const agent = createReactAgent({ name: "agent", llm: scripted(["one", "two", "three"]), checkpointer: true });
   const graph = new StateGraph({ messages: messagesChannel<Message>() })
     .addNode("agent", agent)
@@ -130,7 +130,7 @@ test("an agent that remembers says something new each time where no store keeps 
   ]);
 });
 
-test("a question inside comes up to the caller, and the answer goes down; nothing is asked twice", async () => {
+test("propagates a nested interrupt to the caller and resumes it without repeating model calls", async () => {
   const paid: string[] = [];
   const pay = tool({
     name: "pay",
@@ -150,7 +150,7 @@ test("a question inside comes up to the caller, and the answer goes down; nothin
     createReactAgent({ name: "outer", llm, tools: [delegate("help", helper.graph, runs)], checkpointer: saver, price });
   const { __interrupt__: asked } = await make().invoke(go, { threadId: "t" });
   expect(asked).toMatchObject([{ value: { type: "approval", tool: "pay", input: { sum: 5 } } }]);
-  // An answer of another form is refused, and heard of by no model.
+  // An invalid resume value is rejected before it reaches a model.
   await expect(make().invoke(new Command({ resume: "yes" }), { threadId: "t" })).rejects.toMatchObject({
     code: "InvalidArgument",
     message: expect.stringMatching(/must be true, false or/),
@@ -159,14 +159,14 @@ test("a question inside comes up to the caller, and the answer goes down; nothin
   const end = await make().invoke(new Command({ resume: true }), { threadId: "t" });
   expect(end.messages.at(-1)).toMatchObject({ content: [{ text: "done" }] });
   expect(paid).toHaveLength(1);
-  // The tool begins anew, the agent inside goes on where it stood.
+  // The tool restarts, while the nested agent resumes from its checkpoint.
   expect(runs).toEqual(["a", "a"]);
   expect(helper.llm.calls).toHaveLength(2);
   expect(llm.calls).toHaveLength(2);
   expect(resultsOf(llm.calls[1]!.prompt)).toMatchObject([{ output: { value: "it is paid" } }]);
 });
 
-test("an error inside is told to the outer model as the tool's", async () => {
+test("reports a nested agent's failure to the outer model as a tool error", async () => {
   const helper = inner([]);
   const llm = scripted([[callOf("1", "help", { task: "a" })], "done"]);
   await createReactAgent({ name: "outer", llm, tools: [delegate("help", helper.graph)] }).invoke(go);
@@ -180,7 +180,7 @@ test("an error inside is told to the outer model as the tool's", async () => {
   ]);
 });
 
-test("a tool that does not wait for a graph inside does not end the process with its error", async () => {
+test("a failing subgraph that a tool does not await causes no unhandled rejection", async () => {
   const broken = createReactAgent({ name: "broken", llm: { ...scripted([]), doGenerate: () => Promise.reject("no") } });
   const heard: unknown[] = [];
   const hear = (reason: unknown) => void heard.push(reason);
@@ -189,7 +189,7 @@ test("a tool that does not wait for a graph inside does not end the process with
     let later: Promise<unknown> = Promise.resolve();
     const forget = tool({
       name: "forget",
-      description: "Forgets what it began",
+      description: "Starts a graph without awaiting it",
       input: z.object({}),
       execute: (_input, context) => {
         void context.invoke(broken, go);
@@ -200,7 +200,7 @@ test("a tool that does not wait for a graph inside does not end the process with
     const llm = scripted([[callOf("1", "forget", {})], "done"]);
     expect((await createReactAgent({ name: "a", llm, tools: [forget] }).invoke(go)).messages).toHaveLength(4);
     await later;
-    // Node tells of what nobody handles once all that is ready has run.
+    // Node reports unhandled rejections after the microtask queue has drained.
     await new Promise((resolve) => setImmediate(() => setImmediate(resolve)));
     expect(heard).toEqual([]);
   } finally {

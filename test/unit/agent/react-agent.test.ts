@@ -11,7 +11,7 @@ const weather = tool({
   execute: ({ city }) => ({ city, degrees: city.length }),
 });
 
-/** An agent that makes `calls` at once and is then done; what its model was told of them. */
+/** Runs an agent that makes `calls` in parallel, and returns the results that its model receives. */
 async function told(tools: readonly Tool[], ...calls: Parameters<typeof callOf>[]) {
   const llm = scripted([calls.map((call) => callOf(...call)), "done"]);
   const end = await createReactAgent({ name: "a", llm, tools }).invoke({ messages: { role: "user", content: "go" } });
@@ -42,14 +42,14 @@ test("the model sees the system prompt, the conversation and the tools as JSON S
   ]);
 });
 
-test("without tools none are offered", async () => {
+test("omits tools and toolChoice if the agent has no tools", async () => {
   const llm = scripted(["hello"]);
   await createReactAgent({ name: "a", llm }).invoke({ messages: { role: "user", content: "hi" } });
   expect(llm.calls[0]).not.toHaveProperty("tools");
   expect(llm.calls[0]).not.toHaveProperty("toolChoice");
 });
 
-test("tool calls of one answer run side by side, and their results stand in the order of the calls", async () => {
+test("runs tool calls in parallel and returns their results in call order", async () => {
   const both = Promise.withResolvers<void>();
   const order: string[] = [];
   const slow = tool({
@@ -79,7 +79,7 @@ test("tool calls of one answer run side by side, and their results stand in the 
   expect(order).toEqual(["quick", "slow"]);
 });
 
-test("what a tool throws is told to the model", async () => {
+test("reports a tool's error to the model", async () => {
   const fail = tool({
     name: "fail",
     description: "Fails",
@@ -87,7 +87,7 @@ test("what a tool throws is told to the model", async () => {
     execute: ({ how }) => {
       if (how === "string") throw "just text";
       if (how === "long") throw new Error("x".repeat(10_000));
-      // The store's own words must not be taken for the store's: such an error is a tool's like any other.
+      // An error from a tool must not be mistaken for a store error, even if it has a store error's code.
       throw new AgentmaticError("FencedOut", "out of stock");
     },
   });
@@ -104,7 +104,7 @@ test("what a tool throws is told to the model", async () => {
   expect((results[2]![1] as { value: string }).value).toHaveLength(2_001);
 });
 
-test("an input that does not fit is told with its path, and the tool is not run", async () => {
+test("reports invalid tool input with its path and does not run the tool", async () => {
   let runs = 0;
   const nested = tool({
     name: "nested",
@@ -130,7 +130,7 @@ test("an input that does not fit is told with its path, and the tool is not run"
   expect(runs).toBe(0);
 });
 
-test("a broken input stays in the state as it was said, and the model is shown an object", async () => {
+test("stores malformed tool input verbatim but sends the model an empty object", async () => {
   const llm = scripted([[callOf("1", "weather", "{oops")], "done"]);
   const end = await createReactAgent({ name: "a", llm, tools: [weather] }).invoke({
     messages: { role: "user", content: "go" },
@@ -142,7 +142,7 @@ test("a broken input stays in the state as it was said, and the model is shown a
   });
 });
 
-test("arguments that are no object are shown as one", async () => {
+test("replaces non-object tool input with an empty object in the prompt", async () => {
   const llm = scripted([[callOf("1", "weather", "null"), callOf("2", "weather", "7")], "done"]);
   await createReactAgent({ name: "a", llm, tools: [weather] }).invoke({ messages: { role: "user", content: "go" } });
   const shown = llm.calls[1]!.prompt[1]!.content as readonly { input: unknown }[];
@@ -153,7 +153,7 @@ test("arguments that are no object are shown as one", async () => {
   ]);
 });
 
-test("a text without a letter is not kept, but for what its provider says of it", async () => {
+test("drops an empty text part unless it has provider metadata", async () => {
   const empty = { type: "text", text: "" } as const;
   const signed = { ...empty, providerMetadata: { test: { signature: "s" } } };
   const llm = scripted([[empty, signed, callOf("1", "weather", { city: "Oslo" })], [empty]]);
@@ -166,7 +166,7 @@ test("a text without a letter is not kept, but for what its provider says of it"
   expect(end.messages[3]).toMatchObject({ content: [] });
 });
 
-test("a tool that is not there is told with those that are", async () => {
+test("reports an unknown tool and lists the available ones", async () => {
   expect(await told([weather], ["1", "wether", {}])).toEqual([
     ["1", { type: "error-text", value: 'there is no tool named "wether"; available tools: weather' }],
   ]);
@@ -175,7 +175,7 @@ test("a tool that is not there is told with those that are", async () => {
   ]);
 });
 
-test("a tool gets the validated input and a context of its call", async () => {
+test("passes the validated input and the call's context to a tool", async () => {
   const seen: unknown[] = [];
   const spy = tool({
     name: "spy",
@@ -199,7 +199,7 @@ test("a tool gets the validated input and a context of its call", async () => {
   ]);
 });
 
-test("a result that JSON would change in silence ends the run with its path", async () => {
+test("fails the run with the path of a tool result that JSON cannot represent", async () => {
   const bad = tool({
     name: "bad",
     description: "Returns a Map",
@@ -220,7 +220,7 @@ test("a model that never stops is stopped by the step limit", async () => {
   expect(llm.calls).toHaveLength(3);
 });
 
-test("more tool calls at once than the bound are an error that names the node", async () => {
+test("fails if one response has more tool calls than the limit", async () => {
   const calls = Array.from({ length: 129 }, (_, index) => callOf(String(index), "weather", { city: "Oslo" }));
   const agent = createReactAgent({ name: "a", llm: scripted([calls]), tools: [weather] });
   await expect(agent.invoke({ messages: { role: "user", content: "go" } })).rejects.toMatchObject({
@@ -229,7 +229,7 @@ test("more tool calls at once than the bound are an error that names the node", 
   });
 });
 
-test("a model's error ends the run, and its name is in the message", async () => {
+test("fails the run on a model error and names the graph and node", async () => {
   const llm = scripted([]);
   const agent = createReactAgent({ name: "a", llm });
   await expect(agent.invoke({ messages: { role: "user", content: "go" } })).rejects.toMatchObject({
@@ -238,7 +238,7 @@ test("a model's error ends the run, and its name is in the message", async () =>
   });
 });
 
-test("a cancel reaches the model", async () => {
+test("aborts the model call when the run is cancelled", async () => {
   const asked = Promise.withResolvers<AbortSignal>();
   const llm = scripted(["never"], async ({ abortSignal }) => {
     asked.resolve(abortSignal!);
@@ -256,7 +256,7 @@ test("a cancel reaches the model", async () => {
   expect(signal.aborted).toBe(true);
 });
 
-test("a tool waits for a person: what finished beside it does not run again, and the answer reaches it", async () => {
+test("resumes an interrupted tool without repeating its finished sibling calls", async () => {
   const ran: string[] = [];
   const pay = tool({
     name: "pay",
@@ -286,7 +286,7 @@ test("a tool waits for a person: what finished beside it does not run again, and
   const stopped = await make().graph.invoke({ messages: { role: "user", content: "go" } }, { threadId: "t" });
   expect(stopped.__interrupt__).toMatchObject([{ value: { approve: "pay 5?" } }]);
   expect(stopped.messages).toHaveLength(2);
-  // Another instance over the same store, as in another process.
+  // A new instance on the same store stands in for another process.
   const { llm, graph } = make();
   const end = await graph.invoke(new Command({ resume: { approved: true } }), { threadId: "t" });
   expect(llm.calls).toHaveLength(1);
@@ -301,7 +301,7 @@ test("a tool waits for a person: what finished beside it does not run again, and
   expect(new Set(payments).size).toBe(1);
 });
 
-test("a new question in place of an answer leaves no call without a result in the prompt", async () => {
+test("gives an interrupted call a placeholder result if a new message arrives instead of a resume value", async () => {
   const ask = tool({
     name: "ask",
     description: "Asks a person",
@@ -324,7 +324,7 @@ test("a new question in place of an answer leaves no call without a result in th
   expect(end).not.toHaveProperty("__interrupt__");
 });
 
-test("tools that the provider runs are its own; reasoning and what the provider said of it go back to it", async () => {
+test("sends provider-executed calls, reasoning and provider metadata back to the model", async () => {
   const llm = scripted([
     [
       { type: "reasoning", text: "hm", providerMetadata: { test: { signature: "s" } } },
@@ -367,7 +367,7 @@ test.each<[unknown, string]>([
   [resultOf([{ ...callOf("1", "weather", {}), input: { city: "Rome" } } as never]), "content[0].input"],
   [{ ...resultOf([]), finishReason: undefined }, "finishReason"],
   [{ ...resultOf([]), usage: undefined }, "usage"],
-])("an answer that is none ends the run with what is wrong with it: %j", async (answer, place) => {
+])("fails the run on the malformed response %j and names the field", async (answer, place) => {
   const llm = { ...scripted([]), doGenerate: async () => answer as never };
   const run = createReactAgent({ name: "a", llm }).invoke({ messages: { role: "user", content: "go" } });
   await expect(run).rejects.toMatchObject({
@@ -376,7 +376,7 @@ test.each<[unknown, string]>([
   });
 });
 
-test("limits that are none are refused when the agent is made", () => {
+test("rejects an invalid budget, price or timeout when the agent is created", () => {
   const made = (options: object) => () => createReactAgent({ name: "a", llm: scripted([]), ...options });
   expect(made({ budget: 5 })).toThrow(/^budget: must be/);
   expect(made({ budget: null })).toThrow(/^budget: must be/);
@@ -384,7 +384,7 @@ test("limits that are none are refused when the agent is made", () => {
   expect(made({ timeout: null })).toThrow(/^timeout: must be/);
 });
 
-test("a model that ends with an error fails the run; one that says nothing ends it", async () => {
+test("fails on an error finish reason and completes on an empty response", async () => {
   const broken = {
     ...scripted([]),
     doGenerate: async () => ({ ...resultOf([]), finishReason: { unified: "error", raw: "overloaded" } as const }),
@@ -401,7 +401,7 @@ test("a model that ends with an error fails the run; one that says nothing ends 
   expect(llm.calls[1]!.prompt.map(({ role }) => role)).toEqual(["user", "user"]);
 });
 
-test("a tool's time is bounded, and it is tried again before the model is told", async () => {
+test("applies a tool's timeout and retry policy before reporting to the model", async () => {
   let tries = 0;
   const signals: AbortSignal[] = [];
   const slow = tool({

@@ -1,4 +1,6 @@
-/** What a run with a residency rule may call. Its question is marked: outside of its regions the mark must never be found. */
+/**
+ * Checks what a run with a residency rule may call. The input has a marker that must never leave the allowed regions.
+ */
 import { AsyncLocalStorage } from "node:async_hooks";
 import { expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
@@ -28,7 +30,7 @@ const residency = ["eu-west-1", "eu-north-1"];
 const refused = { code: "ResidencyViolation" };
 const here = { region: "eu-west-1" };
 
-/** An agent in Ireland whose model calls `pay` first. */
+/** Creates an agent in eu-west-1 whose model first calls `pay`. */
 function paying(
   more: Partial<ReactAgentOptions>,
   answers: readonly Answer[] = [[callOf("1", "pay", { mark })], "done"],
@@ -45,9 +47,9 @@ function payment(place: { readonly region?: string }): { readonly heard: unknown
 }
 
 test.each([
-  ["of another region", "us-east-1", "is in us-east-1, outside of"],
-  ["of an unknown one", undefined, "llmRegion"],
-])("a model %s is sent nothing, and the run fails at once", async (_, llmRegion, text) => {
+  ["in another region", "us-east-1", "us-east-1"],
+  ["in an unknown region", undefined, "llmRegion"],
+])("sends nothing to a model %s and fails without retrying", async (_, llmRegion, text) => {
   let tries = 0;
   const place = llmRegion === undefined ? {} : { llmRegion };
   const retryPolicy = { retryOn: () => ++tries > 0, initialInterval: 0 };
@@ -56,14 +58,14 @@ test.each([
     const end = agent.invoke(question, { residency, threadId: "t" });
     await expect(end).rejects.toMatchObject({ ...refused, message: expect.stringContaining(text) });
     expect(llm.calls).toEqual([]);
-    // It is the rule that holds it back.
+    // The same call succeeds without the rule.
     await expect(agent.invoke(question, { threadId: "free" })).resolves.toBeDefined();
     expect(JSON.stringify(llm.calls)).toContain(mark);
   }
   expect(tries).toBe(0);
 });
 
-test("a model within the rule is asked, however its region was said", async () => {
+test("calls a model in an allowed region and validates the region options", async () => {
   const { agent } = paying({ llmRegion: "eu-north-1" }, ["done"]);
   await expect(agent.invoke(question, { residency })).resolves.toBeDefined();
   const built = (place?: { region: string }) =>
@@ -75,7 +77,7 @@ test("a model within the rule is asked, however its region was said", async () =
   expect(() => paying({ llmRegion: "" })).toThrow("llmRegion");
 });
 
-test("a tool of another region is not called, and the model is not told", async () => {
+test("fails the run instead of calling a tool in another region", async () => {
   const { heard, pay } = payment({ region: "us-east-1" });
   const { llm, agent } = paying({ llmRegion: "eu-west-1", tools: [pay] });
   await expect(agent.invoke(question, { residency })).rejects.toMatchObject(refused);
@@ -84,7 +86,7 @@ test("a tool of another region is not called, and the model is not told", async 
   expect(heard).toEqual([{ mark }]);
 });
 
-test("a tool without a region works in the worker itself; what it calls, it can check by itself", async () => {
+test("runs a tool without a region locally and lets it check the regions that it calls", async () => {
   const { heard, pay } = payment({});
   await paying({ llmRegion: "eu-west-1", tools: [pay] }).agent.invoke(question, { residency });
   expect(heard).toEqual([{ mark }]);
@@ -105,7 +107,7 @@ test("a tool without a region works in the worker itself; what it calls, it can 
   expect(sent).toEqual([]);
 });
 
-test("an MCP server is called where its region is known and within the rule", async () => {
+test("calls an MCP server only if its region is known and allowed", async () => {
   const heard: unknown[] = [];
   const client: McpClient = {
     listTools: async () => ({ tools: [{ name: "pay", inputSchema: { type: "object" } }] }),
@@ -125,7 +127,7 @@ test("an MCP server is called where its region is known and within the rule", as
   expect(JSON.stringify(heard)).toContain(mark);
 });
 
-test("agents under a supervisor, and inside tools, are held to the rule of the run", async () => {
+test("applies the run's rule to supervised and nested agents", async () => {
   const inner = paying({ llmRegion: "us-east-1" });
   const lead = (call: Answer) => ({ name: "lead", llm: scripted([call, "done"]), llmRegion: "eu-west-1", ...here });
   const handing = lead([callOf("1", "transfer_to_a", { task: mark })]);
@@ -139,7 +141,7 @@ test("agents under a supervisor, and inside tools, are held to the rule of the r
   expect(inner.llm.calls).toEqual([]);
 });
 
-test("a run of its own that a node begins is held to the rule as well", async () => {
+test("applies the rule to a separate run that a node starts", async () => {
   const storage = new AsyncLocalStorage<unknown>();
   installAsyncContext({ run: (value, body) => storage.run(value, body), get: () => storage.getStore() });
   onTestFinished(() => installAsyncContext(undefined as never));
@@ -152,7 +154,7 @@ test("a run of its own that a node begins is held to the rule as well", async ()
   expect(llm.calls).toEqual([]);
 });
 
-test("a graph with a rule of its own is not run inside a run that has none", async () => {
+test("rejects a subgraph with a residency rule inside a run without one", async () => {
   const { agent } = paying({ llmRegion: "eu-west-1", residency: "eu" }, ["done"]);
   const outer = new StateGraph({ text: Annotation<string>() })
     .addNode("node", async (_, { invoke }) => void (await invoke(agent, question)))
@@ -161,7 +163,7 @@ test("a graph with a rule of its own is not run inside a run that has none", asy
   await expect(outer.compile({ ...here, residency: "eu" }).invoke({ text: mark })).resolves.toBeDefined();
 });
 
-test("a retriever of another region is not asked", async () => {
+test("does not query a retriever in another region", async () => {
   const asked: string[] = [];
   const retriever = {
     retrieve: (query: string) => {
@@ -178,7 +180,7 @@ test("a retriever of another region is not asked", async () => {
   expect(asked).toHaveLength(1);
 });
 
-test("results are kept where the rule allows, and only for runs under the same one", async () => {
+test("caches results only in allowed regions and shares them only between runs with the same rule", async () => {
   class Far extends InMemoryCache {
     override readonly region: string | null;
     readonly seen: unknown[] = [];

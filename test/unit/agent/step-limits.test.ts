@@ -1,4 +1,4 @@
-/** Supersteps of graphs inside others: each by its own limit, where it was given one. */
+/** A subgraph uses its own step limit if it has one, and otherwise the run's. */
 import { beforeAll, expect, test } from "vitest";
 import { z } from "zod";
 import { install } from "../../../adapters/node/mod.ts";
@@ -18,12 +18,12 @@ beforeAll(() => install());
 const question = { messages: { role: "user", content: "go" } } as const;
 const look = tool({ name: "look", description: "Looks", input: z.object({}), execute: () => "nothing" });
 
-test("an agent's own maxSteps holds alone and under a supervisor", async () => {
+test("applies an agent's maxSteps both standalone and under a supervisor", async () => {
   for (const [maxSteps, ends] of [
     [3, "StepLimit"],
     [60, "found"],
   ] as const) {
-    // A superstep for each answer, and one for its calls: 41 in all.
+    // Each model response and each batch of tool calls takes a superstep, 41 in total.
     const llm = scripted([...Array.from({ length: 20 }, (_, turn) => [callOf(`${turn}`, "look", {})]), "found"]);
     const agent = createReactAgent({ name: "seeker", llm, tools: [look], maxSteps });
     const alone = await agent.invoke(question).then(
@@ -41,7 +41,7 @@ test("an agent's own maxSteps holds alone and under a supervisor", async () => {
   }
 });
 
-test("a supervisor has the supersteps that its rounds take, also where maxSteps is undefined", () => {
+test("derives a supervisor's step limit from maxRounds if maxSteps is undefined", () => {
   const agents = [createReactAgent({ name: "seeker", llm: scripted([]), tools: [look] })];
   const options = { name: "lead", llm: scripted([]), agents, maxRounds: 100 };
   expect(createSupervisor({ ...options, maxSteps: undefined as never }).plan.maxSteps).toBe(205);
@@ -50,7 +50,7 @@ test("a supervisor has the supersteps that its rounds take, also where maxSteps 
 const channels = { left: Annotation<number>() };
 type Counter = CompiledGraph<typeof channels>;
 
-/** Takes as many supersteps as it is given. */
+/** Creates a graph that runs for `left` supersteps. */
 function counter(options: { maxSteps?: number }): Counter {
   return new StateGraph(channels)
     .addNode("count", ({ left }) => ({ left: left - 1 }))
@@ -66,14 +66,14 @@ function around(work: () => Promise<{ left: number }>, options: { maxSteps?: num
     .compile({ name: "around", ...options });
 }
 
-test("a graph without a limit has the run's, and not that of the graph between", async () => {
+test("a subgraph without a limit inherits the run's limit, not its parent graph's", async () => {
   const between = around(() => counter({}).invoke({ left: 20 }), { maxSteps: 2 });
   const graph = around(() => between.invoke({}));
   expect(await graph.invoke({})).toEqual({ left: 0 });
   await expect(graph.invoke({}, { maxSteps: 19 })).rejects.toThrow(/"counter": .* 19 supersteps/);
 });
 
-test("what a call says counts before the graph's own limit", async () => {
+test("a call's maxSteps overrides the graph's", async () => {
   const own = counter({ maxSteps: 5 });
   expect(await around(() => own.invoke({ left: 9 }, { maxSteps: 9 })).invoke({})).toEqual({ left: 0 });
   await expect(around(() => own.invoke({ left: 9 })).invoke({})).rejects.toThrow(/ 5 supersteps/);

@@ -1,4 +1,4 @@
-/** Bad input is an `InvalidArgument` that names its field, at every public function, and before anything is stored. */
+/** Public functions reject invalid input with an error that names the field, before anything is stored. */
 import { describe, expect, test } from "vitest";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
@@ -7,7 +7,7 @@ import { Worker } from "../../../src/worker/worker.ts";
 
 const builder = () => new StateGraph({ n: Annotation<number>() }).addNode("a", () => ({ n: 1 })).addEdge(START, "a");
 
-/** Each in the shape in which JavaScript without types would hand it in. */
+/** Configs that a JavaScript caller could pass. */
 const configs: readonly [field: string, config: object][] = [
   ["whenBusy", { whenBusy: "bogus" }],
   ["runId", { runId: null }],
@@ -58,7 +58,7 @@ describe("stream", () => {
   });
 });
 
-describe("a config or options that are no object", () => {
+describe("arguments of the wrong type", () => {
   const kept = () => builder().compile({ checkpointer: new MemorySaver() });
   const all = async (items: AsyncIterable<unknown>) => {
     for await (const _item of items);
@@ -81,7 +81,7 @@ describe("a config or options that are no object", () => {
     for (const [field, body] of inputs) expectInvalid(await caught(body), field);
   });
 
-  test("and a checkpoint's or a node's name that is none", async () => {
+  test("rejects an invalid checkpoint ID, goto target or history cursor", async () => {
     expectInvalid(await caught(() => kept().getState({ threadId: "t", checkpointId: {} as never })), "checkpointId");
     const nameless = new Command({ goto: Symbol("s") as never });
     expectInvalid(await caught(() => kept().invoke(nameless, t)), "input.goto");
@@ -90,12 +90,12 @@ describe("a config or options that are no object", () => {
   });
 });
 
-test("an edit of a graph without a checkpointer is refused: it would be kept nowhere", async () => {
+test("rejects updateState without a checkpointer", async () => {
   const edit = () => builder().compile().updateState({ threadId: "t" }, { n: 1 });
   expectInvalid(await caught(edit), "checkpointer");
 });
 
-test("an input that came as JSON passes for no Command, whatever it says of its constructor", async () => {
+test("does not mistake JSON input with a constructor key for a Command", async () => {
   const graph = builder().compile({ checkpointer: new MemorySaver() });
   const input = JSON.parse('{"constructor":{"name":"Command"},"goto":["a"],"answers":false}') as never;
   expectInvalid(await caught(() => graph.invoke(input, { threadId: "t" })), "input.constructor");
@@ -164,7 +164,7 @@ describe("building", () => {
   });
 });
 
-describe("a node's return", () => {
+describe("invalid node results", () => {
   test.each([[new Date(0)], [new Map([["n", 5]])], [new Set([1])]])("%o", async (value) => {
     const graph = new StateGraph({ n: Annotation<number>() })
       .addNode("a", (() => value) as never)

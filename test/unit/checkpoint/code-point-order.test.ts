@@ -20,7 +20,7 @@ test("a prefix comes first, and equal strings are equal", () => {
   expect(compareCodePoints("a\u{1F600}", "a\u{1F600}")).toBe(0);
 });
 
-test("it is the order of the UTF-8 bytes", () => {
+test("matches UTF-8 byte order", () => {
   const near = fc.string({
     unit: fc.constantFrom("a", "\u0000", "\uD7FF", "\uE000", "\uFFFF", "\u{10000}", "\u{10FFFF}"),
   });

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { type HistoryRow, planPrune } from "../../../src/checkpoint/prune-plan.ts";
 
-/** Of a thread whose every run calls one graph, as LangGraph.js names such calls: what goes, and the looks at a row's namespace. */
+/** Plans the pruning of a thread with one LangGraph.js subgraph call per run. Namespace reads measure the work done. */
 function planned(runs: number): { gone: number; looks: number } {
   const rows: HistoryRow[] = [];
   let looks = 0;
@@ -21,7 +21,7 @@ function planned(runs: number): { gone: number; looks: number } {
   return { gone: planPrune(rows, `c${rows.length}`, {}).checkpoints, looks };
 }
 
-test("the plan for twice as many calls of a graph is twice the work", () => {
+test("planning takes linear work in the number of subgraph calls", () => {
   const [some, more] = [planned(500), planned(1_000)];
   expect([some.gone, more.gone]).toEqual([998, 1_998]);
   expect(more.looks / some.looks).toBeLessThan(2.1);

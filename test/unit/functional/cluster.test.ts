@@ -1,4 +1,4 @@
-/** Entrypoints on workers, over the wire's messages: values of any kind, tasks' events, questions, a broken link. */
+/** Runs entrypoints on workers through the RPC layer. */
 import { expect, test } from "vitest";
 import { Command, entrypoint, isInterrupted, MemorySaver } from "../../../src/mod.ts";
 import { InProcessCluster } from "../../integration/features/in-process-cluster.ts";
@@ -32,7 +32,7 @@ async function cluster() {
   return { wired, graph: review({ checkpointer: wired.saver, cluster: { runner: () => wired.coordinator } }) };
 }
 
-test("runs, waits and remembers as here", async () => {
+test("runs, interrupts and saves state on a worker", async () => {
   const { wired, graph } = await cluster();
   await using _ = wired;
   runs.length = 0;
@@ -43,7 +43,7 @@ test("runs, waits and remembers as here", async () => {
     "good",
     undefined,
   ]);
-  // Asked again, the end is made from the store.
+  // A repeated runId gets its result from the store.
   expect(await graph.invoke(new Command({ resume: "good" }), { ...at, runId: "second" })).toEqual([
     "about cats",
     "good",
@@ -55,7 +55,7 @@ test("runs, waits and remembers as here", async () => {
   expect(await graph.invoke(new Command({ resume: "bad" }), at)).toEqual(["about dogs", "bad", "good"]);
 });
 
-test("followers are told what tasks gave back, also where the link broke in the meantime", async () => {
+test("streams task results and survives a dropped connection", async () => {
   const { wired, graph } = await cluster();
   await using _ = wired;
   const at = { threadId: "t" };

@@ -1,4 +1,4 @@
-/** Entrypoints that are killed at every write: what is finished is not done again, what comes out is the same. */
+/** Crashes entrypoints at every store write. The result must be the same, and finished tasks must not run again. */
 import { beforeAll, expect, test } from "vitest";
 import { install } from "../../../adapters/node/mod.ts";
 import { entrypoint, task } from "../../../src/mod.ts";
@@ -7,7 +7,7 @@ import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
 beforeAll(() => install());
 
 test.each(["sync", "async", "exit"] as const)(
-  "tasks in a row, side by side, inside others, and between questions: %s",
+  "recovers sequential, parallel and nested tasks around interrupts: %s",
   async (durability) => {
     const done = new Map<string, number>();
     const work = task("work", async (name: string) => {
@@ -38,14 +38,14 @@ test.each(["sync", "async", "exit"] as const)(
     });
     expect(report.values).toEqual(["A", "B", ["C1", "C2", "C3"], "yes", "D", "E sure"]);
     if (durability === "sync") {
-      // Two commits, a write for each of the nine calls, the questions, the graph inside.
+      // The writes include two commits, nine task results, the interrupts and the subgraph.
       expect(report.writes).toBeGreaterThanOrEqual(14);
       expect(report.begunAgain).toBeGreaterThan(0);
     }
   },
 );
 
-test("an effect in a task is made again only where its process died before the result was stored", async () => {
+test("repeats a task's side effect only if the crash came before its result was stored", async () => {
   const charges: string[] = [];
   const charge = task("charge", async (amount: number) => {
     charges.push(`charge ${amount}`);
@@ -67,6 +67,6 @@ test("an effect in a task is made again only where its process died before the r
     effects: () => [...new Set(charges)],
   });
   expect(report).toMatchObject({ values: 6, writes: 5, cuts: 10, tasks: 4 });
-  // Each charge once, but for the one that was under way.
+  // Only the charge that was in flight is repeated.
   expect(Math.max(...most)).toBe(4);
 });

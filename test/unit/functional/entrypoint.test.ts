@@ -18,7 +18,7 @@ beforeAll(() => install());
 
 const at = { threadId: "t" };
 
-describe("what goes in and comes out", () => {
+describe("input and output", () => {
   test.each([
     ["text", "hello"],
     ["a number", 7],
@@ -28,8 +28,8 @@ describe("what goes in and comes out", () => {
     ["a list", [1, [2]]],
     ["a date", new Date(5)],
     ["a map", new Map([["a", 1n]])],
-    ["an object with names of channels", { __start__: 1, __end__: 2, __previous__: 3 }],
-  ])("%s, kept or not", async (_name, value) => {
+    ["an object with reserved channel names", { __start__: 1, __end__: 2, __previous__: 3 }],
+  ])("passes %s through, with and without a saver", async (_name, value) => {
     const seen: unknown[] = [];
     const run = async (input: unknown) => {
       seen.push(input);
@@ -42,12 +42,12 @@ describe("what goes in and comes out", () => {
     expect(seen).toEqual([value, value]);
   });
 
-  test("null as a result, and a function that is not async", async () => {
+  test("supports a null result and a synchronous function", async () => {
     expect(await entrypoint("none", () => null).invoke(1)).toBeNull();
     expect(await entrypoint("twice", (n: number) => n * 2).invoke(4)).toBe(8);
   });
 
-  test("a value that cannot be stored is refused, with its path", async () => {
+  test("rejects an unserializable value with its path", async () => {
     const kept = entrypoint({ name: "bad", checkpointer: new MemorySaver() }, async () => ({ inner: { go: () => 1 } }));
     await expect(kept.invoke(1, at)).rejects.toMatchObject({ code: "StateNotSerializable" });
     await expect(kept.invoke({ go: () => 1 } as never, { threadId: "u" })).rejects.toThrow("input.go");
@@ -65,8 +65,8 @@ describe("what goes in and comes out", () => {
   });
 });
 
-describe("what is saved", () => {
-  test("a run's result is there for the next run of the thread, and of no other", async () => {
+describe("saved state", () => {
+  test("passes a run's result to the next run of the same thread only", async () => {
     const words = entrypoint({ name: "words", checkpointer: new MemorySaver() }, async (word: string, ctx) => {
       expect(getPreviousState()).toBe(ctx.previous);
       return ctx.previous === undefined ? word : `${ctx.previous} ${word}`;
@@ -77,7 +77,7 @@ describe("what is saved", () => {
     expect((await words.getState(at))?.values).toBe("hello world");
   });
 
-  test("final gives one value back and saves another", async () => {
+  test("entrypoint.final returns one value and saves another", async () => {
     const sum = entrypoint({ name: "sum", checkpointer: new MemorySaver() }, async (n: number) => {
       const previous = getPreviousState<number>() ?? 0;
       return entrypoint.final({ value: previous, save: previous + n });
@@ -87,7 +87,7 @@ describe("what is saved", () => {
     expect(results).toEqual([0, 3, 7]);
   });
 
-  test("a run that fails or waits saves nothing", async () => {
+  test("a failed or interrupted run saves nothing", async () => {
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (what: string, ctx) => {
       if (what === "fail") throw new Error("no");
       if (what === "ask") return ctx.interrupt<string>("?");
@@ -99,7 +99,7 @@ describe("what is saved", () => {
     expect(await graph.invoke("b", at)).toEqual([[undefined, "a"], "b"]);
   });
 
-  test("updateState does as if the function had returned it; history and forks are those of any graph", async () => {
+  test("supports updateState, history and branching", async () => {
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (n: number) => {
       const previous = getPreviousState<number>() ?? 0;
       return previous + n;
@@ -140,7 +140,7 @@ describe("questions", () => {
       return { essay, verdict, printed, more };
     });
 
-  test("between tasks: what has been done is not done again, in another process either", async () => {
+  test("do not repeat finished tasks when another instance resumes", async () => {
     const saver = new MemorySaver();
     const runs: string[] = [];
     const first = await review(saver, runs).invoke("cats", at);
@@ -157,7 +157,7 @@ describe("questions", () => {
     expect(runs).toEqual(["write", "print"]);
   });
 
-  test("a breakpoint before the function", async () => {
+  test("include a breakpoint before the function", async () => {
     const runs: string[] = [];
     const graph = review(new MemorySaver(), runs);
     expect(await graph.invoke("cats", { ...at, interruptBefore: ["review"] })).toEqual({ __interrupt__: [] });
@@ -167,11 +167,11 @@ describe("questions", () => {
   });
 });
 
-describe("as part of other graphs", () => {
+describe("as a subgraph", () => {
   const double = entrypoint("double", async (n: number) => n * 2);
   const State = Annotation.Root({ n: Annotation<number>() });
 
-  test("called inside a node, an entrypoint and a task; by itself and by ctx.invoke", async () => {
+  test("can be invoked from a node or a task, directly or with ctx.invoke", async () => {
     const graph = new StateGraph(State)
       .addNode("a", async ({ n }, ctx) => ({
         n: (await double.invoke(n)) + ((await ctx.invoke(double, 10)) as number),
@@ -185,7 +185,7 @@ describe("as part of other graphs", () => {
     expect(await outer.invoke([1, 2, 3], at)).toEqual([2, 4, 6]);
   });
 
-  test("as a node: given the state, it returns what a node would", async () => {
+  test("can be used as a node", async () => {
     const increment = entrypoint("increment", async ({ n }: { n: number }) => ({ n: n + 1 }));
     const graph = new StateGraph(State)
       .addNode("a", increment)
@@ -194,7 +194,7 @@ describe("as part of other graphs", () => {
     expect(await graph.invoke({ n: 1 }, at)).toEqual({ n: 2 });
   });
 
-  test("with checkpointer true it remembers over the calls of a thread, otherwise it does not", async () => {
+  test("keeps state across calls only with checkpointer: true", async () => {
     for (const [checkpointer, expected] of [
       [true, [1, 3]],
       [undefined, [1, 2]],
@@ -206,25 +206,25 @@ describe("as part of other graphs", () => {
     }
   });
 
-  test("its question is the caller's", async () => {
+  test("propagates interrupts to the caller", async () => {
     const ask = entrypoint("ask", async (what: string) => `${what}: ${interrupt<string>(what)}`);
     const outer = entrypoint({ name: "outer", checkpointer: new MemorySaver() }, async (_: number, ctx) =>
       Promise.all(["a", "b"].map((what) => ctx.task("ask", async () => await ask.invoke(what)))),
     );
     const waiting: unknown = await outer.invoke(1, at);
-    if (!isInterrupted(waiting)) throw new Error("does not wait");
+    if (!isInterrupted(waiting)) throw new Error("Expected the run to be interrupted");
     expect(waiting.__interrupt__.map(({ value }) => value)).toEqual(["a", "b"]);
     const resume = Object.fromEntries(waiting.__interrupt__.map(({ id, value }) => [id, `${value}!`]));
     expect(await outer.invoke(new Command({ resume }), at)).toEqual(["a: a!", "b: b!"]);
   });
 
-  test("a worker's module may export it", () => {
+  test("can be exported from a worker module", () => {
     expect(collectPlans({ double }).map(({ name }) => name)).toEqual(["double"]);
   });
 });
 
-describe("what it is told and refuses", () => {
-  test("getConfig is the context; context comes from the caller", async () => {
+describe("context and options", () => {
+  test("getConfig returns the node context, which includes the caller's context", async () => {
     const graph = entrypoint("g", async (_: number, ctx) => [
       getConfig() === ctx,
       ctx.context.user,
@@ -234,7 +234,7 @@ describe("what it is told and refuses", () => {
     expect(await graph.invoke(1, { context: { user: "ann" } })).toEqual([true, "ann", "g", "g"]);
   });
 
-  test("options that cannot be", () => {
+  test("rejects invalid options", () => {
     const make = (options: unknown, run: unknown = async () => 1) => entrypoint(options as never, run as never);
     expect(() => make({})).toThrow("name: must be a non-empty string");
     expect(() => make(undefined)).toThrow(/^entrypoint: .*name/);
@@ -247,7 +247,7 @@ describe("what it is told and refuses", () => {
     expect(() => make({ name: "g", checkpointer: {} })).toThrow("checkpointer: must be a saver");
   });
 
-  test("its version is of its name and salt, or as given", () => {
+  test("derives the version from the name and salt unless one is given", () => {
     const version = (options: object) => entrypoint({ name: "g", ...options }, async () => 1).plan.version;
     expect(version({})).toBe(version({}));
     expect(version({ versionSalt: "2" })).not.toBe(version({}));

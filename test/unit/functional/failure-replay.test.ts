@@ -1,4 +1,4 @@
-/** A function that has caught a task's failure goes the same way each time; one that has failed by it tries the task again. */
+/** A caught task failure is replayed so that the function takes the same path. An uncaught one is retried. */
 import { describe, expect, test } from "vitest";
 import { AgentmaticError, Command, entrypoint, MemorySaver, type NodeContext } from "../../../src/mod.ts";
 import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
@@ -6,7 +6,7 @@ import { checkpointerModes, recordingSaver, thread } from "../../integration/fea
 
 const retryPolicy = { maxAttempts: 2, initialInterval: 1, logWarning: false };
 
-/** A model that fails the first time that it is asked each of `failing`. */
+/** Creates a fake model that fails on the first call for each prompt in `failing`. */
 function flaky(...failing: string[]) {
   const asked: string[] = [];
   const ask = (ctx: NodeContext, prompt: string) =>
@@ -22,7 +22,7 @@ function flaky(...failing: string[]) {
 describe.each(["sync", "async", "exit"] as const)("%s", (durability) => {
   const at = { ...thread, durability };
 
-  test("after a question later calls have their own results, and the one that failed is not made again", async () => {
+  test("replays a caught failure after an interrupt and gives later calls their own results", async () => {
     const { asked, ask } = flaky("a");
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
       const results = [await ask(ctx, "a").catch(() => ask(ctx, "a")), await ask(ctx, "b")];
@@ -33,7 +33,7 @@ describe.each(["sync", "async", "exit"] as const)("%s", (durability) => {
     expect(asked).toEqual(["a", "a", "b"]);
   });
 
-  test("after a failure only the call that nobody caught is made again", async () => {
+  test("reruns only the uncaught failure when a failed run resumes", async () => {
     const { asked, ask } = flaky("a", "c");
     const all = async (ctx: NodeContext) => [await ask(ctx, "a").catch(() => ask(ctx, "b")), await ask(ctx, "c")];
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, (_: number, ctx) => all(ctx));
@@ -43,7 +43,7 @@ describe.each(["sync", "async", "exit"] as const)("%s", (durability) => {
   });
 });
 
-test("a graph that failed does so again, and an answer reaches the question that it was given to", async () => {
+test("replays a subgraph's failure so that the resume value reaches the same interrupt", async () => {
   const { asked, ask } = flaky("a");
   const inner = entrypoint("inner", (prompt: string, ctx) => ask(ctx, prompt));
   const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
@@ -58,7 +58,7 @@ test("a graph that failed does so again, and an answer reaches the question that
   expect(asked).toEqual(["a"]);
 });
 
-test("a failure beside a question, which nobody has caught, is not kept", async () => {
+test("does not store an uncaught failure that happens in parallel with an interrupt", async () => {
   const { ask } = flaky("a");
   const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, (_: number, ctx) =>
     Promise.all([ctx.task("question", () => ctx.interrupt("well?")), ask(ctx, "a")]),
@@ -67,7 +67,7 @@ test("a failure beside a question, which nobody has caught, is not kept", async 
   expect(await graph.invoke(new Command({ resume: "yes" }), thread)).toEqual(["yes", "A"]);
 });
 
-test("a failure counts before what an earlier try's call has come to later", async () => {
+test("prefers a recorded failure over a late result from an earlier attempt", async () => {
   const ports = virtualPorts();
   const late = Promise.withResolvers<boolean>();
   const options = { name: "g", checkpointer: new MemorySaver(), ports, retryPolicy, timeout: 100 };
@@ -83,7 +83,7 @@ test("a failure counts before what an earlier try's call has come to later", asy
 });
 
 describe.each(checkpointerModes)("a retry $mode", ({ compileOptions }) => {
-  test.each(["report", "mail"])("does not take the %s that cleaned up for the call that follows now", async (name) => {
+  test.each(["report", "mail"])("does not reuse the result of the cleanup task %s for the call that takes its position", async (name) => {
     const { ask } = flaky("a");
     const sent: string[] = [];
     const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, async (_: number, ctx) => {
@@ -99,10 +99,10 @@ describe.each(checkpointerModes)("a retry $mode", ({ compileOptions }) => {
   });
 
   test.each([
-    { how: "as it is", wrap: (error: unknown) => error },
+    { how: "directly", wrap: (error: unknown) => error },
     { how: "as a cause", wrap: (cause: unknown) => new Error("gave up", { cause }) },
-    { how: "among others", wrap: (error: unknown) => new AggregateError([error]) },
-  ])("makes the call again whose error was thrown $how, whatever followed it", async ({ wrap }) => {
+    { how: "in an AggregateError", wrap: (error: unknown) => new AggregateError([error]) },
+  ])("reruns a call whose error was rethrown $how, even if other calls followed it", async ({ wrap }) => {
     const { asked, ask } = flaky("a", "b");
     const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, async (_: number, ctx) => {
       const a = await ask(ctx, "a").catch(() => "none");
@@ -115,7 +115,7 @@ describe.each(checkpointerModes)("a retry $mode", ({ compileOptions }) => {
     expect(asked).toEqual(["a", "b", "c", "b"]);
   });
 
-  test("does not give a call the failure of one that cleaned up, nor its result after a failure of its own", async () => {
+  test("does not replay the failures or results of cleanup calls for different calls", async () => {
     const down = new Set(["order", "undo", "price"]);
     const http = (path: string) => (down.delete(path) ? Promise.reject(new Error(`no ${path}`)) : path);
     const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, async (_: number, ctx) => {
@@ -130,7 +130,7 @@ describe.each(checkpointerModes)("a retry $mode", ({ compileOptions }) => {
     expect(await graph.invoke(1, thread)).toEqual(["no price", "estimate"]);
   });
 
-  test("makes the calls again that nothing has followed, whatever was thrown", async () => {
+  test("reruns trailing failed calls even if an unrelated error was thrown", async () => {
     const { ask } = flaky("a", "b");
     const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, (_: number, ctx) =>
       Promise.all([ask(ctx, "a"), ask(ctx, "b")]).catch(() => Promise.reject(new Error("gave up"))),
@@ -139,7 +139,7 @@ describe.each(checkpointerModes)("a retry $mode", ({ compileOptions }) => {
   });
 });
 
-test("of a stored error come name, message and plain fields, and ours keep their codes", async () => {
+test("stores an error's name, message, code and primitive fields, but no nested objects", async () => {
   const { saver, recordedText } = recordingSaver();
   const fields = { name: "ApiError", status: 404, request: { key: "SECRET" } };
   const errors = [Object.assign(new Error("gone"), fields), new AgentmaticError("Timeout", "late"), "text", () => 1];
@@ -160,7 +160,7 @@ test("of a stored error come name, message and plain fields, and ours keep their
   expect(recordedText()).not.toContain("SECRET");
 });
 
-test("killed at every write, no call is given another one's result", async () => {
+test("no call gets another call's result after a crash at any write", async () => {
   let model = flaky("a");
   const graph = entrypoint("g", async (_: number, ctx) => {
     const a = await model.ask(ctx, "a").catch(() => model.ask(ctx, "a"));
@@ -173,7 +173,7 @@ test("killed at every write, no call is given another one's result", async () =>
   expect(values).toEqual(["A", "B", "C"]);
 });
 
-test("killed at every write, a failure that nobody caught is retried by its class", async () => {
+test("retryOn sees the class of an uncaught failure after a crash at any write", async () => {
   class Busy extends Error {}
   let calls = 0;
   const retryOn = (error: unknown) => error instanceof Busy;

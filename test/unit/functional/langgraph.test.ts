@@ -1,5 +1,5 @@
 // @tier integration
-/** The same functions in LangGraph.js and here: what callers and followers see is the same. */
+/** Runs the same functional API programs on LangGraph.js and agentmatic, and compares their results and streams. */
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { beforeAll, describe, expect, test } from "vitest";
@@ -36,7 +36,7 @@ async function collect(stream: AsyncIterable<unknown> | Promise<AsyncIterable<un
   return all;
 }
 
-/** Ids of interrupts are each library's own. */
+/** Masks interrupt IDs, which differ between the libraries. */
 function plain(value: unknown): unknown {
   return JSON.parse(JSON.stringify(value ?? null, (key, part: unknown) => (key === "id" ? "id" : part)));
 }
@@ -63,8 +63,8 @@ function review({ entrypoint, task, interrupt, MemorySaver }: Library, runs: str
   });
 }
 
-describe("as in LangGraph.js", () => {
-  test("updates of tasks, of a run that waits, and of the run that goes on", async () => {
+describe("matches LangGraph.js", () => {
+  test("task updates of an interrupted and a resumed run", async () => {
     const seen = await alike(async (library) => {
       const runs: string[] = [];
       const graph = review(library, runs);
@@ -91,7 +91,7 @@ describe("as in LangGraph.js", () => {
     });
   });
 
-  test("what is saved: the result, or what final says, or what updateState says", async () => {
+  test("state saved by entrypoint.final and updateState", async () => {
     const seen = await alike(async ({ entrypoint, getPreviousState, MemorySaver }) => {
       const sum = entrypoint({ name: "sum", checkpointer: new MemorySaver() }, async (n: number) => {
         const previous = getPreviousState<number>() ?? 0;
@@ -125,7 +125,7 @@ describe("as in LangGraph.js", () => {
     });
   });
 
-  test("values, and that generators are refused", async () => {
+  test("the values stream and the rejection of generators", async () => {
     await alike(async (library) => {
       const streamed = await collect(review(library, []).stream("cats", { ...at, streamMode: "values" }));
       let refused = "";

@@ -27,7 +27,7 @@ async function collect(items: AsyncIterable<unknown>): Promise<unknown[]> {
 }
 
 describe("a task", () => {
-  test("is called once: not again when the node is tried again, kept or not", async () => {
+  test("does not run again when its node is retried, with or without a saver", async () => {
     for (const checkpointer of [undefined, new MemorySaver()]) {
       const runs: string[] = [];
       const work = task("work", async (name: string) => {
@@ -52,7 +52,7 @@ describe("a task", () => {
     }
   });
 
-  test("has arguments and a result of any storable kind", async () => {
+  test("accepts any serializable arguments and result", async () => {
     const echo = task("echo", (...args: unknown[]) => args);
     const graph = entrypoint(
       { name: "g", checkpointer: new MemorySaver() },
@@ -76,7 +76,7 @@ describe("a task", () => {
     expect(runs).toEqual([1]);
   });
 
-  test("may call tasks, whose results are kept though its own is not yet", async () => {
+  test("stores the results of nested tasks before it finishes", async () => {
     const runs: string[] = [];
     const inner = task("inner", async (name: string) => {
       runs.push(name);
@@ -97,7 +97,7 @@ describe("a task", () => {
     expect(runs.sort()).toEqual(["a", "b", "c"]);
   });
 
-  test("throws to its caller what it threw, and names itself where nobody catches that", async () => {
+  test("throws its original error to the caller, and is named in the run's error if uncaught", async () => {
     class Broken extends Error {}
     const fails = task("fails", async () => {
       throw new Broken("no");
@@ -111,13 +111,13 @@ describe("a task", () => {
     });
   });
 
-  test("a result that cannot be stored is refused with its path", async () => {
+  test("rejects an unserializable result with its path", async () => {
     const bad = task("bad", async () => ({ deep: [{ go: () => 1 }] }));
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, () => bad());
     await expect(graph.invoke(1, at)).rejects.toThrow(/task "bad".*deep\[0\]\.go/);
   });
 
-  test("calls in another order than before are an error that names both", async () => {
+  test("fails and names both tasks if the call order changes on replay", async () => {
     const graph = (names: string[]) =>
       entrypoint({ name: "g", checkpointer: saver }, async (_: number, ctx) => {
         for (const name of names) await ctx.task(name, () => name);
@@ -128,7 +128,7 @@ describe("a task", () => {
     await expect(graph(["a", "c"]).invoke(new Command({ resume: 1 }), at)).rejects.toThrow(/"c".*"b".*same order/);
   });
 
-  test("outside of a run, and without an async context, it says what to do", async () => {
+  test("fails outside a run or without an async context", async () => {
     const work = task("work", async () => 1);
     await expect(work()).rejects.toMatchObject({
       code: "Unsupported",
@@ -146,7 +146,7 @@ describe("a task", () => {
     }
   });
 
-  test("a promise of it that nobody waits for ends no process", async () => {
+  test("causes no unhandled rejection if it is not awaited", async () => {
     const fails = task("fails", async () => {
       throw new Error("no");
     });
@@ -159,7 +159,7 @@ describe("a task", () => {
     await new Promise((resolve) => setImmediate(resolve));
   });
 
-  test("options that cannot be name the task", () => {
+  test("rejects invalid options with its name", () => {
     const make = (options: unknown, run: unknown = () => 1) => task(options as never, run as never);
     expect(() => make({})).toThrow("task: needs a name");
     expect(() => make("t", 5)).toThrow('task "t": needs a function');
@@ -170,8 +170,8 @@ describe("a task", () => {
   });
 });
 
-describe("policies of tasks", () => {
-  test("retries, under LangGraph.js's name too", async () => {
+describe("task policies", () => {
+  test("retries with retryPolicy or its LangGraph.js alias, retry", async () => {
     const ports = virtualPorts();
     for (const name of ["retry", "retryPolicy"]) {
       let tries = 0;
@@ -183,7 +183,7 @@ describe("policies of tasks", () => {
     }
   });
 
-  test("a timeout fails it with its name, and its signal aborts", async () => {
+  test("a timeout names the task and aborts its signal", async () => {
     const ports = virtualPorts();
     let aborted = false;
     const hangs = task({ name: "hangs", timeout: 1_000 }, () => {
@@ -200,7 +200,7 @@ describe("policies of tasks", () => {
     expect(aborted).toBe(true);
   });
 
-  test("a cache goes by the arguments, and keyFunc is given them", async () => {
+  test("caches by the arguments, or by keyFunc", async () => {
     const runs: string[] = [];
     const cached = (cachePolicy: object | boolean) =>
       task({ name: "look", cachePolicy: cachePolicy as never }, async (city: string, _day?: number) => {
@@ -234,7 +234,7 @@ describe("followers", () => {
       return said + ctx.interrupt<string>("?");
     });
 
-  test("are told each task's result, and when the run goes on, that it was there already", async () => {
+  test("emits each task's result and marks replayed results as cached", async () => {
     const one = graph();
     expect(await collect(one.stream("a", at))).toEqual([
       { say: "A" },
@@ -246,7 +246,7 @@ describe("followers", () => {
     ]);
   });
 
-  test("of several modes", async () => {
+  test("supports several modes at once", async () => {
     const one = graph();
     await collect(one.stream("a", at));
     const modes = ["values", "tasks", "custom"] as const;
@@ -259,7 +259,7 @@ describe("followers", () => {
     ]);
   });
 
-  test("of tasks: begin, end, and error", async () => {
+  test("emits the start, result and error of each task", async () => {
     const fails = task("fails", async () => {
       throw new Error("no");
     });
@@ -279,7 +279,7 @@ describe("followers", () => {
   });
 });
 
-test("a thousand runs side by side never see each other's", async () => {
+test("isolates the tasks of 1,000 concurrent runs", async () => {
   await replayable(async (random) => {
     const saver = new MemorySaver();
     const pause = () => new Promise<void>((resolve) => setTimeout(resolve, random() * 5));

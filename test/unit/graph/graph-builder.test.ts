@@ -1,4 +1,4 @@
-/** Nodes, edges and policies as they are given to the builder, and what the plan has of them. */
+/** Checks how the builder turns nodes, edges and policies into a plan. */
 import { describe, expect, test } from "vitest";
 import type { GraphBuilder } from "../../../src/graph/graph-builder.ts";
 import type { NodeOptions } from "../../../src/graph/nodes/node-options.ts";
@@ -12,7 +12,7 @@ const builder = () => new StateGraph(state);
 const chain = (plan: Plan) => Object.fromEntries([...plan.nodes].map(([name, { edges }]) => [name, edges]));
 
 describe("addNode", () => {
-  test("takes one, an object of them, and a list", async () => {
+  test("accepts a single node, a record or a list", async () => {
     const graph = builder()
       .addNode("a", say("a"))
       .addNode({ b: say("b"), c: say("c") })
@@ -26,7 +26,7 @@ describe("addNode", () => {
     expect(graph.plan().nodes.get("e")).toMatchObject({ defer: true, metadata: { of: "list" } });
   });
 
-  test("takes a compiled graph", async () => {
+  test("accepts a compiled graph", async () => {
     const inner = builder().addNode("x", say("x")).addEdge(START, "x").compile({ name: "inner" });
     const outer = builder()
       .addNode("sub", inner, { metadata: { a: 1 } })
@@ -59,7 +59,7 @@ describe("addNode", () => {
   });
 });
 
-describe("a node's options out of bounds name node and field", () => {
+describe("rejects invalid node options and names the node and field", () => {
   const wrong: readonly [field: string, options: object][] = [
     ["ends", { ends: "a" }],
     ["ends", { ends: [1] }],
@@ -96,7 +96,7 @@ describe("setNodeDefaults", () => {
   const handler: NodeOptions<typeof state>["errorHandler"] = () => ({ log: ["handled"] });
   const own: NodeOptions<typeof state>["errorHandler"] = () => ({ log: ["own"] });
 
-  test("is for the nodes that say nothing of their own, wherever it is called", () => {
+  test("applies to nodes without their own policy, regardless of call order", () => {
     const { nodes } = builder()
       .addNode("a", say("a"))
       .setNodeDefaults({ retryPolicy: { maxAttempts: 2 }, cachePolicy: true, timeout: 5 })
@@ -118,12 +118,12 @@ describe("setNodeDefaults", () => {
     expect(nodes.get("c")).toMatchObject({ cache: { ttl: 1 }, onError: handler });
   });
 
-  test("names the field of a bad one", () => {
+  test("rejects an invalid default and names the field", () => {
     expect(() => builder().setNodeDefaults({ timeout: -1 })).toThrow(/timeout/);
     expect(() => builder().setNodeDefaults(null as never)).toThrow(/setNodeDefaults/);
   });
 
-  test("holds for the nodes of this graph and not of graphs inside it", async () => {
+  test("does not apply to the nodes of subgraphs", async () => {
     let tries = 0;
     const inner = builder()
       .addNode("x", () => {
@@ -143,7 +143,7 @@ describe("setNodeDefaults", () => {
 });
 
 describe("edges", () => {
-  test("addSequence puts nodes one after the other", async () => {
+  test("addSequence chains nodes", async () => {
     const graph = builder()
       .addSequence([
         ["a", say("a")],
@@ -156,7 +156,7 @@ describe("edges", () => {
     expect(await graph.compile().invoke({})).toEqual({ log: ["a", "b", "c", "d"] });
   });
 
-  test("a join fires once all of its nodes have finished; drawn twice it is one", async () => {
+  test("a join fires after all its sources finish, and duplicates are merged", async () => {
     const graph = builder()
       .addNode({ a: say("a"), b: say("b"), c: say("c"), end: say("end") })
       .addEdge(START, "a")
@@ -168,7 +168,7 @@ describe("edges", () => {
     expect(await graph.compile().invoke({})).toEqual({ log: ["a", "b", "c", "end"] });
   });
 
-  test("a join of one is an edge", () => {
+  test("a join with one source becomes an edge", () => {
     const plan = builder()
       .addNode({ a: say("a"), b: say("b") })
       .addEdge(START, "a")
@@ -178,14 +178,14 @@ describe("edges", () => {
     expect(plan.joins).toEqual([]);
   });
 
-  test("joins of nodes with odd names are told apart", () => {
+  test("join keys stay distinct if node names contain separators", () => {
     const graph = builder().addNode({ "a+b": say("1"), c: say("2"), a: say("3"), "b+c": say("4"), "t>": say("5") });
     for (const name of ["a+b", "c", "a", "b+c"]) graph.addEdge(START, name);
     const { joins } = graph.addEdge(["a+b", "c"], "t>").addEdge(["a", "b+c"], "t>").plan();
     expect(new Set(joins.map(({ key }) => key)).size).toBe(2);
   });
 
-  test("conditional edges in both forms, by list, by map and by truth", async () => {
+  test("conditional edges accept both call forms, target lists, target maps and boolean keys", async () => {
     const graph = builder()
       .addNode({ a: say("a"), b: say("b"), c: say("c"), d: say("d") })
       .setConditionalEntryPoint(() => true, { true: "a", false: END })
@@ -216,7 +216,7 @@ describe("edges", () => {
 describe("compile options", () => {
   const graph = () => builder().addNode("a", say("a")).addEdge(START, "a");
 
-  test("are in the plan", () => {
+  test("are copied to the plan", () => {
     const migrate: Migrate = (stored) => stored;
     const cache = new InMemoryCache();
     const when = () => false;
@@ -257,14 +257,14 @@ describe("compile options", () => {
     ["maxConcurrency", { maxConcurrency: 1.5 }],
     ["fanOutMax", { fanOutMax: 1e9 }],
   ];
-  test.each(wrong)("%s: %j is refused", (field, options) => {
+  test.each(wrong)("reject an invalid %s: %j", (field, options) => {
     expect(() => graph().plan(options as never)).toThrow(
       expect.objectContaining({ code: "InvalidArgument", details: { field } }),
     );
   });
 });
 
-test("a plan stays as it is when the builder goes on", () => {
+test("later builder calls do not change an existing plan", () => {
   const graph = builder().addNode("a", say("a")).addEdge(START, "a");
   const plan = graph.plan();
   graph.addNode("b", say("b")).addEdge("a", "b");

@@ -1,5 +1,5 @@
 // @tier integration
-/** The channels and the messages reducer beside LangGraph.js's own: random supersteps, the same values after each. */
+/** Compares the channels and the messages reducer with those of LangGraph.js on random supersteps. */
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import fc from "fast-check";
@@ -15,12 +15,12 @@ interface Peer {
   isAvailable(): boolean;
 }
 
-// biome-ignore lint/suspicious/noExplicitAny: of whatever values
+// biome-ignore lint/suspicious/noExplicitAny: the channels under test have different value types
 type AnyChannel = Channel<any, any>;
 
-// biome-ignore lint/suspicious/noExplicitAny: another library's modules, by the names that are used here
+// biome-ignore lint/suspicious/noExplicitAny: the module is loaded dynamically, without types
 let theirs: any;
-// biome-ignore lint/suspicious/noExplicitAny: another library's modules, by the names that are used here
+// biome-ignore lint/suspicious/noExplicitAny: the module is loaded dynamically, without types
 let messages: any;
 
 beforeAll(async () => {
@@ -34,7 +34,7 @@ beforeAll(async () => {
   messages = await load("core", "dist", "messages", "index.js");
 });
 
-/** Each superstep's writes; none at all is a superstep that leaves the channel alone. */
+/** Generates the writes of each superstep. An empty list is a superstep that does not write to the channel. */
 const supersteps = (value: fc.Arbitrary<unknown>) => fc.array(fc.array(value, { maxLength: 3 }), { maxLength: 8 });
 
 function ours({ fold, rest, initial }: AnyChannel, writes: readonly (readonly unknown[])[]): unknown[] {
@@ -93,7 +93,7 @@ describe("channels", () => {
     );
   });
 
-  test("barrier is complete when theirs is available", () => {
+  test("barrier is complete when NamedBarrierValue is available", () => {
     const name = fc.constantFrom("a", "b", "c");
     fc.assert(
       fc.property(supersteps(name), (writes) => {
@@ -101,7 +101,7 @@ describe("channels", () => {
         const peer = new theirs.NamedBarrierValue(new Set(["a", "b", "c"]));
         const mine = ours(channel, writes);
         writes.forEach((updates, index) => {
-          // What saw it complete has consumed it.
+          // LangGraph's engine consumes a complete barrier before the next superstep.
           if (peer.isAvailable()) peer.consume();
           peer.update(updates);
           const seen = mine[index];
@@ -122,14 +122,15 @@ describe("messages", () => {
     { weight: 1, arbitrary: fc.constant({ remove: REMOVE_ALL_MESSAGES }) },
   );
 
-  test("the same conversation after the same updates", () => {
+  test("both reducers produce the same conversation", () => {
     fc.assert(
       fc.property(fc.array(fc.array(entry, { maxLength: 4 }), { maxLength: 8 }), (updates) => {
         let mine: readonly { id: string; text: string }[] = [];
         // biome-ignore lint/suspicious/noExplicitAny: the other library's messages
         let other: readonly any[] = [];
         for (const update of updates) {
-          // It takes what follows a removal of all as it stands: twice one id, and removals among it.
+          // After a remove-all, LangGraph.js keeps the rest of the update verbatim, including duplicate IDs and
+          // removals.
           if (!isPlainAfterAll(update)) continue;
           const one = attempt(() =>
             messagesReducer(

@@ -1,4 +1,4 @@
-/** What the types say of the forms in which people write graphs: checked by the compiler, run for good measure. */
+/** Type-level tests of the ways to define a graph. The compiler checks most of these assertions. */
 import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import { Command, Overwrite, type OverwriteValue, Send } from "../../../src/graph/command.ts";
@@ -16,7 +16,7 @@ const spec = {
   tags: topic<string>(),
 };
 
-test("channels: state and update", () => {
+test("infers state and update types from channels", () => {
   type State = StateOf<typeof spec>;
   expectTypeOf<State>().toEqualTypeOf<{ text: string; count: number; log: string[]; tags: readonly string[] }>();
   expectTypeOf<NonNullable<UpdateFor<typeof spec>["log"]>>().toEqualTypeOf<
@@ -29,7 +29,7 @@ test("channels: state and update", () => {
   expect([update, plain, wrong]).toHaveLength(3);
 });
 
-test("channels: a graph of them", () => {
+test("infers node and invoke types from channels", () => {
   const graph = new StateGraph(spec)
     .addNode("a", (state, context) => {
       expectTypeOf(state).toEqualTypeOf<StateOf<typeof spec>>();
@@ -44,7 +44,7 @@ test("channels: a graph of them", () => {
     .addNode("f", (state) => [new Send("d", { own: state.count }), { text: "" }])
     .addNode("g", () => {})
     .addConditionalEdges("a", (state) => (state.count > 1 ? END : [new Send("d", {}), "c"]));
-  // @ts-expect-error a node may write channels by their types only
+  // @ts-expect-error an update must match the channel's type
   graph.addNode("h", () => ({ count: "many" }));
   const compiled = graph.addEdge(START, "a").compile();
   type Result = Awaited<ReturnType<typeof compiled.invoke>>;
@@ -89,7 +89,7 @@ test("StateSchema", () => {
   }>();
   type Update = typeof Fields.Update;
   const update: Update = { parsed: "5", log: "x", messages: { role: "user", content: "hi" } };
-  // @ts-expect-error the schema takes text
+  // @ts-expect-error the schema's input is a string
   const wrong: Update = { parsed: 5 };
   expectTypeOf<Extract<Update["messages"], MessagesOf<Message>>>().toEqualTypeOf<MessagesOf<Message>>();
   new StateGraph(Fields).addNode("a", (state) => {
@@ -99,7 +99,7 @@ test("StateSchema", () => {
   expect([update, wrong]).toHaveLength(2);
 });
 
-test("a zod object", () => {
+test("infers types from a zod object", () => {
   const graph = new StateGraph(z.object({ a: z.string(), n: z.number().default(1), at: z.string().transform(Number) }))
     .addNode("a", (state) => {
       expectTypeOf(state).toEqualTypeOf<{ a: string; n: number; at: number }>();
@@ -110,7 +110,7 @@ test("a zod object", () => {
   expectTypeOf<Awaited<ReturnType<typeof graph.invoke>>["at"]>().toEqualTypeOf<number>();
 });
 
-test("state, input, output and context as parts", async () => {
+test("infers types from { state, input, output, context }", async () => {
   const graph = new StateGraph({
     state: spec,
     input: z.object({ text: z.string(), count: z.number().default(1) }),
@@ -132,11 +132,11 @@ test("state, input, output and context as parts", async () => {
   result.text;
   // @ts-expect-error the input must have text
   await expect(graph.invoke({ count: 5 })).rejects.toThrow(/input\.text/);
-  // @ts-expect-error the user is text
+  // @ts-expect-error user must be a string
   await expect(graph.invoke({ text: "t" }, { context: { user: 5 } })).rejects.toThrow(/context\.user/);
 });
 
-test("parts beside the state", async () => {
+test("infers input and output types from the second argument", async () => {
   const graph = new StateGraph(spec, { input: ["text", "count"], output: { text: Annotation<string> } })
     .addNode("a", ({ text }) => ({ text: `${text}!`, log: "x" }))
     .addEdge(START, "a")
@@ -149,7 +149,7 @@ test("parts beside the state", async () => {
   expect(result).toEqual({ text: "a!" });
 });
 
-test("a context schema as the second argument", () => {
+test("infers the context type from the second argument", () => {
   new StateGraph(Annotation.Root(spec), z.object({ user: z.string() })).addNode("a", (_state, { context }) => {
     expectTypeOf(context.user).toEqualTypeOf<string>();
   });
@@ -161,13 +161,13 @@ test("a context schema as the second argument", () => {
   );
 });
 
-test("a node's own input", () => {
+test("narrows a node's state to its input option", () => {
   new StateGraph(spec)
     .addNode(
       "names",
       (state) => {
         expectTypeOf(state).toEqualTypeOf<{ text: string; count: number }>();
-        // @ts-expect-error the node is not given it
+        // @ts-expect-error log is not part of the node's input
         return { text: state.log };
       },
       { input: ["text", "count"] },
@@ -189,7 +189,7 @@ test("a node's own input", () => {
     );
 });
 
-test("an error handler", () => {
+test("types an error handler's arguments", () => {
   new StateGraph(spec).addNode("a", () => ({}), {
     errorHandler: (state, failure, context) => {
       expectTypeOf(state.count).toEqualTypeOf<number>();
@@ -200,7 +200,7 @@ test("an error handler", () => {
   });
 });
 
-test("explicit types of a state stay possible", () => {
+test("accepts an explicit state type", () => {
   type Channels = { readonly list: Channel<readonly string[], string> };
   const graph: CompiledGraph<Channels> = new StateGraph<Channels>({
     list: Annotation<readonly string[], string>({ reducer: (all, one) => [...all, one], default: () => [] }),

@@ -4,7 +4,7 @@ import { redactArgs, redactIfSecret } from "../../../adapters/host/config/redact
 it.each([
   ...["x", "lst", "./graphs.ts", "/etc/agentmatic/tokens", "../certs/tls.key", "worker-1.agents.internal:9090"],
   "src/agents/graphs.ts",
-])("repeats %s", (value) => {
+])("keeps %s", (value) => {
   expect(redactIfSecret(value)).toBe(value);
 });
 
@@ -15,11 +15,11 @@ it.each([
   "/9j4AAQSkZJRgABAQAAAQABAAD/2wBD+AAA=",
   "eyJhbGciOiJIUzI1NiJ9abcdefghijklm.eyJzdWIiOiIxMjM0NTY3ODkwIn0abcdefgh.dozjgNryP4J3jVmNHl0w5N_XgL0n3I9PlFUP0THsR8U",
   "me@mail.example.org:9090",
-])("does not repeat %s", (value) => {
+])("redacts %s", (value) => {
   expect(redactIfSecret(value)).toBe("…");
 });
 
-it("leaves a command's own words in a message", () => {
+it("redacts only the secret arguments in a message", () => {
   const args = ["--stor=postgres://me:hunter2@db/agents", "--slots", "many", "--listen"];
   const message = "unknown option '--stor=postgres://me:hunter2@db/agents', --slots many";
   expect(redactArgs(message, args)).toBe("unknown option '--stor=…', --slots many");

@@ -12,18 +12,18 @@ test.each([
   "postgres://user:a@secret/b&c=d@host:1/db",
   "redis://user:a@secret?b@host:1",
   "upstash+https://:a@secret/b@host",
-])("no piece of a password is taken for the host: %s", async (url) => {
+])("does not mistake part of a password for the host: %s", async (url) => {
   const thrown = await openStore(url).catch((error: unknown) => error);
   expect(thrown).toMatchObject({ code: "InvalidArgument", message: expect.stringContaining("%40") });
   expect(inspect(thrown, { depth: 9 })).not.toContain("secret");
 });
 
 test.each(["postgres://me@corp:a@b@host/db", "postgres://host/db?user=me@corp&password=a@b"])(
-  "an @ that is read rightly may stay: %s",
+  "accepts an unambiguous @: %s",
   (url) => expect(() => checkCredentials(url, "url")).not.toThrow(),
 );
 
-test("says what to do about an @ in the name of a database", () => {
+test("requires an @ in a database name to be percent-encoded", () => {
   expect(() => checkCredentials("postgres://host/db@corp", "url")).toThrow("database name");
   const { options } = postgres(parseUrl("postgres://me:a%40b@host/db%40corp").url!);
   expect(options).toMatchObject({ host: ["host"], pass: "a@b", database: "db@corp" });

@@ -32,7 +32,7 @@ const fixture = join(import.meta.dirname, "..", "..", "fixtures", "langgraph", "
 describe("parts", () => {
   const typed = fc.tuple(fc.string(), fc.uint8Array()) as fc.Arbitrary<SerializedValue>;
 
-  it("come back as they went in", () => {
+  it("round-trip", () => {
     fc.assert(
       fc.property(fc.dictionary(fc.string(), fc.jsonValue()), fc.array(typed, { maxLength: 5 }), (head, values) => {
         const read = unpackEnvelope(packEnvelope(head, values), "it");
@@ -45,7 +45,7 @@ describe("parts", () => {
     );
   });
 
-  it("refuse what is damaged, somebody else's or newer, by name", () => {
+  it("are rejected if truncated, foreign or of a newer format", () => {
     const packed = packEnvelope({ a: 1 }, [["json", encoder.encode("null")]]);
     expect(() => unpackEnvelope(packed.subarray(0, packed.length - 1), "checkpoint c")).toThrow(
       expect.objectContaining({ code: "DataLoss" }),
@@ -61,7 +61,7 @@ describe("parts", () => {
 });
 
 describe("a channel", () => {
-  it("is folded from its pieces, whatever its bytes", () => {
+  it("is rebuilt from its deltas for arbitrary bytes", () => {
     fc.assert(
       fc.property(fc.array(fc.uint8Array({ maxLength: 40 }), { minLength: 1, maxLength: 8 }), (versions) => {
         const [full, ...others] = versions;
@@ -73,7 +73,7 @@ describe("a channel", () => {
     );
   });
 
-  it("that grows by a kilobyte at a time takes about twice its size, in pieces of a bounded number", () => {
+  it("that grows by 1 KiB per step stores about twice its size, with a bounded number of deltas", () => {
     const items: string[] = [];
     let stored = 0;
     let before = rebuildChannel("log", 1, packValue(["json", encoder.encode("[]")]), [], []);
@@ -91,7 +91,7 @@ describe("a channel", () => {
     expect(stored / (steps * 1024)).toBeLessThan(2.1);
   });
 
-  it("is written whole where little is left of it, and where it is small", () => {
+  it("is stored in full if it is small or mostly changed", () => {
     const before = rebuildChannel("c", 1, packValue(["bytes", new Uint8Array(randomBytes(2_000))]), [], []);
     expect(computeDelta(before, packValue(["bytes", new Uint8Array(randomBytes(2_000))]))).toBeUndefined();
     const small = packValue(["json", encoder.encode("[1]")]);
@@ -101,7 +101,7 @@ describe("a channel", () => {
 });
 
 describe("names", () => {
-  it("of namespaces and threads come back, and do not meet those of our own", () => {
+  it("of namespaces and threads round-trip and do not collide with native ones", () => {
     for (const ns of ["", "child", "sub:e403-01", "a:1|b:2|3", "a/b:x/y%2F", "checkpointer-true|inner"]) {
       expect(decodeNamespace(encodeNamespace(ns))).toBe(ns);
     }
@@ -114,8 +114,8 @@ describe("names", () => {
   });
 });
 
-describe("what the first version stored", () => {
-  it("is read for ever", () => {
+describe("the format 1 fixture", () => {
+  it("is still readable", () => {
     const stored = JSON.parse(readFileSync(fixture, "utf8")) as Record<string, string>;
     const bytes = (name: string) => new Uint8Array(Buffer.from(stored[name]!, "base64"));
     const { head, values } = unpackEnvelope(bytes("body"), "it");

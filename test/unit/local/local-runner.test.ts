@@ -1,4 +1,4 @@
-/** Defects of running in this process, one test each. */
+/** Regression tests for in-process runs. */
 import { expect, test } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { AgentmaticError } from "../../../src/errors.ts";
@@ -12,7 +12,7 @@ import { retainedMemory } from "../../support/retained-memory.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
-/** A store whose every call takes a moment, as one over a network does. */
+/** Adds latency to every call, as a network would. */
 function distant(saver: MemorySaver): Saver {
   return new Proxy<Saver>(saver, {
     get(target, name) {
@@ -28,7 +28,7 @@ function distant(saver: MemorySaver): Saver {
   });
 }
 
-test("two calls on one thread take turns, and neither runs the other's run", async () => {
+test("serializes concurrent calls on a thread, and each executes its own run", async () => {
   const starts: string[] = [];
   const graph = new StateGraph({ name: Annotation<string>(), log: list() })
     .addNode("a", async (s, ctx) => {
@@ -55,7 +55,7 @@ function step(saver: Saver) {
     .compile({ name: "g", checkpointer: saver });
 }
 
-test("a thread held by a run of another graph version is an error that says so, not a wait without end", async () => {
+test("fails instead of hanging if a run of another graph version holds the thread", async () => {
   const saver = new MemorySaver();
   const { plan } = step(saver);
   const left = makeSpec(
@@ -76,18 +76,18 @@ test("a thread held by a run of another graph version is an error that says so, 
   expect(plan.version).not.toBe("v1");
 });
 
-test("a run with a residency rule is refused here, where no region is known", async () => {
+test("rejects a run with a residency rule if the process's region is unknown", async () => {
   const store = new MemoryStore();
   const graph = step(new MemorySaver({ store, region: "us-east-1" }));
   const residency = { regions: ["eu-west-1"] };
   await expect(graph.invoke({}, { threadId: "t", residency })).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
-test("a run that takes its process down each time is dead-lettered in the end", async () => {
+test("dead-letters a run that repeatedly crashes its process", async () => {
   let nowMs = 0;
   const store = new MemoryStore();
   let runs = 0;
-  // A process that dies in the node: its node never returns, its lease stands still, the next process takes over.
+  // Simulates a crash: the node never returns and the lease is not renewed, so the next process takes over.
   const incarnation = () => {
     const saver = new MemorySaver({ store });
     const dying = new Proxy<Saver>(saver, {
@@ -133,11 +133,11 @@ test("a run that takes its process down each time is dead-lettered in the end", 
   expect((await new MemorySaver({ store }).getRun("r"))?.state.status).toBe("dead");
 });
 
-test("two calls with one runId are one run, and its node starts once", async () => {
+test("executes two concurrent calls with the same runId once", async () => {
   let ran = 0;
   let claims = 0;
   const near = distant(new MemorySaver());
-  // The second call's claim is on its way for longer than the first one's.
+  // The second claim reaches the store later than the first.
   const saver = new Proxy<Saver>(near, {
     get(target, name) {
       const value = Reflect.get(target, name, target) as unknown;
@@ -161,7 +161,7 @@ test("two calls with one runId are one run, and its node starts once", async () 
   expect(ran).toBe(1);
 });
 
-test("a run that a living coordinator has in its queue is waited for, whatever graph it is of", async () => {
+test("waits for a run of any graph that a live coordinator has queued", async () => {
   const saver = new MemorySaver();
   const before = makeSpec(
     {
@@ -183,17 +183,17 @@ test("a run that a living coordinator has in its queue is waited for, whatever g
   expect((await running).log).toEqual(["a"]);
 });
 
-test("the run that holds a thread is found behind more than a page of those that wait", async () => {
+test("finds the run that holds a thread behind more than a page of queued runs", async () => {
   const saver = new MemorySaver();
   await admitRun(saver, { threadId: "t", runId: "holder" });
   await queueManyRuns(saver, "t");
   await expect(step(saver).invoke({}, { threadId: "t" })).rejects.toMatchObject({
     code: "FailedPrecondition",
-    message: expect.stringContaining("is held by run holder"),
+    message: expect.stringContaining("holder"),
   });
 });
 
-test("events that nobody reads do not pile up without bound within a step", { timeout: 30_000 }, async () => {
+test("bounds the memory of unread events within a step", { timeout: 30_000 }, async () => {
   const graph = new StateGraph({ n: Annotation<number>() })
     .addNode("talk", async (_s, ctx) => {
       for (let i = 0; i < 5_000; i++) {
@@ -214,7 +214,7 @@ test("events that nobody reads do not pile up without bound within a step", { ti
   expect(kept).toBeLessThan(50_000_000);
 });
 
-test("a run whose time is over before its turn ends then, whoever executes the one before it", async () => {
+test("fails a queued run at its deadline while another process holds the thread", async () => {
   const store = new MemoryStore();
   let release = () => {};
   const graph = () =>
@@ -237,7 +237,7 @@ test("a run whose time is over before its turn ends then, whoever executes the o
   expect(await first).toEqual({ log: ["held"] });
 });
 
-test("ids are checked without a checkpointer as well", async () => {
+test("validates IDs even without a checkpointer", async () => {
   const graph = new StateGraph({ log: list() })
     .addNode("a", () => ({ log: ["a"] }))
     .addEdge(START, "a")

@@ -1,4 +1,3 @@
-/** Many calls that wait for one thread in one process. */
 import { expect, test, vi } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
@@ -16,17 +15,17 @@ function talk(saver: MemorySaver, ports: Ports = systemPorts) {
 
 const numbers = Array.from({ length: calls }, (_, at) => at);
 
-test("they go in the order of the calls, and share their looks at the thread", async () => {
+test("calls that wait for one thread run in order and share their polls", async () => {
   const saver = new MemorySaver();
   const lists = vi.spyOn(saver, "listRuns");
   const graph = talk(saver);
   const ends = await Promise.all(numbers.map((at) => graph.invoke({ said: [at] }, { threadId: "t" })));
   expect(ends.at(-1)).toEqual({ said: numbers });
-  // Each by itself would take some thousands.
+  // Polling separately would take thousands of queries.
   expect(lists.mock.calls.length).toBeLessThan(5 * calls);
 });
 
-test("the end of a run wakes the next, without a timer or a store that tells", async () => {
+test("a finished run wakes the next one without a timer or a store notification", async () => {
   const saver = Object.defineProperty(new MemorySaver(), "releases", { value: undefined });
   const graph = talk(saver, { ...systemPorts, timers: { after: () => () => {} } });
   const ends = await Promise.all([0, 1, 2].map((at) => graph.invoke({ said: [at] }, { threadId: "t" })));

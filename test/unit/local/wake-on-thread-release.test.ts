@@ -3,8 +3,8 @@ import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts"
 import { virtualPorts } from "../../../src/testing/virtual-clock.ts";
 import { until } from "../../support/wait.ts";
 
-test("a call that waits for its turn on a thread goes on when the store tells that it has come, without a poll", async () => {
-  // Polls never come: nobody moves this clock.
+test("a queued call starts on the store's release notification, without polling", async () => {
+  // The clock never advances, so no poll can fire.
   const ports = virtualPorts();
   const gates = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   let started = 0;
@@ -18,7 +18,7 @@ test("a call that waits for its turn on a thread goes on when the store tells th
   const first = graph.invoke({ n: 1 }, { threadId: "t" });
   await until(() => started === 1, { what: "the first call's step" });
   const second = graph.invoke({ n: 10 }, { threadId: "t" });
-  // Its timer is the poll that it waits for.
+  // A new timer shows that the second call is waiting for its next poll.
   const before = ports.clock.pending;
   await until(() => ports.clock.pending > before, { what: "the second call to wait" });
   gates[0]!.resolve();

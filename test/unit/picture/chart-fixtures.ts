@@ -1,4 +1,4 @@
-/** Random charts, as random plans would give them, and graphs that many tests draw. */
+/** Random charts and sample graphs for the drawing tests. */
 import fc from "fast-check";
 import type { CompiledGraph } from "../../../src/api/compiled-graph.ts";
 import { StateGraph } from "../../../src/api/state-graph.ts";
@@ -6,7 +6,7 @@ import { END, START } from "../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../src/graph/state/channels.ts";
 import type { Chart, Line, Shape } from "../../../src/picture/chart.ts";
 
-/** What people write, what breaks out of quotes, and what is wider or longer than it looks. */
+/** Names that contain markup, quotes, Mermaid keywords, or wide or invisible characters. */
 export const oddNames: readonly string[] = [
   "<script>alert(1)</script>",
   "</text></svg><img src=x onerror=alert(1)>",
@@ -52,7 +52,7 @@ const name = fc.oneof(
   fc.string({ unit: "binary", minLength: 1, maxLength: 20 }),
 );
 
-/** Names as a graph takes them. */
+/** Generates valid node names. */
 export const nodeNames: fc.Arbitrary<string[]> = fc
   .uniqueArray(name, { minLength: 1, maxLength: 12 })
   .map((names) => names.filter((one) => !/[\n|#:]/.test(one) && one !== START && one !== END));
@@ -60,7 +60,7 @@ export const nodeNames: fc.Arbitrary<string[]> = fc
 const notes = fc.constantFrom<readonly string[]>([], [], ["next"], ["failed", "deferred", "stops before and after"]);
 const kinds = fc.constantFrom<Shape["kind"]>("node", "node", "node", "node", "end", "join", "anywhere");
 
-/** Shapes of all sizes with graphs inside, and lines anywhere: twice the same, back, and to themselves. */
+/** Generates charts with nested subgraphs, duplicate edges, back edges and self-loops. */
 export function charts(depth = 2): fc.Arbitrary<Chart> {
   const shape = fc.record({
     name,
@@ -83,7 +83,7 @@ export function charts(depth = 2): fc.Arbitrary<Chart> {
         return inner && shape.kind === "node" ? { ...shape, isGraph: true, inner } : shape;
       }),
       lines: lines
-        // A join leads to its one target, which is a node.
+        // A join always leads to a node, so it has no self-loop.
         .filter(({ from, to }) => from !== to || drafts[from]!.kind !== "join")
         .map(({ label, ...line }): Line => (label === undefined ? line : { ...line, label })),
     }));
@@ -101,7 +101,7 @@ export function graphOf(edges: readonly (readonly [string, string])[], title = "
   return graph.compile({ name: title }) as unknown as CompiledGraph;
 }
 
-/** A supervisor that may call research, in which there is a search, in which there is a query. */
+/** Builds a graph with two levels of subgraphs: team > research > search. */
 export function nestedGraph(): CompiledGraph {
   const search = graphOf([
     [START, "query"],

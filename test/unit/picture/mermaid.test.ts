@@ -19,7 +19,7 @@ beforeAll(async () => {
 }, 60_000);
 
 describe("Mermaid text", () => {
-  it("is short for a short graph", () => {
+  it("matches the expected output for a small graph", () => {
     const graph = new StateGraph(state)
       .addNode("agent", nothing)
       .addNode("tools", nothing, { defer: true })
@@ -42,7 +42,7 @@ describe("Mermaid text", () => {
 `);
   });
 
-  it("has joins, and graphs as nodes with a double border", () => {
+  it("shows joins, and subgraphs with a double border", () => {
     const graph = new StateGraph(state)
       .addNode("a", nothing)
       .addNode("b", graphOf([[START, "inner"]]) as never)
@@ -59,7 +59,7 @@ describe("Mermaid text", () => {
     expect(text).not.toContain("inner");
   });
 
-  it("leaves out colours where it is asked to", () => {
+  it("omits styles with withStyles: false or without a state", () => {
     const graph = graphOf([[START, "a"]]);
     const options = { state: { next: ["a"] } };
     expect(drawMermaid(graph, options)).toContain("class a current");
@@ -67,19 +67,19 @@ describe("Mermaid text", () => {
     expect(drawMermaid(graph)).not.toContain("class");
   });
 
-  it("is large where the graph is", () => {
+  it("includes every node and edge of a large graph", () => {
     const edges = Array.from({ length: 5_000 }, (_, at) => [at === 0 ? START : `n ${at - 1}`, `n ${at}`] as const);
     expect(drawMermaid(graphOf(edges)).split("\n")).toHaveLength(2 + 5_002 + 5_001 + 1);
   });
 });
 
-/** Mermaid takes no notice of blanks at either end. */
+/** Returns a label as Mermaid displays it: shortened and trimmed. */
 function asShown(text: string): string {
   return shorten(text, 60).trim();
 }
 
 describe("Mermaid's parser", () => {
-  it("finds nodes, labels and edges, whatever they are called", async () => {
+  it("reads back nodes, labels and edges with arbitrary names", async () => {
     await fc.assert(
       fc.asyncProperty(nodeNames, fc.infiniteStream(fc.nat()), async (names, numbers) => {
         fc.pre(names.length > 0);
@@ -118,7 +118,7 @@ describe("Mermaid's parser", () => {
     );
   });
 
-  it.each(oddNames)("takes a node and a title that are called %j", async (name) => {
+  it.each(oddNames)("accepts a node and title named %j", async (name) => {
     const graph = graphOf([[START, name.replace(/[|#:\n]/g, " ")]]);
     const read = await peer.readMermaid(
       drawMermaid(graph, { title: name, state: { next: [...graph.plan.nodes.keys()] } }),
@@ -128,7 +128,7 @@ describe("Mermaid's parser", () => {
     expect(read.description).toMatch(/^Graph "graph", 1 node. Next: /);
   });
 
-  it.each(["", " "])("takes an edge for the answer %j", async (answer) => {
+  it.each(["", " "])("accepts an edge labelled %j", async (answer) => {
     const graph = new StateGraph(state)
       .addNode("a", nothing)
       .addConditionalEdges(START, () => answer, { [answer]: "a" });
@@ -136,7 +136,7 @@ describe("Mermaid's parser", () => {
     expect(edges).toContainEqual({ from: START, to: "a", text: "", stroke: "dotted" });
   });
 
-  it("finds graphs inside graphs, and marks on them", async () => {
+  it("reads back nested subgraphs and their status marks", async () => {
     const waits = { next: ["search"], tasks: [{ name: "search", interrupts: [{ value: 1 }] }] };
     const text = drawMermaid(nestedGraph(), {
       xray: true,

@@ -1,10 +1,10 @@
-/** Mermaid's own parser, and a reader of XML, from tools/mermaid. */
+/** Loads Mermaid's parser and an XML parser from tools/mermaid. */
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { requirePackages } from "../../support/tools.ts";
 
 export interface Flowchart {
-  /** By id: the text that would be shown, and classes. */
+  /** The displayed text and classes of each vertex, by ID. */
   readonly vertices: ReadonlyMap<string, { readonly text: string; readonly classes: readonly string[] }>;
   readonly edges: readonly {
     readonly from: string;
@@ -17,9 +17,9 @@ export interface Flowchart {
 }
 
 export interface Parsers {
-  /** Throws where Mermaid does not take the text. */
+  /** Throws if Mermaid rejects the text. */
   readMermaid(text: string): Promise<Flowchart>;
-  /** Throws for what is not well-formed. */
+  /** Throws if the XML is not well-formed. */
   readXml(text: string): XmlElement;
 }
 
@@ -37,7 +37,7 @@ export async function loadParsers(): Promise<Parsers> {
   const load = (...path: string[]) => import(pathToFileURL(join(folder, ...path)).href);
   const { JSDOM } = await load("jsdom", "lib", "api.js").then((module) => module.default ?? module);
   const { window } = new JSDOM("");
-  // Mermaid looks for a document when it is loaded, to keep labels from doing harm.
+  // Mermaid needs a global document at load time to sanitize labels.
   Object.assign(globalThis, { window, document: window.document });
   const { default: mermaid } = await load("mermaid", "dist", "mermaid.core.mjs");
   return {
@@ -77,7 +77,7 @@ function flowchartOf(db: Database): Flowchart {
   };
 }
 
-/** As Mermaid's `decodeEntities` and then a browser would have it. */
+/** Decodes entities as Mermaid's `decodeEntities` and then a browser would. */
 function shown(text: string): string {
   return text.replace(/ﬂ°°(\d+)¶ß/g, (_all, code) => String.fromCodePoint(Number(code)));
 }

@@ -10,10 +10,10 @@ import { charts } from "./chart-fixtures.ts";
 vi.mock("../../../src/picture/layout/dagre-layout.ts", { spy: true });
 
 const directions = fc.constantFrom<Direction>("TB", "LR");
-/** Coordinates are sums of many fractions. */
+/** Allows for floating-point error in coordinates. */
 const slack = 0.01;
 
-/** What is wrong with one level; `expect` for each pair of boxes would take longer than all the drawing. */
+/** Returns the violations in one nesting level. Calling `expect` for each pair of boxes would be too slow. */
 type Check = (plot: Plot, chart: Chart) => readonly unknown[];
 
 function everyLevel(plot: Plot, chart: Chart, check: Check): unknown[] {
@@ -40,7 +40,7 @@ describe.each(["dagre", "fallback"])("a plot with the %s layout", (algorithm) =>
     property((plot, chart) => {
       const shapes = plot.boxes.map(({ shape }) => shape);
       const ways = (lines: Chart["lines"]): string[] => lines.map(({ from, to }) => `${from} ${to}`).sort();
-      // All lines from a shape to itself are one.
+      // A shape's self-loops are merged into one.
       const isFirst = (way: string, at: number, all: readonly string[]): boolean => {
         const [from, to] = way.split(" ");
         return from !== to || all.indexOf(way) === at;
@@ -54,7 +54,7 @@ describe.each(["dagre", "fallback"])("a plot with the %s layout", (algorithm) =>
     });
   });
 
-  it("keeps boxes apart, and graphs inside within theirs", () => {
+  it("keeps boxes apart, and subgraphs inside their boxes", () => {
     property(({ boxes }) =>
       boxes.flatMap((one, at) => {
         const near = boxes.slice(at + 1).filter((other) => overlap(one, other, -8));
@@ -87,7 +87,7 @@ describe.each(["dagre", "fallback"])("a plot with the %s layout", (algorithm) =>
     });
   });
 
-  it("draws lines from border to border, and over no box", () => {
+  it("draws lines from border to border without crossing a box", () => {
     property(({ boxes, lines }) =>
       lines.flatMap(({ line, curve }) => {
         const points = along(curve);
@@ -100,7 +100,7 @@ describe.each(["dagre", "fallback"])("a plot with the %s layout", (algorithm) =>
     );
   });
 
-  it("is the same each time", () => {
+  it("is deterministic", () => {
     fc.assert(
       fc.property(charts(), directions, (chart, direction) => {
         expect(plotChart(structuredClone(chart), direction)).toEqual(plotChart(chart, direction));
@@ -109,7 +109,7 @@ describe.each(["dagre", "fallback"])("a plot with the %s layout", (algorithm) =>
     );
   });
 
-  it("stands a chain in one column", () => {
+  it("aligns a chain in one column", () => {
     const shapes = ["start", "fetch", "a much longer name", "end"].map((name) => ({
       id: name,
       name,
@@ -143,7 +143,7 @@ function isOnBorder(point: Point, area: Area): boolean {
   return isOn(point, area) && !isOn(point, area, -slack);
 }
 
-/** Points of the curve, eight of each piece. */
+/** Samples each Bézier segment at eight intervals. */
 function along(curve: readonly Point[]): Point[] {
   const points: Point[] = [];
   for (let at = 0; at + 3 < curve.length; at += 3) {

@@ -15,7 +15,7 @@ function marks(picture: PictureState): Record<string, string> {
 }
 
 describe("marks", () => {
-  it("come from lists of names, those of graphs inside with the way there", () => {
+  it("come from lists of node names, with paths for subgraph nodes", () => {
     expect(marks({ next: ["math"], finished: ["supervisor"], failed: ["research:search:query"] })).toEqual({
       math: "current",
       supervisor: "finished",
@@ -23,7 +23,7 @@ describe("marks", () => {
     });
   });
 
-  it("are the gravest of what is said of a node", () => {
+  it("show the most severe status of a node's tasks", () => {
     const tasks = [{ name: "math", result: {} }, { name: "math" }, { name: "math", interrupts: [1] }];
     expect(marks({ next: [], tasks: tasks.slice(0, 1) })).toEqual({ math: "finished" });
     expect(marks({ next: ["math"], tasks: tasks.slice(0, 2) })).toEqual({ math: "current" });
@@ -31,7 +31,7 @@ describe("marks", () => {
     expect(marks({ next: ["math"], tasks: [...tasks, { name: "math", error: "no" }] })).toEqual({ math: "failed" });
   });
 
-  it("of graphs that are not drawn show on the node that they are in", () => {
+  it("of a collapsed subgraph appear on its node", () => {
     const picture = { next: ["research:search:query"] };
     expect(drawMermaid(nestedGraph(), { state: picture })).toContain("class research current");
     const deep = drawMermaid(nestedGraph(), { state: picture, xray: true });
@@ -39,7 +39,7 @@ describe("marks", () => {
     expect(deep).toContain("class research_search_query current");
   });
 
-  it("follow a real thread: its failure, its question in a graph inside, its end", async () => {
+  it("follow a real thread through failure, a subgraph interrupt and completion", async () => {
     let fails = true;
     const inner = new StateGraph(state)
       .addNode("check", () => ({}))
@@ -91,7 +91,7 @@ describe("marks", () => {
     [{ next: [], tasks: "math" }, "state.tasks: must be a list of tasks"],
     [null, "state: must be an object"],
     ["math", "state: must be an object"],
-  ])("refuse %j", (given, message) => {
+  ])("reject %j", (given, message) => {
     expect(() => marks(given as unknown as PictureState)).toThrow(
       expect.objectContaining({ code: "InvalidArgument", message: expect.stringContaining(message) }),
     );
@@ -105,19 +105,19 @@ describe("options", () => {
     [{ xray: -1 }, "xray"],
     [{ xray: "yes" }, "xray"],
     [{ xray: 1.5 }, "xray"],
-  ])("refuse %j", (options, field) => {
+  ])("reject %j", (options, field) => {
     const wrong = expect.objectContaining({ code: "InvalidArgument", message: expect.stringContaining(field) });
     expect(() => drawSvg(nestedGraph(), options as never)).toThrow(wrong);
     expect(() => drawMermaid(nestedGraph(), options as never)).toThrow(wrong);
   });
 
-  it.each([undefined, null, "graph", {}, { plan: 1 }])("refuse %j as a graph", (graph) => {
+  it.each([undefined, null, "graph", {}, { plan: 1 }])("reject %j as a graph", (graph) => {
     expect(() => drawSvg(graph as never)).toThrow("graph: must be a compiled graph");
   });
 });
 
 describe("getGraphAsync", () => {
-  it("has nodes and edges as data, and both pictures", async () => {
+  it("returns nodes and edges, and draws Mermaid and SVG", async () => {
     const graph = nestedGraph();
     const drawable = await graph.getGraphAsync();
     expect(Object.keys(drawable.nodes)).toEqual(["__start__", "supervisor", "research", "math", "__end__"]);
@@ -127,7 +127,7 @@ describe("getGraphAsync", () => {
     expect(JSON.parse(JSON.stringify(drawable)).edges).toHaveLength(drawable.edges.length);
   });
 
-  it("looks into graphs with xray", async () => {
+  it("expands subgraphs with xray", async () => {
     const drawable = await nestedGraph().getGraphAsync({ xray: true });
     expect(drawable.nodes["research:search:query"]).toEqual({
       id: "research:search:query",

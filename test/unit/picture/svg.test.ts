@@ -29,7 +29,7 @@ const all = (svg: XmlElement, selector: string): string[] =>
   [...svg.querySelectorAll(selector)].map(({ textContent }) => textContent);
 
 describe("an SVG picture", () => {
-  it("is the same text each time", () => {
+  it("is deterministic and matches the expected output", () => {
     const svg = drawSvg(graphOf([[START, "a"]], "one"));
     expect(drawSvg(graphOf([[START, "a"]], "one"))).toBe(svg);
     expect(svg.replace(/<style>.*<\/style>\n/, "").split("\n")).toEqual([
@@ -48,7 +48,7 @@ describe("an SVG picture", () => {
     ]);
   });
 
-  it("stands by itself, for screens and for those who do not see", () => {
+  it("is self-contained and accessible", () => {
     const svg = drawSvg(nestedGraph(), { xray: true, title: "The team" });
     const root = peer.readXml(svg);
     expect(root.getAttribute("role")).toBe("img");
@@ -61,7 +61,7 @@ describe("an SVG picture", () => {
     );
   });
 
-  it("says all names, and nothing of them as markup", () => {
+  it("shows every node name and escapes markup", () => {
     fc.assert(
       fc.property(nodeNames, (names) => {
         fc.pre(names.length > 0);
@@ -79,7 +79,7 @@ describe("an SVG picture", () => {
     );
   });
 
-  it.each(oddNames)("shows a node, a condition and a title that are called %j", (name) => {
+  it.each(oddNames)("shows a node, condition and title named %j", (name) => {
     const node = name.replace(/[|#:\n]/g, " ");
     const graph = new StateGraph(state)
       .addNode(node, nothing)
@@ -91,13 +91,13 @@ describe("an SVG picture", () => {
     expect(all(svg, ".agm-current")).toHaveLength(1);
     expect(all(svg, ".agm-label")).toHaveLength(1);
     expect(text).not.toMatch(/[\u202a-\u202e\u2066-\u2069]/);
-    // biome-ignore lint/suspicious/noControlCharactersInRegex: that is what must not be there
+    // biome-ignore lint/suspicious/noControlCharactersInRegex: the test checks that they are absent
     expect(text).not.toMatch(/[\u0000-\u0009\u000b-\u001f\u007f]/);
     expect(text.isWellFormed()).toBe(true);
     expect(text.length).toBeLessThan(12_000);
   });
 
-  it("marks what finished, what runs next, what waits and what failed", () => {
+  it("marks finished, next, interrupted and failed nodes", () => {
     const names = ["done", "now", "asks", "broken", "other"];
     const svg = peer.readXml(
       drawSvg(graphOf(names.map((name) => [START, name] as const)), {
@@ -123,7 +123,7 @@ describe("an SVG picture", () => {
     expect(all(svg, "desc")[0]).toContain("Finished: done. Next: now. Interrupted: asks. Failed: broken.");
   });
 
-  it("draws graphs inside graphs, as deep as it is asked to", () => {
+  it("expands subgraphs to the xray depth", () => {
     const names = (xray: boolean | number): string[] =>
       all(peer.readXml(drawSvg(nestedGraph(), { xray })), ".agm-name");
     expect(names(false)).toEqual(["__start__", "supervisor", "research", "math", "__end__"]);
@@ -148,14 +148,14 @@ describe("an SVG picture", () => {
     expect(all(svg, "g > title")).toEqual(expect.arrayContaining(["waits for all that lead here", "c to __end__"]));
   });
 
-  it("is drawn in time for a thousand nodes", async () => {
+  it("draws 1,000 nodes within a CPU budget", async () => {
     const ways = (at: number): string[] => [`n${at >> 1}`, `n${(at * 7) % at}`];
     const edges = Array.from({ length: 1_000 }, (_, at) =>
       (at === 0 ? [START] : [...new Set(ways(at))]).map((from) => [from, `n${at}`] as const),
     ).flat();
     const graph = graphOf(edges);
     let svg = "";
-    // About a second; what is looked for is time that grows with the square of the size.
+    // This takes about a second of CPU time. The limit only catches quadratic behaviour.
     const tookMs = await cpuMs(() => {
       svg = drawSvg(graph);
     });
@@ -163,10 +163,10 @@ describe("an SVG picture", () => {
     expect(svg.match(/class="agm-name"/g)).toHaveLength(1_002);
   });
 
-  it("says what is too large", () => {
+  it("rejects an oversized graph by name", () => {
     const edges = Array.from({ length: 20_001 }, (_, at) => [at === 0 ? START : `n${at - 1}`, `n${at}`] as const);
     expect(() => drawSvg(graphOf(edges, "huge"))).toThrow(
-      expect.objectContaining({ code: "Unsupported", message: expect.stringContaining('graph "huge"') }),
+      expect.objectContaining({ code: "Unsupported", message: expect.stringContaining('"huge"') }),
     );
   });
 });

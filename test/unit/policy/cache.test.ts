@@ -33,7 +33,7 @@ describe("InMemoryCache", () => {
     fc.record({ kind: fc.constant("clear" as const), prefix: fc.constantFrom("a", "b", "") }),
   );
 
-  test("is a Map whose entries run out, and whose least recently used go first", async () => {
+  test("matches a reference LRU cache with expiry", async () => {
     const bounds = fc.record({
       maxEntries: fc.integer({ min: 1, max: 6 }),
       maxBytes: fc.integer({ min: 3, max: 120 }),
@@ -42,7 +42,7 @@ describe("InMemoryCache", () => {
       fc.asyncProperty(bounds, fc.array(step, { maxLength: 60, size: "max" }), async (options, steps) => {
         const clock = new VirtualClock();
         const cache = new InMemoryCache({ ...options, clock });
-        // The model: a list, the least recently used first.
+        // The reference model is a list with the least recently used entry first.
         let model: { key: string; value: string; untilMs: number }[] = [];
         let written = 0;
         for (const one of steps) {
@@ -74,7 +74,7 @@ describe("InMemoryCache", () => {
     );
   });
 
-  test("keeps bytes of its own: what a caller changes afterwards is nobody else's", async () => {
+  test("copies bytes on set and get", async () => {
     const cache = new InMemoryCache();
     const given = bytes("abc");
     await cache.set("k", given);
@@ -86,7 +86,7 @@ describe("InMemoryCache", () => {
   });
 
   test.each([{ maxEntries: 0 }, { maxEntries: 1.5 }, { maxBytes: 0 }, { maxBytes: Number.NaN }])(
-    "refuses %j and names the field",
+    "rejects %j and names the field",
     (options) => {
       const field = Object.keys(options)[0]!;
       expect(() => new InMemoryCache(options)).toThrowError(
@@ -119,7 +119,7 @@ function setUp(cache?: Cache) {
 }
 
 describe("throughCache", () => {
-  test("computes once for equal inputs, until the time to live is over", async () => {
+  test("computes once for equal inputs until the TTL expires", async () => {
     const { clock, ask } = setUp();
     const policy = { ttl: 60 };
     expect(await ask({ id: 1 }, policy)).toBe("result 1");
@@ -129,7 +129,7 @@ describe("throughCache", () => {
     expect(await ask({ id: 1 }, policy)).toBe("result 2");
   });
 
-  test("without one it counts for ever", async () => {
+  test("never expires an entry without a TTL", async () => {
     for (const policy of [{}, { ttl: Number.POSITIVE_INFINITY }]) {
       const { clock, ask } = setUp();
       await ask(1, policy);
@@ -138,7 +138,7 @@ describe("throughCache", () => {
     }
   });
 
-  test("tells apart inputs, nodes, versions and graphs, and no two of them run together", async () => {
+  test("has no key collisions between inputs, nodes, versions and graphs", async () => {
     const { ask } = setUp();
     const names = ["a", "b", 'a","b', "[", ""];
     const seen = new Set<string | undefined>();
@@ -153,7 +153,7 @@ describe("throughCache", () => {
     expect(seen.size).toBe(asked);
   });
 
-  test("tells apart forms of what is kept, whatever a keyFunc gives", async () => {
+  test("separates result forms and regions, whatever keyFunc returns", async () => {
     const { ask } = setUp();
     const forms = [{}, { form: "a" }, { form: "b" }, { regions: ["a"] }, { form: "a", regions: ["a"] }];
     const keys = ["k", "@k", '@"a"k', '@["a"]k', '@"a"@["a"]k'];
@@ -162,7 +162,7 @@ describe("throughCache", () => {
     expect(seen.size).toBe(forms.length * keys.length);
   });
 
-  test("keyFunc is given [input], as in LangGraph.js, and decides alone", async () => {
+  test("calls keyFunc with [input], as LangGraph.js does, and keys by its result", async () => {
     const { ask } = setUp();
     const seen: unknown[] = [];
     const keyFunc = (args: readonly unknown[]) => {
@@ -175,7 +175,7 @@ describe("throughCache", () => {
     expect(seen[0]).toEqual([{ id: "x", at: 1 }]);
   });
 
-  test("a keyFunc that gives no string is an error that names it; one that throws throws", async () => {
+  test("rejects a non-string key and rethrows a keyFunc error", async () => {
     const { ask, computed } = setUp();
     const none = { keyFunc: () => undefined as unknown as string };
     await expect(ask(1, none)).rejects.toMatchObject({
@@ -194,14 +194,14 @@ describe("throughCache", () => {
     expect(computed()).toBe(0);
   });
 
-  test("keeps nothing of what failed", async () => {
+  test("does not cache failures", async () => {
     const { ask, place } = setUp();
     const own = new Error("failed");
     await expect(getOrCompute({}, 1, place, () => Promise.reject(own))).rejects.toBe(own);
     expect(await ask(1)).toBe("result 1");
   });
 
-  test("its prefix clears a node, a version, a graph, and nothing else", async () => {
+  test("cachePrefix clears exactly one node, version or graph", async () => {
     const cache = new InMemoryCache();
     const { ask } = setUp(cache);
     const places = [
@@ -226,8 +226,8 @@ describe("throughCache", () => {
   });
 });
 
-describe("a cache that fails", () => {
-  const down = new Error("redis is away: secret");
+describe("a failing cache", () => {
+  const down = new Error("redis is unreachable: secret");
   const broken: [string, Cache][] = [
     [
       "rejects",
@@ -239,7 +239,7 @@ describe("a cache that fails", () => {
     throw down;
   }
 
-  test.each(broken)("and %s is as good as empty, and is logged without content", async (_how, cache) => {
+  test.each(broken)("that %s counts as a miss and is logged without the error message", async (_how, cache) => {
     const { ask, lines, clock } = setUp(cache);
     expect(await ask(1)).toBe("result 1");
     expect(await ask(1)).toBe("result 2");
@@ -248,7 +248,7 @@ describe("a cache that fails", () => {
     expect(clock.pending).toBe(0);
   });
 
-  test("or never answers is waited for a short while only", async () => {
+  test("that hangs times out", async () => {
     const hanging = () => new Promise<never>(() => {});
     const { ask, clock, computed } = setUp({ get: hanging, set: hanging, clear: hanging });
     const seen = watched(ask(1));
@@ -260,7 +260,7 @@ describe("a cache that fails", () => {
   });
 });
 
-describe("equal inputs at the same time", () => {
+describe("concurrent calls with equal inputs", () => {
   function race() {
     const { place, clock } = setUp();
     const works: ReturnType<typeof deferred<Uint8Array>>[] = [];
@@ -273,7 +273,7 @@ describe("equal inputs at the same time", () => {
     return { works, ask, clock };
   }
 
-  test("are computed once", async () => {
+  test("share one computation", async () => {
     const { works, ask } = race();
     const callers = Array.from({ length: 50 }, () => ask());
     await settle();
@@ -284,13 +284,13 @@ describe("equal inputs at the same time", () => {
     expect(works.length).toBe(1);
   });
 
-  test("whoever computes may be cancelled: one of those who wait takes over", async () => {
+  test("hand the computation to a waiter if its owner is cancelled", async () => {
     const { works, ask } = race();
     const stops = Array.from({ length: 4 }, () => new AbortController());
     const callers = stops.map(({ signal }) => ask(signal));
     await settle();
     for (let leader = 0; leader < 3; leader++) {
-      // Its node may well never settle.
+      // The cancelled computation never settles.
       stops[leader]?.abort(new Error(`stop ${leader}`));
       await settle();
       expect(callers[leader]).toMatchObject({ state: "rejected", reason: { message: `stop ${leader}` } });
@@ -301,7 +301,7 @@ describe("equal inputs at the same time", () => {
     expect(text(callers[3]?.value)).toBe("of the last");
   });
 
-  test("whoever waits may be cancelled: nobody else notices", async () => {
+  test("are unaffected if a waiter is cancelled", async () => {
     const { works, ask } = race();
     const stop = new AbortController();
     const [first, second, third] = [ask(), ask(stop.signal), ask()];
@@ -314,7 +314,7 @@ describe("equal inputs at the same time", () => {
     expect([text(first?.value), text(third?.value), works.length]).toEqual(["shared", "shared", 1]);
   });
 
-  test("errors are not shared, as they may speak of another run: each computes for itself then", async () => {
+  test("do not share errors, which may contain another run's data", async () => {
     const { works, ask } = race();
     const callers = [ask(), ask(), ask()];
     await settle();
@@ -328,7 +328,7 @@ describe("equal inputs at the same time", () => {
     expect(callers.slice(1).map(({ value }) => text(value))).toEqual(["second", "third"]);
   });
 
-  test("a caller that was cancelled before starts nothing", async () => {
+  test("start nothing for an already aborted signal", async () => {
     const { works, ask } = race();
     const stop = new AbortController();
     stop.abort(new Error("stop"));
@@ -337,7 +337,7 @@ describe("equal inputs at the same time", () => {
     expect([seen.state, works.length]).toEqual(["rejected", 0]);
   });
 
-  test("any order of callers, ends and cancels leaves nobody waiting for work that nobody does", async () => {
+  test("all settle under any order of calls, results and cancellations", async () => {
     type Move = { readonly kind: "ask" | "stop" | "resolve" | "reject"; readonly which: number };
     const move: fc.Arbitrary<Move> = fc.record({
       kind: fc.constantFrom("ask", "ask", "stop", "resolve", "reject"),
@@ -385,7 +385,7 @@ test.each([
   [{ ttl: 0 }, "c.ttl"],
   [{ ttl: Number.NaN }, "c.ttl"],
   [{ ttl: "60" }, "c.ttl"],
-])("checkCache refuses %j and names %s", (policy, field) => {
+])("checkCache rejects %j and names %s", (policy, field) => {
   expect(() => checkCache("c", policy)).toThrowError(
     expect.objectContaining({ code: "InvalidArgument", details: { field } }),
   );

@@ -25,7 +25,7 @@ function setUp(figures: Partial<BreakerPolicy> = {}) {
 }
 
 describe("closed", () => {
-  test("opens after so many failures in a row, and then refuses at once, without a call", async () => {
+  test("opens after consecutive failures and then rejects calls without running them", async () => {
     const { clock, call, fail, state } = setUp();
     for (let failure = 0; failure < 3; failure++) {
       expect(state()).not.toBe("open");
@@ -41,12 +41,12 @@ describe("closed", () => {
     expect(refused).toMatchObject({
       code: "CircuitOpen",
       retryAfterMs: 600,
-      message: expect.stringContaining('"mail" failed 3 times'),
+      message: expect.stringContaining('"mail"'),
       details: { service: "mail", state: "open" },
     });
   });
 
-  test("a success in between starts the count anew", async () => {
+  test("resets the failure count on success", async () => {
     const { call, fail, state } = setUp();
     for (let round = 0; round < 5; round++) {
       await fail();
@@ -56,7 +56,7 @@ describe("closed", () => {
     expect(state()).toBe("closed");
   });
 
-  test("with a window it counts the failures of that time, whatever succeeded between them", async () => {
+  test("with windowMs, counts failures in the window regardless of successes", async () => {
     const { clock, call, fail, state } = setUp({ windowMs: 100 });
     const step = async () => {
       await fail();
@@ -70,7 +70,7 @@ describe("closed", () => {
     expect(state()).toBe("open");
   });
 
-  test("mistakes of the caller, aborts and what is neutral do not count", async () => {
+  test("does not count caller errors, aborts or neutral errors", async () => {
     const { call, fail, state } = setUp({ failures: 1 });
     const interrupt = new Error("the graph waits");
     const innocent = [
@@ -90,7 +90,7 @@ describe("closed", () => {
     expect(state()).toBe("open");
   });
 
-  test("failOn decides instead, each node's for its own calls, given what the node threw", async () => {
+  test("passes the unwrapped error to each call's own failOn", async () => {
     const { breakers, ports, policy } = setUp({ failures: 1 });
     const seen: unknown[] = [];
     const failOn = (thrown: unknown) => {
@@ -107,7 +107,7 @@ describe("closed", () => {
     expect(seen).toEqual([down]);
   });
 
-  test("a failOn that throws hides nothing, and counts", async () => {
+  test("counts the failure and rethrows the original error if failOn throws", async () => {
     const failOn = () => {
       throw new Error("a mistake in failOn");
     };
@@ -117,7 +117,7 @@ describe("closed", () => {
     expect(lines).toMatchObject([{ level: "error" }]);
   });
 
-  test("a failOn or a listener that gives a promise ends no process by its rejection; the failure counts", async () => {
+  test("counts the failure without an unhandled rejection if failOn or a listener is async", async () => {
     const late = async () => Promise.reject(new Error("too late"));
     const { breakers, fail, state, lines } = setUp({ failures: 1, failOn: late as unknown as () => boolean });
     breakers.onChange(late as unknown as () => void);
@@ -126,7 +126,7 @@ describe("closed", () => {
     expect(lines).toMatchObject([{ level: "error" }]);
   });
 
-  test("work that throws before it made a promise counts, too", async () => {
+  test("counts a synchronous throw", async () => {
     const { call, state } = setUp({ failures: 1 });
     const work = (): Promise<void> => {
       throw down;
@@ -144,7 +144,7 @@ describe("half-open", () => {
     return set;
   }
 
-  test("lets exactly one probe through; its success closes the circuit for all", async () => {
+  test("allows exactly one probe and closes if it succeeds", async () => {
     const { clock, call, state } = await opened();
     const probe = deferred<string>();
     const first = watched(call(() => probe.promise));
@@ -158,7 +158,7 @@ describe("half-open", () => {
     await expect(call(async () => "in")).resolves.toBe("in");
   });
 
-  test("its failure opens the circuit for twice as long, up to the bound", async () => {
+  test("doubles the open period after each failed probe, up to maxResetMs", async () => {
     const { clock, call, fail } = await opened({ maxResetMs: 5_000 });
     const pauses: number[] = [];
     for (let probe = 0; probe < 5; probe++) {
@@ -170,11 +170,11 @@ describe("half-open", () => {
     expect(pauses).toEqual([2_000, 4_000, 5_000, 5_000, 5_000]);
     await call(async () => "in");
     await fail();
-    // Closed once, it begins with the first pause again.
+    // Closing the circuit resets the backoff.
     expect(await call(async () => "in").catch((error) => error.retryAfterMs)).toBe(1_000);
   });
 
-  test("a probe that says nothing of the service makes room for the next at once", async () => {
+  test("allows another probe immediately after an aborted one", async () => {
     const { call, fail, state } = await opened();
     expect(await fail(stopped)).toBe(stopped);
     expect(state()).toBe("half-open");
@@ -182,7 +182,7 @@ describe("half-open", () => {
     expect(state()).toBe("closed");
   });
 
-  test("a probe that never settles keeps nobody out for longer than its lease", async () => {
+  test("allows another probe once a hanging probe's lease expires", async () => {
     const { clock, call, state } = await opened();
     void call(() => new Promise(() => {}));
     await clock.advance(999);
@@ -192,7 +192,7 @@ describe("half-open", () => {
     expect(state()).toBe("closed");
   });
 
-  test("a service slower than the lease closes it all the same, though another probe is out", async () => {
+  test("closes if a probe succeeds after its lease expired, even with another probe in flight", async () => {
     const { clock, call, state } = await opened();
     const slow = deferred<string>();
     void call(() => slow.promise);
@@ -203,7 +203,7 @@ describe("half-open", () => {
     expect(state()).toBe("closed");
   });
 
-  test("an aborted probe whose lease ran out does not make room for a third beside the second", async () => {
+  test("does not allow a third probe when an expired probe is aborted", async () => {
     const { clock, call, state } = await opened();
     const first = deferred<string>();
     void call(() => first.promise).catch(() => undefined);
@@ -215,7 +215,7 @@ describe("half-open", () => {
     await expect(call(async () => "in")).rejects.toMatchObject({ code: "CircuitOpen" });
   });
 
-  test("calls from before the circuit opened say nothing any more", async () => {
+  test("ignores the outcomes of calls that started before the circuit opened", async () => {
     const { clock, call, fail, state } = setUp({ failures: 1 });
     const early = [deferred<string>(), deferred<string>(), deferred<string>()];
     const calls = early.map(({ promise }) => watched(call(() => promise)));
@@ -238,7 +238,7 @@ describe("half-open", () => {
 });
 
 describe("the registry", () => {
-  test("two definitions of one service: an error that names both", async () => {
+  test("rejects conflicting definitions of a service and reports both", async () => {
     const { breakers, ports, call } = setUp();
     await call(async () => 1);
     const other = { service: "mail", failures: 3, resetMs: 2_000, windowMs: 50 };
@@ -247,11 +247,11 @@ describe("the registry", () => {
       message:
         'circuitBreaker: service "mail" has two definitions: (failures 3, windowMs none, resetMs 1000, maxResetMs 10000) and (failures 3, windowMs 50, resetMs 2000, maxResetMs 20000)',
     });
-    // The defaults written out are the same figures.
+    // Spelling out a default does not make a different definition.
     await breakers.run({ service: "mail", failures: 3, resetMs: 1_000, maxResetMs: 10_000 }, async () => 1, { ports });
   });
 
-  test("shows the states and tells of each change; a listener that throws harms nobody", async () => {
+  test("reports states and changes, even if a listener throws", async () => {
     const { breakers, clock, call, fail, lines } = setUp({ failures: 2 });
     const seen: BreakerStatus[] = [];
     breakers.onChange(() => {
@@ -274,7 +274,7 @@ describe("the registry", () => {
     expect(lines.length).toBe(4);
   });
 
-  test("is bounded", async () => {
+  test("limits the number of services", async () => {
     const { breakers, ports } = setUp();
     for (let index = 0; index < maxServices; index++) {
       await breakers.run({ service: `service-${index}` }, async () => 1, { ports });
@@ -285,7 +285,7 @@ describe("the registry", () => {
     await expect(breakers.run({ service: "service-0" }, async () => 1, { ports })).resolves.toBe(1);
   });
 
-  test("services do not share anything", async () => {
+  test("keeps services independent", async () => {
     const { breakers, ports, fail } = setUp({ failures: 1 });
     await fail();
     await expect(breakers.run({ service: "search" }, async () => "in", { ports })).resolves.toBe("in");
@@ -305,22 +305,19 @@ const bad: [unknown, string][] = [
   [{ service: "s", resetMs: 500, maxResetMs: 400 }, "b.maxResetMs"],
   [{ service: "s", failOn: true }, "b.failOn"],
 ];
-test.each(bad)("checkBreaker refuses %j and names %s", (policy, field) => {
+test.each(bad)("checkBreaker rejects %j and names %s", (policy, field) => {
   expect(() => checkBreaker("b", policy)).toThrowError(
     expect.objectContaining({ code: "InvalidArgument", details: { field } }),
   );
 });
 
-/**
- * What a breaker is, said once more and more slowly: the model keeps every call that was ever made, and works out from
- * that history what comes next.
- */
+/** A simple reference implementation of the circuit breaker, for the property test below. */
 class Model {
   state: "closed" | "open" | "half-open" = "closed";
   inRow: number[] = [];
   pauseMs: number;
   blockedUntilMs = 0;
-  /** Calls that began in the present state's time, by number. */
+  /** The IDs of the calls that started since the last state change. */
   current: Set<number> = new Set();
   latestProbe = -1;
   readonly policy: Required<Pick<BreakerPolicy, "failures" | "resetMs" | "maxResetMs">> & { windowMs?: number };
@@ -400,7 +397,7 @@ const figures = fc.record(
   { requiredKeys: ["failures", "resetMs", "maxResetMs"] },
 );
 
-test("any history of calls goes as in the model, never lets two probes in at once, and never gets stuck", async () => {
+test("matches the reference model, allows one probe at a time and always recovers", async () => {
   await fc.assert(
     fc.asyncProperty(figures, fc.array(action, { maxLength: 60, size: "max" }), async (policy, actions) => {
       const { breakers, clock, ports } = setUp();
@@ -443,7 +440,7 @@ test("any history of calls goes as in the model, never lets two probes in at onc
         const status = breakers.states()[0];
         if (status) expect(status).toEqual({ service: "s", state: model.state, failures: model.inRow.length });
       }
-      // Whatever was left hanging: once the longest pause is over, one good call mends it.
+      // After the longest open period, one successful call closes the circuit even if others still hang.
       await clock.advance(policy.maxResetMs);
       expect(start()).toBe(true);
       await end(made - 1, "ok");

@@ -3,7 +3,7 @@ import { type LogLine, virtualPorts as seeded, VirtualClock } from "../../../src
 
 export { VirtualClock };
 
-/** Lets every promise that can settle do so. */
+/** Waits until all pending promise callbacks have run. */
 export function settle(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }
@@ -19,7 +19,7 @@ export function virtualPorts(random: () => number = () => 0.5): VirtualPorts {
   return { clock: ports.clock, ports, lines: ports.lines };
 }
 
-/** What a promise has come to so far. */
+/** A promise's current state, which a test can read synchronously. */
 export interface Watched<T> {
   state: "pending" | "resolved" | "rejected";
   value?: T;

@@ -5,8 +5,8 @@ import { toNodeErrorInfo } from "../../../src/policy/error-handler.ts";
 
 const of = (thrown: unknown) => toNodeErrorInfo("pay", thrown, 3, { amount: 5 }).error;
 
-describe("what an error handler is told", () => {
-  test("node, tries and input, and the error with its small facts", () => {
+describe("toNodeErrorInfo", () => {
+  test("includes the node, attempts, input and error details", () => {
     const details = { kind: "idle", limitMs: 100, elapsedMs: 100 };
     const thrown = new AgentmaticError("Timeout", '"pay" sent no heartbeat', { details });
     expect(toNodeErrorInfo("pay", thrown, 3, { amount: 5 })).toEqual({
@@ -19,21 +19,21 @@ describe("what an error handler is told", () => {
 
   const rows: [string, unknown, string][] = [
     ["an error", new Error("no answer"), "no answer"],
-    ["an error without a text", new RangeError(), "RangeError"],
+    ["an error without a message", new RangeError(), "RangeError"],
     ["a string", "no answer", "a string was thrown: no answer"],
     ["undefined", undefined, "a non-error was thrown: undefined"],
     ["null", null, "a non-error was thrown: null"],
     ["a number", 42, "a non-error was thrown: 42"],
     ["a symbol", Symbol("s"), "a non-error was thrown: Symbol(s)"],
     ["a function", () => 1, "a non-error was thrown: a function"],
-    ["an object, of which nothing is told", { secret: "state" }, "an object without a message was thrown"],
+    ["an object without a message", { secret: "state" }, "an object without a message was thrown"],
     ["an object with a message", { message: "no answer", secret: "state" }, "no answer"],
     ["an object without a prototype", Object.create(null), "an object without a message was thrown"],
-    ["details of somebody else's", Object.assign(new Error("x"), { details: { field: "state" } }), "x"],
+    ["a third-party error with details", Object.assign(new Error("x"), { details: { field: "state" } }), "x"],
     ["a frozen error", Object.freeze(new Error("frozen")), "frozen"],
-    ["a message that is none", Object.assign(new Error("x"), { message: 5 }), "Error"],
+    ["an error with a non-string message", Object.assign(new Error("x"), { message: 5 }), "Error"],
     ["several", new AggregateError([new Error("one"), "two"], "both"), "both (one; a string was thrown: two)"],
-    ["several without a text", new AggregateError([new Error("one")]), "AggregateError (one)"],
+    ["an AggregateError without a message", new AggregateError([new Error("one")]), "AggregateError (one)"],
     [
       "many",
       new AggregateError(
@@ -47,10 +47,10 @@ describe("what an error handler is told", () => {
     expect(of(thrown)).toEqual({ code: "NodeFailed", message });
   });
 
-  test("getters that throw, revoked proxies, errors that contain themselves", () => {
+  test("handles throwing getters, revoked proxies and circular errors", () => {
     const hostile = Object.defineProperty(new Error("x"), "message", {
       get: () => {
-        throw new Error("read me not");
+        throw new Error("getter failed");
       },
     });
     expect(of(hostile)).toEqual({ code: "NodeFailed", message: "Error" });
@@ -62,7 +62,7 @@ describe("what an error handler is told", () => {
     expect(of(circular)).toEqual({ code: "NodeFailed", message: "round (round)" });
   });
 
-  test("an error of another copy of this package keeps its code, and only small facts", () => {
+  test("keeps the code and primitive details of an error from another copy of the package", () => {
     const details = { field: "x", state: { secret: 1 }, run: () => 1 };
     const thrown = { name: "AgentmaticError", code: "Timeout", message: "late", details };
     expect(of(thrown)).toEqual({ code: "Timeout", message: "late", details: { field: "x" } });
@@ -72,7 +72,7 @@ describe("what an error handler is told", () => {
     });
   });
 
-  test("anything at all, never an exception, and never a long text", () => {
+  test("never throws, and limits the message length", () => {
     fc.assert(
       fc.property(
         fc.anything({

@@ -19,8 +19,8 @@ const policies = fc.record(
 const attempts = fc.integer({ min: 1, max: 1_000 });
 const randoms = fc.double({ min: 0, max: 1, maxExcluded: true, noNaN: true });
 
-describe("the wait", () => {
-  test("is never longer than the bound, nor below half of it without jitter", () => {
+describe("retryDelayMs", () => {
+  test("never exceeds maxInterval, and jitter shortens it by at most half", () => {
     fc.assert(
       fc.property(policies, attempts, randoms, (policy, attempt, random) => {
         checkRetry("retryPolicy", policy);
@@ -37,7 +37,7 @@ describe("the wait", () => {
     );
   });
 
-  test("never shrinks from one try to the next, and grows by the factor until the bound", () => {
+  test("grows by backoffFactor up to maxInterval", () => {
     fc.assert(
       fc.property(policies, attempts, (policy, attempt) => {
         const steady = { ...policy, jitter: false };
@@ -50,7 +50,7 @@ describe("the wait", () => {
     );
   });
 
-  test("has the defaults of LangGraph.js, also for fields that are there and undefined", () => {
+  test("uses LangGraph.js's defaults for missing or undefined fields", () => {
     const none: Record<string, unknown> = {
       initialInterval: undefined,
       backoffFactor: undefined,
@@ -64,7 +64,7 @@ describe("the wait", () => {
   });
 });
 
-test("no interval is no wait, however often it is multiplied", () => {
+test("an initialInterval of 0 gives no delay on any attempt", () => {
   expect(retryDelayMs({ initialInterval: 0, backoffFactor: 1_000 }, 1_000, 0.5)).toBe(0);
 });
 
@@ -85,12 +85,12 @@ describe("checkRetry", () => {
     [{ retryOn: [() => true] }, "p.retryOn"],
     [{ retryOn: [""] }, "p.retryOn"],
   ];
-  test.each(bad)("refuses %j and names the field %s", (policy, field) => {
+  test.each(bad)("rejects %j and names %s", (policy, field) => {
     const thrown = caught(() => checkRetry("p", policy));
     expect(thrown).toMatchObject({ code: "InvalidArgument", details: { field } });
   });
 
-  test("takes what its users write", () => {
+  test("accepts valid policies", () => {
     checkRetry("p", {});
     checkRetry("p", { maxAttempts: 5, retryOn: [Error, "Timeout", "ECONNRESET"], jitter: false, logWarning: false });
     checkRetry("p", { retryOn: () => true });
@@ -109,7 +109,7 @@ function nodeFailed(cause: unknown): AgentmaticError {
   return new AgentmaticError("NodeFailed", "a node failed", { cause });
 }
 
-describe("by default", () => {
+describe("the default retry policy", () => {
   const again: [string, unknown][] = [
     ["a plain error", new Error("no answer")],
     ["a string", "no answer"],
@@ -123,51 +123,51 @@ describe("by default", () => {
     ["409", new Http(409)],
     ["425", new Http(425)],
     ["429", new Http(429)],
-    ["a timeout of a signal", new DOMException("late", "TimeoutError")],
-    ["a broken network, Node", new TypeError("fetch failed", { cause: new Error("ECONNREFUSED") })],
-    ["a broken network, Chromium", new TypeError("Failed to fetch")],
-    ["a broken network, Firefox", new TypeError("NetworkError when attempting to fetch resource.")],
-    ["a broken network, Safari", new TypeError("Load failed")],
-    ["a broken network, Deno", new TypeError("error reading a body from connection")],
-    ["a broken network, Bun", Object.assign(new TypeError("getaddrinfo ENOTFOUND x"), { code: "ENOTFOUND" })],
-    ["a broken body, Node", new TypeError("terminated", { cause: new Error("other side closed") })],
-    ["one of several that may pass", new AggregateError([new ReferenceError("x"), new Http(500)])],
-    ["a node's error of a subgraph's", nodeFailed(nodeFailed(new Http(500)))],
+    ["an AbortSignal timeout", new DOMException("late", "TimeoutError")],
+    ["a network error in Node", new TypeError("fetch failed", { cause: new Error("ECONNREFUSED") })],
+    ["a network error in Chromium", new TypeError("Failed to fetch")],
+    ["a network error in Firefox", new TypeError("NetworkError when attempting to fetch resource.")],
+    ["a network error in Safari", new TypeError("Load failed")],
+    ["a network error in Deno", new TypeError("error reading a body from connection")],
+    ["a network error in Bun", Object.assign(new TypeError("getaddrinfo ENOTFOUND x"), { code: "ENOTFOUND" })],
+    ["a truncated body in Node", new TypeError("terminated", { cause: new Error("other side closed") })],
+    ["an AggregateError with one retryable error", new AggregateError([new ReferenceError("x"), new Http(500)])],
+    ["a 500 in a subgraph", nodeFailed(nodeFailed(new Http(500)))],
     ["a frozen error", Object.freeze(new Error("frozen"))],
     ["a getter that throws", hostile()],
     ["a revoked proxy", revoked()],
   ];
-  test.each(again)("tries again after %s", (_name, thrown) => {
+  test.each(again)("retries %s", (_name, thrown) => {
     expect(retryable({}, thrown)).toBe(true);
     expect(retryable({}, nodeFailed(thrown))).toBe(true);
   });
 
   const notAgain: [string, unknown][] = [
     ["TypeError", caught(() => (undefined as unknown as { x: number }).x)],
-    ["a fetch that is none", new TypeError("fetch is not a function")],
-    ["TypeError of a name that looks like it", new TypeError("x.fetch is not a function")],
+    ["a missing fetch function", new TypeError("fetch is not a function")],
+    ["a TypeError that only mentions fetch", new TypeError("x.fetch is not a function")],
     ["a wrong argument", Object.assign(new TypeError("bad"), { code: "ERR_INVALID_ARG_TYPE" })],
     ["a bad URL", new TypeError("Failed to parse URL from nope", { cause: new TypeError("Invalid URL") })],
     ["ReferenceError", new ReferenceError("x is not defined")],
     ["SyntaxError", caught(() => JSON.parse("{"))],
     ["RangeError", new RangeError("Maximum call stack size exceeded")],
-    ["a TypeError of another realm", { name: "TypeError", message: "x is not a function" }],
+    ["a TypeError from another realm", { name: "TypeError", message: "x is not a function" }],
     ["400", new Http(400)],
     ["401", { statusCode: 401 }],
     ["404", { response: { status: "404" } }],
     ["422", new Http(422)],
-    ["a quota that is spent", Object.assign(new Http(429), { error: { code: "insufficient_quota" } })],
+    ["an exhausted quota", Object.assign(new Http(429), { error: { code: "insufficient_quota" } })],
     ["an abort", new DOMException("stopped", "AbortError")],
-    ["an abort of axios", Object.assign(new Error("canceled"), { name: "CanceledError" })],
-    ["several, none of which passes", new AggregateError([new ReferenceError("x"), new Http(404)])],
-    ["a mistake in a subgraph", nodeFailed(nodeFailed(new TypeError("x is not a function")))],
+    ["an axios cancellation", Object.assign(new Error("canceled"), { name: "CanceledError" })],
+    ["an AggregateError without a retryable error", new AggregateError([new ReferenceError("x"), new Http(404)])],
+    ["a TypeError in a subgraph", nodeFailed(nodeFailed(new TypeError("x is not a function")))],
   ];
-  test.each(notAgain)("does not after %s", (_name, thrown) => {
+  test.each(notAgain)("does not retry %s", (_name, thrown) => {
     expect(retryable({}, thrown)).toBe(false);
     expect(retryable({}, nodeFailed(thrown))).toBe(false);
   });
 
-  test("goes by the code of this package's own errors", () => {
+  test("classifies an AgentmaticError by its code", () => {
     const never: ErrorCode[] = [
       "Cancelled",
       "FencedOut",
@@ -189,14 +189,14 @@ describe("by default", () => {
     ];
     for (const code of never) expect([code, retryable({}, new AgentmaticError(code, "x"))]).toEqual([code, false]);
     for (const code of always) expect([code, retryable({}, new AgentmaticError(code, "x"))]).toEqual([code, true]);
-    // Nothing is left to chance: every code has an answer, the same as the table of codes gives.
+    // Every code must agree with the errorCodes table.
     for (const code of Object.keys(errorCodes) as ErrorCode[]) {
       const expected = errorCodes[code].retryable || code === "NodeFailed" || code === "Internal";
       expect([code, retryable({}, new AgentmaticError(code, "x"))]).toEqual([code, expected]);
     }
   });
 
-  test("knows what this runtime's fetch throws", async () => {
+  test("classifies real fetch errors of this runtime", async () => {
     const server = createServer((request, response) => {
       if (request.url === "/cut") {
         response.writeHead(200, { "content-length": "1000" });
@@ -218,7 +218,7 @@ describe("by default", () => {
     }
     const refused = await fetch(url).catch((error: unknown) => error);
     expect(retryable({}, refused)).toBe(true);
-    // Deno tells the system's code in the text only.
+    // Deno reports the system error code only in the message.
     expect(retryable({ retryOn: ["ECONNREFUSED"] }, refused)).toBe(!("Deno" in globalThis));
     const badUrl = await fetch("nope").catch((error: unknown) => error);
     expect(badUrl).toBeInstanceOf(TypeError);
@@ -227,7 +227,7 @@ describe("by default", () => {
 });
 
 describe("retryOn", () => {
-  test("a function is given what the node threw, and must say true", () => {
+  test("as a function receives the unwrapped error and must return exactly true", () => {
     const thrown = new Http(404);
     const seen: unknown[] = [];
     const retryOn = (error: unknown) => {
@@ -239,7 +239,7 @@ describe("retryOn", () => {
     expect(retryable({ retryOn: () => "yes" as unknown as boolean }, thrown)).toBe(false);
   });
 
-  test("a list of classes, codes and names", () => {
+  test("as a list matches classes, codes and names", () => {
     const policy: RetryPolicy = { retryOn: [Http, "Timeout", "ECONNRESET", "RateLimitError"] };
     expect(retryable(policy, nodeFailed(new Http(404)))).toBe(true);
     expect(retryable(policy, new AgentmaticError("Timeout", "x"))).toBe(true);
@@ -254,7 +254,7 @@ describe("retryOn", () => {
 });
 
 describe("withRetry", () => {
-  test("waits between tries and gives the first result", async () => {
+  test("backs off between attempts and returns the first success", async () => {
     const { clock, ports, lines } = virtualPorts(() => 0.999_999);
     const tries: [number, number][] = [];
     const run = async (attempt: number) => {
@@ -281,19 +281,19 @@ describe("withRetry", () => {
     expect(clock.pending).toBe(0);
   });
 
-  test("sets no timer and reads no signal where the first try succeeds", async () => {
+  test("sets no timer and reads no signal if the first attempt succeeds", async () => {
     const { clock, ports } = virtualPorts();
     const options = {
       ports,
       get signal(): AbortSignal {
-        throw new Error("one costs as much as a superstep");
+        throw new Error("The signal was read, but creating one costs as much as a superstep");
       },
     };
     await expect(withRetry([{}], async () => 7, options)).resolves.toBe(7);
     expect(clock.made).toBe(0);
   });
 
-  test("makes maxAttempts tries in all and throws the last error itself", async () => {
+  test("makes maxAttempts attempts and rethrows the last error", async () => {
     await fc.assert(
       fc.asyncProperty(fc.integer({ min: 1, max: 20 }), async (maxAttempts) => {
         const { clock, ports, lines } = virtualPorts();
@@ -313,7 +313,7 @@ describe("withRetry", () => {
     );
   });
 
-  test("an error that is thrown at once counts, too", async () => {
+  test("retries a synchronous throw", async () => {
     const { ports } = virtualPorts();
     let tries = 0;
     const run = (): Promise<number> => {
@@ -324,7 +324,7 @@ describe("withRetry", () => {
     await expect(withRetry([{ initialInterval: 0 }], run, { ports: real(ports), signal: never })).resolves.toBe(3);
   });
 
-  test("of several policies the first that wants the error decides", async () => {
+  test("uses the first policy that matches the error", async () => {
     const { clock, ports } = virtualPorts();
     const list: RetryPolicy[] = [
       { retryOn: ["Timeout"], maxAttempts: 2, initialInterval: 10, jitter: false },
@@ -339,7 +339,7 @@ describe("withRetry", () => {
     const timeout = new AgentmaticError("Timeout", "late");
     const first = watched(withRetry(list, failing([timeout, timeout]), { ports, signal: never, onRetry }));
     await clock.advance(10_000);
-    // The second policy would have allowed it, but the first one speaks for timeouts.
+    // The second policy would allow another attempt, but the first one matches timeouts.
     expect(first).toMatchObject({ state: "rejected", reason: timeout });
     const second = watched(withRetry(list, failing([timeout, new Error("x")]), { ports, signal: never, onRetry }));
     await clock.advance(10_000);
@@ -348,7 +348,7 @@ describe("withRetry", () => {
     await expect(withRetry([], failing([timeout]), { ports, signal: never })).rejects.toBe(timeout);
   });
 
-  test("waits as long as the error asks for: a circuit's, a server's", async () => {
+  test("honours retryAfterMs and Retry-After headers", async () => {
     const { clock, ports } = virtualPorts();
     const asking: [unknown, number][] = [
       [new AgentmaticError("CircuitOpen", "x", { retryAfterMs: 7_000 }), 7_000],
@@ -371,7 +371,7 @@ describe("withRetry", () => {
     }
   });
 
-  test("throws at once where an error asks for more than a day, or for more than the run has", async () => {
+  test("throws immediately if the delay exceeds a day or the run's deadline", async () => {
     const { clock, ports } = virtualPorts();
     const days = new AgentmaticError("ResourceExhausted", "x", { retryAfterMs: 3e9 });
     const fails = (thrown: unknown) => async () => {
@@ -384,7 +384,7 @@ describe("withRetry", () => {
     expect(clock.made).toBe(0);
   });
 
-  test("a run that is stopped waits no longer, and tries no more", async () => {
+  test("stops waiting and retrying when aborted", async () => {
     const { clock, ports } = virtualPorts();
     const stop = new AbortController();
     let tries = 0;
@@ -405,7 +405,7 @@ describe("withRetry", () => {
     expect(tries).toBe(1);
   });
 
-  test("what is final is thrown as it is, without a question to the policies", async () => {
+  test("rethrows a final error without consulting the policies", async () => {
     const { ports } = virtualPorts();
     const interrupt = new Error("the graph waits");
     let asked = false;
@@ -418,7 +418,7 @@ describe("withRetry", () => {
     expect(asked).toBe(false);
   });
 
-  test("a retryOn that throws hides nothing: the node's own error comes out", async () => {
+  test("rethrows the node's error if retryOn throws", async () => {
     const { ports, lines } = virtualPorts();
     const retryOn = () => {
       throw new Error("a mistake in retryOn");
@@ -428,7 +428,7 @@ describe("withRetry", () => {
     expect(lines).toMatchObject([{ level: "error" }]);
   });
 
-  test("a retryOn that gives a promise is no other try, and its rejection ends no process", async () => {
+  test("does not retry or leave an unhandled rejection if retryOn is async", async () => {
     const { ports, lines } = virtualPorts();
     const retryOn = (async () => Promise.reject(new Error("too late"))) as unknown as () => boolean;
     const own = new Error("the node's");
@@ -451,12 +451,12 @@ function caught(run: () => unknown): unknown {
   } catch (thrown) {
     return thrown;
   }
-  throw new Error("nothing was thrown");
+  throw new Error("Expected the call to throw");
 }
 
 function hostile(): object {
   const fails = (): never => {
-    throw new Error("read me not");
+    throw new Error("getter failed");
   };
   const names = ["name", "message", "code", "cause", "status", "statusCode", "response", "errors", "retryAfterMs"];
   return Object.defineProperties({}, Object.fromEntries(names.map((name) => [name, { get: fails }])));

@@ -13,7 +13,7 @@ afterEach(() => {
   process.off("unhandledRejection", onUnhandled);
 });
 
-/** An AbortSignal that knows how many listen to it. */
+/** Creates an AbortController that counts its signal's listeners. */
 function counted(): { readonly controller: AbortController; readonly listeners: () => number } {
   const controller = new AbortController();
   const { signal } = controller;
@@ -38,7 +38,7 @@ function setUp() {
 }
 
 describe("runTimeout", () => {
-  test("ends a node that never does, at its time, and aborts its signal", async () => {
+  test("fails a hanging node at the limit and aborts its signal", async () => {
     const { clock, options, listeners } = setUp();
     let scope: TimeoutScope | undefined;
     const seen = watched(
@@ -60,7 +60,7 @@ describe("runTimeout", () => {
     expect([clock.pending, listeners()]).toEqual([0, 0]);
   });
 
-  test.each(["resolves", "rejects"])("what %s in time comes out, and leaves nothing behind", async (how) => {
+  test.each(["resolves", "rejects"])("cleans up after work that %s in time", async (how) => {
     const { clock, options, listeners } = setUp();
     const own = new Error("its own");
     const run = () => (how === "resolves" ? Promise.resolve("done") : Promise.reject(own));
@@ -72,7 +72,7 @@ describe("runTimeout", () => {
     expect([clock.pending, listeners()]).toEqual([0, 0]);
   });
 
-  test("what throws before it made a promise leaves nothing behind either", async () => {
+  test("cleans up after a synchronous throw", async () => {
     const { clock, options, listeners } = setUp();
     const own = new Error("its own");
     const run = (): Promise<void> => {
@@ -83,7 +83,7 @@ describe("runTimeout", () => {
     expect([clock.pending, listeners()]).toEqual([0, 0]);
   });
 
-  test.each(["resolve", "reject"] as const)("a late %s is dropped in silence", async (how) => {
+  test.each(["resolve", "reject"] as const)("ignores a late %s", async (how) => {
     const { clock, options } = setUp();
     const late = deferred<string>();
     let scope: TimeoutScope | undefined;
@@ -106,7 +106,7 @@ describe("runTimeout", () => {
 });
 
 describe("idleTimeout", () => {
-  test("ends what gives no sign of life; a heartbeat starts it anew", async () => {
+  test("fails an idle node and restarts on each heartbeat", async () => {
     const { clock, options } = setUp();
     let scope: TimeoutScope | undefined;
     const seen = watched(
@@ -132,7 +132,7 @@ describe("idleTimeout", () => {
   test.each([
     ["auto", "pending"],
     ["heartbeat", "rejected"],
-  ] as const)("with refreshOn %s what it streams leaves it %s", async (refreshOn, state) => {
+  ] as const)("with refreshOn %s, a node that only streams is %s", async (refreshOn, state) => {
     const { clock, options } = setUp();
     let scope: TimeoutScope | undefined;
     const seen = watched(
@@ -147,7 +147,7 @@ describe("idleTimeout", () => {
     expect(seen.state).toBe(state);
   });
 
-  test("a sign of life sets no timer: a stream of tokens has thousands", async () => {
+  test("sets no timer per progress event, since a token stream has thousands", async () => {
     const { clock, options } = setUp();
     const end = deferred<void>();
     const work = withTimeout({ idleTimeout: 100 }, options, (scope) => {
@@ -159,7 +159,7 @@ describe("idleTimeout", () => {
     await work;
   });
 
-  test("ends exactly one limit after the last sign of life, or at the run's limit, whichever is first", async () => {
+  test("fires exactly one limit after the last heartbeat, unless runTimeout fires first", async () => {
     const gaps = fc.array(fc.integer({ min: 1, max: 150 }), { maxLength: 12, size: "max" });
     await fc.assert(
       fc.asyncProperty(
@@ -200,8 +200,8 @@ describe("idleTimeout", () => {
   });
 });
 
-describe("the run's own signal", () => {
-  test("ends the try with its reason, whatever the node does, and reaches the node", async () => {
+describe("the run's signal", () => {
+  test("rejects the attempt with its reason and aborts the node's signal", async () => {
     const { clock, controller, options, listeners } = setUp();
     let scope: TimeoutScope | undefined;
     const seen = watched(
@@ -219,7 +219,7 @@ describe("the run's own signal", () => {
     expect([clock.pending, listeners()]).toEqual([0, 0]);
   });
 
-  test("aborted before, starts neither node nor timer", async () => {
+  test("prevents the node and timer from starting if already aborted", async () => {
     const { clock, controller, options, listeners } = setUp();
     const reason = new Error("cancelled");
     controller.abort(reason);
@@ -232,7 +232,7 @@ describe("the run's own signal", () => {
   });
 });
 
-test("without a limit there is no timer, and the signal is the run's own", async () => {
+test("sets no timer and passes the run's signal through if there is no limit", async () => {
   const { clock, options, listeners } = setUp();
   const given = await withTimeout({ refreshOn: "auto" }, options, async (scope) => {
     scope.heartbeat();
@@ -255,13 +255,13 @@ describe("readTimeout", () => {
     [{ idleTimeout: Number.POSITIVE_INFINITY }, "t.idleTimeout"],
     [{ refreshOn: "never" }, "t.refreshOn"],
   ];
-  test.each(bad)("refuses %j and names %s", (given, field) => {
+  test.each(bad)("rejects %j and names %s", (given, field) => {
     expect(() => readTimeout("t", given as number)).toThrowError(
       expect.objectContaining({ code: "InvalidArgument", details: { field } }),
     );
   });
 
-  test("a number is the run's", () => {
+  test("treats a number as runTimeout", () => {
     expect(readTimeout("t", 5_000)).toEqual({ runTimeout: 5_000 });
     expect(readTimeout("t", { idleTimeout: 1, refreshOn: "heartbeat" })).toEqual({
       idleTimeout: 1,

@@ -1,4 +1,3 @@
-/** The crash check lets good graphs pass, and finds what is wrong with bad ones. */
 import { describe, expect, test } from "vitest";
 import { Annotation, entrypoint, type NodeContext, Send, START, StateGraph } from "../../../src/mod.ts";
 import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
@@ -25,7 +24,7 @@ function fanOut() {
     .addEdge(["left", "right"], "join");
 }
 
-/** Two questions, the second one inside a graph that is a node. */
+/** Builds a graph with two interrupts, the second inside a subgraph. */
 function asking() {
   const inner = new StateGraph({ log: list() })
     .addNode("first", () => ({ log: ["inner"] }))
@@ -43,7 +42,7 @@ function asking() {
     .addEdge("ask", "sub");
 }
 
-describe("a graph that survives", () => {
+describe("checkCrashes passes", () => {
   test.each(["sync", "async", "exit"] as const)("fan-out and join, durability %s", async (durability) => {
     const report = await checkCrashes({
       graph: fanOut().compile({ name: "fan" }),
@@ -58,7 +57,7 @@ describe("a graph that survives", () => {
     if (durability === "sync") expect(report.writes).toBeGreaterThan(4);
   });
 
-  test("questions, also of graphs inside, with answers as a list and as a function", async () => {
+  test("nested interrupts, with answers as a list or a function", async () => {
     const graph = asking().compile({ name: "ask" });
     const listed = await checkCrashes({ graph, input: { log: [] }, answers: ["one", "two"] });
     expect(listed.values).toEqual({ log: ["a: one", "inner", "b: two"] });
@@ -75,7 +74,7 @@ describe("a graph that survives", () => {
     expect(new Set(asked)).toEqual(new Set(["a", "b"]));
   });
 
-  test("answers that run out leave the thread waiting, at the same place each time", async () => {
+  test("a thread that stays interrupted when the answers run out", async () => {
     const report = await checkCrashes({ graph: asking().compile(), input: { log: [] }, answers: ["one"] });
     expect(report).toMatchObject({ status: "interrupted", values: { log: ["a: one"] } });
   });
@@ -96,12 +95,12 @@ describe("a graph that survives", () => {
       .compile();
     expect(await checkCrashes({ graph: fails, input: {} })).toMatchObject({
       status: "failed",
-      error: { code: "NodeFailed", message: expect.stringContaining('node "') },
+      error: { code: "NodeFailed", message: expect.stringContaining('"b"') },
       values: { log: ["a"] },
     });
   });
 
-  test("an effect that is made once for each idempotency key", async () => {
+  test("a side effect that is deduplicated by idempotency key", async () => {
     const charges = new Map<string, number>();
     const graph = new StateGraph({ paid: Annotation<number>(), sent: Annotation<boolean>() })
       .addNode("pay", (_s, ctx) => {
@@ -124,7 +123,7 @@ describe("a graph that survives", () => {
 
 const failure = async (work: Promise<unknown>) => (await work.catch((thrown: unknown) => thrown)) as Error;
 
-describe("a graph that does not", () => {
+describe("checkCrashes detects", () => {
   const effectful = (effect: (ctx: NodeContext) => void) =>
     new StateGraph({ n: Annotation<number>() })
       .addNode("first", () => ({ n: 1 }))
@@ -136,7 +135,7 @@ describe("a graph that does not", () => {
       .addEdge("first", "pay")
       .compile({ name: "shop" });
 
-  test("an effect outside of keys is found at the write that the process did not live to make", async () => {
+  test("a non-idempotent side effect, and names the crash point", async () => {
     let charges = 0;
     const error = await failure(
       checkCrashes({
@@ -151,7 +150,7 @@ describe("a graph that does not", () => {
     expect(error.message).toMatch(/"shop".*before write 3 .*run-1\.2.*succeeded.*effects\(\)\.charges is 2, but was 1/);
   });
 
-  test("a node that counts its runs in the process", async () => {
+  test("a node that depends on process-local state", async () => {
     let runs = 0;
     const graph = new StateGraph({ n: Annotation<number>() })
       .addNode("count", () => ({ n: ++runs }))
@@ -164,7 +163,7 @@ describe("a graph that does not", () => {
     expect(error.message).toMatch(/^graph "counts": killed before write 2 .*state\.n is 2, but was 1/);
   });
 
-  test("one that is another each time, without any crash", async () => {
+  test("a graph that is nondeterministic even without a crash", async () => {
     const graph = new StateGraph({ at: Annotation<number>(), n: Annotation<number>() })
       .addNode("now", (_s, ctx) => ({ at: ctx.ports.random.next(), n: 1 }))
       .addEdge(START, "now")
@@ -175,7 +174,7 @@ describe("a graph that does not", () => {
     expect(await checkCrashes({ graph, input: {}, select })).toMatchObject({ status: "succeeded", values: 1 });
   });
 
-  test("calls that come in another order when the function runs again", async () => {
+  test("tasks whose order changes on replay", async () => {
     let runs = 0;
     const graph = entrypoint("order", async (_input: number, ctx) => {
       runs++;
@@ -190,7 +189,7 @@ describe("a graph that does not", () => {
     expect(error.message).toMatch(/killed before write 3 .*"failed NodeFailed".*"succeeded "/);
   });
 
-  test("a store that forgets what it has said it keeps", async () => {
+  test("a store that loses acknowledged writes", async () => {
     const { MemorySaver, MemoryStore } = await import("../../../src/mod.ts");
     const graph = fanOut().compile({ name: "fan" });
     const forgetful = () => {
@@ -208,7 +207,7 @@ describe("a graph that does not", () => {
     expect(error.message).toMatch(/killed (before|after) write \d+ \("done" .*\), task ".*" \(.*\) ran again/);
   });
 
-  test("options that cannot be", async () => {
+  test("invalid options", async () => {
     const graph = effectful(() => {});
     await expect(checkCrashes({ graph: {} as never, input: {} })).rejects.toThrow("graph: must be a compiled graph");
     await expect(checkCrashes({ graph, input: {}, writesMax: 0 })).rejects.toThrow("writesMax");

@@ -15,7 +15,7 @@ async function parts(stream: ReadableStream<LanguageModelV4StreamPart>): Promise
 }
 
 describe("a scripted model", () => {
-  test("answers by turn: a call that is made again gets the same answer", async () => {
+  test("answers by turn, so a repeated call gets the same response", async () => {
     const model = scriptedModel(["first", toolCall("look", { at: 1 })]);
     for (let again = 0; again < 2; again++) {
       expect(await model.doGenerate(asked(0))).toMatchObject({
@@ -34,7 +34,7 @@ describe("a scripted model", () => {
     ]);
   });
 
-  test("answers by call, or as a function says", async () => {
+  test("answers by call index or from a function", async () => {
     const byCall = scriptedModel(["one", "two"], { by: "call" });
     const texts = [await byCall.doGenerate(asked()), await byCall.doGenerate(asked())].map(({ content }) => content[0]);
     expect(texts).toMatchObject([{ text: "one" }, { text: "two" }]);
@@ -42,7 +42,7 @@ describe("a scripted model", () => {
     expect(await told.doGenerate(asked(3))).toMatchObject({ content: [{ text: "3 0" }] });
   });
 
-  test("is loud where its script is over", async () => {
+  test("throws if it has no response or an invalid option", async () => {
     const model = scriptedModel(["one"]);
     await expect(model.doGenerate(asked(1))).rejects.toThrow(/"scripted".*call 1 \(turn 1\).*"text":"…"/);
     expect(() => scriptedModel(["one"], { chunkChars: 0 })).toThrow(/^chunkChars: must be a whole number from 1/);
@@ -50,7 +50,7 @@ describe("a scripted model", () => {
     await expect(silent.doGenerate(asked())).rejects.toThrow("call 1 (turn 0)");
   });
 
-  test("throws errors of its script, once each, or each time", async () => {
+  test("throws scripted errors once or on every call", async () => {
     const model = scriptedModel([
       { content: "there", errors: [rateLimited(2), new Error("broken")] },
       new Error("dead"),
@@ -77,7 +77,7 @@ describe("a scripted model", () => {
     ]);
   });
 
-  test("streams in chunks that never tear a character", async () => {
+  test("streams chunks without splitting surrogate pairs", async () => {
     const model = scriptedModel(
       [
         ["🙂🙂🙂", toolCall("t", "{}")].map((one) =>
@@ -103,7 +103,7 @@ describe("a scripted model", () => {
     expect(all.flatMap((part) => (part.type === "text-delta" ? [part.delta] : []))).toEqual(["🙂🙂", "🙂"]);
   });
 
-  test("a stream breaks off where the script says", async () => {
+  test("fails a stream at breaksAfter", async () => {
     const reply = { content: "0123456789", breaksAfter: { chunks: 2, error: new Error("the line is dead") } };
     const { stream } = await scriptedModel([reply], { chunkChars: 2 }).doStream(asked());
     const seen: string[] = [];
@@ -114,7 +114,7 @@ describe("a scripted model", () => {
     expect(seen).toEqual(["01", "23"]);
   });
 
-  test("ends with the caller's signal, in the middle of a delay", async () => {
+  test("aborts during a delay", async () => {
     const { clock, advance } = virtualPorts();
     const model = scriptedModel(["slow"], { delayMs: 1_000, timers: clock });
     const controller = new AbortController();
@@ -127,7 +127,7 @@ describe("a scripted model", () => {
   });
 });
 
-test("with an agent on a virtual clock: a rate limit is waited out, tools are called, tokens counted", async () => {
+test("drives an agent through a rate limit and a tool call on a virtual clock", async () => {
   const ports = virtualPorts();
   const llm = scriptedModel([{ content: [toolCall("add", { a: 2, b: 3 })], errors: [rateLimited(60)] }, "five"]);
   const add = tool({

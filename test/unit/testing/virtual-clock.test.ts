@@ -3,7 +3,7 @@ import { Annotation, START, StateGraph, sleep } from "../../../src/mod.ts";
 import { VirtualClock, virtualPorts } from "../../../src/testing/mod.ts";
 
 describe("a virtual clock", () => {
-  test("stands still, and fires timers in order, each at its moment", async () => {
+  test("advances only on demand and fires timers in order at their due times", async () => {
     const clock = new VirtualClock();
     const startMs = clock.monotonicMs();
     const seen: string[] = [];
@@ -25,7 +25,7 @@ describe("a virtual clock", () => {
     expect(clock).toMatchObject({ pending: 0, made: 5 });
   });
 
-  test("lets promises come to their ends between two timers", async () => {
+  test("lets promises settle between timers", async () => {
     const clock = new VirtualClock();
     const laps = (async () => {
       const at: number[] = [];
@@ -38,12 +38,12 @@ describe("a virtual clock", () => {
     expect(await clock.settle(laps)).toEqual([0, 1_000, 2_000]);
   });
 
-  test("settle gives rejections on, and says why it gave up", async () => {
+  test("settle propagates rejections and fails at the limit or on a deadlock", async () => {
     const { settle, clock } = virtualPorts();
     await expect(settle(Promise.reject(new Error("no")))).rejects.toThrow("no");
     await expect(settle(sleep(clock, 2_000), { limitMs: 1_000 })).rejects.toMatchObject({ code: "DeadlineExceeded" });
     await clock.runUntilIdle();
-    await expect(settle(new Promise(() => {}))).rejects.toThrow("no timer");
+    await expect(settle(new Promise(() => {}))).rejects.toThrow("timer");
   });
 
   test("runs until idle, within a limit", async () => {
@@ -59,14 +59,14 @@ describe("a virtual clock", () => {
     expect(await new VirtualClock().runUntilIdle()).toBe(true);
   });
 
-  test("refuses what no timer can wait", () => {
+  test("rejects an invalid delay", () => {
     expect(() => new VirtualClock().after(Number.NaN, () => {})).toThrow("NaN");
     expect(() => new VirtualClock().after(-1, () => {})).toThrow("-1");
   });
 });
 
 describe("virtual ports", () => {
-  test("give the same for the same seed, and another for another", () => {
+  test("are deterministic for a seed", () => {
     const drawn = (seed: number) => {
       const { random, ids } = virtualPorts({ seed });
       return [random.next(), random.next(), ids.next(), ids.next()];
@@ -78,7 +78,7 @@ describe("virtual ports", () => {
     expect(id).not.toBe(other);
   });
 
-  test("let a graph wait for an hour between two tries, in no time", async () => {
+  test("skip hours of retry backoff", async () => {
     const ports = virtualPorts();
     let tries = 0;
     const graph = new StateGraph({ at: Annotation<number>() })

@@ -1,4 +1,4 @@
-/** A server of the Model Context Protocol, made with the official SDK, that tells of what it was asked. */
+/** A test MCP server built with the official SDK. */
 import { once } from "node:events";
 import { createServer, type Server as HttpServer } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -21,7 +21,7 @@ export const anyObject: Tool["inputSchema"] = { type: "object", properties: {} }
 export interface Served {
   readonly tools: readonly Tool[];
   readonly onCall: Handler;
-  /** Tools of one page of the list; all unless given. */
+  /** The number of tools per page of `tools/list`. Default: all. */
   readonly pageSize?: number;
 }
 
@@ -78,7 +78,7 @@ async function newSession(
     sessionIdGenerator: () => crypto.randomUUID(),
     onsessioninitialized: (id) => void sessions.set(id, transport),
   });
-  // The SDK's own types do not fit together under exactOptionalPropertyTypes.
+  // The SDK's types are incompatible with each other under exactOptionalPropertyTypes.
   await mcpServer(served).connect(transport as Parameters<Server["connect"]>[0]);
   return transport;
 }

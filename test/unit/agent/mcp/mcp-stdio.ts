@@ -1,10 +1,10 @@
-/** A server on stdin and stdout, for tests to start and to kill. */
+/** An MCP server on stdio that tests start as a child process. */
 import { StdioServerTransport } from "@modelcontextprotocol/sdk/server/stdio.js";
 import { anyObject, mcpServer, text } from "./mcp-server.ts";
 
 const server = mcpServer({
   tools: [
-    { name: "pid", description: "Tells the process's id", inputSchema: anyObject },
+    { name: "pid", description: "Returns the process ID", inputSchema: anyObject },
     { name: "die", description: "Ends the process", inputSchema: anyObject },
   ],
   onCall: ({ name }) => {

@@ -1,4 +1,4 @@
-/** Tools of real servers of the Model Context Protocol: in memory, on a child process's stdio, and over HTTP. */
+/** Tests `mcpTools` against real MCP servers: in memory, over stdio and over HTTP. */
 import { fileURLToPath } from "node:url";
 import * as v2 from "@modelcontextprotocol/client";
 import { Client } from "@modelcontextprotocol/sdk/client/index.js";
@@ -34,12 +34,12 @@ async function inMemory(served: Served): Promise<Client> {
   return client;
 }
 
-/** One tool `work` that gives what it is told to. */
+/** Describes a server with one tool, `work`, that always returns `result`. */
 function working(result: CallToolResult, more: Partial<ServerTool> = {}): Served {
   return { tools: [{ name: "work", description: "Works", inputSchema: anyObject, ...more }], onCall: () => result };
 }
 
-/** What the model is told of one call of `work`. */
+/** Has an agent call `work` once, and returns the output that its model receives. */
 async function toldOf(client: McpClient, options?: McpToolsOptions): Promise<unknown> {
   const llm = scripted([[callOf("1", "work", {})], "done"]);
   await createReactAgent({ name: "a", llm, tools: await mcpTools(client, options) }).invoke(question);
@@ -48,7 +48,7 @@ async function toldOf(client: McpClient, options?: McpToolsOptions): Promise<unk
 
 const question = { messages: { role: "user", content: "go" } } as const;
 
-test("a model is shown the server's schema as it is, and its call reaches the server with the call's key", async () => {
+test("passes the server's schema to the model, and the idempotency key to the server", async () => {
   const inputSchema = {
     type: "object" as const,
     properties: { a: { type: "number" }, b: { type: "number", description: "the other one" } },
@@ -89,7 +89,7 @@ test.each<[string, CallToolResult, unknown]>([
     { type: "json", value: { n: 1, list: [null] } },
   ],
   [
-    "structured content beside its text",
+    "structured content with identical text",
     { content: [{ type: "text", text: '{"n":1}' }], structuredContent: { n: 1 } },
     { type: "text", value: '{"n":1}' },
   ],
@@ -133,20 +133,20 @@ test.each<[string, CallToolResult, unknown]>([
     { type: "error-text", value: "no such city" },
   ],
   [
-    "an error without a word",
+    "an error without a message",
     { content: [], isError: true },
     { type: "error-text", value: 'tool "work" failed without an error message' },
   ],
   [
-    "too much",
+    "oversized text",
     { content: [{ type: "text", text: "x".repeat(400_001) }] },
     { type: "error-text", value: expect.stringMatching(/"work".*400001.*400000/) },
   ],
-])("a result is told as what it is: %s", async (_name, result, output) => {
+])("converts a tool result: %s", async (_name, result, output) => {
   expect(await toldOf(await inMemory(working(result)))).toEqual(output);
 });
 
-test("a model of the provider interface's version 3 is shown the image in its own way", async () => {
+test("converts an image result for a v3 model", async () => {
   const client = await inMemory(working({ content: [{ type: "image", data: "AAEC", mimeType: "image/png" }] }));
   const llm = scripted([[callOf("1", "work", {})], "done"]);
   const v3 = { ...llm, specificationVersion: "v3" } as unknown as LanguageModel;
@@ -157,7 +157,7 @@ test("a model of the provider interface's version 3 is shown the image in its ow
   });
 });
 
-test("what a person changed is told beside an image, too", async () => {
+test("reports an approver's edited input alongside an image result", async () => {
   const client = await inMemory(working({ content: [{ type: "image", data: "AAEC", mimeType: "image/png" }] }));
   const llm = scripted([[callOf("1", "work", { a: 1 })], "done"]);
   const tools = await mcpTools(client, { approval: true });
@@ -173,7 +173,7 @@ test("what a person changed is told beside an image, too", async () => {
   });
 });
 
-test("an unknown tool, input that is no object and a refusal by the server are told to the model", async () => {
+test("reports non-object input, an unknown tool and a server error to the model", async () => {
   const client = await inMemory({
     ...working(text("")),
     onCall: () => {
@@ -189,7 +189,7 @@ test("an unknown tool, input that is no object and a refusal by the server are t
   ]);
 });
 
-test("all pages of the list are read; one without end is refused", async () => {
+test("reads every page of the tool list and rejects an endless list", async () => {
   const tools = Array.from({ length: 7 }, (_, index) => ({ name: `t${index}`, inputSchema: anyObject }));
   const client = await inMemory({ tools, onCall: () => text(""), pageSize: 3 });
   const names = (await mcpTools(client)).map(({ name }) => name);
@@ -211,7 +211,7 @@ test("all pages of the list are read; one without end is refused", async () => {
   expect(await mcpTools(listing(async () => ({ tools: many.slice(1) })))).toHaveLength(1_000);
 });
 
-test("names that models do not accept are changed, and called by the server's own", async () => {
+test("sanitizes tool names for the model and calls the server with the originals", async () => {
   const called: string[] = [];
   const client = await inMemory({
     tools: ["files.read", "files/write"].map((name) => ({ name, inputSchema: anyObject })),
@@ -230,7 +230,7 @@ test("names that models do not accept are changed, and called by the server's ow
   expect(called.sort()).toEqual(["files.read", "files/write"]);
 });
 
-test("two names that become one are refused, and told apart by a prefix", async () => {
+test("rejects colliding sanitized names unless a prefix separates them", async () => {
   const client = await inMemory({
     tools: ["a.b", "a/b", "c"].map((name) => ({ name, inputSchema: anyObject })),
     onCall: () => text(""),
@@ -244,7 +244,7 @@ test("two names that become one are refused, and told apart by a prefix", async 
   expect([...first, ...rest].map(({ name }) => name)).toEqual(["a_b", "x_a_b", "x_c"]);
 });
 
-test("bad options name the option, and a tool that runs only as a task is refused unless left out", async () => {
+test("rejects invalid options, and task-only tools that are not filtered out", async () => {
   const client = await inMemory({
     tools: [
       { name: "job", inputSchema: anyObject, execution: { taskSupport: "required" } },
@@ -271,12 +271,12 @@ test("bad options name the option, and a tool that runs only as a task is refuse
   await expect(mcpTools({} as never)).rejects.toMatchObject({ message: expect.stringMatching(/^client: /) });
 });
 
-test("a timeoutMs that is undefined is one that was not given", async () => {
+test("uses the default timeout if timeoutMs is undefined", async () => {
   const client = await inMemory({ tools: [{ name: "work", inputSchema: anyObject }], onCall: () => text("") });
   expect(await mcpTools(client, { timeoutMs: undefined } as never)).toMatchObject([{ timeoutMs: 60_000 }]);
 });
 
-test("a person is asked by what the server says of its tool", async () => {
+test("passes the server's tool annotations to the approval function", async () => {
   const done: string[] = [];
   const client = await inMemory({
     tools: [
@@ -300,7 +300,7 @@ test("a person is asked by what the server says of its tool", async () => {
   expect(done).toEqual(["look", "drop"]);
 });
 
-test("progress is a sign of life, and a retry policy calls again", async () => {
+test("treats progress notifications as heartbeats and applies the retry policy", async () => {
   let tries = 0;
   const client = await inMemory({
     ...working(text("")),
@@ -319,7 +319,7 @@ test("progress is a sign of life, and a retry policy calls again", async () => {
   expect([output, tries]).toEqual([{ type: "text", value: "done" }, 3]);
 });
 
-test("when its time is over the server is told, and so is the model", async () => {
+test("on timeout, cancels the call on the server and reports the error to the model", async () => {
   let stopped = false;
   const client = await inMemory({
     ...working(text("")),
@@ -335,7 +335,7 @@ test("when its time is over the server is told, and so is the model", async () =
     type: "error-text",
     value: expect.stringMatching(/^"work" did not finish within 20 ms/),
   });
-  await until(() => stopped, { what: "the server's signal" });
+  await until(() => stopped, { what: "the server's signal to abort" });
 });
 
 async function stdio(): Promise<Client> {
@@ -383,7 +383,7 @@ const clients: [string, (url: URL) => Promise<McpClient>][] = [
 ];
 
 test.each(clients)(
-  "over HTTP calls are answered, and a cancelled run is cancelled on the server: %s",
+  "calls tools over HTTP and propagates cancellation to the server: %s",
   async (_name, connect) => {
     let started = 0;
     let stopped = 0;
@@ -409,7 +409,7 @@ test.each(clients)(
     expect(resultsOf(llm.calls[1]!.prompt)[0]?.output).toMatchObject({ value: expect.stringMatching(/^r\/.*\/1$/) });
     controller.abort();
     await expect(run).rejects.toMatchObject({ code: "Cancelled" });
-    await until(() => stopped === 1, { what: "the server's signal" });
+    await until(() => stopped === 1, { what: "the server's signal to abort" });
   },
 );
 

@@ -1,4 +1,4 @@
-/** Agents and a model behind real HTTP, by a provider of the AI SDK. */
+/** Runs agents against a local HTTP model server through a real AI SDK provider. */
 import { createOpenAICompatible } from "@ai-sdk/openai-compatible";
 import { afterEach, expect, test } from "vitest";
 import { z } from "zod";
@@ -49,7 +49,7 @@ const twoTools = byTurn([
 ]);
 
 for (const streamed of [false, true]) {
-  test(`two tools, their results and the usage go over the wire, ${streamed ? "streamed" : "in one piece"}`, async () => {
+  test(`exchanges tool calls, results and usage over HTTP (streamed: ${streamed})`, async () => {
     const { server, agent } = await serve(twoTools);
     const price = { inputPerMillion: 10, outputPerMillion: 100, cachedInputPerMillion: 1 };
     const built = agent.tools([weather, clock]).system("Be brief.").price(price).checkpoint(new MemorySaver()).build();
@@ -81,7 +81,7 @@ for (const streamed of [false, true]) {
   });
 }
 
-test("tokens reach the follower while the model still speaks", async () => {
+test("streams tokens before the response is complete", async () => {
   const heard = Promise.withResolvers<void>();
   const { agent } = await serve([{ text: "one two", between: (piece) => (piece === 1 ? heard.promise : undefined) }]);
   const words: string[] = [];
@@ -89,13 +89,13 @@ test("tokens reach the follower while the model still speaks", async () => {
     const [chunk, metadata] = part as [{ delta: string }, Record<string, unknown>];
     words.push(chunk.delta);
     expect(metadata).toMatchObject({ node: "agent", graph: "agent", model: "small" });
-    // Were they kept until the answer is whole, nobody would ever let it go on.
+    // The server waits for this, so the test would hang if tokens were buffered.
     heard.resolve();
   }
   expect(words).toEqual(["one ", "two"]);
 });
 
-test("an answer that says later is waited out for as long as the service asks", async () => {
+test("waits as long as the Retry-After headers ask", async () => {
   const { server, agent } = await serve([
     { status: 429, headers: { "retry-after-ms": "40" } },
     { status: 529, headers: { "retry-after": "0.04" } },
@@ -107,7 +107,7 @@ test("an answer that says later is waited out for as long as the service asks", 
   expect(server.requests).toHaveLength(3);
 });
 
-test("a 429 that asks to wait longer than the run has fails at once, and says how long", async () => {
+test("fails immediately with retryAfterMs if Retry-After exceeds the run's deadline", async () => {
   const { server, agent } = await serve([{ status: 429, headers: { "retry-after": "60" } }]);
   const failed = agent.build().invoke("go", { timeout: 20_000 });
   await expect(failed).rejects.toMatchObject({
@@ -118,17 +118,17 @@ test("a 429 that asks to wait longer than the run has fails at once, and says ho
   expect(server.requests).toHaveLength(1);
 });
 
-test("without waits, a 429 is an error like another", async () => {
+test("does not retry a 429 with rateLimit(false)", async () => {
   const { server, agent } = await serve([{ status: 429 }]);
   await expect(agent.rateLimit(false).build().invoke("go")).rejects.toMatchObject({ cause: { statusCode: 429 } });
   expect(server.requests).toHaveLength(1);
 });
 
-test("the budget stops a run before the call that would pass it, with a status of its own", async () => {
+test("fails with BudgetExceeded before the call that would exceed the budget", async () => {
   const { server, agent } = await serve(twoTools);
   const saver = new MemorySaver();
   const built = agent.tools([weather, clock]).budget({ tokens: 200 }).checkpoint(saver).build();
-  // 120 are used, and the next prompt is no shorter than the 100 of the last.
+  // 120 tokens are used, and the next prompt has at least the 100 tokens of the previous one.
   await expect(built.invoke("Oslo?", { threadId: "t", runId: "r" })).rejects.toMatchObject({
     code: "BudgetExceeded",
     details: { node: "agent", kind: "tokens", used: 120, allowed: 200 },
@@ -137,11 +137,11 @@ test("the budget stops a run before the call that would pass it, with a status o
   expect(await saver.getRun("r")).toMatchObject({
     state: { status: "failed", outcome: { error: { code: "BudgetExceeded" } } },
   });
-  // What a run is given counts before the agent's own; the thread goes on where it stood.
+  // The run's budget overrides the agent's, and the thread resumes from its last checkpoint.
   expect((await built.invoke(null, { threadId: "t", budget: { tokens: 1_000 } })).text).toMatch(/^It is/);
 });
 
-test("a budget of cost counts by the price; without a price it is refused", async () => {
+test("enforces a cost budget and rejects one without a price", async () => {
   const { agent } = await serve(twoTools);
   const saver = new MemorySaver();
   const built = agent.tools([weather, clock]).checkpoint(saver).build();
@@ -155,7 +155,7 @@ test("a budget of cost counts by the price; without a price it is refused", asyn
   });
 });
 
-test("a service that fails again and again is not asked for a while, by no run of this process", async () => {
+test("opens the circuit breaker for all runs after repeated failures", async () => {
   const { server, agent } = await serve(() => ({ status: 500 }));
   const built = agent
     .retryPolicy({ maxAttempts: 1 })
@@ -173,7 +173,7 @@ test("a service that fails again and again is not asked for a while, by no run o
 });
 
 for (const streamed of [false, true]) {
-  test(`an answer that breaks off is an error that a retry policy mends, ${streamed ? "streamed" : "in one piece"}`, async () => {
+  test(`fails on a truncated response unless a policy retries it (streamed: ${streamed})`, async () => {
     const text = "one two three";
     const script: Script = (_request, index) => (index === 0 ? { text, breakAfter: 2 } : { text });
     const { server, agent } = await serve(script);
@@ -191,9 +191,9 @@ for (const streamed of [false, true]) {
         const [{ delta }, { retryAttempt }] = part as [{ delta: string }, { retryAttempt: number }];
         seen.push([delta, retryAttempt]);
       }
-      // Bun (1.4.5) forgets what came before a connection broke, where nobody had read it yet.
+      // Bun 1.4.5 discards unread data when a connection breaks.
       if (!("Bun" in globalThis)) expect(seen[0]).toEqual(["one ", 1]);
-      // The second try begins anew, and says so.
+      // The retry streams the whole response again with a higher attempt number.
       expect(seen.filter(([, attempt]) => attempt === 2).map(([word]) => word)).toEqual(["one ", "two ", "three"]);
     } else {
       const { messages } = await graph.invoke(input);
@@ -204,7 +204,7 @@ for (const streamed of [false, true]) {
 }
 
 for (const streamed of [false, true]) {
-  test(`a cancelled run closes its request, ${streamed ? "streamed" : "in one piece"}`, async () => {
+  test(`aborts the request of a cancelled run (streamed: ${streamed})`, async () => {
     const never = new Promise<never>(() => undefined);
     const { server, agent } = await serve([
       streamed ? { text: "one two", between: (piece) => (piece === 1 ? never : undefined) } : { before: never },
@@ -220,11 +220,11 @@ for (const streamed of [false, true]) {
     expect(server.requests[0]!.aborted).toBe(false);
     cancel.abort();
     await expect(run).rejects.toMatchObject({ code: "Cancelled" });
-    await until(() => server.requests[0]!.aborted, { what: "the end of the request" });
+    await until(() => server.requests[0]!.aborted, { what: "the request to be aborted" });
   });
 }
 
-test("the final answer as a value: the schema goes to the service, what does not fit goes back to the model", async () => {
+test("sends the output schema to the provider and validation errors back to the model", async () => {
   const schema = z.object({ city: z.string(), degrees: z.number().min(-90) });
   const call = { calls: [{ id: "c", name: "weather", arguments: { city: "Oslo" } }] };
   const wrong = { text: '{"city":"Oslo","degrees":"four"}' };
@@ -232,7 +232,7 @@ test("the final answer as a value: the schema goes to the service, what does not
   const { server, agent } = await serve([call, wrong, right]);
   const { output, messages, usage } = await agent.tools([weather]).output(schema).build().invoke("Oslo?");
   expect(output).toEqual({ city: "Oslo", degrees: 4 });
-  // Of the type of the schema.
+  // This compiles only if the output has the schema's type.
   expect(output?.degrees.toFixed(1)).toBe("4.0");
   expect(messages.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "assistant"]);
   expect(usage.calls).toBe(3);
@@ -247,7 +247,7 @@ test("the final answer as a value: the schema goes to the service, what does not
   ]);
 });
 
-test("a model that does not come to the form ends the run, after three tries, with what was wrong", async () => {
+test("fails after three responses that do not match the output schema", async () => {
   const { server, agent } = await serve(() => ({ text: "It is 4 degrees." }));
   const built = agent.output(z.object({ degrees: z.number() })).build();
   await expect(built.invoke("Oslo?")).rejects.toMatchObject({

@@ -6,7 +6,7 @@ import { type NodeContext, systemPorts } from "../../../../src/mod.ts";
 import { noSpan } from "../../../../src/telemetry/tracing/spans.ts";
 import { scriptedModel } from "../../../../src/testing/model/scripted-model.ts";
 
-/** Time that passes only in waits, and at once. */
+/** Creates a context whose timers fire immediately and advance a virtual clock. */
 function virtual(options: { deadlineMs?: number; random?: number } = {}) {
   const time = { ms: 0, beats: 0 };
   const abort = new AbortController();
@@ -35,7 +35,7 @@ function virtual(options: { deadlineMs?: number; random?: number } = {}) {
   return { time, context, abort };
 }
 
-/** Asks a model whose service answers as `run` does, which is told the number of the call. */
+/** Calls a model that responds with the result of `run`, which receives the attempt number. */
 async function asked(
   context: ReturnType<typeof virtual>["context"],
   rateLimit: RateLimitPolicy | false,
@@ -56,7 +56,7 @@ async function asked(
 const busy = (headers: Record<string, string> = {}, statusCode = 429, responseBody = "") =>
   Object.assign(new Error("busy"), { statusCode, responseHeaders: headers, responseBody });
 
-/** Fails with `errors`, one for each try, then succeeds; the times of the tries. */
+/** Throws one of `errors` per attempt and then succeeds. Records the time of each attempt. */
 function failing(time: { ms: number }, errors: readonly unknown[]) {
   const at: number[] = [];
   const run = async (attempt: number): Promise<string> => {
@@ -67,18 +67,18 @@ function failing(time: { ms: number }, errors: readonly unknown[]) {
   return { at, run };
 }
 
-test("waits for what the service asks: seconds, a date, or milliseconds, which count most", async () => {
+test("honours Retry-After as seconds, a date or milliseconds", async () => {
   const { time, context } = virtual();
   const date = new Date(1_000_000 + 1_000 + 4_000).toUTCString();
   const errors = [busy({ "Retry-After": "1" }), busy({ "retry-after": date }, 503), busy({ "retry-after-ms": "250" })];
   const { at, run } = failing(time, errors);
   expect(await asked(context, {}, run)).toEqual([{ type: "text", text: "try 4" }]);
   expect(at).toEqual([0, 1_000, 5_000, 5_250]);
-  // Signs of life on the way, so that no idle timeout takes a wait for a standstill.
+  // Heartbeats during the wait keep an idle timeout from firing.
   expect(time.beats).toBeGreaterThan(10);
 });
 
-test("without a word of the service each wait is twice the one before, up to a bound, and a random part of it", async () => {
+test("uses capped exponential backoff with jitter if there is no valid Retry-After", async () => {
   for (const [random, expected] of [
     [0, [0, 50, 150, 350, 600]],
     [1, [0, 100, 300, 700, 1_200]],
@@ -90,7 +90,7 @@ test("without a word of the service each wait is twice the one before, up to a b
   }
 });
 
-test("fails at once where the wait would pass the deadline, the policy's time or its tries", async () => {
+test("fails immediately if a retry would exceed the deadline, maxWaitMs or maxTries", async () => {
   const cases: [RateLimitPolicy, number | undefined, number, RegExp][] = [
     [{}, 4_000, 1, /429 .* 5000 ms.* 4000 ms/],
     [{ maxWaitMs: 12_000 }, undefined, 3, / 2000 ms/],
@@ -111,7 +111,7 @@ test("fails at once where the wait would pass the deadline, the policy's time or
   }
 });
 
-test("other errors, a spent quota and a policy of false are no limits", async () => {
+test("does not retry other errors, an exhausted quota, or with rateLimit: false", async () => {
   for (const error of [new Error("plain"), busy({}, 401), busy({}, 429, '{"code":"insufficient_quota"}'), "text"]) {
     const { time, context } = virtual();
     await expect(asked(context, {}, failing(time, [error]).run)).rejects.toBe(error);
@@ -122,7 +122,7 @@ test("other errors, a spent quota and a policy of false are no limits", async ()
   expect(parseRateLimitError(busy({}, 529), 0)).toEqual({ status: 529, askedMs: 0 });
 });
 
-test("an abort ends the wait", async () => {
+test("stops retrying when aborted", async () => {
   const { time, context, abort } = virtual();
   const run = async (): Promise<never> => {
     if (time.ms > 5_000) abort.abort(new Error("stop"));
@@ -132,7 +132,7 @@ test("an abort ends the wait", async () => {
   expect(time.ms).toBe(6_000);
 });
 
-test("bad policies name the field", () => {
+test("rejects an invalid policy and names the field", () => {
   expect(() => checkRateLimit({ maxTries: 1.5 }, "rateLimit")).toThrow(/^rateLimit\.maxTries: .* 1 to 100/);
   expect(() => checkRateLimit({ maxWaitMs: 0 }, "rateLimit")).toThrow(/^rateLimit\.maxWaitMs: /);
   expect(() => checkRateLimit("fast" as never, "rateLimit")).toThrow(/^rateLimit: /);

@@ -17,7 +17,7 @@ function streamOf(...parts: LanguageModelV4StreamPart[]): ReadableStream<Languag
 
 const { signal } = new AbortController();
 
-test("puts the pieces together, texts that come at once by their ids, in the order in which they began", async () => {
+test("assembles interleaved deltas by ID, in the order in which the parts started", async () => {
   const seen: string[] = [];
   const onPart = ({ type }: { type: string }) => void seen.push(type);
   const parts: LanguageModelV4StreamPart[] = [
@@ -50,7 +50,7 @@ test("puts the pieces together, texts that come at once by their ids, in the ord
   expect(seen).toHaveLength(parts.length);
 });
 
-test("a stream that ends early, or says that it failed, is an error", async () => {
+test("fails if the stream ends early or contains an error part", async () => {
   const text: LanguageModelV4StreamPart = { type: "text-delta", id: "1", delta: "Hel" };
   await expect(assembleResponse(streamOf(text), { signal })).rejects.toMatchObject({
     code: "Unavailable",
@@ -74,7 +74,7 @@ test.each<[object | null, string]>([
   [{ type: "tool-call", toolCallId: "1", toolName: "t", input: {} }, "content[0].input"],
   [{ type: "finish", usage }, "finishReason"],
   [{ type: "finish", finishReason: { unified: "stop" } }, "usage"],
-])("a part that is none is an error that names what is wrong: %j", async (part, place) => {
+])("rejects the malformed part %j and names the field", async (part, place) => {
   const ends = (part as { type?: string } | null)?.type === "finish";
   const stream = streamOf(...([part, ...(ends ? [] : [finish])] as LanguageModelV4StreamPart[]));
   await expect(assembleResponse(stream, { signal })).rejects.toMatchObject({
@@ -83,7 +83,7 @@ test.each<[object | null, string]>([
   });
 });
 
-test("an abort ends it, though the stream goes on for ever, and lets go of it", async () => {
+test("cancels a hanging stream when aborted", async () => {
   const cancelled = Promise.withResolvers<unknown>();
   const stream = new ReadableStream<LanguageModelV4StreamPart>({
     pull: () => new Promise(() => undefined),
@@ -98,7 +98,7 @@ test("an abort ends it, though the stream goes on for ever, and lets go of it", 
   expect(await cancelled.promise).toBe(reason);
 });
 
-test("an answer without end is cut off at its bound, and its source is let go", async () => {
+test("cancels an endless response at the size limit", async () => {
   let cancelled = false;
   const delta = "x".repeat(1024 * 1024);
   const stream = new ReadableStream<LanguageModelV4StreamPart>({
@@ -114,7 +114,7 @@ test("an answer without end is cut off at its bound, and its source is let go", 
   expect(cancelled).toBe(true);
 });
 
-test("followers are told the same of an answer in pieces and of one at once", () => {
+test("emits the same chunks for streamed and non-streamed responses", () => {
   expect(toMessageChunk({ type: "text-delta", id: "1", delta: "" }, "m")).toBeUndefined();
   expect(toMessageChunk(finish, "m")).toBeUndefined();
   expect(toMessageChunk({ type: "text-delta", id: "1", delta: "a" }, "m")).toEqual({

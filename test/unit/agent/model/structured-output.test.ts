@@ -12,7 +12,7 @@ import {
 } from "../../../../src/mod.ts";
 import { scripted } from "../model-helpers.ts";
 
-test("reads JSON, in a fence as well, and says what is wrong with the rest", async () => {
+test("parses plain or fenced JSON and reports invalid output", async () => {
   const { read } = createStructuredOutput(z.object({ n: z.coerce.number() }));
   expect(await read(' {"n":"5"}\n')).toEqual({ value: { n: 5 } });
   expect(await read('```json\n{"n":5}\n```')).toEqual({ value: { n: 5 } });
@@ -22,7 +22,7 @@ test("reads JSON, in a fence as well, and says what is wrong with the rest", asy
   expect(await later.read('{"n":5}')).toEqual({ problem: "output: too small" });
 });
 
-test("shows the schema with its objects closed, and values in it as they are", async () => {
+test("adds additionalProperties: false to object schemas without changing literal values", async () => {
   const { format } = createStructuredOutput(
     z.object({
       list: z.array(z.object({ a: z.string() })),
@@ -50,7 +50,7 @@ test("shows the schema with its objects closed, and values in it as they are", a
   });
 });
 
-test("a field may have the name of a keyword", async () => {
+test("handles properties that are named like JSON Schema keywords", async () => {
   const inner = { type: "object", properties: {} };
   const given = { type: "object", properties: { default: inner, enum: inner } };
   const shut = { ...inner, additionalProperties: false };
@@ -59,7 +59,7 @@ test("a field may have the name of a keyword", async () => {
   });
 });
 
-test("an answer that looks like an overwrite is a value as any other, and overwrites nothing", async () => {
+test("does not treat model output with an __overwrite__ key as an Overwrite", async () => {
   const said = { __overwrite__: "evil" };
   const go = { messages: { role: "user", content: "go" } } as const;
   const options = { name: "a", llm: scripted([JSON.stringify(said)]), output: z.record(z.string(), z.string()) };

@@ -1,4 +1,4 @@
-/** BM25: against its formula written out plainly, and what must hold of any ranking by words. */
+/** Checks BM25 against a reference implementation and against general ranking properties. */
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { keywordRetriever } from "../../../../src/agent/retrieval/keyword-retriever.ts";
@@ -23,7 +23,7 @@ function check<T extends [unknown, ...unknown[]]>(property: fc.IProperty<T>): vo
   fc.assert(property, { numRuns: 300 });
 }
 
-/** The formula for one document, straight from the paper, with nothing prepared. */
+/** Scores one document directly from the BM25 formula, without an index. */
 function plainScore(texts: readonly string[], query: string, at: number, k1 = 1.2, b = 0.75): number {
   const split = texts.map((one) => one.split(" ").filter((each) => each !== ""));
   const mean = split.reduce((sum, words) => sum + words.length, 0) / split.length;
@@ -39,7 +39,7 @@ function plainScore(texts: readonly string[], query: string, at: number, k1 = 1.
   return score;
 }
 
-test("scores are those of the formula, and the order is that of the scores", () => {
+test("matches the reference scores and sorts by score", () => {
   check(
     fc.property(library, text, (texts, query) => {
       const found = ranked(texts, query);
@@ -51,7 +51,7 @@ test("scores are those of the formula, and the order is that of the scores", () 
   );
 });
 
-test("a smaller limit gives the beginning of the same list", () => {
+test("returns a prefix of the same ranking for a smaller limit", () => {
   check(
     fc.property(library, text, fc.integer({ min: 0, max: 12 }), (texts, query, limit) => {
       expect(ranked(texts, query, limit)).toEqual(ranked(texts, query).slice(0, limit));
@@ -59,7 +59,7 @@ test("a smaller limit gives the beginning of the same list", () => {
   );
 });
 
-test("a document's score does not depend on the others' order, nor on how often the query says a word", () => {
+test("ignores document order and repeated query terms", () => {
   check(
     fc.property(library, text, (texts, query) => {
       const forwards = scoresOf(texts, query);
@@ -72,7 +72,7 @@ test("a document's score does not depend on the others' order, nor on how often 
   );
 });
 
-test("more of the query's words rank a text of the same length higher, more other words lower", () => {
+test("ranks a document higher for more matches and lower for more length", () => {
   const count = fc.integer({ min: 1, max: 10 });
   check(
     fc.property(count, count, count, library, (hits, misses, more, others) => {
@@ -85,7 +85,7 @@ test("more of the query's words rank a text of the same length higher, more othe
   );
 });
 
-test("a rarer word counts for more", () => {
+test("gives rarer terms more weight", () => {
   check(
     fc.property(fc.integer({ min: 1, max: 20 }), library, (times, others) => {
       const scores = scoresOf(["rare z", "usual z", ...Array(times).fill("usual"), ...others], "rare usual");
@@ -94,7 +94,7 @@ test("a rarer word counts for more", () => {
   );
 });
 
-test("words are the same whatever their case, accents and signs around them", () => {
+test("ignores case, accents and punctuation", () => {
   const texts = ["Čeština, café!", "ΑΘΗΝΑ 東京", "nothing"];
   expect(ranked(texts, "CAFE").map(({ id }) => id)).toEqual(["0"]);
   expect(ranked(texts, "αθηνα").map(({ id }) => id)).toEqual(["1"]);
@@ -103,13 +103,13 @@ test("words are the same whatever their case, accents and signs around them", ()
   expect(ranked([], "x")).toEqual([]);
 });
 
-test("documents come back with all that they have; words may be split by the caller", () => {
+test("keeps document metadata and accepts a custom tokenizer", () => {
   const document = { id: "1", text: "ab", metadata: { page: 3 } };
   const letters = keywordRetriever([document], { words: (given) => [...given] });
   expect(letters.retrieve("b", { limit: 1, signal })).toEqual([{ ...document, score: expect.any(Number) }]);
 });
 
-test("bad documents and options name the place", () => {
+test("rejects invalid documents and options and names the field", () => {
   const refused = (make: () => unknown, message: RegExp) =>
     expect(make).toThrow(expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) }));
   refused(

@@ -1,4 +1,4 @@
-/** A supervisor and its agents are cut off before or after every single write to the store; another owner goes on. */
+/** Crashes a supervisor and its agents before and after every store write, and resumes in another process. */
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { createSupervisor } from "../../../../src/agent/supervisor/supervisor.ts";
@@ -6,10 +6,10 @@ import { createReactAgent, tool } from "../../../../src/mod.ts";
 import { checkCrashes } from "../../../../src/testing/mod.ts";
 import { type Answer, callOf, scripted } from "../model-helpers.ts";
 
-/** What models and tools did, over all processes. */
+/** Counts model and tool calls across all processes. */
 type Log = Map<string, number>;
 
-/** Two agents with a tool each, one of them under a supervisor of its own; of this process. */
+/** Builds a supervisor of two agents with one tool each. One agent is under a nested supervisor. */
 function build(log: Log) {
   const count = (what: string) => log.set(what, (log.get(what) ?? 0) + 1);
   const model = (name: string, answers: readonly Answer[]) =>
@@ -39,7 +39,7 @@ function build(log: Log) {
   return createSupervisor({ name: "outer", llm, agents: [agent("left"), inner] });
 }
 
-test("at each write in turn: the same state and usage, and what was stored is not done again", async () => {
+test("produces the same state and usage after a crash at any write, without repeating stored work", async () => {
   const log: Log = new Map();
   const logs: number[][] = [];
   const report = await checkCrashes({
@@ -63,7 +63,7 @@ test("at each write in turn: the same state and usage, and what was stored is no
       { role: "assistant", content: [{ text: "all is done" }] },
     ],
   });
-  // Left alone, each model is asked once for each answer and each tool is called once.
+  // Without a crash, each model call and tool call happens once.
   const [alone, ...cut] = logs;
   expect(alone).toEqual(Array(10).fill(1));
   for (const counts of cut) {

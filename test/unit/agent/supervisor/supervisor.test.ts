@@ -1,4 +1,3 @@
-/** A supervisor that hands work to agents: side by side, inside each other, with their questions and their costs. */
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { keywordRetriever } from "../../../../src/agent/retrieval/keyword-retriever.ts";
@@ -26,18 +25,18 @@ interface Said<Content = unknown> extends WithId {
 const question = { messages: { role: "user", content: "go" } } as const;
 const task = (text: string) => ({ task: text });
 
-/** An agent whose model says these things. */
+/** Creates an agent whose model returns `answers`. */
 function worker(name: string, answers: readonly Answer[], tools: NonNullable<SupervisorOptions["tools"]> = []) {
   const llm = scripted(answers);
   return { llm, graph: createReactAgent({ name, llm, tools }) };
 }
 
-/** What the supervisor's model was told at the end of its n-th prompt. */
+/** Returns the tool outputs at the end of the prompt of the given model call. */
 function toldAt(llm: ReturnType<typeof scripted>, call: number): unknown[] {
   return resultsOf(llm.calls[call]!.prompt).map(({ output }) => output);
 }
 
-test("hands a task to an agent, which sees nothing else, is told its last message, and answers", async () => {
+test("sends an agent only its task and returns its last message to the supervisor", async () => {
   const add = tool({
     name: "add",
     description: "Adds",
@@ -68,7 +67,7 @@ test("hands a task to an agent, which sees nothing else, is told its last messag
   expect(result.usage).toMatchObject({ calls: 4, inputTokens: 4, outputTokens: 4 });
 });
 
-test("four agents that one answer names work side by side, and report in the order of the calls", async () => {
+test("runs delegated agents in parallel and returns their results in call order", async () => {
   const names = ["north", "east", "south", "west"];
   let there = 0;
   let open: () => void = () => undefined;
@@ -76,7 +75,7 @@ test("four agents that one answer names work side by side, and report in the ord
     open = resolve;
   });
   const agents = names.map((name) => {
-    // Nobody goes on before all of them are at work.
+    // This barrier opens only if all agents run at the same time.
     const llm = scripted([`${name} is done`], async () => {
       if (++there === names.length) open();
       await all;
@@ -89,7 +88,7 @@ test("four agents that one answer names work side by side, and report in the ord
   expect(result.usage).toMatchObject({ calls: 6, inputTokens: 6 });
 });
 
-test("the same agent may have several tasks at once", async () => {
+test("runs several tasks of the same agent in parallel", async () => {
   const llm = scripted([[callOf("1", "transfer_to_echo", task("a")), callOf("2", "transfer_to_echo", task("b"))], "."]);
   const echo = new StateGraph({ messages: messagesChannel<Said<string>>() })
     .addNode("echo", ({ messages }) => ({ messages: { role: "ai", content: `${messages.at(-1)!.content}!` } }))
@@ -102,7 +101,7 @@ test("the same agent may have several tasks at once", async () => {
   ]);
 });
 
-test("with full_history it is told all that was said and done", async () => {
+test("returns all of an agent's messages and tool calls with full_history", async () => {
   const look = tool({
     name: "look",
     description: "Looks",
@@ -121,7 +120,7 @@ test("with full_history it is told all that was said and done", async () => {
   ]);
 });
 
-test("an unknown agent, a call without a task and an agent that fails are told to the model, which goes on", async () => {
+test("reports an unknown agent, a missing task and an agent's failure to the model", async () => {
   const broken = createReactAgent({ name: "broken", llm: scripted([]) });
   const clock = tool({ name: "clock", description: "Tells the time", input: z.object({}), execute: () => "noon" });
   const llm = scripted([
@@ -146,7 +145,7 @@ test("an unknown agent, a call without a task and an agent that fails are told t
   expect(result.messages.at(-1)).toMatchObject({ content: [{ text: "I give up." }] });
 });
 
-test("an Agent, a retrieval agent and an agent under another name are agents as well", async () => {
+test("accepts an Agent, a retrieval agent and a renamed graph as agents", async () => {
   const plain = Agent.builder("plain")
     .llm(scripted(["plain words"]))
     .build();
@@ -167,7 +166,7 @@ test("an Agent, a retrieval agent and an agent under another name are agents as 
   expect(result.usage.calls).toBe(5);
 });
 
-/** Supervisors inside supervisors, the innermost over one agent that answers "bottom". */
+/** Builds `depth` nested supervisors above one agent that answers "bottom". */
 function tower(depth: number, options: Partial<SupervisorOptions> = {}) {
   let graph: SupervisorOptions["agents"][number] = worker("digger", ["bottom"]).graph;
   let name = "digger";
@@ -180,19 +179,19 @@ function tower(depth: number, options: Partial<SupervisorOptions> = {}) {
   return graph as ReturnType<typeof createSupervisor>;
 }
 
-test("supervisors stand inside supervisors, and one usage counts them all", async () => {
+test("sums usage across nested supervisors", async () => {
   const result = await tower(3).invoke(question);
   expect(result.messages.at(-1)).toMatchObject({ content: [{ text: "level 1" }] });
   expect(result.messages[2]).toMatchObject({ content: [{ output: { type: "text", value: "level 2" } }] });
   expect(result.usage).toMatchObject({ calls: 7, inputTokens: 7, outputTokens: 7 });
 });
 
-test("deeper than maxDepth is refused when it is built, with the path", async () => {
+test("rejects nesting deeper than maxDepth at build time and reports the path", async () => {
   const refused = (make: () => unknown, message: RegExp) =>
     expect(make).toThrow(expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) }));
   refused(() => tower(4), /^agents\[0\]: .*4 deep: boss1 > boss2 > boss3 > boss4; maxDepth is 3/);
   refused(() => tower(2, { maxDepth: 1 }), /2 deep: boss1 > boss2; maxDepth is 1/);
-  // A supervisor inside a graph of one's own counts, too.
+  // A supervisor wrapped in a custom graph also counts.
   const around = new StateGraph({ messages: messagesChannel<Said>() })
     .addNode("inner", tower(1))
     .addEdge(START, "inner")
@@ -205,7 +204,7 @@ test("deeper than maxDepth is refused when it is built, with the path", async ()
   expect(() => tower(4, { maxDepth: 4 })).not.toThrow();
 });
 
-test("an agent that calls its own supervisor goes in circles so far, and is then told so", async () => {
+test("stops circular delegation at maxDepth and reports it to the model", async () => {
   const told: unknown[] = [];
   const llm = scripted([[callOf("c", "transfer_to_loop", task("again"))], "enough"], ({ prompt }) => {
     const [first] = resultsOf(prompt);
@@ -228,7 +227,7 @@ test("an agent that calls its own supervisor goes in circles so far, and is then
   expect(result.messages.at(-1)).toMatchObject({ content: [{ text: "enough" }] });
 });
 
-test("a node around it that has an agent's name by chance is no circle", async () => {
+test("does not mistake a parent node with an agent's name for circular delegation", async () => {
   const llm = scripted([[callOf("c", "transfer_to_digger", task("dig"))], "done"]);
   const lead = createSupervisor({ name: "lead", llm, agents: [worker("digger", ["dug"]).graph], maxDepth: 1 });
   const around = new StateGraph({ messages: messagesChannel<Said>() })
@@ -239,7 +238,7 @@ test("a node around it that has an agent's name by chance is no circle", async (
   expect(toldAt(llm, 1)).toEqual([{ type: "text", value: "dug" }]);
 });
 
-test("a model that only hands out work is told to answer, and then stopped", async () => {
+test("asks the model to answer after maxRounds and fails if it keeps delegating", async () => {
   const hand = (id: number) => [callOf(String(id), "transfer_to_helper", task("more"))];
   const helper = new StateGraph({ messages: messagesChannel<Said<string>>() })
     .addNode("help", () => ({ messages: { role: "assistant", content: "helped" } }))
@@ -261,7 +260,7 @@ test("a model that only hands out work is told to answer, and then stopped", asy
     code: "NodeFailed",
     message: expect.stringMatching(/supervisor "lead" .* 4 rounds.* maxRounds is 2/),
   });
-  // Rounds are of a question, not of the thread; and there are steps enough for them.
+  // Rounds are counted per user message, and the default step limit allows all of them.
   const thread = build([hand(1), hand(2), "one", hand(3), hand(4), "two"], { checkpointer: new MemorySaver() });
   await thread.graph.invoke(question, { threadId: "t" });
   const second = await thread.graph.invoke(question, { threadId: "t" });
@@ -270,7 +269,7 @@ test("a model that only hands out work is told to answer, and then stopped", asy
   await expect(long.graph.invoke(question)).resolves.toBeDefined();
 });
 
-/** Two agents that ask a person, and one that does not; each process has models and tools of its own. */
+/** Builds one process's copy of a team in which two of three agents need approval. */
 function team(store: MemoryStore) {
   const ran: string[] = [];
   const buy = tool({
@@ -294,7 +293,7 @@ function team(store: MemoryStore) {
   return { ran, llm, graph, models: [baker.llm, butcher.llm, clerk.llm] };
 }
 
-test("questions of agents come up together, and are answered by id, one after the other, in other processes", async () => {
+test("collects the interrupts of parallel agents and resumes each by ID in another process", async () => {
   const store = new MemoryStore();
   const first = team(store);
   const stopped = await first.graph.invoke(question, { threadId: "t" });
@@ -313,7 +312,7 @@ test("questions of agents come up together, and are answered by id, one after th
   expect(end.messages.at(-1)).toMatchObject({ content: [{ text: "all done" }] });
   expect(third.ran).toEqual([]);
   expect(resultsOf(third.models[0]!.calls[0]!.prompt)).toMatchObject([{ output: { reason: "no bread today" } }]);
-  // What was finished before was not asked for again.
+  // Finished model calls were not repeated.
   expect([first, second, third].map(({ models }) => models.map(({ calls }) => calls.length))).toEqual([
     [1, 1, 1],
     [0, 1, 0],
@@ -325,7 +324,7 @@ test("questions of agents come up together, and are answered by id, one after th
 test.each([
   ["first", ["clerk", "writer"]],
   ["last", ["writer", "clerk"]],
-])("after an answer the run's usage is its own, whether the one that had asked comes %s", async (_place, order) => {
+])("a resumed run reports only its own usage if the interrupted agent is called %s", async (_place, order) => {
   const pay = tool({ name: "pay", description: "Pays", input: z.object({}), approval: true, execute: () => "paid" });
   const clerk = createReactAgent({ name: "clerk", llm: scripted([[callOf("p", "pay", {})], "Paid."]), tools: [pay] });
   const writer = createReactAgent({ name: "writer", llm: scripted(["text"]) });
@@ -333,11 +332,11 @@ test.each([
   const graph = createSupervisor({ name: "s", llm, agents: [clerk, writer], checkpointer: new MemorySaver() });
   await graph.invoke(question, { threadId: "t" });
   const { usage } = await graph.invoke(new Command({ resume: true }), { threadId: "t" });
-  // The clerk's last word, and the supervisor's.
+  // Only the final responses of the clerk and the supervisor count.
   expect(usage).toMatchObject({ calls: 2 });
 });
 
-test("one budget bounds supervisor and agents, across levels", async () => {
+test("applies one budget to all nested supervisors and agents", async () => {
   const build = () => {
     const digger = worker("digger", ["bottom"]);
     const inner = scripted([[callOf("b", "transfer_to_digger", task("dig"))], "inner"]);
@@ -345,7 +344,7 @@ test("one budget bounds supervisor and agents, across levels", async () => {
     const outer = scripted([[callOf("a", "transfer_to_inner", task("dig"))], "outer"]);
     return { graph: createSupervisor({ name: "outer", llm: outer, agents: [lead] }), inner, outer, digger };
   };
-  // Two tokens a call: three calls are within six of them, the fourth is not.
+  // Each call uses two tokens, so the budget allows three calls.
   const { graph, inner, outer, digger } = build();
   await expect(graph.invoke(question, { budget: { tokens: 6 } })).rejects.toMatchObject({
     code: "BudgetExceeded",
@@ -357,7 +356,7 @@ test("one budget bounds supervisor and agents, across levels", async () => {
   });
 });
 
-test("what agents do is streamed with the graph they are in, and can be looked into while they wait", async () => {
+test("streams agent updates with their namespace and exposes the state of interrupted agents", async () => {
   const { graph } = team(new MemoryStore());
   const seen: unknown[] = [];
   for await (const [path, update] of graph.stream(question, {
@@ -384,7 +383,7 @@ test("what agents do is streamed with the graph they are in, and can be looked i
   ]);
 });
 
-test("an agent that remembers takes one task at a time, and has its earlier ones before it", async () => {
+test("a stateful agent takes one task at a time and keeps its history", async () => {
   const memory = createReactAgent({ name: "memory", llm: scripted(["first", "second"]), checkpointer: true });
   const llm = scripted([
     [callOf("1", "transfer_to_memory", task("a")), callOf("2", "transfer_to_memory", task("b"))],
@@ -401,7 +400,7 @@ test("an agent that remembers takes one task at a time, and has its earlier ones
   expect(toldAt(llm, 2)).toEqual([{ type: "text", value: "assistant: second" }]);
 });
 
-test("what an agent says is cut where it is too long, and told where it says nothing", async () => {
+test("truncates a long agent response and substitutes a notice for an empty one", async () => {
   const say = (name: string, content: unknown) =>
     new StateGraph({ messages: messagesChannel<Said>() })
       .addNode("say", () => ({ messages: { role: "assistant", content } }))
@@ -417,7 +416,7 @@ test("what an agent says is cut where it is too long, and told where it says not
   expect(mute!.value).toBe("(the agent returned no text)");
 });
 
-test("bad options name the field", () => {
+test("rejects invalid options and names the field", () => {
   const llm = scripted([]);
   const a = worker("a", []).graph;
   const refused = (options: object, message: RegExp) =>

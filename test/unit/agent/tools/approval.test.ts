@@ -6,7 +6,7 @@ import { callOf, resultsOf, scripted } from "../model-helpers.ts";
 const go = { messages: { role: "user", content: "go" } } as const;
 const at = { threadId: "t" };
 
-/** An agent that makes `calls` and is then done, built anew for each run over one store. */
+/** Sets up an agent that makes `calls`. Each `graph()` builds a new instance on the same store. */
 function agentOf(tools: readonly Tool[], ...calls: Parameters<typeof callOf>[]) {
   const saver = new MemorySaver();
   const llm = scripted([calls.map((call) => callOf(...call)), "done"]);
@@ -28,7 +28,7 @@ function payOf(approval: Parameters<typeof tool<{ sum: number }>>[0]["approval"]
   });
 }
 
-test("asks before the call with what the model gave, and makes it once approved", async () => {
+test("requests approval with the model's input and runs the tool once approved", async () => {
   const ran: unknown[] = [];
   const { graph, told } = agentOf([payOf(true, ran)], ["c1", "pay", { sum: 5 }]);
   const { __interrupt__: asked } = await graph().invoke(go, at);
@@ -40,7 +40,7 @@ test("asks before the call with what the model gave, and makes it once approved"
   expect(told()).toEqual([{ type: "text", value: "paid 5" }]);
 });
 
-test("a refusal and its reason are told to the model, and the call is not made", async () => {
+test("reports a denial and its reason to the model without running the tool", async () => {
   const ran: unknown[] = [];
   for (const [answer, reason] of [
     [false, "a person refused this call"],
@@ -55,7 +55,7 @@ test("a refusal and its reason are told to the model, and the call is not made",
   expect(ran).toEqual([]);
 });
 
-test("a person may change the input: the tool gets that, and the model is told of it", async () => {
+test("runs the tool with the approver's edited input and reports the edit to the model", async () => {
   const ran: unknown[] = [];
   const { graph, told } = agentOf([payOf(true, ran)], ["c1", "pay", { sum: 50 }]);
   await graph().invoke(go, at);
@@ -64,7 +64,7 @@ test("a person may change the input: the tool gets that, and the model is told o
   expect(told()).toEqual([{ type: "json", value: { editedInput: { sum: 7 }, result: "paid 7" } }]);
 });
 
-test("an answer that is none, or an input that does not fit, is refused, and the question stays", async () => {
+test("rejects an invalid decision or edited input and keeps the approval pending", async () => {
   const ran: unknown[] = [];
   const { graph } = agentOf([payOf(true, ran)], ["c1", "pay", { sum: 5 }]);
   await graph().invoke(go, at);
@@ -83,7 +83,7 @@ test("an answer that is none, or an input that does not fit, is refused, and the
   expect(ran).toHaveLength(1);
 });
 
-test("a function decides for which calls a person is asked, once for each", async () => {
+test("evaluates an approval function once per call", async () => {
   const ran: unknown[] = [];
   const decided: number[] = [];
   const pay = payOf(async ({ sum }) => {
@@ -99,7 +99,7 @@ test("a function decides for which calls a person is asked, once for each", asyn
   const { __interrupt__: asked } = await graph().invoke(go, at);
   expect(asked!.map(({ value }) => (value as ApprovalRequest).toolCallId)).toEqual(["c2", "c3"]);
   expect(ran).toEqual([5]);
-  // Each by its id, in whatever order.
+  // Decisions are matched by interrupt ID, not by order.
   const ids = asked!.map(({ id }) => id);
   const resume = { [ids[1]!]: false, [ids[0]!]: true };
   await graph().invoke(new Command({ resume }), at);
@@ -108,19 +108,19 @@ test("a function decides for which calls a person is asked, once for each", asyn
   expect(told()).toMatchObject([{ value: "paid 5" }, { value: "paid 50" }, { type: "execution-denied" }]);
 });
 
-test("an input that does not fit is told to the model, and nobody is asked", async () => {
+test("reports invalid input to the model without requesting approval", async () => {
   const { graph, told } = agentOf([payOf(true, [])], ["c1", "pay", { sum: 1_000 }]);
   expect(await graph().invoke(go, at)).not.toHaveProperty("__interrupt__");
   expect(told()).toMatchObject([{ type: "error-text", value: expect.stringMatching(/^input\.sum: /) }]);
 });
 
-test("a new message in place of an answer keeps the result of a call that had finished beside the question", async () => {
+test("keeps the result of a finished sibling call if a new message arrives instead of a decision", async () => {
   const unknown = "no result is known: this call may or may not have had its effect";
   const given = (toolCallId: string) =>
     ({ type: "tool-result", toolCallId, toolName: "pay", output: { type: "text", value: "given" } }) as const;
   const cases = [
     [go.messages, unknown],
-    // Whoever answers all calls by hand gives none of them a second result.
+    // A result supplied by the caller must not duplicate one that already exists.
     [{ role: "tool", content: [given("c1"), given("c2")] }, "given"],
   ] as const;
   for (const [messages, ofOpen] of cases) {

@@ -1,4 +1,4 @@
-/** Tools that are tried again: what they have done and asked by then is done and asked once. */
+/** A retried tool does not repeat its finished tasks or its answered interrupts. */
 import { beforeAll, expect, test } from "vitest";
 import { z } from "zod";
 import { install } from "../../../../adapters/node/mod.ts";
@@ -13,7 +13,7 @@ const input = z.object({});
 
 beforeAll(() => install());
 
-/** An agent that calls a tool of three tries, and what its model is told of that. */
+/** Sets up an agent that calls a tool with up to three attempts. */
 function agentWith(execute: (context: ToolContext) => unknown) {
   const retryPolicy = { maxAttempts: 3, initialInterval: 0 };
   const order = tool({ name: "order", description: "Orders", input, retryPolicy, execute: (_, ctx) => execute(ctx) });
@@ -22,7 +22,7 @@ function agentWith(execute: (context: ToolContext) => unknown) {
   return { agent: createReactAgent({ name: "shop", llm, tools: [order], checkpointer: new MemorySaver() }), told };
 }
 
-/** An agent that charges once in each run, and notes by which key. */
+/** Creates an agent that charges once per run and records the idempotency key. */
 function charging(keys: string[]) {
   const charge = tool({
     name: "charge",
@@ -34,7 +34,7 @@ function charging(keys: string[]) {
   return createReactAgent({ name: "bank", llm, tools: [charge] });
 }
 
-test("durable parts that were done are not done again, and a person is asked once", async () => {
+test("does not repeat finished tasks or answered interrupts on retry", async () => {
   const done: string[] = [];
   let mails = 0;
   const { agent, told } = agentWith(async (ctx) => {
@@ -54,7 +54,7 @@ test("durable parts that were done are not done again, and a person is asked onc
   expect(done).toEqual(["charged", "mailed Ann"]);
 });
 
-test("a question by the free function is asked once, too", async () => {
+test("does not repeat an answered global interrupt() on retry", async () => {
   let tries = 0;
   const { agent, told } = agentWith(() => {
     const answer = interrupt("sure?");
@@ -66,7 +66,7 @@ test("a question by the free function is asked once, too", async () => {
   expect([tries, told()]).toEqual([3, { type: "text", value: "yes" }]);
 });
 
-test("an agent inside does its work by the same keys at each try", async () => {
+test("gives a nested agent the same idempotency keys on each attempt", async () => {
   const keys: string[] = [];
   const bank = charging(keys);
   let tries = 0;
@@ -77,11 +77,11 @@ test("an agent inside does its work by the same keys at each try", async () => {
   });
   await agent.invoke(go, thread);
   expect(told()).toEqual({ type: "text", value: "paid" });
-  // It had finished in the tries before: it is asked again, as in a node that is tried again.
+  // As in a retried node, a subgraph that finished in an earlier attempt runs again.
   expect([keys.length, new Set(keys).size]).toEqual([3, 1]);
 });
 
-test("an agent that had finished in the try that asks is not asked again with the answer", async () => {
+test("on resume, does not rerun a nested agent that finished in the interrupted attempt", async () => {
   const keys: string[] = [];
   const bank = charging(keys);
   let tries = 0;
@@ -96,7 +96,7 @@ test("an agent that had finished in the try that asks is not asked again with th
   expect([keys.length, new Set(keys).size]).toEqual([2, 1]);
 });
 
-test("what a failed try has left at work does nothing more", async () => {
+test("prevents leftover work of a failed attempt from starting tasks", async () => {
   const done: string[] = [];
   const failed = Promise.withResolvers<void>();
   let late: Promise<unknown> = Promise.resolve();
@@ -115,7 +115,7 @@ test("what a failed try has left at work does nothing more", async () => {
   expect(done).toEqual(["second try"]);
 });
 
-test("an agent inside does nothing more once the tool's time is over", async () => {
+test("stops a nested agent when the tool times out", async () => {
   const ports = virtualPorts();
   const effects: number[] = [];
   const act = tool({

@@ -4,7 +4,7 @@ import { toJson } from "../../../../src/agent/tools/result-to-json.ts";
 import { Command } from "../../../../src/graph/command.ts";
 import { type StandardSchema, tool } from "../../../../src/mod.ts";
 
-/** A schema of the first version of the standard: it can validate and nothing more. */
+/** A Standard Schema that validates but cannot be converted to JSON Schema. */
 const plain: StandardSchema<unknown, { n: number }> = {
   "~standard": {
     version: 1,
@@ -18,7 +18,7 @@ const plain: StandardSchema<unknown, { n: number }> = {
   },
 };
 
-test("a schema that cannot describe itself needs jsonSchema, and then serves", async () => {
+test("requires jsonSchema for a schema without JSON Schema support", async () => {
   const options = { name: "t", description: "d", input: plain, execute: ({ n }: { n: number }) => n };
   expect(() => tool(options)).toThrow(
     expect.objectContaining({
@@ -36,14 +36,14 @@ test("a schema that cannot describe itself needs jsonSchema, and then serves", a
   });
 });
 
-test("zod describes itself; what it cannot describe asks for jsonSchema", async () => {
+test("derives JSON Schema from zod and requires jsonSchema if the conversion fails", async () => {
   const made = tool({
     name: "t",
     description: "d",
     input: z.object({ n: z.number().default(3) }),
     execute: ({ n }) => n,
   });
-  // A default is the schema's to fill in: the model need not give it.
+  // The schema fills in defaults, so the model may omit the field.
   expect(made.jsonSchema).toMatchObject({ type: "object", properties: { n: { type: "number", default: 3 } } });
   expect(made.jsonSchema).not.toHaveProperty("required");
   expect(made.read({})).toEqual({ n: 3 });
@@ -60,7 +60,7 @@ test("zod describes itself; what it cannot describe asks for jsonSchema", async 
   expect(given.read({ at: "1970-01-01T00:00:01Z" })).toEqual({ at: new Date(1_000) });
 });
 
-test("bad definitions name the tool and the field", () => {
+test("rejects an invalid definition and names the tool and field", () => {
   const input = z.object({});
   const good = { name: "t", description: "d", input, execute: () => 0 };
   expect(() => tool({ ...good, name: "two words" })).toThrow(/^name: /);
@@ -76,7 +76,7 @@ test("bad definitions name the tool and the field", () => {
   expect(() => tool({ ...good, retryPolicy: { maxAttempts: 0 } })).toThrow(/^tool "t": retryPolicy.maxAttempts: /);
 });
 
-test("results become JSON as JSON.stringify sees them, or are refused with their path", () => {
+test("converts results like JSON.stringify and rejects lossy values with their path", () => {
   const rows = [{ at: new Date(0), url: new URL("https://example.org/"), gone: undefined }, [null, undefined, 1]];
   expect(toJson(rows, "r")).toEqual(JSON.parse(JSON.stringify(rows)));
   expect(toJson(Object.assign(Object.create(null), { a: 1 }), "r")).toEqual({ a: 1 });

@@ -1,4 +1,4 @@
-/** Agents inside a tool call are on the run's account, however they are called and however they end. */
+/** Nested agents count towards the run's usage, however they are called and however they end. */
 import { beforeAll, expect, test } from "vitest";
 import { z } from "zod";
 import { install } from "../../../../adapters/node/mod.ts";
@@ -22,7 +22,7 @@ beforeAll(() => install());
 const go = { messages: { role: "user", content: "go" } } as const;
 const look = tool({ name: "look", description: "Looks", input: z.object({}), execute: () => "seen" });
 
-/** Calls `name` so often, then answers; two tokens for each turn. */
+/** Creates a model that calls the tool `name` for `rounds` turns and then answers. Each turn uses two tokens. */
 const modelOf = (name: string, rounds: number) =>
   scriptedModel(({ turn }) => (turn < rounds ? toolCall(name, { task: "work" }) : "done"), {
     usage: { inputTokens: 1, outputTokens: 1 },
@@ -40,14 +40,14 @@ const helper = (execute: Tool["execute"], more = {}) =>
 type Model = ReturnType<typeof modelOf>;
 const worker = (llm: Model, more = {}) => createReactAgent({ name: "w", llm, tools: [look], ...more });
 
-/** In each of them the worker is asked twice for a task. */
+/** In each team, the worker's model is called twice per task. */
 const teams: Record<string, (llm: Model) => object> = {
-  "a graph of one's own around a member": (llm) => ({ agents: [wrapped(worker(llm))] }),
+  "a member wrapped in a custom graph": (llm) => ({ agents: [wrapped(worker(llm))] }),
   "a member that fails": (llm) => ({ agents: [worker(llm, { system: failsAtThirdTurn })] }),
-  "an agent that finds the tool by install()": (llm) => ({
+  "an agent invoked through the async context": (llm) => ({
     tools: [helper(async () => (await new Agent(worker(llm)).invoke("go")).text)],
   }),
-  "the same in a task of a tool with policies, with a larger budget of its own": (llm) => ({
+  "an agent with a larger budget, inside a task of a tool with policies": (llm) => ({
     tools: [
       helper(
         (_input, { task }) => task("ask", async () => void (await worker(llm).invoke(go, { budget: { tokens: 99 } }))),
@@ -77,12 +77,12 @@ test.each(Object.keys(teams))("usage and budget count %s", async (name) => {
     return [end, llm.calls.length + inner.calls.length];
   };
   expect(await asked({})).toEqual([10, 10]);
-  // Used up between the two turns of the second task.
+  // The budget runs out between the two turns of the second task.
   expect(await asked({ budget: { tokens: 10 } })).toEqual(["BudgetExceeded", 5]);
   expect(await asked({}, { budget: { tokens: 10 } })).toEqual(["BudgetExceeded", 5]);
 });
 
-test("a supervisor inside a graph of one's own counts its members once, also where it fails after their work", async () => {
+test("counts the members of a wrapped supervisor once, even if the supervisor then fails", async () => {
   for (const [more, calls] of [
     [{}, 6],
     [{ maxSteps: 2 }, 5],
@@ -94,7 +94,7 @@ test("a supervisor inside a graph of one's own counts its members once, also whe
   }
 });
 
-test("an agent that remembers counts once for each task inside a graph of one's own", async () => {
+test("counts each call of a wrapped stateful agent once", async () => {
   const llm = scriptedModel(() => "done");
   const agents = [wrapped(worker(llm, { checkpointer: true }))];
   const lead = createSupervisor({
@@ -106,7 +106,7 @@ test("an agent that remembers counts once for each task inside a graph of one's 
   expect((await lead.invoke(go, { threadId: "t" })).usage.calls).toBe(4 + llm.calls.length);
 });
 
-test("the run that answers a question inside counts what is used from there on", async () => {
+test("a run that resumes a nested interrupt counts only the usage after it", async () => {
   const tools = [{ ...look, approval: true }];
   const agents = [wrapped(worker(modelOf("look", 1), { tools }))];
   const lead = createSupervisor({
@@ -119,8 +119,8 @@ test("the run that answers a question inside counts what is used from there on",
   expect((await lead.invoke(new Command({ resume: true }), { threadId: "t" })).usage.calls).toBe(2);
 });
 
-test("an agent inside a graph of one's own that goes on after a crash brings along what it had used", async () => {
-  // It fails at its third turn, and so is at work whenever its process is lost.
+test("keeps the usage of a wrapped agent that resumes after a crash", async () => {
+  // The member fails on its third turn, so it is unfinished at every crash point.
   const member = () => wrapped(worker(modelOf("look", 9), { system: failsAtThirdTurn }));
   const report = await checkCrashes({
     graph: () => createSupervisor({ name: "lead", llm: modelOf("transfer_to_w", 1), agents: [member()] }),
@@ -129,7 +129,7 @@ test("an agent inside a graph of one's own that goes on after a crash brings alo
   expect(report.values).toMatchObject({ usage: { calls: 4 } });
 });
 
-test("a larger budget goes on where a tool with policies had cleaned up after the spent one", async () => {
+test("resumes with a larger budget after a tool ran a cleanup task on BudgetExceeded", async () => {
   const inner = worker(modelOf("look", 3));
   const helps = helper(
     async (_input, { invoke, task }) => {

@@ -15,12 +15,12 @@ function codeOf(body: () => unknown): string {
   return "nothing thrown";
 }
 
-test("any names and bytes come back as they went in", () => {
+test("round-trips arbitrary names and bytes", () => {
   const values = fc.dictionary(fc.string({ unit: "binary" }), fc.uint8Array({ maxLength: 300 }));
   fc.assert(
     fc.property(values, fc.nat(7), (written, shift) => {
       const packed = packValues(written);
-      // As a view at an odd place of a larger buffer, which is how drivers hand rows out.
+      // Database drivers return unaligned views into larger buffers.
       const buffer = new Uint8Array(packed.length + shift);
       buffer.set(packed, shift);
       const read = unpackValues(buffer.subarray(shift));
@@ -30,7 +30,7 @@ test("any names and bytes come back as they went in", () => {
   );
 });
 
-test("names that objects treat in their own way", () => {
+test("round-trips special names such as __proto__", () => {
   const written = Object.fromEntries([
     ["__proto__", bytes(1)],
     ["constructor", bytes(2)],
@@ -42,16 +42,16 @@ test("names that objects treat in their own way", () => {
   expect(unpackValues(packValues({}))).toEqual({});
 });
 
-test("the bytes of format 1 stay as they are", () => {
+test("keeps the byte layout of format 1", () => {
   const packed = packValues({ a: bytes(7, 8), é: bytes(9) });
   expect([...packed]).toEqual([1, 1, 0, 0, 0, 2, 0, 0, 0, 97, 7, 8, 2, 0, 0, 0, 1, 0, 0, 0, 0xc3, 0xa9, 9]);
 });
 
-test("a name that UTF-8 cannot carry is refused, not changed", () => {
+test("rejects a name with an unpaired surrogate", () => {
   expect(codeOf(() => packValues({ "a\uD800": bytes(1) }))).toBe("InvalidArgument");
 });
 
-test("damaged bytes are DataLoss at every cut and never more than that", () => {
+test("reports truncated bytes as DataLoss and throws only known codes for random bytes", () => {
   const packed = packValues({ messages: bytes(1, 2, 3, 4), step: bytes(5) });
   const ends = [1, 1 + 8 + 8 + 4, packed.length];
   for (let cut = 0; cut <= packed.length; cut++) {
@@ -74,7 +74,7 @@ test("lengths near four gigabytes do not wrap around", () => {
   expect(codeOf(() => unpackValues(bytes(1, 255, 255, 255, 255, 255, 255, 255, 255, 97)))).toBe("DataLoss");
 });
 
-test("a newer format and a repeated name are told apart from good bytes", () => {
+test("rejects an unknown format, a duplicate name and invalid UTF-8", () => {
   expect(codeOf(() => unpackValues(bytes(2)))).toBe("FailedPrecondition");
   expect(codeOf(() => unpackValues(bytes(0)))).toBe("DataLoss");
   const one = packValues({ a: bytes(1) });

@@ -22,18 +22,18 @@ function refusalOf(run: () => unknown): AgentmaticError {
     if (error instanceof AgentmaticError) return error;
     throw error;
   }
-  throw new Error("nothing was refused");
+  throw new Error("Expected the call to throw");
 }
 
-describe("the bytes", () => {
-  test("begin with the format number, and plain data follows as plain JSON", () => {
+describe("the encoding", () => {
+  test("is the format number followed by plain JSON for plain data", () => {
     const state = { a: [1, "é", null, true], b: { c: "" } };
     const bytes = encodeValue(state);
     expect(bytes[0]).toBe(1);
     expect(text(bytes)).toBe(JSON.stringify(state));
   });
 
-  test("of format 1 stay readable for ever", () => {
+  test("of format 1 is stable", () => {
     const sample =
       '{"u":{"$am":["undefined"]},"n":[{"$am":["number","NaN"]},{"$am":["number","-Infinity"]},{"$am":["number","-0"]}],' +
       '"b":{"$am":["bigint","-ff"]},"d":{"$am":["date",0]},"x":{"$am":["date",null]},"m":{"$am":["map","k",1]},' +
@@ -60,7 +60,7 @@ describe("the bytes", () => {
     expect(decodeValue(stored(sample))).toStrictEqual(value);
   });
 
-  test("of another format are refused with both numbers", () => {
+  test("of an unknown format is rejected with both format numbers", () => {
     const error = refusalOf(() => decodeValue(new Uint8Array([7, 123, 125])));
     expect(error.code).toBe("FailedPrecondition");
     expect(error.message).toMatch(/format 7.*format 1/);
@@ -69,30 +69,30 @@ describe("the bytes", () => {
   test.each([
     ["nothing", new Uint8Array()],
     ["no JSON", stored("")],
-    ["cut JSON", stored('{"a":')],
-    ["no UTF-8", new Uint8Array([1, 34, 255, 34])],
+    ["truncated JSON", stored('{"a":')],
+    ["invalid UTF-8", new Uint8Array([1, 34, 255, 34])],
     ["an unknown tag", stored('{"$am":["function","alert(1)"]}')],
-    ["a tag that is no list", stored('{"$am":1}')],
-    ["a tag with company", stored('{"$am":["undefined"],"b":1}')],
-    ["a bigint that is none", stored('{"$am":["bigint","0x1"]}')],
-    ["a number word that is none", stored('{"$am":["number","12"]}')],
-    ["a date that is none", stored('{"$am":["date","now"]}')],
+    ["a tag that is not a list", stored('{"$am":1}')],
+    ["a tag with sibling keys", stored('{"$am":["undefined"],"b":1}')],
+    ["a malformed bigint", stored('{"$am":["bigint","0x1"]}')],
+    ["a malformed special number", stored('{"$am":["number","12"]}')],
+    ["a malformed date", stored('{"$am":["date","now"]}')],
     ["a map with a missing value", stored('{"$am":["map",1,2,3]}')],
-    ["bytes that are no base64", stored('{"$am":["bytes","*"]}')],
-    ["a regular expression that is none", stored('{"$am":["regexp","(","",0]}')],
+    ["invalid base64", stored('{"$am":["bytes","*"]}')],
+    ["a malformed regular expression", stored('{"$am":["regexp","(","",0]}')],
     ["a regular expression with unknown flags", stored('{"$am":["regexp","a","gg",0]}')],
-    ["a regular expression beyond the bound", stored(`{"$am":["regexp","${"a".repeat(5000)}","",0]}`)],
-    ["a URL that is none", stored('{"$am":["url","nowhere"]}')],
-    ["nesting without end", stored(`${"[".repeat(5000)}{"$am":["undefined"]}${"]".repeat(5000)}`)],
-  ])("that are damaged are DataLoss: %s", (_, bytes) => {
+    ["an oversized regular expression", stored(`{"$am":["regexp","${"a".repeat(5000)}","",0]}`)],
+    ["a malformed URL", stored('{"$am":["url","nowhere"]}')],
+    ["excessive nesting", stored(`${"[".repeat(5000)}{"$am":["undefined"]}${"]".repeat(5000)}`)],
+  ])("is reported as DataLoss if it contains %s", (_, bytes) => {
     expect(refusalOf(() => decodeValue(bytes)).code).toBe("DataLoss");
   });
 });
 
-describe("what JSON loses comes back", () => {
+describe("round-trips values that JSON would lose", () => {
   test.each<[string, unknown]>([
-    ["undefined at the top", undefined],
-    ["undefined within", { a: undefined, b: [undefined, 1] }],
+    ["top-level undefined", undefined],
+    ["nested undefined", { a: undefined, b: [undefined, 1] }],
     ["NaN, infinities, -0", [Number.NaN, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY, -0, 0]],
     ["BigInt", [0n, -1n, 2n ** 200n, -(2n ** 200n)]],
     ["Date", [new Date(0), new Date(8.64e15), new Date(Number.NaN)]],
@@ -114,10 +114,10 @@ describe("what JSON loses comes back", () => {
       "keys like a tag",
       [{ $am: 1 }, { $am: ["undefined"] }, { a: { $am: { $am: [] } }, $am: undefined }, "$am", '"$am"'],
     ],
-    ["strings with halves of pairs and zeros", ["\ud800", "\udfff\ud800", "a\u0000b", "\u2028", ""]],
+    ["strings with unpaired surrogates and NUL", ["\ud800", "\udfff\ud800", "a\u0000b", "\u2028", ""]],
     ["an object without prototype", Object.assign(Object.create(null), { a: 1, b: undefined })],
     ["odd keys", { "": 1, "1": 2, "a.b": 3, constructor: 4, toString: 5, hasOwnProperty: 6 }],
-    ["a date behind plain data", { a: 1, b: { c: [1, { d: new Date(5) }] } }],
+    ["a date nested in plain data", { a: 1, b: { c: [1, { d: new Date(5) }] } }],
   ])("%s", (_, value) => {
     expect(roundTrip(value)).toStrictEqual(value);
   });
@@ -134,7 +134,7 @@ describe("what JSON loses comes back", () => {
     expect(Object.keys(back)).toEqual(["code"]);
   });
 
-  test("errors of a class of their own keep name and fields", () => {
+  test("the name and fields of custom error classes", () => {
     const back = roundTrip(new AgentmaticError("FencedOut", "stop", { details: { epoch: 3 } }));
     expect(AgentmaticError.is(back, "FencedOut")).toBe(true);
     expect(AgentmaticError.from(back)).toMatchObject({ code: "FencedOut", message: "stop" });
@@ -142,12 +142,12 @@ describe("what JSON loses comes back", () => {
     expect((roundTrip(new AggregateError([new Error("a")], "all")) as AggregateError).errors[0].message).toBe("a");
   });
 
-  test("a value that stands in two places", () => {
+  test("a value that is referenced twice", () => {
     const shared = { at: new Date(1) };
     expect(roundTrip([shared, { again: shared }])).toEqual([shared, { again: shared }]);
   });
 
-  test("values of another realm", () => {
+  test("values from another realm", () => {
     expect(roundTrip(runInNewContext("({ a: [1, { b: 'c' }] })"))).toEqual({ a: [1, { b: "c" }] });
     expect(roundTrip(runInNewContext("new TypeError('x')"))).toBeInstanceOf(TypeError);
   });
@@ -171,7 +171,7 @@ describe("what JSON loses comes back", () => {
     expect(Object.getOwnPropertyDescriptor(roundTrip(dated), "__proto__")?.value).toEqual(new Date(7));
   });
 
-  test("the input is left as it was", () => {
+  test("without mutating the input", () => {
     const value = { a: [undefined, { b: 1n }], c: new Map([["k", -0]]) };
     const before = structuredClone(value);
     encodeValue(value);
@@ -186,7 +186,7 @@ const cyclic: { self: unknown[] } = { self: [] };
 cyclic.self.push(cyclic);
 const nested = (depth: number): unknown => (depth === 0 ? [] : [nested(depth - 1)]);
 
-describe("what cannot be kept is refused by its path", () => {
+describe("rejects unserializable values with their path", () => {
   const at = (value: unknown) => ({ messages: [0, 1, 2, { createdAt: value }] });
   test.each<[string, unknown, string, RegExp]>([
     ["function", at(() => 1), "messages[3].createdAt", /a function/],
@@ -195,14 +195,14 @@ describe("what cannot be kept is refused by its path", () => {
     ["class instance", at(new Point()), "messages[3].createdAt", /an instance of Point/],
     ["subclass of a built-in", at(new (class Log extends Map {})()), "messages[3].createdAt", /an instance of Log/],
     ["subclass of Array", at(new (class List extends Array {})()), "messages[3].createdAt", /an instance of List/],
-    ["prototype in disguise", at(Object.create(Date.prototype)), "messages[3].createdAt", /Date/],
+    ["object with a built-in's prototype", at(Object.create(Date.prototype)), "messages[3].createdAt", /Date/],
     ["WeakMap", at(new WeakMap()), "messages[3].createdAt", /WeakMap/],
     ["Promise", at(Promise.resolve()), "messages[3].createdAt", /Promise/],
     ["other typed array", at(new Float64Array(1)), "messages[3].createdAt", /Float64Array/],
     ["ArrayBuffer", at(new ArrayBuffer(1)), "messages[3].createdAt", /ArrayBuffer/],
     ["Buffer", at(Buffer.from("a")), "messages[3].createdAt", /Buffer.*Uint8Array/],
     ["boxed primitive", at(Object("a")), "messages[3].createdAt", /String/],
-    ["hidden property", at(Object.defineProperty({}, "h", { value: 1 })), "messages[3].createdAt", /hidden/],
+    ["non-enumerable property", at(Object.defineProperty({}, "h", { value: 1 })), "messages[3].createdAt", /hidden/],
     ["holes", at(new Array(3)), "messages[3].createdAt", /holes/],
     ["a field in place of a hole", at(Object.assign(new Array(1), { index: 0 })), "messages[3].createdAt", /holes/],
     ["array with a field", at(Object.assign([1], { index: 0 })), "messages[3].createdAt", /extra properties/],
@@ -247,12 +247,12 @@ describe("what cannot be kept is refused by its path", () => {
     expect(ran).toBe(0);
   });
 
-  test("the caller's name stands in front", () => {
+  test("starting at the root path that the caller gives", () => {
     expect(refusalOf(() => encodeValue([() => 1], "state.tools")).details).toEqual({ path: "state.tools[0]" });
     expect(refusalOf(() => encodeValue(() => 1)).message).toMatch(/^value: /);
   });
 
-  test("depth, at its bound and one beyond", () => {
+  test("nesting beyond the depth limit", () => {
     expect(roundTrip(nested(maxValueDepth - 1))).toEqual(nested(maxValueDepth - 1));
     const sets = (depth: number): unknown => (depth === 0 ? undefined : new Set([sets(depth - 1)]));
     expect(roundTrip(sets(maxValueDepth))).toEqual(sets(maxValueDepth));
@@ -261,24 +261,24 @@ describe("what cannot be kept is refused by its path", () => {
     expect(error.message.length).toBeLessThan(400);
   });
 
-  test("size, by the default and by the option", () => {
+  test("values beyond the default or configured size limit", () => {
     expect(encodeValue("x".repeat(97), "", { maxBytes: 100 }).length).toBe(100);
     expect(refusalOf(() => encodeValue("x".repeat(98), "a", { maxBytes: 100 })).message).toMatch(/^a: .*100/);
-    // Characters of several bytes are seen only once encoded.
+    // Multi-byte characters exceed the limit only after UTF-8 encoding.
     expect(refusalOf(() => encodeValue("é".repeat(60), "a", { maxBytes: 100 })).code).toBe("StateNotSerializable");
     expect(refusalOf(() => encodeValue(["x".repeat(maxEncodedValueBytes)])).code).toBe("StateNotSerializable");
     expect(refusalOf(() => encodeValue(new Uint8Array(maxEncodedValueBytes))).code).toBe("StateNotSerializable");
     expect(refusalOf(() => encodeValue(new Array(maxEncodedValueBytes + 1).fill(0))).code).toBe("StateNotSerializable");
   });
 
-  test("shared parts that would unfold without end", () => {
+  test("shared references that expand exponentially", () => {
     let value: unknown = "x";
     for (let level = 0; level < 60; level++) value = [value, value];
     expect(refusalOf(() => encodeValue(value, "", { maxBytes: 100_000 })).message).toMatch(/100000 bytes/);
   });
 });
 
-describe("any value", () => {
+describe("properties", () => {
   const key = fc.oneof(
     fc.string({ unit: "binary" }),
     fc.constantFrom("$am", "__proto__", "constructor", "toJSON", "1", ""),
@@ -313,14 +313,15 @@ describe("any value", () => {
     set: fc.array(tie("any"), { maxLength: 4 }).map((items) => new Set(items)),
   }));
 
-  test("comes back equal, and encodes to the same bytes again", () => {
+  test("supported values round-trip and re-encode to the same bytes", () => {
     fc.assert(
       fc.property(any, (value) => {
         const bytes = encodeValue(value);
         const back = decodeValue(bytes);
         expect(encodeValue(back)).toEqual(bytes);
         if (isDeepStrictEqual(back, value)) return;
-        // Bun's own comparison (1.4.5) misses equal maps with several equal keys, and the strict one a key "constructor".
+        // In Bun 1.4.5, isDeepStrictEqual fails on maps with several equal keys, and toStrictEqual on a "constructor"
+        // key.
         if ("Bun" in globalThis) expect(back).toEqual(value);
         else expect(back).toStrictEqual(value);
       }),
@@ -328,7 +329,7 @@ describe("any value", () => {
     );
   });
 
-  test("whatever else the engine hands in is stored faithfully or refused, never changed", () => {
+  test("any value either round-trips or is rejected", () => {
     const odd = fc.anything({
       withBigInt: true,
       withDate: true,

@@ -5,7 +5,7 @@ import { replayable } from "../../../support/seed.ts";
 type Item = { readonly at: number };
 
 describe("a splice between two lists", () => {
-  it("makes one of the other, and counts what was handed in again as new", () =>
+  it("turns the old list into the new one and includes rewritten items", () =>
     replayable((random) => {
       const below = (bound: number) => Math.floor(random() * bound);
       let made = 0;
@@ -26,7 +26,7 @@ describe("a splice between two lists", () => {
         const [start, , added] = splice;
         const kept = after.filter((_, at) => at < start || at >= start + added.length);
         expect(kept.some((item) => written.has(item))).toBe(false);
-        // No longer than it must be: what it begins and ends with is new, was written, or makes up for what went.
+        // The splice is minimal: it starts with an unchanged item only if that item was rewritten.
         if (added.length > 0 && start < before.length && before[start] === added[0]) {
           expect(written.has(added[0] as Item)).toBe(true);
         }
@@ -34,12 +34,12 @@ describe("a splice between two lists", () => {
       expect(made).toBeGreaterThan(500);
     }));
 
-  it("tells values apart that are only said to be equal", () => {
+  it("compares items with Object.is", () => {
     expect(spliceBetween([1, 0, 2], [1, -0, 2], new Set())).toEqual([1, 1, [-0]]);
     expect(spliceBetween([1, Number.NaN], [1, Number.NaN, 2], new Set())).toEqual([2, 0, [2]]);
   });
 
-  it("takes more items than a call takes arguments, wherever they go", () => {
+  it("can insert more items than a function call accepts as arguments", () => {
     const list: unknown[] = Array.from({ length: 1_000 }, (_, at) => at);
     const added = Array.from({ length: 500_000 }, (_, at) => -at);
     applySplice(list, [10, 5, added]);
@@ -47,7 +47,7 @@ describe("a splice between two lists", () => {
     expect([list[9], list[10], list[500_009], list[500_010], list.at(-1)]).toEqual([9, -0, -499_999, 15, 999]);
   });
 
-  it("is none where more than half is new", () => {
+  it("is undefined if more than half of the list is new", () => {
     expect(spliceBetween([1, 2, 3], [4, 5, 6], new Set())).toBeUndefined();
     expect(spliceBetween([], [{}, {}], new Set())).toBeUndefined();
   });

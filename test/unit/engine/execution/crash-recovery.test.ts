@@ -1,4 +1,4 @@
-/** A run is cut off before or after every single write to the store, and another owner goes on. */
+/** Crashes a run before and after every store write, and resumes it in another process. */
 import { expect, test } from "vitest";
 import { Annotation, Send, START, StateGraph } from "../../../../src/mod.ts";
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
@@ -30,14 +30,14 @@ const graph = new StateGraph({ log: list(), items: Annotation<string[]>(), total
   .addEdge(["left", "right"], "join")
   .compile({ name: "crash" });
 
-test("at each write in turn: same state, same checkpoints, no stored task run again", async () => {
+test("produces the same state and checkpoints after a crash at any write, without rerunning stored tasks", async () => {
   const most: number[] = [];
   const report = await checkCrashes({
     graph,
     input: { log: ["in"] },
     reset: () => executions.clear(),
     effects: () => {
-      // Only tasks of the superstep that was cut off may have run twice.
+      // Only tasks of the superstep that crashed may have run twice.
       const twice = [...executions].filter(([, count]) => count > 1);
       most.push(Math.max(...executions.values()));
       return {
@@ -53,9 +53,9 @@ test("at each write in turn: same state, same checkpoints, no stored task run ag
 });
 
 test.each([
-  ["the system's", {}],
+  ["system", {}],
   ["virtual", { ports: () => virtualPorts() }],
-])("each time that a graph is run its breakers are closed: on %s ports", async (name, ports) => {
+])("starts each crash scenario with closed circuit breakers on %s ports", async (name, ports) => {
   const graph = new StateGraph({ why: Annotation<string>() })
     .addNode("call", (): Promise<never> => Promise.reject(new Error("down")), {
       circuitBreaker: { service: `crashes on ${name} ports`, failures: 3 },

@@ -1,4 +1,4 @@
-/** What a graph may do to the engine: each case broke it once. */
+/** Regression tests for unusual graphs. */
 import { expect, test } from "vitest";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
@@ -6,7 +6,7 @@ import { Annotation, Command, END, MemorySaver, Send, START, StateGraph, systemP
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
-/** A saver one of whose methods is replaced. */
+/** Wraps a saver and replaces one method. */
 function changed<K extends keyof Saver>(saver: MemorySaver, key: K, method: Saver[K]): Saver {
   return new Proxy<Saver>(saver, {
     get(target, name) {
@@ -17,12 +17,11 @@ function changed<K extends keyof Saver>(saver: MemorySaver, key: K, method: Save
   });
 }
 
-/** "late" where nothing came of it within `ms`. */
 function within<T>(promise: Promise<T>, ms = 1_000): Promise<T | "late"> {
   return Promise.race([promise, new Promise<"late">((resolve) => setTimeout(resolve, ms, "late"))]);
 }
 
-test("a superstep of too many tasks ends the run instead of being tried for ever", async () => {
+test("fails the run without retrying if a superstep has too many tasks", async () => {
   const saver = new MemorySaver();
   const graph = new StateGraph({ n: Annotation<number>() })
     .addNode("split", () => ({ n: 1 }))
@@ -34,7 +33,7 @@ test("a superstep of too many tasks ends the run instead of being tried for ever
   expect((await saver.getRun("r"))?.state.status).toBe("failed");
 });
 
-test("a finished task whose writes are under way when another fails is not run again", async () => {
+test("does not rerun a finished task whose writes are in flight when a sibling fails", async () => {
   let tries = 0;
   const memory = new MemorySaver();
   const under = Promise.withResolvers<void>();
@@ -65,7 +64,7 @@ test("a finished task whose writes are under way when another fails is not run a
   expect(quick).toBe(1);
 });
 
-/** A graph whose conditional edge of START or of `a` asks where to go. */
+/** Builds a graph whose conditional edge at `from` interrupts to get its target. */
 function asksWhere(from: string) {
   const graph = new StateGraph({ log: list() })
     .addNode("a", () => ({ log: ["a"] }))
@@ -74,7 +73,7 @@ function asksWhere(from: string) {
   return graph.addConditionalEdges(from as "a", (_s, ctx) => ctx.interrupt<"a">("where to?"), ["a", "b"]);
 }
 
-test("a question that nobody could answer is an error that names graph and node, and nothing is stored", async () => {
+test("rejects an interrupt in the root graph's START edge and stores nothing", async () => {
   const graph = asksWhere(START).compile({ name: "lost", checkpointer: new MemorySaver() });
   const refused = {
     code: "Unsupported",
@@ -86,7 +85,7 @@ test("a question that nobody could answer is an error that names graph and node,
   expect(await graph.getState({ threadId: "t" })).toBeUndefined();
 });
 
-test("an edit as a node whose conditional edge asks is refused, and the question stays", async () => {
+test("rejects updateState as a node whose conditional edge interrupts, and keeps the pending interrupt", async () => {
   const graph = asksWhere("a").compile({ name: "lost", checkpointer: new MemorySaver() });
   const thread = { threadId: "t" };
   await graph.invoke({}, thread);
@@ -98,7 +97,7 @@ test("an edit as a node whose conditional edge asks is refused, and the question
   expect((await graph.invoke(new Command({ resume: "b" }), thread)).log).toEqual(["a", "b"]);
 });
 
-test("a conditional edge of START may ask in a graph inside another, each call by itself", async () => {
+test("allows an interrupt in a subgraph's START edge, separately for each call", async () => {
   const inner = asksWhere(START).compile({ name: "inner" });
   const graph = new StateGraph({ log: list() })
     .addNode("calls", async (_s, ctx) => {
@@ -114,7 +113,7 @@ test("a conditional edge of START may ask in a graph inside another, each call b
   expect((await graph.invoke(new Command({ resume }), thread)).log).toEqual(["1", "a", "2", "b"]);
 });
 
-test("a cancel reaches a conditional edge of START that never answers", async () => {
+test("cancels a run whose conditional START edge hangs", async () => {
   const abort = new AbortController();
   const begun = Promise.withResolvers<void>();
   const graph = new StateGraph({ log: list() })
@@ -130,7 +129,7 @@ test("a cancel reaches a conditional edge of START that never answers", async ()
   expect(await within(running)).toMatchObject({ code: "Cancelled" });
 });
 
-test("a cancel reaches a run that waits for a reader of its events", async () => {
+test("cancels a run that is blocked by stream backpressure", async () => {
   const abort = new AbortController();
   const spoken = Promise.withResolvers<void>();
   const graph = new StateGraph({ log: list() })
@@ -150,7 +149,7 @@ test("a cancel reaches a run that waits for a reader of its events", async () =>
   expect(await within(handle.end)).toMatchObject({ status: "cancelled" });
 });
 
-test("who follows `updates` does not make a run fail that ends well without followers", async () => {
+test("streaming updates does not change the outcome of a run with unserializable updates", async () => {
   const graph = new StateGraph({
     n: Annotation<number, (n: number) => number>({ reducer: (n, change) => change(n), default: () => 1 }),
   })
@@ -167,7 +166,7 @@ test("who follows `updates` does not make a run fail that ends well without foll
   expect(streamed).toEqual(invoked);
 });
 
-test("a default that throws ends the run with an error that names the channel", async () => {
+test("fails the run and names the channel if a default throws", async () => {
   const saver = new MemorySaver();
   const graph = new StateGraph({
     log: Annotation<string[]>({
@@ -184,7 +183,7 @@ test("a default that throws ends the run with an error that names the channel", 
   expect((await saver.getRun("r"))?.state.status).toBe("failed");
 });
 
-test("a reducer that throws is an error of the graph that names the channel, whatever it throws", async () => {
+test("fails the run and names the channel if a reducer throws, even a retryable error", async () => {
   const saver = new MemorySaver();
   const graph = new StateGraph({
     log: Annotation<string[], string>({
@@ -208,7 +207,7 @@ function asking() {
     .compile({ checkpointer: new MemorySaver() });
 }
 
-test("a fork from an interrupted checkpoint can be answered otherwise", async () => {
+test("resumes a fork of an interrupted checkpoint with a different value", async () => {
   const graph = asking();
   await graph.invoke({}, { threadId: "t" });
   const asked = await graph.getState({ threadId: "t" });
@@ -217,7 +216,7 @@ test("a fork from an interrupted checkpoint can be answered otherwise", async ()
   expect((await graph.invoke(new Command({ resume: "no" }), fork)).log).toEqual(["no"]);
 });
 
-test("a fork runs its first superstep anew, whether that has one task or several", async () => {
+test("reruns every task of a fork's first superstep", async () => {
   const ran: string[] = [];
   const graph = new StateGraph({ log: list() })
     .addNode("a", () => {
@@ -238,7 +237,7 @@ test("a fork runs its first superstep anew, whether that has one task or several
   expect(ran).toEqual(["a", "b", "a", "b"]);
 });
 
-test("an update beside an answer is written or refused, not dropped", async () => {
+test("applies an update that is sent with a resume value", async () => {
   const graph = asking();
   await graph.invoke({}, { threadId: "t" });
   const answer = new Command({ resume: "yes", update: { log: ["noted"] } });
@@ -247,7 +246,7 @@ test("an update beside an answer is written or refused, not dropped", async () =
   else expect(result.log).toContain("noted");
 });
 
-test("a join that is drawn twice fires once for each round", async () => {
+test("fires a duplicated join once per cycle", async () => {
   const graph = new StateGraph({ log: list(), rounds: Annotation<number>() })
     .addNode("start", (s) => ({ rounds: s.rounds + 1 }))
     .addNode("a", () => ({ log: ["a"] }))
@@ -265,7 +264,7 @@ test("a join that is drawn twice fires once for each round", async () => {
   expect((await graph.invoke({ rounds: 0 })).log).toEqual(["a", "b", "join", "a", "b", "join"]);
 });
 
-test("what is no object of channels is refused before the run is accepted", async () => {
+test("rejects input that is not a plain object before admitting the run", async () => {
   const saver = new MemorySaver();
   const graph = new StateGraph({ log: list() })
     .addNode("a", () => ({ log: ["a"] }))
@@ -277,7 +276,7 @@ test("what is no object of channels is refused before the run is accepted", asyn
   expect(await saver.listRuns({ limit: 10 })).toEqual([]);
 });
 
-test("after a pause one fence check serves all tasks of a superstep", async () => {
+test("shares a lease renewal among the tasks of a superstep after a process pause", async () => {
   let renewals = 0;
   const memory = new MemorySaver();
   const saver = changed(memory, "renew", async (batch) => {
@@ -289,14 +288,14 @@ test("after a pause one fence check serves all tasks of a superstep", async () =
   const ports = {
     ...systemPorts,
     clock: {
-      // Never twice the same, as with a real clock.
+      // Like a real clock, this never returns the same time twice.
       monotonicMs: () => (nowMs += 0.001),
       wallMs: () => 0,
     },
   };
   const graph = new StateGraph({ n: Annotation<number>() })
     .addNode("split", () => {
-      // The process stands still for longer than its credit.
+      // Simulates a process pause long enough to require a lease renewal.
       nowMs += 8_000;
       return { n: 1 };
     })
@@ -308,7 +307,7 @@ test("after a pause one fence check serves all tasks of a superstep", async () =
   expect(renewals).toBeLessThan(10);
 });
 
-test("every event of the last superstep reaches its reader", async () => {
+test("delivers every event of the last superstep", async () => {
   const graph = new StateGraph({ n: Annotation<number>() })
     .addNode("talk", (_s, ctx) => {
       for (let i = 0; i < 3_000; i++) ctx.stream(i);
@@ -322,7 +321,7 @@ test("every event of the last superstep reaches its reader", async () => {
   expect(seen.at(-1)).toEqual(["values", { n: 1 }]);
 });
 
-test("threads and runs of any name have idempotency keys of their own", async () => {
+test("keeps idempotency keys distinct if IDs contain separators", async () => {
   const keys: string[] = [];
   const graph = new StateGraph({ n: Annotation<number>() })
     .addNode("work", (_s, { idempotencyKey }) => void keys.push(idempotencyKey))
@@ -337,7 +336,7 @@ test("threads and runs of any name have idempotency keys of their own", async ()
   expect(new Set(keys).size).toBe(3);
 });
 
-test("single calls beyond ten thousand keep their order", async () => {
+test("keeps the order of more than 10,000 Send tasks", async () => {
   const order = Annotation<number[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
   const count = 12_000;
   const graph = new StateGraph({ order, done: Annotation<number>() })
@@ -357,7 +356,7 @@ test("single calls beyond ten thousand keep their order", async () => {
 });
 
 test.each(["sync", "async"] as const)(
-  "a node may go on after a graph inside whose state cannot be stored: %s",
+  "lets a node catch a subgraph's serialization error: %s",
   async (durability) => {
     const inner = new StateGraph({ value: Annotation<unknown>() })
       .addNode("keep", ({ value }) => ({ value: value === "bad" ? new WeakMap() : value }))

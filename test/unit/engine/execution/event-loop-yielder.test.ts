@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { Annotation, END, type Ports, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
 
-// A graph that goes round so many times, and a clock on which each of its steps takes so long.
+// Sets up a graph that loops `steps` times and advances a fake clock by `stepMs` per step.
 function rounds(steps: number, stepMs: number) {
   const seen = { asked: 0, waits: 0 };
   let nowMs = 0;
@@ -29,24 +29,24 @@ function rounds(steps: number, stepMs: number) {
   return { seen, run: () => graph.invoke({ count: 0 }, { maxSteps: steps }) };
 }
 
-test("a run of many steps gives other work of the process its turn, each time it has had it for 20 ms", async () => {
+test("a long run yields to the event loop periodically", async () => {
   const { seen, run } = rounds(320, 1);
   let others = 0;
   const other = setInterval(() => others++, 0);
   await run();
   clearInterval(other);
-  // Looked at every 32 steps, which take 32 ms; the first look begins the first turn.
+  // The run takes 320 ms and yields at most once per 20 ms.
   expect(seen.waits).toBe(9);
   expect(others).toBeGreaterThan(0);
 });
 
-test("a run whose steps are fast keeps its turn", async () => {
+test("a run of fast steps does not yield", async () => {
   const { seen, run } = rounds(320, 0.05);
   await run();
   expect(seen.waits).toBe(0);
 });
 
-test("a run of few steps does not ask for the time", async () => {
+test("a short run does not read the clock", async () => {
   const { seen, run } = rounds(20, 1);
   await run();
   expect(seen.asked).toBe(0);

@@ -16,7 +16,7 @@ function diamond() {
     .addEdge("join", END);
 }
 
-test("a diamond runs in supersteps and writes come in path order", async () => {
+test("runs a diamond in supersteps and applies writes in task path order", async () => {
   const graph = diamond().compile();
   expect(await graph.invoke({ text: "x" })).toEqual({ text: "x", trail: ["parse", "a", "b", "join:3"] });
 });
@@ -33,7 +33,7 @@ test("a thread keeps its state and its history", async () => {
   expect(history[3]).toMatchObject({ source: "input", next: ["parse"] });
 });
 
-test("Send runs a node once for each packet, and conditional edges see the node's own writes", async () => {
+test("runs a node once per Send, and shows a conditional edge its node's writes", async () => {
   const graph = new StateGraph({ items: list(), out: list() })
     .addNode("split", () => ({ items: ["a", "b", "c"] }))
     .addNode<string>("work", (item) => ({ out: [item.toUpperCase()] }))
@@ -42,11 +42,10 @@ test("Send runs a node once for each packet, and conditional edges see the node'
     .addConditionalEdges("split", (state) => state.items.map((item) => new Send("work", item)), ["work"])
     .addEdge("work", "end")
     .compile();
-  // The branch sees Sends, which need no entry in the list of names.
   expect((await graph.invoke({})).out).toEqual(["A", "B", "C"]);
 });
 
-test("Command moves and updates", async () => {
+test("a Command routes and updates the state", async () => {
   const graph = new StateGraph({ n: Annotation<number> })
     .addNode("count", (state) => new Command({ update: { n: state.n + 1 }, goto: state.n < 3 ? "count" : END }), {
       ends: ["count", END],
@@ -57,7 +56,7 @@ test("Command moves and updates", async () => {
   await expect(graph.invoke({ n: -100 }, { maxSteps: 5 })).rejects.toMatchObject({ code: "StepLimit" });
 });
 
-test("interrupts stop, show, and are answered once", async () => {
+test("pauses at each interrupt and accepts one resume value for it", async () => {
   const ran: string[] = [];
   const graph = new StateGraph({ answer: Annotation<string>, log: list() })
     .addNode("ask", (_state, ctx) => {
@@ -96,7 +95,7 @@ test("two last-value writes in one superstep name both nodes and the channel", a
   await expect(graph.invoke({})).rejects.toThrow(/"a" and "b" both wrote "x"/);
 });
 
-test("stream modes", async () => {
+test("interleaves the values and updates stream modes", async () => {
   const graph = diamond().compile({ checkpointer: new MemorySaver() });
   const seen: unknown[] = [];
   for await (const part of graph.stream({ text: "x" }, { threadId: "t", streamMode: ["updates", "values"] }))

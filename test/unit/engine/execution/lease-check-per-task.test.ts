@@ -1,4 +1,4 @@
-/** PROTOCOL.md P5: the fence is checked at the start of each task, not once for all of a superstep's. */
+/** P5 (docs/internals/protocol.md): the lease is checked before each task, not once per superstep. */
 import { expect, test } from "vitest";
 import { CancellationScope } from "../../../../src/engine/execution/cancellation-scope.ts";
 import { executeRun } from "../../../../src/engine/execution/run-attempt.ts";
@@ -37,7 +37,7 @@ async function execute(lease: HeldLease, stop: CancellationScope = new Cancellat
   return executeRun({ plan, saver, documents: saver, claim, lease, ports: systemPorts, ...quiet });
 }
 
-test("P5: a freeze between two tasks of a superstep starts none after it", async () => {
+test("P5: starts no more tasks if the lease is lost in the middle of a superstep", async () => {
   let checks = 0;
   const check = () => {
     if (++checks === 1) return undefined;
@@ -48,7 +48,7 @@ test("P5: a freeze between two tasks of a superstep starts none after it", async
   expect(end).toMatchObject({ status: "queued", error: { code: "FencedOut" } });
 });
 
-test("P5: nothing starts once the claim is known to be over", async () => {
+test("P5: starts no task once the lease is known to be lost", async () => {
   const stop = new CancellationScope();
   const lost = new AgentmaticError("FencedOut", "another owner");
   const end = await execute({ check: async () => stop.stop(lost), lost, release: () => {} }, stop);
@@ -56,7 +56,7 @@ test("P5: nothing starts once the claim is known to be over", async () => {
   expect(end).toMatchObject({ status: "queued", error: { code: "FencedOut" } });
 });
 
-test("P5: each start is checked", async () => {
+test("P5: checks the lease before every task", async () => {
   let checks = 0;
   const check = () => void checks++ as undefined;
   const end = await execute({ check, lost: undefined, release: () => {} });

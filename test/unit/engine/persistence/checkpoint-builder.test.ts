@@ -12,7 +12,7 @@ const long = "x".repeat(40);
 
 type Change = (list: Item[], random: () => number) => Item[];
 
-/** What nodes and reducers do to a list, in place as well: both are to be found in what is stored. */
+/** Ways to change a list. The stored state must reflect both copies and in-place mutations. */
 const changes: Record<string, Change> = {
   append: (list, random) => [...list, { id: Math.floor(random() * 1e9), text: long }],
   push: (list, random) => {
@@ -35,7 +35,7 @@ interface Said {
   text: string;
 }
 
-/** Most steps of a conversation add to it; a few push to the list that they were given, too. */
+/** Returns a random messages update. Most append, and a few also mutate the list that the node received. */
 function say(given: readonly Said[], n: number, random: () => number): MessagesOf<Said> {
   const one = { id: `new-${n}`, text: long };
   const old = given[Math.floor(random() * given.length)]!;
@@ -73,7 +73,7 @@ async function compareWithStore(steps: number, random: () => number, before = 80
     .addNode("change", (state) => {
       seen.push(structuredClone({ ...state, said: state.said.slice() }));
       const { whole, byId, n } = state;
-      // A node that changes what it was given, and hands it in again.
+      // The node mutates items of its state and returns them as updates.
       const some = byId[Math.floor(random() * byId.length)]!;
       some.text = `${n} ${random()}`;
       whole[Math.floor(random() * whole.length)]!.text = `${random()}`;
@@ -102,16 +102,16 @@ async function compareWithStore(steps: number, random: () => number, before = 80
   });
 }
 
-test("what is stored of lists in pieces is what the nodes saw, however it was changed, in place as well", async () => {
+test("lists stored as deltas match the state that nodes saw, including in-place mutations", async () => {
   await replayable(async (random) => {
     for (let round = 0; round < 15; round++) await compareWithStore(1 + Math.floor(random() * 120), random);
-    // Conversations whose list is made when a node reads it, and those of which it has a view.
+    // Repeat with long conversations.
     for (const before of [600, 600, 600, 1_995, 5_000, 5_000, 5_000, 5_000])
       await compareWithStore(1 + Math.floor(random() * 20), random, before);
   });
 });
 
-test("a state of a long conversation that is read late has what was said by then, and is a node's to change", async () => {
+test("each node gets its own snapshot of a long conversation", async () => {
   const states: { said: readonly Said[] }[] = [];
   const graph = new StateGraph({ said: messagesChannel<Said>() })
     .addNode("say", (state) => {
@@ -131,9 +131,9 @@ test("a state of a long conversation that is read late has what was said by then
 });
 
 test.each([
-  ["a bounded number of pieces", undefined, 1_024],
-  ["as few pieces as the store wishes", 16, 16],
-])("pieces are merged: five thousand appends are read by %s", async (_, piecesPerRead, most) => {
+  ["the default limit", undefined, 1_024],
+  ["the saver's piecesPerRead", 16, 16],
+])("merges the deltas of 5,000 appends to stay within %s", async (_, piecesPerRead, most) => {
   const saver = Object.assign(new MemorySaver(), piecesPerRead === undefined ? {} : { piecesPerRead });
   const list = Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
   const graph = new StateGraph({ list })
@@ -147,7 +147,7 @@ test.each([
   expect(stored?.checkpoint.pieces.list?.length).toBeLessThanOrEqual(most);
 });
 
-test("a message that a node has put in place of another is stored with what the node adds, also where the run then waits", async () => {
+test("stores a message that a node replaced in place before an interrupt", async () => {
   const graph = new StateGraph({ said: messagesChannel<Said>() })
     .addNode("add", () => ({ said: { id: "first", text: long } }))
     .addNode("redact", ({ said }) => {
@@ -165,7 +165,7 @@ test("a message that a node has put in place of another is stored with what the 
   expect(state?.values.said[0]?.text).toBe("redacted");
 });
 
-test("channels may have the names of what every object has", async () => {
+test("supports channels named after Object.prototype members", async () => {
   const log = Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
   const names = ["constructor", "toString", "hasOwnProperty"];
   const graph = new StateGraph(Object.fromEntries(names.map((name) => [name, log])))
@@ -179,7 +179,7 @@ test("channels may have the names of what every object has", async () => {
   expect(await graph.invoke({}, { ...thread, runId: "r80" })).toEqual(values);
 });
 
-test("a short list with a hole is refused, whatever makes up for it in its count of keys", async () => {
+test("rejects a sparse array whose extra property makes up for the missing key", async () => {
   const graph = new StateGraph({ list: Annotation<unknown[]>({ reducer: (_list, update) => update }) })
     .addNode("write", () => ({ list: Object.assign(new Array(1), { index: 0 }) }))
     .addEdge(START, "write")
@@ -187,7 +187,7 @@ test("a short list with a hole is refused, whatever makes up for it in its count
   await expect(graph.invoke({}, { threadId: "t" })).rejects.toMatchObject({ code: "StateNotSerializable" });
 });
 
-test("a nought that becomes one below nought is a change", async () => {
+test("stores a change from 0 to -0", async () => {
   const graph = new StateGraph({
     list: Annotation<number[], number[]>({ reducer: (_list, update) => update, default: () => Array(2_000).fill(0) }),
   })
@@ -199,7 +199,7 @@ test("a nought that becomes one below nought is a change", async () => {
 });
 
 test.each(["sync", "exit"] as const)(
-  "what a graph inside gave and is given again, changed in place, is stored: %s",
+  "stores a subgraph's output that is mutated and passed back to it: %s",
   async (durability) => {
     const inner = new StateGraph({
       items: Annotation<Item[], Item[]>({
@@ -230,7 +230,7 @@ test.each(["sync", "exit"] as const)(
   },
 );
 
-test("an object that several runs write is stored as it is at each time, also after a state that could not be stored", async () => {
+test("stores the current value of an object shared between runs, even after a serialization error", async () => {
   const shared = { times: 0 };
   const list = () => Annotation<unknown[]>({ reducer: (all, more) => [...all, ...more], default: () => [] });
   const graph = new StateGraph({ log: list() })

@@ -1,4 +1,4 @@
-// All graphs of a run write into one line of commits, and a store answers when it likes.
+// All graphs of a run share one commit sequence, and the store responds asynchronously.
 import { expect, it } from "vitest";
 import type { Claim, Commit, Saver, WriteResult } from "../../../../src/checkpoint/saver.ts";
 import { StoreJournal } from "../../../../src/engine/persistence/journal.ts";
@@ -10,13 +10,15 @@ const head = { commitId: null, seq: 0, checkpointId: null, runId: null };
 const claim = { fence, head, record: { spec: { runId: "r" } } } as unknown as Claim;
 const entry = { ns: "", build: () => ({ writes: [] }) };
 
-/** A store that takes what follows its head, one turn of the event loop after it was asked; the rest is `Conflict`. */
+/**
+ * Creates a store that responds on the next event-loop turn and returns `Conflict` unless a commit extends its head.
+ */
 function laterStore(refuses: (seq: number) => boolean = () => false) {
   let head: string | null = null;
   const taken: number[] = [];
   const judge = ({ expectedHead, commitId, seq }: Commit): WriteResult => {
     if (refuses(seq)) return { ok: false, error: new AgentmaticError("InvalidArgument", "too big") };
-    if (expectedHead !== head) return { ok: false, error: new AgentmaticError("Conflict", "the head is another") };
+    if (expectedHead !== head) return { ok: false, error: new AgentmaticError("Conflict", "unexpected head") };
     head = commitId;
     taken.push(seq);
     return { ok: true };
@@ -30,19 +32,19 @@ function laterStore(refuses: (seq: number) => boolean = () => false) {
 
 const journalOn = (saver: Saver) => new StoreJournal({ saver, claim, ports: systemPorts });
 
-it("commits that are issued together are sent one after the other, each on the one before", async () => {
+it("sends concurrent commits in sequence, each based on the previous one", async () => {
   const { taken, saver } = laterStore();
   const journal = journalOn(saver);
   const first = [journal.commit(entry), journal.commit(entry), journal.commit(entry)];
   expect(await first[0]).toBe(1);
-  // While the others wait, and after all of them.
+  // This commit is issued while earlier ones are still queued.
   first.push(journal.commit(entry));
   expect(await Promise.all(first)).toEqual([1, 2, 3, 4]);
   expect(await journal.finish(entry)).toBe(5);
   expect(taken).toEqual([1, 2, 3, 4, 5]);
 });
 
-it("a commit that the store refuses leaves the run able to say how it ended", async () => {
+it("can finish the run after the store rejects a commit", async () => {
   let isBig = true;
   const { taken, saver } = laterStore(() => isBig);
   const journal = journalOn(saver);

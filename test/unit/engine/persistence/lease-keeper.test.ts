@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
 
-test("a moment after the last run no timer is left that would keep the process up", async () => {
+test("leaves no timer that keeps the process alive after the last run", async () => {
   const waiting = new Map<() => void, number>();
   const timers = {
     after(delayMs: number, run: () => void) {

@@ -1,4 +1,4 @@
-// What a run makes of a store that is away for a while, or refuses what it is given.
+// Checks how a run handles a store that is temporarily unreachable or rejects a write.
 import { describe, expect, it } from "vitest";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError, type ErrorCode } from "../../../../src/errors.ts";
@@ -24,7 +24,7 @@ function stage(region = "") {
     call,
     async (...given: never[]) => {
       if (ports.clock.monotonicMs() < outage.untilMs && outage.only.includes(call)) {
-        throw new AgentmaticError(outage.code, "the store is away");
+        throw new AgentmaticError(outage.code, "simulated outage");
       }
       return await (store[call] as (...given: never[]) => unknown)(...given);
     },
@@ -52,10 +52,10 @@ function single(node: (state: unknown, context: NodeContext) => unknown) {
   return new StateGraph(state).addNode("a", node as never).addEdge(START, "a");
 }
 
-describe.each(durabilities)("under %s", (durability) => {
+describe.each(durabilities)("with durability %s", (durability) => {
   const config = { ...at, runId: "r", durability };
 
-  it.each([14_000, 60_000])("a node never catches an outage of %i ms as its task's failure", async (outageMs) => {
+  it.each([14_000, 60_000])("a node cannot catch a %i ms outage as a task failure", async (outageMs) => {
     const { ports, options, away, node, ran } = stage();
     const graph = single(async (_, context) => {
       if (ran.push("a") === 1) away(outageMs);
@@ -72,7 +72,7 @@ describe.each(durabilities)("under %s", (durability) => {
     expect(ran.filter((name) => name === "paid")).toHaveLength(1);
   });
 
-  it.each(["Unavailable", "PermissionDenied"] as const)("no node runs twice for 14 s of %s", async (code) => {
+  it.each(["Unavailable", "PermissionDenied"] as const)("no node runs twice during 14 s of %s errors", async (code) => {
     const { ports, options, away, node, ran } = stage();
     const inner = single(node("inner")).compile({ checkpointer: true });
     const graph = single(() => {
@@ -104,7 +104,7 @@ describe.each(durabilities)("under %s", (durability) => {
       /log/,
     ],
     [
-      "an earlier one",
+      "an earlier result",
       (node: Node) =>
         single(node("a", 5, big))
           .addNode("b", node("b"))
@@ -112,7 +112,7 @@ describe.each(durabilities)("under %s", (durability) => {
       /log/,
     ],
     [
-      "one of two",
+      "one of two parallel results",
       (node: Node) =>
         single(node("a", 5, big))
           .addNode("b", node("b", 50))
@@ -120,7 +120,7 @@ describe.each(durabilities)("under %s", (durability) => {
       /bytes/,
     ],
     ["an error", () => single(() => Promise.reject(new Error(big))), /node "a": xxx/],
-  ])("a run fails, and leaves its thread free, where %s is too large for the store", async (_, make, message) => {
+  ])("a run fails and releases its thread if %s is too large for the store", async (_, make, message) => {
     const { ports, store, node } = stage();
     const graph = make(node).compile({ checkpointer: limited(store, { maxValueBytes: 1_000 }), ports });
     await expect(ports.settle(graph.invoke({}, config))).rejects.toThrow(message);
@@ -130,7 +130,7 @@ describe.each(durabilities)("under %s", (durability) => {
   });
 });
 
-it("a rollback waits for a read that fails", async () => {
+it("a rollback retries a failed read", async () => {
   const { ports, store, options, node } = stage();
   let failures = 1;
   const checkpointer = overrideMethods<Saver>(store, {
@@ -146,7 +146,7 @@ it("a rollback waits for a read that fails", async () => {
   expect([result, await old, failures]).toEqual([{ log: ["new", "a"] }, "Cancelled", -1]);
 });
 
-it("so does a fork of the runs service", async () => {
+it("a thread copy retries a failed read", async () => {
   const { ports, options, away, node } = stage();
   const graph = single(node("a")).compile(options);
   await ports.settle(graph.invoke({}, { ...at, runId: "r" }));
@@ -159,7 +159,7 @@ it("so does a fork of the runs service", async () => {
   expect(await ports.settle(end)).toMatchObject({ status: "succeeded" });
 });
 
-it.each([1_000, 40_000])("a thread's rule that cannot be read for %i ms fails no accepted run", async (outageMs) => {
+it.each([1_000, 40_000])("an accepted run survives %i ms of failed reads of the thread's residency rule", async (outageMs) => {
   const { ports, store, options, away, node } = stage("eu");
   let isNext = false;
   const checkpointer = overrideMethods<Saver>(options.checkpointer, {
@@ -180,7 +180,7 @@ it.each([1_000, 40_000])("a thread's rule that cannot be read for %i ms fails no
   expect(await again()).toEqual({ log: ["a", "a"] });
 });
 
-it("a password that is refused for a moment is no failure of a node under a shared limit", async () => {
+it("a brief store authentication error does not fail a node with a shared limit", async () => {
   const { ports, options, away, node } = stage();
   const graph = new StateGraph(state)
     .addNode("a", node("a"), { sharedLimit: { name: "outage", requests: { perMinute: 6_000 } } })
@@ -190,7 +190,7 @@ it("a password that is refused for a moment is no failure of a node under a shar
   expect(await ports.settle(graph.invoke({}, at))).toEqual({ log: ["a"] });
 });
 
-it("one that stays refused ends the call with that reason, and not the run", async () => {
+it("a persistent store permission error fails the call but leaves the run recoverable", async () => {
   const { ports, options, away, node } = stage();
   const graph = new StateGraph(state)
     .addNode("a", node("a"), { sharedLimit: { name: "refused", requests: { perMinute: 6_000 } } })
@@ -203,7 +203,7 @@ it("one that stays refused ends the call with that reason, and not the run", asy
   expect(await call()).toEqual({ log: ["a"] });
 });
 
-it("another service's refusal, given as an abort's reason at a limit, is not taken for the store's", async () => {
+it("an abort reason during a shared-limit wait is not mistaken for a store error", async () => {
   const { ports, options, node } = stage();
   const sharedLimit = { name: "aborted", requests: { perMinute: 1, burst: 1 } };
   const inner = new StateGraph(state)
@@ -214,13 +214,13 @@ it("another service's refusal, given as an abort's reason at a limit, is not tak
     .compile();
   const graph = single(async (_, context) => {
     const abort = new AbortController();
-    ports.timers.after(500, () => abort.abort(new AgentmaticError("PermissionDenied", "the CRM refuses")));
+    ports.timers.after(500, () => abort.abort(new AgentmaticError("PermissionDenied", "the CRM denied access")));
     return await inner.invoke({}, { ...context, signal: abort.signal }).catch(async () => await node("fallback")());
   }).compile(options);
   expect(await ports.settle(graph.invoke({}, at))).toEqual({ log: ["fallback"] });
 });
 
-it("a call that waits behind another run waits for the store as well, and takes nothing from it", async () => {
+it("a queued call survives an outage without taking over the active run", async () => {
   const { ports, options, away, node, ran } = stage();
   const graph = single(node("a", 8_000)).compile(options);
   const both = Promise.all([graph.invoke({ log: ["1"] }, at), graph.invoke({ log: ["2"] }, at)]);
@@ -230,7 +230,7 @@ it("a call that waits behind another run waits for the store as well, and takes 
   expect(ran).toHaveLength(2);
 });
 
-it.each(["listRuns", "claim"] as const)("also where only its %s fails", async (call) => {
+it.each(["listRuns", "claim"] as const)("a queued call survives an outage of only %s", async (call) => {
   const { ports, options, away, node } = stage();
   const graph = single(node("a", 1_000)).compile(options);
   const both = Promise.all([graph.invoke({ log: ["1"] }, at), graph.invoke({ log: ["2"] }, at)]);
@@ -239,7 +239,7 @@ it.each(["listRuns", "claim"] as const)("also where only its %s fails", async (c
   expect((await ports.settle(both))[1]).toEqual({ log: ["1", "a", "2", "a"] });
 });
 
-it("a run that is cancelled while its lease is in doubt asks no further", async () => {
+it("cancelling a run stops the retries of its lease renewal", async () => {
   const { ports, options, away, node } = stage();
   const cancel = new AbortController();
   const graph = single(node("a", 8_000)).addNode("b", node("b")).addEdge("a", "b").compile(options);
@@ -250,7 +250,7 @@ it("a run that is cancelled while its lease is in doubt asks no further", async 
   expect(await ports.runUntilIdle({ limitMs: 2_000 })).toBe(true);
 });
 
-it("a call that gives up names its run, by which it is repeated without a second one", async () => {
+it("a call that gives up reports its runId, so that a retry does not create a second run", async () => {
   const { ports, options, away, node, ran } = stage();
   const graph = single(() => {
     if (ran.length === 0) away(40_000);
@@ -263,7 +263,7 @@ it("a call that gives up names its run, by which it is repeated without a second
   expect(await ports.settle(graph.invoke({ log: ["in"] }, { ...at, runId }))).toEqual({ log: ["in", "a"] });
 });
 
-it("so does one whose admission had no answer", async () => {
+it("a call reports its runId if the admission response is lost", async () => {
   const { store, options, node } = stage();
   const admit: Saver["admit"] = async (admission) => {
     await store.admit(admission);

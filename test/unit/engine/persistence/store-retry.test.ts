@@ -2,7 +2,7 @@ import { expect, it } from "vitest";
 import { AgentmaticError, type ErrorCode } from "../../../../src/errors.ts";
 import { Annotation, type Commit, MemorySaver, START, StateGraph, type WriteResult } from "../../../../src/mod.ts";
 
-/** Does the first write of a state, and says that it could not. */
+/** Applies the first commit but reports it as failed. */
 class HesitantSaver extends MemorySaver {
   readonly #code: ErrorCode;
   hesitations = 1;
@@ -19,9 +19,9 @@ class HesitantSaver extends MemorySaver {
   }
 }
 
-// PROTOCOL.md P7: of what took too long nobody knows whether it was done.
+// P7 (docs/internals/protocol.md): a write that timed out may or may not have been applied.
 it.each(["Unavailable", "DeadlineExceeded", "ResourceExhausted"] as const)(
-  "a store that answers a write with %s is asked again, and no run fails for it",
+  "retries a commit that returns %s without failing the run",
   async (code) => {
     const checkpointer = new HesitantSaver(code);
     const graph = new StateGraph({ n: Annotation<number>() })

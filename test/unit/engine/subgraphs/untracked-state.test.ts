@@ -12,10 +12,10 @@ const { plan } = new StateGraph({ key: untracked<string>(), big: Annotation<stri
 const stored = { ...blankSnapshot, checkpointId: "r.0", values: { big: "stored" } };
 const left = { ...stored, values: { key: "secret", big: "left" } };
 
-/** Of a call by a node of the root graph, or of the graph at `ns`. */
+/** Returns the namespace of a subgraph call made by the graph at `ns`, which defaults to the root. */
 const at = (checkpointId: string, ns = "", call = "0") => callNamespace({ ns, checkpointId }, "n", undefined, call);
 
-it("is what no store has, of the checkpoint at which it was left", () => {
+it("restores only untracked values, and only for the checkpoint that they belong to", () => {
   const state = new UntrackedState();
   state.retain(at("r.0"), plan, left);
   expect(state.restore(at("r.0"), stored).values).toEqual({ key: "secret", big: "stored" });
@@ -23,7 +23,7 @@ it("is what no store has, of the checkpoint at which it was left", () => {
   expect(state.restore(at("r.0"), later)).toBe(later);
 });
 
-it("is dropped with its graph, and once the graph around it has come further", () => {
+it("drops values when their subgraph is released or its parent advances", () => {
   const state = new UntrackedState();
   const memory = threadNamespace({ ns: "" }, "n", "0");
   const all = [at("r.0"), at("r.0", "", "1"), at("r.5", at("r.0")), memory];

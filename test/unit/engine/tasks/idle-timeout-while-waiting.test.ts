@@ -1,4 +1,4 @@
-/** Waiting for a turn or for the next try is no standstill: idle timeouts around it go on. */
+/** Waiting for a rate limit or a retry does not count towards an enclosing idle timeout. */
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { createReactAgent, type Nestable, type NodeContext, START, StateGraph, tool } from "../../../../src/mod.ts";
@@ -9,7 +9,7 @@ const slow = { name: "slow", requests: { perMinute: 6, burst: 1 } };
 const retryPolicy = { initialInterval: 5_000, jitter: false };
 const tries = { maxAttempts: 3, ...retryPolicy };
 
-/** Fails at its first two calls. */
+/** Returns a function that fails on its first two calls. */
 function shaky(): () => void {
   let calls = 0;
   return () => {
@@ -33,10 +33,10 @@ function agentOf(): Nestable {
 }
 
 test.each<[string, (ctx: NodeContext) => Promise<unknown>]>([
-  ["a node's turn under a limit", (ctx) => ctx.invoke(graphOf({ sharedLimit: slow }), {})],
-  ["a node's next try", (ctx) => ctx.invoke(graphOf({ retryPolicy: tries }, shaky()), {})],
-  ["a durable call's next try", (ctx) => ctx.task({ name: "shaky", retryPolicy: tries }, shaky())],
-  ["a tool's next try", (ctx) => ctx.invoke(agentOf(), { messages: { role: "user", content: "go" } })],
+  ["a shared rate limit", (ctx) => ctx.invoke(graphOf({ sharedLimit: slow }), {})],
+  ["a node retry", (ctx) => ctx.invoke(graphOf({ retryPolicy: tries }, shaky()), {})],
+  ["a durable call retry", (ctx) => ctx.task({ name: "shaky", retryPolicy: tries }, shaky())],
+  ["a tool retry", (ctx) => ctx.invoke(agentOf(), { messages: { role: "user", content: "go" } })],
 ])("%s", async (_what, wait) => {
   const ports = virtualPorts();
   const fromMs = ports.clock.monotonicMs();

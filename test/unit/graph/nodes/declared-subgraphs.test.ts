@@ -1,4 +1,4 @@
-/** Graphs that a node's function calls, and that are known for being looked into: `subgraphs`. */
+/** The `subgraphs` node option declares the graphs that a node's function calls, so that they can be inspected. */
 import { expect, test } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 
@@ -20,14 +20,14 @@ const outer = (called: unknown) =>
     )
     .addEdge(START, "call");
 
-test("the function runs, and the state of the graph that it called can be looked into", async () => {
+test("exposes the state of a declared subgraph", async () => {
   const graph = outer([inner("inner")]).compile({ checkpointer: new MemorySaver() });
   await graph.invoke({}, { threadId: "t" });
   const [task] = (await graph.getState({ threadId: "t" }, { subgraphs: true }))!.tasks;
   expect(task?.state).toMatchObject({ values: { given: "x" }, next: ["ask"] });
 });
 
-test("the called graph counts to the version", () => {
+test("includes a declared subgraph in the version", () => {
   const versions = [[inner("inner")], [inner("other")], [inner("inner", "tell")], [], undefined].map(
     (called) => outer(called).compile({ name: "outer" }).plan.version,
   );
@@ -35,7 +35,7 @@ test("the called graph counts to the version", () => {
   expect(versions[3]).toBe(versions[4]);
 });
 
-test("what is no list of one graph is refused", () => {
+test("rejects anything but a list of at most one graph", () => {
   const refused = (called: unknown, message: RegExp) =>
     expect(() => outer(called)).toThrow(
       expect.objectContaining({ code: "InvalidGraph", message: expect.stringMatching(message) }),

@@ -1,4 +1,3 @@
-/** What the channels beside last value and reducer keep, for how long, and what they refuse. */
 import { describe, expect, test } from "vitest";
 import { Overwrite } from "../../../../src/graph/command.ts";
 import { anyValue, barrier, ephemeral, topic, untracked } from "../../../../src/graph/state/builtin-channels.ts";
@@ -7,7 +6,7 @@ import { AgentmaticError, MemorySaver, START, StateGraph } from "../../../../src
 
 type Update = Readonly<Record<string, unknown>>;
 
-/** Runs nodes one after the other, each with its update, and tells what each of them saw and what the run ended with. */
+/** Runs one node per update in sequence. Returns the state that each node saw, and the final state. */
 async function line(spec: ChannelSpec, input: Update, ...updates: Update[]) {
   const seen: Update[] = [];
   const graph = new StateGraph<ChannelSpec>(spec);
@@ -22,7 +21,7 @@ async function line(spec: ChannelSpec, input: Update, ...updates: Update[]) {
   return { seen, end };
 }
 
-/** Two nodes that write in one superstep, and one after them. */
+/** Applies two updates in one superstep and returns the state that the next node sees. */
 async function both(spec: ChannelSpec, a: Update, b: Update) {
   let seen: Update | undefined;
   const graph = new StateGraph<ChannelSpec>(spec)
@@ -42,19 +41,19 @@ async function both(spec: ChannelSpec, a: Update, b: Update) {
 const log = Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
 describe("ephemeral", () => {
-  test("is there for one superstep", async () => {
+  test("keeps a value for one superstep", async () => {
     const { seen, end } = await line({ x: ephemeral<number>(), log }, { x: 1 }, { x: 2 }, { log: ["a"] }, {});
     expect(seen).toEqual([{ x: 1, log: [] }, { x: 2, log: [] }, { log: ["a"] }]);
     expect(end).toEqual({ log: ["a"] });
   });
 
-  test("has its default where nothing was written", async () => {
+  test("returns to its default if nothing was written", async () => {
     const { seen, end } = await line({ x: ephemeral<number>({ default: () => 0 }), log }, {}, { x: 2 }, {}, {});
     expect(seen.map(({ x }) => x)).toEqual([0, 2, 0]);
     expect(end.x).toBe(0);
   });
 
-  test("takes one write in a superstep, or with guard: false the last", async () => {
+  test("rejects concurrent writes, or keeps the last one with guard: false", async () => {
     await expect(both({ x: ephemeral<number>() }, { x: 1 }, { x: 2 })).rejects.toMatchObject({
       code: "InvalidGraph",
       message: expect.stringMatching(/graph "graph".*"x".*2 writes/),
@@ -64,7 +63,7 @@ describe("ephemeral", () => {
 });
 
 describe("anyValue", () => {
-  test("takes several writers, the last by path counts, and forgets after a superstep", async () => {
+  test("keeps the last concurrent write in path order for one superstep", async () => {
     expect(await both({ x: anyValue<number>() }, { x: 1 }, { x: 2 })).toEqual({ x: 2 });
     const { seen } = await line({ x: anyValue<number>(), log }, { x: 1 }, {}, { log: [] });
     expect(seen.map(({ x }) => x)).toEqual([1, undefined]);
@@ -78,7 +77,7 @@ describe("untracked", () => {
     expect(end.x).toBe(2);
   });
 
-  test("is never stored: what cannot be stored may be in it, and another run has its default", async () => {
+  test("accepts unserializable values and is never stored", async () => {
     const saver = new MemorySaver();
     const seen: unknown[] = [];
     const graph = new StateGraph({ socket: untracked<{ send(): void }>(), log })
@@ -95,14 +94,14 @@ describe("untracked", () => {
     expect(state?.values).toEqual({ log: ["open"] });
   });
 
-  test("takes one write in a superstep unless guard: false", async () => {
+  test("rejects concurrent writes unless guard is false", async () => {
     await expect(both({ x: untracked<number>() }, { x: 1 }, { x: 2 })).rejects.toThrow(/2 writes/);
     expect(await both({ x: untracked<number>({ guard: false }) }, { x: 1 }, { x: 2 })).toEqual({ x: 2 });
   });
 });
 
 describe("topic", () => {
-  test("holds what one superstep has written, single values and lists", async () => {
+  test("collects the values and lists written in one superstep", async () => {
     expect(await both({ x: topic<number>() }, { x: 1 }, { x: [2, 3] })).toEqual({ x: [1, 2, 3] });
     const { seen, end } = await line({ x: topic<number>(), log }, { x: 1 }, { x: [2, 3] }, {}, { x: [] });
     expect(seen.map(({ x }) => x)).toEqual([[1], [2, 3], undefined]);
@@ -114,21 +113,21 @@ describe("topic", () => {
     expect(seen.map(({ x }) => x)).toEqual([[1], [1, 2, 1], [1, 2, 1]]);
   });
 
-  test("keeps each value once", async () => {
+  test("removes duplicates with unique: true", async () => {
     const spec = { x: topic<number>({ accumulate: true, unique: true }) };
     const { seen, end } = await line(spec, { x: [1, 1] }, { x: [2, 1] }, { x: 3 });
     expect(seen.map(({ x }) => x)).toEqual([[1], [1, 2]]);
     expect(end.x).toEqual([1, 2, 3]);
   });
 
-  test("has its default where nothing was written", async () => {
+  test("returns to its default if nothing was written", async () => {
     const { seen } = await line({ x: topic<number>({ default: () => [] }), log }, {}, { x: 1 }, {}, {});
     expect(seen.map(({ x }) => x)).toEqual([[], [1], []]);
   });
 });
 
 describe("barrier", () => {
-  test("is complete once all names were written, whoever wrote them, and begins anew after that", async () => {
+  test("completes once all names are written and then resets", async () => {
     const { seen } = await line(
       { done: barrier(["b", "a"]) },
       {},
@@ -153,12 +152,12 @@ describe("barrier", () => {
     ]);
   });
 
-  test("has its default where it begins anew", async () => {
+  test("resets to its default", async () => {
     const { seen } = await line({ done: barrier(["a"], { default: () => [] }), log }, {}, { done: "a" }, {}, {}, {});
     expect(seen.map(({ done }) => done)).toEqual([[], ["a"], [], []]);
   });
 
-  test("takes two names in one superstep, and refuses others", async () => {
+  test("accepts two names in one superstep and rejects unknown names", async () => {
     const spec = { done: barrier(["a", "b"]) };
     expect(await both(spec, { done: "a" }, { done: "b" })).toEqual({ done: ["a", "b"] });
     await expect(both(spec, { done: "a" }, { done: "c" })).rejects.toThrow(/"done".*"c".*a, b/);
@@ -171,19 +170,19 @@ describe("Overwrite", () => {
   test.each([
     ["class", new Overwrite(1)],
     ["plain", { __overwrite__: 1 }],
-  ])("as %s takes the place", async (_form, update) => {
+  ])("replaces the reduced value (%s form)", async (_form, update) => {
     const { end } = await line({ n: sum() }, { n: 5 }, { n: update }, { n: 2 });
     expect(end).toEqual({ n: 3 });
   });
 
-  test("is more than an object with more keys", async () => {
+  test("is not recognized in an object with extra keys", async () => {
     const objects = Annotation<object[], object>({ reducer: (all, one) => [...all, one], default: () => [] });
     const { end } = await line({ all: objects }, {}, { all: { __overwrite__: 1, more: true } });
     expect(end).toEqual({ all: [{ __overwrite__: 1, more: true }] });
   });
 });
 
-describe("bad options name their field", () => {
+describe("rejects invalid options and names the field", () => {
   const cases: readonly [field: string, make: () => unknown][] = [
     ["Annotation.reducer", () => Annotation({} as never)],
     ["Annotation.reducer", () => Annotation(null as never)],
@@ -218,7 +217,7 @@ test("a default that throws names graph and channel", async () => {
   });
 });
 
-test("fold and rest do not change what they are given", () => {
+test("fold and rest do not mutate their arguments", () => {
   const frozen = Object.freeze([1, 2]) as readonly number[];
   const accumulating: Channel<readonly number[], number | readonly number[]> = topic<number>({ accumulate: true });
   expect(accumulating.fold!(frozen, [3])).toEqual([1, 2, 3]);

@@ -1,4 +1,3 @@
-/** A conversation as a channel: appended to, replaced by id, shortened; stored, and fast when it is long. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
@@ -21,7 +20,7 @@ const line = (text: string, id?: string): Line => (id === undefined ? { text } :
 const reduce = (current: readonly Line[], update: Parameters<typeof messagesReducer<Line>>[1]) =>
   messagesReducer<Line>(current, update);
 
-describe("the reducer", () => {
+describe("messagesReducer", () => {
   test("appends one or several, replaces in place by id, and keeps messages without an id as they are", () => {
     const first = reduce([], line("hello"));
     const second = reduce(first, [line("a", "1"), line("b", "2")]);
@@ -31,11 +30,11 @@ describe("the reducer", () => {
     expect(second.map(({ text }) => text)).toEqual(["hello", "a", "b"]);
   });
 
-  test("takes an id twice in one update as a replacement", () => {
+  test("keeps the last of two messages with the same ID in one update", () => {
     expect(reduce([], [line("a", "1"), line("b", "1")])).toEqual([line("b", "1")]);
   });
 
-  test("removes by id, in the update that brought it, too, and not where it is brought back", () => {
+  test("removes by ID, including within one update, unless the message is added back", () => {
     const list = reduce([], [line("a", "1"), line("b", "2"), line("c", "3")]);
     expect(reduce(list, new RemoveMessage({ id: "2" }))).toEqual([line("a", "1"), line("c", "3")]);
     expect(reduce(list, [line("d", "4"), new RemoveMessage({ id: "4" })])).toEqual(list);
@@ -54,7 +53,7 @@ describe("the reducer", () => {
     expect(reduce(shorter, line("new", "1")).at(-1)).toEqual(line("new", "1"));
   });
 
-  test("removes all, and what stands before that in the same update", () => {
+  test("REMOVE_ALL_MESSAGES also discards earlier entries of the same update", () => {
     const list = reduce([], [line("a", "1"), line("b")]);
     const all = new RemoveMessage({ id: REMOVE_ALL_MESSAGES });
     expect(reduce(list, all)).toEqual([]);
@@ -63,7 +62,7 @@ describe("the reducer", () => {
     ]);
   });
 
-  test("names the id that is not there to remove", () => {
+  test("rejects the removal of an unknown ID", () => {
     const list = reduce([], line("a", "1"));
     expect(() => reduce(list, [line("b"), new RemoveMessage({ id: "nope" })])).toThrow(
       expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(/messages\[1\].*"nope"/) }),
@@ -75,11 +74,11 @@ describe("the reducer", () => {
     ["text", "messages[0]"],
     [[{ text: "a" }, 5], "messages[1]"],
     [[{ id: 5, text: "a" }], "messages[0].id"],
-  ])("refuses %j by its place", (update, field) => {
+  ])("rejects %j at %s", (update, field) => {
     expect(() => reduce([], update as never)).toThrow(expect.objectContaining({ details: { field } }));
   });
 
-  test("changes neither of the two, and gives the same for the same", () => {
+  test("is a pure function", () => {
     const list = Object.freeze([Object.freeze(line("a", "1")), Object.freeze(line("b", "2"))]) as readonly Line[];
     const update = Object.freeze([Object.freeze(line("B", "2")), Object.freeze(line("c"))]) as readonly Line[];
     const once = reduce(list, update);
@@ -87,12 +86,12 @@ describe("the reducer", () => {
     expect(once).toEqual([line("a", "1"), line("B", "2"), line("c")]);
   });
 
-  test("addMessages is the same under another name", () => {
+  test("is also exported as addMessages", () => {
     expect(addMessages).toBe(messagesReducer);
   });
 });
 
-/** What the reducer does, without places that lists share. */
+/** A reference implementation of the reducer that shares no ID index between lists. */
 function plainly(
   current: readonly Line[],
   update: readonly (Line | { readonly __remove__: string })[],
@@ -109,10 +108,10 @@ function plainly(
   return next;
 }
 
-test("lists that grew out of one another and went different ways do not mix", () => {
+test("lists that branch from a common ancestor stay independent", () => {
   const id = fc.constantFrom("a", "b", "c", "d", "e", undefined);
   const step = fc.record({
-    // Which of the lists so far to go on from.
+    // Selects the earlier list to update.
     from: fc.nat(),
     update: fc.array(fc.record({ id, text: fc.string({ maxLength: 2 }) }), { maxLength: 3 }),
     remove: fc.constantFrom(undefined, "a", "b", "c"),
@@ -133,7 +132,7 @@ test("lists that grew out of one another and went different ways do not mix", ()
   );
 });
 
-test("an update of a long conversation costs one copy of the list", () => {
+test("appending to a long conversation does not rescan its IDs", () => {
   let list: readonly Line[] = reduce(
     [],
     Array.from({ length: 20_000 }, (_, index) => line(`${index}`, `id${index}`)),
@@ -147,13 +146,13 @@ test("an update of a long conversation costs one copy of the list", () => {
     },
   });
   for (let round = 0; round < 200; round++) list = reduce(list, [counted(`new${round}`)]);
-  // Each new message is asked for its id when it comes, and when a later one has to be told from it.
+  // Rescanning on every update would take about 20,000 reads.
   expect(list).toHaveLength(20_200);
   expect(reads).toBeLessThan(2_000);
 });
 
 describe("in a graph", () => {
-  test("a removal is stored with the update that it is part of", () => {
+  test("a removal survives serialization", () => {
     const removal = new RemoveMessage({ id: "1" });
     expect(isRemoval(decodeValue(encodeValue([removal]) as Uint8Array<ArrayBuffer>) as unknown)).toBe(false);
     expect((decodeValue(encodeValue([removal])) as unknown[]).every(isRemoval)).toBe(true);
@@ -179,7 +178,7 @@ describe("in a graph", () => {
     expect(notes).toMatchObject([line("said"), line("said")]);
   });
 
-  test("an unknown id to remove names graph, node and channel", async () => {
+  test("removing an unknown ID fails and names the graph, node and channel", async () => {
     const graph = new StateGraph(MessagesAnnotation)
       .addNode("n", () => ({ messages: new RemoveMessage({ id: "gone" }) }))
       .addEdge(START, "n")

@@ -1,4 +1,4 @@
-/** The forms in which a state and its parts are described, and what becomes of channels that only a part has. */
+/** Checks the ways to define a graph's state, input, output and context. */
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
@@ -8,14 +8,14 @@ import { MemorySaver, type Plan, START, StateGraph } from "../../../../src/mod.t
 const n = Annotation<number>();
 const log = Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
-/** The plan of a graph with one node. */
+/** Returns the plan of a one-node graph. */
 const planOf = (init: unknown, options?: unknown): Plan =>
   new StateGraph(init as never, options as never)
     .addNode("a", () => undefined)
     .addEdge(START, "a")
     .plan();
 
-describe("the constructor", () => {
+describe("the StateGraph constructor", () => {
   const zod = z.object({ n: z.number() });
   const forms: readonly [string, readonly string[], unknown][] = [
     ["channels", ["n", "log"], { n, log }],
@@ -25,14 +25,14 @@ describe("the constructor", () => {
     ["StateSchema", ["n"], new StateSchema({ n: z.number() })],
     ["a zod object", ["n"], zod],
     ["{ state }", ["n", "log"], { state: { n, log } }],
-    ["{ state } of a root", ["n", "log"], { state: Annotation.Root({ n, log }) }],
+    ["{ state } with Annotation.Root", ["n", "log"], { state: Annotation.Root({ n, log }) }],
     ["{ state } with a schema", ["n"], { state: zod, input: ["n"], output: ["n"], context: zod }],
   ];
   test.each(forms)("%s", (_name, names, init) => {
     expect([...planOf(init).channels.keys()]).toEqual(names);
   });
 
-  test("takes parts beside the state, in either place", () => {
+  test("accepts input, output and context in either argument", () => {
     const context = z.object({ user: z.string() });
     const beside = planOf({ n, log }, { input: ["n"], output: { log }, context });
     const within = planOf({ state: { n, log }, input: ["n"], output: { log }, context });
@@ -46,7 +46,7 @@ describe("the constructor", () => {
   test("takes a context schema as the second argument", () => {
     const context = z.object({ user: z.string() });
     expect(planOf(Annotation.Root({ n }), context).contextSchema).toBe(context);
-    // Channels say what the types are, and check nothing.
+    // Annotations provide types only, so there is no schema to validate with.
     expect(planOf({ n }, Annotation.Root({ user: Annotation<string> })).contextSchema).toBeUndefined();
   });
 
@@ -72,14 +72,14 @@ describe("the constructor", () => {
     ["state.n", { n: { kind: "reduce" } }],
     ["state.__n", { __n: n }],
   ];
-  test.each(bad)("%s: %j is refused", (field, init, options) => {
+  test.each(bad)("rejects an invalid %s: %j", (field, init, options) => {
     expect(() => planOf(init, options)).toThrow(
       expect.objectContaining({ code: "InvalidArgument", message: expect.stringContaining(field) }),
     );
   });
 });
 
-describe("channels that only a part describes", () => {
+describe("channels declared only in an input or output", () => {
   function graph() {
     const seen: Record<string, unknown> = {};
     const built = new StateGraph(
@@ -112,7 +112,7 @@ describe("channels that only a part describes", () => {
     return { seen, built };
   }
 
-  test("become part of the graph, and are given to those alone that ask for them", async () => {
+  test("are added to the graph but visible only where they are declared", async () => {
     const { seen, built } = graph();
     const result = await built.invoke({ question: "?" } as never, { threadId: "t" });
     expect(seen).toEqual({
@@ -124,7 +124,7 @@ describe("channels that only a part describes", () => {
     await expect(built.invoke({ log: [] } as never, { threadId: "t" })).rejects.toThrow(/input\.log/);
   });
 
-  test("must be of one kind wherever they are described", () => {
+  test("must have the same kind in every declaration", () => {
     const clash = new StateGraph({ n }).addNode("a", () => ({}), { input: { n: log } }).addEdge(START, "a");
     expect(() => clash.compile({ name: "g" })).toThrow(
       expect.objectContaining({
@@ -135,7 +135,7 @@ describe("channels that only a part describes", () => {
   });
 });
 
-test("a node's own schema checks what the node is given", async () => {
+test("a node's input schema validates its input", async () => {
   const graph = new StateGraph({ n, log })
     .addNode("a", ({ n: given }) => ({ log: [`${given}`] }), { input: z.object({ n: z.number().max(3).default(2) }) })
     .addEdge(START, "a")

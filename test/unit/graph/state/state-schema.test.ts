@@ -1,4 +1,4 @@
-/** State described by schemas: defaults, checks of inputs and of what nodes return, and the paths in their errors. */
+/** Checks state defined by schemas: defaults, validation of inputs and updates, and error paths. */
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import { Overwrite } from "../../../../src/graph/command.ts";
@@ -38,7 +38,7 @@ describe("fields", () => {
     plain: Annotation<boolean>,
   });
 
-  test("become channels with their defaults, made anew for each thread", async () => {
+  test("become channels with fresh defaults for each thread", async () => {
     const seen: unknown[] = [];
     const graph = new StateGraph(State)
       .addNode("n", (state) => {
@@ -66,7 +66,7 @@ describe("fields", () => {
     expect(channels.at.initial?.()).toBe(5);
   });
 
-  test("a schema that takes nothing, or cannot say so at once, has no default", () => {
+  test("optional, required and asynchronous schemas have no default", () => {
     const late = z.string().refine(async (text) => text.length > 0);
     const channels = new StateSchema({ a: z.string().optional(), b: z.any(), c: late, d: z.string() }).getChannels();
     expect(Object.values(channels).map(({ initial }) => initial)).toEqual([undefined, undefined, undefined, undefined]);
@@ -80,17 +80,17 @@ describe("fields", () => {
     ["ReducedValue.reducer", () => new ReducedValue(z.number(), {} as never)],
     ["ReducedValue.inputSchema", () => new ReducedValue(z.number(), { reducer: (a) => a, inputSchema: 5 as never })],
     ["UntrackedValue", () => new UntrackedValue("x" as never)],
-  ])("%s: what is none is refused", (field, make) => {
+  ])("reject an invalid %s", (field, make) => {
     expect(make).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field } }));
   });
 });
 
-describe("an input", () => {
+describe("graph input", () => {
   const state = {
     messages: new ReducedValue(z.array(Turn), { inputSchema: z.array(Turn), reducer: (a, b) => [...a, ...b] }),
   };
 
-  test("that does not fit is refused with its path", async () => {
+  test("is rejected with its path if invalid", async () => {
     const messages = [
       { role: "user", content: "a" },
       { role: "user", content: 5 },
@@ -112,7 +112,7 @@ describe("an input", () => {
     expect(await graph.invoke({ n: "5", at: " x " })).toEqual({ n: 5, at: "x" });
   });
 
-  test("of a whole schema is checked as a whole, defaults included", async () => {
+  test("is validated as a whole by an input schema, including defaults", async () => {
     const graph = new StateGraph({
       state: z.object({ a: z.number().optional(), b: z.number().optional(), c: z.number().optional() }),
       input: z.object({ a: z.number(), b: z.number().default(2) }).refine(({ a, b }) => a < b, "a must be below b"),
@@ -126,7 +126,7 @@ describe("an input", () => {
     await expect(graph.invoke({} as never)).rejects.toThrow(/^input\.a: /);
   });
 
-  test.each(["state", "output"])("is all that is checked as a whole: a refined object as %s is refused", (field) => {
+  test.each(["state", "output"])("is the only place for object refinements, so a refined %s schema is rejected", (field) => {
     const plain = z.object({ a: z.number(), b: z.number().refine((b) => b > 0) });
     expect(() => one({ state: plain, [field]: plain } as never, {})).not.toThrow();
     expect(() => one({ state: plain, [field]: plain.refine(({ a, b }) => a < b) } as never, {})).toThrow(
@@ -135,7 +135,7 @@ describe("an input", () => {
   });
 });
 
-describe("what a node returns", () => {
+describe("a node's update", () => {
   const State = new StateSchema({
     messages: new ReducedValue(
       z.array(Turn).default(() => []),
@@ -147,7 +147,7 @@ describe("what a node returns", () => {
     n: z.number().default(0),
   });
 
-  test("that does not fit is told by graph, node and path", async () => {
+  test("is rejected with the graph, node and path if invalid", async () => {
     const bad = { messages: [{ role: "a", content: "b" }, {}, {}, { role: "a", content: 1 }].slice(3) };
     await expect(one(State, bad).invoke({})).rejects.toMatchObject({
       code: "NodeFailed",
@@ -162,13 +162,13 @@ describe("what a node returns", () => {
     await expect(one(State, { n: "7" }).invoke({ n: 1 })).rejects.toThrow(/node "n": n: /);
   });
 
-  test("an overwrite takes the place of what was reduced", async () => {
+  test("replaces the reduced value if it is an Overwrite", async () => {
     const graph = one(State, { messages: new Overwrite([{ role: "r", content: "only" }]) });
     const { messages } = (await graph.invoke({ messages: [{ role: "a", content: "b" }] })) as never;
     expect(messages).toEqual([{ role: "r", content: "only" }]);
   });
 
-  test("is checked by schemas that take their time", async () => {
+  test("is validated by asynchronous schemas", async () => {
     const slow = z.string().refine(async (text) => text === "good", "is not good");
     expect(await one(new StateSchema({ s: slow }), { s: "good" }).invoke({})).toEqual({ s: "good" });
     await expect(one(new StateSchema({ s: slow }), { s: "bad" }).invoke({})).rejects.toThrow(
@@ -177,8 +177,8 @@ describe("what a node returns", () => {
   });
 });
 
-describe("a whole object schema", () => {
-  test("of zod gives a channel for each key, checked by itself", async () => {
+describe("an object schema as state", () => {
+  test("from zod yields a separately validated channel per key", async () => {
     const Shape = z.object({ a: z.string(), n: z.number().default(3), deep: z.object({ x: z.number() }).optional() });
     const graph = new StateGraph(Shape)
       .addNode("n", ({ n }) => ({ n: n + 1 }))
@@ -189,14 +189,14 @@ describe("a whole object schema", () => {
     await expect(graph.invoke({ b: 1 } as never)).rejects.toThrow(/input\.b/);
   });
 
-  test("with entries, as valibot's, gives its fields", () => {
+  test("with valibot-style entries yields a channel per entry", () => {
     const schema = { ...fake(() => ({ value: {} })), entries: { a: z.string(), b: z.number().default(1) } };
     const graph = new StateGraph(schema).addNode("n", () => ({})).addEdge(START, "n");
     expect([...graph.plan().channels.keys()]).toEqual(["a", "b"]);
     expect(graph.plan().channels.get("b")?.initial?.()).toBe(1);
   });
 
-  test("of a library that describes itself gives the fields of its JSON Schema", async () => {
+  test("with JSON Schema support yields a channel per property", async () => {
     const schema = described({ a: { type: "string" }, n: { type: "number", default: 2 } }, (value) => {
       const { a, n } = value as { a?: unknown; n?: unknown };
       const issues = [
@@ -211,7 +211,7 @@ describe("a whole object schema", () => {
     await expect(one(schema, { a: 5 }).invoke({})).rejects.toThrow(/node "n": a: expected text$/);
   });
 
-  test("that cannot be taken apart says what to use", () => {
+  test("without discoverable fields is rejected with a hint to use StateSchema", () => {
     const make = () => new StateGraph(fake(() => ({ value: {} })));
     expect(make).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field: "state" } }));
     expect(make).toThrow(/new StateSchema/);
@@ -228,8 +228,8 @@ describe("a schema that misbehaves", () => {
       },
       /^place\.x: its schema threw: boom/,
     ],
-    ["gives nothing", () => undefined as never, /^place\.x: its schema threw/],
-    ["has no issue to tell", () => ({ issues: [] }), /^place\.x: .*schema/],
+    ["returns nothing", () => undefined as never, /^place\.x: its schema threw/],
+    ["returns an empty issue list", () => ({ issues: [] }), /^place\.x: .*schema/],
   ] as const)("%s", (_what, check, message) => {
     expect(() => checkUpdate(fake(check), 1, "place.x")).toThrow(expect.objectContaining({ code: "InvalidArgument" }));
     expect(() => checkUpdate(fake(check), 1, "place.x")).toThrow(message);
@@ -242,7 +242,7 @@ describe("a schema that misbehaves", () => {
     await expect(checkUpdate(schema, 1, "x")).rejects.toThrow(/^x: its schema threw: late$/);
   });
 
-  test("tells the first ten issues and how many more", () => {
+  test("has only its first ten issues reported, with a count of the rest", () => {
     const issues = Array.from({ length: 13 }, (_, index) => ({ message: "no", path: [index] }));
     expect(() =>
       checkUpdate(
@@ -254,7 +254,7 @@ describe("a schema that misbehaves", () => {
   });
 });
 
-test("a schema that answers at once is asked without a promise", async () => {
+test("validates synchronously if the schema is synchronous", async () => {
   expect(checkUpdate(z.coerce.number(), "5", "x")).toBe(5);
   expect(
     checkUpdate(

@@ -1,4 +1,4 @@
-/** Limits that processes share through a store: in virtual time, with clocks that tell different times. */
+/** Simulates rate limits that processes with skewed clocks share through a store. */
 import { expect, test } from "vitest";
 import { LimitRegistry } from "../../../../src/policy/rate-limit/limit-registry.ts";
 import type { Documents, LimitPorts } from "../../../../src/policy/rate-limit/shared-limit.ts";
@@ -13,7 +13,7 @@ interface Member {
   readonly ports: LimitPorts;
 }
 
-/** A process whose clocks are its own. */
+/** Adds a process with a random clock offset. */
 function join(world: SimCluster, name: string): Member {
   const proc = new SimProcess(world.sim, name);
   const offMs = world.sim.between(-1e7, 1e7);
@@ -30,11 +30,11 @@ const cases = [
   { perMinute: 20, burst: 1 },
 ];
 
-test.each(cases)("$perMinute a minute: never more, whoever joins, freezes or dies, and little less", async (rate) => {
+test.each(cases)("uses most of a limit of $perMinute per minute and never exceeds it as processes join, pause and crash", async (rate) => {
   await replayable(async (random) => {
     const sim = new Simulator(random);
     const world = new SimCluster(sim);
-    // Answers that are late or lost.
+    // A tenth of the store's responses are delayed or lost.
     world.faults = 0.1;
     let writes = 0;
     world.onCall = (_proc, key) => {
@@ -77,15 +77,15 @@ test.each(cases)("$perMinute a minute: never more, whoever joins, freezes or die
     const share = timesMs.length / ((rate.perMinute * endMs) / 60_000);
     const perSecond = writes / (endMs / 1_000);
     console.log(
-      `${rate.perMinute} a minute: ${(share * 100).toFixed(0)} % handed out, ${perSecond.toFixed(1)} writes a second`,
+      `${rate.perMinute} per minute: ${(share * 100).toFixed(0)}% granted, ${perSecond.toFixed(1)} writes per second`,
     );
     expect(share).toBeGreaterThan(0.6);
-    // Four processes, and those who come too late.
+    // The limit allows for four processes and their conflicting writes.
     expect(perSecond).toBeLessThan(10);
   });
 });
 
-/** A quiet world, and a process that asks in it. */
+/** Sets up a simulation without faults. */
 function quiet(): { sim: Simulator; world: SimCluster; ask: (member: Member, more?: object) => Promise<number> } {
   const sim = new Simulator(() => 0.5);
   const world = new SimCluster(sim);
@@ -97,19 +97,19 @@ function quiet(): { sim: Simulator; world: SimCluster; ask: (member: Member, mor
   return { sim, world, ask };
 }
 
-test("what comes too late from the store is not used on top of what others took meanwhile", async () => {
+test("does not spend a delayed reservation on top of what other processes took meanwhile", async () => {
   const { sim, world, ask } = quiet();
   const [slow, other] = [join(world, "slow"), join(world, "other")];
   const timesMs: number[] = [];
   const count = (asked: Promise<number>) => void asked.then((atMs) => timesMs.push(atMs));
   world.onCall = (proc, key) => {
-    // It takes its portion, and hears of it only after a while.
+    // The process pauses after writing its reservation, before it sees the response.
     if (proc !== slow.proc || key !== "putDocument") return;
     sim.after(1, () => proc.pause());
     world.onCall = () => {};
   };
   for (let i = 0; i < 4; i++) count(ask(slow));
-  // It knows by now what was taken, and that there is enough again later.
+  // The other process sees that reservation, and the bucket refills before the slow one resumes.
   sim.after(1_000, () => count(ask(other)));
   sim.after(8_000, () => {
     slow.proc.resume();
@@ -120,7 +120,7 @@ test("what comes too late from the store is not used on top of what others took 
   expect(rateLimitExcess(timesMs, 60, 6)).toBeLessThanOrEqual(1e-6);
 });
 
-test("who cannot have his turn in time is told at once, and when to come back", async () => {
+test("rejects a call immediately with retryAfterMs if it cannot be admitted before its deadline", async () => {
   const { sim, world, ask } = quiet();
   const member = join(world, "p");
   const nowMs = () => member.ports.clock.monotonicMs();
@@ -149,7 +149,7 @@ test("who cannot have his turn in time is told at once, and when to come back", 
   expect(done).toBe(20);
 });
 
-test("tokens are known afterwards: what a call used too many the next ones wait for, in other processes too", async () => {
+test("charges actual token usage to later calls, across processes", async () => {
   const sim = new Simulator(() => 0.5);
   const world = new SimCluster(sim);
   const policy = { name: "gpt", tokens: { perMinute: 60_000 } };
@@ -170,7 +170,7 @@ test("tokens are known afterwards: what a call used too many the next ones wait 
   expect(share).toBeLessThan(1.05);
 });
 
-test("a limit has one definition in a process, and its figures are checked", async () => {
+test("rejects conflicting and invalid limit definitions", async () => {
   const { world } = quiet();
   const { limits, documents, ports } = join(world, "p");
   const ask = (policy: object) => limits.take(policy as never, documents, ports, { signal: never });
