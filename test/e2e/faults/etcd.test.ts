@@ -1,6 +1,6 @@
 /**
- * P12, P25: connections that fail in the middle of every call to etcd, servers that are killed, leases that end under a frozen
- * process, history that is gone. What was acknowledged is there, and no epoch has two owners.
+ * P12, P25: etcd ownership under connection faults, server crashes, expired leases and compaction. Acknowledged writes
+ * must survive, and no epoch may have two owners.
  */
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -16,12 +16,12 @@ import { until } from "../../support/wait.ts";
 import { type Fault, FaultProxy } from "./fault-proxy.ts";
 
 const testMsMax = 120_000;
-/** So long that nothing ends or is renewed while a fault is looked at. */
+/** Long enough that no lease expires or is renewed during a fault. */
 const quietMs = 60_000;
 
 const frozenLeaseMs = 2_000;
 
-/** Its ten seconds of waiting are soon over. */
+/** A clock at 20 times the speed, which shortens the client's ten-second retry deadline. */
 const hasty: Ports = {
   ...systemPorts,
   clock: { ...systemPorts.clock, monotonicMs: () => systemPorts.clock.monotonicMs() * 20 },
@@ -52,7 +52,7 @@ async function enter(
   return { ownership, coordinatorId, taken, gone, [Symbol.asyncDispose]: () => ownership[Symbol.asyncDispose]() };
 }
 
-/** What etcd has, asked without any code of ours between. */
+/** Reads the runs directly from etcd, bypassing the client under test. */
 async function runsIn(server: EtcdServer, cluster: string): Promise<ReadonlyMap<string, OwnedRun>> {
   const keys = new KeyLayout(cluster, "");
   const { kvs = [] } = (await server.post("kv/range", {
@@ -69,10 +69,10 @@ async function runsIn(server: EtcdServer, cluster: string): Promise<ReadonlyMap<
   );
 }
 
-/** Admits and places runs by several peers, as callers do who ask again; finishes every third. */
+/** Admits and assigns runs through several peers, with retries, and finishes every third run. */
 class Load {
   readonly peers: readonly Peer[];
-  /** By epoch, who was told to execute what under it. */
+  /** The run and worker pairs that each epoch was granted to. */
   readonly #owners: Map<number, Set<string>> = new Map();
   readonly #expected: Set<string> = new Set();
   done = 0;
@@ -93,7 +93,7 @@ class Load {
     const runId = `run-${index}`;
     const peer = this.peers[index % this.peers.length]!;
     await insist(() => peer.ownership.admit(runId));
-    // Two at once, of which one holds.
+    // Two peers propose concurrently, and only one may win.
     const proposals = this.peers.slice(0, 2).map(async ({ ownership, coordinatorId }) => {
       const wish = { runId, attempt: 1, workerId: `worker-of-${coordinatorId}`, coordinatorId };
       const { epoch, workerId } = await insist(() => ownership.assign(wish));
@@ -110,7 +110,7 @@ class Load {
     expect([...this.#owners.values()].filter(({ size }) => size !== 1)).toEqual([]);
     const found = async () => [...(await runsIn(server, cluster)).keys()];
     const isSettled = async () => (await found()).length <= this.#expected.size;
-    await until(isSettled, { what: "runs that have ended to be forgotten", timeoutMs: 30_000 });
+    await until(isSettled, { what: "finished runs to be deleted", timeoutMs: 30_000 });
     expect((await found()).sort()).toEqual([...this.#expected].sort());
   }
 }
@@ -126,13 +126,13 @@ async function insist<Answer>(call: () => Promise<Answer>): Promise<Answer> {
 }
 
 const faults: readonly (readonly [string, Fault])[] = [
-  ["cut before the request", { on: "request", after: 0, action: "cut" }],
-  ["cut inside the request", { on: "request", after: 0, action: "tear" }],
-  ["cut before the answer", { on: "answer", after: 0, action: "cut" }],
-  ["cut inside the answer", { on: "answer", after: 0, action: "tear" }],
-  ["a request that nobody takes", { on: "request", after: 0, action: "silence" }],
-  ["a request that arrives when it is given up", { on: "request", after: 0, action: "late" }],
-  ["an answer that never comes", { on: "answer", after: 0, action: "silence" }],
+  ["a disconnect before the request", { on: "request", after: 0, action: "cut" }],
+  ["a disconnect during the request", { on: "request", after: 0, action: "tear" }],
+  ["a disconnect before the response", { on: "answer", after: 0, action: "cut" }],
+  ["a disconnect during the response", { on: "answer", after: 0, action: "tear" }],
+  ["a dropped request", { on: "request", after: 0, action: "silence" }],
+  ["a request delivered after its timeout", { on: "request", after: 0, action: "late" }],
+  ["a dropped response", { on: "answer", after: 0, action: "silence" }],
 ];
 
 describe("one server", () => {
@@ -146,7 +146,7 @@ describe("one server", () => {
   afterAll(() => etcd?.[Symbol.asyncDispose]());
 
   test.concurrent.each(faults)(
-    "every call with %s",
+    "every call survives %s",
     async (_, fault) => {
       const cluster = `cut-${clusters++}`;
       await using relay = await FaultProxy.to(server.port);
@@ -172,18 +172,18 @@ describe("one server", () => {
       await expect(hit(() => ownership.assign(wish(1)))).rejects.toMatchObject({ code: "StaleAttempt" });
       relay.heal();
       await hit(async () => ownership.finish("run"));
-      await until(async () => (await runsIn(server, cluster)).size === 0, { what: "the run to be forgotten" });
+      await until(async () => (await runsIn(server, cluster)).size === 0, { what: "the run to be deleted" });
       await ownership.admit("left");
       await using other = await enter([server.url], cluster, "b");
       await hit(() => ownership.leave());
-      await until(() => other.taken.length > 0, { what: "the other to take what was left" });
+      await until(() => other.taken.length > 0, { what: "the other peer to take over the run" });
       expect([other.gone, other.taken]).toEqual([[coordinatorId], ["left"]]);
     },
     testMsMax,
   );
 
   test.concurrent.each([1, 2, 3, 4, 5])(
-    "runs that are taken while etcd is lost at piece %i of its answers, for longer than anybody waits",
+    "completes a takeover after a long outage that starts at response chunk %i",
     async (after) => {
       const cluster = `taking-${after}`;
       await using relay = await FaultProxy.to(server.port);
@@ -191,26 +191,26 @@ describe("one server", () => {
       await using leaving = await enter([server.url], cluster, "b");
       const runIds = ["1", "2", "3"];
       await Promise.all(runIds.map((runId) => leaving.ownership.admit(runId)));
-      // The peer hears of the other's end, reads the runs, and takes them: one of these answers is lost.
+      // The peer is notified of the departure, reads the runs and takes them over. One of these responses is lost.
       const wasHit = relay.arm({ on: "answer", after, action: "cut", away: true });
       await leaving.ownership.leave();
       await Promise.race([wasHit, until(() => peer.taken.length > 0, { what: "the runs to be taken" })]);
       if (relay.wasHit) await expect(peer.ownership.admit("late")).rejects.toMatchObject({ code: "Unavailable" });
       relay.heal();
-      await until(() => peer.taken.length > 0, { what: "the peer to learn what it has taken" });
+      await until(() => peer.taken.length > 0, { what: "the takeover notification" });
       expect(peer.taken.sort()).toEqual(runIds);
     },
   );
 
   test(
-    "a server that is killed and started again under load",
+    "keeps all assignments when the server is killed under load",
     async () => {
       const cluster = "restart";
       const peers = await Promise.all(["a", "b", "c"].map((peer) => enter([server.url], cluster, peer)));
       const load = new Load(peers);
       const running = load.run(3_000);
       for (const part of [500, 1_500]) {
-        await until(() => load.done > part, { what: "the load to be under way", timeoutMs: 60_000 });
+        await until(() => load.done > part, { what: "the workload to make progress", timeoutMs: 60_000 });
         await server.kill();
         await server.start();
       }
@@ -222,7 +222,7 @@ describe("one server", () => {
   );
 
   test(
-    "history that is compacted while a peer is cut off from it",
+    "catches up when history is compacted while a peer is disconnected",
     async () => {
       const cluster = "compacted";
       await using relay = await FaultProxy.to(server.port);
@@ -231,7 +231,7 @@ describe("one server", () => {
       await leaving.ownership.admit("run");
       void relay.arm({ on: "request", after: 0, action: "cut", away: true });
       const admitted = peer.ownership.admit("own");
-      await until(() => relay.wasHit, { what: "the peer to be cut off" });
+      await until(() => relay.wasHit, { what: "the peer to be disconnected" });
       await leaving.ownership.leave();
       await leaving[Symbol.asyncDispose]();
       const { header } = (await server.post("kv/put", { key: btoa("x"), value: "" })) as {
@@ -240,14 +240,14 @@ describe("one server", () => {
       await server.post("kv/compaction", { revision: header.revision, physical: true });
       relay.heal();
       await admitted;
-      await until(() => peer.taken.length > 0, { what: "the peer to hear of what it has missed" });
+      await until(() => peer.taken.length > 0, { what: "the peer to catch up" });
       expect([peer.gone, peer.taken]).toEqual([["coordinator-b"], ["run"]]);
     },
     testMsMax,
   );
 
   test.each(runtimes().map((runtime) => [runtime.name, runtime] as const))(
-    "a process of %s that was frozen for longer than its lease enters anew, and its runs are another's",
+    "a %s process that is frozen beyond its lease loses its runs and rejoins",
     async (name, { command }) => {
       const cluster = `frozen-${name}`;
       const program = join(import.meta.dirname, "etcd-child.ts");
@@ -271,7 +271,7 @@ describe("one server", () => {
 });
 
 test(
-  "while etcd is away a peer says so and refuses, and then goes on by itself",
+  "a peer reports an etcd outage, rejects admissions during it and recovers",
   async () => {
     await using etcd = await startEtcd();
     const [server] = etcd.servers as [EtcdServer];
@@ -280,15 +280,15 @@ test(
     const heard: (string | undefined)[] = [];
     ownership.onChange(() => heard.push(ownership.problem));
     await server.kill();
-    // Nobody has asked for anything.
+    // The peer must detect the outage without a call to trigger it.
     await until(() => ownership.problem, { what: "the peer to notice" });
     await expect(ownership.admit("run")).rejects.toMatchObject({ code: "Unavailable" });
     await server.start();
-    await until(() => ownership.problem === undefined, { what: "the peer to go on" });
+    await until(() => ownership.problem === undefined, { what: "the peer to recover" });
     await ownership.admit("run");
     expect(heard[0]).toMatch(/ECONNREFUSED|closed|reset|hang up/);
     expect(heard.at(-1)).toBeUndefined();
-    // One that waits for as long as any does not hold its process up.
+    // Leaving during an outage must not block shutdown, even with the normal retry deadline.
     await using patient = await enter([server.url], "away", "b");
     await server.kill();
     await patient.ownership.leave();
@@ -297,22 +297,22 @@ test(
 );
 
 test(
-  "an etcd that has lost everything: the peers enter again, and hear of each other",
+  "peers rejoin and see each other after etcd loses its data",
   async () => {
     await using etcd = await startEtcd();
     const [server] = etcd.servers as [EtcdServer];
     await using a = await enter([server.url], "lost", "a");
     for (let count = 0; count < 100; count++) await a.ownership.admit(`old-${count}`);
-    // What it has heard last is far ahead of the new one.
+    // This peer's last seen revision will be far ahead of the wiped server's.
     await using b = await enter([server.url], "lost", "b");
     await server.wipe();
     await server.start();
     const own = Array.from({ length: 20 }, (_, index) => `own-${index}`);
-    // One after the other: by then nobody looks for lost runs because of the restart.
+    // Sequential admissions outlast the scan for orphaned runs that the restart triggers.
     for (const runId of own) await a.ownership.admit(runId);
     await b.ownership.admit("new");
     await b.ownership.leave();
-    await until(() => a.taken.includes("new"), { what: "what came after to be taken", timeoutMs: 30_000 });
+    await until(() => a.taken.includes("new"), { what: "the new run to be taken over", timeoutMs: 30_000 });
     expect([...(await runsIn(server, "lost")).keys()].sort()).toEqual(["new", ...own].sort());
   },
   testMsMax,
@@ -320,7 +320,7 @@ test(
 
 describe("three servers", () => {
   test(
-    "the leader is killed under load, and comes back",
+    "keeps all assignments when the leader is killed under load",
     async () => {
       await using etcd = await startEtcd(3);
       const cluster = "leader";
@@ -328,10 +328,10 @@ describe("three servers", () => {
       const load = new Load(peers);
       const running = load.run(3_000);
       for (const part of [500, 1_500]) {
-        await until(() => load.done > part, { what: "the load to be under way", timeoutMs: 60_000 });
+        await until(() => load.done > part, { what: "the workload to make progress", timeoutMs: 60_000 });
         const leader = await etcd.leader();
         await leader.kill();
-        await until(() => load.done > part + 200, { what: "the load to go on without it", timeoutMs: 60_000 });
+        await until(() => load.done > part + 200, { what: "progress under a new leader", timeoutMs: 60_000 });
         await leader.start();
         await leader.ready();
       }

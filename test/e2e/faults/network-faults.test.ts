@@ -1,6 +1,6 @@
 /**
- * P7, P12: connections cut, torn and silent, and servers that crash, in the middle of every operation of the port. What a
- * caller was told is there; what it was not told is wholly there or wholly not, and asking again settles it.
+ * P7, P12: injects network faults and server crashes into every saver operation. An acknowledged write must be stored.
+ * An unacknowledged one must be atomic, and a retry must complete it.
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
@@ -14,38 +14,38 @@ import { harness as redis, valkey } from "./redis-harness.ts";
 import { minio, harness as s3 } from "./s3-harness.ts";
 import { captureResult, type Operation, operations, prepareThreads, snapshotThreads } from "./saver-operations.ts";
 
-/** The same savers on a second server each: in the long run only. */
+/** Only `npm run test:long` adds the alternative servers. */
 const harnesses: readonly FaultHarness[] = [postgres, redis, s3, ...(isLong ? [valkey, minio] : [])];
 
 const faults: readonly (readonly [string, Fault])[] = [
-  ["cut before the request", { on: "request", after: 0, action: "cut" }],
-  ["cut between two pieces of the request", { on: "request", after: 1, action: "cut" }],
-  ["cut inside the request", { on: "request", after: 0, action: "tear" }],
-  ["cut before the answer", { on: "answer", after: 0, action: "cut" }],
-  ["cut between two pieces of the answer", { on: "answer", after: 1, action: "cut" }],
-  ["cut inside the answer", { on: "answer", after: 0, action: "tear" }],
+  ["disconnect before the request", { on: "request", after: 0, action: "cut" }],
+  ["disconnect between request chunks", { on: "request", after: 1, action: "cut" }],
+  ["disconnect during the request", { on: "request", after: 0, action: "tear" }],
+  ["disconnect before the response", { on: "answer", after: 0, action: "cut" }],
+  ["disconnect between response chunks", { on: "answer", after: 1, action: "cut" }],
+  ["disconnect during the response", { on: "answer", after: 0, action: "tear" }],
   ["delayed request", { on: "request", after: 0, action: "delay" }],
-  ["delayed answer", { on: "answer", after: 0, action: "delay" }],
-  ["request that nobody takes", { on: "request", after: 0, action: "silence" }],
-  ["request that arrives when it is given up", { on: "request", after: 0, action: "late" }],
-  ["answer that never comes", { on: "answer", after: 0, action: "silence" }],
-  ["network that is gone before the request", { on: "request", after: 0, action: "cut", away: true }],
-  ["network that is gone inside the request", { on: "request", after: 0, action: "tear", away: true }],
-  ["network that is gone before the answer", { on: "answer", after: 0, action: "cut", away: true }],
+  ["delayed response", { on: "answer", after: 0, action: "delay" }],
+  ["dropped request", { on: "request", after: 0, action: "silence" }],
+  ["request delivered after its timeout", { on: "request", after: 0, action: "late" }],
+  ["dropped response", { on: "answer", after: 0, action: "silence" }],
+  ["network outage before the request", { on: "request", after: 0, action: "cut", away: true }],
+  ["network outage during the request", { on: "request", after: 0, action: "tear", away: true }],
+  ["network outage before the response", { on: "answer", after: 0, action: "cut", away: true }],
 ];
 
-/** Which half of the pairs of operation and fault is taken where not all are: the seed is even, or odd. */
+/** Selects which third of the operation and fault pairs an expensive harness runs. */
 const seed = givenSeed() ?? (isLong ? Math.floor(Math.random() * 2 ** 31) : 1);
 
 const crashes: readonly (readonly [string, Fault["on"]])[] = [
   ["before the request", "request"],
-  ["before the answer", "answer"],
+  ["before the response", "answer"],
 ];
 
-/** What a caller may be told of an operation that nobody knows the end of. */
+/** The errors that a caller may get when an operation's outcome is unknown. */
 const inDoubt = /"?(throws |"error":")(Unavailable|DeadlineExceeded)/;
 
-/** One operation with a store, a relay and savers of its own. */
+/** Runs one operation against its own store and proxy, and compares it with the memory saver. */
 class Trial {
   readonly operation: Operation;
   readonly relay: FaultProxy;
@@ -53,7 +53,7 @@ class Trial {
   readonly #near: Saver;
   readonly #twin: MemorySaver = new MemorySaver();
   #rounds = 0;
-  /** Faults that happened while it was under way, and answers that left its end open. */
+  /** Counts the faults that fired during the operation. */
   hits = 0;
   doubts = 0;
 
@@ -70,15 +70,15 @@ class Trial {
     await near.setup();
     const far = await server.open(relay.port, operation.name);
     const trial = new Trial(operation, relay, far, near);
-    // Once without a fault: what a driver asks before its first statement of a kind must not be all that is hit.
+    // Warms up the connection, so that faults hit the operation and not just the driver's statement preparation.
     await trial.run(undefined);
     return trial;
   }
 
-  /** `quiet`: the store is left alone, between the operation and what is looked at then, until it resolves. */
+  /** Waits for `recovered` after the operation, before it inspects the store. */
   async run(fault: Fault | undefined, quiet: Promise<void> = Promise.resolve(), acted = () => {}): Promise<void> {
     const { operation } = this;
-    // What is only read is as it was.
+    // Read-only operations can reuse their threads.
     const prefix = operation.reads ? "f-" : `f${this.#rounds}-`;
     if (this.#rounds++ === 0 || !operation.reads) {
       for (const saver of [this.#near, this.#twin]) await prepareThreads(saver, prefix, operation.on);
@@ -98,21 +98,21 @@ class Trial {
     const found = await snapshotThreads(this.#near, prefix, operation.on);
     const right = [expected, ...(operation.done ?? [])];
     if (told) {
-      expect(right, `${operation.name}: answer`).toContain(first);
-      expect(found, `${operation.name}: what was acknowledged`).toEqual(after);
+      expect(right, `${operation.name}: result`).toContain(first);
+      expect(found, `${operation.name}: state after the acknowledgement`).toEqual(after);
     }
     for (const [part, text] of Object.entries(found)) {
       expect([before[part], after[part]], `${operation.name}: ${part}, all or nothing`).toContain(text);
     }
     const second = await captureResult(operation.act(this.#far, prefix));
-    // Told at once, a change is made a second time here, which only its maker could know.
-    expect(right, `${operation.name}: answer when asked again`).toContain(second);
+    // If the first call succeeded, this repeats it, so the results for an applied call are valid too.
+    expect(right, `${operation.name}: result of the retry`).toContain(second);
     if (!operation.reads) {
-      expect(await snapshotThreads(this.#near, prefix, operation.on), `${operation.name}: settled`).toEqual(after);
+      expect(await snapshotThreads(this.#near, prefix, operation.on), `${operation.name}: state after the retry`).toEqual(after);
     }
     if (operation.verify) {
       const [mine, theirs] = [await operation.verify(this.#near), await operation.verify(this.#twin)];
-      expect(mine, `${operation.name}: seen otherwise`).toEqual(theirs);
+      expect(mine, `${operation.name}: result of verify()`).toEqual(theirs);
     }
   }
 
@@ -122,7 +122,7 @@ class Trial {
   }
 }
 
-/** None is left behind to meet the next fault. */
+/** Waits for all trials even if one fails, so that none runs into the next test's fault. */
 async function all(work: readonly Promise<void>[]): Promise<void> {
   const ends = await Promise.allSettled(work);
   for (const end of ends) if (end.status === "rejected") throw end.reason;
@@ -133,7 +133,7 @@ describe.each(harnesses.map((one) => [one.name, one] as const))("%s", (_, harnes
   let trials: readonly Trial[] = [];
   const isWhole = isLong || !harness.isExpensive;
   const taken = (fault: number) => trials.filter((_, index) => isWhole || (index + fault + seed) % 3 === 0);
-  if (!isWhole) console.info(`${harness.name}: a third of the faults, by AGENTMATIC_TEST_SEED=${seed}`);
+  if (!isWhole) console.info(`${harness.name}: sampling a third of the faults with AGENTMATIC_TEST_SEED=${seed}`);
 
   beforeAll(async () => {
     server = await harness.start();
@@ -148,7 +148,7 @@ describe.each(harnesses.map((one) => [one.name, one] as const))("%s", (_, harnes
   });
 
   test.each(faults.map(([name, fault], index) => [name, fault, index] as const))(
-    `${isWhole ? "every" : "every third"} operation with a %s`,
+    `${isWhole ? "every" : "every third"} operation survives a %s`,
     async (_name, fault, index) => {
       await all(taken(index).map((trial) => trial.run(fault)));
     },
@@ -156,7 +156,7 @@ describe.each(harnesses.map((one) => [one.name, one] as const))("%s", (_, harnes
   );
 
   test.each(crashes)(
-    "every operation with a server that crashes %s",
+    "every operation survives a server crash %s",
     async (_name, on) => {
       let held = 0;
       let over = 0;
@@ -170,7 +170,7 @@ describe.each(harnesses.map((one) => [one.name, one] as const))("%s", (_, harnes
       };
       const fault: Fault = { on, after: 0, action: "cut", meanwhile };
       const running = all(trials.map((trial) => trial.run(fault, quiet, () => (over += 1))));
-      await until(() => held + over >= trials.length, { what: "every operation to be under way", timeoutMs: 20_000 });
+      await until(() => held + over >= trials.length, { what: "every operation to be in flight", timeoutMs: 20_000 });
       expect(held).toBeGreaterThan(trials.length / 2);
       await server.crash();
       await server.restart();
@@ -180,9 +180,9 @@ describe.each(harnesses.map((one) => [one.name, one] as const))("%s", (_, harnes
     60_000,
   );
 
-  test("every operation was hit by most of them, and left in doubt by some", () => {
+  test("most faults fired for each operation, and some left its outcome unknown", () => {
     for (const { operation, hits, doubts } of trials) {
-      // Who a store is may be known without asking again.
+      // The identity may be cached.
       if (operation.name === "identity") continue;
       expect(hits, operation.name).toBeGreaterThan((faults.length / (isWhole ? 1 : 2) + crashes.length) / 2);
       if (isWhole) expect(doubts, operation.name).toBeGreaterThan(1);
@@ -190,7 +190,7 @@ describe.each(harnesses.map((one) => [one.name, one] as const))("%s", (_, harnes
     expect(trials.reduce((sum, { doubts }) => sum + doubts, 0)).toBeGreaterThan(trials.length / 2);
   });
 
-  test("setup() that is broken off anywhere is made good by the next", async () => {
+  test("setup() completes an earlier setup that was interrupted at any point", async () => {
     const places = [0, 1, 2, 3, 4, 5, 6, 8, 10, 12].flatMap((after) =>
       (["request", "answer"] as const).map((on) => ({ on, after, action: "cut" as const })),
     );

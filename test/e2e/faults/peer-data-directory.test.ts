@@ -13,20 +13,20 @@ afterAll(() => rmSync(root, { recursive: true, force: true }));
 
 const entry = (index: number, bytes = 10) => ({ index, term: 1, type: "normal", data: new Uint8Array(bytes) }) as const;
 
-describe("a peer's folder", () => {
-  it("is one process's at a time, and free again when that has ended", async () => {
+describe("a peer's data directory", () => {
+  it("is locked by one process at a time, and stale locks are replaced", async () => {
     const path = join(root, "locked");
     const first = await openDataDirectory(path, systemPorts);
     await expect(openDataDirectory(path, systemPorts)).rejects.toThrow(/in use by process \d+/);
     await first.close();
-    // As after a crash: the file is there, and its process is not, or is another one with the same number.
+    // Simulates the lock file left by a crash: its process has exited, or its PID was reused.
     for (const owner of [`999999999 5 ${hostname()} x`, `${process.pid} 5 ${hostname()} x`]) {
       writeFileSync(join(path, "lock"), owner);
       await (await openDataDirectory(path, systemPorts)).close();
     }
   });
 
-  it("is made with those above it, or named where the system makes none", async () => {
+  it("is created recursively, and the error names the path if that fails", async () => {
     await (await openDataDirectory(join(root, "a", "b", "c"), systemPorts)).close();
     const message = expect.stringMatching(/^\/proc\/agentmatic\/x cannot be read or written: ENOENT$/);
     if (process.platform === "linux") {
@@ -37,7 +37,7 @@ describe("a peer's folder", () => {
     }
   });
 
-  it("is given up by a process when another one has taken it that could not see the first", async () => {
+  it("rejects writes after a process on another host takes the lock", async () => {
     const path = join(root, "taken");
     const ports = virtualPorts();
     const { log } = await DiskLog.open(await openDataDirectory(path, ports), silentLogger);
@@ -48,7 +48,7 @@ describe("a peer's folder", () => {
     expect(readFileSync(join(path, "lock"), "utf8")).toMatch(/another-host/);
   });
 
-  it.runIf(hasSmallDisks)("keeps all that was durable when its disk is full", async () => {
+  it.runIf(hasSmallDisks)("keeps durable entries when the disk fills up", async () => {
     using disk = new SmallDisk(1024 * 1024);
     const path = join(disk.path, "peer");
     const { log } = await DiskLog.open(await openDataDirectory(path, systemPorts), silentLogger);

@@ -29,7 +29,7 @@ export const harness: FaultHarness = {
             )
             .finally(() => sql.end());
         };
-        await until(answers, { what: "the server's first answer", timeoutMs: 20_000 });
+        await until(answers, { what: "the server to accept queries", timeoutMs: 20_000 });
       },
       [Symbol.asyncDispose]: () => server[Symbol.asyncDispose](),
     };

@@ -200,7 +200,7 @@ function read(name: string, on: readonly ThreadName[], act: Operation["act"]): O
 export const operations: readonly Operation[] = [
   defineOperation("admit", ["new"], async (saver, prefix) => (await admit(saver, spec(prefix, "new-1", "new"))).record),
   defineOperation(
-    "admit behind another",
+    "admit on a busy thread",
     ["busy"],
     async (saver, prefix) => (await admit(saver, spec(prefix, "busy-3", "busy"))).record,
   ),
@@ -224,7 +224,7 @@ export const operations: readonly Operation[] = [
     const writes = [write(prefix, "busy", "t1")];
     return saver.commit([commitOf(prefix, "busy-1", "busy", { seq: 2, writes, finish: "succeeded" })]);
   }),
-  defineOperation("commit of an end alone", ["busy"], async (saver, prefix) => {
+  defineOperation("commit that only ends its run", ["busy"], async (saver, prefix) => {
     return saver.commit([commitOf(prefix, "busy-1", "busy", { seq: 2, bare: true, finish: "interrupted" })]);
   }),
   defineOperation(

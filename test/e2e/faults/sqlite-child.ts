@@ -1,7 +1,7 @@
 /**
- * A process that is killed in the middle of one operation: `PATH PREFIX NAME MOMENT`. It kills itself `inside` the
- * operation's transaction, before its COMMIT, or once the operation is `answered`; or it prints `go`, and is killed from
- * outside at `any` moment. NAME may be `setup`.
+ * A process that is killed during one operation. Arguments: PATH PREFIX NAME MOMENT, where NAME is an operation or
+ * `setup`. It kills itself `inside` the transaction or once the call is `answered`. With `any`, it prints `go` and the
+ * test kills it.
  */
 import { writeSync } from "node:fs";
 import process from "node:process";
@@ -21,7 +21,7 @@ if (name === "setup") {
   await saver.setup();
 } else {
   const operation = operations.find((one) => one.name === name);
-  if (!operation) throw new Error(`no operation ${name}`);
+  if (!operation) throw new Error(`Unknown operation: ${name}`);
   await saver.identity();
   isActing = true;
   if (moment === "any") writeSync(1, "go\n");

@@ -1,6 +1,6 @@
 /**
- * P7, P20: processes killed in the middle of every operation on a SQLite file. What was answered is there, what was not is
- * wholly there or wholly not, the file is sound, and the same request settles it.
+ * P7, P20: kills a process during every SQLite write. An acknowledged write must be stored, any other must be atomic,
+ * the file must stay intact, and a retry must succeed.
  */
 import { copyFile, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -60,7 +60,7 @@ function expectSound(): void {
   db.close();
 }
 
-test.each(writes)("a process killed in the middle of $name", { timeout: 120_000 }, async (operation) => {
+test.each(writes)("$name is atomic when its process is killed", { timeout: 120_000 }, async (operation) => {
   const saver = await opened();
   const twin = new MemorySaver();
   for (const [round, moment] of moments.entries()) {
@@ -81,7 +81,7 @@ test.each(writes)("a process killed in the middle of $name", { timeout: 120_000 
   expectSound();
 });
 
-test("processes killed while they set a file up, or migrate it", { timeout: 120_000 }, async () => {
+test("recovers when a process is killed during setup or migration", { timeout: 120_000 }, async () => {
   const memory = new MemorySaver({ region: "eu-west-1" });
   await tellFirst(memory);
   for (let round = 0; round < setups; round++) {
@@ -90,7 +90,7 @@ test("processes killed while they set a file up, or migrate it", { timeout: 120_
     if (migrates) await copyFile(fixture, path);
     await killed("", "setup", "any");
     const saver = await opened();
-    if (migrates) equal(await read(saver), await read(memory), "all that the port shows");
+    if (migrates) equal(await read(saver), await read(memory), "the store's contents");
     else await prepareThreads(saver, "a-", ["idle"]);
     expectSound();
   }

@@ -1,4 +1,4 @@
-// Who is let in to an etcd: users, passwords and certificates, as its members ask for them.
+// Authentication to etcd with passwords and certificates.
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -23,7 +23,7 @@ async function works(options: Omit<EtcdOptions, "peer">, meanwhile = async () =>
 }
 
 test(
-  "TLS, with a certificate that somebody vouches for",
+  "connects over TLS only if the certificate is trusted",
   async () => {
     const folder = join(import.meta.dirname, "../../fixtures/tls");
     const [certificate, key] = [join(folder, "server.crt"), join(folder, "server.key")];
@@ -36,7 +36,7 @@ test(
 );
 
 test(
-  "a user who may use the keys of one cluster, also after a server has forgotten its tokens",
+  "authenticates a user limited to one cluster's keys, also after a restart invalidates its token",
   async () => {
     await using etcd = await startEtcd();
     const server = etcd.servers[0]!;
@@ -63,7 +63,7 @@ test.each([
   [{ zone: "EU" }, "zone"],
   [{ leaseMs: 0 }, "leaseMs"],
   [{ tls: { cert: "" } }, "tls"],
-] as const)("options that are none: %j", (wrong, field) => {
+] as const)("rejects the invalid options %j", (wrong, field) => {
   const open = () => openEtcdOwnership({ endpoints: ["http://a:2379"], peer: "a", ...wrong });
   expect(open).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field } }));
   expect(open).not.toThrow(/secret/);
@@ -81,7 +81,7 @@ async function allow(server: EtcdServer, name: string, password: string, prefix:
   await server.post("auth/enable", {});
 }
 
-test("a last try that runs out of time does not hide why the others failed", async () => {
+test("reports an earlier attempt's error when the last attempt times out", async () => {
   const servers = new FailoverClient({ endpoints: ["http://127.0.0.1:1"], peer: "a" }, systemPorts, () => {});
   let tries = 0;
   const asked = servers.request(200, async (_, signal) => {

@@ -1,4 +1,4 @@
-// What others find in an etcd that they share with us.
+// Checks what other users of a shared etcd can see.
 import { expect, test } from "vitest";
 import { openEtcdOwnership } from "../../../adapters/etcd/mod.ts";
 import { type EtcdServer, startEtcd } from "../../support/etcd.ts";
@@ -6,14 +6,14 @@ import { type EtcdServer, startEtcd } from "../../support/etcd.ts";
 const testMsMax = 60_000;
 
 test(
-  "keys carry cluster and zone, and values ids and epochs only; a zone's runs stay in it",
+  "scopes keys by cluster and zone, stores only IDs and epochs, and rejects runs of other zones",
   async () => {
     await using etcd = await startEtcd();
     const { endpoints } = etcd;
     for (const zone of ["", "eu"]) {
       await using ownership = openEtcdOwnership({ endpoints, cluster: "prod", zone, peer: "worker-1:9090" });
       const process = { coordinatorId: `c-${zone}`, workerId: `w-${zone}` };
-      // Of the same name in another zone, it ends nobody there.
+      // A peer with the same name in another zone must not be evicted.
       await ownership.enter(process, { take: () => expect.unreachable(), gone: () => expect.unreachable() });
       const [own, other] = zone === "eu" ? ["eu::run", "run"] : ["run", "eu::run"];
       await ownership.admit(own);

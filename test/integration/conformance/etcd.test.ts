@@ -1,4 +1,4 @@
-// Agreement on owners by etcd: what the port promises, on one server and on three of which one is gone.
+// Runs the ownership cases on a single etcd server, and on a cluster of three with one member down.
 import { afterAll, beforeAll, describe, test } from "vitest";
 import { openEtcdOwnership } from "../../../adapters/etcd/mod.ts";
 import type { Ownership } from "../../../src/run/peer-ownership.ts";
@@ -6,14 +6,14 @@ import { type EtcdCluster, startEtcd } from "../../support/etcd.ts";
 import { until } from "../../support/wait.ts";
 import { type OwnershipGroup, ownershipCases, type PeerName } from "./ownership-cases.ts";
 
-/** A crowded machine lets nobody run for a second or two. */
+/** A busy machine can stall a process for a second or two. */
 const leaseMs = 5_000;
 const caseMsMax = 120_000;
 const goneMsMax = 60_000;
 
 let groups = 0;
 
-/** Peers of a cluster's name of their own: many groups share one etcd. */
+/** Each group has its own cluster name, so that groups can share one etcd. */
 class Group implements OwnershipGroup, AsyncDisposable {
   readonly #endpoints: readonly string[];
   readonly #cluster: string = `group-${groups++}`;

@@ -1,19 +1,19 @@
 /**
- * How a saver folder joins the conformance suite: `test/integration/conformance/<folder>.ts` exports `harness`. `savers.test.ts`
- * walks `adapters/*` and fails for a folder with a `saver.ts` and no harness here.
+ * A saver joins the conformance suite by exporting `harness` from `test/integration/conformance/<folder>.ts`.
+ * `savers.test.ts` fails for any folder in `adapters` that has a `saver.ts` but no harness.
  */
 import type { ConformanceContext } from "../../../src/testing/conformance/conformance-case.ts";
 
 export interface Harness {
   /** The saver's `kind`. */
   readonly name: string;
-  /** Undefined where the suite can run; otherwise what is missing and how to get it. Missing is a failure, not a skip. */
+  /** Returns undefined if the suite can run. Otherwise it describes the missing dependency, which fails the suite. */
   available(): Promise<string | undefined>;
-  /** A context whose stores are empty. Called once for each case. */
+  /** Creates a context with empty stores. Called once per case. */
   create(): Promise<HarnessContext>;
 }
 
 export interface HarnessContext extends ConformanceContext {
-  /** Closes every client that `open` gave out (a second close must do no harm) and removes the stores. */
+  /** Closes every opened client, including those already closed, and removes the stores. */
   dispose(): Promise<void>;
 }

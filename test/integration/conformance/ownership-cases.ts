@@ -41,7 +41,7 @@ class Seat {
     await seat.ownership.enter(process, {
       take: (runIds) => seat.heard.push(...runIds),
       gone: ({ coordinatorId, workerId }) => {
-        equal(workerId, coordinatorId.replace("coordinator", "worker"), "the worker of a process that is gone");
+        equal(workerId, coordinatorId.replace("coordinator", "worker"), "the departed process's worker ID");
         seat.heard.push(coordinatorId);
       },
     });
@@ -75,12 +75,12 @@ async function shared(group: OwnershipGroup, seats: readonly Seat[], runIds: rea
   for (const seat of seats) {
     const [first] = seat.taken();
     const wasTold = first === undefined || seat.heard.slice(0, seat.heard.indexOf(first)).includes(gone);
-    check(wasTold, `${gone} to be told as gone before its runs are taken`);
+    check(wasTold, `the departure of ${gone} to be reported before the takeover`);
   }
 }
 
 const assignments: OwnershipCase = {
-  name: "an attempt is its first proposer's; a later attempt takes its place, and an earlier one is refused",
+  name: "the first proposer owns an attempt, a later attempt replaces it, and an earlier one is rejected",
   async run(group) {
     const [a, b] = await enterAll(group);
     await a.ownership.admit("run");
@@ -89,10 +89,10 @@ const assignments: OwnershipCase = {
     const { epoch, ...rest } = first;
     const wish = { runId: "run", attempt: 1, workerId: "worker-b1", coordinatorId: a.process.coordinatorId };
     equal(rest, wish, "the first assignment");
-    equal(await b.assign("run"), first, "what another proposer is answered");
+    equal(await b.assign("run"), first, "the assignment returned to another proposer");
     const moved = await a.assign("run", 1, "worker-c1");
-    equal([moved.workerId, moved.epoch > epoch], ["worker-c1", true], "the first one's new proposal");
-    equal(await b.assign("run"), moved, "what another proposer is answered then");
+    equal([moved.workerId, moved.epoch > epoch], ["worker-c1", true], "the owner's reassignment");
+    equal(await b.assign("run"), moved, "the reassignment returned to another proposer");
     const later = await b.assign("run", 2);
     equal([later.workerId, later.coordinatorId], [b.process.workerId, b.process.coordinatorId], "a later attempt");
     check(later.epoch > moved.epoch, "a later attempt to have a higher epoch");
@@ -101,7 +101,7 @@ const assignments: OwnershipCase = {
 };
 
 const races: OwnershipCase = {
-  name: "of proposals for one attempt at the same time one holds for all, and no epoch is given twice",
+  name: "concurrent proposals for an attempt agree on one assignment, and epochs are unique",
   async run(group) {
     const seats = await enterAll(group);
     const runIds = ids(60);
@@ -111,7 +111,7 @@ const races: OwnershipCase = {
         runIds.map(async (runId) => {
           const answers = await Promise.all(seats.map((seat) => seat.assign(runId, attempt)));
           const [one, ...others] = answers;
-          for (const other of others) equal(other, one, "the answer to another proposer");
+          for (const other of others) equal(other, one, "the assignment returned to another proposer");
           epochs.add(one!.epoch);
         }),
       );
@@ -121,7 +121,7 @@ const races: OwnershipCase = {
 };
 
 const crash: OwnershipCase = {
-  name: "the runs of a process that was killed are shared out: each is taken once, and those of others stay theirs",
+  name: "each run of a killed process is taken over once, and other runs keep their owners",
   async run(group) {
     const [a, b, c] = await enterAll(group);
     const [admitted, assigned, ended] = [ids(300, "admitted"), ids(100, "assigned"), ids(50, "ended")];
@@ -140,7 +140,7 @@ const crash: OwnershipCase = {
 };
 
 const takenOver: OwnershipCase = {
-  name: "whoever takes a run may place its attempt anew, and hands it on in turn",
+  name: "a peer can reassign the runs it took over, and loses them when it crashes",
   async run(group) {
     const [a, b, c] = await enterAll(group);
     const runIds = ids(40);
@@ -151,21 +151,21 @@ const takenOver: OwnershipCase = {
     for (const seat of [a, b]) {
       for (const runId of seat.taken()) {
         const anew = await seat.assign(runId, 3);
-        equal(anew.coordinatorId, seat.process.coordinatorId, "who looks after it");
-        check(anew.epoch > epochs.get(runId)!, "a new place to have a higher epoch");
+        equal(anew.coordinatorId, seat.process.coordinatorId, "the run's coordinator");
+        check(anew.epoch > epochs.get(runId)!, "a reassignment to have a higher epoch");
       }
     }
     const again = await Seat.enter(group, "c", 2);
     const own = a.taken();
     await group.kill("a");
     await group.until(() => b.taken().length + again.taken().length >= runIds.length, "the runs to be taken again");
-    equal([...b.taken(), ...again.taken()].sort(), [...runIds].sort(), "runs of those who are left");
-    check(own.length > 0 && own.length < runIds.length, "both to have had a share");
+    equal([...b.taken(), ...again.taken()].sort(), [...runIds].sort(), "the runs of the surviving peers");
+    check(own.length > 0 && own.length < runIds.length, "both peers to have taken over runs");
   },
 };
 
 const restart: OwnershipCase = {
-  name: "a process that enters ends what an earlier one of its peer had",
+  name: "a restarted peer releases the runs of its previous process",
   async run(group) {
     const [a, b, c] = await enterAll(group);
     const runIds = ids(50);
@@ -181,7 +181,7 @@ const restart: OwnershipCase = {
 };
 
 const leaving: OwnershipCase = {
-  name: "a process that leaves hands its runs over, and can agree on nothing more",
+  name: "a process that leaves hands off its runs and rejects further admissions",
   async run(group) {
     const [a, b, c] = await enterAll(group);
     const runIds = ids(50);
@@ -193,7 +193,7 @@ const leaving: OwnershipCase = {
 };
 
 const endings: OwnershipCase = {
-  name: "a run that ended and began anew is looked after again",
+  name: "tracks a run that is admitted again after it finished",
   async run(group) {
     const [a, b, c] = await enterAll(group);
     const runIds = ids(50);
@@ -209,7 +209,7 @@ const endings: OwnershipCase = {
 };
 
 const allGone: OwnershipCase = {
-  name: "what was agreed on is there after all processes were killed",
+  name: "admitted runs survive a crash of all processes",
   async run(group) {
     const seats = await enterAll(group);
     const runIds = seats.flatMap((seat) => ids(30, seat.process.coordinatorId.at(-2)));

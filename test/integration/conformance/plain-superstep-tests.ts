@@ -20,7 +20,7 @@ const threadId = "t";
 const startMs = 1_700_000_000_000;
 const latestMs = startMs + 5_000;
 
-/** The same calls on a store and on the memory saver. */
+/** Makes each call on both the saver under test and the memory saver, and compares the results. */
 class Twins {
   readonly #both: readonly Saver[];
   holding!: HeldClaim;
@@ -74,13 +74,13 @@ class Twins {
     await this.same("the threads", (saver) => saver.threads({ limit: 10 }));
     await this.same("the runs", (saver) => saver.listRuns({ limit: 10 }));
     await this.same("the commits", (saver) => saver.commits({ threadId, afterSeq: 0, limit: 100 }));
-    for (const ns of ["", "inner"]) await this.same(`the newest of "${ns}"`, (saver) => saver.get(threadId, ns));
+    for (const ns of ["", "inner"]) await this.same(`the latest checkpoint of "${ns}"`, (saver) => saver.get(threadId, ns));
     const all = await this.same("the list", (saver) => saver.list({ threadId, limit: 100 }));
     for (const { checkpoint } of all) {
       const { checkpointId: before, seq, runId } = checkpoint;
-      await this.same(`checkpoint ${seq} by its name`, (saver) => saver.get(threadId, "", before));
+      await this.same(`checkpoint ${seq} by ID`, (saver) => saver.get(threadId, "", before));
       await this.same(`the list before ${seq}`, (saver) => saver.list({ threadId, before, limit: 2 }));
-      await this.same(`its run's before ${seq}`, (saver) => saver.list({ threadId, before, runId, limit: 100 }));
+      await this.same(`the run's checkpoints before ${seq}`, (saver) => saver.list({ threadId, before, runId, limit: 100 }));
       for (const page of [{ limit: 1 }, { after: "", limit: 9 }, { limit: 9 }])
         await this.same(`namespaces from ${seq}`, (saver) =>
           saver.namespaces({ threadId, afterSeq: seq - 1, ...page }),
@@ -91,8 +91,8 @@ class Twins {
 
 const endings: Readonly<Record<string, (twins: Twins) => Promise<unknown>>> = {
   "its last step": (twins) => twins.commit(twins.next({}, { finish: finishOf(twins.holding) })),
-  async "its last step before a run that waits"(twins) {
-    await twins.same("a run that waits", (saver) => admitRun(saver, { threadId, runId: "next" }));
+  async "its last step with a run queued"(twins) {
+    await twins.same("a queued run", (saver) => admitRun(saver, { threadId, runId: "next" }));
     await twins.commit(twins.next({}, { finish: finishOf(twins.holding) }));
     await twins.readAll();
     await twins.same("a cancel", async (saver) =>
@@ -115,9 +115,9 @@ const endings: Readonly<Record<string, (twins: Twins) => Promise<unknown>>> = {
   },
 };
 
-/** `open` gives a client of a new store. */
+/** Registers the tests. `open` must return a client of a new store. */
 export function stepTests(open: () => Promise<Saver>): void {
-  test("all reads are the memory saver's, after each of plain supersteps and the commits between them", async () => {
+  test("reads match the memory saver when plain supersteps alternate with other commits", async () => {
     const twins = new Twins(await open());
     await twins.begin("r");
     const between: readonly (() => Commit)[] = [
@@ -133,12 +133,12 @@ export function stepTests(open: () => Promise<Saver>): void {
       await twins.readAll();
     }
     await twins.steps(2);
-    await twins.same("a run that waits", (saver) => admitRun(saver, { threadId, runId: "next" }));
+    await twins.same("a queued run", (saver) => admitRun(saver, { threadId, runId: "next" }));
     await twins.readAll();
   });
 
   const cases = Object.keys(endings).flatMap((how) => [1, 3].map((latest) => ({ how, latest })));
-  test.each(cases)("P2, P6: after $how the holder's next step is refused, and all is kept ($latest)", async (given) => {
+  test.each(cases)("P2, P6: fences the owner out and keeps all data after $how ($latest)", async (given) => {
     const twins = new Twins(await open());
     await twins.begin("r");
     await twins.steps(6, given.latest);
@@ -150,7 +150,7 @@ export function stepTests(open: () => Promise<Saver>): void {
     expect([await expire(latestMs), await expire(latestMs + 1)]).toEqual([[], [threadId]]);
   });
 
-  test("P6, P7: a step is taken once, and on no other head than the last", async () => {
+  test("P6, P7: applies a step once, and only on the current head", async () => {
     const twins = new Twins(await open());
     await twins.begin("r");
     await twins.steps(3);
@@ -167,7 +167,7 @@ export function stepTests(open: () => Promise<Saver>): void {
     await twins.readAll();
   });
 
-  test("P2: a thread that is deleted with its run takes no step of it, also once it is made anew", async () => {
+  test("P2: rejects a deleted run's steps, even after its thread is recreated", async () => {
     const twins = new Twins(await open());
     await twins.begin("r");
     await twins.steps(3, 1);
@@ -183,17 +183,17 @@ export function stepTests(open: () => Promise<Saver>): void {
     await twins.same("expiry", (saver) => saver.expire({ beforeMs: latestMs, limit: 10 }));
   });
 
-  test("P3: a step ends no run that waits, whoever's checkpoints the thread ends with", async () => {
+  test("P3: a step cannot finish a queued run, even if the latest checkpoint has that run's ID", async () => {
     const twins = new Twins(await open());
     await twins.begin("r");
-    await twins.same("a run that waits", (saver) => admitRun(saver, { threadId, runId: "next" }));
+    await twins.same("a queued run", (saver) => admitRun(saver, { threadId, runId: "next" }));
     expect(await twins.commit(twins.next({ runId: "next" }))).toBe("ok");
     const finish = { ...finishOf(twins.holding), runId: "next" };
     expect(await twins.commit(twins.next({ runId: "next" }, { finish }))).toBe("InvalidArgument");
     await twins.readAll();
   });
 
-  test("a name finds the last checkpoint that has it, and none that only ends as it does", async () => {
+  test("finds the latest checkpoint with an ID, and ignores IDs that only share its suffix", async () => {
     const twins = new Twins(await open());
     await twins.begin("r");
     for (const checkpointId of ["r.2", "r.1", "r.2", "r.1", "other.4", "5"])
@@ -211,7 +211,7 @@ export function stepTests(open: () => Promise<Saver>): void {
     await twins.same("the list", (saver) => saver.list({ threadId, limit: 10 }));
   });
 
-  test("a pruned checkpoint is not found by its name and takes its writes along, though its values are needed", async () => {
+  test("hides a pruned checkpoint and deletes its writes even if its values are still referenced", async () => {
     const twins = new Twins(await open());
     await twins.begin("r");
     await twins.commit(twins.next({ checkpointId: "r.0" }));
@@ -220,13 +220,13 @@ export function stepTests(open: () => Promise<Saver>): void {
     const kept = { values: {}, versions: { count: 1 } };
     await twins.commit(twins.next(kept, { finish: finishOf(twins.holding) }));
     await twins.same("a prune", (saver) => saver.prune({ threadId }));
-    expect(await twins.same("what is pruned", (saver) => saver.get(threadId, "", "r.0"))).toBeUndefined();
+    expect(await twins.same("the pruned checkpoint", (saver) => saver.get(threadId, "", "r.0"))).toBeUndefined();
     await twins.begin("next");
     await twins.commit(twins.next({ checkpointId: "r.0" }));
-    expect((await twins.same("a new one of that name", (saver) => saver.get(threadId, "", "r.0")))?.writes).toEqual([]);
+    expect((await twins.same("a new checkpoint with that ID", (saver) => saver.get(threadId, "", "r.0")))?.writes).toEqual([]);
   });
 
-  test("a prune takes single checkpoints out of a run's steps, and those of the next run are seen", async () => {
+  test("prunes individual checkpoints of a run, and lists the next run's steps", async () => {
     const twins = new Twins(await open());
     await twins.begin("r");
     for (const age of [0, 9, 0, 0, 9, 9, 0, 9, 0]) await twins.commit(twins.next({ atMs: startMs + age }));

@@ -1,4 +1,4 @@
-/** The Postgres saver in the conformance suite: one database, a schema for each store of each case. */
+/** The Postgres conformance harness. Cases share a database, and each store gets its own schema. */
 import { randomBytes } from "node:crypto";
 import postgres from "postgres";
 import { PostgresSaver, type PostgresSaverOptions } from "../../../adapters/postgres/mod.ts";
@@ -26,7 +26,7 @@ function url(): Promise<string> {
   return database;
 }
 
-/** Stores in the database of a URL, whose clients have the given options. */
+/** Creates a context in the given database. `options` apply to every client. */
 export function contextAt(address: string, options: PostgresSaverOptions = {}): HarnessContext {
   const prefix = `case_${randomBytes(6).toString("hex")}`;
   const clients: PostgresSaver[] = [];

@@ -1,4 +1,4 @@
-// Agreement on owners among the peers themselves: what the port promises, in virtual time.
+// Runs the ownership cases on the built-in Raft backend, in virtual time.
 import { expect, test } from "vitest";
 import { sleep } from "../../../src/ports.ts";
 import type { Ownership } from "../../../src/run/peer-ownership.ts";

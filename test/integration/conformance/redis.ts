@@ -1,4 +1,4 @@
-/** The Redis saver in the conformance suite, over TCP: one server, a prefix for each store of each case. */
+/** The Redis conformance harness. Cases share a server, and each store gets its own key prefix. */
 import { randomBytes } from "node:crypto";
 import { RedisSaver, type RedisSaverOptions } from "../../../adapters/redis/mod.ts";
 import type { OpenOptions } from "../../../src/testing/conformance/conformance-case.ts";
@@ -20,7 +20,7 @@ export async function available(open: () => Promise<unknown>): Promise<string | 
   }
 }
 
-/** Nothing is removed afterwards but with the server: a prefix is never used twice. */
+/** Prefixes are never reused, so the keys need no cleanup. */
 export function redisContext(place: Pick<RedisSaverOptions, "url" | "token" | "durability">): HarnessContext {
   const prefix = `case-${randomBytes(6).toString("hex")}`;
   const clients: RedisSaver[] = [];

@@ -15,7 +15,7 @@ export function runSuite(
   cases: readonly ConformanceCase[] = sampled(saverCases, Math.ceil(saverCases.length / 3)),
 ): void {
   describe(name, () => {
-    test("can be tested here", () => expect(missing).toBeUndefined());
+    test("has its test dependencies", () => expect(missing).toBeUndefined());
     if (missing !== undefined) return;
     test.each(cases.map((one) => [title(one), one] as const))(
       "%s",

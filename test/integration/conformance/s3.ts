@@ -1,4 +1,4 @@
-/** The S3 saver in the conformance suite: one bucket, a prefix for each store of each case. */
+/** The S3 conformance harness. Cases share a bucket, and each store gets its own prefix. */
 import { randomBytes } from "node:crypto";
 import { S3Saver } from "../../../adapters/s3/mod.ts";
 import type { OpenOptions } from "../../../src/testing/conformance/conformance-case.ts";
@@ -11,7 +11,7 @@ let bucket: Promise<TestBucket> | undefined;
 
 export const harness: Harness = {
   name: "s3",
-  /** Does not start the server: the suites of other savers ask, too. */
+  /** Does not start the server, because this also runs when only other savers are selected. */
   async available() {
     if (!process.env.AGENTMATIC_TEST_S3) requireTool("ceph", findGateway);
     return undefined;
@@ -27,7 +27,7 @@ function place(): Promise<TestBucket> {
 export function contextOn({ options }: TestBucket): HarnessContext {
   const folder = `case-${randomBytes(6).toString("hex")}`;
   const clients: S3Saver[] = [];
-  // Not again for each client: it takes some 25 requests.
+  // setup() takes about 25 requests, so it runs once per store.
   const setUp = new Set<string>();
   return {
     async open({ store = "main", zone = "", region = "", setup = true }: OpenOptions = {}) {

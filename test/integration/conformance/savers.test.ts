@@ -1,4 +1,4 @@
-// Walks the suite over every saver there is: a new folder under adapters/ cannot skip it.
+// Discovers the savers in adapters/, so that a new one cannot skip the conformance suite.
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -9,7 +9,7 @@ import type { Harness } from "./harness.ts";
 
 const adapters = join(import.meta.dirname, "../../../adapters");
 const savers = readdirSync(adapters).filter((name) => existsSync(join(adapters, name, "saver.ts")));
-/** A slow disk commits in some milliseconds; the race of two writers takes 2,000 commits and more. */
+/** The two-writer race makes over 2,000 commits, which take milliseconds each on a slow disk. */
 const caseTimeoutMs = 120_000;
 const raceRounds = isLong ? 1_000 : 50;
 
@@ -22,7 +22,7 @@ describe.each(["memory", ...savers])("%s saver", async (name) => {
   }
   const { harness } = (await import(pathToFileURL(file).href)) as { harness: Harness };
   const missing = await harness.available();
-  test("can be tested here", () => expect(missing).toBeUndefined());
+  test("has its test dependencies", () => expect(missing).toBeUndefined());
   if (missing !== undefined) return;
 
   test.each(saverCases.map((one) => [title(one), one] as const))(

@@ -1,4 +1,4 @@
-/** The SQLite saver in the conformance suite: a folder of its own for each case, a file for each store. */
+/** The SQLite conformance harness. Each case gets a directory, and each store a file. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

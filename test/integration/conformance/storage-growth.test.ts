@@ -1,4 +1,4 @@
-// A list that grows by a message of 1 KiB at each of 500 steps: what stores keep of it, and what a late step writes.
+// Measures stored bytes and commit sizes for a list that grows by 1 KiB in each of 500 steps.
 import { randomBytes } from "node:crypto";
 import { mkdtemp, rm, stat } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -14,10 +14,10 @@ import { createBucket } from "../../support/s3.ts";
 import { Stage } from "./postgres/fixture.ts";
 
 const steps = 500;
-/** Bytes that are stored for each one that was said. */
+/** The limit on stored bytes per payload byte. */
 const ratioMax = 2;
 
-/** Resolves with the bytes that were said, and those that each step handed to the store. */
+/** Returns the total payload size and each commit's size, in bytes. */
 async function talk(saver: Saver): Promise<{ payload: number; perStep: readonly number[] }> {
   const perStep: number[] = [];
   const counted = new Proxy(saver, {
@@ -52,11 +52,11 @@ function bytesOf({ checkpoint }: Commit): number {
 
 function expectFlat(perStep: readonly number[]): void {
   const around = (step: number) => perStep.slice(step - 20, step + 20).sort((a, b) => a - b)[20]!;
-  // Numbers of three digits, and the list of the pieces, which stores keep as runs.
+  // The margin covers longer commit numbers and the delta list, which stores encode as ranges.
   expect(around(475)).toBeLessThan(around(50) + 2_000);
 }
 
-test("SQLite keeps at most twice the payload", async () => {
+test("SQLite stores at most twice the payload", async () => {
   const folder = await mkdtemp(join(tmpdir(), "agentmatic-growth-"));
   try {
     const path = join(folder, "runs.db");
@@ -75,8 +75,8 @@ test("SQLite keeps at most twice the payload", async () => {
   }
 });
 
-test("Postgres keeps at most twice the payload, indexes and all", async () => {
-  // A server of its own: a transaction that another test keeps open, in any database, keeps all old versions of the head.
+test("Postgres stores at most twice the payload, including indexes", async () => {
+  // Needs a dedicated server: another test's open transaction, in any database, would keep dead head rows alive.
   const server = await startPostgres();
   onTestFinished(server.stop);
   await using stage = await Stage.open(server.url);
@@ -93,7 +93,7 @@ test("Postgres keeps at most twice the payload, indexes and all", async () => {
   expectFlat(perStep);
 });
 
-test("S3 keeps at most twice the payload, pages, nodes and head, and a thread's objects are few", async () => {
+test("S3 stores at most twice the payload, in few objects", async () => {
   const { bucket, options } = await createBucket();
   const { client } = options();
   await using saver = new S3Saver({ bucket, client });

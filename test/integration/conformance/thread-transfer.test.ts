@@ -1,4 +1,4 @@
-// Copies of threads that are no plain rows of checkpoints, in every store.
+// Copies pruned, delta-encoded threads into every store.
 import { describe, expect, test } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
@@ -22,7 +22,7 @@ function grows(checkpointer: Saver) {
 }
 
 describe.each([memory, sqlite, postgres, redis, s3].map((one) => [one.name, one] as const))("%s", (_, harness) => {
-  test("takes a large list in the commits that a prune has left, onto a thread whose run never began", async () => {
+  test("copies a pruned thread with a large list onto a thread whose run never started", async () => {
     await using stack = new AsyncDisposableStack();
     const context = await harness.create();
     stack.defer(() => context.dispose());

@@ -1,4 +1,4 @@
-// The same suite over what can be put around a saver: nobody may notice that it is there. On SQLite the cases are sampled.
+// Saver wrappers must be transparent, so they pass the same suite. The cases are sampled on SQLite.
 import { describe, test } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { compressed, encrypted, KeyRing } from "../../../src/savers/mod.ts";
@@ -10,11 +10,11 @@ import { harness as memory } from "./memory.ts";
 import { harness as sqlite } from "./sqlite.ts";
 
 const caseTimeoutMs = 120_000;
-/** What the race shows is the store's; here it only has to come through. */
+/** The race tests the underlying store, so a short one is enough here. */
 const raceRounds = 50;
 
 const key = Uint8Array.from({ length: 32 }, (_, index) => index);
-/** Each client has a ring of its own, as another process would. */
+/** Each client gets its own key ring, as a separate process would. */
 const keys = () => new KeyRing([{ id: "k1", key }]);
 
 const layers: Readonly<Record<string, (saver: Saver) => Saver>> = {
@@ -23,7 +23,7 @@ const layers: Readonly<Record<string, (saver: Saver) => Saver>> = {
   "compressed and encrypted": (saver) => compressed(encrypted(saver, { keys: keys() })),
 };
 
-/** Over a store with a disk, both layers at once show what each of them would. */
+/** On SQLite, testing both wrappers together covers each of them. */
 const all: readonly (readonly [string, Harness, (saver: Saver) => Saver])[] = [memory, sqlite].flatMap((harness) =>
   Object.entries(layers)
     .slice(harness === memory || isLong ? 0 : -1)

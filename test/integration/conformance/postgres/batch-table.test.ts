@@ -1,4 +1,4 @@
-// What a batch's parameters are made of is what the server makes of them.
+// Checks that the server decodes batch parameters into the original rows.
 import postgres from "postgres";
 import { expect, test } from "vitest";
 import {
@@ -21,28 +21,28 @@ const columns: Columns = [
 const everyByte = Uint8Array.from({ length: 256 }, (_, index) => index);
 const empty = new Uint8Array(0);
 
-/** Each has its rows against the order of their threads. */
+/** Rows are in reverse thread order, to check that the statement sorts them. */
 const batches: Readonly<Record<string, Value[][]>> = {
   "no rows": [],
   "no bytes at all": [["a", null, null, empty]],
-  "texts that need no escape, and look as if they did": [
+  "strings that look special but need no escaping": [
     ["c", everyByte, "NULL", null],
     ["b", null, "", everyByte.subarray(92, 95)],
     ["a", empty, " {é,🙂} ", everyByte.subarray(0, 1)],
   ],
-  "nulls at the end of a column, and before it": [
+  "trailing and interior nulls": [
     ["d", null, null, everyByte],
     ["c", everyByte, "note", null],
     ["b", null, null, empty],
     ["a", null, null, null],
   ],
-  "texts that would end their element": [
+  "strings with quotes and backslashes": [
     ["b", everyByte.subarray(255), '","', empty],
     ["a", everyByte, "\\", everyByte],
   ],
 };
 
-test.each([true, false])("each row has its own values, and empty is not null; prepared: %s", async (prepare) => {
+test.each([true, false])("round-trips every row and distinguishes empty from null (prepare: %s)", async (prepare) => {
   await using stage = await Stage.open();
   const sql = postgres(stage.url, { max: 1, fetch_types: false });
   const statement = `SELECT e.*, $${nextParameterNumber(columns)}::text FROM (${batchTableSql(columns)}) e`;
@@ -59,7 +59,7 @@ test.each([true, false])("each row has its own values, and empty is not null; pr
   }
 });
 
-test("nulls at the end of a column are not sent", () => {
+test("omits a column's trailing nulls", () => {
   const rows = [
     ["a", null, "note", null],
     ["b", null, null, null],

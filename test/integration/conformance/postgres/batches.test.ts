@@ -1,5 +1,4 @@
-// P18: batches of many threads from several processes' worth of connections, with zombies, doubles and bad entries in
-// them.
+// P18: batches over many threads from several pools, including stale owners, duplicates and invalid entries.
 import postgres from "postgres";
 import { expect, test } from "vitest";
 import type { Commit, WriteResult } from "../../../../src/checkpoint/saver.ts";
@@ -21,7 +20,7 @@ import { Stage } from "./fixture.ts";
 const threads = 48;
 const batches = 600;
 
-/** Numbers that a seed decides (mulberry32). */
+/** The mulberry32 pseudorandom number generator. */
 function seeded(seed: number): () => number {
   let state = seed;
   return () => {
@@ -38,12 +37,12 @@ function shuffled<T>(items: readonly T[], next: () => number): T[] {
 }
 
 async function deadlocks(stage: Stage): Promise<number> {
-  // The counter is written by each server process when it is idle or ends.
+  // A backend flushes this counter only when it goes idle or exits.
   const [row] = await stage.rows("SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()");
   return Number(row?.deadlocks);
 }
 
-test("P18: 600 batches in random orders from three pools: no deadlock, and of a zombie's entries not a row", async () => {
+test("P18: 600 shuffled batches from three pools never deadlock or store a zombie's entries", async () => {
   const seed = Number(process.env.SEED ?? Math.floor(Math.random() * 2 ** 31));
   console.log(`replay with SEED=${seed}`);
   const next = seeded(seed);
@@ -59,7 +58,7 @@ test("P18: 600 batches in random orders from three pools: no deadlock, and of a 
   const kept = new Map<string, string[]>(records.map(({ spec }) => [spec.threadId, []]));
   let sent = 0;
 
-  /** Owns a third of the threads, and is a zombie on the rest, so that its batches meet those of the others everywhere. */
+  /** Owns a third of the threads and is a zombie on the rest, so that all batches overlap. */
   const caller = async (saver: (typeof savers)[number], third: number) => {
     while (sent < batches) {
       sent += 1;
@@ -99,11 +98,11 @@ function lateCommit(zombie: HeldClaim, owner: HeldClaim): Commit {
   return { ...nextCommit({ ...zombie, head: owner.head }), writes: [taskWrites(zombie, "late")] };
 }
 
-test("P18: behind a pooler, where the server plans by the size of a small table, heads are locked by their ids as well", async () => {
+test("P18: locks heads in ID order behind a pooler, where the planner may scan a small table", async () => {
   await using stage = await Stage.open();
   const [a, b] = [await stage.saver({ pooler: true }), await stage.saver({ pooler: true })];
   const holdings: HeldClaim[] = [];
-  // Their rows stand the other way round.
+  // Inserts the rows in reverse ID order.
   for (let index = 120; index > 100; index--) holdings.push(await admitAndClaim(a, { threadId: `t${index}` }));
   await stage.rows("ANALYZE $.threads");
   const release = await stage.lockHead("t110");
@@ -116,12 +115,12 @@ test("P18: behind a pooler, where the server plans by the size of a small table,
   expect(await deadlocks(stage)).toBe(0);
 });
 
-test("P18: entries that the server cannot take answer for themselves, and the rest of their batch goes through", async () => {
+test("P18: entries that the server rejects do not fail the rest of their batch", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver({ lanes: 1 });
   const holdings = await Promise.all(Array.from({ length: 16 }, () => admitAndClaim(saver)));
   const commits = holdings.map((holding, index) => {
-    // Too long for an index entry of 2,704 bytes, however it is compressed: the server refuses the whole statement.
+    // Even compressed, this exceeds the 2,704-byte index entry limit, which fails the whole statement.
     if (index === 5 || index === 11) return nextCommit(holding, { ns: noise(9_000) });
     if (index === 7) return nextCommit(holding, { checkpointId: "nul\0" });
     return nextCommit(holding);
@@ -144,7 +143,7 @@ function noise(length: number): string {
   return text;
 }
 
-test("P12, P18: the same run admitted many times at once, on one thread and on several, by two pools", async () => {
+test("P12, P18: concurrent admissions of one run ID from two pools create one run", async () => {
   await using stage = await Stage.open();
   const savers = [await stage.saver(), await stage.saver()];
   const spec = newSpec();
@@ -172,10 +171,10 @@ test("P12, P18: the same run admitted many times at once, on one thread and on s
   expect(await stage.rows("SELECT count(*)::int AS n FROM $.specs")).toEqual([{ n: 41 }]);
 });
 
-test("P12: a run that somebody else is just admitting is waited for, and found", async () => {
+test("P12: an admission waits for a concurrent one with the same ID and returns its run", async () => {
   await using stage = await Stage.open();
   const [a, b] = [await stage.saver(), await stage.saver()];
-  // Holds an admission between its last write and its end.
+  // The trigger pauses an admission between its last write and its commit.
   await stage.rows(`CREATE FUNCTION $.hold() RETURNS trigger LANGUAGE plpgsql AS
       'BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN NULL; END';
     CREATE TRIGGER hold AFTER INSERT ON $.specs FOR EACH ROW EXECUTE FUNCTION $.hold()`);
@@ -186,7 +185,7 @@ test("P12: a run that somebody else is just admitting is waited for, and found",
   await stage.waiting(1);
   const same = b.admit({ spec, coordinator: null, whenBusy: "reject" });
   const other = b.admit({ spec: newSpec({ runId: spec.runId }), coordinator: null, whenBusy: "reject" });
-  // Caught at once: it may be refused before the others are answered.
+  // This call may reject before it is awaited, so it needs a handler now.
   const refused = b
     .admit({ spec: { ...spec, threadId: "t2", inputHash: "2" }, coordinator: null, whenBusy: "reject" })
     .catch((thrown: unknown) => thrown);
@@ -200,7 +199,7 @@ test("P12: a run that somebody else is just admitting is waited for, and found",
   expect(await stage.rows("SELECT run_id FROM $.runs")).toEqual([{ run_id: spec.runId }]);
 });
 
-test("P10, P18: a hundred tasks of one superstep that end at once share a few statements", async () => {
+test("P10, P18: batches the writes of 100 tasks that finish together", async () => {
   await using stage = await Stage.open();
   const seen: string[] = [];
   const sql = postgres(stage.url, { max: 4, fetch_types: false, debug: (_, query) => void seen.push(query) });
@@ -221,7 +220,7 @@ test("P10, P18: a hundred tasks of one superstep that end at once share a few st
   }
 });
 
-test("a full queue is ResourceExhausted for what comes too much, and for that only", async () => {
+test("rejects only the entries that overflow the queue, with ResourceExhausted", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver({ lanes: 1 });
   const owner = await admitAndClaim(saver);
@@ -238,7 +237,7 @@ test("a full queue is ResourceExhausted for what comes too much, and for that on
   expect(refused[0]).toMatchObject({ error: { code: "ResourceExhausted", retryable: true } });
 });
 
-test("calls that are under way together go in their order, however many commits each has", async () => {
+test("applies concurrent commit calls in call order, whatever their size", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const holding = await admitAndClaim(saver);

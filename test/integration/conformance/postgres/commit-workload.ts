@@ -1,4 +1,4 @@
-/** Threads that savers commit to while their server fails, and what must be there afterwards. */
+/** A commit workload to run during server failures, and a check of what it stored. */
 import { expect } from "vitest";
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import type { Commit } from "../../../../src/checkpoint/saver.ts";
@@ -16,14 +16,14 @@ export interface Line {
   readonly acknowledged: Commit[];
 }
 
-/** Commits on a thread one after the other, as an engine does: what is in doubt is issued again, as it was. */
+/** Commits sequentially and, like the engine, retries the same commit while its outcome is unknown. */
 export async function work(saver: PostgresSaver, { holding, acknowledged }: Line, goOn: () => boolean): Promise<void> {
   while (goOn()) {
     const commit = nextCommit(holding, { writes: [taskWrites(holding, `task-${holding.head.seq}`)] });
     for (;;) {
       const [result] = await saver.commit([commit]);
       if (result?.ok) break;
-      // Any other answer would say that a fence, or a head, was lost.
+      // Any other error would mean that the store lost a fence or a head.
       expect(result?.error.code).toBe("Unavailable");
     }
     advanceHead(holding, commit);

@@ -1,4 +1,4 @@
-// A large thread goes as a whole or not at all. A row that the test has locked holds its deletion up in the middle.
+// Deleting a large thread is atomic. The tests pause a deletion midway by locking one of its rows.
 import postgres from "postgres";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import type { PostgresSaver, PostgresSaverOptions } from "../../../../adapters/postgres/mod.ts";
@@ -49,7 +49,7 @@ function expire(saver: PostgresSaver): Promise<readonly string[]> {
   return saver.expire({ beforeMs: laterMs, limit: 10 });
 }
 
-test.for(["deleteThread", "expire"])("%s takes a long thread with many runs, and no other", async (way) => {
+test.for(["deleteThread", "expire"])("%s deletes a long thread with many runs and keeps other threads", async (way) => {
   const { saver, threadId: other } = await large({ statementTimeoutMs: 1_000 });
   await saver.touch(other, laterMs);
   const { threadId, runId } = await longThread(stage, saver, 20_000);
@@ -63,7 +63,7 @@ test.for(["deleteThread", "expire"])("%s takes a long thread with many runs, and
 });
 
 test.for(["checkpoints", "writes", "runs"] as const)(
-  "P3: a run that comes while the %s go is admitted at once, and has all of its thread",
+  "P3: admits a run without waiting while the %s are being deleted, and keeps the whole thread",
   async (table) => {
     const { saver, threadId } = await large({ connections: 1 });
     const { goOn } = await heldUp(threadId, table, () => saver.deleteThread(threadId));
@@ -74,7 +74,7 @@ test.for(["checkpoints", "writes", "runs"] as const)(
   },
 );
 
-test("a run that comes and ends meanwhile goes with its thread", async () => {
+test("also deletes a run that starts and finishes during the deletion", async () => {
   const { saver, threadId } = await large();
   const { goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId));
   await commitFinalStep(saver, await admitAndClaim(saver, { threadId }));
@@ -82,7 +82,7 @@ test("a run that comes and ends meanwhile goes with its thread", async () => {
   expect(await counts()).toEqual(none);
 });
 
-test("a run that waits to write over what is being deleted gets its turn", async () => {
+test("a write that is blocked by a deletion eventually succeeds", async () => {
   const { saver, threadId } = await large();
   const { goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId));
   const holding = toHeldClaim(await saver.claim(claimRequest(await admitRun(saver, { threadId }))), {});
@@ -93,7 +93,7 @@ test("a run that waits to write over what is being deleted gets its turn", async
   expect(await counts()).toMatchObject({ checkpoints: whole.checkpoints, writes: whole.writes });
 });
 
-test("a thread that is read while it expires stays whole", async () => {
+test("keeps a thread that is touched while it expires", async () => {
   const { saver, threadId } = await large();
   const { goOn } = await heldUp(threadId, "runs", () => expire(saver));
   await saver.touch(threadId, laterMs);
@@ -101,7 +101,7 @@ test("a thread that is read while it expires stays whole", async () => {
   expect(await counts()).toEqual(whole);
 });
 
-test("a deletion that is broken off has taken nothing", async () => {
+test("a cancelled deletion removes nothing", async () => {
   const { saver, threadId } = await large();
   const { pid, outcome, goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId));
   await stage.admin`SELECT pg_cancel_backend(${pid})`;
@@ -112,7 +112,7 @@ test("a deletion that is broken off has taken nothing", async () => {
   expect(await counts()).toEqual(none);
 });
 
-test("a deletion may take longer than other statements", async () => {
+test("a deletion may exceed the statement timeout", async () => {
   const { saver, threadId } = await large({ statementTimeoutMs: 500 });
   await stage.rows(`CREATE FUNCTION $.slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1.6); RETURN OLD; END';
     CREATE TRIGGER slow BEFORE DELETE ON $.checkpoints FOR EACH ROW WHEN (OLD.seq = 7) EXECUTE FUNCTION $.slow()`);
@@ -120,7 +120,7 @@ test("a deletion may take longer than other statements", async () => {
   expect(await counts()).toEqual(none);
 });
 
-test("P7: an expiry whose connection is cut in the middle names its thread", async () => {
+test("P7: expire() returns the thread's ID even if its connection is cut midway", async () => {
   await using network = await Network.to(stage.url);
   const { saver, threadId } = await large({ url: network.url });
   const { goOn } = await heldUp(threadId, "writes", () => expire(saver));
@@ -129,21 +129,21 @@ test("P7: an expiry whose connection is cut in the middle names its thread", asy
   expect(await counts()).toEqual(none);
 });
 
-test("P7: a deletion whose answer is lost leaves alone the thread that has been begun anew since", async () => {
+test("P7: a deletion retried after a lost response keeps a recreated thread", async () => {
   await using network = await Network.to(stage.url);
   const { saver, threadId } = await large({ url: network.url });
   const other = await stage.saver();
   const { goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId));
   const comeBack = await network.refuse();
   const outcome = goOn();
-  await until(async () => (await other.head(threadId)) === undefined, { what: "the thread's end" });
+  await until(async () => (await other.head(threadId)) === undefined, { what: "the thread to be deleted" });
   await commitFinalStep(other, await admitAndClaim(other, { threadId }));
   await comeBack();
   expect(await outcome).toBeUndefined();
   expect(await counts()).toMatchObject({ checkpoints: 1, runs: 1 });
 });
 
-test("others who want something of the thread do not wait on the server", async () => {
+test("other calls on a thread that is being deleted do not block on the server", async () => {
   const { saver, threadId } = await large();
   const second = await stage.saver({ connections: 1 });
   const { goOn } = await heldUp(threadId, "runs", () => expire(saver));
@@ -154,7 +154,7 @@ test("others who want something of the thread do not wait on the server", async 
   await deleting;
 });
 
-test("large threads go one at a time, whoever deletes them", async () => {
+test("deletes large threads one at a time across clients", async () => {
   const { saver, threadId } = await large();
   const second = await large();
   const { goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId));
@@ -166,7 +166,7 @@ test("large threads go one at a time, whoever deletes them", async () => {
   expect(await counts()).toEqual(none);
 });
 
-test("a late claim or change of a run that is over does not wait for its row", async () => {
+test("rejects a claim or update of a finished run without waiting for its row lock", async () => {
   const saver = await stage.saver();
   const { threadId, runId } = await longThread(stage, saver, 3);
   const record = (await saver.getRun(runId))!;
@@ -175,7 +175,7 @@ test("a late claim or change of a run that is over does not wait for its row", a
   await expect(saver.updateRun(runId, record.state)).rejects.toMatchObject({ code: "Conflict" });
 });
 
-test("a pool that was handed in stays free for others", async () => {
+test("a deletion does not block a shared pool", async () => {
   const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
   const { saver, threadId } = await large({ sql, shareConnections: true });
   const { goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId));
@@ -184,7 +184,7 @@ test("a pool that was handed in stays free for others", async () => {
   await sql.end();
 });
 
-test("the run that is named goes with it, and what that writes meanwhile", async () => {
+test("also deletes the given active run and its concurrent writes", async () => {
   const { saver, threadId } = await large();
   const holding = await admitAndClaim(saver, { threadId });
   const { goOn } = await heldUp(threadId, "runs", () => saver.deleteThread(threadId, holding.runId));
@@ -195,7 +195,7 @@ test("the run that is named goes with it, and what that writes meanwhile", async
   expect(await counts()).toEqual(none);
 });
 
-test("few rows of many bytes are a large thread too", async () => {
+test("treats a thread with few but large rows as large", async () => {
   const saver = await stage.saver();
   const { threadId } = await longThread(stage, saver, 1_300);
   await stage.rows("UPDATE $.checkpoints SET body = convert_to(repeat('x', 4000000), 'UTF8') WHERE seq <= 10");

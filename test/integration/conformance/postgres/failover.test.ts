@@ -1,4 +1,4 @@
-// Two servers, one following the other: the first is lost under load and the second takes its place.
+// Crashes a primary under load and promotes its standby.
 import postgres from "postgres";
 import { expect, test } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
@@ -9,15 +9,15 @@ import { OwnServer } from "./fixture.ts";
 
 const schema = "agentmatic";
 
-test("P7: a server that is lost, and whose synchronous follower is promoted, takes nothing acknowledged with it", async () => {
+test("P7: failover to a synchronous standby loses no acknowledged commit", async () => {
   await using first = await OwnServer.start();
   await using second = await first.follower();
   const here = postgres(first.url, { max: 1 });
   const follows = async () => (await here`SELECT FROM pg_stat_replication WHERE state = 'streaming'`).length > 0;
-  await until(follows, { what: "the follower to stream", timeoutMs: 30_000 });
+  await until(follows, { what: "the standby to stream", timeoutMs: 30_000 });
   await first.configure({}, { synchronous_standby_names: "*" });
   await until(async () => (await here`SELECT FROM pg_stat_replication WHERE sync_state = 'sync'`).length > 0, {
-    what: "the follower to be synchronous",
+    what: "the standby to be synchronous",
     timeoutMs: 10_000,
   });
   await here.end();

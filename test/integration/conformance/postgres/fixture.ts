@@ -1,4 +1,4 @@
-/** What the tests of the Postgres saver share: a database of their own, a look at the server, a network that fails. */
+/** Shared helpers for the Postgres tests: an isolated store, a fault-injecting proxy and a restartable server. */
 import { type ChildProcess, spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { chmodSync, chownSync, cpSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -11,11 +11,11 @@ import { freePort } from "../../../support/free-port.ts";
 import { createDatabase, type PostgresServer, startPostgres } from "../../../support/postgres.ts";
 import { until } from "../../../support/wait.ts";
 
-/** A database with its savers. */
+/** An isolated schema and the savers opened on it. */
 export class Stage {
   readonly url: string;
   readonly schema: string = `stage_${randomBytes(6).toString("hex")}`;
-  /** A superuser's pool beside the savers'. */
+  /** A superuser pool that is separate from the savers' pools. */
   readonly admin: Sql;
   readonly #savers: PostgresSaver[] = [];
   readonly #locks: Set<() => Promise<void>> = new Set();
@@ -37,7 +37,7 @@ export class Stage {
     return saver;
   }
 
-  /** Rows of a statement in which `$` stands for the schema. */
+  /** Runs a statement in which `$.` stands for the schema. */
   rows(statement: string): Promise<readonly Record<string, unknown>[]> {
     return this.admin.unsafe(statement.replaceAll("$.", `"${this.schema}".`));
   }
@@ -47,7 +47,7 @@ export class Stage {
     return this.lock("threads", threadId);
   }
 
-  /** The same for those of a thread's rows in a table that meet a condition. */
+  /** Locks the thread's matching rows in a table until the returned function is called. */
   async lock(table: string, threadId: string, condition = "true"): Promise<() => Promise<void>> {
     const connection = await this.admin.reserve();
     await connection`BEGIN`;
@@ -62,7 +62,7 @@ export class Stage {
     return release;
   }
 
-  /** Waits until so many statements wait for a lock; returns their servers' process ids. */
+  /** Waits until `count` statements are blocked on a lock, and returns their backend PIDs. */
   async waiting(count: number): Promise<readonly number[]> {
     return until(
       async () => {
@@ -82,13 +82,13 @@ export class Stage {
   }
 }
 
-/** A relay between savers and their server that can lose answers, go silent, or be gone. */
+/** A TCP proxy that can drop responses, stop forwarding or refuse connections. */
 export class Network {
-  /** The server's URL, by way of this relay. */
+  /** The URL that connects through this proxy. */
   readonly url: string;
-  /** Called with each answer to a statement; where it returns false the answer is lost, and the connection too. */
+  /** Called for each statement's response. Returning false drops it and closes the connection. */
   onAnswer: () => boolean = () => true;
-  /** Where new connections lead. */
+  /** The server for new connections. */
   target: URL;
   readonly #relay: Server;
   readonly #sockets: Set<Socket> = new Set();
@@ -110,17 +110,17 @@ export class Network {
     return new Network(new URL(target), relay, typeof address === "object" && address ? address.port : 0);
   }
 
-  /** Connections that pass data. */
+  /** The number of connections that still forward data. */
   get size(): number {
     return this.#sockets.size / 2;
   }
 
-  /** Ends every connection; new ones are let through. */
+  /** Closes all current connections, but accepts new ones. */
   cut(): void {
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  /** Passes nothing on, either way, on the connections of this moment, whose ends are never told. */
+  /** Stops forwarding on the current connections without closing them. */
   silence(): void {
     for (const socket of this.#sockets) {
       socket.pause();
@@ -161,7 +161,7 @@ export class Network {
   }
 }
 
-/** True where a piece has a CommandComplete in it: the statement was carried out, and not only parsed. */
+/** Checks for a CommandComplete message, which shows that a statement was executed and not just parsed. */
 function isAnswer(data: Buffer): boolean {
   for (let at = 0; at + 5 <= data.length; at += 1 + data.readUInt32BE(at + 1)) {
     if (data[at] === 0x43) return true;
@@ -169,7 +169,7 @@ function isAnswer(data: Buffer): boolean {
   return false;
 }
 
-/** A server of a test's own, which it may crash, stop and start again on the same data and port. */
+/** A dedicated server that a test can crash, stop and restart with the same data and port. */
 export class OwnServer {
   readonly url: string;
   readonly #first: PostgresServer;
@@ -199,7 +199,7 @@ export class OwnServer {
     return new OwnServer(first, String(row?.folder), Number.parseInt(row?.pid, 10), words);
   }
 
-  /** Replaces files of its data, as its own account, and reads its settings again. */
+  /** Writes files to the data directory as its owner, applies the settings and reloads the configuration. */
   async configure(files: Readonly<Record<string, string>>, settings: Readonly<Record<string, string>>): Promise<void> {
     const { uid, gid } = statSync(this.#folder);
     for (const [name, text] of Object.entries(files)) {
@@ -213,7 +213,7 @@ export class OwnServer {
     await sql.end();
   }
 
-  /** A second server that follows this one, by streaming replication. */
+  /** Starts a standby that uses streaming replication. */
   async follower(): Promise<Follower> {
     const home = mkdtempSync(join(tmpdir(), "agentmatic-follower-"));
     const data = join(home, "data");
@@ -260,13 +260,13 @@ export class OwnServer {
     };
   }
 
-  /** SIGQUIT ends it as a crash would, without a last write; SIGINT in order. */
+  /** SIGQUIT simulates a crash, and SIGINT shuts down cleanly. */
   async stop(signal: "SIGQUIT" | "SIGINT"): Promise<void> {
     process.kill(this.#pid, signal);
-    await until(() => !isRunning(this.#pid), { what: "the server's end" });
+    await until(() => !isRunning(this.#pid), { what: "the server to exit" });
   }
 
-  /** Returns at once: the server refuses connections until it has recovered. */
+  /** Does not wait for recovery, during which the server refuses connections. */
   startAgain(): void {
     const [program = "", ...args] = this.#command;
     const { uid, gid } = statSync(this.#folder);

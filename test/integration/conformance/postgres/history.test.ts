@@ -1,5 +1,4 @@
-// What the Postgres saver takes out of a thread's history, in many statements: bounded, under the head's lock, and with
-// all that is left readable between any two of them.
+// Postgres prunes in many small statements under the head's lock. The thread must stay readable between them.
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { plannerSettings } from "../../../../adapters/postgres/connection/client.ts";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
@@ -41,7 +40,7 @@ async function rowsOf(threadId: string): Promise<number[]> {
   return rows.map(({ seq }) => Number(seq));
 }
 
-test(`a thread of ${long} commits is pruned by statements that take no longer than a heartbeat allows`, async () => {
+test(`prunes a thread of ${long} commits without exceeding the statement timeout`, async () => {
   const saver = await stage.saver({ statementTimeoutMs: 1_000 });
   const { threadId } = await longThread(stage, saver, long);
   const before = await saver.get(threadId, "");
@@ -55,13 +54,13 @@ test(`a thread of ${long} commits is pruned by statements that take no longer th
   expect(left).toEqual({ n: 1 });
 }, 120_000);
 
-test("P3, P17: a run that is admitted while its thread is pruned ends the prune, and whatever is left can be read", async () => {
+test("P3, P17: an admission aborts a concurrent prune and keeps the history", async () => {
   const saver = await stage.saver();
   const { threadId } = await longThread(stage, saver, 2_000);
   const release = await stage.lockHead(threadId);
   const admitting = admitRun(saver, { threadId });
   await stage.waiting(1);
-  // It has read the index, and its first statement waits behind the admission.
+  // The prune has read the index, and its first statement waits behind the admission.
   const pruning = saver.prune({ threadId }).catch((error: unknown) => error);
   await stage.waiting(2);
   await release();
@@ -73,13 +72,13 @@ test("P3, P17: a run that is admitted while its thread is pruned ends the prune,
   expect(await saver.prune({ threadId })).toBe(1_999);
 });
 
-test("P3, P17: a prune that is ended in its middle leaves whole what it leaves", async () => {
+test("P3, P17: a prune that is aborted midway leaves the remaining checkpoints intact", async () => {
   const saver = await stage.saver();
   const { threadId } = await longThread(stage, saver, 1_000);
   const release = await stage.lockHead(threadId);
   const pruning = saver.prune({ threadId }).catch((error: unknown) => error);
   await stage.waiting(1);
-  // Between its first statement and its second.
+  // The admission runs between the prune's first and second statements.
   const admitting = admitRun(saver, { threadId });
   await stage.waiting(2);
   await release();
@@ -92,7 +91,7 @@ test("P3, P17: a prune that is ended in its middle leaves whole what it leaves",
   for (const { checkpoint } of left) expect(Object.keys(checkpoint.values).length).toBeGreaterThan(0);
 });
 
-test("P17: a prune whose statements meet another head in between makes a new plan", async () => {
+test("P17: a prune replans when the head changes between its statements", async () => {
   const saver = await stage.saver();
   const { threadId } = await longThread(stage, saver, 1_000);
   const release = await stage.lockHead(threadId);
@@ -112,10 +111,10 @@ test("P17: a prune whose statements meet another head in between makes a new pla
   expect(await rowsOf(second.threadId)).toHaveLength(42);
 });
 
-test("P17: of two prunes at once the later keeps the last of what the earlier has left", async () => {
+test("P17: the second of two concurrent prunes applies keepLast to what the first one left", async () => {
   const saver = await stage.saver();
   const { threadId } = await longThread(stage, saver, 10);
-  // By a writer whose clock was behind.
+  // Simulates a writer whose clock was behind.
   await stage.rows("UPDATE $.checkpoints SET at_ms = CASE WHEN seq IN (8, 9) THEN 1 ELSE 100 END");
   const release = await stage.lockHead(threadId);
   const byAge = saver.prune({ threadId, beforeMs: 50 });
@@ -128,7 +127,7 @@ test("P17: of two prunes at once the later keeps the last of what the earlier ha
   expect(left.map(({ checkpoint }) => checkpoint.seq)).toEqual([10, 7, 6]);
 });
 
-test("many prunes of one long thread all come to their end, and count each checkpoint once", async () => {
+test("concurrent prunes of a long thread all finish and count each checkpoint once", async () => {
   const saver = await stage.saver();
   const { threadId } = await longThread(stage, saver, 6_000);
   const counts = await Promise.all(Array.from({ length: 6 }, () => saver.prune({ threadId })));
@@ -136,7 +135,7 @@ test("many prunes of one long thread all come to their end, and count each check
   expect(await rowsOf(threadId)).toEqual([1, 5_999, 6_000]);
 });
 
-test("only what others need of a row stays in the database, and a value of which all is needed is not written again", async () => {
+test("a prune keeps only referenced values, and does not rewrite a fully referenced row", async () => {
   const saver = await stage.saver();
   const holding = await admitAndClaim(saver);
   const { threadId } = holding;
@@ -164,7 +163,7 @@ test("only what others need of a row stays in the database, and a value of which
   expect(text((await saver.get(threadId, ""))?.checkpoint.values.small)).toBe("s");
 });
 
-test("P7: prunes, deletions and expiries whose answers are lost did what they say", async () => {
+test("P7: prune, deleteRun and expire return correct results after a lost response", async () => {
   await using network = await Network.to(stage.url);
   const saver = await stage.saver({ url: network.url, connections: 1 });
   const make = async () => {
@@ -173,7 +172,7 @@ test("P7: prunes, deletions and expiries whose answers are lost did what they sa
     await commitFinalStep(saver, holding);
     return holding;
   };
-  /** Each statement is taken once before, so that the answer lost is the one to the statement itself. */
+  /** Makes the call once beforehand to prepare its statements, so that the lost response is an actual result. */
   const losing = async <T>(call: (holding: HeldClaim) => Promise<T>, nth: number): Promise<T> => {
     await call(await make());
     const holding = await make();
@@ -192,7 +191,7 @@ test("P7: prunes, deletions and expiries whose answers are lost did what they sa
   expect(await old()).toEqual([]);
 });
 
-test("a commit leaves the thread's indexed day as it is, so that the index is not written to", async () => {
+test("commits use heap-only updates, which do not write to the expiry index", async () => {
   const saver = await stage.saver();
   const holding = await admitAndClaim(saver, { createdAtMs: 1_700_000_000_000 });
   const step = async (atMs: number) => {
@@ -215,7 +214,7 @@ test("a commit leaves the thread's indexed day as it is, so that the index is no
   expect(hot / all).toBeGreaterThan(0.95);
 });
 
-test("of two runs that are deleted at once nothing stays that only the other one was made of", async () => {
+test("deleting two runs concurrently removes values that only they referenced", async () => {
   const url = await createDatabase();
   await using one = new PostgresSaver({ url });
   await using two = new PostgresSaver({ url });
@@ -226,7 +225,7 @@ test("of two runs that are deleted at once nothing stays that only the other one
     .compile({ name: "pair", checkpointer: one });
   for (let n = 0; n < 10; n++) {
     const threadId = `t${n}`;
-    // The second one has what the first wrote, and the third neither's.
+    // The second run references the first one's value, and the third overwrites both.
     await graph.invoke({ a: "first" }, { threadId, runId: `${threadId}-1` });
     await graph.invoke({ b: "second" }, { threadId, runId: `${threadId}-2` });
     await graph.invoke({ a: "third", b: "third" }, { threadId, runId: `${threadId}-3` });
@@ -236,7 +235,7 @@ test("of two runs that are deleted at once nothing stays that only the other one
   }
 });
 
-test("where one thread has had all the runs there are, its live ones are found without a walk along all", async () => {
+test("finds live runs by index even if one thread owns all runs", async () => {
   const saver = await stage.saver();
   await longThread(stage, saver, 3);
   for (const statement of [

@@ -1,5 +1,5 @@
-// A store of years: with 200,000 checkpoints (ten million under `npm run test:long`) what is on the way of a run, and
-// what sweeps ask, reads the same few pages as with a thousand.
+// Frequent statements must read only a few pages of a store with 200,000 checkpoints (ten million under `npm run
+// test:long`).
 import postgres, { type Sql } from "postgres";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
@@ -9,15 +9,15 @@ import { isLong } from "../../../support/seed.ts";
 import { Stage } from "./fixture.ts";
 
 const checkpoints = isLong ? 10_000_000 : 200_000;
-/** Of each thread; of the longest one. */
+/** Checkpoint counts of a typical thread and of the longest one. */
 const [each, longest] = [100, 50_000];
 const threads = (checkpoints - longest) / each;
-/** Threads that a run is live on. */
+/** One in this many threads has a live run. */
 const liveEvery = 1_000;
 
 let stage: Stage;
 let saver: PostgresSaver;
-/** A session like the saver's own. */
+/** A session with the saver's planner settings. */
 let sql: Sql;
 
 beforeAll(async () => {
@@ -25,7 +25,7 @@ beforeAll(async () => {
   saver = await stage.saver();
   const holding = await admitAndClaim(saver, { threadId: "t0", runId: "r0" });
   await commitFinalStep(saver, holding);
-  // In bulk, and without a log: what is measured is how it is read.
+  // Loads in bulk and unlogged, since only reads are measured.
   const load = [
     "ALTER TABLE $.checkpoints SET UNLOGGED",
     `INSERT INTO $.threads SELECT 't' || t, c.epoch, '', 'x', ${each}, 'c' || ${each}, 'r' || t,
@@ -63,46 +63,45 @@ afterAll(async () => {
 
 const page = { limit: 10 };
 
-/** Statement, parameters, pages that it may touch. */
+/** Each row has a title, a statement, its parameters and its page limit. */
 const asked: readonly (readonly [string, (all: ReturnType<typeof statements>) => string, readonly string[], number])[] =
   [
     ["get the current checkpoint", (all) => all.getCurrent, ["t77", ""], 30],
-    ["get a named one", (all) => all.getNamed, ["t77", "", "c7"], 30],
-    ["get a subgraph's latest", (all) => all.getLatest, ["t77", "sub:c5/0"], 40],
-    ["get a long line's latest", (all) => all.getLatest, ["t0", "line:/0"], 40],
+    ["get a checkpoint by ID", (all) => all.getNamed, ["t77", "", "c7"], 30],
+    ["get a subgraph's latest checkpoint", (all) => all.getLatest, ["t77", "sub:c5/0"], 40],
+    ["get a long namespace's latest checkpoint", (all) => all.getLatest, ["t0", "line:/0"], 40],
     ["list a page", (all) => all.listRoot, ["t77", "", null, page.limit, null] as never, 60],
     ["list a long thread's page", (all) => all.listRoot, ["t0", "", null, page.limit, null] as never, 60],
     ["list before a checkpoint", (all) => all.listRoot, ["t0", "", "c25000", page.limit, null] as never, 60],
-    ["list a page of a long line", (all) => all.listCalled, ["t0", "line:/0", null, page.limit, null] as never, 60],
+    ["list a page of a long namespace", (all) => all.listCalled, ["t0", "line:/0", null, page.limit, null] as never, 60],
     ["claim", (all) => all.claim, ["{t1000}", "{r1000}", "{1}", "{nonce}", "{NULL}", "{owner}"], 60],
-    ["find lost runs", (all) => all.listRuns, ["", null, "me", "{queued,running}", page.limit] as never, 200],
+    ["find orphaned runs", (all) => all.listRuns, ["", null, "me", "{queued,running}", page.limit] as never, 200],
     [
-      "find lost runs after one",
+      "find orphaned runs after a cursor",
       (all) => all.listRuns,
       ["r5", null, "me", "{queued,running}", page.limit] as never,
       200,
     ],
-    ["a thread's runs", (all) => all.listThreadRuns, ["", null, null, "{queued,running}", 1_000, "t1000"] as never, 30],
+    ["list a thread's live runs", (all) => all.listThreadRuns, ["", null, null, "{queued,running}", 1_000, "t1000"] as never, 30],
     [
-      "the live runs of a thread that has had many",
+      "list the live runs of a thread with many runs",
       (all) => all.listThreadRuns,
       ["", null, null, "{queued,running}", 1_000, "t0"] as never,
       30,
     ],
-    ["all runs of a thread", (all) => all.listThreadRuns, ["", null, null, "{succeeded}", 1_000, "t77"] as never, 30],
-    ["what remains of a thread", (all) => all.remains, ["t77", 0, 0] as never, 30],
+    ["list a thread's finished runs", (all) => all.listThreadRuns, ["", null, null, "{succeeded}", 1_000, "t77"] as never, 30],
+    ["read a thread's retained values", (all) => all.remains, ["t77", 0, 0] as never, 30],
     ["find expired threads", (all) => all.idle, [7_200_000, 2, page.limit] as never, 40],
-    ["a page of threads", (all) => all.threads, ["t5", page.limit] as never, 40],
-    ["a page of commits", (all) => all.commits, ["t0", 25_000, page.limit] as never, 80],
-    ["a page of a thread's index", (all) => all.index, ["t0", 25_000, 100] as never, 60],
+    ["list threads", (all) => all.threads, ["t5", page.limit] as never, 40],
+    ["list commits", (all) => all.commits, ["t0", 25_000, page.limit] as never, 80],
+    ["read a page of a thread's index", (all) => all.index, ["t0", 25_000, 100] as never, 60],
   ];
 
-test.each(asked)("%s: by index conditions, few pages", async (_, statement, parameters, pagesMax) => {
+test.each(asked)("%s: uses indexes and reads few pages", async (_, statement, parameters, pagesMax) => {
   const text = statement(statements(stage.schema, false));
   const list = parameters.map((value) => (value === null ? "NULL" : `'${value}'`)).join(", ");
   await sql.unsafe(`PREPARE one AS ${text}`);
   try {
-    // In a transaction that is undone: a claim would be one.
     const plan = await sql.begin(async (within) => {
       const [row] = await within.unsafe(`EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) EXECUTE one(${list})`);
       await within.unsafe("SAVEPOINT here");

@@ -31,7 +31,7 @@ test("concurrent calls on a new thread keep their order", async () => {
   expect(results.at(-1)?.notes.join("")).toBe("1ab2ab3ab");
 });
 
-test("the run that made a thread is among its runs until it is deleted, whoever has its id then", async () => {
+test("lists a thread's first run until it is deleted, even if its ID is reused", async () => {
   const first = await admitAndClaim(saver);
   await commitFinalStep(saver, first);
   const { threadId, runId } = first;
@@ -47,7 +47,7 @@ test("the run that made a thread is among its runs until it is deleted, whoever 
   expect((await requireRun(saver, runId)).spec.threadId).toBe(elsewhere.threadId);
 });
 
-test("the durability that holds anyway is not stored", async () => {
+test("does not store the default durability", async () => {
   const { graph } = await notes(saver);
   const hasSettings = async (durability: "sync" | "exit") => {
     await graph.invoke({ notes: [] }, { threadId: durability, runId: durability, durability });
@@ -56,7 +56,7 @@ test("the durability that holds anyway is not stored", async () => {
   expect([await hasSettings("sync"), await hasSettings("exit")]).toEqual([false, true]);
 });
 
-test("P3: fenced out, the call follows its run to the end, with the input applied once", async () => {
+test("P3: a fenced-out call waits for its run's result, and the input is applied once", async () => {
   let isTaken = false;
   const { graph, seen } = await notes(saver, async (runId) => {
     if (runId !== "r" || isTaken) return;

@@ -1,7 +1,6 @@
 /**
- * P17 for pairs of statements: each decides on the head row that it has locked, never on the view that it began with.
- * The test holds that row, lets two statements queue behind it in a known order (Postgres serves the waiters of a row in
- * turn), and lets go: the second one began before the first had changed anything.
+ * P17: a statement must decide on the head row that it locked, not on its initial snapshot. Each test holds that lock
+ * and queues two statements behind it. Postgres serves waiters in order, so the second one has a stale snapshot.
  */
 import { afterEach, beforeEach, expect, test } from "vitest";
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
@@ -36,7 +35,7 @@ beforeEach(async () => {
 
 afterEach(() => stage[Symbol.asyncDispose]());
 
-/** Both begin before either can go on; the first goes through before the second looks. */
+/** Starts both calls while the head is locked, then lets them proceed in order. */
 async function inTurn<A, B>(first: () => Promise<A>, second: () => Promise<B>): Promise<[A, B]> {
   const release = await stage.lockHead(owner.threadId);
   const one = first();
@@ -51,7 +50,7 @@ async function inTurn<A, B>(first: () => Promise<A>, second: () => Promise<B>): 
 
 const claimAgain = async () => b.claim(claimRequest(await requireRun(a, owner.runId)));
 
-test("P9, P17: a commit that ends the run, behind a newer claim: nothing of it is left", async () => {
+test("P9, P17: a final commit queued behind a newer claim stores nothing", async () => {
   const before = await dumpThread(b, owner.threadId, []);
   const late = nextCommit(owner, { writes: [taskWrites(owner, "late")], finish: finishOf(owner) });
   const [claim, results] = await inTurn(claimAgain, () => a.commit([late]));
@@ -60,7 +59,7 @@ test("P9, P17: a commit that ends the run, behind a newer claim: nothing of it i
   expect(await requireRun(b, owner.runId)).toEqual(claim.record);
 });
 
-test("P9, P17: a commit that ends the run, behind its end by a coordinator: the end stands", async () => {
+test("P9, P17: a final commit queued behind a cancellation is fenced out", async () => {
   const cancelled = endState(await requireRun(b, owner.runId), "cancelled");
   const late = nextCommit(owner, { finish: finishOf(owner) });
   const [record, results] = await inTurn(
@@ -71,7 +70,7 @@ test("P9, P17: a commit that ends the run, behind its end by a coordinator: the 
   expect(await requireRun(b, owner.runId)).toEqual(record);
 });
 
-test("P8, P17: a claim behind a commit starts from it", async () => {
+test("P8, P17: a claim queued behind a commit starts from that commit", async () => {
   const commit = nextCommit(owner);
   const [results, claim] = await inTurn(() => a.commit([commit]), claimAgain);
   assertOk(results);
@@ -79,7 +78,7 @@ test("P8, P17: a claim behind a commit starts from it", async () => {
   expect([claim.record.state.claimSeq, claim.record.headSeq]).toEqual([2, 2]);
 });
 
-test("P1, P17: a claim behind the run's finish is stale", async () => {
+test("P1, P17: a claim queued behind the final commit is stale", async () => {
   const record = await requireRun(a, owner.runId);
   const last = nextCommit(owner, { finish: finishOf(owner) });
   const [results] = await inTurn(
@@ -89,7 +88,7 @@ test("P1, P17: a claim behind the run's finish is stale", async () => {
   assertOk(results);
 });
 
-test("P1, P17: a claim behind the hand-off of its attempt is stale", async () => {
+test("P1, P17: a claim queued behind its attempt's hand-off is stale", async () => {
   const record = await requireRun(a, owner.runId);
   await inTurn(
     () => handOffRun(b, owner.runId),
@@ -97,12 +96,12 @@ test("P1, P17: a claim behind the hand-off of its attempt is stale", async () =>
   );
 });
 
-test("P11, P17: a hand-off behind the claim of its attempt is a conflict", async () => {
+test("P11, P17: a hand-off queued behind its attempt's claim is a conflict", async () => {
   await inTurn(claimAgain, () => rejects(handOffRun(a, owner.runId), "Conflict"));
   expect((await requireRun(a, owner.runId)).state).toMatchObject({ status: "running", attempt: 1 });
 });
 
-test("P9, P11, P17: a cancel behind the run's finish is a conflict", async () => {
+test("P9, P11, P17: a cancellation queued behind the final commit is a conflict", async () => {
   const cancelled = endState(await requireRun(b, owner.runId), "cancelled");
   const last = nextCommit(owner, { finish: finishOf(owner) });
   await inTurn(
@@ -112,7 +111,7 @@ test("P9, P11, P17: a cancel behind the run's finish is a conflict", async () =>
   expect((await requireRun(b, owner.runId)).state.status).toBe("succeeded");
 });
 
-test("P12, P17: a run admitted behind a finish finds the thread free", async () => {
+test("P12, P17: an admission queued behind the final commit finds the thread free", async () => {
   const { threadId } = owner;
   const last = nextCommit(owner, { finish: finishOf(owner) });
   const [, next] = await inTurn(
@@ -123,7 +122,7 @@ test("P12, P17: a run admitted behind a finish finds the thread free", async () 
   await b.claim(claimRequest(next));
 });
 
-test("P12, P17: a cancel that waited while a run was enqueued makes that run active", async () => {
+test("P12, P17: a cancellation queued behind an admission activates the new run", async () => {
   const { threadId } = owner;
   const cancelled = endState(await requireRun(b, owner.runId), "cancelled");
   const [next] = await inTurn(
@@ -134,7 +133,7 @@ test("P12, P17: a cancel that waited while a run was enqueued makes that run act
   await a.claim(claimRequest(next));
 });
 
-test("P2, P12, P17: a thread is not deleted under a run that was admitted while the deletion waited", async () => {
+test("P2, P12, P17: a deletion queued behind an admission fails with ThreadBusy", async () => {
   const { threadId } = owner;
   await commitStep(a, owner, { finish: finishOf(owner) });
   const [next] = await inTurn(
@@ -144,7 +143,7 @@ test("P2, P12, P17: a thread is not deleted under a run that was admitted while 
   expect((await b.claim(claimRequest(next))).head).toEqual(owner.head);
 });
 
-test("P2, P17: a run admitted behind a deletion starts from nothing, above every older epoch", async () => {
+test("P2, P17: an admission queued behind a deletion gets an empty thread and a higher epoch", async () => {
   const { threadId, fence } = owner;
   await commitStep(a, owner, { finish: finishOf(owner) });
   const [, next] = await inTurn(
@@ -156,14 +155,14 @@ test("P2, P17: a run admitted behind a deletion starts from nothing, above every
   expect(claim.fence.epoch).toBeGreaterThan(fence.epoch);
 });
 
-test("P7: a commit whose first statement still runs when it is issued again is there once", async () => {
+test("P7: applies a commit once if it is retried while the first attempt is still running", async () => {
   await using network = await Network.to(stage.url);
   const far = await stage.saver({ url: network.url, connections: 1 });
   const release = await stage.lockHead(owner.threadId);
   const commit = nextCommit(owner);
   const results = far.commit([commit]);
   await stage.waiting(1);
-  // The server is not told: its first statement goes on waiting, and the second one comes to wait behind it.
+  // The server does not notice the disconnect, so the retry queues behind the first statement.
   network.cut();
   await stage.waiting(2);
   await release();
@@ -172,13 +171,13 @@ test("P7: a commit whose first statement still runs when it is issued again is t
   expect((await b.head(owner.threadId))?.commitId).toBe(commit.commitId);
 });
 
-test("P18: a batch that the server undoes as a deadlock's victim is issued again, and every entry is answered", async () => {
+test("P18: retries a batch that the server aborts as a deadlock victim", async () => {
   const all = await Promise.all(Array.from({ length: 6 }, () => admitAndClaim(a)));
   all.sort((x, y) => (x.threadId < y.threadId ? -1 : 1));
   const [first, last] = [all[0]!.threadId, all.at(-1)!.threadId];
   const other = await stage.admin.reserve();
   const heads = other(`${stage.schema}.threads`);
-  // The other transaction locks against the order and is patient, so that the batch is the one to be undone.
+  // This transaction locks in reverse order. Its long deadlock timeout makes the batch the victim.
   await other`SET deadlock_timeout = '60s'`;
   await other`BEGIN`;
   await other`SELECT FROM ${heads} WHERE thread_id = ${last} FOR UPDATE`;
@@ -192,11 +191,11 @@ test("P18: a batch that the server undoes as a deadlock's victim is issued again
   expect(rows.map((row) => row.thread_id).sort()).toEqual([owner, ...all].map(({ threadId }) => threadId).sort());
 });
 
-test("P18: an entry that the server refuses for a duplicate key fails alone, and whole", async () => {
+test("P18: an entry with a duplicate key fails atomically, without affecting its batch", async () => {
   const all = await Promise.all(Array.from({ length: 7 }, () => admitAndClaim(a)));
   const spoilt = all[3]!;
   await commitStep(a, spoilt);
-  // Damage of the kind that a restored copy brings: the row of commit 1 is there, and the head does not know it.
+  // Simulates an inconsistent restore: commit 1 exists, but the head does not point to it.
   await stage.admin`UPDATE ${stage.admin(`${stage.schema}.threads`)} SET seq = 0, commit_id = NULL
     WHERE thread_id = ${spoilt.threadId}`;
   spoilt.head = { commitId: null, seq: 0, checkpointId: null, runId: null };

@@ -1,5 +1,4 @@
-// P17 and P19 with real connections that wait for each other: what a statement decides after it had to wait, and how
-// long it may wait.
+// P17, P19: what statements decide after waiting for a lock, and how long they may wait.
 import postgres from "postgres";
 import { expect, onTestFinished, test } from "vitest";
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
@@ -20,7 +19,7 @@ import {
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { Stage } from "./fixture.ts";
 
-test("P17: task writes, a commit and a renewal that waited while a newer claim was made leave nothing", async () => {
+test("P17: fences out writes, commits and renewals that waited behind a newer claim", async () => {
   await using stage = await Stage.open();
   const [a, b] = [await stage.saver(), await stage.saver()];
   const record = await admitRun(a);
@@ -29,7 +28,7 @@ test("P17: task writes, a commit and a renewal that waited while a newer claim w
   const release = await stage.lockHead(zombie.threadId);
   const claiming = b.claim(claimRequest(record));
   await stage.waiting(1);
-  // They begin now, and see the old claim in force; when they get the lock it is over.
+  // Their snapshots show the old claim, which is replaced before they get the lock.
   const writing = a.putWrites([{ fence: zombie.fence, writes: [taskWrites(zombie, "late")] }]);
   const renewing = a.renew([{ fence: zombie.fence, runId: zombie.runId }]);
   const committing = a.commit([nextCommit(zombie, { checkpointId: "late" })]);
@@ -45,7 +44,7 @@ test("P17: task writes, a commit and a renewal that waited while a newer claim w
   expect((await requireRun(b, zombie.runId)).state.lease).toBe(claim.record.state.lease);
 });
 
-test("P17: task writes that got the lock first are there for the claim that waited behind them", async () => {
+test("P17: a claim sees the task writes that got the lock before it", async () => {
   await using stage = await Stage.open();
   const [a, b] = [await stage.saver(), await stage.saver()];
   const record = await admitRun(a);
@@ -62,7 +61,7 @@ test("P17: task writes that got the lock first are there for the claim that wait
   expect((await b.get(owner.threadId, ""))?.writes.map(({ taskId }) => taskId)).toEqual(["early"]);
 });
 
-test("P17: an admission that is repeated while its run ends sees run and thread of one moment", async () => {
+test("P17: an admission retried while its run finishes returns a consistent run and thread", async () => {
   await using stage = await Stage.open();
   const [a, b] = [await stage.saver(), await stage.saver()];
   const owner = await admitAndClaim(a);
@@ -80,7 +79,7 @@ test("P17: an admission that is repeated while its run ends sees run and thread 
   expect(repeated.record).toMatchObject({ active: true, headSeq: 0, state: { status: "running" } });
 });
 
-test("P7: an admission that is repeated while another claims its run sees run and claim of one moment", async () => {
+test("P7: an admission retried during another worker's claim returns a consistent run and claim", async () => {
   await using stage = await Stage.open();
   const [a, b] = [await stage.saver(), await stage.saver()];
   const { spec } = await admitRun(a);
@@ -106,27 +105,27 @@ test("P7: an admission that is repeated while another claims its run sees run an
   expect(await a.admit(admission)).toEqual({ record: taken.record, created: false });
 });
 
-/** The two ways in which a run ends and its thread goes to the next one: by its worker, and by a coordinator. */
+/** A run releases its thread when its worker finishes it or a coordinator cancels it. */
 const endings = [
   [
-    "a finish",
+    "a final commit",
     async (saver: PostgresSaver, owner: HeldClaim) => saver.commit([nextCommit(owner, { finish: finishOf(owner) })]),
   ],
   [
-    "a cancel",
+    "a cancellation",
     async (saver: PostgresSaver, owner: HeldClaim) =>
       saver.updateRun(owner.runId, endState(await requireRun(saver, owner.runId), "cancelled")),
   ],
 ] as const;
 
-test.each(endings)("P9, P17: %s that waited while a run was enqueued makes that run active", async (_, end) => {
+test.each(endings)("P9, P17: %s activates a run that was enqueued while it waited", async (_, end) => {
   await using stage = await Stage.open();
   const [a, b] = [await stage.saver(), await stage.saver()];
   const owner = await admitAndClaim(a);
   const release = await stage.lockHead(owner.threadId);
   const admitting = admitRun(b, { threadId: owner.threadId });
   await stage.waiting(1);
-  // Its view has no second run yet.
+  // This statement's snapshot does not include the second run.
   const ending = end(a, owner);
   await stage.waiting(2);
   await release();
@@ -137,7 +136,7 @@ test.each(endings)("P9, P17: %s that waited while a run was enqueued makes that 
   await b.claim(claimRequest(next));
 });
 
-test.each(endings)("P9, P17: %s that waited while the next run was cancelled passes over it", async (_, end) => {
+test.each(endings)("P9, P17: %s skips a run that was cancelled while it waited", async (_, end) => {
   await using stage = await Stage.open();
   const [a, b] = [await stage.saver(), await stage.saver()];
   const owner = await admitAndClaim(a);
@@ -146,7 +145,7 @@ test.each(endings)("P9, P17: %s that waited while the next run was cancelled pas
   const release = await stage.lockHead(owner.threadId);
   const cancelling = b.updateRun(second.spec.runId, endState(second, "cancelled"));
   await stage.waiting(1);
-  // Its view has the second run as it was.
+  // This statement's snapshot still shows the second run as queued.
   const ending = end(a, owner);
   await stage.waiting(2);
   await release();
@@ -175,7 +174,7 @@ test("P17: a deletion that waited behind a run's last commit removes that commit
   }
 });
 
-test("P18, P19: one locked thread costs its own commit the server's limit, and the others of its batch go through", async () => {
+test("P18, P19: a locked thread's commit times out, and the rest of its batch succeeds", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver({ statementTimeoutMs: 300, lanes: 1 });
   const holdings = await Promise.all(Array.from({ length: 8 }, () => admitAndClaim(saver)));
@@ -192,7 +191,7 @@ test("P18, P19: one locked thread costs its own commit the server's limit, and t
   expect(await saver.commit([commits[3]!])).toEqual([{ ok: true }]);
 });
 
-test("P4, P19: one locked thread holds up the renewals and commits of the others of its statement once", async () => {
+test("P4, P19: a locked thread delays the other renewals and commits of its batch only once", async () => {
   await using stage = await Stage.open();
   const seen: string[] = [];
   const sql = postgres(stage.url, {
@@ -210,7 +209,7 @@ test("P4, P19: one locked thread holds up the renewals and commits of the others
   expect(seen.filter((query) => query.includes("checkpoints"))).toHaveLength(2);
 });
 
-test("P19: the server's limits are below the heartbeat limit, and no transaction waits for its client", async () => {
+test("P19: a blocked statement times out, and no session is ever idle in a transaction", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const holdings = await Promise.all(Array.from({ length: 32 }, () => admitAndClaim(saver)));
@@ -239,7 +238,7 @@ test("P19: the server's limits are below the heartbeat limit, and no transaction
   expect(idle).toEqual([]);
 });
 
-test("P18: a superstep is one statement, and supersteps of one moment share it", async () => {
+test("P18: commits a superstep in one statement, and batches concurrent supersteps", async () => {
   await using stage = await Stage.open();
   const seen: string[] = [];
   const sql = postgres(stage.url, { max: 4, fetch_types: false, debug: (_, query) => void seen.push(query) });

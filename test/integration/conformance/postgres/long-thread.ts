@@ -1,9 +1,9 @@
-/** Threads of years, written by the server itself. */
+/** Generates very long threads directly in SQL. */
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { admitAndClaim, commitFinalStep, type HeldClaim } from "../../../../src/testing/conformance/fixtures.ts";
 import type { Stage } from "./fixture.ts";
 
-/** A thread of so many commits by one run that is over: each is made of its own value, its predecessor's and the first. */
+/** Creates a thread with one finished run. Each commit references its own value, the previous one and the first. */
 export async function longThread(stage: Stage, saver: PostgresSaver, commits: number): Promise<HeldClaim> {
   const holding = await admitAndClaim(saver);
   await commitFinalStep(saver, holding);
@@ -19,7 +19,7 @@ export async function longThread(stage: Stage, saver: PostgresSaver, commits: nu
     `INSERT INTO "${stage.schema}".writes SELECT $1, '', 'c' || g, 't', 'done', 't', '' FROM generate_series(3, $2::int) g`,
     [threadId, commits],
   );
-  // The third's predecessor has no value of the fitting name.
+  // Commit 2 would reference a channel that commit 1 never wrote.
   await stage.admin.unsafe(`DELETE FROM "${stage.schema}".checkpoints WHERE thread_id = $1 AND seq = 2`, [threadId]);
   await stage.rows(`UPDATE $.checkpoints SET versions = convert_to('{"count":1,"a1":3}', 'UTF8') WHERE seq = 3`);
   await stage.admin.unsafe(
@@ -29,7 +29,7 @@ export async function longThread(stage: Stage, saver: PostgresSaver, commits: nu
   return { threadId, runId, fence: holding.fence, head: holding.head, versions: {} };
 }
 
-/** So many copies of a run that is over, with tickets below zero. */
+/** Inserts copies of a finished run, with negative tickets. */
 export async function earlierRuns(stage: Stage, runId: string, count: number): Promise<void> {
   await stage.admin.unsafe(
     `INSERT INTO "${stage.schema}".runs SELECT r.run_id || '-' || g, r.thread_id, -g, r.status, r.revision, r.attempt, r.poison,

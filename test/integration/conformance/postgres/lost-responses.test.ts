@@ -1,6 +1,6 @@
 /**
- * P7: answers lost after the step was done. The driver asks about a statement at its first use on a connection, so each
- * step is taken once before, on the one connection there is: what is lost then is the answer itself.
+ * P7: responses that are lost after the server applied the write. Each test first prepares its statement on the saver's
+ * only connection, so that the lost response is the actual result.
  */
 import { afterEach, beforeEach, expect, test } from "vitest";
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
@@ -25,7 +25,6 @@ import { Network, Stage } from "./fixture.ts";
 let stage: Stage;
 let network: Network;
 let far: PostgresSaver;
-/** Not behind the network that fails. */
 let near: PostgresSaver;
 let holding: HeldClaim;
 
@@ -43,7 +42,7 @@ afterEach(async () => {
   await network[Symbol.asyncDispose]();
 });
 
-/** `meanwhile` happens between the loss and the second issue: no connection is to be had until it is over. */
+/** Drops the call's first response, and blocks the retry until `meanwhile` has finished. */
 async function losing<T>(step: () => Promise<T>, meanwhile: () => Promise<unknown> = async () => {}): Promise<T> {
   let done: Promise<unknown> | undefined;
   network.onAnswer = () => {
@@ -53,13 +52,13 @@ async function losing<T>(step: () => Promise<T>, meanwhile: () => Promise<unknow
     return false;
   };
   const answer = await step();
-  expect(done, "an answer to be lost").toBeDefined();
+  expect(done, "a response to be lost").toBeDefined();
   await done;
   network.onAnswer = () => true;
   return answer;
 }
 
-test("P7: a commit with writes and the end of its run", async () => {
+test("P7: applies a final commit with writes once", async () => {
   const warm = await admitAndClaim(near);
   await commitStep(far, warm, { writes: [taskWrites(warm, "t")], finish: finishOf(warm) });
   const { threadId, runId } = holding;
@@ -71,7 +70,7 @@ test("P7: a commit with writes and the end of its run", async () => {
   expect((await requireRun(near, next.spec.runId)).active).toBe(true);
 });
 
-test("P7: a commit alone is there once", async () => {
+test("P7: applies a plain commit once", async () => {
   await commitStep(far, await admitAndClaim(near));
   const commit = nextCommit(holding);
   assertOk(await losing(() => far.commit([commit])));
@@ -82,7 +81,7 @@ test("P7: a commit alone is there once", async () => {
   ]);
 });
 
-test("P6, P7: a batch in which one thread was taken over between the loss and the second issue", async () => {
+test("P6, P7: a retried batch fails only for the thread that was taken over in between", async () => {
   const all = [holding, await admitAndClaim(near), await admitAndClaim(near)];
   const batch = () => all.map((one) => nextCommit(one));
   const warm = batch();
@@ -96,7 +95,7 @@ test("P6, P7: a batch in which one thread was taken over between the loss and th
     async () => {
       const claim = await near.claim(claimRequest(record));
       fence = claim.fence;
-      // It had landed, and its writer is told that it is out: the new owner goes on from it.
+      // The commit was applied, so the new owner resumes from it even though the old one gets FencedOut.
       expect(claim.head.commitId).toBe(commits[0]!.commitId);
     },
   );
@@ -104,7 +103,7 @@ test("P6, P7: a batch in which one thread was taken over between the loss and th
   assertOutcomes(results, "FencedOut", "ok", "ok");
 });
 
-test("P2, P7: a claim is the same claim", async () => {
+test("P2, P7: a retried claim raises the epoch once", async () => {
   const record = await requireRun(near, holding.runId);
   const warm = await far.claim(claimRequest(record));
   const claim = await losing(() => far.claim(claimRequest(record)));
@@ -113,14 +112,14 @@ test("P2, P7: a claim is the same claim", async () => {
   assertOutcomes(await near.renew([{ fence: claim.fence, runId: holding.runId }]), "ok");
 });
 
-test("P7, P12: an admission is one run", async () => {
+test("P7, P12: a retried admission creates one run", async () => {
   const warm = await admitRun(far);
   const record = await losing(() => admitRun(far, { threadId: warm.spec.threadId }));
   expect([record.ticket, record.active]).toEqual([2, false]);
   expect((await near.listRuns({ threadId: warm.spec.threadId, limit: 10 })).length).toBe(2);
 });
 
-test("P2, P7, P12: an admission for its claimer is one run and one claim", async () => {
+test("P2, P7, P12: a retried admission with a claimer creates one run and one claim", async () => {
   const admit = () => {
     const claimer = { owner: "worker", nonce: freshId("nonce") };
     return far.admit({ spec: newSpec(), coordinator: null, whenBusy: "enqueue", claimer });
@@ -132,7 +131,7 @@ test("P2, P7, P12: an admission for its claimer is one run and one claim", async
   assertOutcomes(await near.renew([{ fence: claim!.fence, runId: record.spec.runId }]), "ok");
 });
 
-test("P7, P10: task writes and a renewal", async () => {
+test("P7, P10: retries task writes and renewals", async () => {
   const { fence, runId, threadId } = holding;
   const put = (taskId: string) => far.putWrites([{ fence, writes: [taskWrites(holding, taskId)] }]);
   assertOk(await put("a"));
@@ -142,14 +141,14 @@ test("P7, P10: task writes and a renewal", async () => {
   assertOutcomes(await losing(() => far.renew([{ fence, runId }])), "ok");
 });
 
-test("P7, P11: a change of a record is its maker's success, unless another has changed it since", async () => {
+test("P7, P11: a retried update succeeds unless another client has changed the record", async () => {
   const { runId } = holding;
   const first = await far.updateRun(runId, adopt(await requireRun(near, runId), "coordinator-1"));
   const second = await losing(() => far.updateRun(runId, adopt(first, "coordinator-2")));
   expect(second.state).toMatchObject({ coordinator: "coordinator-2", revision: first.state.revision + 1 });
   await far.updateRun(runId, adopt(second, "coordinator-3"));
   const third = await requireRun(near, runId);
-  // A third party must not be told that its change is there where it is not.
+  // The retry must not report success for a change that is no longer stored.
   await losing(
     () => rejects(far.updateRun(runId, adopt(third, "coordinator-4")), "Conflict"),
     async () => near.updateRun(runId, adopt(await requireRun(near, runId), "coordinator-5")),

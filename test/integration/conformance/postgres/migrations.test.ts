@@ -1,5 +1,4 @@
-// A schema of an older format: taken over by whoever comes first, once, and read for ever; and what is told to a process
-// of another version beside it.
+// Old schemas are migrated once and stay readable, and processes of other versions get a clear error.
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import postgres from "postgres";
@@ -28,7 +27,7 @@ const fixtures = join(import.meta.dirname, "../../../fixtures/postgres");
 const program = join(import.meta.dirname, "../../../../bin/agentmatic-worker.ts");
 const dayMs = 24 * 60 * 60 * 1000;
 
-/** A database with the schema `agentmatic` as a version of that format left it. */
+/** Creates a database from the fixture of the given format, and returns its URL. */
 async function older(version: number): Promise<string> {
   const url = await createDatabase();
   const sql = postgres(url, { max: 1, onnotice: () => {} });
@@ -37,7 +36,7 @@ async function older(version: number): Promise<string> {
   return url;
 }
 
-test("format 1 is migrated by setup, reads as it was written, and goes on", async () => {
+test("setup() migrates format 1, which stays readable and writable", async () => {
   const url = await older(1);
   const saver = new PostgresSaver({ url });
   await expect(saver.identity()).rejects.toThrow(`has the older format 1`);
@@ -46,7 +45,7 @@ test("format 1 is migrated by setup, reads as it was written, and goes on", asyn
   await tellFirst(reference);
   expect(await read(saver)).toEqual(await read(reference));
   expect(await saver.identity()).toMatchObject({ id: "YyV0vvQeWk8qxngBq9e0f-", region: "eu-west-1", format });
-  // What is there counts as used at the time of the migration.
+  // Existing threads count as last used at the time of the migration.
   expect(await saver.expire({ beforeMs: Date.now() - dayMs, limit: 100 })).toEqual([]);
   expect(await saver.threads({ limit: 100 })).toEqual(["asked", "forked", "in-flight"]);
   expect(await saver.prune({ threadId: "forked", beforeMs: Date.now() - dayMs })).toBe(0);
@@ -58,7 +57,7 @@ test("format 1 is migrated by setup, reads as it was written, and goes on", asyn
   await saver.close();
 });
 
-test("there is a stored schema of every format", () => {
+test("every format has a fixture", () => {
   const missing = Array.from({ length: format }, (_, index) => `format-${index + 1}.sql`);
   expect(missing.filter((name) => !existsSync(join(fixtures, name)))).toEqual([]);
 });
@@ -67,7 +66,7 @@ test.each([
   [2, tellSecond],
   [3, tellThird],
   [4, tellThird],
-])("format %i reads as it was written", async (version, tell) => {
+])("reads data stored in format %i", async (version, tell) => {
   const saver = new PostgresSaver({ url: await older(version) });
   await saver.setup();
   const reference = new MemorySaver({ region: "eu-west-1" });
@@ -76,7 +75,7 @@ test.each([
   await saver.close();
 });
 
-test.each([3, 4])("a thread's runs of format %i are found, followed and deleted beside new ones", async (version) => {
+test.each([3, 4])("lists, activates and deletes runs stored in format %i alongside new ones", async (version) => {
   const url = await older(version);
   await using saver = new PostgresSaver({ url });
   await saver.setup();
@@ -90,7 +89,7 @@ test.each([3, 4])("a thread's runs of format %i are found, followed and deleted 
   expect(await saver.getRun("flying-2")).toMatchObject({ active: true });
 });
 
-test("no statement of format 3 that needs a claim or reads a record gets through on a migrated store", async () => {
+test("format 3 statements that use claims or run records fail on a migrated store", async () => {
   const url = await older(3);
   await using saver = new PostgresSaver({ url });
   const sql = postgres(url, { max: 1 });
@@ -104,7 +103,7 @@ test("no statement of format 3 that needs a claim or reads a record gets through
   await sql.end();
 });
 
-test("many processes migrate at once: one does, the others find it done", async () => {
+test("concurrent migrations by many processes all succeed", async () => {
   const url = await older(1);
   const command = [program, "--migrate", "--store", url];
   const children = await Promise.all(Array.from({ length: 3 }, () => start(process.execPath, command)));
@@ -117,7 +116,7 @@ test("many processes migrate at once: one does, the others find it done", async 
   for (const saver of savers) await saver.close();
 });
 
-test("no statement of format 1 that writes, or reads checkpoints, gets through on a migrated store", async () => {
+test("format 1 statements that write or read checkpoints fail on a migrated store", async () => {
   const url = await older(1);
   const saver = new PostgresSaver({ url });
   const sql = postgres(url, { max: 1 });
@@ -130,7 +129,7 @@ test("no statement of format 1 that writes, or reads checkpoints, gets through o
   await saver.close();
 });
 
-test("a process that runs while its store is taken to a newer format is told both formats, whatever it asks", async () => {
+test("every call reports the newer format after another version migrates the store", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const holding = await admitAndClaim(saver);
@@ -156,7 +155,7 @@ test("a process that runs while its store is taken to a newer format is told bot
   }
 });
 
-test("a migration may take longer than a statement", async () => {
+test("a migration may exceed the statement timeout", async () => {
   const url = await older(1);
   const sql = postgres(url, { max: 2, onnotice: () => {} });
   const reader = await sql.reserve();
@@ -164,13 +163,13 @@ test("a migration may take longer than a statement", async () => {
   await reader`SELECT FROM agentmatic.threads`;
   const saver = new PostgresSaver({ url, statementTimeoutMs: 100 });
   const migrating = saver.setup();
-  // A statement's own limit and the second that its answer may come late are over.
+  // 1,300 ms exceeds the statement timeout plus the client's one-second grace period.
   const waited = async () => {
     const rows = await sql`SELECT FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = current_database()
       AND now() - query_start > interval '1300 ms'`;
     return rows.length > 0;
   };
-  await until(waited, { what: "a migration that waits", timeoutMs: 10_000 });
+  await until(waited, { what: "the migration to block", timeoutMs: 10_000 });
   await reader`ROLLBACK`;
   reader.release();
   await migrating;

@@ -1,4 +1,4 @@
-// Where a connection leads: to a follower, to a host that is silent, to another store. And that none is left behind.
+// Connections that reach a standby, an unresponsive host or a different store, and their cleanup.
 import { once } from "node:events";
 import { type AddressInfo, createServer, Socket } from "node:net";
 import postgres from "postgres";
@@ -13,7 +13,7 @@ import { type Follower, Network, OwnServer, Stage } from "./fixture.ts";
 const hostOf = (url: string) => new URL(url).host;
 const withHosts = (url: string, ...hosts: string[]) => url.replace(hostOf(url), hosts.join());
 
-/** A host that is no server; `dials` counts. */
+/** Starts a TCP listener that is not a Postgres server. `dials` counts its connections. */
 async function stranger(greet: (socket: Socket) => void) {
   const sockets: Socket[] = [];
   const server = createServer((socket) => {
@@ -28,7 +28,7 @@ async function stranger(greet: (socket: Socket) => void) {
   return { host: `127.0.0.1:${(server.address() as AddressInfo).port}`, dials: () => sockets.length };
 }
 
-describe("with a follower", () => {
+describe("with a standby", () => {
   let first: OwnServer;
   let second: Follower;
   let stage: Stage;
@@ -40,7 +40,7 @@ describe("with a follower", () => {
     second = await first.follower();
     const follows = async () =>
       (await stage.admin`SELECT FROM pg_stat_replication WHERE state = 'streaming'`).length > 0;
-    await until(follows, { what: "the follower to stream", timeoutMs: 30_000 });
+    await until(follows, { what: "the standby to stream", timeoutMs: 30_000 });
   }, 60_000);
 
   afterAll(async () => {
@@ -50,7 +50,7 @@ describe("with a follower", () => {
   });
 
   test.each(["", "?target_session_attrs=read-write", "?target_session_attrs=any&keepalives=1"])(
-    "it is passed over where it stands first: %s",
+    "skips a standby that is listed first: %s",
     async (query) => {
       const url = withHosts(first.url, hostOf(second.url), hostOf(first.url)) + query;
       await using saver = new PostgresSaver({ url, schema: stage.schema });
@@ -58,7 +58,7 @@ describe("with a follower", () => {
     },
   );
 
-  test("it is neither ready nor read from, and is left as soon as the address leads on", async () => {
+  test("rejects a standby, and reconnects once the address points to the primary", async () => {
     await using network = await Network.to(first.url);
     await using saver = new PostgresSaver({ url: network.url, schema: stage.schema });
     await admitRun(saver);
@@ -69,12 +69,12 @@ describe("with a follower", () => {
     await admitRun(saver);
   });
 
-  test("P7: an admission that was cut off while it waited for the synchronous follower waits for it again", async () => {
+  test("P7: an admission interrupted during synchronous replication waits for the standby again", async () => {
     await using saver = new PostgresSaver({ url: first.url, schema: stage.schema, statementTimeoutMs: 0 });
     await saver.identity();
     await first.configure({}, { synchronous_standby_names: "absent" });
     await until(async () => (await stage.admin`SHOW synchronous_standby_names`)[0]?.synchronous_standby_names !== "", {
-      what: "the setting",
+      what: "the setting to take effect",
     });
     await stage.admin`CHECKPOINT`;
     let isAnswered = false;
@@ -88,7 +88,7 @@ describe("with a follower", () => {
             WHERE wait_event = 'SyncRep' AND application_name = 'agentmatic' AND pid <> ${other}`;
           return isAnswered ? -1 : (row?.pid ?? false);
         },
-        { what: "a statement that waits for the follower" },
+        { what: "a statement that waits for the standby" },
       );
     const pid = await waiter(0);
     await stage.admin`SELECT pg_terminate_backend(${pid})`;
@@ -99,7 +99,7 @@ describe("with a follower", () => {
   });
 });
 
-test("a first host that is silent costs one dial, and is not tried first again", async () => {
+test("dials an unresponsive first host only once", async () => {
   await using stage = await Stage.open();
   const silent = await stranger(() => {});
   const saver = await stage.saver({ url: withHosts(stage.url, silent.host, hostOf(stage.url)) });
@@ -108,7 +108,7 @@ test("a first host that is silent costs one dial, and is not tried first again",
 });
 
 test.each(["disable", "require"])(
-  "a balancer that ends each connection is dialled once a try: sslmode=%s",
+  "dials a load balancer that drops connections once per attempt (sslmode=%s)",
   async (mode) => {
     const ending = await stranger((socket) => socket.once("data", () => socket.write("S", () => socket.destroy())));
     await using saver = new PostgresSaver({ url: `postgres://me@${ending.host}/db?sslmode=${mode}` });
@@ -117,19 +117,19 @@ test.each(["disable", "require"])(
   },
 );
 
-test("a dial that fails at once is an outage", async () => {
-  // A broadcast address, which the kernel refuses without asking anybody.
+test("reports an immediate connect failure as Unavailable", async () => {
+  // The kernel rejects the loopback broadcast address without sending a packet.
   await using saver = new PostgresSaver({ url: "postgres://me@127.255.255.255/db" });
   await expect(saver.identity()).rejects.toMatchObject({ code: "Unavailable" });
 });
 
-test("a server without TLS is named as that", async () => {
+test("reports that the server does not support TLS", async () => {
   const plain = await stranger((socket) => socket.once("data", () => socket.write("N")));
   await using saver = new PostgresSaver({ url: `postgres://me@${plain.host}/db?sslmode=require` });
   await expect(saver.identity()).rejects.toThrow("no TLS");
 });
 
-test("where each try takes its seconds, there are fewer", async () => {
+test("makes fewer attempts when each one is slow", async () => {
   let skippedMs = 0;
   const slow = await stranger((socket) => {
     skippedMs += 3_000;
@@ -141,9 +141,8 @@ test("where each try takes its seconds, there are fewer", async () => {
   expect(slow.dials()).toBe(3);
 });
 
-test("calls that wait for a connection fail with the dial before them, and not one after the other", async () => {
+test("a failed dial fails all calls that are waiting for a connection", async () => {
   const silent = await stranger(() => {});
-  // Thirty times as fast.
   const timers = { after: (ms: number, run: () => void) => systemPorts.timers.after(ms / 30, run) };
   await using saver = new PostgresSaver({
     url: `postgres://me@${silent.host}/db`,
@@ -155,7 +154,7 @@ test("calls that wait for a connection fail with the dial before them, and not o
   expect(silent.dials()).toBeLessThan(10);
 });
 
-test("connections that have gone silent are closed, the listener's too", async () => {
+test("closes unresponsive connections, including the listener's", async () => {
   await using stage = await Stage.open();
   await using network = await Network.to(stage.url);
   const connect = vi.spyOn(Socket.prototype, "connect");
@@ -177,10 +176,10 @@ test("connections that have gone silent are closed, the listener's too", async (
   expect(open()).toEqual([]);
 });
 
-describe("another store at the same address", () => {
+describe("a different store at the same address", () => {
   const astray = { code: "Unavailable", message: expect.stringContaining("is not the store") };
 
-  test("is not written to over a new connection", async () => {
+  test("is detected on a new connection", async () => {
     await using stage = await Stage.open();
     const saver = await stage.saver();
     await saver.members();
@@ -193,7 +192,7 @@ describe("another store at the same address", () => {
     await admitRun(saver);
   });
 
-  test("is not written to over the other connections once one has lost an answer", async () => {
+  test("is detected on existing connections after one loses a response", async () => {
     await using stage = await Stage.open();
     await using network = await Network.to(stage.url);
     const saver = await stage.saver({ url: network.url });
@@ -206,7 +205,7 @@ describe("another store at the same address", () => {
     await expect(saver.members()).rejects.toMatchObject(astray);
   });
 
-  test.each(["own", "shared"])("is not written to once a probe has seen it, with its %s pool", async (whose) => {
+  test.each(["own", "shared"])("gets no writes once identity() has detected it (%s pool)", async (whose) => {
     await using stage = await Stage.open();
     const sql = postgres(stage.url);
     onTestFinished(() => sql.end());
@@ -222,6 +221,6 @@ test.each([
   ["postgres://me@[2001:db8::1]:6000,[::1],db:7000/x", {}, ["2001:db8::1 6000", "::1 6000", "db 7000"]],
   ["postgres://me:a%40b@db/x?y=:1", { PGPORT: "6000" }, ["db 6000"]],
   [undefined, { PGHOST: "::1,b" }, ["::1 5432", "b 5432"]],
-])("the hosts of %s and %o", (url, env, places) => {
+])("parses the hosts of %s and %o", (url, env, places) => {
   expect(parseHosts(url, env).map(({ host, port }) => `${host} ${port}`)).toEqual(places);
 });

@@ -1,5 +1,4 @@
-// P7 with real connections: answers that are lost, connections that are ended, a server that is silent, gone, or
-// crashes. Whatever was acknowledged is there exactly once, and nothing is there twice.
+// P7: every acknowledged write is stored exactly once despite lost responses, dropped connections and crashes.
 import { afterEach, expect, test } from "vitest";
 import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
 import {
@@ -21,7 +20,7 @@ afterEach(() => {
   for (const stop of stops.splice(0)) stop();
 });
 
-test("P7: commits whose answers are lost are there once, and their callers know it", async () => {
+test("P7: stores and acknowledges commits once when responses are lost", async () => {
   await using stage = await Stage.open();
   await using network = await Network.to(stage.url);
   const saver = await stage.saver({ url: network.url });
@@ -40,12 +39,12 @@ test("P7: commits whose answers are lost are there once, and their callers know 
   await expectExactlyOnce(stage, all);
 });
 
-test("P7, P9: a finish, a claim, an admission and a cancel whose answers are lost are what they were", async () => {
+test("P7, P9: admissions, claims, cancellations and final commits survive a lost response", async () => {
   await using stage = await Stage.open();
   await using network = await Network.to(stage.url);
   const saver = await stage.saver({ url: network.url });
   await saver.getRun("warm-up");
-  /** Loses the first answer after the call. */
+  /** Drops the call's first response. */
   const losing = async <T>(call: () => Promise<T>): Promise<T> => {
     let once = false;
     network.onAnswer = () => {
@@ -77,7 +76,7 @@ test("P7, P9: a finish, a claim, an admission and a cancel whose answers are los
   }
 });
 
-test("P7: connections ended by the server in the middle of commits", async () => {
+test("P7: stores commits once when the server terminates connections", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const all = await lines(saver, 12);
@@ -94,7 +93,7 @@ test("P7: connections ended by the server in the middle of commits", async () =>
   await expectExactlyOnce(stage, all);
 });
 
-test("a password that is refused for a moment, as while it is changed, fails no run", async () => {
+test("a run survives a brief authentication failure during password rotation", async () => {
   await using stage = await Stage.open();
   await stage.saver();
   const role = `worker_${stage.schema}`;
@@ -123,7 +122,7 @@ test("a password that is refused for a moment, as while it is changed, fails no 
   await stage.rows(`DROP ROLE ${role}`);
 });
 
-test("P7: a server that cannot be reached for a while is waited for; for long, it is Unavailable, and no secret is told", async () => {
+test("P7: retries through a short outage, and reports a long one as Unavailable without leaking the password", async () => {
   await using stage = await Stage.open();
   await using network = await Network.to(stage.url);
   const saver = await stage.saver({ url: network.url });
@@ -151,7 +150,7 @@ test("P7: a server that cannot be reached for a while is waited for; for long, i
   expect(rows).toEqual([{ n: 4 }]);
 });
 
-test("P7: a silent server costs its limit and a second, then the commits go by new connections", async () => {
+test("P7: commits continue on new connections after the server stops responding", async () => {
   await using stage = await Stage.open();
   await using network = await Network.to(stage.url);
   const saver = await stage.saver({ url: network.url, statementTimeoutMs: 200 });
@@ -162,7 +161,7 @@ test("P7: a silent server costs its limit and a second, then the commits go by n
   await expectExactlyOnce(stage, all);
 });
 
-test("P7: a server that crashes under load, and one that is stopped and started, lose nothing acknowledged", async () => {
+test("P7: loses no acknowledged commit when the server crashes or restarts under load", async () => {
   await using server = await OwnServer.start();
   await using stage = await Stage.open(server.url);
   const saver = await stage.saver();

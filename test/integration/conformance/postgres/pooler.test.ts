@@ -1,5 +1,5 @@
-// The suite through PgBouncer in transaction mode, where every statement may meet another session of the server. `npm run test:integration`
-// takes a third of it.
+// Runs the conformance suite through PgBouncer in transaction mode, where each statement may get a different session.
+// `npm run test:integration` samples a third of the cases.
 import postgres from "postgres";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { isConnectionError } from "../../../../adapters/postgres/errors.ts";
@@ -34,7 +34,7 @@ test.each(sampled(saverCases, Math.ceil(saverCases.length / 3)).map((one) => [ti
   caseTimeoutMs,
 );
 
-test("a URL says that it leads to a pooler, and then no setting is sent that the pooler would refuse", async () => {
+test("a pooler flag in the URL omits the startup settings that the pooler rejects", async () => {
   const sql = postgres(direct, { max: 1, onnotice: () => {} });
   for (const word of ["agentmatic_pooler=true", "pgbouncer=true"]) {
     await using meter = await Meter.at(pooler.url);
@@ -47,17 +47,17 @@ test("a URL says that it leads to a pooler, and then no setting is sent that the
   const plain = PostgresSaver.fromUrl(pooler.url);
   await expect(plain.setup()).rejects.toThrow(/agentmatic_pooler=true/);
   await plain.close();
-  // More clients than the pooler has sessions: they were shared.
+  // Confirms that the clients shared the pooler's few sessions.
   const [row] = await sql`SELECT count(*)::int AS n FROM pg_stat_activity
     WHERE datname = current_database() AND pid <> pg_backend_pid() AND backend_type = 'client backend'`;
   expect(row?.n).toBeLessThanOrEqual(3);
   await sql.end();
 });
 
-test("with prepared statements all is stored as it is, whether the pooler knows them or not", async () => {
+test("stores values correctly with prepared statements, whether or not the pooler tracks them", async () => {
   await using saver = new PostgresSaver({ url: pooler.url, pooler: true, prepare: true });
   await saver.setup();
-  // More at once than the pooler has sessions, so that a statement meets one that has not prepared it.
+  // With more concurrent calls than sessions, a statement reaches a session that has not prepared it.
   const lane = async (index: number) => {
     for (let round = 0; round < 10; round++) {
       const put = { key: `pooled/${index}-${round}`, version: "1", expected: null, value: bytes(`value ${round}`) };
@@ -69,10 +69,10 @@ test("with prepared statements all is stored as it is, whether the pooler knows 
   await Promise.all(Array.from({ length: 6 }, (_, index) => lane(index)));
 });
 
-test("the pooler's own refusal says what is wrong", async () => {
+test("reports the pooler's login failure as Unauthenticated", async () => {
   const url = Object.assign(new URL(pooler.url), { username: "nobody" }).href;
   await using saver = new PostgresSaver({ url, pooler: true });
   await expect(saver.identity()).rejects.toMatchObject({ code: "Unauthenticated" });
-  // Whatever else it says is about a server that is away.
+  // The pooler's other errors mean that the server is unreachable.
   expect(isConnectionError({ code: "08P01", severity_local: "FATAL", message: "server conn crashed?" })).toBe(true);
 });

@@ -1,5 +1,4 @@
-// Plans are kept, and are often made while the tables are empty: each statement must go by an index even then, and no
-// batch may be compared with itself, each entry with each.
+// Postgres caches plans, often from when the tables were empty. Even those must use indexes and avoid quadratic joins.
 import postgres from "postgres";
 import { expect, test } from "vitest";
 import { statements } from "../../../../adapters/postgres/sql/statements.ts";
@@ -9,19 +8,19 @@ interface Node {
   "Node Type": string;
   "Relation Name"?: string;
   "Index Cond"?: string;
-  /** What is looked at row by row, along the index. */
+  /** The condition that is checked for each row of the scan. */
   Filter?: string;
-  /** Of a nested loop that compares all rows of one side with all of the other. */
+  /** Set on a nested loop that compares every pair of rows. */
   "Join Filter"?: string;
   Plans?: Node[];
 }
 
-/** Tables of a few rows, which are read whole. */
+/** These tables are small enough to scan. */
 const small = new Set(["meta", "members"]);
-/** Statements that are given a hundred entries at once. */
+/** These statements take many entries at once. */
 const batches = new Set(["admit", "claim", "commit", "putWrites", "renew"]);
 
-test("every statement, planned while its tables are empty, reads the growing ones by an index condition", async () => {
+test("statements planned on empty tables use an index condition on every table that grows", async () => {
   await using stage = await Stage.open();
   await stage.saver();
   const connection = { enable_seqscan: "off", jit: "off", plan_cache_mode: "force_generic_plan" };
@@ -36,7 +35,7 @@ test("every statement, planned while its tables are empty, reads the growing one
     const texts: [string, string][] = Object.entries(all).flatMap(([name, text]): [string, string][] => {
       if (name === "commit") return shapes.map((shape) => [`commit ${JSON.stringify(shape)}`, all.commit(shape)]);
       if (name === "admit") return Object.entries(all[name]).map(([how, each]) => [`${name} ${how}`, each]);
-      // A block, which is planned anew each time.
+      // This is a procedural block, which has no cached plan.
       if (name === "deleteLarge") return [];
       return [[name, String(text)]];
     });
@@ -45,9 +44,9 @@ test("every statement, planned while its tables are empty, reads the growing one
       const compared = nodes(root).flatMap((node) => node["Join Filter"] ?? []);
       if (batches.has(name.split(" ")[0]!)) expect(compared, name).toEqual([]);
       for (const scan of nodes(root).filter(isScan)) {
-        // Along the primary key it would pass all runs that have ended.
+        // A primary key scan would visit every finished run.
         if (name === "listRuns" && scan["Relation Name"] === "runs") expect(scan["Index Cond"]).toContain("status");
-        // A thread may have had any number of runs, and so may all threads together.
+        // Filtering by run ID could visit an unbounded number of rows.
         if (scan["Relation Name"] === "runs") {
           expect(scan.Filter ?? "", `${name}: ${describe(scan)}`).not.toMatch(/run_id = /);
         }

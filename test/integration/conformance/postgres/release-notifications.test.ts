@@ -1,4 +1,4 @@
-// P19: what is told by NOTIFY comes soon, only where somebody waits, and again after the connection was lost.
+// P19: NOTIFY announces a released thread only if a run is queued on it, and listeners reconnect.
 import { expect, test } from "vitest";
 import {
   admitAndClaim,
@@ -11,7 +11,7 @@ import { startPgBouncer } from "../../../support/pgbouncer.ts";
 import { until } from "../../../support/wait.ts";
 import { Stage } from "./fixture.ts";
 
-test("P19: the end of a run with another behind it is told to every process, and no other end is", async () => {
+test("P19: notifies other processes of a finished run only if another run is queued", async () => {
   await using stage = await Stage.open();
   const [a, b] = [await stage.saver(), await stage.saver()];
   const heard: string[] = [];
@@ -22,11 +22,11 @@ test("P19: the end of a run with another behind it is told to every process, and
   const first = await admitAndClaim(a, { threadId: "behind" });
   await admitRun(a, { threadId: "behind" });
   await commitFinalStep(a, first);
-  await until(() => heard.length > 0, { what: "the first call" });
+  await until(() => heard.length > 0, { what: "the first notification" });
   const second = await admitAndClaim(a, { threadId: "cancelled" });
   await admitRun(a, { threadId: "cancelled" });
   await a.updateRun(second.runId, endState(await requireRun(a, second.runId), "cancelled"));
-  await until(() => heard.length > 1, { what: "the second call" });
+  await until(() => heard.length > 1, { what: "the second notification" });
   expect(heard).toEqual(["behind", "cancelled"]);
   ignore?.();
   const third = await admitAndClaim(a, { threadId: "ignored" });
@@ -36,11 +36,11 @@ test("P19: the end of a run with another behind it is told to every process, and
     told = true;
   });
   await commitFinalStep(a, third);
-  await until(() => told, { what: "the third call, by another" });
+  await until(() => told, { what: "the new listener's notification" });
   expect(heard).toHaveLength(2);
 });
 
-test("P19: a connection that is lost is listened on again", async () => {
+test("P19: listens again after losing the connection", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   let heard = 0;
@@ -55,10 +55,10 @@ test("P19: a connection that is lost is listened on again", async () => {
   const holding = await admitAndClaim(saver);
   await admitRun(saver, { threadId: holding.threadId });
   await commitFinalStep(saver, holding);
-  await until(() => heard > 0, { what: "a call" });
+  await until(() => heard > 0, { what: "a notification" });
 });
 
-test("a pool that is handed in is listened beside, and through a pooler nobody listens", async () => {
+test("listens with a user-supplied pool, but not through a pooler", async () => {
   await using stage = await Stage.open();
   await using pooler = await startPgBouncer(stage.url);
   const pooled = await stage.saver({ url: pooler.url, pooler: true });
@@ -69,11 +69,11 @@ test("a pool that is handed in is listened beside, and through a pooler nobody l
     heard += 1;
   });
   await listening(stage, 1);
-  // Whoever ends a run through the pooler tells it all the same.
+  // A saver behind a pooler still sends notifications.
   const holding = await admitAndClaim(pooled);
   await admitRun(pooled, { threadId: holding.threadId });
   await commitFinalStep(pooled, holding);
-  await until(() => heard > 0, { what: "a call" });
+  await until(() => heard > 0, { what: "a notification" });
   await saver.close();
   await listening(stage, 0);
 });
@@ -84,5 +84,5 @@ async function listening(stage: Stage, count: number): Promise<void> {
       AND datname = current_database()`;
     return rows.length === count;
   };
-  await until(found, { what: `${count} connections that listen`, timeoutMs: 10_000 });
+  await until(found, { what: `${count} listening connections`, timeoutMs: 10_000 });
 }

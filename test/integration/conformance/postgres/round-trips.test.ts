@@ -1,4 +1,4 @@
-/** P19, seen on the wire: one round trip for each step, and the server's limits in every session. */
+/** P19 on the wire: each operation takes one round trip, and every session has server-side timeouts. */
 import { afterEach, beforeEach, expect, test } from "vitest";
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { adopt } from "../../../../src/run/lifecycle/state-transitions.ts";
@@ -20,7 +20,7 @@ const heartbeatLimitMs = 3000;
 
 let stage: Stage;
 let meter: Meter;
-/** One connection, so that turns are round trips. */
+/** Uses a single connection, so that the meter's count is exact. */
 let saver: PostgresSaver;
 
 beforeEach(async () => {
@@ -34,7 +34,7 @@ afterEach(async () => {
   await meter[Symbol.asyncDispose]();
 });
 
-/** The driver asks about a statement at its first use, which costs a turn of its own. */
+/** Measures the second call, since the first needs an extra round trip to prepare its statement. */
 async function turnsOf(work: () => Promise<unknown>): Promise<number> {
   await work();
   const before = meter.turns;
@@ -42,7 +42,7 @@ async function turnsOf(work: () => Promise<unknown>): Promise<number> {
   return meter.turns - before;
 }
 
-test("P19: a superstep's commit is one round trip, with its writes and the end of its run too", async () => {
+test("P19: a commit takes one round trip, even if it has writes and finishes the run", async () => {
   const holding = await admitAndClaim(saver);
   expect(await turnsOf(() => commitStep(saver, holding))).toBe(1);
   expect(await turnsOf(() => commitStep(saver, holding, { writes: [taskWrites(holding, "t")] }))).toBe(1);
@@ -54,7 +54,7 @@ test("P19: a superstep's commit is one round trip, with its writes and the end o
   expect(await turnsOf(end)).toBe(1);
 });
 
-test("P18, P19: a batch over a hundred threads is one round trip: commits, task writes, renewals", async () => {
+test("P18, P19: a batch of commits, writes or renewals for 100 threads takes one round trip", async () => {
   const other = await stage.saver();
   const all = await Promise.all(Array.from({ length: 100 }, () => admitAndClaim(other)));
   const commit = async () => {
@@ -67,7 +67,7 @@ test("P18, P19: a batch over a hundred threads is one round trip: commits, task 
   expect([await turnsOf(commit), await turnsOf(write), await turnsOf(renew)]).toEqual([1, 1, 1]);
 });
 
-test("P19: a claim, a change of a record and a read are one round trip each", async () => {
+test("P19: a claim, an update and a read take one round trip each", async () => {
   const { runId, threadId } = await admitAndClaim(saver);
   const record = await requireRun(saver, runId);
   expect(await turnsOf(() => saver.claim(claimRequest(record)))).toBe(1);
@@ -78,7 +78,7 @@ test("P19: a claim, a change of a record and a read are one round trip each", as
   expect(await turnsOf(() => saver.updateRun(runId, states.pop()!))).toBe(1);
 });
 
-test("P19: every session has limits on the server, below the heartbeat limit", () => {
+test("P19: every session has server-side timeouts below the heartbeat timeout", () => {
   expect(meter.startups.length).toBeGreaterThan(0);
   for (const startup of meter.startups) {
     for (const name of ["statement_timeout", "idle_in_transaction_session_timeout"]) {

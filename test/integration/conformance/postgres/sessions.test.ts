@@ -1,4 +1,4 @@
-// Sessions that are not as a new server makes them: other settings, prepared statements that have gone, what they remember.
+// Sessions with non-default settings, deallocated prepared statements or stale catalog caches.
 import postgres from "postgres";
 import { expect, test } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
@@ -14,14 +14,14 @@ import {
 import { createDatabase } from "../../../support/postgres.ts";
 import { Stage } from "./fixture.ts";
 
-/** Whose sessions all begin with the setting. */
+/** Creates a database in which every session starts with the setting. */
 async function stageWith(setting: string): Promise<Stage> {
   const stage = await Stage.open();
   await stage.rows(`ALTER DATABASE "${new URL(stage.url).pathname.slice(1)}" SET ${setting}`);
   return stage;
 }
 
-test("P19: bytes and flags are stored as they are where the server has forgotten a prepared statement", async () => {
+test("P19: stores bytes and booleans correctly after a prepared statement is deallocated", async () => {
   await using stage = await Stage.open();
   const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
   const saver = await stage.saver({ sql, shareConnections: true, connections: 1 });
@@ -32,7 +32,7 @@ test("P19: bytes and flags are stored as they are where the server has forgotten
     expect((await saver.get(holding.threadId, ""))?.checkpoint.values).toEqual({ text: bytes(round) });
     const { spec, state } = await requireRun(saver, holding.runId);
     expect([spec.input, state.cancelRequested]).toEqual([bytes("hello"), true]);
-    // As the pool's owner may, and as a pooler that does not know them makes it look.
+    // The pool's owner may do this, and a pooler without prepared statement support has the same effect.
     await sql`DEALLOCATE ALL`;
   }
   await sql.end();
@@ -45,7 +45,7 @@ const document = (name: string, version = "1") => ({
   value: bytes(name),
 });
 
-test("P19: two statements that a shared connection has forgotten get each its own answer", async () => {
+test("P19: two deallocated statements on a shared connection each get their own result", async () => {
   await using stage = await Stage.open();
   const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
   const saver = await stage.saver({ sql, shareConnections: true });
@@ -56,14 +56,14 @@ test("P19: two statements that a shared connection has forgotten get each its ow
   await sql.end();
 });
 
-test("P19: what the owner of a pool does on its connections does not reach the saver's", async () => {
+test("P19: the application's use of its pool does not affect the saver's connections", async () => {
   await using stage = await Stage.open();
   const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
   const saver = await stage.saver({ sql });
   await sql`BEGIN`;
   await saver.putDocument(document("kept"));
   await sql`ROLLBACK`;
-  // A query that cannot be made, behind one that is under way: the driver gives it the next one's answer, and so on.
+  // An invalid query behind one in flight makes the driver mismatch all later responses on that connection.
   for (const query of [sql`SELECT 1`, sql`SELECT ${undefined as never}`]) query.catch(() => {});
   const found = await Promise.all(["kept", "absent"].map((name) => saver.getDocument(document(name).key)));
   expect(found.map((one) => one?.value)).toEqual([bytes("kept"), undefined]);
@@ -71,11 +71,11 @@ test("P19: what the owner of a pool does on its connections does not reach the s
 });
 
 test.each(["read committed", "repeatable read"])(
-  "setups that have waited for each other see what the first has made, where sessions are at %s",
+  "a setup that waited for another one sees its schema under %s",
   async (level) => {
     await using stage = await stageWith(`default_transaction_isolation = '${level}'`);
     const pools = [1, 2].map(() => postgres(stage.url, { max: 1, onnotice: () => {} }));
-    // A session remembers that the schema is not there, and a wait for an advisory lock does not make it look again.
+    // A session caches that the schema is missing, and waiting for an advisory lock does not refresh that cache.
     for (const sql of pools) await sql`SELECT to_regnamespace(${stage.schema})`;
     const holder = await stage.admin.reserve();
     await holder`SELECT pg_advisory_lock(hashtextextended(${`agentmatic ${stage.schema}`}, 0))`;
@@ -91,7 +91,7 @@ test.each(["read committed", "repeatable read"])(
 test.each([
   ["bytea_output", "escape"],
   ["array_nulls", "off"],
-])("%s = %s is changed in the saver's own sessions, and refused in those of others", async (name, value) => {
+])("overrides %s = %s in its own sessions, and rejects it behind a pooler", async (name, value) => {
   await using stage = await stageWith(`${name} = '${value}'`);
   const saver = await stage.saver();
   const holding = await admitAndClaim(saver);
@@ -101,7 +101,7 @@ test.each([
   await expect(stage.saver({ pooler: true })).rejects.toMatchObject(refusal);
 });
 
-test("the saver's own sessions are at read committed, so that a write that has waited for another need not be sent again", async () => {
+test("uses read committed regardless of the database's default", async () => {
   await using stage = await stageWith("default_transaction_isolation = 'serializable'");
   const saver = await stage.saver();
   await stage.rows(`ALTER TABLE $.members ADD COLUMN level text DEFAULT current_setting('transaction_isolation')`);
@@ -109,7 +109,7 @@ test("the saver's own sessions are at read committed, so that a write that has w
   expect(await stage.rows("SELECT level FROM $.members")).toEqual([{ level: "read committed" }]);
 });
 
-test("what fails in the driver's own second try of a forgotten statement is Unavailable, and so is tried again", async () => {
+test("reports a failure in the driver's retry of a deallocated statement as Unavailable", async () => {
   await using stage = await Stage.open();
   const sql = postgres(stage.url, { max: 1, onnotice: () => {}, connection: { statement_timeout: 500 } });
   const saver = await stage.saver({ sql, shareConnections: true });
@@ -122,11 +122,11 @@ test("what fails in the driver's own second try of a forgotten statement is Unav
   await sql.end();
 });
 
-test("connections cannot be shared without a pool", () => {
+test("rejects shareConnections without a pool", () => {
   expect(() => new PostgresSaver({ url: "postgres://db/x", shareConnections: true })).toThrow("shareConnections: ");
 });
 
-test("what a prune leaves is read where backslashes in strings are escapes", async () => {
+test("reads pruned commits with standard_conforming_strings off", async () => {
   await using stage = await stageWith("standard_conforming_strings = off");
   const saver = await stage.saver();
   const holding = await admitAndClaim(saver);
@@ -138,7 +138,7 @@ test("what a prune leaves is read where backslashes in strings are escapes", asy
   expect(first?.checkpoint).toMatchObject({ versions: {}, values: { old: bytes("old") } });
 });
 
-test("an id that the database's encoding cannot hold is InvalidArgument, and disturbs no other", async () => {
+test("rejects an ID outside the database's encoding without failing other admissions", async () => {
   const url = new URL(await createDatabase());
   const admin = postgres(url.href, { max: 1 });
   const name = `${url.pathname.slice(1)}_latin`;

@@ -1,4 +1,4 @@
-// Where a Postgres store is, what it says it is, and what is told when that does not fit.
+// How a Postgres store is located and identified, and the errors for a mismatch.
 import postgres from "postgres";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
@@ -15,7 +15,7 @@ afterEach(() => {
   vi.unstubAllEnvs();
 });
 
-test("fromUrl takes zone, region and schema out of the URL, and leaves the rest to the driver", async () => {
+test("fromUrl reads the zone, region and schema, and passes other parameters to the driver", async () => {
   await using stage = await Stage.open();
   const url = new URL(stage.url);
   url.searchParams.set("agentmatic_region", "eu-west-1");
@@ -37,7 +37,7 @@ test("fromUrl takes zone, region and schema out of the URL, and leaves the rest 
   }
 });
 
-test("fromEnv reads DATABASE_URL, else the PG* variables, connects late, and names what is not set", async () => {
+test("fromEnv reads DATABASE_URL or the PG* variables, connects lazily and names invalid variables", async () => {
   await using stage = await Stage.open();
   expect(() => PostgresSaver.fromEnv()).toThrow(/DATABASE_URL: .*PGHOST, PGDATABASE, PGUSER/);
   vi.stubEnv("DATABASE_URL", "mysql://somewhere/else");
@@ -59,7 +59,7 @@ test("fromEnv reads DATABASE_URL, else the PG* variables, connects late, and nam
   await saver.close();
 });
 
-test("wrong options are refused by name, and a password is in no message", async () => {
+test("rejects invalid options by name without leaking the password", async () => {
   const refused = (make: () => unknown): string => {
     try {
       make();
@@ -67,7 +67,7 @@ test("wrong options are refused by name, and a password is in no message", async
       expect(error).toMatchObject({ code: "InvalidArgument" });
       return String(error) + JSON.stringify(error) + String((error as Error).cause);
     }
-    throw new Error("was taken");
+    throw new Error("Expected the options to be rejected");
   };
   const secret = "hunter2secret";
   for (const url of [
@@ -93,7 +93,7 @@ test("wrong options are refused by name, and a password is in no message", async
   expect(refused(() => new PostgresSaver({ url, statementTimeoutMs: -1 }))).toMatch(/statementTimeoutMs: /);
 });
 
-test("what the server refuses says what to do, without statement, parameters or password", async () => {
+test("reports a missing database, schema or table without exposing the query or its parameters", async () => {
   await using stage = await Stage.open();
   const missing = new URL(stage.url);
   missing.pathname = "/no_such_database";
@@ -115,7 +115,7 @@ test("what the server refuses says what to do, without statement, parameters or 
   await bare.close();
 });
 
-test("a store of another zone, another region, or a newer format is FailedPrecondition, naming both", async () => {
+test("rejects a store with a different zone or region, or a newer format", async () => {
   await using stage = await Stage.open();
   await stage.saver({ zone: "eu", region: "eu-west-1" });
   const place = { url: stage.url, schema: stage.schema };
@@ -140,7 +140,7 @@ test("a store of another zone, another region, or a newer format is FailedPrecon
   await older.close();
 });
 
-test("a server that answers before its disk has the commit is refused", async () => {
+test("rejects a server with synchronous_commit off", async () => {
   await using stage = await Stage.open();
   const url = new URL(stage.url);
   url.searchParams.set("synchronous_commit", "off");
@@ -149,7 +149,7 @@ test("a server that answers before its disk has the commit is refused", async ()
   await saver.close();
 });
 
-test("setup needs no privilege where all is there, and its user none but on the tables", async () => {
+test("needs only table privileges once the store is set up", async () => {
   await using stage = await Stage.open();
   await stage.saver();
   const role = `worker_${stage.schema}`;
@@ -170,7 +170,7 @@ test("setup needs no privilege where all is there, and its user none but on the 
 });
 
 test.each([true, false])(
-  "a pool that is handed in stays its owner's to end; shareConnections: %s",
+  "leaves a user-supplied pool open (shareConnections: %s)",
   async (shareConnections) => {
     await using stage = await Stage.open();
     const sql = postgres(stage.url, {
@@ -193,7 +193,7 @@ test.each([true, false])(
   },
 );
 
-test("members beyond the most are dropped, the oldest beats first", async () => {
+test("evicts the member with the oldest heartbeat at the member limit", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   await stage.rows("INSERT INTO $.members SELECT 'm' || g, 1, nextval('$.turns') FROM generate_series(1, 1000) g");
@@ -206,7 +206,7 @@ test("members beyond the most are dropped, the oldest beats first", async () => 
   expect(ids).not.toContain("m2");
 });
 
-test("without fences, as the test hook has it, a zombie's commit and writes are taken", async () => {
+test("accepts a zombie's commit with unsafeWithoutFence", async () => {
   await using stage = await Stage.open();
   const fenced = await stage.saver();
   const saver = await stage.saver({ unsafeWithoutFence: true });

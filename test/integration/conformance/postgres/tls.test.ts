@@ -1,4 +1,4 @@
-// What a URL, or the environment, says about TLS, with a server that takes nothing else.
+// TLS settings from the URL and the environment, against a server that requires TLS.
 
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
@@ -20,7 +20,7 @@ const authority = join(folder, "server.crt");
 const names = ["DATABASE_URL", "PGSSLMODE", "PGSSLROOTCERT", "PGSSLCERT", "PGSSLKEY"];
 
 let server: OwnServer;
-/** With the certificate's own name for the host. */
+/** Uses the host name in the certificate. */
 let url: string;
 
 beforeAll(async () => {
@@ -53,11 +53,11 @@ async function works(saver: PostgresSaver): Promise<void> {
 }
 
 test.each(["require", "prefer", `verify-full&sslrootcert=${authority}`, `verify-ca&sslrootcert=${authority}`])(
-  "sslmode=%s goes through",
+  "connects with sslmode=%s",
   (mode) => works(PostgresSaver.fromUrl(`${url}?sslmode=${mode}`)),
 );
 
-test("a certificate that nobody vouches for, or of another host, is refused, and at once", async () => {
+test("rejects an untrusted certificate and one for another host", async () => {
   const refused = { code: "FailedPrecondition", message: expect.stringMatching(/certificate.*\([A-Z_]+\)/) };
   await expect(works(PostgresSaver.fromUrl(`${url}?sslmode=verify-full`))).rejects.toMatchObject(refused);
   const elsewhere = `${server.url}?sslmode=verify-full&sslrootcert=${authority}`;
@@ -83,7 +83,7 @@ test.each(["ssl=true", "sslaccept=strict"])("%s verifies the certificate", async
   await expect(works(PostgresSaver.fromUrl(`${url}?${query}`))).rejects.toMatchObject({ code: "FailedPrecondition" });
 });
 
-test("falls back to plain text where pg_hba.conf rejects TLS, unless TLS is required", async () => {
+test("falls back to plaintext if pg_hba.conf rejects TLS, unless TLS is required", async () => {
   await works(PostgresSaver.fromUrl(`${url}?dbname=template1`));
   await expect(works(PostgresSaver.fromUrl(`${url}?dbname=template1&sslmode=require`))).rejects.toMatchObject({
     code: "Unauthenticated",
@@ -108,7 +108,7 @@ test.each(runtimes())("negotiates TLS by default on $name", async ({ command }) 
   expect(code, output).toBe(0);
 });
 
-test("the environment says it where the URL does not", async () => {
+test("reads TLS settings from the environment if the URL has none", async () => {
   for (const name of names) vi.stubEnv(name, undefined);
   vi.stubEnv("DATABASE_URL", url);
   vi.stubEnv("PGSSLMODE", "verify-full");
@@ -122,13 +122,13 @@ test("the environment says it where the URL does not", async () => {
   await works(PostgresSaver.fromEnv());
 });
 
-test("a pool with TLS of its own is shared", async () => {
+test("uses the TLS settings of a user-supplied pool", async () => {
   const sql = postgres(url, { max: 2, ssl: { ca: readFileSync(authority, "utf8") } });
   await works(new PostgresSaver({ sql, connections: 2 }));
   await sql.end();
 });
 
-test("what cannot be is refused by name", () => {
+test("rejects invalid TLS settings by name", () => {
   for (const [query, field] of [
     ["sslmode=always", "sslmode"],
     ["sslmode=verify-full&sslrootcert=/no/such/file", "sslrootcert"],
@@ -146,8 +146,8 @@ test("what cannot be is refused by name", () => {
   expect(resolveTls({ sslmode: "require", sslrootcert: authority })).toMatchObject({ rejectUnauthorized: true });
 });
 
-// To end the socket underneath instead lets a write of the handshake fail later, at no one: the process dies.
-test("close() in the middle of the handshake ends the TLS socket itself", async () => {
+// Destroying only the underlying socket would fail a later handshake write with no handler, crashing the process.
+test("close() destroys the TLS socket during a handshake", async () => {
   const stranger = createServer().listen(0, "127.0.0.1");
   await once(stranger, "listening");
   const saver = new PostgresSaver({

@@ -1,13 +1,12 @@
-/** Counts what goes over a wire to Postgres. */
 import { connect, createServer, type Server, type Socket } from "node:net";
 
-/** Stands between a saver and its server. */
+/** A TCP proxy that counts round trips to Postgres and records startup messages. */
 export class Meter implements AsyncDisposable {
-  /** The server's URL, by way of this meter. */
+  /** The URL that connects through this proxy. */
   readonly url: string;
-  /** How often a client began to speak after the server had: round trips. */
+  /** Counts each time a client starts sending after a response. */
   turns = 0;
-  /** What clients sent first: the settings of their sessions. */
+  /** Each connection's startup message, which contains its session settings. */
   readonly startups: string[] = [];
   readonly #server: Server;
   readonly #sockets: Set<Socket> = new Set();

@@ -1,4 +1,4 @@
-// Redis takes nothing back where a script meets a forbidden command halfway: such a user is refused before anything is written.
+// Redis does not roll back a script that hits a forbidden command, so permissions are checked before any write.
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -9,12 +9,12 @@ import { Stage } from "./fixture.ts";
 
 const commands = Object.keys({ ...writeCommands, ...readCommands });
 
-test("the commands that are asked about are those that scripts call", async () => {
+test("the permission check covers exactly the commands that scripts call", async () => {
   const folder = join(import.meta.dirname, "../../../../adapters/redis");
   const files = (await readdir(folder, { recursive: true })).filter((name) => name.endsWith(".ts"));
   const texts = await Promise.all(files.map((name) => readFile(join(folder, name), "utf8")));
   const called = new Set([...texts.join().matchAll(/redis\.p?call\(\s*'?(\w+)/g)].map(([, name]) => name));
-  // Its script writes nothing, and may fail.
+  // The script that calls INFO writes nothing and is allowed to fail.
   called.delete("INFO");
   expect([...called].sort()).toEqual([...commands].sort());
 });
@@ -34,7 +34,7 @@ describe.each([
     return await stage.saver({ url: server.url.replace("//", `//${stage.prefix}:pass@`) }, false);
   }
 
-  test.each(commands)("a user who lacks %s alone neither makes a store nor writes to one", async (command) => {
+  test.each(commands)("a user without %s can neither create a store nor write to one", async (command) => {
     await using stage = await Stage.open(server.url);
     const saver = await userOf(stage, "+@all", `-${command}`);
     const refused = { code: "PermissionDenied", message: expect.stringContaining(`may not call ${command},`) };
@@ -45,14 +45,14 @@ describe.each([
     expect(await stage.ask("KEYS", `${stage.prefix}:*`)).toEqual([`${stage.prefix}:{meta}`]);
   });
 
-  test("where a server cannot be asked about commands, nobody is refused", async () => {
+  test("skips the permission check on servers that do not support it", async () => {
     await using stage = await Stage.open(server.url);
     const { id } = await (await stage.saver()).identity();
     const without = `local redis = { call = redis.call }${readIdentity}`;
     expect(await stage.ask("EVAL", without, "1", `${stage.prefix}:{meta}`)).toContain(id);
   });
 
-  test("a user who may write nothing can read, and is told why a write is refused", async () => {
+  test("a read-only user can read, and gets PermissionDenied for writes", async () => {
     await using stage = await Stage.open(server.url);
     const { runId } = await admitAndClaim(await stage.saver());
     const saver = await userOf(stage, "+@read", "+@scripting", "+@connection");

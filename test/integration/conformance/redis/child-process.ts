@@ -1,8 +1,8 @@
 /**
- * A process of its own on a Redis store: node child-process.ts URL PREFIX MODE RUN NAME COMMITS.
+ * A child process for the Redis tests. Arguments: URL PREFIX MODE RUN NAME COMMITS.
  *
- *   write   claims the run's thread, and commits as fast as it can: `claimed EPOCH SEQ`, `done ID` for each, `over CODE`
- *   check   the same, once, with everything read back: `read JSON`
+ * - `write` claims the run and commits in a loop. It prints `claimed EPOCH SEQ`, `done ID` and `over CODE`.
+ * - `check` claims and finishes the run, reads everything back and prints `read JSON`.
  */
 import process from "node:process";
 import { RedisSaver } from "../../../../adapters/redis/mod.ts";

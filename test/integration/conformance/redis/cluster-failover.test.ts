@@ -1,4 +1,4 @@
-// P7 and P21 on clusters whose nodes are lost, replaced or added. All at once: most of it is waiting for clusters to form.
+// P7, P21: cluster nodes that fail, are replaced or join. Tests run concurrently because clusters are slow to form.
 import { execFile } from "node:child_process";
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -28,7 +28,7 @@ import { until } from "../../../support/wait.ts";
 const prefix = "nodes";
 const keys = makeKeys(prefix);
 
-test.concurrent("keys have the slots that the server gives them", async () => {
+test.concurrent("computes the same key slots as the server", async () => {
   await using cluster = await RedisCluster.start(1);
   const threads = ["a", "thread-1", "ä€😀", "{x}", "}{", "%7D"];
   for (const key of [...threads.flatMap((threadId) => keys.thread(threadId)), ...keys.index, ...keys.meta]) {
@@ -36,7 +36,7 @@ test.concurrent("keys have the slots that the server gives them", async () => {
   }
 });
 
-test.concurrent("a map is taken for fresh only until another look may begin", async () => {
+test.concurrent("a slot map is fresh only until the next refresh is allowed", async () => {
   await using cluster = await RedisCluster.start(1);
   let nowMs = 0;
   const ports = { ...systemPorts, clock: { ...systemPorts.clock, monotonicMs: () => nowMs } };
@@ -47,7 +47,7 @@ test.concurrent("a map is taken for fresh only until another look may begin", as
   expect(discovery.fresh).toBeUndefined();
 });
 
-test.concurrent("P7: a frozen node is found silent while another answers, and its threads go on at its replica", async () => {
+test.concurrent("P7: detects a frozen node while another responds, and fails over to its replica", async () => {
   await using cluster = await RedisCluster.start(2, { "cluster-node-timeout": "30000" });
   const replica = await cluster.addReplica(0);
   let silences = 0;
@@ -59,23 +59,23 @@ test.concurrent("P7: a frozen node is found silent while another answers, and it
   const discovery = new ClusterDiscovery({ url: cluster.nodes[0]!.url, timeoutMs: 5_000, ports });
   await discovery.refresh();
   using _ = await freeze(cluster.nodes[0]!);
-  // Each node is the first to be asked once, and nobody waits until the frozen one is given up.
+  // Each node is queried first once. Discovery must not wait for the frozen one to time out.
   for (const _node of cluster.nodes) await discovery.refresh();
   expect(silences).toBe(0);
   let isOver = false;
   const waiting = commitStep(saver, frozen).finally(() => {
     isOver = true;
   });
-  await renewingUntil(saver, well, "silence on a new connection too", () => silences >= 2);
+  await renewingUntil(saver, well, "a second connection to time out", () => silences >= 2);
   await sendCommand(replica, "CLUSTER", "FAILOVER", "TAKEOVER");
   await renewingUntil(saver, well, "the commit to the frozen node", () => isOver);
   await waiting;
   expect((await saver.head(frozen.threadId))?.seq).toBe(1);
-  // Its leases must not wait for new connections, which may be tried by way of the frozen one.
+  // The healthy node keeps its connections, since reconnecting through the frozen one could delay lease renewals.
   expect(await connectionsTo(cluster.nodes[1]!)).toEqual(expect.arrayContaining(before));
 });
 
-test.concurrent("P7: a thread is followed to a node that has no slots yet, also while that is frozen", async () => {
+test.concurrent("P7: follows a thread's migration to a node without slots, even while that node is frozen", async () => {
   await using cluster = await RedisCluster.start(1, {
     "cluster-node-timeout": "30000",
     "cluster-allow-replica-migration": "no",
@@ -101,7 +101,7 @@ test.concurrent("P7: a thread is followed to a node that has no slots yet, also 
     using _ = await freeze(target);
     const before = silences;
     waiting = commitStep(saver, moving);
-    await renewingUntil(saver, staying, "silence of the target", () => silences > before);
+    await renewingUntil(saver, staying, "the target to time out", () => silences > before);
   }
   await waiting;
   for (const node of [target, source]) await sendCommand(node, "CLUSTER", "SETSLOT", slot, "NODE", await idOf(target));
@@ -111,19 +111,19 @@ test.concurrent("P7: a thread is followed to a node that has no slots yet, also 
     expect((await saver.head(moving.threadId))?.seq).toBe(3);
     return !String(await sendCommand(source, "INFO", "errorstats")).includes("MOVED");
   };
-  await until(goesStraight, { what: "calls to go to the new owner at once" });
+  await until(goesStraight, { what: "calls to reach the new owner without a redirect" });
   await moveKeys(target, source);
   for (const node of [source, target]) await sendCommand(node, "CLUSTER", "SETSLOT", slot, "NODE", await idOf(source));
   await commitStep(saver, moving);
   const isLeft = async () => !String(await sendCommand(target, "CLIENT", "LIST")).includes("name=agentmatic");
-  await until(isLeft, { what: "the end of the connections to a node that has nothing" });
+  await until(isLeft, { what: "the connections to the empty node to close" });
 });
 
-test.concurrent("P7: where the only master is gone, and with it the node of the URL, its replica is asked", async () => {
+test.concurrent("P7: fails over to the replica when the only master, which is also the seed node, dies", async () => {
   await using cluster = await RedisCluster.start(1);
   const clock = new VirtualClock();
   await using saver = await saverOn(cluster, { clock });
-  // It comes when the saver knows the cluster already.
+  // The replica joins after the saver has discovered the cluster.
   const replica = await cluster.addReplica(0);
   await cluster.waitForReplication(0, replica);
   const holding = await admitAndClaim(saver);
@@ -134,7 +134,7 @@ test.concurrent("P7: where the only master is gone, and with it the node of the 
     await saver.head(holding.threadId);
     return String(await sendCommand(replica, "INFO", "commandstats")).includes("cmdstat_cluster|slots");
   };
-  await until(isKnown, { what: "the saver to hear of the replica" });
+  await until(isKnown, { what: "the saver to discover the replica" });
   await cluster.waitForReplication(0, replica);
   await cluster.nodes[0]!.kill();
   await sendCommand(replica, "CLUSTER", "FAILOVER", "TAKEOVER");
@@ -142,7 +142,7 @@ test.concurrent("P7: where the only master is gone, and with it the node of the 
   expect((await saver.get(holding.threadId, ""))?.checkpoint.seq).toBe(1);
 });
 
-test.concurrent("P7: another cluster at the address of a node is not taken for it, and the other nodes go on", async () => {
+test.concurrent("P7: does not write to a different cluster at a node's address, and keeps using the other nodes", async () => {
   await using cluster = await RedisCluster.start(2, { "cluster-require-full-coverage": "no" });
   const warnings: string[] = [];
   await using saver = await saverOn(cluster, { logger: { log: (_, text) => void warnings.push(text) } });
@@ -157,7 +157,7 @@ test.concurrent("P7: another cluster at the address of a node is not taken for i
   expect(warnings).toContainEqual(expect.stringContaining("settings"));
 });
 
-test.concurrent("P7: nor is one at the URL, though connections to it have been open all the while", async () => {
+test.concurrent("P7: does not write to a different cluster at the seed address over existing connections", async () => {
   await using cluster = await RedisCluster.start(1);
   const clock = new VirtualClock();
   await using saver = await saverOn(cluster, { clock });
@@ -167,7 +167,7 @@ test.concurrent("P7: nor is one at the URL, though connections to it have been o
   await expectUnwritten(cluster.nodes[0]!, saver, holding);
 });
 
-test.concurrent("P7: nor one that was made of a replica, which has kept its id", async () => {
+test.concurrent("P7: does not write to a different cluster formed by a replica that kept its node ID", async () => {
   await using cluster = await RedisCluster.start(1);
   const replica = await cluster.addReplica(0);
   await cluster.waitForReplication(0, replica);
@@ -180,7 +180,7 @@ test.concurrent("P7: nor one that was made of a replica, which has kept its id",
   await expectUnwritten(replica, saver, holding);
 });
 
-test.concurrent("P7: where all nodes were replaced, those at the URL are known by the store that they have", async () => {
+test.concurrent("P7: recognizes the cluster by its store ID after all node IDs change", async () => {
   await using cluster = await RedisCluster.start(1);
   await using saver = await saverOn(cluster);
   const holding = await admitAndClaim(saver);
@@ -196,7 +196,7 @@ test.concurrent("P7: where all nodes were replaced, those at the URL are known b
   await commitStep(saver, holding);
 });
 
-test.concurrent("P21: the settings of every master are looked at, and a wrong password is no outage", async () => {
+test.concurrent("P21: checks every master's settings, and reports a wrong password as Unauthenticated", async () => {
   await using cluster = await RedisCluster.start(2);
   const { url } = cluster.nodes[0]!;
   await using saver = new RedisSaver({ url, cluster: true });
@@ -211,13 +211,13 @@ test.concurrent("P21: the settings of every master are looked at, and a wrong pa
   await expect(wrong.setup()).rejects.toMatchObject({ code: "Unauthenticated" });
 });
 
-test.concurrent("a single server, taken for a cluster, is an error that says so", async () => {
+test.concurrent("rejects a standalone server in cluster mode", async () => {
   await using saver = new RedisSaver({ url: await sharedRedis(), cluster: true });
   const said = { code: "FailedPrecondition", message: expect.stringContaining("option cluster") };
   await expect(saver.setup()).rejects.toMatchObject(said);
 });
 
-test.concurrent("with rediss: the nodes that a cluster names are spoken to over TLS too", async () => {
+test.concurrent("uses TLS for discovered nodes with a rediss: URL", async () => {
   const port = await freePort();
   await using _ = await RedisCluster.start(1, {
     "tls-port": String(port),
@@ -233,16 +233,16 @@ test.concurrent("with rediss: the nodes that a cluster names are spoken to over 
     await saver.setup();
     console.log(await saver.beat("member"));
     await saver.close();`;
-  // In a process of its own: whom Node trusts is said at its start.
+  // Node reads NODE_EXTRA_CA_CERTS only at startup, so this needs a new process.
   const env = { ...process.env, NODE_EXTRA_CA_CERTS: certificate.authority };
   const options = { env, encoding: "utf8", timeout: 20_000 } as const;
   const { stdout } = await promisify(execFile)(process.execPath, ["--input-type=module", "-e", program], options);
   expect(stdout).toBe("1\n");
 });
 
-/** Makes it a cluster by itself, which has a store of the same name. */
+/** Turns the node into a separate cluster that has a store with the same prefix. */
 async function estrange(node: RedisServer, how: "HARD" | "SOFT"): Promise<void> {
-  // A replica forgets its data by the reset, which a master refuses while it has any.
+  // CLUSTER RESET clears a replica's data, but fails on a master that has any.
   if (String(await sendCommand(node, "ROLE")).startsWith("master")) await sendCommand(node, "FLUSHALL");
   await sendCommand(node, "CLUSTER", "RESET", how);
   await sendCommand(node, "CLUSTER", "ADDSLOTSRANGE", "0", "16383");
@@ -294,7 +294,7 @@ async function idOf(node: RedisServer): Promise<string> {
   return String(await sendCommand(node, "CLUSTER", "MYID"));
 }
 
-/** Ids of those that savers have sent scripts on. */
+/** Returns the IDs of the connections that savers have sent scripts on. */
 async function connectionsTo(node: RedisServer): Promise<string[]> {
   const ids =
     String(await sendCommand(node, "CLIENT", "LIST")).match(/^id=\d+(?=.* name=agentmatic .* cmd=eval)/gm) ?? [];

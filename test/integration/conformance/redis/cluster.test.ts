@@ -1,4 +1,4 @@
-/** P21 on a cluster of two nodes: the whole suite, so that no script touches two hash tags, and one thread is one node's. */
+/** P21: runs the whole suite on a two-node cluster, which shows that no script spans two hash tags. */
 import { afterAll, expect, test } from "vitest";
 import { RedisSaver } from "../../../../adapters/redis/mod.ts";
 import { admitAndClaim, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
@@ -17,7 +17,7 @@ const place = () => ({ url: `${nodes[0]!.url}?agentmatic_cluster=true` });
 
 runSuite("redis saver on a cluster", async () => redisContext(place()), missing, saverCases);
 
-test("P21: threads lie on both nodes, each of them whole on one", async () => {
+test("P21: spreads threads over both nodes and keeps each thread on one", async () => {
   const saver = new RedisSaver({ ...place(), prefix: "spread" });
   await saver.setup();
   for (let index = 0; index < 20; index++) {
@@ -31,7 +31,7 @@ test("P21: threads lie on both nodes, each of them whole on one", async () => {
   expect([...threads[0]!].filter((thread) => threads[1]!.has(thread))).toEqual([]);
 });
 
-test("a node of a cluster, taken for a single server, is an error that says so", async () => {
+test("rejects a cluster node when cluster mode is off", async () => {
   const saver = new RedisSaver({ url: nodes[0]!.url, prefix: "alone" });
   const setups = await Promise.allSettled(
     Array.from({ length: 20 }, (_, index) => new RedisSaver({ url: nodes[0]!.url, prefix: `alone-${index}` }).setup()),

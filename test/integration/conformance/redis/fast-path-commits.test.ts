@@ -1,4 +1,4 @@
-/** Plain supersteps write the tip alone, and those of many threads go in one script where one server has them all (P21). */
+/** P21: plain supersteps update only the `tip` field, and a single server gets those of many threads in one script. */
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { maxInlineChars } from "../../../../adapters/redis/codec/commits.ts";
 import { maxBatchChars, maxBatchSize } from "../../../../adapters/redis/connection/script-batcher.ts";
@@ -37,7 +37,7 @@ afterEach(() => stack.disposeAsync());
 
 stepTests(() => stage.saver());
 
-/** A saver whose scripts are noted. Each goes to the server that its first key is for, as behind a proxy. */
+/** Opens a saver that records its script calls and, like a proxy, routes each by its first key. */
 async function watched(urls: readonly string[], serverOf: (key: string) => number = () => 0) {
   const calls: ScriptCall[] = [];
   const saver = new ScriptedSaver({ prefix: stage.prefix }, (reach): Transport => {
@@ -54,7 +54,7 @@ async function watched(urls: readonly string[], serverOf: (key: string) => numbe
     };
   });
   await stack.use(saver).setup();
-  /** For how many calls each script of the work has stood. */
+  /** Returns the batch size of each script that `work` sends. */
   const weightsOf = async (work: () => Promise<unknown>) => {
     calls.length = 0;
     await work();
@@ -66,7 +66,7 @@ async function watched(urls: readonly string[], serverOf: (key: string) => numbe
 const holdAll = (saver: Saver, count: number) =>
   Promise.all(Array.from({ length: count }, (_, at) => admitAndClaim(saver, { threadId: `thread-${at}` })));
 
-/** Answers "ok", or the code of the refusal, for each. */
+/** Commits a step on each thread, and returns "ok" or the error code for each. */
 function step(saver: Saver, all: readonly HeldClaim[], options?: StepOptions): Promise<string[]> {
   return commitAll(
     saver,
@@ -94,7 +94,7 @@ async function expectHeads(saver: Saver, all: readonly HeldClaim[], seq: number)
   for (const { threadId, head } of all) expect(await saver.head(threadId)).toEqual({ ...head, seq });
 }
 
-test("a run's plain supersteps are one name in the order, and an idle thread has no tip", async () => {
+test("a run's plain supersteps share one order entry, and an idle thread has no tip", async () => {
   const saver = await stage.saver();
   const holding = await admitAndClaim(saver, { threadId: "t", runId: "r" });
   for (let count = 0; count < 249; count++) await commitStep(saver, holding);
@@ -108,7 +108,7 @@ test("a run's plain supersteps are one name in the order, and an idle thread has
   expect(await stage.ask("HMGET", stage.key("t", "data"), "tip", "at")).toEqual([null, null]);
 });
 
-test("a step of the engine's is one field, unless it is long or its values have a NUL", async () => {
+test("stores a step in one field unless it is large or its values contain NUL", async () => {
   const saver = await stage.saver();
   const holding = await admitAndClaim(saver, { threadId: "t", runId: "r" });
   const bytes = (text: string) => new TextEncoder().encode(text);
@@ -128,7 +128,7 @@ test("a step of the engine's is one field, unless it is long or its values have 
   expect(commits.flatMap((one) => Object.values(one.checkpoint.values))).toEqual(texts.map(bytes));
 });
 
-test("a list finds a run's checkpoints behind more spans of others than one script looks at", async () => {
+test("lists a run's checkpoints past more entries of other runs than one script scans", async () => {
   const saver = await stage.saver({ durability: "none" });
   const holding = await admitAndClaim(saver, { threadId: "t", runId: "r" });
   for (let count = 0; count < 3; count++) await commitStep(saver, holding);
@@ -139,7 +139,7 @@ test("a list finds a run's checkpoints behind more spans of others than one scri
   expect(found.map(({ checkpoint }) => checkpoint.seq)).toEqual([4, 3, 2, 1]);
 });
 
-test("steps and admissions of one moment share scripts, up to their bounds of number and size", async () => {
+test("batches concurrent steps and admissions within the count and size limits", async () => {
   const { saver, weightsOf } = await watched([stage.url]);
   const all = await holdAll(saver, maxBatchSize + 3);
   expect(await weightsOf(() => step(saver, all))).toEqual([maxBatchSize, 3]);
@@ -148,7 +148,7 @@ test("steps and admissions of one moment share scripts, up to their bounds of nu
   expect(await weightsOf(() => Promise.all([admitRun(saver), admitRun(saver)]))).toEqual([2, 1, 1]);
 });
 
-test("P7: last steps share a script too, also after one was refused and one came twice", async () => {
+test("P7: keeps batching final steps after a rejected and a duplicate commit", async () => {
   const { saver, weightsOf } = await watched([stage.url]);
   const all = await holdAll(saver, 6);
   await takeOverRun(saver, all[1]!);
@@ -162,7 +162,7 @@ test("P7: last steps share a script too, also after one was refused and one came
   expect(await stage.ask("HKEYS", `${stage.prefix}:{index}:open`)).toEqual([all[1]!.runId]);
 });
 
-test("P12: of one id that is admitted to two threads in one script, one is refused", async () => {
+test("P12: rejects one of two batched admissions of the same ID to different threads", async () => {
   const saver = await stage.saver();
   const ends = await Promise.allSettled(
     ["a", "a", "b"].map((threadId) => admitRun(saver, { runId: "r", threadId, inputHash: threadId })),
@@ -172,7 +172,7 @@ test("P12: of one id that is admitted to two threads in one script, one is refus
   expect(await stage.ask("ZRANGE", `${stage.prefix}:{index}:runs`, "0", "-1")).toEqual(["r\0a"]);
 });
 
-test("P12: admissions of one run in one script leave a token each, and one with a wrong time fails alone", async () => {
+test("P12: batched admissions of a run each leave a token, and an invalid timestamp fails only its own", async () => {
   const saver = await stage.saver();
   const args = ["first", "second"].flatMap((token) => ["r", "t", token, "1", ""]);
   const { index } = makeKeys(stage.prefix);
@@ -187,7 +187,7 @@ test("P12: admissions of one run in one script leave a token each, and one with 
   expect(ends.map((end) => end.status === "fulfilled" || end.reason.code)).toEqual([true, "InvalidArgument", true]);
 });
 
-test("who is refused in a script is refused alone, and the others go on together", async () => {
+test("a rejected commit does not fail its batch or disable batching", async () => {
   const { saver, weightsOf } = await watched([stage.url]);
   const all = await holdAll(saver, 6);
   await takeOverRun(saver, all[1]!);
@@ -199,7 +199,7 @@ test("who is refused in a script is refused alone, and the others go on together
   expect(await weightsOf(() => step(saver, [all[0]!, all[5]!]))).toEqual([2]);
 });
 
-test("behind a proxy that goes by the first key every step is on its own server, and they go one by one from then on", async () => {
+test("stops batching behind a proxy that routes by the first key, and stores each step on the right server", async () => {
   const other = stack.use(await startRedis());
   const { saver, weightsOf } = await watched([stage.url, other.url], (key) => Number(/thread-[13]/.test(key)));
   const all = await holdAll(saver, 4);
@@ -210,7 +210,7 @@ test("behind a proxy that goes by the first key every step is on its own server,
   expect((await stage.keys()).filter((key) => /thread-[13]/.test(key))).toEqual([]);
 });
 
-test("the same where the server refuses keys of several slots", async () => {
+test("stops batching if the server rejects cross-slot keys", async () => {
   const cluster = stack.use(await RedisCluster.start(1));
   const { saver, weightsOf } = await watched([cluster.nodes[0]!.url]);
   const all = await holdAll(saver, 4);

@@ -1,11 +1,11 @@
-/** What the tests of the Redis saver share: savers that are closed, a look at the keys, a network that fails. */
+/** Shared helpers for the Redis tests: an isolated store and a fault-injecting proxy. */
 import { randomBytes } from "node:crypto";
 import { createServer, connect as dial, type Server, type Socket } from "node:net";
 import { createClient } from "@redis/client";
 import { RedisSaver, type RedisSaverOptions } from "../../../../adapters/redis/mod.ts";
 import { sharedRedis } from "../../../support/redis.ts";
 
-/** One store and its savers. */
+/** An isolated key prefix and the savers opened on it. */
 export class Stage implements AsyncDisposable {
   readonly url: string;
   readonly prefix: string = `stage-${randomBytes(6).toString("hex")}`;
@@ -24,7 +24,6 @@ export class Stage implements AsyncDisposable {
     return stage;
   }
 
-  /** A saver on this store, set up unless that is not wanted. */
   async saver(options: Partial<RedisSaverOptions> = {}, setup = true): Promise<RedisSaver> {
     const saver = new RedisSaver({ url: this.url, prefix: this.prefix, ...options });
     this.#savers.push(saver);
@@ -32,7 +31,7 @@ export class Stage implements AsyncDisposable {
     return saver;
   }
 
-  /** A command beside the savers. */
+  /** Sends a command on a connection that no saver uses. */
   ask(...args: string[]): Promise<unknown> {
     return this.#client.sendCommand(args);
   }
@@ -41,7 +40,7 @@ export class Stage implements AsyncDisposable {
     return ((await this.ask("KEYS", `${this.prefix}:*`)) as string[]).sort();
   }
 
-  /** Bytes that a thread's keys take in the server's memory. */
+  /** Returns the server memory that a thread's keys use, in bytes. */
   async bytesOf(threadId: string): Promise<number> {
     const sizes = ["head", "data", "order"].map(async (name) =>
       Number((await this.ask("MEMORY", "USAGE", this.key(threadId, name), "SAMPLES", "0")) ?? 0),
@@ -63,16 +62,15 @@ function clientOf(url: string) {
   return createClient({ url, RESP: 2, maintNotifications: "disabled" });
 }
 
-/** A relay between savers and their server that counts, can lose answers, go silent, or be gone. */
+/** A TCP proxy that measures traffic and can drop responses, stop forwarding or refuse connections. */
 export class Network implements AsyncDisposable {
   readonly url: string;
-  /** Called with each piece that the server answers; where it returns false that is lost, and the connection too. */
+  /** Called for each response chunk. Returning false drops it and closes the connection. */
   onAnswer: () => boolean = () => true;
-  /** How often a client began to speak after the server had: round trips, if one thing is done at a time. */
+  /** Counts each time a client starts sending after a response. It is exact only for sequential calls. */
   turns = 0;
-  /** What clients have sent so far. */
   sentBytes = 0;
-  /** Connections that come now are accepted, and never answered. */
+  /** If true, new connections are accepted but never get a response. */
   ignoresNew = false;
   readonly #target: URL;
   readonly #relay: Server;
@@ -96,12 +94,12 @@ export class Network implements AsyncDisposable {
     return new Network(new URL(target), relay, typeof address === "object" && address ? address.port : 0);
   }
 
-  /** Ends every connection; new ones are let through. */
+  /** Closes all current connections, but accepts new ones. */
   cut(): void {
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  /** Passes nothing on, either way, on the connections of this moment, whose ends are never told. */
+  /** Stops forwarding on the current connections without closing them. */
   silence(): void {
     for (const socket of this.#sockets) {
       socket.pause();
@@ -110,7 +108,7 @@ export class Network implements AsyncDisposable {
     this.#sockets.clear();
   }
 
-  /** Keeps what the server answers back until the returned function is called. */
+  /** Buffers responses until the returned function is called. */
   holdAnswers(): () => void {
     const held: (() => void)[] = [];
     this.#held = held;

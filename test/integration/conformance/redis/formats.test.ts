@@ -1,4 +1,4 @@
-// What older versions wrote is read for ever, and written to.
+// Stores written by older versions must stay readable and writable.
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -20,7 +20,7 @@ import { Stage } from "./fixture.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/redis");
 
-test("there is a stored sample of every format up to this one", async () => {
+test("every format has a fixture", async () => {
   const files = await readdir(fixtures);
   for (let number = 1; number <= format; number++) expect(files).toContain(`format-${number}.json`);
 });
@@ -35,12 +35,12 @@ test.each([
   { number: 1, tell: tellFirst, pruned: 4 },
   { number: 2, tell: tellSteps, pruned: 1 },
   { number: 3, tell: tellPlain, pruned: 1 },
-])("a store of format $number reads as it was written, and goes on", async ({ number, tell, pruned }) => {
+])("reads and writes a store of format $number", async ({ number, tell, pruned }) => {
   await using stage = await Stage.open();
   const saver = await restored(stage, number);
   const memory = new MemorySaver({ region: "eu-west-1" });
   await tell(memory);
-  equal(await read(saver), await read(memory), "all that the port shows");
+  equal(await read(saver), await read(memory), "the store's contents");
   expect(await saver.identity()).toMatchObject({ region: "eu-west-1", format: number });
   const all = { threadId: "forked", afterSeq: 0, limit: 10 };
   equal(await saver.commits(all), await memory.commits(all), "commits");
@@ -53,13 +53,13 @@ test.each([
     const commit = { ...nextCommit(holding, { checkpointId: "b" }), commitId: "in-flight-2" };
     expect(await one.commit([commit])).toEqual([{ ok: true }]);
   }
-  equal(await read(saver), await read(memory), "all that the port shows, afterwards");
+  equal(await read(saver), await read(memory), "the store's contents after the writes");
   equal(await saver.commits(all), await memory.commits(all), "commits after a prune");
   expect((await admitAndClaim(saver, { threadId: "deleted" })).fence.epoch).toBe(3);
 });
 
 test.each([1, 2])(
-  "a store of format %i gets nothing that its older processes would miss: head, order, name and values",
+  "writes every field that older processes need to a store of format %i",
   async (number) => {
     await using stage = await Stage.open();
     const saver = await restored(stage, number);
@@ -75,14 +75,14 @@ test.each([1, 2])(
   },
 );
 
-test.each([2, 3])("the latest time of the steps that format %i has left unlisted is the thread's", async (number) => {
+test.each([2, 3])("a thread's last-used time includes the fast-path steps of format %i", async (number) => {
   await using stage = await Stage.open();
   const saver = await restored(stage, number);
   await saver.updateRun("stepping-1", endState(await requireRun(saver, "stepping-1"), "cancelled"));
   expect(await stage.ask("HGET", stage.key("stepping", "head"), "touched")).toBe("1700000000999");
 });
 
-test("a store whose number is raised goes on in the new format, in the middle of a run too", async () => {
+test("switches to the new format mid-run when the store's format number is raised", async () => {
   await using stage = await Stage.open();
   await restored(stage, 2);
   await stage.ask("HSET", `${stage.prefix}:{meta}`, "format", String(format));
@@ -101,12 +101,12 @@ test("a store whose number is raised goes on in the new format, in the middle of
     }
     await one.updateRun(same.runId, endState(await requireRun(one, same.runId), "cancelled"));
   }
-  equal(await read(saver), await read(memory), "all that the port shows");
+  equal(await read(saver), await read(memory), "the store's contents");
   expect(await stage.ask("HEXISTS", stage.key("stepping", "data"), "v:8")).toBe(0);
   expect(await stage.ask("HGET", stage.key("stepping", "head"), "touched")).toBe(String(atMs + 8));
 });
 
-test("P2: who was fenced out by a process that knows no tips stays so when the number is raised", async () => {
+test("P2: an owner fenced out by a format 1 process stays fenced out after the format is raised", async () => {
   await using stage = await Stage.open();
   const saver = await restored(stage, 1);
   const holding = await admitAndClaim(saver, { threadId: "t" });

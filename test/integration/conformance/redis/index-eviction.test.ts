@@ -1,4 +1,4 @@
-// P12: entries leave the index while other calls are slow, repeated or late (decision 0027).
+// P12: evicting index entries while other calls are slow, retried or delivered late.
 import { afterEach, expect, test, vi } from "vitest";
 import { ScriptClient } from "../../../../adapters/redis/connection/script-client.ts";
 import type { Reply } from "../../../../adapters/redis/connection/transport.ts";
@@ -17,14 +17,14 @@ import { startRedis } from "../../../support/redis.ts";
 import { RestProxy } from "../../../support/redis-rest.ts";
 import { Stage } from "./fixture.ts";
 
-/** `again` is what the client does where it has had no answer to `send`. */
+/** `retry` simulates the client's retry after `send` got no response. */
 type Around = (send: () => Promise<Reply>, again: () => Promise<Reply>) => Promise<Reply>;
 
 const run = { runId: "r", threadId: "t" };
 const original = ScriptClient.prototype.run;
 const hooks = new Map<string, Around>();
 
-/** `around` takes the place of the next call of that script. */
+/** Replaces the next call of the script with `interceptor`. */
 function once(script: string, around: Around): void {
   hooks.set(script, around);
   vi.spyOn(ScriptClient.prototype, "run").mockImplementation(function (this: ScriptClient, ...call) {
@@ -40,7 +40,7 @@ function once(script: string, around: Around): void {
   });
 }
 
-/** The next admission's request fails, and reaches the service when the returned function is called. */
+/** Fails the next admission request. The returned function then delivers it late. */
 function delayAdmission(meanwhile?: () => unknown): () => Promise<string> {
   const { fetch } = globalThis;
   let kept: Parameters<typeof fetch>;
@@ -65,20 +65,20 @@ afterEach(() => {
 const cancelled = async (saver: Saver) => saver.updateRun("r", endState(await requireRun(saver, "r"), "cancelled"));
 const queued = (saver: Saver) => saver.listRuns({ statuses: ["queued"], limit: 10 });
 
-test("an admission that is sent again after its run was deleted is found", async () => {
+test("indexes an admission that is resent after its run was deleted", async () => {
   await using stage = await Stage.open();
   const [saver, other] = [await stage.saver(), await stage.saver()];
   once(admit, async (send) => {
     await send();
     await cancelled(other);
     await other.deleteRun("r");
-    // As Deno's fetch does, without a word.
+    // Deno's fetch resends requests silently like this.
     return send();
   });
   expect([await admitRun(saver, run)]).toEqual(await queued(other));
 });
 
-test("a slow admission is found, however many of the same run came and went meanwhile", async () => {
+test("indexes a slow admission even if duplicates are admitted and deleted meanwhile", async () => {
   await using stage = await Stage.open();
   const [saver, other] = [await stage.saver(), await stage.saver()];
   once(admit, async (send) => {
@@ -90,7 +90,7 @@ test("a slow admission is found, however many of the same run came and went mean
   expect([await admitRun(saver, run)]).toEqual(await queued(other));
 });
 
-test("a refused admission makes no run when its first call arrives after all", async () => {
+test("a rejected admission creates no run when its first request arrives late", async () => {
   await using stage = await Stage.open();
   await using proxy = await RestProxy.start(stage.url);
   const saver = await stage.saver({ url: proxy.url, token: proxy.token });
@@ -102,7 +102,7 @@ test("a refused admission makes no run when its first call arrives after all", a
   expect(await saver.listRuns({ threadId: "t", statuses: ["queued"], limit: 10 })).toEqual([]);
 });
 
-test("a run's end that reaches the index during its deletion leaves no entry", async () => {
+test("leaves no index entry when a run's completion reaches the index during its deletion", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   await admitRun(saver, run);
@@ -115,7 +115,7 @@ test("a run's end that reaches the index during its deletion leaves no entry", a
   expect(await stage.ask("ZCARD", `${stage.prefix}:{index}:runs`)).toBe(0);
 });
 
-test("a slow deletion leaves no mark on the run that another thread has by now", async () => {
+test("a slow deletion does not mark a run ID that another thread has reused", async () => {
   await using stage = await Stage.open();
   const [saver, other] = [await stage.saver(), await stage.saver()];
   await admitRun(saver, run);
@@ -132,7 +132,7 @@ test("a slow deletion leaves no mark on the run that another thread has by now",
   expect((await saver.getRun("r"))?.spec.threadId).toBe("elsewhere");
 });
 
-test("of rivals for one id whose records are slow to write, one wins and the others are told so", async () => {
+test("one of several slow admissions of an ID wins, and the rest get AlreadyExists", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   vi.spyOn(ScriptClient.prototype, "run").mockImplementation(async function (this: ScriptClient, ...call) {
@@ -146,7 +146,7 @@ test("of rivals for one id whose records are slow to write, one wins and the oth
   );
 }, 30_000);
 
-test("a server without memory expires a thread behind one that was touched since", async () => {
+test("expiry gets past a recently touched thread when the server is out of memory", async () => {
   await using server = await startRedis();
   await using stage = await Stage.open(server.url);
   const saver = await stage.saver();
@@ -157,7 +157,7 @@ test("a server without memory expires a thread behind one that was touched since
   expect(await saver.expire({ beforeMs, limit: 1 })).toEqual(["b"]);
 });
 
-test("an admission is not refused where its first call makes the run before it is barred", async () => {
+test("an admission succeeds if its late first request creates the run before the barrier is set", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const ahead = await admitAndClaim(saver, { threadId: "t" });
@@ -173,7 +173,7 @@ test("an admission is not refused where its first call makes the run before it i
   expect([await admitRun(saver, run, "reject")]).toEqual(await queued(saver));
 });
 
-test.each(["itself", "another"])("a late request does not bring back a deleted run that %s has made", async (maker) => {
+test.each(["itself", "another"])("a late request does not resurrect a deleted run that %s client created", async (maker) => {
   await using stage = await Stage.open();
   await using proxy = await RestProxy.start(stage.url);
   const [saver, other] = [await stage.saver({ url: proxy.url, token: proxy.token }), await stage.saver()];
@@ -187,7 +187,7 @@ test.each(["itself", "another"])("a late request does not bring back a deleted r
   expect(await saver.listRuns({ threadId: "t", limit: 10 })).toEqual([]);
 });
 
-test("a run that is made anew stays live when the end of the one before reaches the index late", async () => {
+test("a recreated run stays live when its predecessor's completion reaches the index late", async () => {
   await using stage = await Stage.open();
   const [saver, other] = [await stage.saver(), await stage.saver()];
   let late: (() => Promise<Reply>) | undefined;
@@ -211,7 +211,7 @@ async function ended(saver: Saver, runId: string): Promise<string> {
   return runId;
 }
 
-test.each([0, maxListedBarriers])("a deleted run is barred behind %i old bars and before a new one", async (count) => {
+test.each([0, maxListedBarriers])("keeps a deleted run's barrier between %i old barriers and a new one", async (count) => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   for (let made = 0; made < count; made++) await saver.deleteRun(await ended(saver, `other${made}`));
@@ -225,7 +225,7 @@ test.each([0, maxListedBarriers])("a deleted run is barred behind %i old bars an
   expect(await original.apply(mock.contexts[at], mock.calls[at]!)).toContain("barred");
 });
 
-/** How often an admission of `run` has to ask its thread. */
+/** Counts the `admit` script calls that admitting `run` takes. */
 async function callsToAdmit(saver: Saver): Promise<number> {
   const { mock } = vi.spyOn(ScriptClient.prototype, "run").mockClear();
   await admitRun(saver, run);
@@ -258,7 +258,7 @@ test.each([
   expect(await callsToAdmit(saver)).toBe(calls);
 });
 
-test("threads of many runs leave the index one after the other", async () => {
+test("evicts threads with many runs from the index one at a time", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   for (const threadId of ["a", "b"]) {

@@ -1,5 +1,5 @@
-// P12, P21: what is written in two steps, the index and the thread, and what a prune does in several: broken off between
-// any two of them nothing is lost, nothing is half there, and what is left over is found and cleaned away.
+// P12, P21: admissions and prunes take several requests. An interruption between them must lose nothing and expose no
+// partial state, and any leftovers must be cleaned up.
 import { expect, test } from "vitest";
 import { evict, mark, reserve } from "../../../../adapters/redis/lua/indexes.ts";
 import type { RedisSaver } from "../../../../adapters/redis/mod.ts";
@@ -27,7 +27,7 @@ import { Stage } from "./fixture.ts";
 const indexNames = ["runs", "live", "open", "threads", "touched"];
 const indexKeys = (stage: Stage) => indexNames.map((name) => `${stage.prefix}:{index}:${name}`);
 
-/** The first half of an admission, by a process that is gone before the second. */
+/** Simulates a process that crashes between reserving the index entry and writing the run. */
 async function brokenOff(stage: Stage, runId: string, threadId: string): Promise<void> {
   const args = [runId, threadId, freshId("token"), "1", ""];
   await stage.ask("EVAL", reserve, "5", ...indexKeys(stage), ...args);
@@ -37,7 +37,7 @@ async function entries(stage: Stage, name: "runs" | "live" | "threads"): Promise
   return stage.ask("ZRANGE", `${stage.prefix}:{index}:${name}`, "0", "-1");
 }
 
-/** As if the admissions that are open had begun two hours ago. */
+/** Backdates all open reservations by two hours. */
 async function age(stage: Stage): Promise<void> {
   const key = `${stage.prefix}:{index}:open`;
   const flat = (await stage.ask("HGETALL", key)) as string[];
@@ -47,7 +47,7 @@ async function age(stage: Stage): Promise<void> {
   }
 }
 
-test("P12: an admission broken off between its halves is no run, disturbs no list, and is made whole when it is repeated", async () => {
+test("P12: an interrupted admission is invisible, and a retry completes it", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   await brokenOff(stage, "run", "thread");
@@ -63,7 +63,7 @@ test("P12: an admission broken off between its halves is no run, disturbs no lis
   expect(await saver.threads({ limit: 10 })).toEqual(["thread"]);
 });
 
-test("P12: what a broken-off admission has left stays while it may still go on, and is cleaned away after an hour", async () => {
+test("P12: removes an interrupted admission's reservation only after an hour", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   await brokenOff(stage, "lost", "thread");
@@ -79,7 +79,7 @@ test("P12: what a broken-off admission has left stays while it may still go on, 
 });
 
 test.each([1, 60])(
-  "P12: %i broken-off admissions keep no id from another thread, nor runs from their own",
+  "P12: %i interrupted admissions block neither their run ID nor their thread",
   async (count) => {
     await using stage = await Stage.open();
     const saver = await stage.saver();
@@ -105,7 +105,7 @@ test("P12: a mark that arrives twice evicts no entry that was reserved in betwee
   expect(await entries(stage, "runs")).toEqual(["run\0thread"]);
 });
 
-test("a deleted thread of more runs than one script evicts leaves nothing in the index", async () => {
+test("deleting a thread clears the index even if that takes several scripts", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const records = await Promise.all(Array.from({ length: 1_100 }, () => admitRun(saver, { threadId: "many" })));
@@ -115,7 +115,7 @@ test("a deleted thread of more runs than one script evicts leaves nothing in the
   expect(await stage.ask("EXISTS", ...indexKeys(stage))).toBe(0);
 });
 
-test("P12: a refused admission takes its entry back, but not where another of the same run has made it", async () => {
+test("P12: a rejected admission removes its index entry unless a duplicate created the run", async () => {
   await using stage = await Stage.open();
   const [a, b] = [await stage.saver(), await stage.saver()];
   const first = await admitAndClaim(a, { threadId: "busy" });
@@ -139,7 +139,7 @@ test("P12: a refused admission takes its entry back, but not where another of th
   }
 });
 
-test("P9, P12: the live index is a hint: an entry that stays behind is repaired by whoever lists it", async () => {
+test("P9, P12: listing runs removes stale entries from the live index", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const ended = await admitAndClaim(saver);
@@ -152,13 +152,13 @@ test("P9, P12: the live index is a hint: an entry that stays behind is repaired 
   expect((await requireRun(saver, ended.runId)).state.status).toBe("succeeded");
 });
 
-/** Time-outs and waits shorter, so that giving up takes no seconds. */
+/** Speeds up timeouts and backoff, so that retries run out quickly. */
 const hasty = {
   ...systemPorts,
   timers: { after: (delayMs: number, run: () => void) => systemPorts.timers.after(delayMs / 40, run) },
 };
 
-test("P21: a prune broken off after any of its requests leaves a shorter history that is whole, and can be done again", async () => {
+test("P21: a prune interrupted after any request leaves a consistent history and can be retried", async () => {
   let brokenAt = 0;
   for (let requests = 0; ; requests++) {
     await using stage = await Stage.open();
@@ -189,7 +189,7 @@ test("P21: a prune broken off after any of its requests leaves a shorter history
   expect(brokenAt).toBeGreaterThan(3);
 }, 60_000);
 
-/** Thirty commits; the last ones are made of the first one's value too. */
+/** Writes 30 commits that all reference a value of the first. */
 async function story(saver: RedisSaver): Promise<HeldClaim> {
   const holding = await admitAndClaim(saver);
   for (let step = 1; step <= 30; step++) {
@@ -207,7 +207,7 @@ async function story(saver: RedisSaver): Promise<HeldClaim> {
   return holding;
 }
 
-/** Ids of the checkpoints, newest first, each of which has all of its values. */
+/** Asserts that every checkpoint has all its values, and returns their IDs, newest first. */
 async function whole(saver: RedisSaver, threadId: string): Promise<string[]> {
   const found = await saver.list({ threadId, limit: maxPageSize });
   for (const { checkpoint } of found) {
@@ -217,7 +217,7 @@ async function whole(saver: RedisSaver, threadId: string): Promise<string[]> {
   return found.map(({ checkpoint }) => checkpoint.checkpointId);
 }
 
-test("a thread deleted while it is admitted to anew stays in the index of threads", async () => {
+test("a thread stays indexed when its deletion races with an admission", async () => {
   await using stage = await Stage.open();
   const [a, b] = [await stage.saver(), await stage.saver()];
   for (let round = 0; round < 20; round++) {
@@ -231,7 +231,7 @@ test("a thread deleted while it is admitted to anew stays in the index of thread
   }
 });
 
-test("P12: an admission whose entry is too old each time ends with an error, and its run is found when it is repeated", async () => {
+test("P12: an admission whose reservation keeps expiring fails, and a retry finds its run", async () => {
   await using stage = await Stage.open();
   let [nowMs, stepMs] = [0, 0];
   const monotonicMs = () => {

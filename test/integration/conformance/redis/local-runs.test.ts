@@ -22,7 +22,7 @@ test("concurrent calls on a new thread keep their order", async () => {
   expect(results.at(-1)?.notes.join("")).toBe("1ab2ab3ab");
 });
 
-test("P7: whichever answer of a run is lost, each of its steps is committed once", async () => {
+test("P7: commits each step once, whichever response is lost", async () => {
   await using network = await Network.to(stage.url);
   const saver = await stage.saver({ url: network.url });
   const { graph, seen } = await notes(saver);

@@ -1,4 +1,4 @@
-// Several processes on one store, with nothing between them but the server (P2, P6, P21), on every runtime.
+// P2, P6, P21: processes on every runtime that coordinate only through the Redis server.
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import {
@@ -15,7 +15,7 @@ import { Stage } from "./fixture.ts";
 
 const program = join(import.meta.dirname, "child-process.ts");
 
-test("P2, P6, P21: a process that loses its thread to another writes nothing more, and all that it was told is there is there", async () => {
+test("P2, P6, P21: a fenced-out process writes nothing more, and its acknowledged commits are kept", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const record = await admitRun(saver);
@@ -28,7 +28,7 @@ test("P2, P6, P21: a process that loses its thread to another writes nothing mor
   const [, seen] = await second.line(/^claimed 2 (\d+)$/);
   await first.line(/^over FencedOut$/);
   await second.line(/^done b-/);
-  // Stopped in the middle of whatever it does, and then taken over from.
+  // Freezes the writer at an arbitrary point before taking over.
   second.signal("SIGSTOP");
   const third = toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, runId))));
   expect(third.fence.epoch).toBe(3);
@@ -48,14 +48,14 @@ test("P2, P6, P21: a process that loses its thread to another writes nothing mor
   expect(ofFirst.length).toBe(Number(seen));
   expect(ofFirst.slice(0, told(first).length)).toEqual(told(first));
   expect(ofSecond.slice(0, told(second).length)).toEqual(told(second));
-  // One that was in the middle of its way may have landed before the claim, unheard.
+  // An in-flight commit may have been applied before the claim without being acknowledged.
   expect(ofSecond.length - told(second).length).toBeLessThanOrEqual(1);
 }, 60_000);
 
 const ways = ["TCP", "REST"] as const;
 
 test.each(ways)(
-  "P21: every runtime writes and reads the same over %s, byte for byte",
+  "P21: every runtime writes and reads identical bytes over %s",
   async (way) => {
     await using stage = await Stage.open();
     await using proxy = await RestProxy.start(stage.url);

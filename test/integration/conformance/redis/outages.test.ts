@@ -1,5 +1,5 @@
-// P7 and P21 with real connections and a real server: answers that are lost, a server that is silent, restarted, killed,
-// without memory. Whatever was acknowledged is there exactly once, and nothing is there twice or by half.
+// P7, P21: every acknowledged write is stored exactly once and atomically, despite lost responses and a server that
+// freezes, crashes or runs out of memory.
 import { expect, test } from "vitest";
 import type { RedisSaver } from "../../../../adapters/redis/mod.ts";
 import type { Commit } from "../../../../src/checkpoint/saver.ts";
@@ -26,7 +26,7 @@ import { startRedis } from "../../../support/redis.ts";
 import { RestProxy } from "../../../support/redis-rest.ts";
 import { Network, Stage } from "./fixture.ts";
 
-/** Waits are a tenth as long, so that giving up takes no minute. */
+/** Speeds up timeouts and backoff, so that retries run out quickly. */
 const hasty: Timers = { after: (delayMs, run) => systemPorts.timers.after(delayMs / 10, run) };
 
 interface Line {
@@ -34,14 +34,14 @@ interface Line {
   readonly acknowledged: Commit[];
 }
 
-/** Commits on a thread one after the other, as an engine does: what is in doubt is issued again, as it was. */
+/** Commits sequentially and, like the engine, retries the same commit while its outcome is unknown. */
 async function work(saver: RedisSaver, { holding, acknowledged }: Line, goOn: () => boolean): Promise<void> {
   while (goOn()) {
     const commit = nextCommit(holding, { writes: [taskWrites(holding, `task-${holding.head.seq}`)] });
     for (;;) {
       const [result] = await saver.commit([commit]);
       if (result?.ok) break;
-      // Any other answer would say that a fence, or a head, was lost.
+      // Any other error would mean that the store lost a fence or a head.
       expect(result?.error.code).toBe("Unavailable");
     }
     advanceHead(holding, commit);
@@ -90,7 +90,7 @@ async function viaRest(stage: Stage): Promise<Way> {
 }
 
 test.each(Object.entries(ways))(
-  "P7, P21: commits whose answers are lost over %s are there once, and their callers know it",
+  "P7, P21: stores and acknowledges commits once when responses are lost over %s",
   async (_, open) => {
     await using stage = await Stage.open();
     await using way = await open(stage);
@@ -111,13 +111,13 @@ test.each(Object.entries(ways))(
 );
 
 test.each(Object.entries(ways))(
-  "P7, P9, P21: all else whose answer is lost over %s, or the two after it, is what it was",
+  "P7, P9, P21: all other writes survive three lost responses over %s",
   async (_, open) => {
     await using stage = await Stage.open();
     await using way = await open(stage);
     const { saver, losing } = way;
     await saver.getRun("warm-up");
-    /** Loses the first answers after the call. */
+    /** Drops the call's first three responses. */
     const withLoss = async <T>(call: () => Promise<T>): Promise<T> => {
       let left = 3;
       losing.onAnswer = () => left-- <= 0;
@@ -155,7 +155,7 @@ test.each(Object.entries(ways))(
 );
 
 test.each(Object.entries(ways))(
-  "P2, P7, P12: an admission for its claimer whose answer is lost over %s is one run and one claim",
+  "P2, P7, P12: an admission with a claimer creates one run and one claim after a lost response over %s",
   async (_, open) => {
     await using stage = await Stage.open();
     await using way = await open(stage);
@@ -165,7 +165,7 @@ test.each(Object.entries(ways))(
       return saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "reject", claimer });
     };
     await admit();
-    // The first answer is the index's.
+    // The first response belongs to the index reservation.
     let answers = 0;
     losing.onAnswer = () => ++answers !== 2;
     const { record, created, claim } = await admit();
@@ -177,7 +177,7 @@ test.each(Object.entries(ways))(
   },
 );
 
-test("P7, P21: a server killed in the middle of commits, and started again on its log, has lost nothing; its scripts are loaded anew", async () => {
+test("P7, P21: loses no commit and reloads its scripts when the server is killed and restarted", async () => {
   await using server = await startRedis();
   await using stage = await Stage.open(server.url);
   const saver = await stage.saver();
@@ -197,7 +197,7 @@ test("P7, P21: a server killed in the middle of commits, and started again on it
   await expectExactlyOnce(saver, all);
 });
 
-test("P21: scripts that the server has forgotten are sent again", async () => {
+test("P21: reloads scripts after SCRIPT FLUSH", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const [line] = await lines(saver, 1);
@@ -208,7 +208,7 @@ test("P21: scripts that the server has forgotten are sent again", async () => {
   await expectExactlyOnce(saver, [line!]);
 });
 
-test("P7: a server that cannot be reached for a while is waited for; for long, it is Unavailable, and no secret is told", async () => {
+test("P7: retries through a short outage, and reports a long one as Unavailable without leaking the password", async () => {
   await using stage = await Stage.open();
   await using network = await Network.to(stage.url);
   const url = network.url.replace("redis://", "redis://default:very-secret@");
@@ -230,7 +230,7 @@ test("P7: a server that cannot be reached for a while is waited for; for long, i
   await saver.identity();
 });
 
-test("P7: a silent server costs its limit, then the commits go by new connections", async () => {
+test("P7: commits continue on new connections after the server stops responding", async () => {
   await using stage = await Stage.open();
   await using network = await Network.to(stage.url);
   const saver = await stage.saver({ url: network.url, timeoutMs: 200 });
@@ -241,7 +241,7 @@ test("P7: a silent server costs its limit, then the commits go by new connection
   await expectExactlyOnce(saver, all);
 });
 
-test("P7: a frozen server, which still accepts connections, is Unavailable in bounded time; thawed, it goes on", async () => {
+test("P7: reports a frozen server as Unavailable, and recovers when it resumes", async () => {
   await using server = await startRedis();
   await using stage = await Stage.open(server.url);
   const saver = await stage.saver({ timeoutMs: 100, ports: { ...systemPorts, timers: hasty } });
@@ -260,7 +260,7 @@ test("P7: a frozen server, which still accepts connections, is Unavailable in bo
   expect((await saver.head(line!.holding.threadId))?.commitId).toBe(commit.commitId);
 });
 
-test("P21: a server without memory refuses whole steps, still reads, prunes and deletes, and goes on once there is room", async () => {
+test("P21: an out-of-memory server rejects commits atomically, but still reads, prunes and deletes", async () => {
   await using server = await startRedis({ maxmemory: "16mb" });
   await using stage = await Stage.open(server.url);
   const saver = await stage.saver();

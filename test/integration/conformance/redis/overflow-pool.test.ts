@@ -1,4 +1,4 @@
-/** Under load a saver writes over more connections than one, and is none the worse where it cannot have them. */
+/** A saver opens extra connections under load, and keeps working if it cannot. */
 import { expect, test } from "vitest";
 import {
   dialEveryMs,
@@ -22,7 +22,7 @@ import { Network, Stage } from "./fixture.ts";
 
 const threads = growAtCalls * (maxExtraConnections + 2);
 
-/** A server of its own, as its clients are counted; the saver's clock goes on only where it is told to. */
+/** Starts a dedicated server, because the tests count its clients. The saver's clock advances only manually. */
 async function open(stack: AsyncDisposableStack) {
   const server = stack.use(await startRedis());
   const stage = stack.use(await Stage.open(server.url));
@@ -44,10 +44,10 @@ async function open(stack: AsyncDisposableStack) {
     time,
     warnings,
     first: all[0]!,
-    /** The saver's connections that have carried a script. */
+    /** Counts the saver's connections that have run a script. */
     writers: async () => (await clients()).filter((line) => /name=agentmatic .*cmd=eval/.test(line)).length,
     connections: async () => (await clients()).filter((line) => line.includes("name=agentmatic ")).length,
-    /** A commit of each thread, or of so many, all at once. */
+    /** Advances the clock and commits on `count` threads concurrently. */
     async step(passMs = dialEveryMs, count = threads) {
       time.nowMs += passMs;
       const some = all.slice(0, count);
@@ -68,7 +68,7 @@ async function loaded(stack: AsyncDisposableStack) {
   return scene;
 }
 
-test("load takes spare connections, up to their bound, and they are given back without it", async () => {
+test("opens extra connections under load up to the limit, and closes them when idle", async () => {
   await using stack = new AsyncDisposableStack();
   const { saver, step, connections, time, first, expectWhole } = await loaded(stack);
   for (let count = 0; count < 3; count++) await step();
@@ -80,24 +80,24 @@ test("load takes spare connections, up to their bound, and they are given back w
   await expectWhole(saver);
 });
 
-test("a spare that is still needed does not keep the others", async () => {
+test("keeps only the extra connections that are still needed", async () => {
   await using stack = new AsyncDisposableStack();
   const { step, connections } = await loaded(stack);
   for (let count = 0; count < 3; count++) await step(idleTimeoutMs / 2, targetCalls + 1);
   await expect.poll(connections).toBe(2);
 });
 
-test("admissions to one thread get their tickets in the order of the calls", async () => {
+test("admissions to one thread get tickets in call order", async () => {
   await using stack = new AsyncDisposableStack();
   const { saver } = await loaded(stack);
   const records = await Promise.all(Array.from({ length: threads }, () => admitRun(saver, { threadId: "t" })));
   expect(records.map(({ ticket }) => ticket)).toEqual(records.map((_, at) => at + 1));
 });
 
-test("task writes keep their order: they all take one connection", async () => {
+test("keeps task writes in order", async () => {
   await using stack = new AsyncDisposableStack();
   const { saver, first } = await loaded(stack);
-  // The first ones are large, and would be passed.
+  // The first writes are large, so later ones would overtake them on another connection.
   const batch = Array.from({ length: threads }, (_, at) => {
     const data = new Uint8Array(at < targetCalls ? 100_000 : 1).fill(at === threads - 1 ? 66 : 65);
     return { fence: first.fence, writes: [{ ...taskWrites(first, "t"), data }] };
@@ -106,14 +106,14 @@ test("task writes keep their order: they all take one connection", async () => {
   expect((await saver.get(first.threadId, ""))?.writes.map(({ data }) => data.at(-1))).toEqual([66]);
 });
 
-test("a saver that is closed leaves no spare", async () => {
+test("close() closes the extra connections", async () => {
   await using stack = new AsyncDisposableStack();
   const { saver, connections } = await loaded(stack);
   await saver.close();
   await expect.poll(connections).toBe(0);
 });
 
-test("a server that takes no more clients costs no commit, and is not asked at every call", async () => {
+test("keeps committing and backs off when the server reaches maxclients", async () => {
   await using stack = new AsyncDisposableStack();
   const { stage, saver, step, connections, expectWhole } = await open(stack);
   await stage.ask("CONFIG", "SET", "maxclients", "2");
@@ -127,7 +127,7 @@ test("a server that takes no more clients costs no commit, and is not asked at e
   await expectWhole(saver);
 });
 
-test("no commit waits for a spare that does not open", async () => {
+test("commits do not wait for an extra connection to open", async () => {
   await using stack = new AsyncDisposableStack();
   const { network, step, warnings } = await open(stack);
   network.ignoresNew = true;
@@ -135,7 +135,7 @@ test("no commit waits for a spare that does not open", async () => {
   expect(warnings).toEqual([]);
 });
 
-test("answers that are lost on any of the connections leave each commit there once", async () => {
+test("stores each commit once when any connection loses a response", async () => {
   await using stack = new AsyncDisposableStack();
   const { stage, network, step, expectWhole } = await loaded(stack);
   for (const lostAt of [4, 3, 2, 1]) {
@@ -146,7 +146,7 @@ test("answers that are lost on any of the connections leave each commit there on
   await expectWhole(await stage.saver());
 });
 
-test("spares go with a connection that has fallen silent: no call waits for them as well", async () => {
+test("drops the extra connections when the main one stops responding", async () => {
   await using stack = new AsyncDisposableStack();
   const { network, saver, step, first, warnings } = await loaded(stack);
   network.silence();
@@ -155,7 +155,7 @@ test("spares go with a connection that has fallen silent: no call waits for them
   expect(warnings).toEqual([expect.stringContaining("not responding")]);
 });
 
-test("spares that have lain still for long are not trusted", async () => {
+test("does not reuse extra connections after the idle timeout", async () => {
   await using stack = new AsyncDisposableStack();
   const { step, connections } = await loaded(stack);
   await step(idleTimeoutMs + 1);

@@ -1,4 +1,4 @@
-/** P21 over REST: the whole suite through a service that speaks what Upstash's client sends. */
+/** P21: runs the conformance suite through a proxy that implements Upstash's REST protocol. */
 import { Redis } from "@upstash/redis";
 import fc from "fast-check";
 import { afterAll, expect, test } from "vitest";

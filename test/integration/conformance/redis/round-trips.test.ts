@@ -1,4 +1,4 @@
-/** P21, seen on the wire: one round trip and one script for each step, over TCP and over REST. */
+/** P21 on the wire: each step takes one round trip and one script, over both TCP and REST. */
 import { expect, test } from "vitest";
 import type { RedisSaver } from "../../../../adapters/redis/mod.ts";
 import { adopt } from "../../../../src/run/lifecycle/state-transitions.ts";
@@ -37,11 +37,11 @@ const ways: Readonly<Record<string, (stage: Stage) => Promise<Way>>> = {
   },
 };
 
-test.each(Object.entries(ways))("P21: what a step costs over %s, in round trips", async (_, open) => {
+test.each(Object.entries(ways))("P21: each operation takes its expected number of round trips over %s", async (_, open) => {
   await using stage = await Stage.open();
   await using way = await open(stage);
   const { saver } = way;
-  /** The first time, scripts are loaded, and connections made. */
+  /** Measures the second call, since the first one connects and loads scripts. */
   const turnsOf = async (work: () => Promise<unknown>) => {
     await work();
     const before = way.count();
@@ -89,17 +89,17 @@ test.each(Object.entries(ways))("P21: what a step costs over %s, in round trips"
     beat: 1,
   });
   const unknown = await Promise.all([admitAndClaim(other), admitAndClaim(other)]);
-  expect(await turnsOf(() => saver.getRun(unknown.pop()!.runId)), "a record of an unknown run").toBe(2);
+  expect(await turnsOf(() => saver.getRun(unknown.pop()!.runId)), "reading an uncached run").toBe(2);
   expect(
     await turnsOf(async () => {
       const current = await requireRun(other, runId);
       await saver.updateRun(runId, adopt(current, "coordinator"));
     }),
-    "a change of a record",
+    "updating a run",
   ).toBe(1);
 });
 
-test("P21: commits of a hundred threads wait for no answer over TCP, on however many connections", async () => {
+test("P21: pipelines the commits of 100 threads over TCP", async () => {
   await using stage = await Stage.open();
   await using network = await Network.to(stage.url);
   const [saver, other] = [await stage.saver({ url: network.url, timeoutMs: 60_000 }), await stage.saver()];
@@ -113,7 +113,7 @@ test("P21: commits of a hundred threads wait for no answer over TCP, on however 
   expect((await answers).every((result) => result.ok)).toBe(true);
 });
 
-test("P21: commits of a hundred threads are one round trip over REST", async () => {
+test("P21: commits 100 threads in one round trip over REST", async () => {
   await using stage = await Stage.open();
   await using way = await ways.REST!(stage);
   const other = await stage.saver();
@@ -129,7 +129,7 @@ test("P21: commits of a hundred threads are one round trip over REST", async () 
   expect(way.count() - before).toBe(1);
 });
 
-test("P21: the end of a run is one step with its last commit; only the hint about it follows", async () => {
+test("P21: finishes a run with its last commit, and updates the live index afterwards", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const holding = await admitAndClaim(saver);
@@ -140,7 +140,7 @@ test("P21: the end of a run is one step with its last commit; only the hint abou
   await expect.poll(live, { timeout: 5_000 }).toBe(0);
 });
 
-test("a thread's live runs are found without a look at those that are over, in the order of their ids", async () => {
+test("lists a thread's live runs in ID order without reading its finished runs", async () => {
   await using stage = await Stage.open();
   await using way = await ways.TCP!(stage);
   const other = await stage.saver();

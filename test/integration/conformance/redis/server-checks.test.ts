@@ -1,4 +1,4 @@
-// P21: what setup() asks of a server, and what it says of one that keeps less than is promised.
+// P21: setup() checks that the server's settings provide the requested durability.
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
@@ -52,7 +52,7 @@ const weak: readonly [string, string, Durability | undefined][] = [
 ];
 
 test.each(weak)(
-  "P21: setup() refuses %s %s by its name, unless durability says that it is meant",
+  "P21: setup() rejects %s %s unless the durability option allows it",
   async (name, value, level) => {
     await configure({ [name]: value });
     await expect(stage.saver()).rejects.toMatchObject({ code: "FailedPrecondition", details: { setting: name } });
@@ -64,7 +64,7 @@ test.each(weak)(
   },
 );
 
-test("P21: policies that take keys with an expiry only are fine, as no key here has one", async () => {
+test("P21: accepts volatile eviction policies, since no key has a TTL", async () => {
   await configure({ "maxmemory-policy": "volatile-lru" });
   const saver = await stage.saver();
   const holding = await admitAndClaim(saver);
@@ -73,7 +73,7 @@ test("P21: policies that take keys with an expiry only are fine, as no key here 
   expect(new Set(expiries)).toEqual(new Set([-1]));
 });
 
-test("P21: replicas that nobody waits for are refused where nothing may be lost", async () => {
+test("P21: full durability requires min-replicas-to-write if there are replicas", async () => {
   await using replica = await startRedis({ replicaof: `127.0.0.1 ${server.port}` });
   const link = async () => String(await stage.ask("INFO", "replication")).includes("connected_slaves:1");
   await expect.poll(link, { timeout: 10_000 }).toBe(true);
@@ -94,7 +94,7 @@ test("P21: replicas that nobody waits for are refused where nothing may be lost"
   expect(replica.port).not.toBe(server.port);
 });
 
-test("P21: a server that does not show its settings is taken, with a warning that says what to look at", async () => {
+test("P21: accepts a server that hides its settings, with a warning", async () => {
   const lines: string[] = [];
   const logger: Logger = { log: (level, message) => void lines.push(`${level}: ${message}`) };
   const ports = { ...systemPorts, logger };
@@ -107,7 +107,7 @@ test("P21: a server that does not show its settings is taken, with a warning tha
   expect(lines).toEqual([warning, warning]);
 });
 
-test("P21: without CONFIG an evicting server is refused by its INFO, and warnings leave out what that shows", async () => {
+test("P21: falls back to INFO without CONFIG, and warns only about settings it cannot confirm", async () => {
   const fields: unknown[] = [];
   const logger: Logger = { log: (_level, _message, given) => void fields.push(given) };
   await stage.ask("ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
@@ -125,7 +125,7 @@ test("P21: without CONFIG an evicting server is refused by its INFO, and warning
   }
 });
 
-test("P21: without CONFIG the INFO of every master of a cluster is looked at", async () => {
+test("P21: checks the INFO of every cluster master without CONFIG", async () => {
   await using cluster = await RedisCluster.start(2);
   for (const node of cluster.nodes)
     await sendCommand(node, "ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
@@ -138,12 +138,12 @@ test("P21: without CONFIG the INFO of every master of a cluster is looked at", a
   await saver.setup();
 });
 
-test("P21: a replica that takes writes is refused, or warned of where all may be lost", async () => {
+test("P21: rejects a writable replica, or only warns with durability none", async () => {
   await using replica = await startRedis({ "replica-read-only": "no" });
   const lines: string[] = [];
   const logger: Logger = { log: (level, message) => void lines.push(`${level}: ${message}`) };
   const options = { url: replica.url, ports: { ...systemPorts, logger } };
-  // On a master the setting means nothing.
+  // The setting has no effect on a master.
   await stage.saver(options);
   await sendCommand(replica, "REPLICAOF", "127.0.0.1", "1");
   for (const durability of ["always", "everysec"] as const) {
@@ -156,7 +156,7 @@ test("P21: a replica that takes writes is refused, or warned of where all may be
   expect(lines).toEqual([expect.stringMatching(/^warn: .*replica/)]);
 });
 
-test("a database that the server has not is a FailedPrecondition that says so, and no secret", async () => {
+test("rejects an unknown database number without leaking the password", async () => {
   await stage.ask("ACL", "SETUSER", "whole", "on", ">secret", "~*", "+@all");
   const url = server.url.replace("//", "//whole:secret@");
   const refused = stage.saver({ url: `${url}/99` });
@@ -166,7 +166,7 @@ test("a database that the server has not is a FailedPrecondition that says so, a
   await stage.saver({ url: `${url}/3` });
 });
 
-test("a wrong password, token or privilege is an error of its own kind that repeats no secret", async () => {
+test("distinguishes bad credentials from missing privileges without leaking secrets", async () => {
   await stage.ask("ACL", "SETUSER", "reader", "on", ">pass", "~*", "+@read", "+info", "+config");
   const as = (user: string) => server.url.replace("redis://", `redis://${user}@`);
   await expect(stage.saver({ url: as("reader:wrong-secret") })).rejects.toMatchObject({ code: "Unauthenticated" });
@@ -178,7 +178,7 @@ test("a wrong password, token or privilege is an error of its own kind that repe
   await expect(stage.saver(rest)).rejects.not.toThrow("wrong-secret");
 });
 
-test("the least privileges that the guide names are enough", async () => {
+test("works with the minimal privileges listed in the docs", async () => {
   const guide = await readFile(join(import.meta.dirname, "../../../../docs/operations/stores/redis.md"), "utf8");
   const rules = /or `(\+@read [^`]*)` at least/.exec(guide)![1]!.split(" ");
   await stage.ask("ACL", "SETUSER", "least", "on", ">pass", `~${stage.prefix}:*`, ...rules);
@@ -194,7 +194,7 @@ test("the least privileges that the guide names are enough", async () => {
   expect(await saver.expire({ beforeMs: Number.MAX_SAFE_INTEGER, limit: 10 })).toContain(holding.threadId);
 });
 
-test("a store that is not set up, of a newer format, or of another zone or region says so", async () => {
+test("rejects a store that is not set up, has a newer format, or has a different zone or region", async () => {
   await using other = await Stage.open(server.url);
   const fresh = await other.saver({}, false);
   await expect(fresh.identity()).rejects.toThrow("call setup() once");
@@ -207,13 +207,13 @@ test("a store that is not set up, of a newer format, or of another zone or regio
   await expect(other.saver()).rejects.toThrow(/format 4\D+3/);
 });
 
-test("keys of the prefix that hold something else are a FailedPrecondition", async () => {
+test("reports foreign data under the key prefix as FailedPrecondition", async () => {
   await using other = await Stage.open(server.url);
   await other.ask("SET", `${other.prefix}:{meta}`, "somebody else's");
   await expect(other.saver()).rejects.toMatchObject({ code: "FailedPrecondition" });
 });
 
-test("which settings are too weak for which level", () => {
+test("finds the unsafe settings for each durability level", () => {
   const settings = new Map(Object.entries({ ...strong, appendfsync: "everysec", "maxmemory-policy": "allkeys-lfu" }));
   const names = (replicas: number, level: Durability) =>
     findUnsafeSettings(settings, replicas, level).map(({ setting }) => setting);

@@ -1,4 +1,4 @@
-/** What a long thread costs: a commit stores what it changed, and nothing of what others did. */
+/** A commit stores only its own changes, so storage grows linearly with a thread's length. */
 import { expect, test } from "vitest";
 import { piecesMax } from "../../../../src/checkpoint/saver.ts";
 import {
@@ -14,7 +14,7 @@ import { Network, Stage } from "./fixture.ts";
 const steps = 500;
 const payload = 1_024;
 
-/** A list that grows by one piece at each step, with a full value now and then, as the engine keeps one. */
+/** Builds a commit of a growing list: a full value first, and then one delta per step. */
 function listStep(holding: HeldClaim, pieces: number[], full: { at: number }) {
   const seq = holding.head.seq + 1;
   const text = bytes(String(seq).padEnd(payload - 2, "x"));
@@ -29,7 +29,7 @@ function listStep(holding: HeldClaim, pieces: number[], full: { at: number }) {
   return { ...commit, checkpoint: { ...base, deltas: { list: [...pieces] }, changes: { list: text } } };
 }
 
-test("500 steps of 1 KiB: bytes in the server and on the wire grow with what is written", async () => {
+test("memory and traffic grow linearly over 500 steps of 1 KiB", async () => {
   await using stage = await Stage.open();
   await using network = await Network.to(stage.url);
   const saver = await stage.saver({ url: network.url });
@@ -48,13 +48,13 @@ test("500 steps of 1 KiB: bytes in the server and on the wire grow with what is 
   }
   expect(sizes.at(-1)! / (steps * payload)).toBeLessThan(2);
   const growth = sizes.map((size, at) => size - (sizes[at - 1] ?? 0));
-  // Tables grow by doubling, so that neighbours differ; the second half as a whole costs what the first did.
+  // Hash tables grow by doubling, which makes single samples noisy, so this compares the two halves.
   const half = (from: number) => growth.slice(from, from + 5).reduce((sum, bytes) => sum + bytes, 0);
   expect(half(5)).toBeLessThan(half(0) * 1.2);
   expect(wire.at(-1)! - wire.at(-2)!).toBeLessThan((wire[1]! - wire[0]!) * 1.2);
 });
 
-test("a prune gives the memory back", async () => {
+test("pruning frees memory", async () => {
   await using stage = await Stage.open();
   const saver = await stage.saver();
   const holding = await admitAndClaim(saver);

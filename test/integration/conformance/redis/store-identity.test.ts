@@ -1,4 +1,4 @@
-// A running saver reads and writes no other store than the one that it began with.
+// A running saver must never use a different store from the one it first connected to.
 import { expect, test } from "vitest";
 import { slotOf } from "../../../../adapters/redis/connection/cluster-slots.ts";
 import { makeKeys } from "../../../../adapters/redis/keys.ts";
@@ -17,7 +17,7 @@ import { RestProxy } from "../../../support/redis-rest.ts";
 const keys = makeKeys("agentmatic");
 const another = { code: "Unavailable", message: expect.stringContaining("replaced") };
 
-test.concurrent("a server that has started again empty is not written to, nor set up, by who knew it before", async () => {
+test.concurrent("does not write to or set up a server that restarted empty", async () => {
   await using server = await startRedis({ appendonly: "no" });
   await using saver = new RedisSaver({ url: server.url, durability: "none" });
   await saver.setup();
@@ -32,7 +32,7 @@ test.concurrent("a server that has started again empty is not written to, nor se
 });
 
 test.concurrent.for(["TCP", "REST"])(
-  "identity() finds another store, and all waits until the first is back (%s)",
+  "rejects calls after detecting a different store, until the original returns (%s)",
   async (way) => {
     await using server = await startRedis();
     await using proxy = await RestProxy.start(server.url);
@@ -54,7 +54,7 @@ test.concurrent.for(["TCP", "REST"])(
   },
 );
 
-test.concurrent("in a cluster the node with the store's id is asked for it, and the others stop with that one", async () => {
+test.concurrent("stops using all cluster nodes when the store ID is lost", async () => {
   await using cluster = await RedisCluster.start(2);
   await using saver = new RedisSaver({ url: cluster.nodes[0]!.url, cluster: true });
   await saver.setup();
@@ -70,7 +70,7 @@ test.concurrent("in a cluster the node with the store's id is asked for it, and 
   await expect(saver.head(threadOn(1 - home))).rejects.toMatchObject(another);
 });
 
-test.concurrent("a node that is giving the store's id to another one still takes new connections", async () => {
+test.concurrent("reconnects to a node while it migrates the slot with the store ID", async () => {
   await using cluster = await RedisCluster.start(1);
   const [source, target] = [cluster.nodes[0]!, await cluster.addMaster()];
   await using saver = new RedisSaver({ url: source.url, cluster: true });

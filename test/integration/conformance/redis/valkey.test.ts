@@ -1,4 +1,4 @@
-/** P21 on Valkey: the conformance suite, and what `setup()` makes of such a server's settings. */
+/** P21: runs the conformance suite and the settings check on Valkey. */
 import { afterAll, expect, test } from "vitest";
 import { type RedisServer, startValkey } from "../../../support/redis.ts";
 import { available, redisContext } from "../redis.ts";
@@ -17,7 +17,7 @@ runSuite("redis saver on Valkey", async () => redisContext({ url: server!.url })
 test.runIf(missing === undefined).each([
   ["maxmemory-policy", "allkeys-lru"],
   ["appendfsync", "everysec"],
-])("a Valkey whose %s is %s is refused", async (setting, value) => {
+])("rejects a Valkey server whose %s is %s", async (setting, value) => {
   await using weak = await startValkey();
   await using stage = await Stage.open(weak.url);
   expect(await stage.ask("INFO", "server")).toContain("server_name:valkey");

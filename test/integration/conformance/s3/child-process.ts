@@ -1,5 +1,5 @@
-// A process of its own that commits on a thread again and again: node child-process.ts URL BUCKET PREFIX RUN NAME COMMITS.
-// Prints a line for each commit that went through, and one with the code when it is over.
+// A child process that commits in a loop. Arguments: URL BUCKET PREFIX RUN NAME COMMITS. It prints `done ID` for each
+// commit and `over CODE` when it stops.
 import { setTimeout as sleep } from "node:timers/promises";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import {
@@ -17,7 +17,7 @@ const holding = toHeldClaim(await saver.claim(claimRequest(await requireRun(save
 console.log(`claimed ${holding.fence.epoch} ${holding.head.seq}`);
 const paceMs = 10;
 for (let count = 0; count < Number(commits); count++) {
-  // As a run does that has nodes to execute: without a pause it would be at its end before another process is there.
+  // Simulates node execution time, which gives another process a chance to claim the thread.
   await sleep(paceMs);
   const commit = nextCommit(holding, { checkpointId: `${name}-${holding.head.seq + 1}` });
   const [answer] = await saver.commit([commit]);

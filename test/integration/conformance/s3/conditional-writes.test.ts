@@ -1,4 +1,4 @@
-// Endpoints that do not keep conditional writes are found out by trying, before anything relies on them.
+// setup() probes the endpoint's conditional writes before the saver relies on them.
 import { expect, test } from "vitest";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
@@ -17,7 +17,7 @@ test.each<[string, S3Quirks]>([
   ["rejects If-Match with the object's own ETag", { refusesIfMatch: true }],
   ["accepts several concurrent writes with If-None-Match: *", { checksAhead: "if-none-match" }],
   ["accepts several concurrent writes with If-Match", { checksAhead: "if-match" }],
-])("P22: setup() refuses an endpoint that %s, and leaves nothing there", async (failing, habits) => {
+])("P22: setup() rejects an endpoint that %s, and cleans up", async (failing, habits) => {
   await using double = await FakeS3Server.open(habits);
   await using saver = saverOn(double);
   const error = await saver.setup().then(
@@ -30,14 +30,14 @@ test.each<[string, S3Quirks]>([
   expect([...double.objects.keys()]).toEqual([]);
 });
 
-test("P22: writes race with the ETag as the endpoint compares it", async () => {
+test("P22: the concurrency probe uses the endpoint's ETag format", async () => {
   await using double = await FakeS3Server.open({ etags: "bare", checksAhead: "if-match" });
   await using saver = saverOn(double);
   await expect(saver.setup()).rejects.toThrow("concurrent writes with If-Match");
 });
 
 test.each(["bare", "quoted"] as const)(
-  "P22: setup() takes an endpoint that compares %s ETags, and others go by it",
+  "P22: setup() accepts an endpoint that compares %s ETags, and records that for other clients",
   async (etags) => {
     await using double = await FakeS3Server.open({ etags });
     await using first = saverOn(double);
@@ -45,20 +45,20 @@ test.each(["bare", "quoted"] as const)(
     expect([...double.objects.keys()]).toEqual(["/runs/agentmatic"]);
     expect(await first.beat("m")).toBe(1);
     await using second = saverOn(double);
-    // Reads the format object, and does not try anew.
+    // The second client reads the format object instead of probing again.
     expect(await second.beat("m")).toBe(2);
     expect(await first.beat("m")).toBe(3);
   },
 );
 
-test("a store that was not set up says so", async () => {
+test("rejects a store that is not set up", async () => {
   await using double = await FakeS3Server.open();
   await using saver = saverOn(double);
   await expect(saver.identity()).rejects.toThrow("S3 bucket runs: is not set up: call setup() once");
   await expect(saver.getRun("r")).rejects.toThrow("is not set up");
 });
 
-test("another zone or region than the store's is refused, naming both", async () => {
+test("rejects a region that differs from the store's, and defaults to the stored one", async () => {
   await using double = await FakeS3Server.open();
   const url = new URL(double.endpoint);
   await using saver = new S3Saver({ bucket: "runs", client: clientOf(url), zone: "eu", region: "eu-west-1" });

@@ -1,4 +1,4 @@
-// What older versions wrote is read for ever, and written on.
+// Stores written by older versions must stay readable and writable.
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { ListObjectsV2Command, PutObjectCommand } from "@aws-sdk/client-s3";
@@ -28,7 +28,7 @@ async function stored(format: number, change: (key: string, body: Buffer) => Buf
   return Object.assign(new S3Saver({ bucket, client, prefix }), { keys });
 }
 
-test.each([1, 2])("objects of format %i read as they were written, and their threads go on", async (format) => {
+test.each([1, 2])("reads and writes a store of format %i", async (format) => {
   await using saver = await stored(format);
   await saver.setup();
   const memory = new MemorySaver({ region: "eu-west-1" });
@@ -46,7 +46,7 @@ test.each([1, 2])("objects of format %i read as they were written, and their thr
   expect(await listed(saver)).toBe(await listed(memory));
 });
 
-test("in a store of format 1 a long id stays in one piece, where processes of that format look for it", async () => {
+test("does not split long IDs in a format 1 store, so that older processes find them", async () => {
   await using saver = await stored(1);
   await tellLong(saver);
   const id = encodeId(longId);
@@ -54,7 +54,7 @@ test("in a store of format 1 a long id stays in one piece, where processes of th
   expect((await saver.get(longId, ""))?.checkpoint.checkpointId).toBe("l1");
 });
 
-test("a store of a newer format is refused, by number", async () => {
+test("rejects a store with a newer format", async () => {
   const newer = (key: string, body: Buffer) =>
     key.endsWith("/agentmatic") ? Buffer.from(body.toString().replace('"format":1', '"format":3')) : body;
   await using saver = await stored(1, newer);
@@ -62,7 +62,7 @@ test("a store of a newer format is refused, by number", async () => {
   await expect(saver.head("paged")).rejects.toThrow(/format 3\D+2/);
 });
 
-test("damaged objects are DataLoss that names the object, and disturb no other thread", async () => {
+test("reports a truncated object as DataLoss with its key, and still reads other threads", async () => {
   const cut = (key: string, body: Buffer) => (key.includes("/heads/long") ? body.subarray(0, 60) : body);
   await using saver = await stored(1, cut);
   await expect(saver.head("long")).rejects.toMatchObject({ code: "DataLoss" });
@@ -70,7 +70,7 @@ test("damaged objects are DataLoss that names the object, and disturb no other t
   expect((await saver.head("paged"))?.seq).toBe(81);
 });
 
-test("a page that is missing is DataLoss that names it", async () => {
+test("reports a corrupt page as DataLoss with its key", async () => {
   let page = "";
   const lost = (key: string, body: Buffer) => {
     if (page === "" && key.includes("/data/paged/") && body.toString("latin1", 0, 3) === "AMP") page = key;

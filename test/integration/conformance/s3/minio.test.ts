@@ -1,4 +1,4 @@
-/** P22, P23 on MinIO, whose keys are paths of files, and which takes `If-Match` on a key that is not there. */
+/** P22, P23 on MinIO, which maps keys to file paths and accepts `If-Match` on a missing key. */
 import { afterAll, beforeAll } from "vitest";
 import { storeCases } from "../../../../src/testing/conformance/cases/store-setup.ts";
 import { saverCases } from "../../../../src/testing/mod.ts";
@@ -17,6 +17,6 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => server?.stop());
 
-// Those about ids and members are where it differs from Ceph's gateway.
+// The store cases always run, because MinIO differs from Ceph's gateway on IDs and members.
 const others = saverCases.filter((one) => !storeCases.includes(one));
 runSuite("s3 saver on MinIO", async () => contextOn(bucket), undefined, [...storeCases, ...sampled(others, 8)]);

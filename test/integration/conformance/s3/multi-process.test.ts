@@ -1,4 +1,4 @@
-// Two processes on one thread, with nothing between them but the bucket (P2, P6, P22).
+// P2, P6, P22: processes that compete for a thread and coordinate only through the bucket.
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
@@ -13,10 +13,10 @@ import { type Child, run, start } from "../../../support/process.ts";
 import { runtimes } from "../../../support/runtimes.ts";
 import { createBucket, sharedUrl } from "../../../support/s3.ts";
 
-/** More than any disk takes while another process starts: only the fence ends a writer here. */
+/** So many commits that a writer stops only when it is fenced out. */
 const endless = 1_000_000;
 
-test("P2, P6, P22: a process that loses its thread to another writes nothing more, and all that it was told is there is there", async () => {
+test("P2, P6, P22: a fenced-out process writes nothing more, and its acknowledged commits are kept", async () => {
   const { bucket, options } = await createBucket();
   const prefix = "processes";
   await using saver = new S3Saver({ ...options(), prefix });
@@ -40,7 +40,7 @@ test("P2, P6, P22: a process that loses its thread to another writes nothing mor
   const [, seen] = await second.line(/^claimed 2 (\d+)$/, { timeoutMs: 60_000 });
   await first.line(/^over FencedOut$/, { timeoutMs: 60_000 });
   await second.line(/^done b-/, { timeoutMs: 60_000 });
-  // Stopped in the middle of whatever it does, and then taken over from.
+  // Freezes the writer at an arbitrary point before taking over.
   process.kill(second.pid, "SIGSTOP");
   const third = toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, runId))));
   expect(third.fence.epoch).toBe(3);
@@ -55,12 +55,12 @@ test("P2, P6, P22: a process that loses its thread to another writes nothing mor
   expect(ofFirst.length).toBe(Number(seen));
   expect(ofFirst.slice(0, told(first).length)).toEqual(told(first));
   expect(ofSecond.slice(0, told(second).length)).toEqual(told(second));
-  // One that was in the middle of its way may have landed before the claim, unheard.
+  // An in-flight commit may have been applied before the claim without being acknowledged.
   expect(ofSecond.length - told(second).length).toBeLessThanOrEqual(1);
 }, 180_000);
 
 test.each(runtimes())(
-  "the same on $name",
+  "claims and commits on $name",
   async ({ command }) => {
     const { bucket, options } = await createBucket();
     await using saver = new S3Saver({ ...options(), prefix: "runtimes" });

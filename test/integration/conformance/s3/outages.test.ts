@@ -1,5 +1,4 @@
-// Answers that are lost, requests that never arrive, a server that is killed: what was acknowledged is there, once, and
-// nothing is half there (P7, P22).
+// P7, P22: acknowledged writes are stored once and atomically despite lost requests, lost responses and crashes.
 import { inspect } from "node:util";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
@@ -46,7 +45,7 @@ async function behindProxy(options: { timeoutMs?: number } = {}) {
 const isHeadWrite = ({ method, key, conditional }: ProxiedRequest) =>
   method === "PUT" && conditional && key.includes("/heads/");
 
-/** Spoils the next `times` requests that are meant. */
+/** Injects the fault into the next `times` matching requests. */
 function spoil(proxy: S3Proxy, fault: Fault, isMeant: (seen: ProxiedRequest) => boolean, times = 1): void {
   let left = times;
   proxy.fault = (seen) => {
@@ -57,7 +56,7 @@ function spoil(proxy: S3Proxy, fault: Fault, isMeant: (seen: ProxiedRequest) => 
 }
 
 test.each<Fault>(["lose", "cut", "refuse", "hang"])(
-  "P7, P22: every write of a head that meets the fault '%s' is settled by a read, and is there once",
+  "P7, P22: applies every head write once despite the fault '%s'",
   async (fault) => {
     await using stage = await behindProxy(fault === "hang" ? { timeoutMs: 300 } : {});
     const { proxy, saver, direct } = stage;
@@ -90,7 +89,7 @@ test.each<Fault>(["lose", "cut", "refuse", "hang"])(
 );
 
 test.each<Fault>(["lose", "cut", "refuse"])(
-  "P12: an admission that meets the fault '%s' at any of its requests is whole",
+  "P12: an admission survives the fault '%s' on any of its requests",
   async (fault) => {
     await using stage = await behindProxy();
     const { proxy, saver, direct } = stage;
@@ -115,7 +114,7 @@ const s3Error = (status: number, code: string, more = "") => ({
 const emptyOk = { status: 200, body: "" };
 
 test.each([s3Error(400, "RequestTimeout"), s3Error(400, "ExpiredToken"), s3Error(307, "TemporaryRedirect"), emptyOk])(
-  "a commit that is once answered $status $body in the server's place is stored all the same",
+  "stores a commit after a proxy responds once with $status $body",
   async (answer) => {
     await using stage = await behindProxy();
     const holding = await admitAndClaim(stage.saver);
@@ -126,7 +125,7 @@ test.each([s3Error(400, "RequestTimeout"), s3Error(400, "ExpiredToken"), s3Error
 );
 
 test.each([{ status: 404, body: "404 page not found" }, emptyOk])(
-  "a proxy's own $status makes neither a thread nor the runs seem absent",
+  "does not mistake a proxy's own $status for a missing thread or an empty run list",
   async (answer) => {
     await using stage = await behindProxy();
     const { proxy, saver, direct } = stage;
@@ -139,7 +138,7 @@ test.each([{ status: 404, body: "404 page not found" }, emptyOk])(
   },
 );
 
-test("what an answer repeats of the request is in no part of the error", async () => {
+test("errors omit the request details that a response echoes", async () => {
   await using stage = await behindProxy();
   const repeated = "<CanonicalRequest>x-amz-security-token:the-secret</CanonicalRequest>";
   spoil(stage.proxy, s3Error(403, "SignatureDoesNotMatch", repeated), () => true);
@@ -148,7 +147,7 @@ test("what an answer repeats of the request is in no part of the error", async (
   expect(inspect(error, { depth: 10, showHidden: true })).not.toContain("the-secret");
 });
 
-test("setup() takes no endpoint for one without conditions because an answer was lost", async () => {
+test("setup() does not mistake a lost response for missing conditional write support", async () => {
   await using stage = await behindProxy();
   for (let at = 0; at < 4; at++) {
     let seen = 0;
@@ -157,7 +156,7 @@ test("setup() takes no endpoint for one without conditions because an answer was
   }
 });
 
-test("an admission that the server keeps refusing says so, after a few requests", async () => {
+test("an admission fails with the server's error after a few attempts", async () => {
   await using stage = await behindProxy();
   const isRunWrite = ({ method, key }: ProxiedRequest) => method === "PUT" && key.includes("/runs/");
   spoil(stage.proxy, s3Error(503, "SlowDown"), isRunWrite, 100);
@@ -165,7 +164,7 @@ test("an admission that the server keeps refusing says so, after a few requests"
   expect(stage.proxy.requests.filter(isRunWrite)).toHaveLength(4);
 });
 
-test("P22: a late write of an owner that was fenced out, and whose answer is lost, is FencedOut", async () => {
+test("P22: a stale owner's write is FencedOut even if its response is lost", async () => {
   await using stage = await behindProxy();
   const { proxy, saver, direct } = stage;
   const zombie = await admitAndClaim(saver);
@@ -178,7 +177,7 @@ test("P22: a late write of an owner that was fenced out, and whose answer is los
   expect((await direct.head(owner.threadId))?.seq).toBe(2);
 });
 
-test("P7, P22: a commit that landed unheard, and on which another owner has built since, is told apart from one that did not", async () => {
+test("P7, P22: acknowledges a commit whose response was lost even if a new owner has built on it", async () => {
   await using stage = await behindProxy();
   const { proxy, saver, direct } = stage;
   const first = await admitAndClaim(saver);
@@ -193,7 +192,7 @@ test("P7, P22: a commit that landed unheard, and on which another owner has buil
   });
   spoil(proxy, "lose", isHeadWrite);
   proxy.before = async ({ method, key }) => {
-    // The read that is to settle it waits until the other owner is done.
+    // Holds the read that resolves the outcome until the new owner has committed.
     if (method === "GET" && key.includes("/heads/")) {
       arrived();
       await gate;
@@ -208,7 +207,7 @@ test("P7, P22: a commit that landed unheard, and on which another owner has buil
   expect(await answer).toEqual([{ ok: true }]);
 });
 
-test("P22: a server that stays away is Unavailable within the bound, and the same commit goes through afterwards", async () => {
+test("P22: reports a long outage as Unavailable, and accepts the same commit afterwards", async () => {
   await using stage = await behindProxy();
   const { proxy, saver, direct } = stage;
   const holding = await admitAndClaim(saver);
@@ -222,12 +221,12 @@ test("P22: a server that stays away is Unavailable within the bound, and the sam
   expect((await direct.head(holding.threadId))?.commitId).toBe(commit.commitId);
 });
 
-test("P9: a run whose end is in the head and not yet beside its spec is found, before and after its entry leaves the head", async () => {
+test("P9: finds a finished run before and after its outcome moves from the head to the run object", async () => {
   await using stage = await behindProxy();
   const { proxy, saver, direct } = stage;
   const threadId = freshId("thread");
   const records: RunRecord[] = [];
-  // Writes of runs' own objects fail now and then: those that say how they ended, too.
+  // Loses every third response to a run object write, including those that record outcomes.
   let count = 0;
   proxy.fault = ({ method, key }) =>
     method === "PUT" && key.includes("/runs/") && count++ % 3 === 1 ? "lose" : undefined;
@@ -249,7 +248,7 @@ test("P9: a run whose end is in the head and not yet beside its spec is found, b
 let own: S3Server | undefined;
 afterAll(() => own?.stop());
 
-test("the server killed and started again, in the middle of everything: no acknowledged step is lost, none is there twice", async () => {
+test("neither loses nor duplicates a step when the server is killed under load", async () => {
   own = await startS3();
   const place = await createBucket(own.url);
   await using saver = new S3Saver({ ...place.options(), prefix: "killed" });
@@ -260,7 +259,7 @@ test("the server killed and started again, in the middle of everything: no ackno
   const write = async (holding: (typeof threads)[number]): Promise<void> => {
     while (!stop) {
       const commit = nextCommit(holding);
-      // The very same commit until it is answered (P7).
+      // Retries the identical commit until it is acknowledged (P7).
       for (;;) {
         const [answer] = await saver.commit([commit]);
         if (answer?.ok) break;

@@ -1,4 +1,4 @@
-// How many requests each operation takes, counted on a real server: what the S3 saver's page promises and its bill is made of.
+// Counts each operation's requests on a real server. The counts are documented and determine the cost.
 import { beforeAll, expect, test } from "vitest";
 import { maxInlineBytes } from "../../../../adapters/s3/history/payloads.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
@@ -22,7 +22,7 @@ beforeAll(async () => {
   bucket = await createBucket();
 }, 60_000);
 
-/** Every request by its name, as "PutObject"; `count` gives those of one piece of work. */
+/** Opens a saver whose `count` returns the requests that some work sends, by command name. */
 async function metered(prefix: string) {
   const options = bucket.options();
   let names: string[] = [];
@@ -51,10 +51,10 @@ async function stepped(saver: S3Saver, holding: HeldClaim, steps: number, size =
     await commitStep(saver, holding, { values: { text: bytes("x".repeat(size)) } });
 }
 
-test("setup() of a store that is there, and a sign of life", async () => {
+test("setup() of an existing store and a heartbeat take a fixed number of requests", async () => {
   const { saver, count } = await metered(freshId("setup"));
   await using _ = saver;
-  // The larger where the endpoint compares bare ETags, as Ceph's gateway does.
+  // The higher count applies to endpoints that compare unquoted ETags, such as Ceph's gateway.
   expect(await count(() => saver.setup())).toBeOneOf(
     [10, 12].map((each) => ({ PutObject: each, GetObject: each, DeleteObject: 2 })),
   );
@@ -62,7 +62,7 @@ test("setup() of a store that is there, and a sign of life", async () => {
   expect(await count(() => saver.beat("member"))).toEqual({ GetObject: 1, PutObject: 1 });
 });
 
-test("a run on a new thread: one read and three writes to admit, one to claim, for each superstep and to end", async () => {
+test("an admission takes one read and three writes, and each claim or commit takes one write", async () => {
   const { saver, count } = await metered(freshId("run"));
   await using _ = saver;
   const spec = newSpec();
@@ -81,7 +81,7 @@ test("a run on a new thread: one read and three writes to admit, one to claim, f
   expect(await count(() => saver.putWrites([{ fence: holding!.fence, writes }]))).toEqual({ PutObject: 1 });
   const { fence, runId } = holding!;
   expect(await count(() => saver.renew([{ fence, runId }]))).toEqual({ PutObject: 1 });
-  // The run's mark is taken away behind it.
+  // Closing waits for the background deletion of the run's live marker.
   const end = async () => {
     await commitFinalStep(saver, holding!);
     await saver.close();
@@ -89,7 +89,7 @@ test("a run on a new thread: one read and three writes to admit, one to claim, f
   expect(await count(end)).toEqual({ PutObject: 1, DeleteObject: 1 });
 });
 
-test("a worker that sees the thread for the first time claims it with two reads and one write", async () => {
+test("claiming an uncached thread takes two reads and one write", async () => {
   const prefix = freshId("other");
   const { saver } = await metered(prefix);
   await using _ = saver;
@@ -100,7 +100,7 @@ test("a worker that sees the thread for the first time claims it with two reads 
   expect(await other.count(() => other.saver.claim(claimRequest(record)))).toEqual({ GetObject: 2, PutObject: 1 });
 });
 
-test("500 supersteps of 1 KiB take few more requests than there are, and a late one no more than an early one", async () => {
+test("a 1 KiB superstep takes about one request, however long the thread is", async () => {
   const { saver, count } = await metered(freshId("long"));
   await using _ = saver;
   const holding = await admitAndClaim(saver);
@@ -111,11 +111,10 @@ test("500 supersteps of 1 KiB take few more requests than there are, and a late 
     expect(Object.keys(counts)).toEqual(["PutObject"]);
     expect(counts.PutObject).toBeLessThanOrEqual(104);
   }
-  // The thread's own object and one page.
   expect(await count(() => saver.get(holding.threadId, ""))).toEqual({ GetObject: 1 });
 }, 120_000);
 
-test("what is too big to stand in the head takes one request more", async () => {
+test("a value too large to inline in the head takes one extra request", async () => {
   const { saver, count } = await metered(freshId("big"));
   await using _ = saver;
   const holding = await admitAndClaim(saver);
@@ -124,7 +123,7 @@ test("what is too big to stand in the head takes one request more", async () => 
   expect(await count(() => saver.putWrites([{ fence: holding.fence, writes: [beside] }]))).toEqual({ PutObject: 2 });
 });
 
-test("reads take the thread's head and what it names; nothing but lists of runs and threads ever asks for a LIST", async () => {
+test("reading a thread takes a few GET requests, and only listing runs needs a LIST", async () => {
   const prefix = freshId("reads");
   const { saver } = await metered(prefix);
   await using _ = saver;
@@ -138,7 +137,7 @@ test("reads take the thread's head and what it names; nothing but lists of runs 
   expect(await reader.count(() => reader.saver.getRun(runId))).toEqual({ GetObject: 2 });
   const old = await reader.count(() => reader.saver.get(threadId, "", `${runId}//3`));
   expect(Object.keys(old)).toEqual(["GetObject"]);
-  // A filter may be wrong about a page now and then.
+  // Page filters have occasional false positives.
   expect(old.GetObject).toBeLessThanOrEqual(4);
   const none = await reader.count(() => reader.saver.get(threadId, "no-such-namespace"));
   expect(none.GetObject).toBeLessThanOrEqual(3);

@@ -1,4 +1,4 @@
-// What only the S3 saver has: a history in pages, objects that nothing names, hints that are made anew (P23, P12).
+// P12, P23: behaviour specific to S3, such as paged history, orphaned objects and marker repair.
 import {
   DeleteObjectCommand,
   GetObjectCommand,
@@ -69,7 +69,7 @@ async function steps(saver: S3Saver, holding: HeldClaim, from: number, to: numbe
   }
 }
 
-test("P23: a history of many pages and nodes is read by id, by age, whole, and after a prune, whoever reads it", async () => {
+test("P23: another client reads a multi-page history by ID, by range and after a prune", async () => {
   await using own = await stage();
   const { saver, open, list } = own;
   const holding = await admitAndClaim(saver);
@@ -89,7 +89,7 @@ test("P23: a history of many pages and nodes is read by id, by age, whole, and a
   expect(page.map(({ checkpoint }) => checkpoint.checkpointId)).toEqual(["c399", "c398", "c397"]);
   const raw = await reader.commits({ threadId, afterSeq: 500, limit: 1_000 });
   expect(raw.map(({ seq }) => seq)).toEqual(Array.from({ length: 201 }, (_, index) => 501 + index));
-  // One object of commits for some dozens of them.
+  // Each page holds dozens of commits.
   const before = await list("data/");
   expect(before.length).toBeLessThan(40);
   const ending = { ...nextCommit(holding, { finish: finishOf(holding) }) };
@@ -104,19 +104,19 @@ test("P23: a history of many pages and nodes is read by id, by age, whole, and a
   expect(text((await saver.get(threadId, "line:/0"))?.checkpoint.values.own)).toBe("kept");
 }, 180_000);
 
-test("P23: what an owner wrote and no head names does not count, and goes once the thread has a later epoch", async () => {
+test("P23: ignores an orphaned object, and deletes it once the thread has a later epoch", async () => {
   await using own = await stage();
   const { saver, put, list, keys } = own;
   const holding = await admitAndClaim(saver);
   const { threadId, fence } = holding;
-  // Named: bigger than what stands in the head.
+  // These values are too large to inline, so the head references them as objects.
   await steps(saver, holding, 1, 2, 20_000);
   const named = await list("data/");
   expect(named).toHaveLength(2);
   const orphan = keys.data(threadId, fence.epoch, "orphan");
   await put(orphan);
   expect((await saver.list({ threadId, limit: 10 })).length).toBe(2);
-  // Its owner may be about to name it.
+  // The current owner may be about to reference the object.
   expect(await saver.repair({ limit: 10 })).toEqual({ marked: 0, dropped: 0 });
   const next = toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, holding.runId))), holding.versions);
   expect(await saver.repair({ limit: 10 })).toEqual({ marked: 0, dropped: 1 });
@@ -125,15 +125,15 @@ test("P23: what an owner wrote and no head names does not count, and goes once t
   expect((await saver.list({ threadId, limit: 10 })).length).toBe(3);
 });
 
-test("P12: a run whose mark is missing is marked again, and one whose mark stayed behind is not listed", async () => {
+test("P12: repair restores a missing live marker, and listings ignore stale markers", async () => {
   await using own = await stage();
   const { saver, open, list, put, keys } = own;
   const record = await admitRun(saver);
   const [mark] = await list("live/");
   const ended = await admitRun(saver);
   await saver.updateRun(ended.spec.runId, endState(ended, "cancelled"));
-  await until(async () => (await list("live/")).length === 1, { what: "the ended run's mark to go" });
-  // As if the deletion had been lost, and one of an admission that came to nothing.
+  await until(async () => (await list("live/")).length === 1, { what: "the finished run's marker to be deleted" });
+  // Simulates the markers left by a lost deletion and by an abandoned admission.
   const token = mark!.split("!")[1]!;
   await put(mark!.replace(token, "0000000000000000000000"));
   await put(keys.liveRun("never-admitted", "0000000000000000000000"));
@@ -146,7 +146,7 @@ test("P12: a run whose mark is missing is marked again, and one whose mark staye
   expect(await queued()).toEqual([record.spec.runId]);
 });
 
-test("repair goes from thread to thread, page by page", async () => {
+test("repair paginates over threads", async () => {
   await using own = await stage();
   const { saver } = own;
   for (const threadId of ["a", "b", "c"]) await admitRun(saver, { threadId });
@@ -154,27 +154,27 @@ test("repair goes from thread to thread, page by page", async () => {
   expect(await saver.repair({ limit: 2, after: "b" })).toEqual({ marked: 0, dropped: 0 });
 });
 
-test("a deleted thread leaves its head and small marks of its runs, and their ids are free", async () => {
+test("deleting a thread leaves only tombstones and frees its run IDs", async () => {
   await using own = await stage();
   const { saver, list } = own;
   const holding = await admitAndClaim(saver, { threadId: "t", runId: "r" });
   await steps(saver, holding, 1, 3, 20_000);
   await commitFinalStep(saver, holding);
   await saver.deleteThread("t");
-  await until(async () => (await list("live/")).length === 0, { what: "the mark to go" });
+  await until(async () => (await list("live/")).length === 0, { what: "the live marker to be deleted" });
   expect((await list()).map((key) => key.split("/").slice(1).join("/"))).toEqual(["agentmatic", "heads/t", "runs/r"]);
   const spec = newSpec({ threadId: "other", runId: "r", inputHash: "another" });
   expect((await saver.admit({ spec, coordinator: null, whenBusy: "reject" })).created).toBe(true);
 });
 
-test("P12: what a busy thread refuses leaves its id free, whatever this process remembers of the thread", async () => {
+test("P12: a ThreadBusy rejection frees the run ID even if the cached head was stale", async () => {
   await using own = await stage();
   const { saver, open, list } = own;
   await using other = open();
   const threadId = "busy";
   const first = await admitAndClaim(saver, { threadId });
   await commitFinalStep(saver, first);
-  // Remembered as free here, taken by another process.
+  // The first saver's cache still shows the thread as free.
   await admitRun(other, { threadId });
   const spec = newSpec({ threadId, inputHash: "one" });
   const refused = saver.admit({ spec, coordinator: null, whenBusy: "reject" });
@@ -185,12 +185,12 @@ test("P12: what a busy thread refuses leaves its id free, whatever this process 
   expect((await other.admit(another)).created).toBe(true);
 });
 
-test("P12: an admission that another process takes over while it is refused here is not taken away", async () => {
+test("P12: concurrent retries of an interrupted admission all succeed and keep its run", async () => {
   await using own = await stage();
   const { saver, open } = own;
   const keys = own.keys;
   const spec = newSpec({ threadId: "taken-over" });
-  // The first half alone, as of a process that crashed: written by one, and finished by all others at once.
+  // Simulates a crash after the run object was written but before the head was.
   const { client, bucket } = place.options();
   await saver.admit({ spec, coordinator: "c", whenBusy: "enqueue" });
   const half = await client.send(new GetObjectCommand({ Bucket: bucket, Key: keys.run(spec.runId) }));
@@ -210,7 +210,7 @@ test("P12: an admission that another process takes over while it is refused here
   for (const one of savers) await one.close();
 });
 
-test("many runs that wait on one thread get a ticket each, in few requests", async () => {
+test("many runs queued on one thread get distinct tickets", async () => {
   await using own = await stage();
   const { saver } = own;
   const specs = Array.from({ length: 260 }, () => newSpec({ threadId: "busy" }));
@@ -221,7 +221,7 @@ test("many runs that wait on one thread get a ticket each, in few requests", asy
   expect(await saver.listRuns({ threadId: "busy", limit: 1_000 })).toHaveLength(260);
 }, 60_000);
 
-test("a commit beyond the limit is refused, naming channel and size", async () => {
+test("rejects an oversized commit with its channel and size", async () => {
   await using own = await stage();
   const holding = await admitAndClaim(own.saver);
   const commit = nextCommit(holding, { values: { small: bytes("x"), film: new Uint8Array(2 * maxEncodedValueBytes) } });
@@ -233,7 +233,7 @@ test("a commit beyond the limit is refused, naming channel and size", async () =
   expect(answer?.ok === false && answer.error.message).toContain(`film: is ${2 * maxEncodedValueBytes} bytes`);
 });
 
-test("a page of a thread's runs is full although one of them is deleted while it is read", async () => {
+test("returns a full page of runs even if one is deleted during the read", async () => {
   await using own = await stage();
   for (const runId of ["r1", "r2", "r3", "r4"])
     await commitFinalStep(own.saver, await admitAndClaim(own.saver, { threadId: "t", runId }));
@@ -241,7 +241,7 @@ test("a page of a thread's runs is full although one of them is deleted while it
   const { prefix } = own;
   let deletion: Promise<void> | undefined;
   const send = async (command: GetObjectCommand, options: object) => {
-    // The head has been read by then.
+    // The reader has already fetched the head at this point.
     if (command.input.Key === own.keys.run("r1")) {
       deletion ??= own.saver.deleteRun("r1");
       await deletion;

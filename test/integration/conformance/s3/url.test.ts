@@ -1,4 +1,4 @@
-// A store as workers are told of it: by URL or by the environment, with a client that the saver makes itself.
+// Opens S3 stores from a URL or the environment, in which case the saver creates its own client.
 import { afterEach, beforeAll, beforeEach, expect, test, vi } from "vitest";
 import { openStore } from "../../../../adapters/host/config/store-url.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
@@ -20,7 +20,7 @@ afterEach(() => {
   vi.unstubAllEnvs();
 });
 
-test("--store s3://…: endpoint, path style and residency stand in the URL", async () => {
+test("--store s3://… takes the endpoint, path style and residency from the URL", async () => {
   const query = `endpoint=${place.endpoint}&path_style=true&agentmatic_region=eu-west-1&agentmatic_zone=eu`;
   const store = await openStore(`s3://${place.bucket}/by-url?${query}`);
   await store.setup();
@@ -48,7 +48,7 @@ test("--store s3: and fromEnv() take bucket, prefix and endpoint from the enviro
   await store.close();
 });
 
-test("what is wrong is said without the URL, and by the setting's name", async () => {
+test("reports invalid settings, a missing bucket and bad credentials", async () => {
   await expect(openStore("s3://bucket?nope=1&secret=x")).rejects.toThrow(/^--store: .*"nope"/);
   await expect(openStore("s3:")).rejects.toThrow("AGENTMATIC_S3_BUCKET: is not set");
   const query = `endpoint=${place.endpoint}&path_style=true`;

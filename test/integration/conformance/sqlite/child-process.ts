@@ -1,11 +1,10 @@
 /**
- * One process of the SQLite tests that need several. It speaks through synchronous writes to stdout, so that what it
- * has printed is what it knew when it was killed.
+ * A child process for the SQLite tests. It prints synchronously, so that no output is lost when it is killed.
  *
- *   write PATH NAME [pause-at N]   commits in a loop on a thread of its own: `ack ID`; inside commit N: `inside ID`
- *   race PATH NAME ROUNDS OF [unfenced]   claims and commits against OF - 1 others: `round N won|CODE`
- *   check PATH NAME                a claim, task writes, commits and reads on a thread of its own: `read JSON`
- *   idle PATH NAME                 opens the store, claims a thread, prints `idle`, and tries one commit on SIGUSR2
+ * - `write PATH NAME [pause-at N]` commits in a loop and prints `ack ID`, or `inside ID` when it pauses.
+ * - `race PATH NAME ROUNDS RACERS [unfenced]` competes for one thread and prints `round N won|CODE EPOCH`.
+ * - `check PATH NAME` claims, writes, commits and reads, and prints `read JSON`.
+ * - `idle PATH NAME` claims a thread, prints `idle` and commits on SIGUSR2.
  */
 import { writeSync } from "node:fs";
 import process from "node:process";
@@ -38,7 +37,7 @@ async function write(pauseAt: number | undefined): Promise<void> {
   }
 }
 
-/** Between the statements and their COMMIT, for as long as it takes: whoever stops this process stops it in here. */
+/** Blocks just before COMMIT, so that the test can freeze this process while it holds the write lock. */
 function pause(commitId: string): void {
   say(`inside ${commitId}`);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60_000);
@@ -66,7 +65,7 @@ async function race(rounds: number, of: number, unfenced: boolean): Promise<void
   await store.close();
 }
 
-/** Waits until all of them have come as far: each counts a beat of its own, and looks at the others'. */
+/** Waits for all racers to reach this point, using their heartbeat counters. */
 async function meet(store: SqliteSaver, of: number): Promise<void> {
   const mine = await store.beat(name);
   for (;;) {
@@ -158,7 +157,7 @@ function say(line: string): void {
   writeSync(1, `${line}\n`);
 }
 
-// A refusal that nobody expected ends the process with its code on stderr.
+// Prints the code of an unexpected error, so that the test's failure shows it.
 process.on("unhandledRejection", (error) => {
   writeSync(2, `failed ${error instanceof AgentmaticError ? error.code : ""} ${String(error)}\n`);
   process.exit(1);

@@ -1,4 +1,4 @@
-// What happens to a SQLite file underneath an open saver.
+// Disk and file system failures under an open SQLite saver.
 import { copyFile, link, mkdtemp, rename, rm, stat } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -21,8 +21,8 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-test("a disk that is full in the middle of a statement is Unavailable, and the same commit goes through later", async () => {
-  // The limit is one of the saver's own connection.
+test("reports a full disk as Unavailable, and accepts the same commit later", async () => {
+  // max_page_count applies per connection, so the test needs the saver's own.
   const exec = vi.spyOn(DatabaseSync.prototype, "exec");
   await using saver = new SqliteSaver({ path });
   await saver.setup();
@@ -36,10 +36,10 @@ test("a disk that is full in the middle of a statement is Unavailable, and the s
 
 test.each<[string, () => Promise<void>]>([
   ["deleted", () => rm(path)],
-  ["without its log", () => rm(`${path}-wal`)],
-  ["without its locks", () => rm(`${path}-shm`)],
+  ["stripped of its WAL", () => rm(`${path}-wal`)],
+  ["stripped of its shared-memory file", () => rm(`${path}-shm`)],
   ["replaced", () => copyFile(path, `${path}.new`).then(() => rename(`${path}.new`, path))],
-])("a file that is %s while it is open takes no more writes, and is not ready", async (_, spoil) => {
+])("rejects all calls after the open database is %s", async (_, spoil) => {
   const ports = virtualPorts();
   await using saver = new SqliteSaver({ path, ports });
   await saver.setup();
@@ -52,7 +52,7 @@ test.each<[string, () => Promise<void>]>([
   }
 });
 
-test("a second name of a file that is open is refused, and its first goes on", async () => {
+test("rejects a hard link to an open database without affecting the original", async () => {
   await using saver = new SqliteSaver({ path });
   await saver.setup();
   const holding = await admitAndClaim(saver);
@@ -61,13 +61,13 @@ test("a second name of a file that is open is refused, and its first goes on", a
   const { size } = await stat(path);
   const refusal = { code: "FailedPrecondition", message: expect.stringContaining("hard links") };
   for (const call of [() => other.setup(), () => other.members()]) await expect(call()).rejects.toMatchObject(refusal);
-  // All that the first has written is in its log: the second would have taken the file for new, and made tables in it.
+  // All data is still in the first saver's WAL, so the second would have seen an empty file and created tables.
   expect((await stat(path)).size).toBe(size);
   expect(await saver.commit([nextCommit(holding)])).toEqual([{ ok: true }]);
   expect((await saver.head(holding.threadId))?.seq).toBe(1);
 });
 
-test("a file in UTF-16, which would list ids in another order, is refused and left as it is", async () => {
+test("rejects a UTF-16 database, which sorts IDs differently, without changing it", async () => {
   const theirs = new DatabaseSync(path);
   theirs.exec("PRAGMA encoding = 'UTF-16le'; CREATE TABLE theirs (name)");
   await using saver = new SqliteSaver({ path });

@@ -1,4 +1,6 @@
-/** What the SQLite saver leaves out for speed costs nothing else: looks at rows, writes of them, compilations, turns of the event loop. */
+/**
+ * The SQLite saver skips row reads, row writes, recompilation and event-loop yields. None of that may affect results.
+ */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -46,7 +48,7 @@ stepTests(async () => {
   return saver;
 });
 
-test("a plain superstep leaves its thread's row as it is, unless it is large; other processes see it all the same", async () => {
+test("a small plain superstep skips the thread row update, but other clients still see it", async () => {
   await using saver = await ready();
   await using other = await ready();
   const db = new DatabaseSync(path);
@@ -57,14 +59,14 @@ test("a plain superstep leaves its thread's row as it is, unless it is large; ot
     expect(await other.head(holding.threadId)).toEqual(holding.head);
     told.push(db.prepare("SELECT seq FROM agentmatic_threads").get()?.seq);
   }
-  // Expiry goes by the rows of idle threads alone.
+  // Expiry reads only the thread rows, so an idle thread's row must be current.
   await other.updateRun(holding.runId, endState(await requireRun(other, holding.runId), "cancelled"));
   told.push(db.prepare("SELECT seq FROM agentmatic_threads").get()?.seq);
   db.close();
   expect(told).toEqual([1, 1, 1, 4, 4, 5]);
 });
 
-test("a row that was undone and given to another thread takes no commit of the first", async () => {
+test("does not commit to a cached row ID that was rolled back and reused by another thread", async () => {
   const inTransaction = vi.fn().mockImplementationOnce(() => {
     throw new Error("the disk is full");
   });
@@ -79,7 +81,7 @@ test("a row that was undone and given to another thread takes no commit of the f
   expect(await saver.head("other")).toBeUndefined();
 });
 
-test("a thread whose row is known ends no run but its active one", async () => {
+test("a commit on a cached thread can finish only the active run", async () => {
   await using saver = await ready();
   const holding = await admitAndClaim(saver);
   await commitStep(saver, holding);
@@ -90,7 +92,7 @@ test("a thread whose row is known ends no run but its active one", async () => {
   expect((await saver.getRun(runId))?.state.status).toBe("running");
 });
 
-test("the rows that are known have a bound", async () => {
+test("limits the row ID cache", async () => {
   await (await ready()).close();
   const connection = await openExisting(path, "normal");
   for (let row = 0; row <= maxCachedRowIds; row++) cacheRowId(connection, `t${row}`, row);
@@ -102,7 +104,7 @@ interface Authorizing {
   setAuthorizer(ask: () => number): void;
 }
 
-// SQLite asks the authorizer while it compiles, and only then. Node has one since 24.10.
+// SQLite calls the authorizer only during compilation. Node exposes it since 24.10.
 test.runIf("setAuthorizer" in DatabaseSync.prototype)("no statement is compiled a second time", async () => {
   await (await ready()).close();
   const prepare = vi.spyOn(DatabaseSync.prototype, "prepare");
@@ -117,7 +119,7 @@ test.runIf("setAuthorizer" in DatabaseSync.prototype)("no statement is compiled 
     try {
       statement.all(...Array.from(sql.matchAll(/\?(?!\d)/g), () => 1));
     } catch (thrown) {
-      // Compiled it is by then.
+      // Placeholder values may violate constraints, but only after compilation.
       expect(String(thrown)).toMatch(/cannot store|constraint failed/);
     }
     return ask.mock.calls.length > 0;
@@ -127,9 +129,9 @@ test.runIf("setAuthorizer" in DatabaseSync.prototype)("no statement is compiled 
 });
 
 test.each([
-  { disk: "takes no time", commitMs: 0, most: 9 },
+  { disk: "is fast", commitMs: 0, most: 9 },
   { disk: "is slow", commitMs: 5, most: 1 },
-])("one writer alone lets the event loop have its turns where the disk $disk", async ({ commitMs, most }) => {
+])("a single writer yields to the event loop when the disk $disk", async ({ commitMs, most }) => {
   let [nowMs, inRow, longest] = [0, 0, 0];
   await using saver = await ready({
     ports: { ...systemPorts, clock: { ...systemPorts.clock, monotonicMs: () => nowMs } },
@@ -146,7 +148,7 @@ test.each([
   expect(longest).toBe(most);
 });
 
-test("writes that come one by one from outside share transactions, also after one writer alone", async () => {
+test("batches writes from separate callbacks, even after a period with a single writer", async () => {
   const inTransaction = vi.fn();
   const clock = { ...systemPorts.clock, monotonicMs: () => 0 };
   await using saver = await ready({ inTransaction, ports: { ...systemPorts, clock } });
@@ -157,13 +159,13 @@ test("writes that come one by one from outside share transactions, also after on
   const oneByOne = () => Promise.all(all.map((holding) => arrive().then(() => commitStep(saver, holding))));
   await oneByOne();
   expect(inTransaction.mock.calls.length).toBeLessThanOrEqual(9);
-  // Now it is known to have company.
+  // The saver has now detected concurrent writers.
   inTransaction.mockClear();
   await oneByOne();
   expect(inTransaction).toHaveBeenCalledTimes(1);
 });
 
-test("a file whose format number is gone takes no write", async () => {
+test("rejects writes with DataLoss if the format number is missing", async () => {
   await using saver = await ready();
   const holding = await admitAndClaim(saver);
   const db = new DatabaseSync(path);

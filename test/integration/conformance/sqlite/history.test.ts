@@ -1,4 +1,4 @@
-// What a prune or an expiry means for the file: space, indexes, damage, and other processes' turns.
+// Pruning and expiry on SQLite: disk space, index use, corruption and concurrency.
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -44,7 +44,7 @@ async function opened(options: Partial<SqliteSaverOptions> = {}): Promise<Sqlite
   return saver;
 }
 
-/** A value of its own in each step, and one that only the first step wrote. */
+/** Creates a thread with one value that every step overwrites and one that only the first step writes. */
 async function grown(saver: Saver, steps: number, threadId?: string): Promise<HeldClaim> {
   const holding = await admitAndClaim(saver, threadId === undefined ? {} : { threadId });
   for (let step = 1; step <= steps; step++) {
@@ -60,7 +60,7 @@ async function grown(saver: Saver, steps: number, threadId?: string): Promise<He
 
 const pages = (name: "page_count" | "freelist_count") => Number(db.prepare(`PRAGMA ${name}`).get()?.[name]);
 
-test("pages that a prune frees are used again, and VACUUM gives them back", async () => {
+test("reuses the pages that a prune frees, and VACUUM reclaims them", async () => {
   const saver = await opened();
   const { threadId } = await grown(saver, 50);
   const full = pages("page_count");
@@ -69,8 +69,8 @@ test("pages that a prune frees are used again, and VACUUM gives them back", asyn
   const left = db.prepare(
     "SELECT (SELECT count(*) FROM agentmatic_remains) AS n, count(*) AS writes FROM agentmatic_writes",
   );
-  // Two values of older commits are what the last checkpoint is made of. Of the tasks' writes only those of the first
-  // superstep are left, which belong to no checkpoint and go with the thread.
+  // The last checkpoint references two older values. The first superstep's write belongs to no checkpoint, so it stays
+  // until the thread is deleted.
   expect(left.get()).toEqual({ n: 2, writes: 1 });
   const free = pages("freelist_count") - before;
   expect(free).toBeGreaterThan(48 * 2);
@@ -82,7 +82,7 @@ test("pages that a prune frees are used again, and VACUUM gives them back", asyn
   expect((await saver.get(threadId, ""))?.checkpoint.values.kept).toEqual(bytes("kept"));
 });
 
-test("a prune that meets damage changes nothing, and fails nobody that shares its transaction", async () => {
+test("a prune of corrupt data changes nothing and fails no other call in its transaction", async () => {
   const saver = await opened();
   const { threadId } = await grown(saver, 5);
   db.exec("UPDATE agentmatic_checkpoints SET changed = substr(changed, 1, 12) WHERE seq = 1");
@@ -95,12 +95,12 @@ test("a prune that meets damage changes nothing, and fails nobody that shares it
   expect(db.prepare("SELECT count(*) AS n FROM agentmatic_remains").get()).toEqual({ n: 0 });
 });
 
-test("threads that may expire are found by an index, which commits of a run do not write to", async () => {
+test("finds expired threads by index", async () => {
   const plan = db.prepare(`EXPLAIN QUERY PLAN ${selectExpired}`).all(1, 1);
   expect(JSON.stringify(plan)).toContain("agentmatic_threads_touched (touched<?)");
 });
 
-test("that a namespace is new is found by an index, not by a walk along its thread", async () => {
+test("looks up an unknown namespace by index", async () => {
   const { threadId } = await grown(await opened(), 3);
   const reader = await opened();
   using prepare = vi.spyOn(DatabaseSync.prototype, "prepare");
@@ -112,7 +112,7 @@ test("that a namespace is new is found by an index, not by a walk along its thre
   expect(plans).toEqual([expect.stringContaining("agentmatic_checkpoints_name (thread=? AND ns=?)")]);
 });
 
-test("a thread that comes to life between the look and its deletion is kept", async () => {
+test("expiry never deletes a run that is admitted concurrently", async () => {
   const sweeper = await opened();
   const other = await opened();
   for (const threadId of ["a", "b", "c"]) await grown(sweeper, 1, threadId);
@@ -120,7 +120,7 @@ test("a thread that comes to life between the look and its deletion is kept", as
   const admitting = admitAndClaim(other, { threadId: "b" });
   const [gone, holding] = await Promise.all([expiring, admitting]);
   expect(["a", "c"].every((id) => gone.includes(id))).toBe(true);
-  // Either it was kept with its history, or it went, and the run was admitted to a thread without one.
+  // Either the admission came first and the history was kept, or the run started on an empty thread.
   expect(holding.head.seq).toBe(gone.includes("b") ? 0 : 2);
   await commitFinalStep(other, holding);
 });

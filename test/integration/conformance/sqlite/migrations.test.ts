@@ -1,4 +1,4 @@
-// Files that older versions wrote are migrated by setup(), and read for ever; older versions that are still there are told.
+// setup() migrates old files, and older processes that still have them open get a clear error.
 import { copyFile, mkdtemp, readdir, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -48,20 +48,20 @@ async function told(): Promise<MemorySaver> {
   return memory;
 }
 
-test("there is a stored file of every format", async () => {
+test("every format has a fixture", async () => {
   const files = (await readdir(fixtures)).filter((name) => name.endsWith(".db"));
   for (let number = 1; number <= format; number++) expect(files).toContain(`format-${number}.db`);
   expect(migrations.length).toBe(format);
 });
 
-test("a file of format 1 is refused until setup() has migrated it, and then reads as it was written", async () => {
+test("rejects a format 1 file until setup() migrates it, and then reads all its data", async () => {
   const before = await opened("format-1.db");
   await expect(before.head("asked")).rejects.toThrow("has the old format 1; run setup()");
   const processes = await Promise.all(Array.from({ length: 5 }, () => opened()));
   await Promise.all(processes.map((saver) => saver.setup()));
   const saver = await opened();
   const memory = await told();
-  equal(await read(saver), await read(memory), "all that the port shows");
+  equal(await read(saver), await read(memory), "the store's contents");
   expect(await saver.identity()).toMatchObject({ region: "eu-west-1", format });
   const plain = (one: SqliteSaver | MemorySaver) => one.commits({ threadId: "forked", afterSeq: 0, limit: 10 });
   equal(
@@ -71,7 +71,7 @@ test("a file of format 1 is refused until setup() has migrated it, and then read
   );
 });
 
-test("a file of format 2 reads as it was written, and is pruned on", async () => {
+test("reads, prunes and expires a format 2 file", async () => {
   const saver = await opened("format-2.db");
   await saver.setup();
   const memory = new MemorySaver({ region: "eu-west-1" });
@@ -89,7 +89,7 @@ test("a file of format 2 reads as it was written, and is pruned on", async () =>
 test.each([
   { number: 3, tell: tellThird },
   { number: 4, tell: tellSteps },
-])("a file of format $number reads as it was written", async ({ number, tell }) => {
+])("reads a format $number file", async ({ number, tell }) => {
   const saver = await opened(`format-${number}.db`);
   await saver.setup();
   const memory = new MemorySaver({ region: "eu-west-1" });
@@ -97,7 +97,7 @@ test.each([
   expect(canonical(await read(saver))).toBe(canonical(await read(memory)));
 });
 
-test("a migrated file is written to and tidied up as any other", async () => {
+test("a migrated file supports commits, pruning and deletion", async () => {
   const saver = await opened("format-1.db");
   await saver.setup();
   const memory = await told();
@@ -133,7 +133,7 @@ test("a migrated file is written to and tidied up as any other", async () => {
   expect(again.fence.epoch).toBe(3);
 });
 
-test("commits of format 1 have the age of their run, and threads of their last one", async () => {
+test("format 1 commits inherit their run's timestamp, and threads that of their last run", async () => {
   const saver = await opened("format-1.db");
   await saver.setup();
   expect(await saver.prune({ threadId: "forked", beforeMs: 1_700_000_000_000 })).toBe(0);
@@ -142,11 +142,11 @@ test("commits of format 1 have the age of their run, and threads of their last o
   expect(await saver.expire({ beforeMs: 1_700_000_000_001, limit: 10 })).toEqual(["asked", "forked"]);
 });
 
-test("a process of the version before that has the file open is told at its next write, and leaves nothing", async () => {
+test("a format 1 process cannot write to a file that was migrated while it was open", async () => {
   await copyFile(join(fixtures, "format-1.db"), path);
   const old = new DatabaseSync(path);
   const head = "SELECT seq FROM agentmatic_threads WHERE thread = 'in-flight'";
-  // As format 1 wrote a commit: the head first, then the checkpoint.
+  // Format 1 wrote the head first and then the checkpoint.
   const commit = () => {
     old.exec("BEGIN IMMEDIATE");
     try {
@@ -170,7 +170,7 @@ test("a process of the version before that has the file open is told at its next
   old.close();
 });
 
-test("this version says so, too, once a later one has migrated the file under it", async () => {
+test("rejects calls after a newer version migrates the open file", async () => {
   const saver = await opened();
   await saver.setup();
   const holding = await admitAndClaim(saver);
@@ -188,7 +188,7 @@ test("this version says so, too, once a later one has migrated the file under it
   await commitFinalStep(saver, holding);
 });
 
-test("a new file has no insert triggers: they are for processes of format 1, which never had it open", async () => {
+test("a new file omits the insert triggers that block format 1 processes", async () => {
   await (await opened()).setup();
   const db = new DatabaseSync(path);
   expect(db.prepare("SELECT name FROM sqlite_schema WHERE type = 'trigger' AND sql LIKE '%INSERT ON%'").all()).toEqual(

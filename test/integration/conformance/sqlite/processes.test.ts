@@ -1,4 +1,4 @@
-/** Several processes on one file: races, kills and freezes inside a commit (PROTOCOL.md P6, P7, P20). */
+/** P6, P7, P20: processes that share a file and race, crash or freeze during commits. */
 import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -13,7 +13,7 @@ const program = fileURLToPath(new URL("child-process.ts", import.meta.url));
 /** Far above what a healthy commit takes on a busy machine. */
 const forMs = 600;
 const raceRounds = isLong ? 1_000 : 200;
-/** /proc says who holds a lock and who is frozen; elsewhere `lockHolders` knows nothing, and says so by []. */
+/** Finding lock holders and frozen processes requires /proc. */
 const onLinux = test.runIf(process.platform === "linux");
 
 let folder: string;
@@ -40,7 +40,7 @@ async function child(mode: string, name: string, ...args: (string | number)[]): 
   return started;
 }
 
-/** Ids that the child says are stored. */
+/** Returns the commit IDs that the child has reported as stored. */
 function acknowledged({ output }: Child): string[] {
   return [...output.matchAll(/^ack (\S+)$/gm)].map(([, id]) => id!);
 }
@@ -54,7 +54,7 @@ async function storedIds(threadId: string): Promise<string[]> {
   }
 }
 
-/** What whoever started the writers does about a silent one: nothing, unless it is what blocks the store. */
+/** Acts as a supervisor: kills and returns the given processes that are stuck holding the write lock. */
 async function guard(among: readonly Child[]): Promise<Child[]> {
   const stuck = await stuckHolders(
     path,
@@ -66,11 +66,11 @@ async function guard(among: readonly Child[]): Promise<Child[]> {
   return killed;
 }
 
-/** SIGSTOP, and sure that it has taken hold. */
+/** Sends SIGSTOP and waits for it to take effect. */
 async function freeze(one: Child): Promise<void> {
   one.signal("SIGSTOP");
   const state = async () => /\) (\w)/.exec(await readFile(`/proc/${one.pid}/stat`, "utf8"))?.[1];
-  await until(async () => (await state()) === "T", { what: `process ${one.pid} to stand still`, everyMs: 1 });
+  await until(async () => (await state()) === "T", { what: `process ${one.pid} to stop`, everyMs: 1 });
 }
 
 async function goesOn(writer: Child): Promise<void> {
@@ -102,7 +102,7 @@ async function raceOf(names: string[], rounds: number, ...flags: string[]): Prom
   );
 }
 
-test(`P6: three processes race over ${raceRounds} rounds, each has one winner, and the store has just the winners`, async () => {
+test(`P6: stores exactly one winner in each of ${raceRounds} races between three processes`, async () => {
   const rounds = raceRounds;
   const results = await raceOf(["a", "b", "c"], rounds);
   const winners: string[] = [];
@@ -124,13 +124,13 @@ test(`P6: three processes race over ${raceRounds} rounds, each has one winner, a
   expect((await store.head("race"))?.seq).toBe(rounds);
 }, 90_000);
 
-test("P6: the same race with the fence switched off has rounds with several winners", async () => {
+test("P6: races have several winners when fencing is disabled", async () => {
   const results = await raceOf(["a", "b"], 30, "unfenced");
   const wins = [...results.values()].flat().filter(({ result }) => result === "won");
   expect(wins.length).toBeGreaterThan(30);
 }, 60_000);
 
-test("P7: what was acknowledged before a SIGKILL is stored, and at most one commit more", async () => {
+test("P7: after SIGKILL the store has every acknowledged commit, and at most one more", async () => {
   for (let round = 0; round < 3; round++) {
     const writer = await child("write", `w${round}`);
     const enough = 20 + ((round * 67) % 200);
@@ -146,7 +146,7 @@ test("P7: what was acknowledged before a SIGKILL is stored, and at most one comm
 }, 60_000);
 
 onLinux(
-  "P20: a writer frozen inside its commit is found and killed, the others go on, its commit is not there",
+  "P20: killing a writer that froze during a commit rolls it back and unblocks the others",
   async () => {
     const [b, c, bystander] = await Promise.all([child("write", "b"), child("write", "c"), child("idle", "d")]);
     await bystander.line(/^idle$/);
@@ -155,16 +155,16 @@ onLinux(
     await a.line(/^inside a-10$/);
     await freeze(a);
 
-    // Blocked: the others are where they were, however long one waits.
+    // The other writers make no progress while the lock is held.
     expect(await writeLockHeld(path, { forMs })).toBe(true);
     const before = [b, c].map((one) => acknowledged(one).length);
     expect(await writeLockHeld(path, { forMs })).toBe(true);
     expect([b, c].map((one) => acknowledged(one).length)).toEqual(before);
-    // Reads are not.
+    // Reads are not blocked.
     expect(await storedIds("a")).toHaveLength(9);
 
     expect(await lockHolders(path)).toEqual([a.pid]);
-    // Somebody who did not start the holder leaves everybody alone.
+    // A supervisor that did not start the lock holder kills nothing.
     expect(await guard([b, c, bystander])).toEqual([]);
     expect(await guard([a, b, c, bystander])).toEqual([a]);
 
@@ -180,7 +180,7 @@ onLinux(
 );
 
 onLinux(
-  "P20: a frozen process without the lock is left alone, and busy healthy writers are not taken for stuck",
+  "P20: does not report busy writers or a frozen process without the lock as stuck",
   async () => {
     const [b, c, idle] = await Promise.all([child("write", "b"), child("write", "c"), child("idle", "d")]);
     await idle.line(/^idle$/);
@@ -195,7 +195,7 @@ onLinux(
 );
 
 onLinux(
-  "P20: writers stopped at random moments never stop the others, and only holders are killed",
+  "P20: kills a randomly frozen writer only if it holds the lock, and the others continue",
   async () => {
     const other = await child("write", "other");
     const rounds = isLong ? 8 : 4;
@@ -203,7 +203,7 @@ onLinux(
     for (let round = 0; round < rounds; round++) {
       const victim = await child("write", `v${round}`);
       const enough = 5 + ((round * 23) % 60);
-      await until(() => acknowledged(victim).length >= enough, { what: "a writer at work", everyMs: 1 });
+      await until(() => acknowledged(victim).length >= enough, { what: "the writer's commits", everyMs: 1 });
       await freeze(victim);
       const holding = (await lockHolders(path)).includes(victim.pid);
       const gone = await guard([victim, other]);
@@ -225,7 +225,7 @@ onLinux(
   90_000,
 );
 
-test("P20: waiting for a lock never holds the event loop, and ends as Unavailable", async () => {
+test("P20: a lock wait times out as Unavailable without blocking the event loop", async () => {
   const impatient = new SqliteSaver({ path, busyTimeoutMs: 1_500 });
   await impatient.setup();
   const a = await child("write", "a", "pause-at", 3);

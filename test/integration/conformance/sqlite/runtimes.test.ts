@@ -1,4 +1,4 @@
-/** The SQLite saver on each runtime's own SQLite: the same answers, and one file for all of them at once. */
+/** Node, Deno and Bun each bundle their own SQLite. They must return the same results and be able to share a file. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -36,7 +36,7 @@ async function child(runtime: RuntimeName, mode: string, name: string, ...args: 
   return started;
 }
 
-test("a claim, writes, commits and reads answer the same on all three, byte for byte", async () => {
+test("claims, writes, commits and reads give identical results on all runtimes", async () => {
   const answers: string[] = [];
   for (const runtime of names) {
     const one = await child(runtime, "check", "thread");
@@ -61,7 +61,7 @@ test("a claim, writes, commits and reads answer the same on all three, byte for 
 });
 
 test.runIf(process.platform === "linux")(
-  "P20: all three write to one file, and one frozen inside a commit is found, whichever it is",
+  "P20: all runtimes share a file, and a frozen lock holder is detected on each",
   async () => {
     const acks = (one: Child) => one.output.match(/^ack /gm)?.length ?? 0;
     const writers = await Promise.all(names.map((name) => child(name, "write", `w-${name}`)));
@@ -73,7 +73,7 @@ test.runIf(process.platform === "linux")(
       expect(await stuckHolders(path, [frozen.pid], { forMs: 200 })).toEqual([frozen.pid]);
       await frozen.kill();
       const before = writers.map(acks);
-      await until(() => writers.every((one, index) => acks(one) > before[index]!), { what: "all writers going on" });
+      await until(() => writers.every((one, index) => acks(one) > before[index]!), { what: "all writers to resume" });
       expect(acks(frozen)).toBe(4);
     }
     await Promise.all(writers.map((one) => one.kill()));

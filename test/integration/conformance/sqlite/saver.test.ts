@@ -1,4 +1,4 @@
-/** What the SQLite saver promises beyond the suite: its options, its file, and that many writes share a transaction. */
+/** Behaviour specific to SQLite: options, file handling and group commit. */
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -79,7 +79,7 @@ function commitOf(fence: Fence, seq: number): Commit {
   };
 }
 
-describe("where it is", () => {
+describe("configuration", () => {
   test("URLs", () => {
     expect(SqliteSaver.fromUrl("sqlite:./a.db").path).toBe(join(process.cwd(), "a.db"));
     expect(SqliteSaver.fromUrl("sqlite:///var/x%20y.db?region=eu-west-1&zone=eu").path).toBe("/var/x y.db");
@@ -95,14 +95,14 @@ describe("where it is", () => {
     }
   });
 
-  test("the URL's zone and region are the store's", async () => {
+  test("takes the zone and region from the URL", async () => {
     const store = SqliteSaver.fromUrl(`sqlite://${path}?region=eu-west-1&zone=eu`);
     stores.push(store);
     await store.setup();
     expect(await store.identity()).toMatchObject({ zone: "eu", region: "eu-west-1", format });
   });
 
-  test("the environment", () => {
+  test("takes the path from the environment", () => {
     const kept = { ...process.env };
     try {
       delete process.env.AGENTMATIC_SQLITE_PATH;
@@ -117,14 +117,14 @@ describe("where it is", () => {
     }
   });
 
-  test("options are checked", () => {
+  test("rejects invalid options", () => {
     expect(() => new SqliteSaver({ path: "" })).toThrow("path");
     expect(() => new SqliteSaver({ path: ":memory:" })).toThrow("path");
     expect(() => new SqliteSaver({ path, busyTimeoutMs: Number.NaN })).toThrow("busyTimeoutMs");
     expect(() => new SqliteSaver({ path, synchronous: "off" as "full" })).toThrow("synchronous");
   });
 
-  test("missing, in a missing folder, or no database at all", async () => {
+  test("rejects a missing file, a missing directory and a file that is not a database", async () => {
     await expect(made().identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
     await expect(made({ path: join(folder, "no", "x.db") }).setup()).rejects.toThrow(join(folder, "no"));
     await writeFile(
@@ -136,14 +136,14 @@ describe("where it is", () => {
   });
 });
 
-describe("who it is", () => {
-  test("twenty first set-ups at once make one store", async () => {
+describe("setup and identity", () => {
+  test("concurrent first setups create one store", async () => {
     const all = await Promise.all(Array.from({ length: 20 }, () => ready()));
     const ids = await Promise.all(all.map(async (store) => (await store.identity()).id));
     expect(new Set(ids).size).toBe(1);
   });
 
-  test("another zone or region is refused, naming both; none given takes the stored one", async () => {
+  test("rejects a different zone or region, and defaults to the stored ones", async () => {
     await ready({ zone: "eu", region: "eu-west-1" });
     expect(await (await ready()).identity()).toMatchObject({ zone: "eu", region: "eu-west-1" });
     for (const other of [{ region: "us-east-1" }, { zone: "us" }, { region: "" }]) {
@@ -156,7 +156,7 @@ describe("who it is", () => {
     }
   });
 
-  test("a newer format is refused by setup and by use, and stays as it is", async () => {
+  test("rejects a newer format without changing the file", async () => {
     await ready();
     const db = new DatabaseSync(path);
     const newer = String(format + 1);
@@ -167,7 +167,7 @@ describe("who it is", () => {
     db.close();
   });
 
-  test("the file may be the user's own, with tables of theirs", async () => {
+  test("shares a file with the application's tables", async () => {
     const db = new DatabaseSync(path);
     db.exec("CREATE TABLE threads (mine TEXT); INSERT INTO threads VALUES ('kept')");
     const store = await ready();
@@ -176,7 +176,7 @@ describe("who it is", () => {
     db.close();
   });
 
-  test("settings of the file: WAL, no waiting inside SQLite", async () => {
+  test("enables WAL mode", async () => {
     await ready();
     const db = new DatabaseSync(path);
     expect(db.prepare("PRAGMA journal_mode").get()).toMatchObject({ journal_mode: "wal" });
@@ -185,7 +185,7 @@ describe("who it is", () => {
 });
 
 describe("writes", () => {
-  test("64 threads' commits at once share a transaction", async () => {
+  test("concurrent commits of 64 threads share transactions", async () => {
     let transactions = 0;
     const store = await ready({ inTransaction: () => transactions++ });
     const fences = await Promise.all(Array.from({ length: 64 }, (_, index) => own(store, `t${index}`)));
@@ -194,16 +194,16 @@ describe("writes", () => {
       const results = await Promise.all(fences.map((fence) => store.commit([commitOf(fence, seq)])));
       expect(results.every(([result]) => result?.ok)).toBe(true);
     }
-    // A machine that stops for a while may end a transaction early.
+    // A stalled machine may split a batch.
     expect(transactions).toBeLessThan(10);
   });
 
-  test("an entry that SQLite itself refuses leaves nothing behind and fails nobody else", async () => {
+  test("rolls back an entry that SQLite rejects without failing its batch", async () => {
     const store = await ready();
     const fences = await Promise.all(["a", "b", "c"].map((name) => own(store, name)));
     const batch = fences.map((fence) => commitOf(fence, 1));
     const broken = batch[1]!.checkpoint!;
-    // Found by a rule of the table only after the thread's head was moved.
+    // The column type check fails only after the thread's head has been updated.
     batch[1] = { ...batch[1]!, checkpoint: { ...broken, body: "text" as unknown as Uint8Array } };
     const results = await store.commit(batch);
     expect(results.map(({ ok }) => ok)).toEqual([true, false, true]);
@@ -214,7 +214,7 @@ describe("writes", () => {
     expect(await store.commit([commitOf(fences[1]!, 1)])).toEqual([{ ok: true }]);
   });
 
-  test("a text that some runtime would cut is refused, naming its field", async () => {
+  test("rejects strings with NUL or a lone surrogate, naming the field", async () => {
     const store = await ready();
     const fence = await own(store, "a");
     const write = {
@@ -239,7 +239,7 @@ describe("writes", () => {
     expect((await store.commit([odd]))[0]).toMatchObject({ error: { details: { field: "checkpoint.checkpointId" } } });
   });
 
-  test("what waits is bounded", async () => {
+  test("limits the write queue", async () => {
     const store = await ready();
     await store.beat("first");
     const all = await Promise.allSettled(Array.from({ length: 10_050 }, () => store.beat("m")));
@@ -249,7 +249,7 @@ describe("writes", () => {
     expect(await store.beat("m")).toBe(10_001);
   });
 
-  test("closing waits for what was handed in, and refuses what comes after", async () => {
+  test("close() waits for pending writes and rejects later ones", async () => {
     const store = await ready();
     const pending = Promise.all([store.beat("a"), store.beat("a")]);
     await Promise.resolve();
@@ -261,7 +261,7 @@ describe("writes", () => {
     expect(await (await ready()).members()).toEqual([{ id: "a", beat: 2 }]);
   });
 
-  test("a damaged value is DataLoss, never a wrong value", async () => {
+  test("reports a corrupt value as DataLoss", async () => {
     const store = await ready();
     const fence = await own(store, "a");
     await store.commit([commitOf(fence, 1), commitOf(fence, 2)]);
@@ -274,8 +274,8 @@ describe("writes", () => {
   });
 });
 
-describe("P20: the lock watch", () => {
-  test("a pause of the watcher itself is no proof that somebody is stuck", async () => {
+describe("P20: stuck lock detection", () => {
+  test("does not mistake its own pause for a stuck lock holder", async () => {
     await ready();
     const holder = await openDatabase(path);
     holder.exec("BEGIN IMMEDIATE");
@@ -285,7 +285,7 @@ describe("P20: the lock watch", () => {
       clock: { monotonicMs: () => now, wallMs: () => 0 },
       timers: {
         after(_: number, run: () => void) {
-          // The machine stood still for a minute; the holder goes on a moment after the watcher.
+          // Simulates a one-minute machine pause, after which the holder resumes just after the watcher.
           now += 60_000;
           if (++looks === 2) holder.exec("COMMIT");
           setImmediate(run);
@@ -299,14 +299,14 @@ describe("P20: the lock watch", () => {
     holder.close();
   });
 
-  test("a file that is not there is an error, not a free lock", async () => {
+  test("reports a missing file as an error instead of a free lock", async () => {
     await expect(writeLockHeld(join(folder, "no", "x.db"), { forMs: 1 })).rejects.toMatchObject({
       code: "Unavailable",
     });
   });
 });
 
-test("a time that is none is refused by its name: its thread would never expire", async () => {
+test("rejects a NaN timestamp, which would prevent expiry", async () => {
   const store = made();
   await store.setup();
   const refusal = (field: string) => ({ code: "InvalidArgument", details: { field } });
