@@ -42,7 +42,7 @@ export { hostGraphs } from "./langgraph-json/host-graphs.ts";
 
 /** One worker, or several behind one port. */
 type RunningServer = Pick<WorkerServer, "address" | "metricsAddress" | "close">;
-type Shutdown = (why: string) => void;
+type Shutdown = (reason: string) => void;
 
 const signalNumbers: Readonly<Record<Signal, number>> = { SIGINT: 2, SIGTERM: 15 };
 /** Extra time after the drain timeout before a forced exit, in case the store hangs during hand-off. */
@@ -147,8 +147,8 @@ async function main(embeddedGraphs: EmbeddedGraphs | undefined): Promise<void> {
   onStopRequest(shutdown);
   if (slot) {
     const { id: workerId, address, metricsAddress, pulsePort } = server;
-    const pulse = pulsePort === undefined ? {} : { pulsePort };
-    reportToParent({ workerId, rpcPort: address.port, operationsPort: metricsAddress!.port, ...pulse });
+    const liveness = pulsePort === undefined ? {} : { pulsePort };
+    reportToParent({ workerId, rpcPort: address.port, operationsPort: metricsAddress!.port, ...liveness });
   } else announce(server, server.id, flags);
 }
 
@@ -191,10 +191,10 @@ function warnIfOpen(flags: Flags): void {
 }
 
 /** Returns a function that shuts the server down on its first call and ignores later calls. */
-function createShutdown(server: RunningServer, drainMs: number): (why: string, code?: number) => void {
+function createShutdown(server: RunningServer, drainMs: number): (reason: string, code?: number) => void {
   let stopping = false;
-  return (why, code = 0) => {
-    if (!stopping) void stop(server, why, drainMs, code);
+  return (reason, code = 0) => {
+    if (!stopping) void stop(server, reason, drainMs, code);
     stopping = true;
   };
 }
@@ -225,9 +225,9 @@ function listenToSignals(): (shutdown: Shutdown) => void {
   };
 }
 
-async function stop(server: RunningServer, why: string, drainMs: number, code: number): Promise<void> {
+async function stop(server: RunningServer, reason: string, drainMs: number, code: number): Promise<void> {
   runtime.ports.logger.log("info", "Worker is stopping; its runs continue elsewhere from their next checkpoint", {
-    why,
+    why: reason,
     drainMs,
   });
   setTimeout(() => runtime.exit(1), drainMs + stopGraceMs).unref();

@@ -131,14 +131,14 @@ export class ClusterConfig implements ClusterBinding {
         "Unsupported",
         `topology: config.runs is not available for ${topology}; use config.coordinator(saver).runs`,
       );
-    const place = { region: this.region, zones: new Zones(this.zones) };
+    const location = { region: this.region, zones: new Zones(this.zones) };
     this.#peers ??= new PeerClient({
       peers,
       transport,
       tls,
       token,
       ports: resolvePorts(this.options),
-      ...place,
+      ...location,
       ...(consensus ? { consensus } : {}),
     });
     return this.#peers;

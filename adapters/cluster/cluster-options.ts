@@ -37,6 +37,8 @@ export interface ClusterOptions {
   /** Chooses the worker for each run. Default: `least-loaded`. */
   readonly loadBalancing?: LoadBalancing | Strategy;
   /** Time without a heartbeat after which a worker's runs are handed off. Default: 3,000. */
+  readonly heartbeatTimeoutMs?: number;
+  /** @deprecated Use `heartbeatTimeoutMs`. */
   readonly silentMs?: number;
   /** Time without renewal after which a coordinator's runs or a lease are taken over. Default: 6,000. */
   readonly takeoverMs?: number;
@@ -85,6 +87,7 @@ const names: OptionNames<ClusterOptions> = {
   peers: true,
   consensus: true,
   loadBalancing: true,
+  heartbeatTimeoutMs: true,
   silentMs: true,
   takeoverMs: true,
   queue: true,
@@ -136,6 +139,7 @@ function checkPeers(options: ClusterOptions): void {
     "workers",
     "discovery",
     "loadBalancing",
+    "heartbeatTimeoutMs",
     "silentMs",
     "takeoverMs",
     "queue",
@@ -162,7 +166,7 @@ function checkWorkers(options: ClusterOptions): void {
     decodeWebhookSecret(options.webhooks.secret);
     checkRegions(options.webhooks.regions);
   }
-  for (const field of ["silentMs", "takeoverMs"] as const) {
+  for (const field of ["heartbeatTimeoutMs", "silentMs", "takeoverMs"] as const) {
     const value = options[field];
     if (value !== undefined && !(Number.isFinite(value) && value > 0)) throw invalid(field, "must be above 0");
   }

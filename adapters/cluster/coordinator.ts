@@ -44,6 +44,7 @@ export class Coordinator extends CoordinatorCore {
       workers = [],
       discovery,
       loadBalancing = "least-loaded",
+      heartbeatTimeoutMs,
       silentMs,
       takeoverMs,
       queue,
@@ -66,7 +67,8 @@ export class Coordinator extends CoordinatorCore {
       spans: otelSpans(),
       metrics: coordinatorMetrics(installedMetrics),
       ...(discovery ? { discovery } : {}),
-      ...(silentMs === undefined ? {} : { silentMs }),
+      heartbeatTimeoutMs,
+      silentMs,
       ...(takeoverMs === undefined ? {} : { takeoverMs }),
       ...(queue === undefined ? {} : { queue }),
       region: config.region,
@@ -80,7 +82,7 @@ export class Coordinator extends CoordinatorCore {
   /** The runs API. Call it directly, or expose it with `serveRuns`, `runsFetch` or `createRunsApp`. */
   get runs(): (RunsApi | RuledRuns) & Required<RunsApi> {
     this.#runsApi ??= Object.assign(this.#gateways?.route(this.#service().api) ?? this.#service().api, {
-      [startPollers]: () => this.tend(),
+      [startPollers]: () => this.startBackgroundJobs(),
     });
     return this.#runsApi;
   }
@@ -95,9 +97,19 @@ export class Coordinator extends CoordinatorCore {
     return await super.start(request, signal);
   }
 
-  /** Starts the schedule and webhook pollers. Serving the runs API does this automatically. */
+  /** Starts polling for due timers, schedules and webhooks. Serving the runs API does this automatically. */
+  startBackgroundJobs(): void {
+    this.#service().startBackgroundJobs();
+  }
+
+  /** @deprecated Use `startBackgroundJobs`. */
   tend(): void {
-    this.#service().tend();
+    this.startBackgroundJobs();
+  }
+
+  /** @deprecated Use `enforcer`. */
+  get binder(): CoordinatorCore["enforcer"] {
+    return this.enforcer;
   }
 
   #service(): RunsService {

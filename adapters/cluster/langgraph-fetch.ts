@@ -26,7 +26,7 @@ import { noMetrics } from "../../src/telemetry/metrics/metrics.ts";
 import { authenticateCaller, type Caller, RegionBoundary } from "../host/auth/caller-authorization.ts";
 import { revocableRuns } from "../host/auth/revocable-runs.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
-import type { ServedRuns } from "./serve-runs.ts";
+import { type ServedRuns, startBackgroundJobs } from "./served-runs.ts";
 
 export interface LangGraphFetchOptions extends CorsOptions {
   /** Compiled graphs, agents and results of `fromLangGraph`, which workers must serve too. Names become `graph_id`s. */
@@ -88,7 +88,7 @@ export function langGraphFetch(
     cors ? undefined : origins,
     withBasePath(basePath, async (request) => await app.fetch(request)),
   );
-  coordinator.tend?.();
+  startBackgroundJobs(coordinator);
   return handler;
 }
 
@@ -96,20 +96,23 @@ function createAuthenticator(
   coordinator: ServedRuns,
   options: LangGraphFetchOptions,
 ): (request: Request, needed: readonly Action[]) => Promise<CallerScope> {
-  const { ports, saver, binder } = coordinator;
+  const { ports, saver, enforcer = coordinator.binder } = coordinator;
   const { access, contextOf } = options;
   const handlers = options.auth === undefined ? undefined : readAuthHandlers(options.auth);
   const actions = handlers && !options.disable?.includes("store") ? unguardedStoreActions(handlers).join() : "";
   if (actions)
     ports.logger.log("warn", 'All users share the store routes, because Auth has no "store" handler', { actions });
-  const boundary = new RegionBoundary(saver, binder);
+  const boundary = new RegionBoundary(saver, enforcer);
   const restrict = (caller: Caller) => boundary.restrictRuns(coordinator.runs, caller, ports.ids);
   const resolveZone = createZoneResolver(saver);
   return async ({ url, method, headers }, needed) => {
     const granted = access && (await authenticateCaller(access, withApiKeyAsBearer(headers), needed));
     const auth = handlers ? await authenticateUser(handlers, new Request(url, { method, headers })) : allowAll;
     const region = headers.get(regionHeader);
-    const caller = { ...granted, place: region === null ? undefined : await boundary.resolveRegion(region) };
+    const caller: Caller = {
+      ...granted,
+      resolvedRegion: region === null ? undefined : await boundary.resolveRegion(region),
+    };
     const { tenant, reauthorize } = caller;
     const context = normalizeContext({
       ...(auth.user && { caller: auth.user.identity }),
@@ -132,7 +135,7 @@ function createAuthenticator(
       reauthorize,
       checkRegion(modelRegion) {
         for (const regions of zone ? [...rules, [zone]] : rules)
-          checkOutboundCall(binder?.read({ regions }) ?? { regions }, "The embedding model", modelRegion, noMetrics);
+          checkOutboundCall(enforcer?.read({ regions }) ?? { regions }, "The embedding model", modelRegion, noMetrics);
       },
     };
   };

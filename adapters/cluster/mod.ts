@@ -41,4 +41,5 @@ export type { ClusterOptions, FromDnsOptions } from "./cluster-options.ts";
 export { Coordinator } from "./coordinator.ts";
 export { type LangGraphFetchOptions, langGraphFetch } from "./langgraph-fetch.ts";
 export { connectRuns, type RunsClient } from "./runs-client.ts";
-export { type RunsServer, runsFetch, type ServedRuns, type ServeRunsOptions, serveRuns } from "./serve-runs.ts";
+export { type RunsServer, runsFetch, type ServeRunsOptions, serveRuns } from "./serve-runs.ts";
+export type { ServedRuns } from "./served-runs.ts";

@@ -7,12 +7,12 @@ import { createFailoverRuns } from "../../src/rpc/runs/failover.ts";
 import type { RunsApi } from "../../src/run/runs-api.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
 import { reauthenticate } from "./reauthenticate.ts";
-import { type Connection, createConnectionFactory, type DialOptions } from "./transport/dialer.ts";
+import { createConnectionFactory, type DialOptions, type RpcConnection } from "./transport/dialer.ts";
 
 /** Timeouts are shorter when failover is possible, because a false positive only costs a repeated call. */
 const failoverTimeouts = { pingIntervalMs: 500, pingTimeoutMs: 1_500, connectTimeoutMs: 1_500 } as const;
 
-const createClient = ({ transport, retired }: Connection) =>
+const createClient = ({ transport, retired }: RpcConnection) =>
   reauthenticate(runClient(transport, { ...systemPorts, turn: yieldToIo, retired }));
 
 export interface RunsClient extends RunsApi, AsyncDisposable {

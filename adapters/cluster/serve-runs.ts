@@ -1,7 +1,6 @@
 /** Serves a coordinator's runs API, on its own port or inside an existing web server. */
 
 import { type Access, requiredActions } from "../../src/auth/grant.ts";
-import type { Saver } from "../../src/checkpoint/saver.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { withBasePath } from "../../src/http/base-path.ts";
 import { type CorsOptions, withCors } from "../../src/http/cors.ts";
@@ -9,10 +8,9 @@ import { toErrorResponse } from "../../src/http/error-response.ts";
 import { createRunsApp, type RunsAppOptions } from "../../src/http/run-routes.ts";
 import type { Ports } from "../../src/ports.ts";
 import { regionHeader } from "../../src/residency/cross-zone/redacted-runs.ts";
-import type { RuleLookup } from "../../src/residency/cross-zone/region-filter.ts";
 import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../src/rpc/runs/routes.ts";
-import type { RuledRuns, RunsApi } from "../../src/run/runs-api.ts";
+import type { RunsApi } from "../../src/run/runs-api.ts";
 import { authenticateCaller, RegionBoundary, unauthenticatedError } from "../host/auth/caller-authorization.ts";
 import { revocableRuns } from "../host/auth/revocable-runs.ts";
 import { checkTls, type TlsOptions } from "../host/auth/tls.ts";
@@ -22,19 +20,7 @@ import { isConsolePath, serveConsoleFile } from "../host/server/console-files.ts
 import type { Handlers, MountOptions } from "../host/server/request-listener.ts";
 import { listen, type PortLimits } from "../host/server/rpc-server.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
-
-/** The parts of a `Coordinator` that the runs server needs. */
-export interface ServedRuns {
-  readonly runs: RunsApi | RuledRuns;
-  readonly ports: Ports;
-  /**
-   * Provides the store's region for residency filtering. Without it, applications that declare a region see no run
-   * state.
-   */
-  readonly saver?: Pick<Saver, "identity" | "zones">;
-  readonly binder?: RuleLookup;
-  tend?(): void;
-}
+import { type ServedRuns, startBackgroundJobs } from "./served-runs.ts";
 
 export interface ServeRunsOptions extends CorsOptions, MountOptions, Pick<RunsAppOptions, "contextOf"> {
   /** `HOST:PORT`; port 0 takes a free one. */
@@ -89,15 +75,15 @@ export async function serveRuns(options: ServeRunsOptions): Promise<RunsServer> 
   const badPath = Object.keys(mounts ?? {}).find((path) => !/^\/[\w.-]+$/.test(path));
   if (badPath !== undefined) throw invalid("mounts", `"${badPath}" must be a top-level path, such as "/langgraph"`);
   if (tls) checkTls(tls, "server");
-  const { runs, ports, saver, binder } = coordinator;
-  const boundary = new RegionBoundary(saver, binder);
+  const { runs, ports, saver, enforcer = coordinator.binder } = coordinator;
+  const boundary = new RegionBoundary(saver, enforcer);
   const { clock, logger, timers } = ports;
   const onError = errorLogger(ports);
   const createHandlers = (api: RunsApi): Handlers => {
     const app = createRunsApp(api, { ...appOptions, timers, onError });
     return { routes: runRoutes(api, { ...appOptions, onError, turn: yieldToIo, clock }), fallback: app.fetch };
   };
-  coordinator.tend?.();
+  startBackgroundJobs(coordinator);
   return await listen({
     ...limits,
     address: parseAddress("listen", address),
@@ -144,8 +130,8 @@ export function runsFetch(
   { access, basePath, origins, console, ...options }: RunsFetchOptions = {},
 ): (request: Request) => Promise<Response> {
   checkNames("", options, fetchNames);
-  const { runs, ports, saver, binder } = coordinator;
-  coordinator.tend?.();
+  const { runs, ports, saver, enforcer = coordinator.binder } = coordinator;
+  startBackgroundJobs(coordinator);
   const onError = errorLogger(ports);
   const createHandlers = (api: RunsApi, accessError?: unknown) => {
     const rpc = rpcFetch(runRoutes(api, { ...options, onError }), accessError);
@@ -154,7 +140,7 @@ export function runsFetch(
       (await rpc(request)) ?? (accessError ? toErrorResponse(accessError) : await app.fetch(request));
   };
   const unrestricted = createHandlers(runs);
-  const boundary = new RegionBoundary(saver, binder);
+  const boundary = new RegionBoundary(saver, enforcer);
   const authorizeAndServe = async (request: Request) => {
     const { headers, method, url } = request;
     if (console && isConsolePath(new URL(url).pathname)) return await serveConsoleFile(request);
@@ -163,9 +149,9 @@ export function runsFetch(
     try {
       const needed = requiredActions(method, new URL(url).pathname, headers.get("accept"));
       const caller = access && (await authenticateCaller(access, headers, needed));
-      const place = region === null ? undefined : await boundary.resolveRegion(region);
-      if (caller || place !== undefined) {
-        const allowed = boundary.restrictRuns(runs, { ...caller, place }, ports.ids);
+      const resolvedRegion = region === null ? undefined : await boundary.resolveRegion(region);
+      if (caller || resolvedRegion !== undefined) {
+        const allowed = boundary.restrictRuns(runs, { ...caller, resolvedRegion }, ports.ids);
         handle = createHandlers(revocableRuns(allowed, caller?.reauthorize, ports.timers));
       }
     } catch (thrown) {

@@ -28,7 +28,11 @@ import { coordinatorMetrics } from "../host/telemetry/coordinator-metrics.ts";
 import { overFetch } from "./fetch.ts";
 import { ports as edgePorts } from "./ports.ts";
 
-export interface VisitOptions {
+/** @deprecated Use `RequestScopeOptions`. */
+export type VisitOptions = RequestScopeOptions;
+
+/** Configures the worker and coordinator that an edge runtime creates for each request. */
+export interface RequestScopeOptions {
   /** Compiled graphs or agents to execute here. Optional if `workers` is set. */
   readonly graphs?: Graphs;
   /**
@@ -93,8 +97,8 @@ export class RequestScope {
   readonly #pendingRuns: Set<Promise<void>> = new Set();
   #started: Promise<void> | undefined;
 
-  /** Pass `brief: false` to also recover orphaned runs. Throws `InvalidArgument`. */
-  constructor(options: VisitOptions, shared: IsolateState, brief = true) {
+  /** Pass `requestScoped = false` to also recover orphaned runs. Throws `InvalidArgument`. */
+  constructor(options: RequestScopeOptions, shared: IsolateState, requestScoped = true) {
     const { graphs, store, workers = [], webhooks, ports = edgePorts, loadBalancing = "least-loaded" } = options;
     if (!graphs && workers.length === 0) throw invalid("graphs", "is required unless `workers` is set");
     if (!store.shared) shared.memory ??= store;
@@ -115,12 +119,12 @@ export class RequestScope {
     const parts = { saver: this.#saver, ports, metrics: aggregateActiveRuns(shared), spans: otelSpans(), zones };
     this.#worker =
       graphs && new Worker({ ...Object.fromEntries(workerOptions), ...parts, graphs: collectPlans(graphs) });
-    const onAccepted = brief ? (runId: string) => this.#startInBackground(runId) : undefined;
+    const onAccepted = requestScoped ? (runId: string) => this.#startInBackground(runId) : undefined;
     this.#coordinator = new RequestCoordinator(
       {
         ...parts,
         metrics: coordinatorMetrics(parts.metrics),
-        brief,
+        requestScoped,
         ...(region === undefined ? {} : { region }),
         workers: [...(graphs ? [localAddress] : []), ...workers],
         dialer: this.#dialer(options.transport ?? overFetch({ ports })),
@@ -129,7 +133,7 @@ export class RequestScope {
       onAccepted,
     );
     this.runs = new RunsService(this.#coordinator, webhooks ? { webhooks } : {});
-    this.boundary = new RegionBoundary(this.#saver, this.#coordinator.binder);
+    this.boundary = new RegionBoundary(this.#saver, this.#coordinator.enforcer);
   }
 
   /** Checks that the store is reachable, and throws its error if not. */
@@ -179,7 +183,7 @@ export class RequestScope {
   /** Recovers orphaned runs and processes schedules and webhooks for `forMs`. */
   async runMaintenance(forMs: number): Promise<void> {
     await this.#coordinator.connect();
-    this.runs.tend();
+    this.runs.startBackgroundJobs();
     await sleep(this.#ports.timers, forMs);
   }
 

@@ -24,9 +24,9 @@ import { logCallError } from "../host/logging/log-call-error.ts";
 
 import { install } from "./async-context.ts";
 import { ports as edgePorts } from "./ports.ts";
-import { type IsolateState, RequestScope, type VisitOptions } from "./request-scope.ts";
+import { type IsolateState, RequestScope, type RequestScopeOptions } from "./request-scope.ts";
 
-export interface EdgeWorkerOptions extends VisitOptions {
+export interface EdgeWorkerOptions extends RequestScopeOptions {
   /**
    * Authenticates requests: `tokenAccess`, `jwtAccess` or a custom function. Without it, anyone can start and read
    * runs, and remote coordinators are rejected.
@@ -138,7 +138,7 @@ function createApp(metrics: TextMetrics): Hono<{ Bindings: Bindings }> {
     const { options } = env;
     const { path } = req;
     if (path === "/healthz" || path === "/readyz") return await operations(env, metrics).fetch(req.raw);
-    let caller: Caller = { place: "" };
+    let caller: Caller = { resolvedRegion: "" };
     let accessError: unknown;
     try {
       caller = await identifyCaller(req.raw, path, env);
@@ -167,13 +167,13 @@ async function identifyCaller(request: Request, path: string, { options, scope }
   const { method, headers } = request;
   const needed = requiredActions(method, path, headers.get("accept"));
   const region = headers.get(regionHeader);
-  const place = async () => (region === null ? undefined : await scope.boundary.resolveRegion(region));
+  const resolveRegion = async () => (region === null ? undefined : await scope.boundary.resolveRegion(region));
   if (access) {
     const caller = await authenticateCaller(access, headers, needed);
-    if (path !== "/metrics" || caller.tenant === undefined) return { ...caller, place: await place() };
+    if (path !== "/metrics" || caller.tenant === undefined) return { ...caller, resolvedRegion: await resolveRegion() };
     throw new AgentmaticError("PermissionDenied", "/metrics is not available to callers restricted to a tenant.");
   }
-  if (!needed.includes("work")) return { place: await place() };
+  if (!needed.includes("work")) return { resolvedRegion: await resolveRegion() };
   throw new AgentmaticError(
     "PermissionDenied",
     "This edge worker rejects coordinator calls because its `access` option is not set.",

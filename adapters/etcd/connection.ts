@@ -9,7 +9,7 @@ import type { EtcdTls } from "./options.ts";
 const maxMessageBytes = 16 * 1024 * 1024;
 const pingTimeoutMs = 1_000;
 
-export interface Connection {
+export interface EtcdConnection {
   readonly client: EtcdClient;
   /** Pings the server after a call timed out. If the ping times out too, closes the connection and fails its calls. */
   check(): void;
@@ -22,7 +22,7 @@ export function connectToEtcd(
   tls: EtcdTls | undefined,
   timers: Timers,
   token: () => string | undefined,
-): Connection {
+): EtcdConnection {
   const sessions = new PingingSessionManager(baseUrl, timers, tls);
   const transport = createGrpcTransport({
     baseUrl,

@@ -74,7 +74,7 @@ export class EtcdOwnership implements Ownership, AsyncDisposable {
       leaseMs,
       listener: {
         onDeparture: (departed) => {
-          this.#notifySafely(() => listener.gone(departed));
+          this.#notifySafely(() => listener.departed(departed));
           adopter.start();
         },
         onMissedEvents: () => adopter.start(),

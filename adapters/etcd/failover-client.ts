@@ -3,7 +3,7 @@ import { AgentmaticError, type ErrorCode } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
 import type { EtcdClient, Range, WatchEvent } from "../../src/rpc/etcd-client.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
-import { type Connection, connectToEtcd } from "./connection.ts";
+import { connectToEtcd, type EtcdConnection } from "./connection.ts";
 import type { EtcdOptions } from "./options.ts";
 
 /**
@@ -22,7 +22,7 @@ const retryableCodes: readonly ErrorCode[] = ["Unavailable", "DeadlineExceeded",
 type Call<Result> = (client: EtcdClient, signal: AbortSignal) => Promise<Result>;
 
 interface Server {
-  readonly connection: Connection;
+  readonly connection: EtcdConnection;
   /** Aborts this server's watches on failover. */
   watching: AbortController;
 }

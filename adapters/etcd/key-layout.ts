@@ -3,7 +3,7 @@
  * --prefix agentmatic/`.
  */
 import { AgentmaticError } from "../../src/errors.ts";
-import type { Entry, Range } from "../../src/rpc/etcd-client.ts";
+import type { EtcdEntry, Range } from "../../src/rpc/etcd-client.ts";
 import type { PeerProcess } from "../../src/run/peer-ownership.ts";
 
 /** The worker assigned to a run attempt. */
@@ -70,15 +70,15 @@ export function processFromText(key: string, text: string): PeerProcess {
 }
 
 /** Serializes a run's ownership. `place` is the position of this change in its transaction. */
-export function runToText({ by, assigned }: OwnedRun, place: number): string {
+export function runToText({ by, assigned }: OwnedRun, position: number): string {
   if (!assigned) return JSON.stringify({ v: format, by: toStoredProcess(by) });
   const { attempt, workerId, epoch } = assigned;
-  const epochFields = epoch === undefined ? { place } : { epoch };
+  const epochFields = epoch === undefined ? { place: position } : { epoch };
   return JSON.stringify({ v: format, by: toStoredProcess(by), attempt, worker: workerId, ...epochFields });
 }
 
-export function runFromEntry({ key, value, revision }: Entry): OwnedRun {
-  const { by, attempt, worker, place, epoch = epochOf(revision, Number(place)) } = parseValue(key, value);
+export function runFromEntry({ key, value, revision }: EtcdEntry): OwnedRun {
+  const { by, attempt, worker, place: position, epoch = epochOf(revision, Number(position)) } = parseValue(key, value);
   const process = toProcess(key, by);
   if (attempt === undefined) return { by: process, assigned: undefined };
   if (typeof worker !== "string" || !isCount(attempt) || !isCount(epoch)) throw invalidValueError(key);
@@ -100,8 +100,8 @@ function isCount(value: unknown): value is number {
 }
 
 /** Returns an epoch that increases with every transaction and is unique for each change in it. */
-export function epochOf(revision: number, place: number): number {
-  return revision * epochsPerRevision + place;
+export function epochOf(revision: number, position: number): number {
+  return revision * epochsPerRevision + position;
 }
 
 function parseValue(key: string, text: string): Record<string, unknown> {

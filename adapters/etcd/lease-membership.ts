@@ -15,7 +15,7 @@ const maxDeparted = 1_000;
 /** A peer's key changes only when that peer starts, so this many conflicts indicate a misconfiguration. */
 const maxJoinAttempts = 20;
 
-export interface MembershipOptions {
+export interface LeaseMembershipOptions {
   readonly servers: FailoverClient;
   readonly keys: KeyLayout;
   readonly peer: string;
@@ -42,7 +42,7 @@ export interface MembershipListener {
 export class LeaseMembership {
   /** A transaction condition that holds only while this process is a member. */
   readonly guard: Guard;
-  readonly #options: MembershipOptions;
+  readonly #options: LeaseMembershipOptions;
   readonly #closing: AbortController = new AbortController();
   /** Members by peer name, as of `#revision`. Revision 0 forces a full reload. */
   #members: ReadonlyMap<string, PeerProcess> = new Map();
@@ -52,7 +52,7 @@ export class LeaseMembership {
   #isMember = true;
   #rejoining: Promise<void> | undefined;
 
-  constructor(options: MembershipOptions) {
+  constructor(options: LeaseMembershipOptions) {
     const { keys, peer, process } = options;
     this.#options = options;
     this.guard = { key: keys.peer(peer), value: processToText(process) };
@@ -153,9 +153,9 @@ export class LeaseMembership {
       const { changes } = await servers.request(timeoutMs, (client, signal) =>
         client.transact([change], undefined, signal),
       );
-      const found = changes?.[0]?.made === false ? changes[0].found : undefined;
+      const found = changes?.[0]?.applied === false ? changes[0].found : undefined;
       // The key may already hold this value if an earlier attempt succeeded and its response was lost.
-      if (changes?.[0]?.made || (found?.value === value && found.lease === lease)) return predecessor;
+      if (changes?.[0]?.applied || (found?.value === value && found.lease === lease)) return predecessor;
       if (found && found.value !== value) {
         if (!replaces)
           throw new AgentmaticError(

@@ -4,7 +4,7 @@
 import { AgentmaticError } from "../../src/errors.ts";
 import { hashKey } from "../../src/placement/hash-ring.ts";
 import type { Ports } from "../../src/ports.ts";
-import type { Entry } from "../../src/rpc/etcd-client.ts";
+import type { EtcdEntry } from "../../src/rpc/etcd-client.ts";
 import type { PeerProcess } from "../../src/run/peer-ownership.ts";
 import type { FailoverClient } from "./failover-client.ts";
 import { type KeyLayout, processFromText, runFromEntry } from "./key-layout.ts";
@@ -115,7 +115,7 @@ export class OrphanAdopter {
     return isDone;
   }
 
-  async #adoptAll(entries: readonly Entry[]): Promise<void> {
+  async #adoptAll(entries: readonly EtcdEntry[]): Promise<void> {
     const { keys, onAdopted } = this.#options;
     const outcomes = await Promise.allSettled(entries.map((entry) => this.#adopt(entry)));
     const adopted = entries.filter((_, index) => {
@@ -127,7 +127,7 @@ export class OrphanAdopter {
   }
 
   /** Returns true if this process now owns the run. */
-  async #adopt(entry: Entry): Promise<boolean> {
+  async #adopt(entry: EtcdEntry): Promise<boolean> {
     const { keys, writer, process } = this.#options;
     const deadOwnerId = runFromEntry(entry).by.coordinatorId;
     this.#unconfirmed.add(entry.key);

@@ -4,7 +4,7 @@
  */
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
-import type { Change, ChangeResult, Entry } from "../../src/rpc/etcd-client.ts";
+import type { EtcdChange, EtcdChangeResult, EtcdEntry } from "../../src/rpc/etcd-client.ts";
 import type { FailoverClient } from "./failover-client.ts";
 import { epochOf, type KeyLayout, type OwnedRun, runFromEntry, runToText } from "./key-layout.ts";
 import type { LeaseMembership } from "./lease-membership.ts";
@@ -37,9 +37,9 @@ interface CachedRun {
 }
 
 interface PlannedChange {
-  readonly change: Change;
+  readonly change: EtcdChange;
   /** The position of the change in its transaction. */
-  readonly place: number;
+  readonly position: number;
   readonly after: OwnedRun | undefined;
 }
 
@@ -91,7 +91,7 @@ export class OwnershipWriter {
   }
 
   /** Caches an entry that the caller read from etcd. */
-  learn(entry: Entry): void {
+  learn(entry: EtcdEntry): void {
     this.#updateCache(this.#options.keys.runOf(entry.key), { revision: entry.revision, run: runFromEntry(entry) });
   }
 
@@ -129,7 +129,7 @@ export class OwnershipWriter {
   /** Sends one transaction and returns the updates that must be retried. */
   async #send(batch: readonly PendingUpdate[]): Promise<readonly PendingUpdate[]> {
     const { servers, membership, ports } = this.#options;
-    const plans = batch.map(({ runId, decide }, place) => this.#plan(runId, decide, place));
+    const plans = batch.map(({ runId, decide }, position) => this.#plan(runId, decide, position));
     const changes = plans.map(({ change }) => change);
     const remainingMs = Math.min(...batch.map(({ deadlineMs }) => deadlineMs)) - ports.clock.monotonicMs();
     const response = await servers.request(Math.max(remainingMs, minTimeoutMs), (client, signal) =>
@@ -140,28 +140,28 @@ export class OwnershipWriter {
       return batch;
     }
     return batch.filter(
-      (update, place) => !this.#settle(update, plans[place]!, response.changes![place]!, response.revision),
+      (update, position) => !this.#settle(update, plans[position]!, response.changes![position]!, response.revision),
     );
   }
 
-  #plan(runId: string, decide: RunUpdater, place: number): PlannedChange {
+  #plan(runId: string, decide: RunUpdater, position: number): PlannedChange {
     const { revision, run } = this.#cache.get(runId) ?? absent;
     const next = decide(run) ?? undefined;
     const key = this.#options.keys.run(runId);
-    if (next === run) return { change: { key, revision, value: undefined }, place, after: run };
-    return { change: { key, revision, value: next ? runToText(next, place) : null }, place, after: next };
+    if (next === run) return { change: { key, revision, value: undefined }, position, after: run };
+    return { change: { key, revision, value: next ? runToText(next, position) : null }, position, after: next };
   }
 
   /** Resolves an update from its result. Returns false if it conflicted and must be retried on the current value. */
   #settle(
     update: PendingUpdate,
-    { change, place, after }: PlannedChange,
-    outcome: ChangeResult,
+    { change, position, after }: PlannedChange,
+    outcome: EtcdChangeResult,
     revision: number,
   ): boolean {
     const { runId, decide, resolve } = update;
-    if (outcome.made) {
-      const run = after && withEpoch(after, epochOf(revision, place));
+    if (outcome.applied) {
+      const run = after && withEpoch(after, epochOf(revision, position));
       this.#updateCache(runId, { revision: change.value === undefined ? change.revision : revision, run });
       resolve(run);
       return true;

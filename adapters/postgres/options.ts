@@ -27,6 +27,8 @@ export interface PostgresSaverOptions {
   /** The maximum pool size, plus one connection for LISTEN and one for deleting large threads. Defaults to 6. */
   connections?: number;
   /** The maximum number of concurrent commit statements. Defaults to 4, or `connections - 1` if that is lower. */
+  commitConcurrency?: number;
+  /** @deprecated Use `commitConcurrency`. */
   lanes?: number;
   /** The store's residency zone. Like `region`, it is recorded by `setup()` and verified at every start. */
   zone?: string;
@@ -58,6 +60,7 @@ export const names: OptionNames<PostgresSaverOptions> = {
   shareConnections: true,
   schema: true,
   connections: true,
+  commitConcurrency: true,
   lanes: true,
   zone: true,
   region: true,
@@ -70,7 +73,7 @@ export const names: OptionNames<PostgresSaverOptions> = {
 
 /** Throws `InvalidArgument` for an invalid option. */
 export function checkOptions(options: Resolved): void {
-  const { schema, connections, lanes, zone = "", region = "", statementTimeoutMs = 0 } = options;
+  const { schema, connections, zone = "", region = "", statementTimeoutMs = 0 } = options;
   if (options.url !== undefined && options.sql) throw invalid("sql", "cannot be given together with url");
   if (options.sql && !options.sql.options)
     throw invalid("sql", "must be a pool, not a reserved connection or transaction");
@@ -78,7 +81,10 @@ export function checkOptions(options: Resolved): void {
   checkSchema(schema);
   if (!Number.isInteger(connections) || connections < 1)
     throw invalid("connections", `must be a positive integer, got ${connections}`);
-  if (!Number.isInteger(lanes) || lanes < 1) throw invalid("lanes", `must be a positive integer, got ${lanes}`);
+  for (const field of ["commitConcurrency", "lanes"] as const) {
+    const value = options[field] ?? 1;
+    if (!Number.isInteger(value) || value < 1) throw invalid(field, `must be a positive integer, got ${value}`);
+  }
   if (!Number.isInteger(statementTimeoutMs) || statementTimeoutMs < 0) {
     throw invalid("statementTimeoutMs", `must be a non-negative integer, got ${statementTimeoutMs}`);
   }
@@ -98,7 +104,8 @@ export function checkOptions(options: Resolved): void {
 interface Resolved extends Pick<PostgresSaverOptions, "url" | "sql" | "shareConnections" | "statementTimeoutMs"> {
   readonly schema: string;
   readonly connections: number;
-  readonly lanes: number;
+  readonly commitConcurrency?: number;
+  readonly lanes?: number;
   readonly zone: string | undefined;
   readonly region: string | undefined;
 }

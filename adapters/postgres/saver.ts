@@ -37,11 +37,11 @@ import {
 import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store/run-store.ts";
 import { environment } from "../host/config/environment.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/hot-reload.ts";
-import { CommitEntry, checkClaimer, checkWrite } from "./batching/parameters.ts";
+import { BatchedCommit, checkClaimer, checkWrite } from "./batching/parameters.ts";
 import { createWriteBatchers, failedCommit, maxQueued, type WriteBatchers } from "./batching/write-batchers.ts";
 import { Client, responseMarginMs } from "./connection/client.ts";
 import { driverOptions } from "./connection/driver-options.ts";
-import type { Listener } from "./connection/notification-listener.ts";
+import type { NotificationListener } from "./connection/notification-listener.ts";
 import { parseUrl, urlFromEnv } from "./connection/url.ts";
 import { deleteThread, expire } from "./operations/delete-thread.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./operations/documents.ts";
@@ -55,11 +55,11 @@ import { toCheckpoints } from "./sql/checkpoints.ts";
 import { checkText } from "./sql/literals.ts";
 import { nameRow, toHead } from "./sql/rows.ts";
 import { headFields } from "./sql/statements.ts";
-import { Store } from "./store.ts";
+import { PostgresStore } from "./store.ts";
 
 const defaultSchema = "agentmatic";
 const defaultConnections = 6;
-const defaultLanes = 4;
+const defaultCommitConcurrency = 4;
 const defaultStatementTimeoutMs = 2_000;
 const poolerResponseTimeoutMs = 10_000;
 
@@ -77,10 +77,10 @@ export class PostgresSaver implements Saver {
   readonly kind = "postgres";
   readonly shared = true;
   readonly searchIndex: SearchIndex;
-  readonly #store: Store;
+  readonly #store: PostgresStore;
   readonly #batches: WriteBatchers;
   /** Undefined behind a pooler, because LISTEN needs a dedicated session. */
-  readonly #listener: Listener | undefined;
+  readonly #listener: NotificationListener | undefined;
 
   /**
    * Creates the saver, which connects on first use.
@@ -93,12 +93,13 @@ export class PostgresSaver implements Saver {
     const location = options.url === undefined ? undefined : parseUrl(options.url);
     const connections =
       options.connections ?? Math.min(defaultConnections, location?.connectionLimit ?? defaultConnections);
-    const lanes = options.lanes ?? Math.max(1, Math.min(defaultLanes, connections - 1));
+    const commitConcurrency =
+      options.commitConcurrency ?? options.lanes ?? Math.max(1, Math.min(defaultCommitConcurrency, connections - 1));
     const pooler = options.pooler ?? location?.pooler ?? false;
     const statementTimeoutMs = options.statementTimeoutMs ?? (pooler ? 0 : defaultStatementTimeoutMs);
     const schema = options.schema ?? location?.schema ?? defaultSchema;
     const [zone, region] = [options.zone ?? location?.zone, (options.region ?? location?.region)?.trim()];
-    checkOptions({ ...options, schema, zone, region, connections, lanes });
+    checkOptions({ ...options, schema, zone, region, connections });
     const hasPlannerSettings = !sql && !pooler && options.prepare !== false;
     const client = new Client({
       url: location?.url,
@@ -115,7 +116,7 @@ export class PostgresSaver implements Saver {
       ports,
     });
     const unfenced = options.unsafeWithoutFence ?? false;
-    this.#store = new Store({
+    this.#store = new PostgresStore({
       client,
       schema,
       zone,
@@ -127,7 +128,7 @@ export class PostgresSaver implements Saver {
     this.searchIndex = createSearchIndex(this.#store, schema);
     this.#listener =
       (options.pooler ?? location?.pooler ?? options.prepare === false) ? undefined : client.listener(schema);
-    this.#batches = createWriteBatchers(this.#store, lanes, hasPlannerSettings);
+    this.#batches = createWriteBatchers(this.#store, commitConcurrency, hasPlannerSettings);
     // biome-ignore lint/correctness/noConstructorReturn: hot reloads must share connections without changes to user code
     if (new.target === PostgresSaver) return reuseAcrossReloads("PostgresSaver", this, options);
   }
@@ -257,9 +258,9 @@ export class PostgresSaver implements Saver {
   }
 
   #commit(commit: Commit): Promise<readonly WriteResult[]> {
-    let entry: CommitEntry;
+    let entry: BatchedCommit;
     try {
-      entry = new CommitEntry(commit);
+      entry = new BatchedCommit(commit);
     } catch (thrown) {
       return Promise.resolve(failedCommit(thrown));
     }

@@ -5,7 +5,7 @@ import { checkStoredRegion } from "../../src/checkpoint/store-region.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids, Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
-import type { Client, Parameter, RunOptions } from "./connection/client.ts";
+import type { Client, Parameter, StatementOptions } from "./connection/client.ts";
 import { toStoreError } from "./errors.ts";
 import { setupSearch } from "./operations/search-setup.ts";
 import { format, setupStatement } from "./sql/migrations.ts";
@@ -18,7 +18,7 @@ const startTries = 8;
 /** Migrating a large store, or waiting for another process to do so, can take minutes. */
 const setupLimitMs = 10 * 60 * 1000;
 
-export interface StoreOptions {
+export interface PostgresStoreOptions {
   readonly client: Client;
   readonly schema: string;
   /** The expected zone. If undefined, the stored zone is accepted. */
@@ -31,23 +31,23 @@ export interface StoreOptions {
 }
 
 /** The subset of `Client` that the operations use. */
-export interface Connection {
-  run(statement: string, parameters: readonly Parameter[], options?: RunOptions): Promise<Rows>;
+export interface StoreConnection {
+  run(statement: string, parameters: readonly Parameter[], options?: StatementOptions): Promise<Rows>;
   readonly clock: Ports["clock"];
   pause(ms: number): Promise<void>;
   close(): Promise<void>;
 }
 
-export class Store {
-  readonly client: Connection;
+export class PostgresStore {
+  readonly client: StoreConnection;
   readonly statements: Statements;
-  readonly #options: StoreOptions;
+  readonly #options: PostgresStoreOptions;
   #known: Promise<StoreIdentity> | undefined;
   #found: StoreIdentity | undefined;
   /** The ID of the first verified store. Connections to any other store are rejected. */
   #id: string | undefined;
 
-  constructor(options: StoreOptions) {
+  constructor(options: PostgresStoreOptions) {
     this.#options = options;
     const { client } = options;
     const explain = (error: AgentmaticError) => this.#explain(error);

@@ -12,7 +12,7 @@
  * - `<prefix>:{index}:…`: the run and thread indexes. Entries are hints, written before the data that they point to.
  * - `<prefix>:{members}:…`, `<prefix>:{documents}:…` and `<prefix>:{meta}`: heartbeats, documents and the store's identity.
  */
-export interface Keys {
+export interface RedisKeys {
   thread(threadId: string): readonly string[];
   /** Returns the key of the thread's data hash. */
   data(threadId: string): string;
@@ -24,7 +24,7 @@ export interface Keys {
   readonly meta: readonly string[];
 }
 
-export function makeKeys(prefix: string): Keys {
+export function makeKeys(prefix: string): RedisKeys {
   const under = (tag: string, ...names: string[]) => names.map((name) => `${prefix}:{${tag}}:${name}`);
   return {
     thread(threadId) {

@@ -3,15 +3,15 @@ import { environment } from "../host/config/environment.ts";
 import { unquote } from "../host/config/unquote.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/hot-reload.ts";
 import { ClusterTransport } from "./connection/cluster-transport.ts";
-import { type ConnectionConfig, fromEnvironment, parseUrl } from "./connection/config.ts";
+import { fromEnvironment, parseUrl, type RedisConfig } from "./connection/config.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
 import { TcpTransport } from "./connection/tcp-transport.ts";
 import type { Durability } from "./durability-check.ts";
-import { ScriptedSaver, type StoreOptions, storeOptionNames } from "./scripted-saver.ts";
+import { ScriptedSaver, type ScriptedSaverOptions, storeOptionNames } from "./scripted-saver.ts";
 
 export type { Durability } from "./durability-check.ts";
 
-export interface RedisSaverOptions extends StoreOptions {
+export interface RedisSaverOptions extends ScriptedSaverOptions {
   /**
    * The server: `redis://user:password@host:6379`, `rediss://…` for TLS, or a REST endpoint, given either as
    * `https://…` with `token` or as `upstash+https://:token@host`. The query parameters `agentmatic_prefix`,
@@ -83,7 +83,7 @@ export class RedisSaver extends ScriptedSaver {
   }
 }
 
-function resolveConnection({ url, token }: RedisSaverOptions): ConnectionConfig {
+function resolveConnection({ url, token }: RedisSaverOptions): RedisConfig {
   if (typeof url !== "string") throw invalid("url", "is required");
   if (token === undefined) return parseUrl(url);
   if (!/^https?:\/\/./.test(unquote(url)))
@@ -92,15 +92,15 @@ function resolveConnection({ url, token }: RedisSaverOptions): ConnectionConfig 
   return { url: unquote(url), token: unquote(token) };
 }
 
-function urlOptions({ prefix, zone, region, durability }: ConnectionConfig): StoreOptions {
+function urlOptions({ prefix, zone, region, durability }: RedisConfig): ScriptedSaverOptions {
   return omitUndefined({ prefix, zone, region, durability: durability as Durability | undefined });
 }
 
 /** Returns the explicitly set options that override those in the URL. */
-function explicitOptions({ prefix, zone, region, durability }: RedisSaverOptions): StoreOptions {
+function explicitOptions({ prefix, zone, region, durability }: RedisSaverOptions): ScriptedSaverOptions {
   return omitUndefined({ prefix, zone, region, durability });
 }
 
-function omitUndefined(options: Readonly<Record<string, string | undefined>>): StoreOptions {
+function omitUndefined(options: Readonly<Record<string, string | undefined>>): ScriptedSaverOptions {
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
 }

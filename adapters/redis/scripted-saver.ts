@@ -43,9 +43,9 @@ import { deleteDocument, getDocument, listDocuments, putDocument } from "./opera
 import { toFailedWrite } from "./operations/fast-path-committer.ts";
 import * as history from "./operations/history.ts";
 import * as runs from "./operations/runs.ts";
-import { Store } from "./store.ts";
+import { RedisStore } from "./store.ts";
 
-export interface StoreOptions {
+export interface ScriptedSaverOptions {
   /** The prefix of all keys. Stores with different prefixes can share a server. Defaults to `agentmatic`. */
   prefix?: string;
   /** The store's residency zone. `setup()` records it along with `region`, and both are verified at every start. */
@@ -67,7 +67,7 @@ export interface StoreOptions {
 }
 
 /** The options that all transports accept. */
-export const storeOptionNames: OptionNames<StoreOptions> = {
+export const storeOptionNames: OptionNames<ScriptedSaverOptions> = {
   prefix: true,
   zone: true,
   region: true,
@@ -83,18 +83,18 @@ const defaultTimeoutMs = 2_000;
 export class ScriptedSaver implements Saver {
   readonly kind = "redis";
   readonly shared = true;
-  readonly #store: Store;
+  readonly #store: RedisStore;
   /** Serializes each thread's commits, because each builds on the previous one and may be retried. */
   readonly #commitMutex: KeyedMutex = new KeyedMutex();
 
   /** @throws `InvalidArgument` if an option is invalid. */
-  constructor(options: StoreOptions, open: (options: { timeoutMs: number; ports: Ports }) => Transport) {
+  constructor(options: ScriptedSaverOptions, open: (options: { timeoutMs: number; ports: Ports }) => Transport) {
     const { prefix = defaultPrefix, zone, durability = "always", timeoutMs = defaultTimeoutMs } = options;
     const region = options.region?.trim();
     checkOptions({ prefix, zone, region, durability, timeoutMs });
     const { ports = systemPorts, unsafeWithoutFence: unfenced = false } = options;
     const client = new ScriptClient(open({ timeoutMs, ports }), ports);
-    this.#store = new Store({ client, prefix, zone, region, durability, unfenced, ports });
+    this.#store = new RedisStore({ client, prefix, zone, region, durability, unfenced, ports });
   }
 
   setup(): Promise<void> {

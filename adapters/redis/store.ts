@@ -7,10 +7,10 @@ import type { Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
 import { ScriptBatcher } from "./connection/script-batcher.ts";
-import type { RunOptions, ScriptClient } from "./connection/script-client.ts";
+import type { ScriptCallOptions, ScriptClient } from "./connection/script-client.ts";
 import type { Reply } from "./connection/transport.ts";
 import { checkServer, type Durability } from "./durability-check.ts";
-import { type Keys, makeKeys } from "./keys.ts";
+import { makeKeys, type RedisKeys } from "./keys.ts";
 import { commitFinalSteps, commitSteps } from "./lua/fast-path-commits.ts";
 import { reserve, settle } from "./lua/indexes.ts";
 import { createIdentity, readIdentity, setMissingRegion } from "./lua/store-identity.ts";
@@ -28,7 +28,7 @@ export const format = 3;
 const probeRetries = 1;
 const startupRetries = 8;
 
-export interface StoreOptions {
+export interface RedisStoreOptions {
   readonly client: ScriptClient;
   readonly prefix: string;
   /** The expected zone, or undefined to accept the stored one. The same applies to `region`. */
@@ -39,9 +39,9 @@ export interface StoreOptions {
   readonly ports: Ports;
 }
 
-export class Store {
+export class RedisStore {
   readonly client: ScriptClient;
-  readonly keys: Keys;
+  readonly keys: RedisKeys;
   readonly unfenced: boolean;
   readonly ports: Ports;
   readonly runThreads: RunThreadCache = new RunThreadCache();
@@ -60,12 +60,12 @@ export class Store {
    * `ready()`.
    */
   usesFastPath = false;
-  readonly #options: StoreOptions;
+  readonly #options: RedisStoreOptions;
   #cachedIdentity: Promise<StoreIdentity> | undefined;
   /** The ID of the first store that was verified. A store with a different ID is never accessed. */
   #id: string | undefined;
 
-  constructor(options: StoreOptions) {
+  constructor(options: RedisStoreOptions) {
     this.#options = options;
     this.client = options.client;
     this.steps = new FastPathCommitter(options.client, commitSteps);
@@ -131,11 +131,11 @@ export class Store {
     for (const [field, id] of Object.entries(ids)) checkZone(zone, `${field} ${id}`, id);
   }
 
-  onThread(script: string, threadId: string, args: readonly string[], options?: RunOptions): Promise<Reply> {
+  onThread(script: string, threadId: string, args: readonly string[], options?: ScriptCallOptions): Promise<Reply> {
     return this.client.run(script, this.keys.thread(threadId), args, options);
   }
 
-  onIndex(script: string, args: readonly string[], options?: RunOptions): Promise<Reply> {
+  onIndex(script: string, args: readonly string[], options?: ScriptCallOptions): Promise<Reply> {
     return this.client.run(script, this.keys.index, args, options);
   }
 

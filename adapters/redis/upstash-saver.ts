@@ -2,9 +2,9 @@ import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { environment } from "../host/config/environment.ts";
 import { unquote } from "../host/config/unquote.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
-import { ScriptedSaver, type StoreOptions, storeOptionNames } from "./scripted-saver.ts";
+import { ScriptedSaver, type ScriptedSaverOptions, storeOptionNames } from "./scripted-saver.ts";
 
-export interface UpstashSaverOptions extends StoreOptions {
+export interface UpstashSaverOptions extends ScriptedSaverOptions {
   /** The HTTPS endpoint of the REST service. */
   url: string;
   token: string;
@@ -30,7 +30,7 @@ export class UpstashSaver extends ScriptedSaver {
    *
    * @throws `InvalidArgument` if a variable is missing or invalid.
    */
-  static fromEnv(env: object = environment(), options: StoreOptions = {}): UpstashSaver {
+  static fromEnv(env: object = environment(), options: ScriptedSaverOptions = {}): UpstashSaver {
     const variables = env as Record<string, string | undefined>;
     const url = unquote(variables.UPSTASH_REDIS_REST_URL ?? "");
     const token = unquote(variables.UPSTASH_REDIS_REST_TOKEN ?? "");

@@ -18,7 +18,7 @@ const maxSegmentLength = 200;
  */
 const segmentSeparator = ")/";
 
-export class Keys {
+export class S3Keys {
   /** False for format 1, which does not split long IDs. The store sets it before building any key from an ID. */
   splitsLongIds = true;
   readonly #prefix: string;

@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../src/errors.ts";
 import type { RunSpec, RunState } from "../../src/run/record.ts";
 import type { BucketClient } from "./connection/bucket-client.ts";
 import type { EndEntry } from "./history/log-entries.ts";
-import type { Keys } from "./keys.ts";
+import type { S3Keys } from "./keys.ts";
 import { LruCache } from "./lru-cache.ts";
 import { corruptObjectError, pack, unpack } from "./object-format.ts";
 
@@ -20,7 +20,7 @@ export interface RunObject {
   readonly gone?: boolean;
 }
 
-export interface FoundRun extends RunObject {
+export interface LoadedRunObject extends RunObject {
   readonly etag: string;
 }
 
@@ -30,22 +30,22 @@ const overheadBytes = 1_024;
 
 export class RunObjectStore {
   readonly #client: BucketClient;
-  readonly #keys: Keys;
-  readonly #cache: LruCache<FoundRun> = new LruCache(maxCacheBytes);
+  readonly #keys: S3Keys;
+  readonly #cache: LruCache<LoadedRunObject> = new LruCache(maxCacheBytes);
 
-  constructor(client: BucketClient, keys: Keys) {
+  constructor(client: BucketClient, keys: S3Keys) {
     this.#client = client;
     this.#keys = keys;
   }
 
   /** Returns the cached object. Trust it only if the head has the same token. */
-  cached(runId: string): FoundRun | undefined {
+  cached(runId: string): LoadedRunObject | undefined {
     const found = this.#cache.get(this.#keys.run(runId));
     // Ignore a cached tombstone, because the run ID may have been reused.
     return found?.gone ? undefined : found;
   }
 
-  async read(runId: string): Promise<FoundRun | undefined> {
+  async read(runId: string): Promise<LoadedRunObject | undefined> {
     const key = this.#keys.run(runId);
     const found = await this.readAt(key);
     if (found && found.spec.runId !== runId) throw corruptObjectError(key, "belongs to a different run");
@@ -53,17 +53,17 @@ export class RunObjectStore {
   }
 
   /** Reads a run object by key, using the cached copy if it has the given `token`. */
-  async readAt(key: string, token?: string): Promise<FoundRun | undefined> {
+  async readAt(key: string, token?: string): Promise<LoadedRunObject | undefined> {
     const known = token === undefined ? undefined : this.#cache.get(key);
     if (known && known.token === token) return known;
-    const got = await this.#client.get(key);
-    if (got === undefined || got === "same") {
+    const fetched = await this.#client.get(key);
+    if (fetched === undefined || fetched === "same") {
       this.#cache.delete(key);
       return undefined;
     }
-    const { json, blobs } = unpack("run", got.body, key);
+    const { json, blobs } = unpack("run", fetched.body, key);
     const { spec, ...rest } = json as Omit<RunObject, "spec"> & { readonly spec: unknown };
-    const found: FoundRun = { ...rest, spec: readSpec(spec, blobs[0] ?? new Uint8Array(0)), etag: got.etag };
+    const found: LoadedRunObject = { ...rest, spec: readSpec(spec, blobs[0] ?? new Uint8Array(0)), etag: fetched.etag };
     this.#addToCache(found);
     return found;
   }
@@ -79,7 +79,7 @@ export class RunObjectStore {
    * Writes conditionally and returns the ETag. Returns undefined on a conflict, which may be with an earlier attempt of
    * this write.
    */
-  async write(object: RunObject, previous: Pick<FoundRun, "etag"> | undefined): Promise<string | undefined> {
+  async write(object: RunObject, previous: Pick<LoadedRunObject, "etag"> | undefined): Promise<string | undefined> {
     const { spec, ...rest } = object;
     const body = pack("run", { ...rest, spec: specJson(spec) }, [spec.input]);
     const etag = await this.#client.putIfWithRetries(
@@ -120,7 +120,7 @@ export class RunObjectStore {
     throw contentionError(runId);
   }
 
-  #addToCache(found: FoundRun): void {
+  #addToCache(found: LoadedRunObject): void {
     const { spec } = found;
     this.#cache.set(
       this.#keys.run(spec.runId),

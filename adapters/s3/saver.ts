@@ -48,16 +48,16 @@ import { BucketClient } from "./connection/bucket-client.ts";
 import { checkBucket, checkEndpoint, checkPrefix, endpointOf, fromEnvironment, parseUrl } from "./connection/config.ts";
 import { appendCommit, appendWrites, renewLease, touchThread } from "./head/head-changes.ts";
 import { prepareCommit, prepareWrites } from "./history/payloads.ts";
-import { Keys } from "./keys.ts";
+import { S3Keys } from "./keys.ts";
 import { admit } from "./operations/admission.ts";
 import { commits, get, list, namespaces } from "./operations/checkpoint-reads.ts";
-import { Documents } from "./operations/documents.ts";
+import { S3Documents } from "./operations/documents.ts";
 import { listRuns, threads } from "./operations/listing.ts";
 import { Members } from "./operations/member-heartbeats.ts";
 import { deleteRun, deleteThread, expire, prune } from "./operations/prune-and-delete.ts";
 import { type Repaired, type RepairRequest, repair } from "./operations/repair.ts";
 import { claim, deleteLiveMarker, getRun, updateRun } from "./operations/runs.ts";
-import { Store } from "./store.ts";
+import { S3Store } from "./store.ts";
 
 export interface S3SaverOptions {
   bucket: string;
@@ -127,9 +127,9 @@ export class S3Saver implements Saver {
   readonly shared = true;
   /** Limits the deltas per checkpoint read. A page holds dozens of small deltas, but each large one costs a request. */
   readonly piecesPerRead = 512;
-  readonly #store: Store;
+  readonly #store: S3Store;
   readonly #members: Members;
-  readonly #documents: Documents;
+  readonly #documents: S3Documents;
   readonly #unfenced: boolean;
 
   /**
@@ -145,9 +145,9 @@ export class S3Saver implements Saver {
     const network = { endpoint, forcePathStyle, bucketRegion, client: given };
     const client = new BucketClient({ bucket, ...network, connections, timeoutMs, ports });
     const name = `S3 bucket ${bucket}${folder === "" ? "" : `, prefix ${folder}`}`;
-    this.#store = new Store({ client, keys: new Keys(folder), name, zone, region: region?.trim(), ports });
+    this.#store = new S3Store({ client, keys: new S3Keys(folder), name, zone, region: region?.trim(), ports });
     this.#members = new Members(this.#store);
-    this.#documents = new Documents(this.#store);
+    this.#documents = new S3Documents(this.#store);
     this.#unfenced = options.unsafeWithoutFence ?? false;
   }
 

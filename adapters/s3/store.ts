@@ -8,7 +8,7 @@ import type { BucketClient } from "./connection/bucket-client.ts";
 import { probeConditionalWrites } from "./connection/conditional-write-probe.ts";
 import { HeadStore } from "./head/head-store.ts";
 import { HistoryReader } from "./history/history-reader.ts";
-import type { Keys } from "./keys.ts";
+import type { S3Keys } from "./keys.ts";
 import { corruptObjectError } from "./object-format.ts";
 import { RunObjectStore } from "./run-object-store.ts";
 
@@ -28,9 +28,9 @@ interface StoredIdentity extends StoreIdentity {
   readonly bareEtags: boolean;
 }
 
-export interface StoreOptions {
+export interface S3StoreOptions {
   readonly client: BucketClient;
-  readonly keys: Keys;
+  readonly keys: S3Keys;
   /** Describes the bucket and prefix in error messages. */
   readonly name: string;
   /** The expected zone, or undefined to accept the stored one. The same applies to `region`. */
@@ -39,18 +39,18 @@ export interface StoreOptions {
   readonly ports: Ports;
 }
 
-export class Store {
+export class S3Store {
   readonly client: BucketClient;
-  readonly keys: Keys;
+  readonly keys: S3Keys;
   readonly heads: HeadStore;
   readonly records: RunObjectStore;
   readonly reader: HistoryReader;
   readonly ports: Ports;
-  readonly #options: StoreOptions;
+  readonly #options: S3StoreOptions;
   readonly #backgroundTasks: Set<Promise<void>> = new Set();
   #cachedIdentity: Promise<StoreIdentity> | undefined;
 
-  constructor(options: StoreOptions) {
+  constructor(options: S3StoreOptions) {
     const { client, keys, ports } = options;
     this.#options = options;
     this.client = client;
@@ -157,10 +157,10 @@ export class Store {
 
   async #read(): Promise<(StoredIdentity & { readonly etag: string }) | undefined> {
     const key = this.keys.format;
-    const got = await this.client.get(key);
-    if (got === undefined || got === "same") return undefined;
+    const fetched = await this.client.get(key);
+    if (fetched === undefined || fetched === "same") return undefined;
     try {
-      return { ...(JSON.parse(decoder.decode(got.body)) as StoredIdentity), etag: got.etag };
+      return { ...(JSON.parse(decoder.decode(fetched.body)) as StoredIdentity), etag: fetched.etag };
     } catch (cause) {
       throw corruptObjectError(key, "is not a valid store identity", cause);
     }

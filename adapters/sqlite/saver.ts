@@ -52,10 +52,10 @@ import { SqlSearchIndex } from "../host/search/sql-search-index.ts";
 import { type Job, WriteQueue } from "./batching/write-queue.ts";
 import { retryWhileBusy } from "./connection/busy-retry.ts";
 import {
-  type Connection,
   openExisting,
   openOrCreate,
-  type Session,
+  type SqliteConnection,
+  type SqliteSession,
   type Synchronous,
 } from "./connection/connection.ts";
 import { FileGuard } from "./connection/file-guard.ts";
@@ -83,7 +83,7 @@ import {
 
 interface OpenStore {
   readonly files: FileGuard;
-  readonly connection: Connection;
+  readonly connection: SqliteConnection;
   readonly queue: WriteQueue;
   readonly identity: StoreIdentity;
 }
@@ -433,7 +433,7 @@ export class SqliteSaver implements Saver {
   }
 
   /** Reads inside a transaction, for a consistent snapshot. */
-  #read<T>(read: (session: Session) => T): Promise<T> {
+  #read<T>(read: (session: SqliteSession) => T): Promise<T> {
     return this.#guard(async () => {
       const { connection } = await this.#openVerified();
       return this.#retry(() => {

@@ -4,7 +4,7 @@ import type { StoreIdentity } from "../../src/checkpoint/saver.ts";
 import { checkStoredRegion } from "../../src/checkpoint/store-region.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
-import type { Connection, Session } from "./connection/connection.ts";
+import type { SqliteConnection, SqliteSession } from "./connection/connection.ts";
 import { dropFormatGuards, format, metaTable, migrations } from "./sql/migrations.ts";
 import { searchSchema } from "./sql/search.ts";
 
@@ -16,7 +16,7 @@ interface ExpectedIdentity {
 type Retry = <T>(body: () => T) => Promise<Awaited<T>>;
 
 /** Throws `FailedPrecondition` if the file is not set up or has a different format. */
-export function readIdentity(session: Session, path: string): StoreIdentity {
+export function readIdentity(session: SqliteSession, path: string): StoreIdentity {
   const meta = readMeta(session);
   if (!meta) throw new AgentmaticError("FailedPrecondition", `SQLite ${path}: is not set up; run setup() on the saver`);
   const stored = Number(meta.get("format"));
@@ -31,7 +31,7 @@ export function readIdentity(session: Session, path: string): StoreIdentity {
 }
 
 /** Throws `FailedPrecondition` if a newer version has migrated the file since it was opened. */
-export function checkStoredFormat(session: Session, path: string): void {
+export function checkStoredFormat(session: SqliteSession, path: string): void {
   const row = session.sql<{ value: string | null }>(otherFormat).get();
   if (row) checkFormat(path, Number(row.value ?? undefined));
 }
@@ -56,7 +56,7 @@ export function checkIdentity(path: string, stored: StoreIdentity, wanted: Expec
 }
 
 /** Sets the region of a store that has none. Throws `FailedPrecondition` if it has another one. */
-export function setMissingRegion(session: Session, path: string, region: string): void {
+export function setMissingRegion(session: SqliteSession, path: string, region: string): void {
   if (readIdentity(session, path).region === "")
     session.sql("UPDATE agentmatic_meta SET value = ? WHERE name = 'region' AND value = ''").run(region);
   checkStoredRegion(`SQLite ${path}`, readIdentity(session, path).region, region);
@@ -64,7 +64,7 @@ export function setMissingRegion(session: Session, path: string, region: string)
 
 /** Creates or migrates the tables. It is safe to call from many processes at once. */
 export async function createOrMigrate(
-  connection: Connection,
+  connection: SqliteConnection,
   retry: Retry,
   { path, id, zone, region }: ExpectedIdentity & { readonly path: string; readonly id: string },
 ): Promise<void> {
@@ -97,7 +97,7 @@ export async function createOrMigrate(
   });
 }
 
-function migrate(connection: Connection, path: string, fresh: Readonly<Record<string, string>>): void {
+function migrate(connection: SqliteConnection, path: string, fresh: Readonly<Record<string, string>>): void {
   const meta = readMeta(connection);
   const from = meta ? Number(meta.get("format")) : 0;
   checkFormat(path, from);
@@ -122,7 +122,7 @@ function checkFormat(path: string, stored: number): void {
   }
 }
 
-function readMeta(session: Session): Map<string, string> | undefined {
+function readMeta(session: SqliteSession): Map<string, string> | undefined {
   const table = session.sql(`SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = 'agentmatic_meta'`).get();
   if (!table) return undefined;
   const rows = session.sql<{ name: string; value: string }>(`SELECT name, value FROM agentmatic_meta`).all();

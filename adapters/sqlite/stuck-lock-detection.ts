@@ -94,10 +94,10 @@ export async function lockHolders(path: string): Promise<number[]> {
  * Returns the PIDs in `among` that held the write lock for `forMs` without committing. If the system does not report
  * lock holders, the list is empty; use `writeLockHeld` there.
  */
-export async function stuckHolders(path: string, among: Iterable<number>, watch: LockWatch): Promise<number[]> {
+export async function stuckHolders(path: string, candidatePids: Iterable<number>, watch: LockWatch): Promise<number[]> {
   const before = new Set(await lockHolders(path));
   if (!(await writeLockHeld(path, watch))) return [];
-  const candidates = new Set(among);
+  const candidates = new Set(candidatePids);
   return (await lockHolders(path)).filter((pid) => before.has(pid) && candidates.has(pid));
 }
 

@@ -19,7 +19,7 @@ type Env = Readonly<Record<string, string | undefined>>;
 /** Graphs, or a function that loads them once the env files have been applied. */
 export type EmbeddedGraphs = Graphs | (() => Promise<Graphs>);
 
-export interface Settings {
+export interface WorkerSettings {
   readonly graphs: Graphs;
   readonly store: Saver | string;
 }
@@ -32,7 +32,7 @@ export async function settingsFrom(
   env: Env,
   folder: string,
   embedded?: EmbeddedGraphs,
-): Promise<Settings> {
+): Promise<WorkerSettings> {
   const source = flags.graphs ?? env.AGENTMATIC_GRAPHS ?? embedded ?? findDefaultModule(env, folder);
   if (!source) throw missingModuleError("--graphs", folder);
   if (typeof source === "function") return { graphs: await source(), store: await storeSetting(flags, env, folder) };

@@ -13,7 +13,7 @@ import type { WorkerLoad } from "./progress.ts";
 /** The number of concurrent runs per worker. */
 export const SLOTS: number = 16;
 /** A worker's runs are handed off after this long without a heartbeat. */
-const SILENT_MS = 3_000;
+const HEARTBEAT_TIMEOUT_MS = 3_000;
 /** A frozen worker that holds the write lock for this long is considered to block the store. */
 const BLOCKED_MS = 300;
 const JOIN_MS = 30_000;
@@ -75,7 +75,7 @@ export class Cluster implements FaultTarget {
         transport: "grpc",
         workers: workers.map(({ address }) => address),
         loadBalancing: "least-loaded",
-        silentMs: SILENT_MS,
+        heartbeatTimeoutMs: HEARTBEAT_TIMEOUT_MS,
         // Connection warnings are expected here, and the progress display already reports each lost worker.
         logger: { ...console, debug() {}, info() {}, warn() {} },
       });

@@ -4,7 +4,7 @@ import { reauthorizeIntervalMs } from "../../src/auth/watch-credential-revocatio
 import { maxEncodedValueBytes } from "../../src/checkpoint/codec/state-codec.ts";
 import { maxValueDepth } from "../../src/checkpoint/codec/traversal.ts";
 import { defaultMaxCommitBytes } from "../../src/checkpoint/size-limits.ts";
-import { defaultSilentMs, defaultTakeoverMs } from "../../src/coordinator/options.ts";
+import { defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "../../src/coordinator/options.ts";
 import { defaultMaxQueued } from "../../src/coordinator/queue/limits.ts";
 import { writeRetryMs } from "../../src/engine/persistence/store-retry.ts";
 import { defaultMaxFanOut, defaultMaxSteps } from "../../src/graph/execution-plan.ts";
@@ -60,7 +60,7 @@ and the [limits that protect a server](../internals/security.md).`,
       ["Queued runs", count(defaultMaxQueued), "See [Queues](../operations/queues.md)"],
       ["Worker heartbeat interval", time(defaultHeartbeatMs), "`--heartbeat-ms`"],
       ["Worker lease", time(defaultWorkerLeaseMs), "`--lease-ms`"],
-      ["Worker silence before hand-off", time(defaultSilentMs), "`silentMs`"],
+      ["Worker silence before hand-off", time(defaultHeartbeatTimeoutMs), "`silentMs`"],
       ["Coordinator silence before takeover", time(defaultTakeoverMs), "`takeoverMs`"],
       ["Drain on shutdown", time(defaultDrainMs), "`--drain-ms`"],
       ["Longest event loop block by a node", time(defaultBusyMs), "`--busy-ms`"],

@@ -29,7 +29,7 @@ import { type AlternativeModel, readFallbacks } from "./model/fallback-models.ts
 import { checkModel, type LanguageModel } from "./model/language-model.ts";
 import { agentOptionHints, checkFunction, checkSystem, nodePolicies } from "./model/model-settings.ts";
 import type { PrepareStep, SystemPrompt } from "./model/prepare-step.ts";
-import { checkRateLimit, checkSharedLimit, type RateLimitPolicy, type SharedLimit } from "./model/rate-limit.ts";
+import { checkRateLimit, checkSharedLimit, type RateLimitPolicy, type SharedModelLimit } from "./model/rate-limit.ts";
 import { createStructuredOutput } from "./model/structured-output.ts";
 import {
   type AgentChannels,
@@ -274,7 +274,7 @@ export class AgentBuilder<Output = undefined> {
   }
 
   /** Limits model requests and tokens per minute across all processes that share the store. */
-  sharedLimit(limit: SharedLimit): this {
+  sharedLimit(limit: SharedModelLimit): this {
     if (limit === undefined) throw invalid("sharedLimit", "must be a limit policy, or a function that returns one");
     checkSharedLimit(limit, "sharedLimit");
     this.#options.sharedLimit = limit;

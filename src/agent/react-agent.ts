@@ -16,7 +16,7 @@ import {
   pickCompileOptions,
   readSettings,
 } from "./model/model-settings.ts";
-import { runModelTurn, type Turn } from "./model/model-turn.ts";
+import { type ModelTurn, runModelTurn } from "./model/model-turn.ts";
 import { createStructuredOutput } from "./model/structured-output.ts";
 import { withToolManifest } from "./tools/approval-rules.ts";
 import { planToolCalls } from "./tools/plan-tool-calls.ts";
@@ -83,7 +83,7 @@ export function createReactAgent<Output = undefined>(
   const final = output === undefined ? undefined : createStructuredOutput(output, outputJsonSchema);
   const turn = { ...turnOptions, final };
   const plan = new StateGraph<AgentChannels<Output>>(createChannels<Output>(final !== undefined))
-    .addNode("agent", (state, context) => runModelTurn(turn, state, context) as Promise<Turn<Output>>, policies)
+    .addNode("agent", (state, context) => runModelTurn(turn, state, context) as Promise<ModelTurn<Output>>, policies)
     .addNode<ToolCall>("tools", (call, context) => runToolCall(byName, call, context, budget))
     .addEdge(START, "agent")
     .addConditionalEdges("agent", ({ messages, usage }) => routeToolCalls(messages.at(-1), usage), ["tools", END])

@@ -9,7 +9,7 @@ import type { RunHandle } from "../run/runner.ts";
 import type { RunEnd } from "../run/worker-protocol.ts";
 import type { ChatThread } from "./chat-thread.ts";
 import { ChunkLog } from "./chunk-log.ts";
-import { type Conversation, lastTurn, messagesOf, splitTurns } from "./conversation.ts";
+import { type ChatConversation, lastTurn, messagesOf, splitTurns } from "./conversation.ts";
 import type { Decision } from "./submission.ts";
 import { UIMessageWriter } from "./ui-message-writer.ts";
 import type { Visibility } from "./ui-parts.ts";
@@ -32,7 +32,7 @@ export class Answer {
 
   constructor(
     thread: ChatThread,
-    conversation: Conversation,
+    conversation: ChatConversation,
     options: AnswerOptions,
     decisions?: ReadonlyMap<string, Decision>,
   ) {
@@ -136,7 +136,7 @@ export class Answer {
     this.#log.append({ type: event.type, data: event.data ?? null, transient: true });
   }
 
-  #writeStored({ messages }: Conversation): void {
+  #writeStored({ messages }: ChatConversation): void {
     this.#writeMessages(splitTurns(messages).find(({ answerId }) => answerId === this.#id)?.replies ?? []);
   }
 

@@ -2,7 +2,7 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import { removeMessage } from "../graph/state/messages-channel.ts";
 import { Answer, type AnswerOptions } from "./answer.ts";
 import type { ChatThread } from "./chat-thread.ts";
-import { type Conversation, lastTurn } from "./conversation.ts";
+import { type ChatConversation, lastTurn } from "./conversation.ts";
 import { answerTo, type MessageSubmission, parseSubmission, type ResumeSubmission } from "./submission.ts";
 import { toUIMessages, type UIMessage } from "./ui-messages.ts";
 
@@ -87,7 +87,7 @@ export class ChatService {
     return answer.continuation();
   }
 
-  #replay(thread: ChatThread, conversation: Conversation): Response {
+  #replay(thread: ChatThread, conversation: ChatConversation): Response {
     const { runId } = conversation;
     const shared = runId && this.#answers.get(runId);
     if (shared) return shared.replay();

@@ -13,7 +13,7 @@ import type { RunHandle, Runner } from "../run/runner.ts";
 import { liveRuns } from "../run/store/run-store.ts";
 import { readActiveWaits } from "../waits/wait-status.ts";
 import { buildWakeRequest } from "../waits/wake-run.ts";
-import { type Conversation, messagesOf, messageWrites } from "./conversation.ts";
+import { type ChatConversation, messagesOf, messageWrites } from "./conversation.ts";
 
 type ChatGraph = Pick<CompiledGraph, "plan" | "openThread">;
 
@@ -87,7 +87,7 @@ export class ChatThread {
     this.#runner = runner;
   }
 
-  async load(): Promise<Conversation> {
+  async load(): Promise<ChatConversation> {
     // Runs are read first. In the other order, a run that ends in between would leave no trace of its answer.
     const runs = await this.#unfinishedRuns();
     const stored = await this.loadCheckpoint();
@@ -99,7 +99,7 @@ export class ChatThread {
   }
 
   /** Reads a checkpoint, by default the latest. `writerId` is the run that wrote it. */
-  async loadCheckpoint(checkpointId?: string | null): Promise<Conversation & { readonly writerId?: string }> {
+  async loadCheckpoint(checkpointId?: string | null): Promise<ChatConversation & { readonly writerId?: string }> {
     const { threadId } = this.#config;
     const state = await this.#graph.getState(checkpointId ? { threadId, checkpointId } : { threadId });
     if (!state) return { messages: [], uncommitted: [], interrupts: [] };

@@ -3,7 +3,7 @@ import type { OpenInterrupt } from "../checkpoint/stored-interrupts.ts";
 import { isObject } from "../run/request/validation.ts";
 
 /** A chat as the store has it. */
-export interface Conversation {
+export interface ChatConversation {
   /** Includes `uncommitted`, and user messages that were accepted but still wait for a worker. */
   readonly messages: readonly AgentMessage[];
   /** The results of finished tool calls whose siblings are still running or await approval. */
@@ -14,7 +14,7 @@ export interface Conversation {
 }
 
 /** A user message and everything that follows it up to the next one. The UI shows `replies` as one message. */
-export interface Turn {
+export interface ChatTurn {
   readonly question: AgentMessage | undefined;
   /** Derived from the question, so that it is the same in the history, in every run and at every replica. */
   readonly answerId: string;
@@ -22,8 +22,8 @@ export interface Turn {
 }
 
 /** The first turn has no question. It holds any messages that precede the first user message. */
-export function splitTurns(messages: readonly AgentMessage[]): readonly Turn[] {
-  const turns: Turn[] = [{ question: undefined, answerId: "greeting", replies: [] }];
+export function splitTurns(messages: readonly AgentMessage[]): readonly ChatTurn[] {
+  const turns: ChatTurn[] = [{ question: undefined, answerId: "greeting", replies: [] }];
   for (const message of messages) {
     if (message.role === "user") turns.push({ question: message, answerId: `${message.id}-answer`, replies: [] });
     else turns.at(-1)!.replies.push(message);
@@ -31,7 +31,7 @@ export function splitTurns(messages: readonly AgentMessage[]): readonly Turn[] {
   return turns;
 }
 
-export function lastTurn({ messages }: Conversation): Turn {
+export function lastTurn({ messages }: ChatConversation): ChatTurn {
   return splitTurns(messages).at(-1)!;
 }
 

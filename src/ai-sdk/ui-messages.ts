@@ -1,7 +1,7 @@
 /** Converts a stored conversation to the AI SDK's `UIMessage` format. */
 import type { AgentMessage } from "../agent/messages.ts";
 import type { OpenInterrupt } from "../checkpoint/stored-interrupts.ts";
-import { type Conversation, splitTurns } from "./conversation.ts";
+import { type ChatConversation, splitTurns } from "./conversation.ts";
 import {
   abandoned,
   approvalOf,
@@ -25,7 +25,7 @@ interface UIPart {
   readonly [field: string]: unknown;
 }
 
-export function toUIMessages({ messages, interrupts, runId }: Conversation, visibility: Visibility): UIMessage[] {
+export function toUIMessages({ messages, interrupts, runId }: ChatConversation, visibility: Visibility): UIMessage[] {
   return splitTurns(messages).flatMap(({ question, answerId, replies }, index, turns) => {
     const isUnfinished = index === turns.length - 1 && (runId !== undefined || interrupts.length > 0);
     const parts = toAnswerParts(replies, visibility);

@@ -48,7 +48,7 @@ import {
 import {
   checkDrained,
   decodeRunResult,
-  type EphemeralRunResult,
+  type InvokeOutcome,
   isInterrupted,
   type Result,
   throwIfFailed,
@@ -615,7 +615,7 @@ export class CompiledGraph<
 export interface EphemeralRunHandle {
   readonly runId: string;
   readonly events: RunHandle["events"];
-  readonly end: Promise<EphemeralRunResult>;
+  readonly end: Promise<InvokeOutcome>;
 }
 
 const historyPageSize = 100;

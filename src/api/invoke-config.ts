@@ -138,13 +138,13 @@ export function checkOptions(config: object): void {
   if (!isKnown) checkNames("", config, optionNames, suggestedNames);
 }
 
-export interface CheckpointRef {
+export interface CheckpointSelector {
   readonly threadId: string | undefined;
   readonly checkpointId: string | undefined;
   readonly ns: string;
 }
 
-export function parseCheckpointRef(config: ThreadConfig): CheckpointRef {
+export function parseCheckpointRef(config: ThreadConfig): CheckpointSelector {
   checkObject("config", config);
   const { configurable = {} } = config;
   if (!isObject(configurable)) throw invalid("configurable", "must be an object");

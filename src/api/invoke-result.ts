@@ -17,7 +17,7 @@ export type Result<S extends ChannelSpec, Output = StateOf<S>> = Output & {
   readonly __interrupt__?: readonly OpenInterrupt[];
 };
 
-export type EphemeralRunResult = Awaited<ReturnType<typeof runEphemeral>>;
+export type InvokeOutcome = Awaited<ReturnType<typeof runEphemeral>>;
 
 /** Whether a result comes from a run that paused at an interrupt or breakpoint. */
 export function isInterrupted(result: unknown): result is { readonly __interrupt__: readonly OpenInterrupt[] } {
@@ -38,7 +38,7 @@ export function decodeRunResult<S extends ChannelSpec, Output = StateOf<S>>(
   end: RunEnd,
 ): Result<S, Output> {
   const { status, values: bytes, interrupts, live } = throwIfFailed(end);
-  if (live) return toInvokeResult(plan, { status: status as EphemeralRunResult["status"], ...live });
+  if (live) return toInvokeResult(plan, { status: status as InvokeOutcome["status"], ...live });
   if (!bytes && !end.outputOmitted) {
     const text = `Run ${end.runId} ended with status "${status}", but its state is too large to send and exists only in the worker's memory. Give the workers a shared store.`;
     throw new AgentmaticError("ResourceExhausted", text);
@@ -51,7 +51,7 @@ export function decodeRunResult<S extends ChannelSpec, Output = StateOf<S>>(
 
 export function toInvokeResult<S extends ChannelSpec, Output = StateOf<S>>(
   plan: Plan,
-  { status, values, interrupts }: Pick<EphemeralRunResult, "status" | "values"> & Pick<LiveEnd, "interrupts">,
+  { status, values, interrupts }: Pick<InvokeOutcome, "status" | "values"> & Pick<LiveEnd, "interrupts">,
 ): Result<S, Output> {
   if (status === "succeeded") return visibleOutput(plan, values) as Result<S, Output>;
   return interruptedResult(plan, values, interrupts.map(toOpenInterrupt));

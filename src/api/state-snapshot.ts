@@ -175,8 +175,8 @@ export function scheduledTaskSnapshots(
 ): TaskSnapshot[] {
   if (!hasAllNodes(plan, [...next, ...sends])) return [];
   const location = { plan, ns, checkpointId, step: step + 1, fresh: false };
-  const packets = sends.map((node) => ({ node, args: undefined }));
-  return planTasks(plan, { ...blankSnapshot, checkpointId, step, next, sends: packets }, ns).map((task) => {
+  const sendTasks = sends.map((node) => ({ node, args: undefined }));
+  return planTasks(plan, { ...blankSnapshot, checkpointId, step, next, sends: sendTasks }, ns).map((task) => {
     const inner = subgraphNamespace(location, task);
     const state = inner === undefined ? {} : { state: checkpointConfig(threadId, inner) };
     return { id: task.id, name: task.node.name, path: task.path, interrupts: [], ...state };

@@ -13,7 +13,7 @@ import {
 import { checkSettings } from "../run/request/run-settings.ts";
 import { checkCount, checkObject, checkSignal } from "../run/request/validation.ts";
 import {
-  type CheckpointRef,
+  type CheckpointSelector,
   checkOptions,
   type InvokeConfig,
   omitCheckpointKeys,
@@ -23,7 +23,7 @@ import {
 } from "./invoke-config.ts";
 
 /** Reads a reference to a root graph checkpoint. Throws `Unsupported` if the config names a subgraph. */
-export function parseRootCheckpointRef(config: ThreadConfig): CheckpointRef {
+export function parseRootCheckpointRef(config: ThreadConfig): CheckpointSelector {
   const ref = parseCheckpointRef(config);
   if (ref.ns === "") return ref;
   const text =
@@ -91,8 +91,8 @@ export function withCallOverrides(
   config: InvokeConfig,
   parent: NodeContext,
 ): Nestable {
-  const own = parseCallOverrides(plan as Plan, config, parent);
-  return own ? { plan, subgraphState, own } : { plan, subgraphState };
+  const overrides = parseCallOverrides(plan as Plan, config, parent);
+  return overrides ? { plan, subgraphState, own: overrides } : { plan, subgraphState };
 }
 
 /** Returns `undefined` if the config overrides nothing. */

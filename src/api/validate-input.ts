@@ -1,5 +1,5 @@
 /** Validates the arguments of `invoke` and `updateState` before a run is created. */
-import { type ResumeRequest, type ResumeValues, toResumeValues } from "../engine/interrupts/resume-values.ts";
+import { type ResumeInput, type ResumeValues, toResumeValues } from "../engine/interrupts/resume-values.ts";
 import type { StateUpdateRequest } from "../engine/state/state-update-request.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { type Command, isCommand, isSend, plainUpdate } from "../graph/command.ts";
@@ -7,7 +7,7 @@ import { END, type Plan, START } from "../graph/execution-plan.ts";
 import { finalWrites } from "../graph/nodes/entrypoint-result.ts";
 import { isPlainObject } from "../run/request/validation.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
-import type { CheckpointRef } from "./invoke-config.ts";
+import type { CheckpointSelector } from "./invoke-config.ts";
 
 /** Validates and encodes an input, a Command or `null`. Throws `InvalidArgument` with the invalid field. */
 export function encodeInput(plan: Plan, input: unknown, isInProcess = true): EncodedRunInput {
@@ -28,7 +28,7 @@ export function checkInput(plan: Plan, input: unknown): void {
   }
 }
 
-function buildResumeRequest(plan: Plan, command: Command): ResumeRequest | ResumeValues {
+function buildResumeRequest(plan: Plan, command: Command): ResumeInput | ResumeValues {
   const { update, goto } = command;
   const answers: ResumeValues = command.answers ? toResumeValues(command.resume) : { kind: "none" };
   if (update === undefined && goto.length === 0) {
@@ -61,7 +61,7 @@ function encodeTargets(plan: Plan, field: string, goto: Command["goto"]): readon
 /** Validates the arguments of `updateState` and converts them to a storable request. */
 export function buildStateUpdate(
   plan: Plan,
-  { ns, checkpointId }: CheckpointRef,
+  { ns, checkpointId }: CheckpointSelector,
   values: unknown,
   asNode: string | undefined,
 ): StateUpdateRequest {

@@ -37,16 +37,16 @@ function decodeOutput(stored: StoredCheckpoint): Readonly<Record<string, unknown
 
 /** Decodes all channel values of a checkpoint. */
 export function decodeValues(checkpoint: Pick<Checkpoint, "values" | "pieces">): Record<string, unknown> {
-  const { values, pieces } = checkpoint;
+  const { values, pieces: encodedDeltas } = checkpoint;
   return Object.fromEntries(
     Object.entries(values).map(([name, bytes]) => [
       name,
-      decodeChannel(bytes, Object.hasOwn(pieces, name) ? pieces[name]! : []),
+      decodeChannel(bytes, Object.hasOwn(encodedDeltas, name) ? encodedDeltas[name]! : []),
     ]),
   );
 }
 
 /** Decodes a channel's full value and applies its deltas. Throws `DataLoss` for corrupt data. */
-export function decodeChannel(full: Uint8Array, pieces: readonly Uint8Array[]): unknown {
-  return applyListDeltas(decodeValue(full), pieces.map(decodeListDelta));
+export function decodeChannel(full: Uint8Array, encodedDeltas: readonly Uint8Array[]): unknown {
+  return applyListDeltas(decodeValue(full), encodedDeltas.map(decodeListDelta));
 }

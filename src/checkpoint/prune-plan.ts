@@ -25,7 +25,7 @@ export interface PrunePlan {
   /** Commits to delete entirely, with their pending writes. */
   readonly removed: readonly number[];
   /** Commits that lose their checkpoint and pending writes but keep the referenced values. */
-  readonly hollow: ReadonlyMap<number, ReferencedChannels>;
+  readonly valuesOnly: ReadonlyMap<number, ReferencedChannels>;
   /** The number of checkpoints that the plan deletes. */
   readonly checkpoints: number;
 }
@@ -99,14 +99,14 @@ function buildPlan(
     }
   }
   const removed: number[] = [];
-  const hollow = new Map<number, ReferencedChannels>();
+  const valuesOnly = new Map<number, ReferencedChannels>();
   for (const row of rows) {
     if (!row.hollow && !pruned.has(row)) continue;
     const needed = needs.get(row.seq);
-    if (needed) hollow.set(row.seq, needed);
+    if (needed) valuesOnly.set(row.seq, needed);
     else removed.push(row.seq);
   }
-  return { removed, hollow, checkpoints: pruned.size };
+  return { removed, valuesOnly, checkpoints: pruned.size };
 }
 
 /** Groups rows by namespace, with parent graphs before their subgraphs. */
@@ -133,10 +133,10 @@ type CheckpointRef = Pick<HistoryRow, "ns" | "checkpointId">;
 function callerOf(ns: string): CheckpointRef | undefined {
   if (ns === "") return undefined;
   const cut = ns.lastIndexOf("|");
-  const own = ns.slice(cut + 1);
+  const lastSegment = ns.slice(cut + 1);
   // A checkpoint ID may contain colons and slashes, but node names have no colon and positions have no slash.
-  const [colon, slash] = [own.indexOf(":"), own.lastIndexOf("/")];
-  const named = own.slice(colon + 1, slash).replace(/#\d+$/, "");
+  const [colon, slash] = [lastSegment.indexOf(":"), lastSegment.lastIndexOf("/")];
+  const named = lastSegment.slice(colon + 1, slash).replace(/#\d+$/, "");
   // A namespace in any other form is treated as an independent history.
   if (colon < 0 || slash < colon || named === "") return undefined;
   const checkpointId = named.replaceAll("%7C", "|").replaceAll("%25", "%");
@@ -167,8 +167,13 @@ const noBytes = new Uint8Array(0);
 
 /** Strips a pruned checkpoint down to the values that are still referenced. */
 export function stripCheckpoint(checkpoint: NewCheckpoint, needs: ReferencedChannels): NewCheckpoint {
-  const { deltas: _deltas, changes = {}, ...own } = checkpoint;
-  return { ...own, versions: {}, ...keepReferenced({ values: own.values, changes }, needs), body: noBytes };
+  const { deltas: _deltas, changes = {}, ...lastSegment } = checkpoint;
+  return {
+    ...lastSegment,
+    versions: {},
+    ...keepReferenced({ values: lastSegment.values, changes }, needs),
+    body: noBytes,
+  };
 }
 
 export function keepReferenced({ values, changes }: ChangedValues, needs: ReferencedChannels): ChangedValues {

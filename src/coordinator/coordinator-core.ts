@@ -34,7 +34,7 @@ import { ConsensusClient } from "./dispatch/consensus-client.ts";
 import { Dispatcher } from "./dispatch/dispatcher.ts";
 import type { TrackedRun } from "./dispatch/tracked-run.ts";
 import type { CoordinatorEvent } from "./events/coordinator-event.ts";
-import { type AcceptedRun, type CoordinatorOptions, defaultSilentMs, defaultTakeoverMs } from "./options.ts";
+import { type AcceptedRun, type CoordinatorOptions, defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "./options.ts";
 import { explainWait } from "./queue/explain-wait.ts";
 import { checkQueue, defaultMaxQueued, limitsForKey, type QueueOptions } from "./queue/limits.ts";
 import { misconfigurationError } from "./workers/connection-problems.ts";
@@ -55,11 +55,12 @@ export class CoordinatorCore implements Runner {
   #starting: Promise<void> | undefined;
   readonly #queue: QueueOptions;
   readonly #spans: Spans;
-  readonly binder: ResidencyEnforcer;
+  readonly enforcer: ResidencyEnforcer;
   #closed = false;
 
   constructor(options: CoordinatorOptions) {
     const { saver, ports, dialer, workers, graphs = [], packageVersion = "" } = options;
+    checkMs("heartbeatTimeoutMs", options.heartbeatTimeoutMs);
     checkMs("silentMs", options.silentMs);
     checkMs("takeoverMs", options.takeoverMs);
     checkQueue(options.queue ?? {});
@@ -68,16 +69,16 @@ export class CoordinatorCore implements Runner {
     this.id = ports.ids.next();
     this.#queue = options.queue ?? {};
     this.#spans = options.spans ?? noSpans;
-    const { metrics = noMetrics, zones = new Zones(), region = "", unsafeWithoutGate } = options;
-    const gates = createRegionChecker(metrics, unsafeWithoutGate);
-    this.binder = new ResidencyEnforcer({
+    const { metrics = noMetrics, zones = new Zones(), region = "", unsafeSkipEnforcement } = options;
+    const regionChecker = createRegionChecker(metrics, unsafeSkipEnforcement);
+    this.enforcer = new ResidencyEnforcer({
       store: saver,
       ports,
       metrics,
       zones,
-      gates,
+      regionChecker,
       region,
-      whose: "this application",
+      processLabel: "this application",
     });
     this.#fleet = new Fleet({
       saver,
@@ -87,7 +88,7 @@ export class CoordinatorCore implements Runner {
       workers,
       ...(options.discovery ? { discovery: options.discovery } : {}),
       graphs,
-      silentMs: options.silentMs ?? defaultSilentMs,
+      heartbeatTimeoutMs: options.heartbeatTimeoutMs ?? options.silentMs ?? defaultHeartbeatTimeoutMs,
       packageVersion,
       waiting: () => this.#dispatcher.placer.waitingForSlots,
       listener: {
@@ -108,7 +109,7 @@ export class CoordinatorCore implements Runner {
         ports,
         listener: {
           take: (runIds) => void this.#dispatcher.adoptRuns(runIds),
-          gone: (process) => this.#dispatcher.markPeerDead(process),
+          departed: (process) => this.#dispatcher.markPeerDead(process),
           changed: () => {
             this.#emit({ type: "peers", problem: this.problem });
             this.#dispatcher.placer.placeQueued();
@@ -125,12 +126,12 @@ export class CoordinatorCore implements Runner {
       coordinatorId: this.id,
       strategy: options.strategy ?? leastLoaded(),
       takeoverMs: options.takeoverMs ?? defaultTakeoverMs,
-      brief: options.brief ?? false,
+      requestScoped: options.requestScoped ?? false,
       queue: this.#queue,
       metrics,
-      gates,
-      witness: this.binder.auditWriter,
-      binder: this.binder,
+      regionChecker,
+      auditWriter: this.enforcer.auditWriter,
+      enforcer: this.enforcer,
       spans: this.#spans,
       cancel: (runId) => this.cancel(runId),
       onInterrupted: (end) => {
@@ -157,7 +158,7 @@ export class CoordinatorCore implements Runner {
     const store = await this.saver.identity();
     // Timers and connections started after `close` would never be stopped.
     this.#assertOpen();
-    this.binder.warnAboutUnknownRegions(store.region);
+    this.enforcer.warnAboutUnknownRegions(store.region);
     this.#dispatcher.start(store);
     this.#consensus?.start();
     await this.#fleet.connect(store);
@@ -241,7 +242,7 @@ export class CoordinatorCore implements Runner {
     // Validated early because the admission span reads the trace context before the spec is built.
     if (context.trace) checkContext(context);
     const mayHaveResidency = () =>
-      this.binder.mayHaveRule({ ...context, threadId }) || this.#fleet.graphResidencyRules(graph).length > 0;
+      this.enforcer.mayHaveRule({ ...context, threadId }) || this.#fleet.graphResidencyRules(graph).length > 0;
     const admission = { graph: graph.name, threadId, trace: context.trace, mayHaveResidency };
     return this.#spans.admit(admission, (trace) =>
       this.#storeRun(trace ? { ...request, context: { ...context, trace } } : request, coordinator),
@@ -261,7 +262,7 @@ export class CoordinatorCore implements Runner {
     };
     const graphRules = recorded?.residency ? [recorded.residency] : this.#fleet.graphResidencyRules(graph);
     const within = [...(request.within ?? []), ...graphRules];
-    const spec = await this.binder.bind(requestedSpec, within, accept);
+    const spec = await this.enforcer.bind(requestedSpec, within, accept);
     const { whenBusy = "enqueue" } = request;
     if (whenBusy === "interrupt" || whenBusy === "rollback") this.#dispatcher.requireSharedStore(whenBusy);
     accept(spec);
@@ -271,7 +272,7 @@ export class CoordinatorCore implements Runner {
     backlog.enter(key);
     const admit = () => admitRun(this.saver, { spec, coordinator, whenBusy });
     try {
-      return await this.binder.auditWriter.admit(spec, admit);
+      return await this.enforcer.auditWriter.admit(spec, admit);
     } catch (thrown) {
       throw annotateAdmissionError(thrown, spec.runId);
     } finally {
@@ -300,7 +301,7 @@ export class CoordinatorCore implements Runner {
   async cancel(runId: string): Promise<void> {
     const tracked = this.#dispatcher.find(runId);
     const error = { code: "Cancelled", message: "the run was cancelled" } as const;
-    const record = await this.binder.auditWriter.change(runId, (current) =>
+    const record = await this.enforcer.auditWriter.change(runId, (current) =>
       current.state.status === "queued" && tracked?.phase !== "placed"
         ? endState(current, "cancelled", { checkpointId: null, error })
         : requestCancel(current),
@@ -358,7 +359,7 @@ export class CoordinatorCore implements Runner {
       return { ...this.#dispatcher.subscribe(existing, events, delivery, afterSeq), record: existing.record };
     const record = await this.saver.getRun(runId);
     if (!record) throw new AgentmaticError("NotFound", `Run ${runId} was not found in the store.`);
-    this.binder.checkReader(record.spec.residency);
+    this.enforcer.checkReader(record.spec.residency);
     // Another caller may have started or joined the run during the read. Tracking it twice would dispatch it twice.
     const concurrent = this.#dispatcher.find(runId);
     if (concurrent)

@@ -23,7 +23,9 @@ export interface CoordinatorOptions {
   /** The application's graph versions. A worker that serves another version is reported when it connects. */
   readonly graphs?: readonly GraphRef[];
   /** The heartbeat timeout after which a worker's runs are handed off. Default: 3,000. */
-  readonly silentMs?: number;
+  readonly heartbeatTimeoutMs?: number | undefined;
+  /** @deprecated Use `heartbeatTimeoutMs`. */
+  readonly silentMs?: number | undefined;
   /**
    * How long another coordinator's heartbeat or a run's lease may go unrenewed before its runs are adopted. Default:
    * 6,000.
@@ -33,7 +35,7 @@ export interface CoordinatorOptions {
    * Makes the coordinator request-scoped: it handles only the runs it is asked for, and releases unfinished ones when
    * it closes. Default: false.
    */
-  readonly brief?: boolean;
+  readonly requestScoped?: boolean;
   /** Limits and fair-share weights for runs that wait for a worker. */
   readonly queue?: QueueOptions;
   readonly packageVersion?: string;
@@ -44,7 +46,7 @@ export interface CoordinatorOptions {
   /** Maps zone names such as `eu` to regions. Default: the regions of the major cloud providers. */
   readonly zones?: Zones;
   /** For tests only: disables one residency enforcement point. */
-  readonly unsafeWithoutGate?: EnforcementPoint | undefined;
+  readonly unsafeSkipEnforcement?: EnforcementPoint | undefined;
   /** Set if this process is a peer: the consensus backend and the ID of its in-process worker. */
   readonly peer?: { readonly ownership: Ownership; readonly workerId: string };
 }
@@ -56,5 +58,5 @@ export interface AcceptedRun extends RunHandle {
   readonly record: RunRecord;
 }
 
-export const defaultSilentMs = 3_000;
+export const defaultHeartbeatTimeoutMs = 3_000;
 export const defaultTakeoverMs = 6_000;

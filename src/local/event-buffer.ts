@@ -33,7 +33,7 @@ export class EventBuffer {
   };
 
   readonly backpressure = (): Promise<void> | undefined =>
-    waitForBoth(this.#lastSend, this.#channel.closed ? undefined : this.#backlog.flow());
+    waitForBoth(this.#lastSend, this.#channel.closed ? undefined : this.#backlog.waitForCapacity());
 
   /** Yields the buffered events. Supports only one consumer. */
   async *events(): AsyncGenerator<RunEvent, void> {

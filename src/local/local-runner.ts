@@ -62,8 +62,8 @@ export class LocalRunner implements Runner {
   readonly #leases: LeaseKeeper;
   readonly #leaseMs: number;
   readonly #incarnation: string;
-  readonly #gates: RegionChecker = createRegionChecker(installedMetrics);
-  readonly #binder: ResidencyEnforcer;
+  readonly #regionChecker: RegionChecker = createRegionChecker(installedMetrics);
+  readonly #enforcer: ResidencyEnforcer;
   readonly #poller: ThreadPoller;
 
   constructor(options: LocalRunnerOptions) {
@@ -75,14 +75,14 @@ export class LocalRunner implements Runner {
     this.#poller = new ThreadPoller(saver, options.ports.timers);
     const { region = "", ports } = options;
     const zones = new Zones(options.zones);
-    this.#binder = new ResidencyEnforcer({
+    this.#enforcer = new ResidencyEnforcer({
       store: saver,
       ports,
       metrics: installedMetrics,
       zones,
-      gates: this.#gates,
+      regionChecker: this.#regionChecker,
       region,
-      whose: "this process",
+      processLabel: "this process",
     });
   }
 
@@ -91,17 +91,17 @@ export class LocalRunner implements Runner {
     const { graph, threadId, context = {}, within = [] } = request;
     const claimer = { owner: this.#incarnation, nonce: ports.ids.next() };
     const claimedMs = ports.clock.monotonicMs();
-    const mayHaveResidency = () => within.length > 0 || this.#binder.mayHaveRule({ ...context, threadId });
+    const mayHaveResidency = () => within.length > 0 || this.#enforcer.mayHaveRule({ ...context, threadId });
     const spanInfo = { graph: graph.name, threadId, trace: context.trace, mayHaveResidency };
     const buffer = request.events.length > 0 ? new EventBuffer(request) : undefined;
     const spans = installedSpans();
     const admitted = await spans.admit(spanInfo, async (trace) => {
       const unbound = makeSpec(trace ? { ...request, context: { ...context, trace } } : request, ports);
-      const spec = mayHaveResidency() ? await this.#binder.bind(unbound, within) : unbound;
+      const spec = mayHaveResidency() ? await this.#enforcer.bind(unbound, within) : unbound;
       const admission = { spec, coordinator: null, whenBusy: request.whenBusy ?? "enqueue", claimer } as const;
       const admit = () => admitRun(saver, admission);
       try {
-        return await (spec.residency ? this.#binder.auditWriter.admit(spec, admit) : admit());
+        return await (spec.residency ? this.#enforcer.auditWriter.admit(spec, admit) : admit());
       } catch (thrown) {
         throw annotateAdmissionError(thrown, spec.runId);
       }
@@ -179,7 +179,7 @@ export class LocalRunner implements Runner {
   /** Fails the run if, since it was checked, the thread received a residency rule that excludes this process. */
   async #recheckThreadResidency({ spec }: RunRecord): Promise<ResidencyRule | undefined> {
     try {
-      return await retryStoreCall(this.#options.ports, () => this.#binder.checkThread(spec.threadId));
+      return await retryStoreCall(this.#options.ports, () => this.#enforcer.checkThread(spec.threadId));
     } catch (thrown) {
       if (isInfrastructureError(thrown)) throw thrown;
       const error = errorValue(AgentmaticError.from(thrown));
@@ -245,7 +245,7 @@ export class LocalRunner implements Runner {
     const nonce = ports.ids.next();
     try {
       const threadRule = await retryStoreCall(ports, () =>
-        this.#binder.checkThread(record.spec.threadId, plan.residency),
+        this.#enforcer.checkThread(record.spec.threadId, plan.residency),
       );
       const claim = await retryStoreCall(ports, () => this.#claim(record, nonce));
       return claim && { claim, claimedMs, threadRule };
@@ -264,8 +264,8 @@ export class LocalRunner implements Runner {
   ): Promise<RunEnd> {
     const { plan, saver, ports, config } = this.#options;
     const { spec } = claim.record;
-    const { auditWriter } = this.#binder;
-    const check = () => this.#binder.checkClaim(spec, plan.residency, threadRule);
+    const { auditWriter } = this.#enforcer;
+    const check = () => this.#enforcer.checkClaim(spec, plan.residency, threadRule);
     const residency = await auditWriter.recordClaim(claim.record, this.#incarnation, check);
     const cancellation = new CancellationScope();
     const removeAbortListener = signal && cancelOnAbort(signal, cancellation);
@@ -315,7 +315,7 @@ export class LocalRunner implements Runner {
   }
 
   async #markDead(record: RunRecord, { poison, history }: RunState): Promise<undefined> {
-    await this.#binder.auditWriter.update(record, deadState(record, poison, history));
+    await this.#enforcer.auditWriter.update(record, deadState(record, poison, history));
     return undefined;
   }
 
@@ -359,7 +359,7 @@ export class LocalRunner implements Runner {
   }
 
   async #updateRun(runId: string, decide: (record: RunRecord) => RunState | undefined): Promise<RunRecord> {
-    return await this.#binder.auditWriter.change(runId, decide);
+    return await this.#enforcer.auditWriter.change(runId, decide);
   }
 
   /** Loads the result of a run that has already finished. */

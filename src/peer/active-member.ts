@@ -84,7 +84,7 @@ export class ActiveMember {
         if (this.driver.status.leader === id) this.#updateHealth(id);
       },
       onSnapshot: (id, sent) => this.driver.snapshotSent(id, sent),
-      onRefused: onFailure,
+      onRejected: onFailure,
     });
     this.membership = new MembershipManager({
       driver: this.driver,

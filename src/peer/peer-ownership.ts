@@ -4,7 +4,7 @@ import type { Logger } from "../ports.ts";
 import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../run/peer-ownership.ts";
 import type { ConsensusHealth } from "./consensus-health.ts";
 import type { Proposer } from "./proposer.ts";
-import type { Command } from "./state/commands.ts";
+import type { OwnershipCommand } from "./state/commands.ts";
 import type { BatchOutcome, CommandResult } from "./state/ownership-state.ts";
 
 const leaveTimeoutMs = 1500;
@@ -73,10 +73,10 @@ export class PeerOwnership implements Ownership {
     await this.#proposer.submit({ type: "leave" }, leaveTimeoutMs).catch(() => {});
   }
 
-  moved({ gone, taken }: Pick<BatchOutcome, "gone" | "taken">): void {
+  moved({ departed: gone, taken }: Pick<BatchOutcome, "departed" | "taken">): void {
     if (!this.#registration) return;
     const { owner, listener } = this.#registration;
-    for (const departed of gone) this.#notifySafely(() => listener.gone(departed));
+    for (const departed of gone) this.#notifySafely(() => listener.departed(departed));
     const runIds = taken.get(owner.coordinatorId);
     if (runIds) this.#notifySafely(() => listener.take(runIds));
   }
@@ -93,7 +93,7 @@ export class PeerOwnership implements Ownership {
   }
 
   /** Proposes a command. If this process was declared dead, it registers again and retries once. */
-  async #propose(command: Command): Promise<CommandResult> {
+  async #propose(command: OwnershipCommand): Promise<CommandResult> {
     const { owner } = this.#registration ?? {};
     if (!owner)
       throw new AgentmaticError(

@@ -14,7 +14,7 @@ import {
   type InitialCluster,
   initialHardState,
 } from "./membership/bootstrap.ts";
-import { type ClaimOptions, claimStore } from "./membership/claim-store.ts";
+import { type ClaimStoreOptions, claimStore } from "./membership/claim-store.ts";
 import { JoinGuard } from "./membership/join-guard.ts";
 import { MemberIdentity } from "./membership/member-identity.ts";
 import { PeerOwnership } from "./peer-ownership.ts";
@@ -25,7 +25,7 @@ import { OwnershipStateMachine } from "./state/ownership-state-machine.ts";
 import { decodeState } from "./state/snapshot-codec.ts";
 import type { Introduction, IntroductionReply, PeerDialer, PeerEndpoint, PeerFrame } from "./transport/protocol.ts";
 
-export interface PeerOptions {
+export interface PeerCoreOptions {
   /** This peer's address, exactly as given in the peer list or to `peers add`. */
   readonly address: string;
   readonly initialCluster: InitialCluster;
@@ -36,7 +36,7 @@ export interface PeerOptions {
   readonly sizes: LogSizes;
   readonly dial: PeerDialer;
   /** The document API of the store that holds the cluster's runs. */
-  readonly documents: ClaimOptions["documents"];
+  readonly documents: ClaimStoreOptions["documents"];
   /** Lets a new cluster take over a store that another cluster owns. */
   readonly newCluster: boolean;
   readonly ports: Ports;
@@ -47,7 +47,7 @@ export class Peer implements PeerEndpoint {
   readonly ownership: Ownership;
   /** Resolves if the peer stops on a fatal error, such as a full disk or rejection by the cluster. */
   readonly failure: Promise<AgentmaticError>;
-  readonly #options: PeerOptions;
+  readonly #options: PeerCoreOptions;
   readonly #identity: MemberIdentity;
   readonly #log: DiskLog;
   readonly #health: ConsensusHealth;
@@ -63,7 +63,7 @@ export class Peer implements PeerEndpoint {
    * Opens the data directory and starts the peer in the background. Throws `FailedPrecondition` if the directory
    * belongs to another peer, and `DataLoss` if it is corrupt.
    */
-  static async open(options: PeerOptions): Promise<Peer> {
+  static async open(options: PeerCoreOptions): Promise<Peer> {
     const { address, initialCluster, zone, folder, ports } = options;
     const [id = none] = [...initialCluster.members].find(([, known]) => known === address) ?? [];
     try {
@@ -76,7 +76,7 @@ export class Peer implements PeerEndpoint {
     }
   }
 
-  private constructor(options: PeerOptions, identity: MemberIdentity, log: DiskLog, stored: RecoveredLog) {
+  private constructor(options: PeerCoreOptions, identity: MemberIdentity, log: DiskLog, stored: RecoveredLog) {
     const { ports, initialCluster, region } = options;
     this.#options = options;
     this.#identity = identity;
@@ -121,7 +121,7 @@ export class Peer implements PeerEndpoint {
   }
 
   meet(introduction: Introduction): Promise<IntroductionReply> {
-    return this.#joinGuard.meet(introduction);
+    return this.#joinGuard.handleIntroduction(introduction);
   }
 
   exchange(frames: AsyncIterable<PeerFrame>): AsyncIterable<MemberId> {

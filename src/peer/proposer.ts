@@ -5,7 +5,7 @@
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import type { MemberId, Refusal } from "../raft/types.ts";
-import { type Batch, type Command, encodeBatch } from "./state/commands.ts";
+import { type Batch, encodeBatch, type OwnershipCommand } from "./state/commands.ts";
 import type { BatchOutcome, CommandResult } from "./state/ownership-state.ts";
 
 export interface ProposerOptions {
@@ -17,7 +17,7 @@ export interface ProposerOptions {
 }
 
 interface PendingCommand {
-  readonly command: Command;
+  readonly command: OwnershipCommand;
   readonly deadlineMs: number;
   readonly settle: ((answer: CommandResult | AgentmaticError) => void) | undefined;
 }
@@ -56,7 +56,7 @@ export class Proposer {
    * Proposes a command and returns its result. Throws `Unavailable` on timeout, in which case it may still be applied
    * later.
    */
-  submit(command: Command, timeoutMs: number = commitTimeoutMs): Promise<CommandResult> {
+  submit(command: OwnershipCommand, timeoutMs: number = commitTimeoutMs): Promise<CommandResult> {
     return new Promise((resolve, reject) => {
       const settle = (result: CommandResult | AgentmaticError) =>
         result instanceof AgentmaticError ? reject(result) : resolve(result);
@@ -70,7 +70,7 @@ export class Proposer {
   }
 
   /** Queues a command without waiting for it. It is lost if the queue is full or the process exits first. */
-  submitInBackground(command: Command): void {
+  submitInBackground(command: OwnershipCommand): void {
     if (this.#closed || this.#queue.length >= maxQueuedCommands) return;
     this.#queue.push({ command, deadlineMs: Number.POSITIVE_INFINITY, settle: undefined });
     this.#cancelLinger ??= this.#options.ports.timers.after(lingerMs, () => {
@@ -91,7 +91,7 @@ export class Proposer {
    */
   onSnapshotInstalled(
     { boot, seq }: Pick<Batch, "boot" | "seq">,
-    getResult: (command: Command) => CommandResult,
+    getResult: (command: OwnershipCommand) => CommandResult,
   ): void {
     if (this.#batch && boot === this.#options.source().boot && seq >= this.#batch.seq) this.#settle(getResult);
   }
@@ -122,7 +122,7 @@ export class Proposer {
     });
   }
 
-  #settle(getResult: (command: Command, index: number) => CommandResult): void {
+  #settle(getResult: (command: OwnershipCommand, index: number) => CommandResult): void {
     const { waiting } = this.#batch!;
     this.#batch = undefined;
     this.#cancelRepeat();
@@ -143,8 +143,8 @@ export class Proposer {
     const { seq, waiting } = this.#batch!;
     const { id: member, boot } = this.#options.source();
     const data = encodeBatch({ member, boot, seq, commands: waiting.map(({ command }) => command) });
-    const refusal = this.#options.propose(data);
-    const delayMs = refusal === undefined ? reproposeMs : retryDelayMs;
+    const rejection = this.#options.propose(data);
+    const delayMs = rejection === undefined ? reproposeMs : retryDelayMs;
     this.#cancelRepeat = this.#options.ports.timers.after(delayMs, () => this.#propose());
   }
 

@@ -2,7 +2,7 @@
 import type { Mark } from "./status-marks.ts";
 
 interface Colours {
-  readonly ground: string;
+  readonly background: string;
   readonly box: string;
   readonly terminal: string;
   readonly graph: string;
@@ -14,7 +14,7 @@ interface Colours {
 }
 
 const light: Colours = {
-  ground: "#ffffff",
+  background: "#ffffff",
   box: "#f6f8fa",
   terminal: "#e7ebef",
   graph: "#fbfcfd",
@@ -31,7 +31,7 @@ const light: Colours = {
 };
 
 const dark: Colours = {
-  ground: "#0d1117",
+  background: "#0d1117",
   box: "#1c2129",
   terminal: "#2a313c",
   graph: "#12161d",
@@ -55,10 +55,10 @@ const baseRules = [
   ".agm-interrupted{stroke-dasharray:9 4}.agm-failed{stroke-dasharray:2.5 2.5}",
 ].join("");
 
-function colourRules({ ground, box, terminal, graph, border, line, text, note, marks }: Colours): string {
+function colourRules({ background, box, terminal, graph, border, line, text, note, marks }: Colours): string {
   const marked = Object.entries(marks).map(([mark, [stroke, fill]]) => `.agm-${mark}{stroke:${stroke};fill:${fill}}`);
   return [
-    `.agm-ground{fill:${ground}}.agm-box{fill:${box};stroke:${border}}.agm-terminal{fill:${terminal}}`,
+    `.agm-ground{fill:${background}}.agm-box{fill:${box};stroke:${border}}.agm-terminal{fill:${terminal}}`,
     `.agm-inset{stroke:${border}}.agm-line{stroke:${line}}.agm-tip,.agm-bar{fill:${line}}`,
     `.agm-name,.agm-title{fill:${text}}.agm-note,.agm-label{fill:${note}}`,
     ...marked,

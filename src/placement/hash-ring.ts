@@ -35,13 +35,13 @@ export class HashRing {
   /** Walks the ring from the key's hash and returns the index of the first accepted worker, if any. */
   find(key: string, accepts: (index: number) => boolean): number | undefined {
     const { hashes, owners } = this.#points;
-    const refused = new Set<number>();
+    const rejected = new Set<number>();
     const start = lowerBound(hashes, hashKey(key));
-    for (let step = 0; step < owners.length && refused.size < this.#ids.length; step++) {
+    for (let step = 0; step < owners.length && rejected.size < this.#ids.length; step++) {
       const index = owners[(start + step) % owners.length]!;
-      if (refused.has(index)) continue;
+      if (rejected.has(index)) continue;
       if (accepts(index)) return index;
-      refused.add(index);
+      rejected.add(index);
     }
     return undefined;
   }

@@ -135,7 +135,7 @@ export interface CacheScope {
   /** Identifies the value's format. It is part of the key, so readers see only entries that they can decode. */
   readonly form?: string;
   /** If true, skips the lookup and overwrites the entry. */
-  readonly renews?: boolean;
+  readonly refresh?: boolean;
   /** Adds context to an error thrown by `encode` or `keyFunc`. */
   readonly unkeyed?: (thrown: unknown) => unknown;
   /** Cancels only this caller. Other callers waiting for the same key continue. */
@@ -164,7 +164,7 @@ export async function getOrCompute(
   const flights = inFlight.get(cache) ?? new Map();
   inFlight.set(cache, flights);
   const work = async () => {
-    const cached = scope.renews ? undefined : await tryCacheRequest(() => cache.get(key), scope);
+    const cached = scope.refresh ? undefined : await tryCacheRequest(() => cache.get(key), scope);
     if (cached) return cached;
     const value = await compute();
     const ttlMs = policy.ttl === undefined || policy.ttl === Number.POSITIVE_INFINITY ? undefined : policy.ttl * 1_000;

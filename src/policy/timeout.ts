@@ -18,7 +18,7 @@ export interface TimeoutScope {
   /** Reports implicit activity, which resets the idle timeout if `refreshOn` is `auto`. */
   progress(): void;
   /** Pauses the idle timeout until `wait` settles, for delays that are outside the node's control. */
-  excuse(wait: Promise<unknown>): void;
+  pauseIdleTimeout(wait: Promise<unknown>): void;
 }
 
 export interface TimeoutOptions {
@@ -65,7 +65,7 @@ export function withTimeout<T>(
 ): Promise<T> {
   const { signal } = options;
   if (policy.runTimeout === undefined && policy.idleTimeout === undefined) {
-    return runAsync(() => run({ signal, heartbeat: noop, progress: noop, excuse: noop }));
+    return runAsync(() => run({ signal, heartbeat: noop, progress: noop, pauseIdleTimeout: noop }));
   }
   if (signal.aborted) return Promise.reject(signal.reason);
   return new Promise<T>((resolve, reject) => {
@@ -113,8 +113,8 @@ class TimeoutWatchdog {
     signal.addEventListener("abort", this.#aborted);
     const heartbeat = idleTimeout === undefined ? noop : this.#heartbeat;
     const progress = refreshOn === "auto" ? heartbeat : noop;
-    const excuse = idleTimeout === undefined ? noop : this.#pauseIdle;
-    this.scope = { signal: this.#controller.signal, heartbeat, progress, excuse };
+    const pauseIdleTimeout = idleTimeout === undefined ? noop : this.#pauseIdle;
+    this.scope = { signal: this.#controller.signal, heartbeat, progress, pauseIdleTimeout };
   }
 
   /** Cancels the timers and calls `settle`. Repeated calls are harmless because a promise settles only once. */

@@ -4,7 +4,7 @@ import { membersOf } from "./membership-change.ts";
 import { PendingReads } from "./reads/pending-reads.ts";
 import { InflightWindow } from "./replication/inflight-window.ts";
 import { ReplicaProgress } from "./replication/replica-progress.ts";
-import type { Settings } from "./settings.ts";
+import type { RaftSettings } from "./settings.ts";
 import { type ConfState, type MemberId, type Message, none, type ReadState, type Role } from "./types.ts";
 
 /** Messages beyond this limit are dropped until the next `ready()`, so that a stalled disk cannot exhaust memory. */
@@ -14,7 +14,7 @@ export type VoteRequest = Message & { readonly type: "vote" | "pre-vote" };
 type Contents<M> = M extends Message ? Omit<M, "from" | "to" | "term"> : never;
 
 export class RaftState {
-  readonly settings: Settings;
+  readonly settings: RaftSettings;
   readonly log: RaftLog;
   term: number;
   vote: MemberId;
@@ -46,7 +46,7 @@ export class RaftState {
   /** The size of the proposals forwarded to the leader since the last `ready()`. */
   forwardedBytes = 0;
 
-  constructor(settings: Settings, log: RaftLog, term: number, vote: MemberId, conf: ConfState) {
+  constructor(settings: RaftSettings, log: RaftLog, term: number, vote: MemberId, conf: ConfState) {
     this.settings = settings;
     this.log = log;
     this.term = term;

@@ -1,12 +1,12 @@
 import { invalid } from "../errors.ts";
 import type { RaftOptions } from "./types.ts";
 
-export type Settings = Required<Omit<RaftOptions, "storage" | "applied">>;
+export type RaftSettings = Required<Omit<RaftOptions, "storage" | "applied">>;
 
 const mebibyte = 1024 * 1024;
 
-export function resolveSettings(options: RaftOptions): Settings {
-  const settings: Settings = {
+export function resolveSettings(options: RaftOptions): RaftSettings {
+  const settings: RaftSettings = {
     id: options.id,
     electionTicks: options.electionTicks,
     heartbeatTicks: options.heartbeatTicks,

@@ -20,7 +20,7 @@ export type EnforcementPoint = (typeof enforcementPoints)[number];
 
 export interface RegionChecker {
   /** Throws `ResidencyViolation` with `details.gate` unless the rule allows the region. */
-  check(gate: EnforcementPoint, rule: ResidencyRule | undefined, subject: string, region: string): void;
+  check(point: EnforcementPoint, rule: ResidencyRule | undefined, subject: string, region: string): void;
 }
 
 /**
@@ -29,10 +29,10 @@ export interface RegionChecker {
  */
 export function createRegionChecker(metrics: Metrics, unsafeWithout?: EnforcementPoint): RegionChecker {
   return {
-    check(gate, rule, subject, region) {
-      if (!rule || allowsRegion(rule, region) || gate === unsafeWithout) return;
-      metrics.add(metricNames.residencyRefusals, 1, { gate });
-      throw residencyViolation(gate, rule, subject, region);
+    check(point, rule, subject, region) {
+      if (!rule || allowsRegion(rule, region) || point === unsafeWithout) return;
+      metrics.add(metricNames.residencyRefusals, 1, { gate: point });
+      throw residencyViolation(point, rule, subject, region);
     },
   };
 }
@@ -43,7 +43,7 @@ export function checkStoreRegion(rule: ResidencyRule | undefined, region: string
 }
 
 function residencyViolation(
-  gate: EnforcementPoint,
+  point: EnforcementPoint,
   { regions }: ResidencyRule,
   subject: string,
   region: string,
@@ -54,7 +54,7 @@ function residencyViolation(
     : "the region option or AGENTMATIC_REGION";
   const fix = region === "" ? `. Set its region with ${setting}.` : describeZone(region);
   const text = `residency.regions: ${subject} is ${where}, outside of ${formatRegions(regions)}${fix}`;
-  return new AgentmaticError("ResidencyViolation", text, { details: { filter: "residency", gate } });
+  return new AgentmaticError("ResidencyViolation", text, { details: { filter: "residency", gate: point } });
 }
 
 /** Explains both a misspelt zone, such as "europe", and a misleading region name, such as London's eu-west-2. */

@@ -18,11 +18,11 @@ export interface ResidencyEnforcerOptions {
   readonly ports: Pick<Ports, "clock" | "ids" | "logger" | "timers">;
   readonly metrics: Metrics;
   readonly zones: Zones;
-  readonly gates: RegionChecker;
+  readonly regionChecker: RegionChecker;
   /** This process's region, or "" if unknown. It is checked because the process holds the run's input and result. */
   readonly region: string;
   /** How error messages refer to this process, for example "this application". */
-  readonly whose: string;
+  readonly processLabel: string;
 }
 
 export class ResidencyEnforcer {
@@ -41,8 +41,8 @@ export class ResidencyEnforcer {
 
   /** Logs a warning if the region of this process or its store is in no zone, which is usually a typo. */
   warnAboutUnknownRegions(storeRegion: string): void {
-    const { zones, region, whose, ports } = this.#options;
-    for (const [subject, name] of Object.entries({ [whose]: region, "the store": storeRegion })) {
+    const { zones, region, processLabel, ports } = this.#options;
+    for (const [subject, name] of Object.entries({ [processLabel]: region, "the store": storeRegion })) {
       const hint = zones.explainUnknown(name);
       if (hint) ports.logger.log("warn", `The region of ${subject} is in no residency zone`, { region: name, hint });
     }
@@ -62,14 +62,14 @@ export class ResidencyEnforcer {
    * rule.
    */
   async bind(spec: RunSpec, within: readonly ResidencyRule[] = [], accept?: (spec: RunSpec) => void): Promise<RunSpec> {
-    const { gates, zones, region, whose } = this.#options;
+    const { regionChecker, zones, region, processLabel } = this.#options;
     const { region: storeRegion } = await this.#stores.locate(spec.threadId);
     if (!this.mayHaveRule(spec) && within.length === 0) return spec;
     const limit = intersectAllRules(within.map((rule) => expandRule(rule, zones)));
     const requested = spec.residency && narrowRule(limit, expandRule(spec.residency, zones), "the caller");
     const check = (rule: ResidencyRule | undefined) => {
-      gates.check("admission", rule, whose, region);
-      gates.check("admission", rule, "the store", storeRegion);
+      regionChecker.check("admission", rule, processLabel, region);
+      regionChecker.check("admission", rule, "the store", storeRegion);
     };
     // The requested rule is checked first, because reading the thread's rule reveals the thread ID to the store.
     const initial = requested ?? limit;
@@ -109,8 +109,8 @@ export class ResidencyEnforcer {
 
   /** Throws `ResidencyViolation` unless the rule allows this process to read a run's events and result. */
   checkReader(rule: ResidencyRule | undefined): void {
-    const { gates, region, whose } = this.#options;
-    gates.check("claim", rule, whose, region);
+    const { regionChecker, region, processLabel } = this.#options;
+    regionChecker.check("claim", rule, processLabel, region);
   }
 
   /**
@@ -176,7 +176,7 @@ export class ResidencyEnforcer {
 
   #check(rule: ResidencyRule | undefined, storeRegion: string): void {
     this.checkReader(rule);
-    this.#options.gates.check("claim", rule, "the store", storeRegion);
+    this.#options.regionChecker.check("claim", rule, "the store", storeRegion);
   }
 
   /**

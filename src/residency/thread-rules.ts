@@ -31,7 +31,7 @@ interface ProvisionalRule {
 interface LoadedRule {
   readonly rule: ResidencyRule | undefined;
   readonly version: string | null;
-  readonly lent?: ProvisionalRule | undefined;
+  readonly provisional?: ProvisionalRule | undefined;
 }
 
 const format = 1;
@@ -71,10 +71,10 @@ export class ThreadRules {
 
   /** Restores the rule from before the import, unless another run has relied on the new one. */
   async rollBack(threadId: string, runId: string): Promise<void> {
-    const { version, lent } = await this.#read(threadId);
-    if (version === null || lent?.runId !== runId) return;
+    const { version, provisional } = await this.#read(threadId);
+    if (version === null || provisional?.runId !== runId) return;
     try {
-      if (lent.regions) await this.#put(threadId, version, { format, regions: lent.regions });
+      if (provisional.regions) await this.#put(threadId, version, { format, regions: provisional.regions });
       else await this.#documents.deleteDocument(prefix + threadId, version);
     } catch (thrown) {
       if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
@@ -88,7 +88,7 @@ export class ThreadRules {
     runId?: string,
   ): Promise<ResidencyRule | undefined> {
     for (let tries = 0; tries < maxAttempts; tries++) {
-      const { rule, version, lent } = await this.#read(threadId);
+      const { rule, version, provisional: lent } = await this.#read(threadId);
       const next = narrowRule(rule, requested ?? applyLimit(rule, limit), `thread ${threadId}`);
       const same = next?.regions.length === rule?.regions.length;
       // When another run relies on a provisional rule, the rule is rewritten as permanent.
@@ -119,7 +119,7 @@ export class ThreadRules {
     if (storedFormat === format) {
       // A corrupt rule must not be treated as unrestricted.
       if (!isRegions(regions)) throw damagedDocument(found.key);
-      return { rule: { regions }, version: found.version, lent: isProvisionalRule(lent) ? lent : undefined };
+      return { rule: { regions }, version: found.version, provisional: isProvisionalRule(lent) ? lent : undefined };
     }
     const text = `The residency rule of thread ${threadId} has format ${storedFormat}, but this version reads format ${format}. Upgrade agentmatic.`;
     throw new AgentmaticError("FailedPrecondition", text);

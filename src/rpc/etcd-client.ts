@@ -17,7 +17,7 @@ import {
   Watch,
 } from "./gen/etcd/rpc_pb.ts";
 
-export interface Entry {
+export interface EtcdEntry {
   readonly key: string;
   readonly value: string;
   /** The revision at which the key was last modified. Always positive. */
@@ -26,7 +26,7 @@ export interface Entry {
   readonly lease: bigint;
 }
 
-export interface Change {
+export interface EtcdChange {
   readonly key: string;
   /** The change applies only if the key was last modified at this revision. 0 requires that the key does not exist. */
   readonly revision: number;
@@ -36,13 +36,15 @@ export interface Change {
 }
 
 /** Whether a conditional write was applied and, if not, the key's current entry. */
-export type ChangeResult = { readonly made: true } | { readonly made: false; readonly found: Entry | undefined };
+export type EtcdChangeResult =
+  | { readonly applied: true }
+  | { readonly applied: false; readonly found: EtcdEntry | undefined };
 
 export interface Transaction {
   /** The store's revision after the transaction. */
   readonly revision: number;
   /** One result per change, in order. Undefined if the guard failed. */
-  readonly changes: readonly ChangeResult[] | undefined;
+  readonly changes: readonly EtcdChangeResult[] | undefined;
 }
 
 export interface Range {
@@ -64,9 +66,9 @@ export interface WatchEvent {
  */
 export interface EtcdClient {
   /** Applies independent conditional writes in one revision, provided that the guard key has the expected value. */
-  transact(changes: readonly Change[], guard: Guard | undefined, signal: AbortSignal): Promise<Transaction>;
+  transact(changes: readonly EtcdChange[], guard: Guard | undefined, signal: AbortSignal): Promise<Transaction>;
   /** Reads all ranges at a single revision. */
-  read(ranges: readonly Range[], signal: AbortSignal): Promise<{ revision: number; ranges: readonly Entry[][] }>;
+  read(ranges: readonly Range[], signal: AbortSignal): Promise<{ revision: number; ranges: readonly EtcdEntry[][] }>;
   /** Streams changes from `revision` on. Yields "forgotten" if that revision has been compacted. */
   watch(range: Range, revision: number, signal: AbortSignal): AsyncIterable<readonly WatchEvent[] | "forgotten">;
   grant(ttlSeconds: number, signal: AbortSignal): Promise<{ lease: bigint; ttlSeconds: number }>;
@@ -174,7 +176,7 @@ function guardToWire({ key, value }: Guard): MessageInitShape<typeof CompareSche
 }
 
 /** Builds a nested transaction that writes the key if its revision matches, and reads it otherwise. */
-function changeToWire({ key, revision, value, lease = 0n }: Change): RequestInit {
+function changeToWire({ key, revision, value, lease = 0n }: EtcdChange): RequestInit {
   const name = bytes(key);
   const expected = { case: "modRevision", value: BigInt(revision) } as const;
   const success: RequestInit[] = [];
@@ -187,11 +189,11 @@ function changeToWire({ key, revision, value, lease = 0n }: Change): RequestInit
   return { request: { case: "requestTxn", value: { compare, success, failure } } };
 }
 
-function changeFromWire({ response }: ResponseOp): ChangeResult {
+function changeFromWire({ response }: ResponseOp): EtcdChangeResult {
   if (response.case !== "responseTxn") throw unexpectedResponseError();
   const { succeeded, responses } = response.value;
-  if (succeeded) return { made: true };
-  return { made: false, found: responses.flatMap(entriesOf)[0] };
+  if (succeeded) return { applied: true };
+  return { applied: false, found: responses.flatMap(entriesOf)[0] };
 }
 
 function rangeToWire({ from, to, limit = 0 }: Range): RequestInit {
@@ -199,7 +201,7 @@ function rangeToWire({ from, to, limit = 0 }: Range): RequestInit {
   return { request: { case: "requestRange", value } };
 }
 
-function entriesOf({ response }: ResponseOp): Entry[] {
+function entriesOf({ response }: ResponseOp): EtcdEntry[] {
   if (response.case !== "responseRange") throw unexpectedResponseError();
   return response.value.kvs.map(({ key, value, modRevision, lease }) => {
     return { key: decoder.decode(key), value: decoder.decode(value), revision: Number(modRevision), lease };

@@ -28,7 +28,7 @@ export interface OwnershipListener {
    * Called when the peers declare a process dead, before `take` is called with its runs. A process that receives its
    * own IDs was paused for too long and may enter again.
    */
-  gone(process: PeerProcess): void;
+  departed(process: PeerProcess): void;
 }
 
 export interface Ownership {
@@ -51,7 +51,7 @@ export interface Ownership {
    *
    * @throws `Unavailable` like `admit`, or `StaleAttempt` if a later attempt is already assigned.
    */
-  assign(wish: Omit<Assignment, "epoch">): Promise<Assignment>;
+  assign(proposal: Omit<Assignment, "epoch">): Promise<Assignment>;
   /** Forgets a run that has ended. Notifications are batched, and a lost one is repaired later. */
   finish(runId: string): void;
   /** Hands this process's runs to the other peers, if they are reachable. */

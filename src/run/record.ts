@@ -152,8 +152,8 @@ export function logNames(spec: {
   readonly traceId: string | undefined;
 } {
   const { runId, correlationId, trace, residency } = spec;
-  const told = residency && correlationId !== runId ? undefined : correlationId;
-  return { runId, correlationId: told, traceId: trace?.traceparent.split("-")[1] };
+  const loggableId = residency && correlationId !== runId ? undefined : correlationId;
+  return { runId, correlationId: loggableId, traceId: trace?.traceparent.split("-")[1] };
 }
 
 /** A run as read from the store. */

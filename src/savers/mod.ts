@@ -7,7 +7,7 @@ export { type CompressedOptions, compressed } from "./compression/compressed-sav
 export { type EncryptedOptions, encrypted } from "./encryption/encrypted-saver.ts";
 export { type EncryptionKey, KeyRing } from "./encryption/key-ring.ts";
 export { RegionalSaver } from "./regional-saver.ts";
-export { type Erased, type EraseOptions, erase, type Whose } from "./retention/erasure.ts";
+export { type Erased, type EraseOptions, type ErasureSubject, erase, type Whose } from "./retention/erasure.ts";
 export { type RefreshedOptions, refreshed } from "./retention/refreshed-saver.ts";
 export { RunExpiry, type RunExpiryOptions } from "./retention/run-expiry.ts";
 export { ThreadExpiry, type ThreadExpiryOptions } from "./retention/thread-expiry.ts";

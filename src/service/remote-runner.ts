@@ -90,7 +90,7 @@ export class RemoteRunner implements Runner {
         backlog.add(eventBytes(event));
         await waitForBoth(
           events.send(event).catch(() => undefined),
-          backlog.flow(),
+          backlog.waitForCapacity(),
         );
       }
       throw new AgentmaticError(

@@ -103,7 +103,7 @@ export class RunsService implements RunsApi {
   ) {
     this.#consensus = consensus;
     this.#leader = leader;
-    const { saver: documents, ports, binder } = coordinator;
+    const { saver: documents, ports, enforcer } = coordinator;
     this.#coordinator = coordinator;
     this.#feeds = new FeedRegistry(coordinator);
     this.#disconnectCanceller = new DisconnectCanceller(coordinator);
@@ -113,11 +113,11 @@ export class RunsService implements RunsApi {
     this.#schedules = new Schedules({ documents, runs: this, ports });
     const onInterrupted = (runId: string, url: string) => this.#waits.carryWebhook(runId, url);
     this.#webhooks =
-      webhooks && new Webhooks({ ...webhooks, onInterrupted, network, documents, runs: this, binder, ports });
+      webhooks && new Webhooks({ ...webhooks, onInterrupted, network, documents, runs: this, enforcer, ports });
   }
 
   /** Starts polling all stored timers, schedules and webhooks, including those that other coordinators created. */
-  tend(): void {
+  startBackgroundJobs(): void {
     this.startTimers();
     this.#schedules.start();
     this.#itemExpiry.start(itemExpiryIntervalMs);
@@ -141,7 +141,7 @@ export class RunsService implements RunsApi {
 
   /** Returns the methods for thread records, search and the long-term store. */
   data(callerRule: CallerRule): DataApi {
-    const { saver, binder: enforcer, ports } = this.#coordinator;
+    const { saver, enforcer, ports } = this.#coordinator;
     return new DataService({
       waits: this.#waits,
       saver,
@@ -187,7 +187,7 @@ export class RunsService implements RunsApi {
     const delivery = pickDelivery(options);
     const cursor = after === undefined ? { position: undefined } : readCursor("after", after);
     const record = await this.#record(runId);
-    await this.#coordinator.binder.checkRunReader(record.spec);
+    await this.#coordinator.enforcer.checkRunReader(record.spec);
     let finished = false;
     try {
       const end = yield* this.#feeds.read(record, { kinds: events, cursor, encoded, awaited, delivery }, signal);
@@ -264,7 +264,7 @@ export class RunsService implements RunsApi {
   async getState(request: StateRequest): Promise<ThreadState> {
     const { threadId, checkpointId } = request;
     checkId("threadId", threadId);
-    await this.#coordinator.binder.checkThread(threadId);
+    await this.#coordinator.enforcer.checkThread(threadId);
     const state = await readThreadState(this.#coordinator, request);
     if (state) return state;
     throw new AgentmaticError("NotFound", `thread ${threadId} has no ${checkpointId ? "such " : ""}checkpoint`);
@@ -274,7 +274,7 @@ export class RunsService implements RunsApi {
     const { threadId, limit = defaultHistoryLimit } = request;
     checkId("threadId", threadId);
     checkCount("limit", limit, 1, maxPageSize);
-    await this.#coordinator.binder.checkThread(threadId);
+    await this.#coordinator.enforcer.checkThread(threadId);
     return await readThreadHistory(this.#coordinator, { ...request, limit });
   }
 
@@ -336,7 +336,7 @@ export class RunsService implements RunsApi {
     if (!callerRule) return await this.#schedules.put(request);
     // The caller's rule is stored with the schedule, because the caller is unknown when it fires.
     const given = normalizeContext(run?.context ?? {});
-    const context = { ...given, residency: this.#coordinator.binder.resolveRule(given.residency, callerRule) };
+    const context = { ...given, residency: this.#coordinator.enforcer.resolveRule(given.residency, callerRule) };
     return await this.#schedules.put({ ...request, run: { ...run, context } });
   }
 
@@ -345,8 +345,8 @@ export class RunsService implements RunsApi {
   }
 
   async schedules(): Promise<readonly ScheduleView[]> {
-    const { binder } = this.#coordinator;
-    return await redactSchedules(await this.#schedules.list(), binder, (rule) => binder.isInside(rule));
+    const { enforcer } = this.#coordinator;
+    return await redactSchedules(await this.#schedules.list(), enforcer, (rule) => enforcer.isInside(rule));
   }
 
   get #saver(): Saver {
@@ -369,7 +369,7 @@ export class RunsService implements RunsApi {
     const waiting =
       record.state.status === "queued" && (await this.#coordinator.explainWait(record).catch(() => undefined));
     const view = { ...runView(record), ...(waiting ? { waiting } : {}) };
-    return (await this.#coordinator.binder.mayReadRun(record.spec)) ? view : redactRun(view, { runId });
+    return (await this.#coordinator.enforcer.mayReadRun(record.spec)) ? view : redactRun(view, { runId });
   }
 
   async #record(runId: string): Promise<RunRecord> {

@@ -49,16 +49,16 @@ export class WaitingRuns {
   }
 
   async signal(request: SignalRequest, callerRule: CallerRule): Promise<SignalReceipt> {
-    const { saver, ports, binder } = this.#coordinator;
+    const { saver, ports, enforcer } = this.#coordinator;
     const { threadId, name, payload, idempotencyKey } = request;
     const context = normalizeContext(request.context ?? {});
     checkId("threadId", threadId);
     checkContext(context);
     await this.#coordinator.connect();
     // The payload becomes part of the thread, so the caller's rule narrows the thread's as it would for a run.
-    await binder.checkThread(
+    await enforcer.checkThread(
       threadId,
-      callerRule ? binder.resolveRule(context.residency, callerRule) : context.residency,
+      callerRule ? enforcer.resolveRule(context.residency, callerRule) : context.residency,
     );
     const { duplicate, runId } = await sendSignal(
       saver,
@@ -116,8 +116,8 @@ export class WaitingRuns {
 
   /** Unlike `checkThread`, this does not count as a residency violation in the metrics. */
   async #isInRegion(threadId: string): Promise<boolean> {
-    const { binder } = this.#coordinator;
-    return binder.isInside(await binder.threadRule(threadId));
+    const { enforcer } = this.#coordinator;
+    return enforcer.isInside(await enforcer.threadRule(threadId));
   }
 
   async #fire({ runId, threadId, cancel }: Timer): Promise<boolean> {

@@ -11,17 +11,17 @@ import { overrideMethods } from "../util/override-methods.ts";
 
 /** The limits beyond which the least recently used checkpoints are evicted. */
 export interface CheckpointCacheLimits {
-  readonly threadsMax: number;
+  readonly maxThreads: number;
   /** The total size of all cached checkpoints. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   /** Larger checkpoints are neither cached nor tracked during their run. */
-  readonly stateBytesMax: number;
+  readonly maxStateBytes: number;
 }
 
 export const defaultCacheLimits: CheckpointCacheLimits = {
-  threadsMax: 10_000,
-  bytesMax: 67_108_864,
-  stateBytesMax: 4_194_304,
+  maxThreads: 10_000,
+  maxBytes: 67_108_864,
+  maxStateBytes: 4_194_304,
 };
 
 interface CacheEntry {
@@ -57,7 +57,7 @@ export class CheckpointCache {
     const tracker = new CheckpointTracker(
       saver,
       claim,
-      this.#limits.stateBytesMax,
+      this.#limits.maxStateBytes,
       untouched ? entry.stored : undefined,
     );
     tracker.onEnd = (commitId, stored) => this.#insert(threadId, { epoch, commitId, stored, bytes: bytesOf(stored) });
@@ -78,9 +78,9 @@ export class CheckpointCache {
     this.#remove(threadId);
     this.#threads.set(threadId, { ...entry, stored: compactCopy(entry.stored) });
     this.#bytes += entry.bytes;
-    const { threadsMax, bytesMax } = this.#limits;
+    const { maxThreads, maxBytes } = this.#limits;
     for (const oldest of this.#threads.keys()) {
-      if (this.#threads.size <= threadsMax && this.#bytes <= bytesMax) break;
+      if (this.#threads.size <= maxThreads && this.#bytes <= maxBytes) break;
       this.#remove(oldest);
     }
   }
@@ -90,7 +90,7 @@ export class CheckpointCache {
 class CheckpointTracker {
   readonly #saver: Saver;
   readonly #claim: Claim;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   #stored: StoredCheckpoint | undefined;
   #currentId: string | null;
   #wrote = false;
@@ -99,10 +99,10 @@ class CheckpointTracker {
   /** Called with the final checkpoint when the run ends, if it is known with certainty. */
   onEnd: (commitId: string, stored: StoredCheckpoint) => void = () => {};
 
-  constructor(saver: Saver, claim: Claim, bytesMax: number, stored: StoredCheckpoint | undefined) {
+  constructor(saver: Saver, claim: Claim, maxBytes: number, stored: StoredCheckpoint | undefined) {
     this.#saver = saver;
     this.#claim = claim;
-    this.#bytesMax = bytesMax;
+    this.#maxBytes = maxBytes;
     this.#stored = stored;
     this.#currentId = claim.head.checkpointId;
   }
@@ -145,7 +145,7 @@ class CheckpointTracker {
   #onCommitted(commit: Commit): void {
     const { checkpoint, finish, commitId } = commit;
     const stored = applyCommit(this.#stored, commit);
-    this.#stored = stored && bytesOf(stored) <= this.#bytesMax ? stored : undefined;
+    this.#stored = stored && bytesOf(stored) <= this.#maxBytes ? stored : undefined;
     if (checkpoint?.ns === "") this.#currentId = checkpoint.checkpointId;
     if (!finish || this.#unconfirmedWrites.size > 0 || this.#stored?.checkpoint.checkpointId !== this.#currentId)
       return;
@@ -159,7 +159,7 @@ function bytesOf({ checkpoint, writes }: StoredCheckpoint, below = Number.POSITI
   const sizeOf = ({ length }: Uint8Array) => (length < below ? length : 0);
   let bytes = sizeOf(body);
   for (const value of Object.values(values)) bytes += sizeOf(value);
-  for (const list of Object.values(pieces)) for (const piece of list) bytes += sizeOf(piece);
+  for (const list of Object.values(pieces)) for (const delta of list) bytes += sizeOf(delta);
   for (const { data } of writes) bytes += sizeOf(data);
   return bytes;
 }

@@ -37,7 +37,7 @@ export class CoordinatorSession {
   #takesPackedTokens = false;
   #batch: RunEvent[] = [];
   #batchBytes = 0;
-  #flow: Promise<void> | undefined;
+  #waitForCapacity: Promise<void> | undefined;
   #cancelBeat: (() => void) | undefined;
   #cancelWatch: (() => void) | undefined;
   #dispatchesReceived = 0;
@@ -140,12 +140,12 @@ export class CoordinatorSession {
         this.#track(this.#worker.take(frame, subscriber), subscriber);
         this.#send({ type: "accepted", runId: frame.runId, attempt: frame.attempt });
       } catch (thrown) {
-        this.#refuse(frame.runId, frame.attempt, thrown);
+        this.#rejectDispatch(frame.runId, frame.attempt, thrown);
       }
     } else if (frame.type === "attach") {
       const active = this.#worker.find(frame.runId);
       if (!active || active.dispatch.attempt !== frame.attempt) {
-        this.#refuse(
+        this.#rejectDispatch(
           frame.runId,
           frame.attempt,
           new AgentmaticError("NotFound", "This attempt of the run is not executing on this worker."),
@@ -176,8 +176,12 @@ export class CoordinatorSession {
   }
 
   #createSubscriber(runId: string): RunSubscriber {
-    const flow = () => waitForBoth(this.#pausedRuns.get(runId)?.promise, waitForBoth(this.#flow, this.#backlog.flow()));
-    return { event: (event) => this.#tokenWindow.add(event), end: (end) => this.#sendEnd(end), flow };
+    const waitForCapacity = () =>
+      waitForBoth(
+        this.#pausedRuns.get(runId)?.promise,
+        waitForBoth(this.#waitForCapacity, this.#backlog.waitForCapacity()),
+      );
+    return { event: (event) => this.#tokenWindow.add(event), end: (end) => this.#sendEnd(end), waitForCapacity };
   }
 
   #track(active: ActiveRun, subscriber: RunSubscriber): void {
@@ -188,7 +192,7 @@ export class CoordinatorSession {
     });
   }
 
-  #refuse(runId: string, attempt: number, thrown: unknown): void {
+  #rejectDispatch(runId: string, attempt: number, thrown: unknown): void {
     this.#send({ type: "refusal", runId, attempt, error: errorValue(AgentmaticError.from(thrown)) });
     // Return the permit that the rejected dispatch used.
     this.grantPermits(this.#free);
@@ -235,9 +239,9 @@ export class CoordinatorSession {
     if (this.out.push(frame)) return;
     // Sends complete in order, so waiting for the newest one is enough.
     const sent = this.out.send(frame).catch(() => undefined);
-    this.#flow = sent;
+    this.#waitForCapacity = sent;
     void sent.then(() => {
-      if (this.#flow === sent) this.#flow = undefined;
+      if (this.#waitForCapacity === sent) this.#waitForCapacity = undefined;
     });
   }
 

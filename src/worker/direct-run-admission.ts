@@ -18,7 +18,7 @@ import type { ActiveRun, WorkerSlots } from "./worker-slots.ts";
 
 const pollIntervalMs = 200;
 
-export interface AcceptedRun {
+export interface AdmittedDirectRun {
   readonly active: ActiveRun;
   /** False if an earlier call created the run and this caller only subscribes to it. */
   readonly created: boolean;
@@ -33,7 +33,7 @@ export async function acceptDirectRun(
   run: NewRun,
   subscriber: RunSubscriber,
   signal: AbortSignal,
-): Promise<AcceptedRun | RunEnd> {
+): Promise<AdmittedDirectRun | RunEnd> {
   const release = worker.reserve();
   let admitted: Admitted;
   try {
@@ -47,7 +47,7 @@ export async function acceptDirectRun(
   } catch (thrown) {
     // The worker began to drain during admission. The caller gets an error, so the stored run must not execute later.
     const outcome = { checkpointId: null, error: errorValue(AgentmaticError.from(thrown)) };
-    await worker.binder.auditWriter.change(admitted.record.spec.runId, (now) =>
+    await worker.enforcer.auditWriter.change(admitted.record.spec.runId, (now) =>
       now.state.status === "queued" ? endState(now, "cancelled", outcome) : undefined,
     );
     throw thrown;
@@ -74,10 +74,10 @@ async function admit(worker: WorkerSlots, run: NewRun): Promise<Admitted> {
     },
     worker.ports,
   );
-  const bound = await worker.binder.bind(spec, plan.residency ? [plan.residency] : []);
+  const bound = await worker.enforcer.bind(spec, plan.residency ? [plan.residency] : []);
   const admission = { spec: bound, coordinator: null, whenBusy: "reject" } as const;
   try {
-    return await worker.binder.auditWriter.admit(bound, () => worker.saver.admit(admission));
+    return await worker.enforcer.auditWriter.admit(bound, () => worker.saver.admit(admission));
   } catch (thrown) {
     throw annotateAdmissionError(thrown, bound.runId);
   }
@@ -89,7 +89,7 @@ async function joinExisting(
   run: NewRun,
   subscriber: RunSubscriber,
   signal: AbortSignal,
-): Promise<AcceptedRun | RunEnd> {
+): Promise<AdmittedDirectRun | RunEnd> {
   const { saver, ports, leaseMs } = worker;
   const { runId, threadId } = found.spec;
   const detector = new StallDetector(ports.clock, leaseMs);
@@ -118,14 +118,14 @@ async function joinExisting(
 
 /** Starts a new attempt, or dead-letters the run and returns undefined if it has lost too many workers (P14). */
 async function takeOver(
-  { saver, ports, id, binder }: WorkerSlots,
+  { saver, ports, id, enforcer }: WorkerSlots,
   record: RunRecord,
   run: NewRun,
 ): Promise<Dispatch | undefined> {
   const next = { ...handOff(record, id, "recovered", ports.clock.wallMs()), coordinator: null };
   const { runId, maxAttempts } = record.spec;
   if (isPoison(next, maxAttempts)) {
-    await binder.auditWriter.update(record, deadState(record, next.poison, next.history));
+    await enforcer.auditWriter.update(record, deadState(record, next.poison, next.history));
     return undefined;
   }
   return dispatchOf(await saver.updateRun(runId, next), run);

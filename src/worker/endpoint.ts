@@ -83,7 +83,7 @@ export class LocalWorkerEndpoint implements WorkerEndpoint {
         send(end);
         void flow?.then(() => frames.close());
       },
-      flow: () => waitForBoth(frames.size < maxBufferedFrames ? undefined : flow, backlog.flow()),
+      waitForCapacity: () => waitForBoth(frames.size < maxBufferedFrames ? undefined : flow, backlog.waitForCapacity()),
     };
     const taken =
       run.type === "dispatch"

@@ -6,7 +6,7 @@ export interface RunSubscriber {
   event(event: RunEvent): void;
   end(end: RunEnd): void;
   /** Returns a promise that resolves once the subscriber has room, or undefined if it has room now. */
-  flow(): Promise<void> | undefined;
+  waitForCapacity(): Promise<void> | undefined;
 }
 
 export class RunEventPublisher {
@@ -30,10 +30,10 @@ export class RunEventPublisher {
   }
 
   /** Applies the backpressure of the slowest subscriber. */
-  flow(): Promise<void> | undefined {
+  waitForCapacity(): Promise<void> | undefined {
     const waits: Promise<void>[] = [];
     for (const subscriber of this.#subscribers.keys()) {
-      const wait = subscriber.flow();
+      const wait = subscriber.waitForCapacity();
       if (wait) waits.push(wait);
     }
     return waits.length === 0 ? undefined : Promise.all(waits).then(() => undefined);

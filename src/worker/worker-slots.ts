@@ -56,7 +56,7 @@ export interface WorkerOptions {
   /** Maps zone names such as `eu` to regions. Default: the regions of the major cloud providers. */
   readonly zones?: Zones;
   /** For tests only: disables one residency enforcement point. */
-  readonly unsafeWithoutGate?: EnforcementPoint | undefined;
+  readonly unsafeSkipEnforcement?: EnforcementPoint | undefined;
 }
 
 export const defaultSlots = 16;
@@ -95,9 +95,9 @@ export class WorkerSlots {
   readonly #checkpointCache: CheckpointCache = new CheckpointCache();
   readonly #quarantine: Quarantine;
   readonly #metrics: Metrics;
-  readonly #gates: RegionChecker;
+  readonly #regionChecker: RegionChecker;
   /** Resolves and checks the residency rules of threads and of directly submitted runs. */
-  readonly binder: ResidencyEnforcer;
+  readonly enforcer: ResidencyEnforcer;
   readonly #listeners: Set<() => void> = new Set();
   readonly #tuner: SlotTuner | undefined;
   #lastDemandMs = Number.NEGATIVE_INFINITY;
@@ -124,15 +124,15 @@ export class WorkerSlots {
     this.plans = new Map(options.graphs.map((plan) => [plan.name, plan]));
     this.#metrics = options.metrics ?? noMetrics;
     const { saver: store, region = "", zones = new Zones(), ports } = options;
-    this.#gates = createRegionChecker(this.#metrics, options.unsafeWithoutGate);
-    this.binder = new ResidencyEnforcer({
+    this.#regionChecker = createRegionChecker(this.#metrics, options.unsafeSkipEnforcement);
+    this.enforcer = new ResidencyEnforcer({
       store,
       ports,
       metrics: this.#metrics,
       zones,
-      gates: this.#gates,
+      regionChecker: this.#regionChecker,
       region,
-      whose: "this worker",
+      processLabel: "this worker",
     });
     this.leaseMs = leaseMs ?? defaultWorkerLeaseMs;
     this.drainPolicy = new DrainPolicy(ports.clock);
@@ -156,7 +156,7 @@ export class WorkerSlots {
     const { saver } = this;
     await saver.setup();
     const { id, zone, region } = await saver.identity();
-    this.binder.warnAboutUnknownRegions(region);
+    this.enforcer.warnAboutUnknownRegions(region);
     await registerGraphs(saver, this.ports, this.#options.graphs, this.#options.pinVersions ?? false);
     this.#store = { id, kind: saver.kind, zone, region, shared: saver.shared };
     this.#notifyChange();
@@ -280,7 +280,7 @@ export class WorkerSlots {
     this.#tuner?.close();
     this.#leases.close();
     this.#quarantine.close();
-    await this.binder.auditWriter.flush();
+    await this.enforcer.auditWriter.flush();
   }
 
   #check(dispatch: Dispatch): void {
@@ -302,8 +302,8 @@ export class WorkerSlots {
     }
     const rule = context.residency;
     try {
-      this.#gates.check("worker", rule, "the worker", this.#options.region ?? "");
-      this.#gates.check("worker", rule, "the worker's store", this.#store.region);
+      this.#regionChecker.check("worker", rule, "the worker", this.#options.region ?? "");
+      this.#regionChecker.check("worker", rule, "the worker's store", this.#store.region);
     } catch (thrown) {
       this.#auditRejection(dispatch, thrown);
       throw thrown;
@@ -312,7 +312,7 @@ export class WorkerSlots {
 
   #auditRejection({ runId, attempt, context }: Dispatch, thrown: unknown): void {
     const run = { spec: { runId, ...context }, state: { attempt, history: [] } };
-    void this.binder.auditWriter.recordRejection(run, thrown, { worker: this.id });
+    void this.enforcer.auditWriter.recordRejection(run, thrown, { worker: this.id });
   }
 
   async #executeAttempt(
@@ -330,7 +330,7 @@ export class WorkerSlots {
       // The run already finished while the coordinator was disconnected.
       if (inline && isTerminal(inline.status)) return await loadRunResult(saver, runId, threadId, inline);
       const claimAttempt = inline?.attempt ?? attempt;
-      const checkThread = () => this.binder.checkThread(threadId, this.plans.get(graph.name)!.residency);
+      const checkThread = () => this.enforcer.checkThread(threadId, this.plans.get(graph.name)!.residency);
       threadRule = await checkThread();
       const waited = attempt > 1 && (await this.#quarantine.waitForTurn(dispatch, cancellation));
       // The thread's residency rule may have narrowed during the wait.
@@ -351,9 +351,9 @@ export class WorkerSlots {
     try {
       // Check residency against the stored record, rather than trusting the dispatch.
       const plan = this.plans.get(graph.name)!;
-      const { auditWriter } = this.binder;
+      const { auditWriter } = this.enforcer;
       const { spec } = claim.record;
-      const check = () => this.binder.checkClaim(spec, plan.residency, threadRule);
+      const check = () => this.enforcer.checkClaim(spec, plan.residency, threadRule);
       const residency = await auditWriter.recordClaim(claim.record, this.id, check);
       const audited = auditedSaver(saver, claim, auditWriter, this.id);
       const { config } = this.#options;
@@ -371,7 +371,7 @@ export class WorkerSlots {
         packsTokens: true,
         timeline: new TimelineRecorder(ports.clock, { attempt: dispatch.attempt, workerId, workerName, region }),
         omitOutput: dispatch.omitOutput,
-        backpressure: () => publisher.flow(),
+        backpressure: () => publisher.waitForCapacity(),
         cancellation,
         draining: () => this.#draining && this.drainPolicy.shouldHandOff(graph.name, residency),
         residency,

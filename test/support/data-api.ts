@@ -16,15 +16,15 @@ export function openDataApi(
   saver: Saver,
   { ports = systemPorts, region = "" }: { ports?: Ports; region?: string } = {},
 ): DataApi {
-  const gates = createRegionChecker(metrics);
+  const regionChecker = createRegionChecker(metrics);
   const enforcer = new ResidencyEnforcer({
     store: saver,
     ports,
     metrics,
     zones: new Zones(),
-    gates,
+    regionChecker,
     region,
-    whose: "the test",
+    processLabel: "the test",
   });
   const waits = { signal: () => Promise.reject(new Error("Signals need a coordinator.")) };
   return new DataService({

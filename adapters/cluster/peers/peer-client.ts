@@ -33,7 +33,7 @@ export class PeerClient {
   readonly runs: RunsClient;
   readonly #options: PeerClientOptions;
   readonly #runners: Map<Saver, Runner> = new Map();
-  readonly #gates: RegionChecker = createRegionChecker(installedMetrics);
+  readonly #regionChecker: RegionChecker = createRegionChecker(installedMetrics);
 
   constructor(options: PeerClientOptions) {
     const { peers, transport, tls, token, region, ports } = options;
@@ -90,11 +90,11 @@ export class PeerClient {
     const { threadId, context, within = [] } = request;
     const { region, zones, ports } = this.#options;
     const requestedRule = context?.residency && expandRule(context.residency, zones);
-    this.#gates.check("admission", requestedRule ?? intersectAllRules(within), "this application", region);
+    this.#regionChecker.check("admission", requestedRule ?? intersectAllRules(within), "this application", region);
     // A store without a region cannot hold threads with a residency rule.
     if ((await saver.identity(threadId)).region === "") return undefined;
     const rule = await new ThreadRules(saver, ports.ids).get(threadId);
-    this.#gates.check("admission", rule, "this application", region);
+    this.#regionChecker.check("admission", rule, "this application", region);
     return rule;
   }
 

@@ -80,7 +80,7 @@ export class PeerService implements PeerServer {
     { peerOptions, worker, saver, region, zones, ports, metrics, spans }: PeerServiceOptions,
     backend: ConsensusBackend,
   ) {
-    const { silentMs, takeoverMs, queue, loadBalancing, webhooks, contextOf } = peerOptions;
+    const { heartbeatTimeoutMs, silentMs, takeoverMs, queue, loadBalancing, webhooks, contextOf } = peerOptions;
     const { ownership, discovery } = backend;
     this.#ports = ports;
     this.#backend = backend;
@@ -99,7 +99,8 @@ export class PeerService implements PeerServer {
       metrics: coordinatorMetrics(metrics),
       strategy: loadBalancing ? resolveStrategy(loadBalancing) : preferLocalWorker(worker.id, leastLoaded()),
       ...(queue ? { queue } : {}),
-      ...(silentMs === undefined ? {} : { silentMs }),
+      heartbeatTimeoutMs,
+      silentMs,
       ...(takeoverMs === undefined ? {} : { takeoverMs }),
     });
     this.#runs = new RunsService(this.#coordinator, {
@@ -122,7 +123,7 @@ export class PeerService implements PeerServer {
       routes(router);
       backend.routes?.(router);
     };
-    const boundary = new RegionBoundary(saver, this.#coordinator.binder);
+    const boundary = new RegionBoundary(saver, this.#coordinator.enforcer);
     this.resolveRegion = boundary.resolveRegion;
     this.handlersFor = (caller) => createHandlers(boundary.restrictRuns(this.#runs.api, caller, ports.ids));
   }
@@ -151,7 +152,7 @@ export class PeerService implements PeerServer {
     while (!signal.aborted) {
       try {
         await this.#coordinator.connect();
-        this.#runs.tend();
+        this.#runs.startBackgroundJobs();
         return;
       } catch (thrown) {
         logger.log("debug", "Failed to start the coordinator; retrying", { code: AgentmaticError.from(thrown).code });

@@ -52,7 +52,7 @@ export interface OpenPeerOptions {
   load(): PeerLoad;
 }
 
-export interface Peer extends PeersApi {
+export interface RaftPeer extends PeersApi {
   readonly ownership: Ownership;
   /** Serve these routes at this peer's advertised address as soon as it is open. */
   readonly routes: (router: ConnectRouter) => void;
@@ -74,7 +74,7 @@ const pingTimeoutMs = 2000;
  * Resolves once the data directory is open. The member joins in the background, and `ownership.enter` waits for a
  * quorum. Throws `InvalidArgument`, or `FailedPrecondition` if another process or peer uses the directory.
  */
-export async function openPeer(options: OpenPeerOptions): Promise<Peer> {
+export async function openPeer(options: OpenPeerOptions): Promise<RaftPeer> {
   const { id, peers, dataDir, zone, region, ports, heartbeatMs, electionMs, documents, newCluster = false } = options;
   const initialCluster = parseInitialCluster(peers.map((peer) => checkPeerAddress("peers", peer)));
   if (!peers.includes(id)) throw invalid("id", `"${id}" matches no peer; use one of ${peers.join(", ")}`);

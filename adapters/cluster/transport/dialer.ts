@@ -69,14 +69,14 @@ export function createDialer(options: DialOptions): Dialer {
       const client = workerClient(transport, disconnect, yieldToIo);
       const remote: RemoteWorker = {
         ...client,
-        pulse: (worker, signal) => subscribeToLiveness(baseUrl, worker, signal, options.tls),
+        watchLiveness: (worker, signal) => subscribeToLiveness(baseUrl, worker, signal, options.tls),
       };
       return withRegionAttestation(remote, { address, regionsFor, regionOf, strict: proofs !== false, logger });
     },
   };
 }
 
-export interface Connection {
+export interface RpcConnection {
   readonly baseUrl: string;
   readonly transport: Transport;
   /** Returns the number of GOAWAY frames received. */
@@ -87,7 +87,7 @@ export interface Connection {
 }
 
 /** Throws `InvalidArgument` for an unknown protocol. The returned function throws it for an invalid address. */
-export function createConnectionFactory(options: DialOptions): (address: string) => Connection {
+export function createConnectionFactory(options: DialOptions): (address: string) => RpcConnection {
   const create = Object.hasOwn(transports, options.transport) ? transports[options.transport] : undefined;
   if (!create) throw invalid("transport", `"${options.transport}" is not one of ${Object.keys(transports).join(", ")}`);
   if (options.tls) checkTls(options.tls, "client");

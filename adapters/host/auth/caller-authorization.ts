@@ -22,7 +22,7 @@ export interface Caller {
   /** The zones or regions to which the caller's runs are restricted. */
   readonly residency?: Grant["residency"] | undefined;
   /** The caller's region, as returned by `RegionBoundary.resolveRegion`. */
-  readonly place?: string | undefined;
+  readonly resolvedRegion?: string | undefined;
   /** May read runs, but not start or control them. */
   readonly readOnly?: boolean;
   /** May start and control runs, but not read them. */
@@ -45,8 +45,8 @@ export async function authenticateCaller(access: Access, headers: Headers, neede
 }
 
 /** Equal for callers who get the same view of the runs. */
-export function restrictionsKey({ tenant, residency, place, readOnly, writeOnly }: Caller): string {
-  return JSON.stringify([tenant, residency, place, readOnly, writeOnly]);
+export function restrictionsKey({ tenant, residency, resolvedRegion, readOnly, writeOnly }: Caller): string {
+  return JSON.stringify([tenant, residency, resolvedRegion, readOnly, writeOnly]);
 }
 
 async function authorize(access: Access, headers: Headers, needed: readonly Action[]): Promise<Caller> {
@@ -101,16 +101,21 @@ export class RegionBoundary {
   };
 
   /** Returns the runs API restricted to what this caller may see and do. */
-  restrictRuns(runs: RunsApi | RuledRuns, { place, readOnly, writeOnly, ...caller }: Caller, ids: Ids): RunsApi {
-    const scoped = scopeRunsToCaller(this.#filterByRegion(runs, place), caller, ids);
+  restrictRuns(
+    runs: RunsApi | RuledRuns,
+    { resolvedRegion, readOnly, writeOnly, ...caller }: Caller,
+    ids: Ids,
+  ): RunsApi {
+    const scoped = scopeRunsToCaller(this.#filterByRegion(runs, resolvedRegion), caller, ids);
     if (writeOnly) return writeOnlyRuns(scoped);
     return readOnly ? readOnlyRuns(scoped) : scoped;
   }
 
-  #filterByRegion(runs: RunsApi | RuledRuns, place: string | undefined): RunsApi | RuledRuns {
-    if (place === undefined) return runs;
+  #filterByRegion(runs: RunsApi | RuledRuns, resolvedRegion: string | undefined): RunsApi | RuledRuns {
+    if (resolvedRegion === undefined) return runs;
     // This filter sits beneath the tenant wrapper, because rules are looked up by stored ID.
-    const filter = (all: RunsApi) => (place === "" ? redactedRuns(all) : filterRunsByRegion(all, place, this.#rules!));
+    const filter = (all: RunsApi) =>
+      resolvedRegion === "" ? redactedRuns(all) : filterRunsByRegion(all, resolvedRegion, this.#rules!);
     return "under" in runs
       ? { ...filter(runs), under: (rule: ResidencyRule) => filter(runs.under(rule)) }
       : filter(runs);

@@ -5,7 +5,7 @@ import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { type Logger, silentLogger, systemPorts } from "../../../src/ports.ts";
 import { unquote } from "./unquote.ts";
 
-export interface StoreOptions {
+export interface OpenStoreOptions {
   /** Receives the saver's log messages. Default: no logging. */
   readonly logger?: Logger;
   /** The name of the setting to use in error messages. Default: `--store`. */
@@ -22,7 +22,7 @@ const schemes =
  *
  * @throws `InvalidArgument` for an invalid URL. The message omits the URL, which may contain a password.
  */
-export async function openStore(url: string, options: StoreOptions = {}): Promise<Saver> {
+export async function openStore(url: string, options: OpenStoreOptions = {}): Promise<Saver> {
   const { logger = silentLogger, field = "--store", unsafeWithoutFence } = options;
   if (unsafeWithoutFence) {
     logger.log(

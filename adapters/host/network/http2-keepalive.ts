@@ -2,13 +2,13 @@
 import type { ServerHttp2Session } from "node:http2";
 
 /**
- * Sends a PING after `silentMs` without traffic. If no reply arrives within another `silentMs`, destroys the
+ * Sends a PING after `idleMs` without traffic. If no reply arrives within another `idleMs`, destroys the
  * connection, which aborts its streams.
  */
-export function keepalive(session: ServerHttp2Session, silentMs: number): void {
-  session.setTimeout(silentMs, () => {
+export function keepalive(session: ServerHttp2Session, idleMs: number): void {
+  session.setTimeout(idleMs, () => {
     if (session.destroyed) return;
-    const timer = setTimeout(() => session.destroy(), silentMs);
+    const timer = setTimeout(() => session.destroy(), idleMs);
     const alive = () => clearTimeout(timer);
     session.once("close", alive);
     session.ping((error) => {

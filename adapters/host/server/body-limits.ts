@@ -4,7 +4,7 @@ import type { UniversalServerRequest } from "@connectrpc/connect/protocol";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { copyRequest } from "../../../src/http/copy-request.ts";
 import { toConnectError } from "../../../src/rpc/conversion/errors.ts";
-import type { Call } from "./call-limiter.ts";
+import type { LimitedCall } from "./call-limiter.ts";
 
 /** Smaller chunks are merged, because the RPC library rescans all chunks of a message whenever one arrives. */
 const minChunkBytes = 4 * 1024;
@@ -13,7 +13,7 @@ const blockBytes = 16 * 1024;
 /** Wraps an RPC request so that it fails with `ResourceExhausted` if the client exceeds its memory quota. */
 export function limitRpcBody(
   request: UniversalServerRequest,
-  call: Call,
+  call: LimitedCall,
   kind: DescMethod["methodKind"],
 ): UniversalServerRequest {
   const type = request.header.get("content-type") ?? "";
@@ -24,7 +24,7 @@ export function limitRpcBody(
 }
 
 /** Wraps a plain HTTP request so that reading its body fails if the client exceeds its memory quota. */
-export function limitHttpBody(request: Request, call: Call): Request {
+export function limitHttpBody(request: Request, call: LimitedCall): Request {
   if (request.method === "GET" || request.method === "HEAD" || !request.body) return request;
   const chunks = readWithLimits(request.body, call, {
     enveloped: false,
@@ -57,7 +57,7 @@ interface BodyOptions {
 
 async function* readWithLimits(
   body: AsyncIterable<Uint8Array>,
-  call: Call,
+  call: LimitedCall,
   { enveloped, streaming, createError }: BodyOptions,
 ): AsyncGenerator<Uint8Array> {
   const envelopes = enveloped ? new EnvelopeScanner() : undefined;

@@ -31,7 +31,7 @@ export class CallLimiter {
   readonly #options: CallLimiterOptions;
   readonly #callQuota: ClientQuota;
   readonly #byteQuota: ClientQuota;
-  readonly #active: Map<Request, Call> = new Map();
+  readonly #active: Map<Request, LimitedCall> = new Map();
   readonly #rejections: WeakMap<Http2Session, number> = new WeakMap();
   readonly #timer: NodeJS.Timeout;
 
@@ -60,7 +60,7 @@ export class CallLimiter {
     };
   }
 
-  get(request: Request): Call | undefined {
+  get(request: Request): LimitedCall | undefined {
     return this.#active.get(request);
   }
 
@@ -74,7 +74,7 @@ export class CallLimiter {
       this.#reject(response);
       return;
     }
-    const call = new Call(caller, response, this.#byteQuota, this.#options.requestMs);
+    const call = new LimitedCall(caller, response, this.#byteQuota, this.#options.requestMs);
     if (isFullyReceived(request)) call.expectData(false);
     this.#active.set(request, call);
     response.once("close", () => {
@@ -114,7 +114,7 @@ export class CallLimiter {
   }
 }
 
-export class Call {
+export class LimitedCall {
   readonly caller: string;
   readonly response: Response;
   readonly #byteQuota: ClientQuota;

@@ -3,7 +3,7 @@ import type { Server, Socket } from "node:net";
 import type { Logger } from "../../../src/ports.ts";
 import { ClientQuota, type ClientQuotaOptions, clientKey } from "./client-quota.ts";
 
-export interface ConnectionOptions extends ClientQuotaOptions {
+export interface ConnectionLimitOptions extends ClientQuotaOptions {
   readonly logger?: Pick<Logger, "log">;
 }
 
@@ -11,7 +11,7 @@ export interface ConnectionOptions extends ClientQuotaOptions {
 const warnIntervalMs = 60_000;
 
 /** Closes new connections that exceed `max` or the client's share of it. */
-export function limitConnections(server: Server, { logger, ...options }: ConnectionOptions): void {
+export function limitConnections(server: Server, { logger, ...options }: ConnectionLimitOptions): void {
   const quota = new ClientQuota(options);
   let lastWarnedMs = Number.NEGATIVE_INFINITY;
   server.on("connection", (socket: Socket) => {

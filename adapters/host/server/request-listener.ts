@@ -29,7 +29,7 @@ import {
   unauthenticatedError,
 } from "../auth/caller-authorization.ts";
 import { limitHttpBody, limitRpcBody } from "./body-limits.ts";
-import type { Call, CallLimiter, RequestListener } from "./call-limiter.ts";
+import type { CallLimiter, LimitedCall, RequestListener } from "./call-limiter.ts";
 import { createFetchListener } from "./fetch-listener.ts";
 import { createLimitedGzip } from "./limited-gzip.ts";
 
@@ -64,7 +64,7 @@ export interface HandlerOptions extends Handlers, CorsOptions, MountOptions {
    * region-bound callers are rejected.
    */
   readonly handlersFor?: (caller: Caller) => Handlers;
-  /** Maps a request's region header to `Caller.place`. */
+  /** Maps a request's region header to `Caller.resolvedRegion`. */
   readonly resolveRegion?: (region: string) => Promise<string | undefined>;
   /** The status reported through `grpc.health.v1`. Default: always ready. */
   readonly readiness?: Readiness;
@@ -140,8 +140,8 @@ function createAuthorizingListener(options: HandlerOptions): RequestListener {
   if (!access && !resolveRegion) return unrestricted;
   const callers = new Map<string, Responder>();
   const responderFor = (caller: Caller): Responder => {
-    const { tenant, residency, place, readOnly, writeOnly } = caller;
-    const isRestricted = tenant !== undefined || residency !== undefined || place !== undefined;
+    const { tenant, residency, resolvedRegion, readOnly, writeOnly } = caller;
+    const isRestricted = tenant !== undefined || residency !== undefined || resolvedRegion !== undefined;
     // A port that serves no runs needs no read-only or write-only view.
     if (!isRestricted && !((readOnly || writeOnly) && handlersFor)) return unrestricted;
     if (!handlersFor)
@@ -161,9 +161,9 @@ function createAuthorizingListener(options: HandlerOptions): RequestListener {
     if (needed.length === 0) return unrestricted(request, response);
     const caller = access && (await authenticateCaller(access, headersOf(request), needed));
     const region = request.headers[regionHeader];
-    const place = region === undefined ? undefined : await resolveRegion?.(String(region));
+    const resolvedRegion = region === undefined ? undefined : await resolveRegion?.(String(region));
     const revoked = caller?.reauthorize && watchCall(options.calls.get(request), caller.reauthorize);
-    responderFor({ ...caller, place })(request, response, { revoked });
+    responderFor({ ...caller, resolvedRegion })(request, response, { revoked });
   };
   return (request, response) => {
     if (!access && request.headers[regionHeader] === undefined) return unrestricted(request, response);
@@ -174,7 +174,7 @@ function createAuthorizingListener(options: HandlerOptions): RequestListener {
 }
 
 /** Returns a signal that aborts when the call's credentials stop being valid. `call` is undefined once it has closed. */
-function watchCall(call: Call | undefined, reauthorize: Reauthorize): AbortSignal | undefined {
+function watchCall(call: LimitedCall | undefined, reauthorize: Reauthorize): AbortSignal | undefined {
   if (!call) return undefined;
   const { timers } = systemPorts;
   const { signal, stop } = watchRevocation(reauthorize, timers);

@@ -37,7 +37,7 @@ export type ExpectedHead =
 export const firstWriteGraceMs = 2_000;
 const pollMs = 10;
 
-export interface ClaimOptions {
+export interface ClaimThreadOptions {
   readonly saver: Saver;
   readonly ports: Ports;
   /** The thread ID in the store, including the LangGraph prefix. */
@@ -49,7 +49,7 @@ export interface ClaimOptions {
 }
 
 /** @throws `FencedOut` if the head is not the expected one, or `ThreadBusy` if a non-LangGraph run holds the thread. */
-export async function claimThread(options: ClaimOptions, expected: ExpectedHead): Promise<Claim> {
+export async function claimThread(options: ClaimThreadOptions, expected: ExpectedHead): Promise<Claim> {
   const { saver, ports, threadId, owner, label, residency } = options;
   const name = label === undefined ? ports.ids.next() : `${label}/${ports.ids.next()}`;
   const runId = zoned(zoneOf(threadId), `${prefix}${name}`);
@@ -82,7 +82,7 @@ export async function claimThread(options: ClaimOptions, expected: ExpectedHead)
 }
 
 /** Waits until the run is active. Cancels the claim ahead of it once that claim has committed or stalled. */
-async function waitUntilActive(options: ClaimOptions, runId: string, expected: ExpectedHead): Promise<void> {
+async function waitUntilActive(options: ClaimThreadOptions, runId: string, expected: ExpectedHead): Promise<void> {
   const { saver, ports, threadId } = options;
   const watch = new StallDetector(ports.clock, firstWriteGraceMs);
   for (;;) {
@@ -141,7 +141,7 @@ async function abandonClaim(saver: Saver, runId: string, thrown: unknown): Promi
  * @throws `FencedOut` if another invocation has claimed the thread.
  */
 export async function waitUntilReclaimable(
-  { saver, ports, threadId }: ClaimOptions,
+  { saver, ports, threadId }: ClaimThreadOptions,
   runId: string,
   thrown: unknown,
 ): Promise<void> {
@@ -162,7 +162,7 @@ export async function waitUntilReclaimable(
 
 /** @throws `FencedOut` if the head is not the expected one. */
 async function assertExpectedHead(
-  options: ClaimOptions,
+  options: ClaimThreadOptions,
   expected: ExpectedHead,
   head: ThreadHead | undefined,
 ): Promise<void> {
@@ -170,7 +170,7 @@ async function assertExpectedHead(
 }
 
 async function matchesHead(
-  { saver, threadId }: ClaimOptions,
+  { saver, threadId }: ClaimThreadOptions,
   expected: ExpectedHead,
   head: ThreadHead | undefined,
 ): Promise<boolean> {

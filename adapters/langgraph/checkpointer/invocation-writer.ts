@@ -7,7 +7,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports, Timers } from "../../../src/ports.ts";
 import type { CheckpointChannels } from "../codec/checkpoint.ts";
 import {
-  type ClaimOptions,
+  type ClaimThreadOptions,
   claimThread,
   type ExpectedHead,
   isCommit,
@@ -16,7 +16,7 @@ import {
   writeConflictError,
 } from "./claim-thread.ts";
 
-export interface WriterOptions extends ClaimOptions {
+export interface WriterOptions extends ClaimThreadOptions {
   /** Milliseconds after the last write at which the claim is released. */
   readonly releaseAfterMs: number;
   /** Schedules the idle release. These timers need not keep the process alive. */
@@ -37,7 +37,7 @@ interface HeldClaim {
 }
 
 /** Builds a checkpoint once its commit number and run ID are known. */
-export type CheckpointFactory = (place: { readonly seq: number; readonly runId: string }) => Promise<NewCheckpoint>;
+export type CheckpointFactory = (position: { readonly seq: number; readonly runId: string }) => Promise<NewCheckpoint>;
 
 /** How often one write may reclaim the thread before it fails. */
 const maxReclaims = 3;

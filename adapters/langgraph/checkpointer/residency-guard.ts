@@ -14,26 +14,26 @@ import { overrideMethods } from "../../../src/util/override-methods.ts";
  * region is unknown, and satisfies no rule.
  */
 export function withResidencyGuard(saver: Saver, region: string, ports: Ports): Saver {
-  const binder = new ResidencyEnforcer({
+  const enforcer = new ResidencyEnforcer({
     store: saver,
     ports,
     metrics: installedMetrics,
     zones: new Zones(),
-    gates: createRegionChecker(installedMetrics),
+    regionChecker: createRegionChecker(installedMetrics),
     region,
-    whose: "this process",
+    processLabel: "this process",
   });
   return overrideMethods<Saver>(saver, {
     async get(threadId, ns, checkpointId) {
-      await binder.checkThread(threadId);
+      await enforcer.checkThread(threadId);
       return await saver.get(threadId, ns, checkpointId);
     },
     async list(query) {
-      await binder.checkThread(query.threadId);
+      await enforcer.checkThread(query.threadId);
       return await saver.list(query);
     },
     async claim(request) {
-      await binder.checkThread(request.threadId);
+      await enforcer.checkThread(request.threadId);
       return await saver.claim(request);
     },
   });

@@ -25,7 +25,7 @@ import { storedIdOf } from "../codec/checkpoint-tuple.ts";
 import { claimRunPrefix, encodeNamespace, toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
 import { addBreakpointSentinel, removeBreakpointSentinel } from "./breakpoints.ts";
 
-export interface AttemptOptions {
+export interface AttemptSaverOptions {
   readonly invoke: HostedInvocation;
   /** Whether an earlier attempt wrote the root graph's current checkpoint, and so has already applied the input. */
   readonly isInputApplied: boolean;
@@ -71,7 +71,7 @@ export class AttemptSaver extends AgentmaticSaver {
    */
   readonly raisedInterrupts: Map<string, OpenInterrupt> = new Map();
   readonly #saver: Saver;
-  readonly #options: AttemptOptions;
+  readonly #options: AttemptSaverOptions;
   /** Tasks that already had a resume value before this invocation. */
   readonly #resumedTaskIds: Set<string> = new Set();
   /** The checkpoints of earlier attempts from which this attempt has resumed. */
@@ -87,7 +87,7 @@ export class AttemptSaver extends AgentmaticSaver {
   #hasWritten = false;
   #failure: { readonly thrown: unknown } | undefined;
 
-  constructor(saver: Saver, options: AttemptOptions) {
+  constructor(saver: Saver, options: AttemptSaverOptions) {
     super(saver, { invoke: options.invoke });
     this.#saver = saver;
     this.#options = options;

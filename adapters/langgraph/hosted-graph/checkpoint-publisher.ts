@@ -120,7 +120,7 @@ export class CheckpointPublisher {
   }
 
   #createBuilder(): CheckpointBuilder {
-    return new CheckpointBuilder(this.#plan, this.#scope.journal.piecesPerRead);
+    return new CheckpointBuilder(this.#plan, this.#scope.journal.deltasPerRead);
   }
 
   async #toSnapshot({ tuple, changed }: StoredSuperstep, options: PublishOptions): Promise<Snapshot> {
@@ -145,8 +145,10 @@ export class CheckpointPublisher {
   async #toUpdates(writes: readonly CheckpointPendingWrite[], values: Snapshot["values"]): Promise<StoredUpdate[]> {
     const tasks = (this.#snapshot.values[langgraphDetails] as PublishedDetails | undefined)?.tasks ?? [];
     const toUpdate = async (taskId: string, node: string): Promise<StoredUpdate> => {
-      const own = writes.filter(([id, channel]) => id === taskId && this.#plan.channels.has(channel));
-      const plain = await Promise.all(own.map(async ([, name, value]) => [name, await toPlainData(value)] as const));
+      const taskWrites = writes.filter(([id, channel]) => id === taskId && this.#plan.channels.has(channel));
+      const plain = await Promise.all(
+        taskWrites.map(async ([, name, value]) => [name, await toPlainData(value)] as const),
+      );
       if (new Map(plain).size < plain.length) return [node, [], {}, plain];
       const last = plain.filter(([name, value]) => isEqual(values[name], value)).map(([name]) => name);
       return [node, last, Object.fromEntries(plain.filter(([name]) => !last.includes(name)))];

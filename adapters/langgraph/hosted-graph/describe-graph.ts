@@ -65,10 +65,10 @@ function readEdges(graph: CompiledLangGraph | undefined): readonly Edge[] {
 }
 
 function outgoing(edges: readonly Edge[], node: string): Pick<PlanNode, "edges" | "branches" | "joins"> {
-  const own = edges.filter(({ source }) => source === node);
-  const choices = own.filter(({ conditional }) => conditional).map(({ target }) => [target, target]);
+  const outgoing = edges.filter(({ source }) => source === node);
+  const choices = outgoing.filter(({ conditional }) => conditional).map(({ target }) => [target, target]);
   return {
-    edges: own.filter(({ conditional }) => !conditional).map(({ target }) => target),
+    edges: outgoing.filter(({ conditional }) => !conditional).map(({ target }) => target),
     branches: choices.length > 0 ? [{ path: rejectNativeExecution, targets: Object.fromEntries(choices) }] : [],
     joins: [],
   };

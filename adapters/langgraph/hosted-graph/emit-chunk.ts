@@ -3,10 +3,10 @@ import { createEvent } from "../../../src/engine/events/stream-events.ts";
 import type { RunScope } from "../../../src/engine/execution/run-scope.ts";
 import { isObject } from "../../../src/run/request/validation.ts";
 import type { HostedSettings } from "./run-request.ts";
-import type { StreamChunk } from "./stream-graph.ts";
+import type { LangGraphChunk } from "./stream-graph.ts";
 import { toPlainData, toWire } from "./wire-values.ts";
 
-export async function emitChunk(scope: RunScope, settings: HostedSettings, chunk: StreamChunk): Promise<void> {
+export async function emitChunk(scope: RunScope, settings: HostedSettings, chunk: LangGraphChunk): Promise<void> {
   if (scope.cancellation.stopped) return;
   await (settings.stream.modes ? emitVerbatim(scope, settings, chunk) : emitAsNativeEvent(scope, chunk));
 }
@@ -14,7 +14,7 @@ export async function emitChunk(scope: RunScope, settings: HostedSettings, chunk
 async function emitVerbatim(
   scope: RunScope,
   { stream, client }: HostedSettings,
-  [path, mode, data]: StreamChunk,
+  [path, mode, data]: LangGraphChunk,
 ): Promise<void> {
   const isRequested = stream.events
     ? stream.events.version === "v3" || mode === "events"
@@ -24,7 +24,7 @@ async function emitVerbatim(
   scope.emit(createEvent(scope, "", "custom", { data: { langgraph } }));
 }
 
-async function emitAsNativeEvent(scope: RunScope, [path, mode, chunk]: StreamChunk): Promise<void> {
+async function emitAsNativeEvent(scope: RunScope, [path, mode, chunk]: LangGraphChunk): Promise<void> {
   // The root graph's state is streamed from its commits instead.
   const isSubgraphState = (mode === "values" || mode === "updates") && path.length > 0;
   if (!(isSubgraphState || mode === "messages" || mode === "custom" || mode === "tasks") || !scope.wants(mode)) return;

@@ -38,7 +38,7 @@ import { inspectGraph } from "./inspect-graph.ts";
 import { LangGraphRuntime } from "./langgraph-runtime.ts";
 import { graphVersion } from "./released-wrapper.ts";
 import { omitReservedKeys, type StreamSettings } from "./run-request.ts";
-import { formatChunk, type StreamChunk } from "./stream-graph.ts";
+import { formatChunk, type LangGraphChunk } from "./stream-graph.ts";
 import type { HostedUpdate } from "./update-hosted-state.ts";
 import { fromPlainData, fromWire, toWire, type WireValue } from "./wire-values.ts";
 
@@ -251,7 +251,11 @@ export class LangGraphGraph {
     return createGraphRunStream(chunks as never, [...graph.streamTransformers, ...transformers], controller);
   }
 
-  async *#chunks(input: unknown, config: LangGraphConfig, stream: StreamSettings): AsyncGenerator<StreamChunk, void> {
+  async *#chunks(
+    input: unknown,
+    config: LangGraphConfig,
+    stream: StreamSettings,
+  ): AsyncGenerator<LangGraphChunk, void> {
     await this.#requireStore("stream");
     using call = await this.#prepareCall(config, stream);
     let hasGap = false;

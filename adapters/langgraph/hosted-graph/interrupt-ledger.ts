@@ -21,7 +21,7 @@ import {
 import type { ResumeValues } from "../../../src/engine/interrupts/resume-values.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { isObject } from "../../../src/run/request/validation.ts";
-import type { CommandFields } from "./run-request.ts";
+import type { LangGraphCommandFields } from "./run-request.ts";
 import { toPlainData } from "./wire-values.ts";
 
 export interface InterruptLedger {
@@ -29,7 +29,7 @@ export interface InterruptLedger {
   readonly interrupts: readonly (OpenInterrupt & { readonly alias?: string })[];
   readonly answers: readonly StoredResumeValue[];
   /** The `update` and `goto` that accompanied the answers. */
-  readonly turns: readonly CommandFields[];
+  readonly turns: readonly LangGraphCommandFields[];
   /** Set if a subgraph was edited since, which gives its interrupts new IDs. */
   readonly isEdited?: boolean | undefined;
   /** Set once the answer to an edited interrupt is stored with the task that took it. */
@@ -75,7 +75,7 @@ export function unanswered({ interrupts, answers }: InterruptLedger): OpenInterr
 export function addAnswers(
   ledger: InterruptLedger,
   given: Exclude<ResumeValues, { kind: "none" }>,
-  turns: readonly CommandFields[],
+  turns: readonly LangGraphCommandFields[],
   runId: string,
 ): InterruptLedger {
   const openIds = unanswered(ledger).map(({ id }) => id);

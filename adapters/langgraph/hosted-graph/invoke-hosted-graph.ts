@@ -5,16 +5,16 @@ import { type CheckpointTuple, INTERRUPT } from "@langchain/langgraph-checkpoint
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { OpenInterrupt } from "../../../src/checkpoint/stored-interrupts.ts";
 import { AgentmaticSaver } from "../checkpointer/agentmatic-saver.ts";
-import { type AttemptOptions, AttemptSaver } from "./attempt-saver.ts";
+import { AttemptSaver, type AttemptSaverOptions } from "./attempt-saver.ts";
 import { hitsInterruptAfter } from "./breakpoints.ts";
 import type { CompiledLangGraph } from "./compiled-graph-type.ts";
 import { importLangGraph } from "./graph-source.ts";
 import { unknownInterruptId } from "./interrupt-ledger.ts";
-import type { CommandFields, InvocationConfig, InvocationInput, StreamSettings } from "./run-request.ts";
-import { type StreamChunk, streamGraph } from "./stream-graph.ts";
+import type { InvocationConfig, InvocationInput, LangGraphCommandFields, StreamSettings } from "./run-request.ts";
+import { type LangGraphChunk, streamGraph } from "./stream-graph.ts";
 import { fromWire, unpackResumeValue } from "./wire-values.ts";
 
-export interface Invocation extends Omit<AttemptOptions, "beforeResume"> {
+export interface Invocation extends Omit<AttemptSaverOptions, "beforeResume"> {
   readonly graph: CompiledLangGraph;
   readonly saver: Saver;
   readonly input: InvocationInput;
@@ -23,7 +23,7 @@ export interface Invocation extends Omit<AttemptOptions, "beforeResume"> {
   readonly config: InvocationConfig;
   readonly stream: StreamSettings;
   readonly draining: () => boolean;
-  readonly onChunk: (chunk: StreamChunk) => Promise<void>;
+  readonly onChunk: (chunk: LangGraphChunk) => Promise<void>;
 }
 
 export type InvocationResult =
@@ -61,7 +61,7 @@ async function runGraph(invocation: Invocation, checkpointer: AttemptSaver): Pro
   const config = { ...invocation.config, configurable, control, durability: "sync" };
   let isStopped = false;
   let values: unknown;
-  const onChunk = (chunk: StreamChunk) => {
+  const onChunk = (chunk: LangGraphChunk) => {
     const [path, mode, data] = chunk;
     if (path.length === 0 && mode === "values") {
       if (isInterrupted(data)) isStopped = true;
@@ -106,7 +106,7 @@ async function buildInput({ graph, input, resume }: Invocation): Promise<unknown
  */
 async function mergeUpdates(
   { channels }: CompiledLangGraph,
-  turns: readonly CommandFields[],
+  turns: readonly LangGraphCommandFields[],
 ): Promise<[string, unknown][]> {
   const writes: [string, unknown][] = [];
   for (const { update } of turns) {

@@ -64,16 +64,16 @@ export interface HostedSettings {
 }
 
 /** The parts of a caller's Command other than `resume`. */
-export interface CommandFields {
+export interface LangGraphCommandFields {
   readonly update?: WireValue;
   readonly goto?: readonly (string | { readonly node: string; readonly args: WireValue })[];
 }
 
 export type InvocationInput =
   | { readonly kind: "input"; readonly input: WireValue }
-  | ({ readonly kind: "command" } & CommandFields)
+  | ({ readonly kind: "command" } & LangGraphCommandFields)
   /** `turns` holds the `update` and `goto` that accompanied each resume value. */
-  | { readonly kind: "resume"; readonly turns?: readonly CommandFields[] }
+  | { readonly kind: "resume"; readonly turns?: readonly LangGraphCommandFields[] }
   /** Runs no node, and only reports the pending interrupts. */
   | { readonly kind: "look" }
   /** Continues from the current checkpoint. */
@@ -170,7 +170,7 @@ function readFeed(value: unknown): InvocationInput | undefined {
 }
 
 /** @throws `InvalidArgument` if a target is neither a node name nor a `Send`. */
-export async function encodeCommandFields(update: unknown, goto: unknown): Promise<CommandFields> {
+export async function encodeCommandFields(update: unknown, goto: unknown): Promise<LangGraphCommandFields> {
   const targets = [goto ?? []].flat().map(async (target: unknown) => {
     if (typeof target === "string") return target;
     if (isObject(target) && typeof target.node === "string")

@@ -4,7 +4,7 @@ import type { CompiledLangGraph } from "./compiled-graph-type.ts";
 import { importLangGraph } from "./graph-source.ts";
 import type { StreamSettings } from "./run-request.ts";
 
-export type StreamChunk = readonly [path: readonly string[], mode: string, data: unknown];
+export type LangGraphChunk = readonly [path: readonly string[], mode: string, data: unknown];
 
 export interface StreamCall {
   readonly graph: CompiledLangGraph;
@@ -12,7 +12,7 @@ export interface StreamCall {
   readonly config: object;
   readonly settings: StreamSettings;
   /** Receives the requested modes, and always `values`, which is how LangGraph reports that it has stopped. */
-  readonly onChunk: (chunk: StreamChunk) => Promise<void>;
+  readonly onChunk: (chunk: LangGraphChunk) => Promise<void>;
 }
 
 /** The LangGraph modes behind the provisional event kinds of native graphs. */
@@ -28,8 +28,8 @@ export async function streamGraph(call: StreamCall): Promise<void> {
   for await (const part of await graph.stream(input, options as never)) await onChunk(toChunk(part));
 }
 
-function toChunk(part: unknown): StreamChunk {
-  return ((part as unknown[]).length === 3 ? part : [[], ...(part as unknown[])]) as StreamChunk;
+function toChunk(part: unknown): LangGraphChunk {
+  return ((part as unknown[]).length === 3 ? part : [[], ...(part as unknown[])]) as LangGraphChunk;
 }
 
 /** `streamEvents` delivers the graph's ordinary chunks as the `on_chain_stream` events of its root run. */
@@ -63,7 +63,7 @@ async function streamProtocol(
     streamMode: [...new Set([...STREAM_EVENTS_V3_MODES, ...modes])],
   };
   let failure: { readonly thrown: unknown } | undefined;
-  async function* chunks(): AsyncGenerator<StreamChunk> {
+  async function* chunks(): AsyncGenerator<LangGraphChunk> {
     try {
       for await (const part of await graph.stream(input, options as never)) {
         await onChunk(toChunk(part));
@@ -82,7 +82,7 @@ async function streamProtocol(
 
 /** Gives a chunk the shape that LangGraph's `stream` yields. */
 export function formatChunk(
-  [path, mode, data]: StreamChunk,
+  [path, mode, data]: LangGraphChunk,
   subgraphs: boolean | undefined,
   includesMode: boolean,
 ): unknown {

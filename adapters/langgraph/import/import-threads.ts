@@ -104,7 +104,7 @@ async function importThread(
     const thread = toStoredThreadId(threadId);
     const run = await findImportRun(saver, thread);
     if (run.done) return { threadId, outcome: "there", ...count };
-    if (!run.begun && (await saver.head(thread))) return { threadId, outcome: "taken", ...count };
+    if (!run.started && (await saver.head(thread))) return { threadId, outcome: "taken", ...count };
     const headId = await latestRootCheckpointId(source, threadId);
     if (headId === undefined) return { threadId, outcome: "empty", ...count };
     const parts = toExportRecords(source, threadId, thread, headId, count);
@@ -118,15 +118,18 @@ async function importThread(
 }
 
 /** Finds the run that imports a thread. Its ID is derived from the thread ID, so that a later call can continue it. */
-async function findImportRun(saver: Saver, thread: string): Promise<{ runId: string; begun: boolean; done: boolean }> {
+async function findImportRun(
+  saver: Saver,
+  thread: string,
+): Promise<{ runId: string; started: boolean; done: boolean }> {
   const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(thread)));
   const name = Array.from(digest.subarray(0, 16), (byte) => byte.toString(16).padStart(2, "0")).join("");
   for (let tries = 0; tries < maxImportAttempts; tries++) {
     const runId = zoned(zoneOf(thread), `${prefix}import/${name}/${tries}`);
     const record = await saver.getRun(runId);
-    if (!record) return { runId, begun: false, done: false };
-    if (!isTerminal(record.state.status)) return { runId, begun: true, done: false };
-    if (record.state.status === "succeeded") return { runId, begun: true, done: true };
+    if (!record) return { runId, started: false, done: false };
+    if (!isTerminal(record.state.status)) return { runId, started: true, done: false };
+    if (record.state.status === "succeeded") return { runId, started: true, done: true };
   }
   throw new AgentmaticError(
     "FailedPrecondition",

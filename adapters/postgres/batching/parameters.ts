@@ -31,7 +31,7 @@ import { encodeJson } from "../sql/rows.ts";
 import { admitColumns } from "../sql/runs.ts";
 
 /** A commit with its payload encoded, so that a retry costs nothing and its size is known before it is queued. */
-export class CommitEntry {
+export class BatchedCommit {
   readonly commit: Commit;
   readonly versions: Uint8Array | null;
   readonly written: Uint8Array | null;
@@ -82,7 +82,7 @@ function checkCheckpoint(checkpoint: NewCheckpoint, seq: number): void {
 }
 
 /** Selects the commit statement variant that a batch needs. */
-export function shapeOf(entries: readonly CommitEntry[]): CommitShape {
+export function shapeOf(entries: readonly BatchedCommit[]): CommitShape {
   const useFastPath = !entries.some(({ needsDiagnosis }) => needsDiagnosis);
   const only = useFastPath && entries.length === 1 ? entries[0]!.commit.checkpoint : undefined;
   return {
@@ -94,7 +94,7 @@ export function shapeOf(entries: readonly CommitEntry[]): CommitShape {
 }
 
 /** Returns the values in the order of `commitColumns`, followed by `finishColumns`. */
-function commitValues({ commit, versions, written, outcome }: CommitEntry, ends: boolean): Value[] {
+function commitValues({ commit, versions, written, outcome }: BatchedCommit, ends: boolean): Value[] {
   const { fence, checkpoint, finish } = commit;
   const values = [
     fence.threadId,
@@ -118,7 +118,7 @@ function commitValues({ commit, versions, written, outcome }: CommitEntry, ends:
   return values;
 }
 
-export function commitParameters(entries: readonly CommitEntry[], { form, writes, ends }: CommitShape): Parameter[] {
+export function commitParameters(entries: readonly BatchedCommit[], { form, writes, ends }: CommitShape): Parameter[] {
   const rows = entries.map((entry) => commitValues(entry, ends));
   const columns = ends ? [...commitColumns, ...finishColumns] : commitColumns;
   const parameters = form === "one" ? rows[0]! : batchTableParameters(columns, rows);

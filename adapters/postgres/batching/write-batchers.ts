@@ -17,13 +17,13 @@ import { textArray } from "../sql/literals.ts";
 import { type NamedRow, nameRow, nameRows, type Rows, toHead } from "../sql/rows.ts";
 import { nameRecordRow, type RecordField, toRecord } from "../sql/run-record.ts";
 import { admitFields } from "../sql/runs.ts";
-import type { Store } from "../store.ts";
+import type { PostgresStore } from "../store.ts";
 import { again, Batcher } from "./batcher.ts";
 import {
   type AdmitEntry,
   admitParameters,
+  type BatchedCommit,
   bytesOf,
-  type CommitEntry,
   claimParameters,
   commitParameters,
   putWritesParameters,
@@ -45,7 +45,7 @@ export type AdmitBatcher = Batcher<AdmitEntry, AdmitResult>;
 
 export interface WriteBatchers {
   /** Each commit resolves with a one-element array, which `Saver.commit` can return directly. */
-  readonly commits: Batcher<CommitEntry, readonly WriteResult[]>;
+  readonly commits: Batcher<BatchedCommit, readonly WriteResult[]>;
   readonly writes: Batcher<TaskWritesRequest, WriteResult>;
   readonly claims: Batcher<ClaimRequest, Claim>;
   readonly admits: { readonly enqueue: AdmitBatcher; readonly reject: AdmitBatcher };
@@ -55,7 +55,11 @@ export interface WriteBatchers {
  * `hasPlannerSettings` is true if sessions use `plannerSettings`. Without them, a join may scan a small `threads` table
  * and lock its rows in a different order from other statements (P18).
  */
-export function createWriteBatchers(store: Store, concurrency: number, hasPlannerSettings: boolean): WriteBatchers {
+export function createWriteBatchers(
+  store: PostgresStore,
+  concurrency: number,
+  hasPlannerSettings: boolean,
+): WriteBatchers {
   const admissionConcurrency = Math.min(concurrency, maxAdmissionConcurrency);
   return {
     commits: commitBatcher(store, concurrency, hasPlannerSettings),
@@ -69,11 +73,11 @@ export function createWriteBatchers(store: Store, concurrency: number, hasPlanne
 }
 
 function commitBatcher(
-  store: Store,
+  store: PostgresStore,
   concurrency: number,
   hasPlannerSettings: boolean,
-): Batcher<CommitEntry, readonly WriteResult[]> {
-  return new Batcher<CommitEntry, readonly WriteResult[]>({
+): Batcher<BatchedCommit, readonly WriteResult[]> {
+  return new Batcher<BatchedCommit, readonly WriteResult[]>({
     ...limits(concurrency),
     threadId: ({ commit }) => commit.fence.threadId,
     bytes: ({ bytes }) => bytes,
@@ -134,7 +138,7 @@ function toCommitResult(commit: Commit, verdict: unknown): readonly WriteResult[
   return [fencedOutResult(commit.fence)];
 }
 
-function writesBatcher(store: Store, concurrency: number): Batcher<TaskWritesRequest, WriteResult> {
+function writesBatcher(store: PostgresStore, concurrency: number): Batcher<TaskWritesRequest, WriteResult> {
   return new Batcher<TaskWritesRequest, WriteResult>({
     ...limits(concurrency),
     threadId: ({ fence }) => fence.threadId,
@@ -151,7 +155,7 @@ function writesBatcher(store: Store, concurrency: number): Batcher<TaskWritesReq
   });
 }
 
-function claimBatcher(store: Store, concurrency: number): Batcher<ClaimRequest, Claim> {
+function claimBatcher(store: PostgresStore, concurrency: number): Batcher<ClaimRequest, Claim> {
   return new Batcher<ClaimRequest, Claim>({
     ...limits(concurrency),
     threadId: ({ threadId }) => threadId,
@@ -178,7 +182,7 @@ function toClaim(
   return { ...toTaken(request.threadId, request.nonce, row), record: toRecord(row) };
 }
 
-function admitBatcher(store: Store, concurrency: number, whenBusy: Admission["whenBusy"]): AdmitBatcher {
+function admitBatcher(store: PostgresStore, concurrency: number, whenBusy: Admission["whenBusy"]): AdmitBatcher {
   return new Batcher<AdmitEntry, AdmitResult>({
     ...limits(concurrency),
     threadId: ({ spec }) => spec.threadId,
@@ -188,8 +192,8 @@ function admitBatcher(store: Store, concurrency: number, whenBusy: Admission["wh
       const options = { batch: entries.length > 1 };
       const statement = store.statements.admit[whenBusy];
       const rows = await store.client.run(statement, admitParameters(entries), options);
-      const made = byOrdinal(nameRows(admitFields, rows));
-      return entries.map((entry, index) => toAdmitted(entry, made.get(index + 1)));
+      const rowsByOrdinal = byOrdinal(nameRows(admitFields, rows));
+      return entries.map((entry, index) => toAdmitted(entry, rowsByOrdinal.get(index + 1)));
     },
   });
 }
@@ -219,7 +223,7 @@ function byOrdinal<R extends NamedRow<"ordinal">>(rows: readonly R[]): Map<numbe
 
 /** After a statement timeout, finds which of its threads are locked by another transaction. Never throws. */
 export async function findLockedThreads(
-  store: Store,
+  store: PostgresStore,
   threadIds: readonly string[],
   thrown: unknown,
 ): Promise<ReadonlySet<string>> {

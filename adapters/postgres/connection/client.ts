@@ -10,8 +10,8 @@ import { connectionError, isConnectionError, isConnectTimeout, isContention, toS
 import type { Rows } from "../sql/rows.ts";
 import type { DriverOptions } from "./driver-options.ts";
 import { executeQuery } from "./driver-workarounds.ts";
-import { Listener } from "./notification-listener.ts";
-import type { Settings } from "./open-socket.ts";
+import { NotificationListener } from "./notification-listener.ts";
+import type { SocketSettings } from "./open-socket.ts";
 import { Pool } from "./pool.ts";
 import { connectTimeoutMs, type Session } from "./session.ts";
 import { StatementWatchdog } from "./statement-watchdog.ts";
@@ -30,7 +30,7 @@ const maxContentionRetries = 5;
 /** How long past the server's statement timeout the client waits before it treats the connection as lost. */
 export const responseMarginMs = 1_000;
 
-export interface ClientOptions {
+export interface PostgresClientOptions {
   readonly url: string | undefined;
   /** The application's pool, which this client never configures or closes. */
   readonly sql: Sql | undefined;
@@ -53,7 +53,7 @@ export interface ClientOptions {
 /** Pass bytes only if the server infers the parameter as `bytea`, because the driver encodes by the inferred type. */
 export type Parameter = string | number | boolean | Uint8Array | null;
 
-export interface RunOptions {
+export interface StatementOptions {
   /** Gives the statement priority for a connection. Used for lease renewals and commits. */
   readonly urgent?: boolean;
   /**
@@ -72,7 +72,7 @@ export interface RunOptions {
 }
 
 export class Client {
-  readonly #options: ClientOptions;
+  readonly #options: PostgresClientOptions;
   readonly #slots: Semaphore;
   readonly #longRunningSlots: Semaphore;
   readonly #watchdog: StatementWatchdog;
@@ -82,9 +82,9 @@ export class Client {
   /** Set after a connection failure, because the application's pool may now point to a different server. */
   #needsVerification = false;
   /** Throws if a new connection reaches a different store from the one first seen. */
-  verifyStore: (ask: (statement: string) => Promise<Rows>) => Promise<void> = async () => {};
+  verifyStore: (query: (statement: string) => Promise<Rows>) => Promise<void> = async () => {};
 
-  constructor(options: ClientOptions) {
+  constructor(options: PostgresClientOptions) {
     const { sql, url, responseTimeoutMs, ports } = options;
     this.#options = options;
     this.#slots = new Semaphore({
@@ -116,7 +116,7 @@ export class Client {
   async run(
     statement: string,
     parameters: readonly Parameter[],
-    options: RunOptions = {},
+    options: StatementOptions = {},
     explain?: (error: AgentmaticError) => Promise<void>,
   ): Promise<Rows> {
     const { urgent = false, limitMs = this.#options.responseTimeoutMs } = options;
@@ -171,9 +171,9 @@ export class Client {
   }
 
   /** Creates a listener for a NOTIFY channel. It connects when it gets its first subscriber. */
-  listener(channel: string): Listener {
+  listener(channel: string): NotificationListener {
     // The driver's `listen` silently gives up after a brief outage.
-    return new Listener({
+    return new NotificationListener({
       open: ({ onnotify, onclose }) => this.#pool.open({ ...listenSettings, onnotify }, onclose),
       channel,
       ports: this.#options.ports,
@@ -290,7 +290,7 @@ export class Client {
 const listenSettings = { idle_timeout: 0, max_lifetime: 0 } as const;
 
 /** Has the driver resolve its settings, without connecting. */
-function resolveSettings(options: ClientOptions): Settings {
+function resolveSettings(options: PostgresClientOptions): SocketSettings {
   const settings: Options<Record<string, never>> = {
     max: 1,
     prepare: options.prepare,

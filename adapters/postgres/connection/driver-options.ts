@@ -3,7 +3,7 @@ import { type Logger, silentLogger } from "../../../src/ports.ts";
 import { environment } from "../../host/config/environment.ts";
 import { processWarnings } from "../../host/logging/process-warnings.ts";
 import { requiresChannelBinding, resolveTls, type Tls } from "./tls.ts";
-import { type ParsedUrl, parseHosts } from "./url.ts";
+import { type PostgresUrl, parseHosts } from "./url.ts";
 
 /** These take precedence over what the driver reads from the URL and the environment. */
 export interface DriverOptions {
@@ -15,7 +15,7 @@ export interface DriverOptions {
 }
 
 /** Without a location, only the PG* variables count. Throws `InvalidArgument`, naming the parameter. */
-export function driverOptions(location: ParsedUrl | undefined, logger: Logger = silentLogger): DriverOptions {
+export function driverOptions(location: PostgresUrl | undefined, logger: Logger = silentLogger): DriverOptions {
   const env = environment();
   const { url, parameters = {} } = location ?? {};
   const hosts = parseHosts(url, env);
@@ -42,7 +42,7 @@ export function driverOptions(location: ParsedUrl | undefined, logger: Logger = 
 }
 
 /** An empty value leaves the URL's own in force. The driver would read the variables too, but without trimming them. */
-function loginOptions(location: ParsedUrl | undefined): DriverOptions {
+function loginOptions(location: PostgresUrl | undefined): DriverOptions {
   const env = environment();
   const { url = "", parameters = {} } = location ?? {};
   const [, user, password, database] = /\/\/(?:([^:/?]*):?([^/?]*)@)?[^/?]*\/?([^?]*)/.exec(url) ?? [];

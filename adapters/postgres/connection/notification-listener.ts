@@ -16,7 +16,7 @@ export interface ListenerOptions {
   readonly ports: Ports;
 }
 
-export class Listener implements Releases {
+export class NotificationListener implements Releases {
   readonly #options: ListenerOptions;
   readonly #listeners: Set<(threadId: string) => void> = new Set();
   #session: Session | undefined;

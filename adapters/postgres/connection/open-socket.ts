@@ -11,9 +11,9 @@ import { connectionError } from "../errors.ts";
 import type { HostPort } from "./url.ts";
 
 /** The driver's resolved settings, including those missing from its type definitions. */
-export type Settings = Omit<Sql["options"], "pass"> & {
+export type SocketSettings = Omit<Sql["options"], "pass"> & {
   /** The application's custom socket factory. */
-  readonly socket?: ((settings: Settings) => Socket | Promise<Socket>) | undefined;
+  readonly socket?: ((settings: SocketSettings) => Socket | Promise<Socket>) | undefined;
   readonly pass?: string | null | (() => string | Promise<string>);
   readonly sslnegotiation?: string | null;
 };
@@ -23,7 +23,7 @@ const sslRequest = Buffer.from([0, 0, 0, 8, 4, 210, 22, 47]);
 
 /** Calls `onSocket` for each socket as it is created. Destroying the latest one aborts the connection attempt. */
 export async function openSocket(
-  settings: Settings,
+  settings: SocketSettings,
   address: HostPort,
   onSocket: (socket: Socket) => void,
 ): Promise<Socket> {

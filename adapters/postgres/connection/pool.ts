@@ -2,12 +2,12 @@
 import type { Sql } from "postgres";
 import type { Ports } from "../../../src/ports.ts";
 import { connectionError, isConnectionError, mayBeTlsRejection } from "../errors.ts";
-import type { Settings } from "./open-socket.ts";
+import type { SocketSettings } from "./open-socket.ts";
 import { Session } from "./session.ts";
 import type { HostPort } from "./url.ts";
 
 export interface PoolOptions {
-  readonly settings: Settings;
+  readonly settings: SocketSettings;
   readonly hosts: readonly HostPort[];
   /** The time limit for connecting to one host and verifying it. */
   readonly openMs: number;

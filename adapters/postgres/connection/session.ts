@@ -7,7 +7,7 @@ import postgres, { type Sql } from "postgres";
 import type { Ports } from "../../../src/ports.ts";
 import { connectionError } from "../errors.ts";
 import { freshDriverState } from "./driver-workarounds.ts";
-import { openSocket, type Settings } from "./open-socket.ts";
+import { openSocket, type SocketSettings } from "./open-socket.ts";
 import type { HostPort } from "./url.ts";
 
 /** Applies separately to connecting and to logging in. */
@@ -25,7 +25,7 @@ export class Session {
   #endDial: (thrown: Error) => void = () => {};
 
   /** Connects on the first statement. `onEnd` is called exactly once, when the session ends for any reason. */
-  constructor(settings: Settings, address: HostPort, ports: Ports, onEnd: () => void) {
+  constructor(settings: SocketSettings, address: HostPort, ports: Ports, onEnd: () => void) {
     const { max_lifetime: life, pass } = settings;
     const lifeS = typeof life === "function" ? (life as () => number)() : life;
     this.expiresAtMs = lifeS ? ports.clock.monotonicMs() + lifeS * 1_000 : Number.POSITIVE_INFINITY;
@@ -65,7 +65,7 @@ export class Session {
     onEnd?.();
   }
 
-  async #dial(settings: Settings, address: HostPort): Promise<Socket> {
+  async #dial(settings: SocketSettings, address: HostPort): Promise<Socket> {
     if (this.#isDialled || this.isClosed) throw connectionError("CONNECTION_CLOSED");
     this.#isDialled = true;
     const { promise, resolve, reject } = Promise.withResolvers<Socket>();

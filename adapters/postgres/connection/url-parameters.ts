@@ -11,10 +11,10 @@ export interface UrlParameters {
   readonly forwarded: readonly string[];
 }
 
-const own = ["agentmatic_schema", "agentmatic_zone", "agentmatic_region", "agentmatic_pooler"];
+const saverParameters = ["agentmatic_schema", "agentmatic_zone", "agentmatic_region", "agentmatic_pooler"];
 
 const interpreted: ReadonlySet<string> = new Set([
-  ...own,
+  ...saverParameters,
   ...["host", "port", "user", "password", "dbname"],
   ...["sslmode", "sslrootcert", "sslcert", "sslkey", "channel_binding", "sslaccept"],
   ...["pgbouncer", "pool_mode", "supa", "workaround", "connection_limit"],
@@ -49,7 +49,7 @@ export function parseUrlParameters(query: string, field: string): UrlParameters 
     }
     if (interpreted.has(name)) known[name] = value;
     else if (name.startsWith("agentmatic_"))
-      throw invalid(field, `has the unknown parameter "${name}". Use one of ${own.join(", ")}.`);
+      throw invalid(field, `has the unknown parameter "${name}". Use one of ${saverParameters.join(", ")}.`);
     else if (!ignored.has(name)) forwarded.push(pair);
   }
   return { known, forwarded };

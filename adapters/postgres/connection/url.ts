@@ -5,7 +5,7 @@ import { unquote } from "../../host/config/unquote.ts";
 import { checkCredentials } from "../../host/config/url-credentials.ts";
 import { parseUrlParameters, percentDecode, type UrlParameters } from "./url-parameters.ts";
 
-export interface ParsedUrl {
+export interface PostgresUrl {
   /** The URL for the driver, without agentmatic's parameters. If undefined, the driver uses the PG* variables. */
   readonly url: string | undefined;
   readonly schema: string | undefined;
@@ -36,7 +36,7 @@ const poolerHosts = /-pooler\.[^,]*\.neon\.tech(:\d+)?$|\.supabase\.com?:6543$/i
  * Parses a URL as libpq, vendors and ORMs write it. Throws `InvalidArgument`, whose message never repeats the URL: it may hold
  * a password.
  */
-export function parseUrl(given: string, field = "url"): ParsedUrl {
+export function parseUrl(given: string, field = "url"): PostgresUrl {
   const match = urlPattern.exec(unquote(given));
   if (!match) throw invalid(field, 'must look like "postgres://user:password@host:5432/database"');
   const [url, credentials = "", authority = "", path = "", query = ""] = match;

@@ -3,7 +3,7 @@ import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
 import { type ExpireRequest, threadQueryMax } from "../../../src/checkpoint/saver.ts";
 import { checkIdle, checkLimit } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { type RunOptions, responseMarginMs } from "../connection/client.ts";
+import { responseMarginMs, type StatementOptions } from "../connection/client.ts";
 import {
   deleteThreadFields,
   largeDeletionTimeoutMs,
@@ -13,7 +13,7 @@ import {
 import { checkText, toTimestamp } from "../sql/literals.ts";
 import { hourMs } from "../sql/migrations.ts";
 import { nameRow } from "../sql/rows.ts";
-import type { Store } from "../store.ts";
+import type { PostgresStore } from "../store.ts";
 import { maxRaceRetries } from "./runs.ts";
 
 const expiryConcurrency = 4;
@@ -22,7 +22,7 @@ const minCandidates = 100;
 /** The polling interval while waiting for another deletion. */
 const pollMs = 200;
 
-export async function expire(store: Store, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
+export async function expire(store: PostgresStore, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
   checkLimit(limit, threadQueryMax);
   await store.ready();
   // Stored times are integers, so rounding up preserves the comparison.
@@ -40,7 +40,7 @@ export async function expire(store: Store, { beforeMs, limit }: ExpireRequest): 
   return idle.filter((threadId) => deleted.has(threadId));
 }
 
-export async function deleteThread(store: Store, threadId: string, withRunId?: string): Promise<void> {
+export async function deleteThread(store: PostgresStore, threadId: string, withRunId?: string): Promise<void> {
   await store.checkIds({ threadId });
   checkText("withRunId", withRunId ?? "");
   await new Deletion(store, threadId, null).run(withRunId);
@@ -53,7 +53,7 @@ export function beingDeleted(threadId: string): AgentmaticError {
 }
 
 class Deletion {
-  readonly #store: Store;
+  readonly #store: PostgresStore;
   readonly #threadId: string;
   /** Set for expiry: the thread is deleted only if unused since this time. */
   readonly #beforeMs: number | null;
@@ -63,7 +63,7 @@ class Deletion {
     this.#responseLost = true;
   };
 
-  constructor(store: Store, threadId: string, beforeMs: number | null) {
+  constructor(store: PostgresStore, threadId: string, beforeMs: number | null) {
     this.#store = store;
     this.#threadId = threadId;
     this.#beforeMs = beforeMs;
@@ -105,7 +105,7 @@ class Deletion {
   /** Returns false if the deletion rolled back because of a concurrent run, access or deletion. */
   async #deleteLarge(seen: ThreadCounters): Promise<boolean> {
     const { client, statements } = this.#store;
-    const options: RunOptions = {
+    const options: StatementOptions = {
       longRunning: true,
       limitMs: largeDeletionTimeoutMs + responseMarginMs,
       onLost: this.#onLost,

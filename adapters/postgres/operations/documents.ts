@@ -11,17 +11,17 @@ import {
 import type { Parameter } from "../connection/client.ts";
 import { toDocument } from "../sql/documents.ts";
 import { byteLiteral, checkText, textArray, toTimestamp } from "../sql/literals.ts";
-import type { Store } from "../store.ts";
+import type { PostgresStore } from "../store.ts";
 import { explainMissingSearchSchema } from "./search.ts";
 
-export async function getDocument(store: Store, key: string): Promise<StoredDocument | undefined> {
+export async function getDocument(store: PostgresStore, key: string): Promise<StoredDocument | undefined> {
   checkDocumentKey(key);
   await store.ready();
   const [row] = await store.client.run(store.statements.getDocument, [key]);
   return row && toDocument(row);
 }
 
-export async function putDocument(store: Store, put: DocumentPut): Promise<void> {
+export async function putDocument(store: PostgresStore, put: DocumentPut): Promise<void> {
   checkDocument(put);
   const { key, version, expected, value } = put;
   checkText("version", expected ?? "");
@@ -41,15 +41,15 @@ function searchColumns({ index, embedding }: DocumentPut): Parameter[] | undefin
   return embedding === undefined ? undefined : [null, null, embedding && `{${embedding.map(Math.fround)}}`];
 }
 
-export async function deleteDocument(store: Store, key: string, expected: string): Promise<void> {
+export async function deleteDocument(store: PostgresStore, key: string, expected: string): Promise<void> {
   checkDocumentKey(key);
   checkText("version", expected);
   await store.ready();
-  const gone = await store.client.run(store.statements.deleteDocument, [key, expected]);
-  if (gone.length === 0 && (await getDocument(store, key))) throw documentConflict(key);
+  const deleted = await store.client.run(store.statements.deleteDocument, [key, expected]);
+  if (deleted.length === 0 && (await getDocument(store, key))) throw documentConflict(key);
 }
 
-export async function listDocuments(store: Store, query: DocumentsQuery): Promise<readonly StoredDocument[]> {
+export async function listDocuments(store: PostgresStore, query: DocumentsQuery): Promise<readonly StoredDocument[]> {
   const { from, after, to } = documentRange(query);
   checkText("after", after);
   await store.ready();

@@ -14,12 +14,12 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { toCommits } from "../sql/history.ts";
 import { checkText, toTimestamp } from "../sql/literals.ts";
 import { hourMs } from "../sql/migrations.ts";
-import type { Store } from "../store.ts";
+import type { PostgresStore } from "../store.ts";
 import { applyPrunePlan, loadCommitIndex, withHeadSnapshot } from "./prune.ts";
 import { getRun } from "./runs.ts";
 
 export async function commits(
-  store: Store,
+  store: PostgresStore,
   { threadId, afterSeq, limit }: CommitsQuery,
 ): Promise<readonly StoredCommit[]> {
   await store.checkIds({ threadId });
@@ -27,7 +27,7 @@ export async function commits(
   return toCommits(await store.client.run(store.statements.commits, [threadId, afterSeq, limit]));
 }
 
-export async function threads(store: Store, { after = "", limit }: ThreadsQuery): Promise<readonly string[]> {
+export async function threads(store: PostgresStore, { after = "", limit }: ThreadsQuery): Promise<readonly string[]> {
   checkLimit(limit, threadQueryMax);
   checkText("after", after);
   await store.ready();
@@ -35,7 +35,7 @@ export async function threads(store: Store, { after = "", limit }: ThreadsQuery)
   return rows.map(([threadId]) => String(threadId));
 }
 
-export async function prune(store: Store, request: PruneRequest): Promise<number> {
+export async function prune(store: PostgresStore, request: PruneRequest): Promise<number> {
   const { threadId } = request;
   await store.checkIds({ threadId });
   checkPrune(request);
@@ -51,7 +51,7 @@ export async function prune(store: Store, request: PruneRequest): Promise<number
   return deleted;
 }
 
-export async function deleteRun(store: Store, runId: string): Promise<void> {
+export async function deleteRun(store: PostgresStore, runId: string): Promise<void> {
   const threadId = (await getRun(store, runId))?.spec.threadId;
   if (threadId === undefined) return;
   const isDeleted = async () => (await getRun(store, runId))?.spec.threadId !== threadId;
@@ -69,7 +69,7 @@ export async function deleteRun(store: Store, runId: string): Promise<void> {
   }
 }
 
-export async function touch(store: Store, threadId: string, atMs: number): Promise<void> {
+export async function touch(store: PostgresStore, threadId: string, atMs: number): Promise<void> {
   await store.checkIds({ threadId });
   const at = toTimestamp(atMs);
   await store.client.run(store.statements.touch, [threadId, at, Math.floor(at / hourMs)]);

@@ -7,9 +7,9 @@ import { renewParameters } from "../batching/parameters.ts";
 import { findLockedThreads, maxBatchEntries } from "../batching/write-batchers.ts";
 import { renewFields } from "../sql/fenced-writes.ts";
 import { nameRows } from "../sql/rows.ts";
-import type { Store } from "../store.ts";
+import type { PostgresStore } from "../store.ts";
 
-export async function renew(store: Store, batch: readonly RenewRequest[]): Promise<readonly RenewResult[]> {
+export async function renew(store: PostgresStore, batch: readonly RenewRequest[]): Promise<readonly RenewResult[]> {
   await store.ready();
   const results: RenewResult[] = [];
   for (let from = 0; from < batch.length; from += maxBatchEntries) {
@@ -19,7 +19,7 @@ export async function renew(store: Store, batch: readonly RenewRequest[]): Promi
   return results;
 }
 
-async function send(store: Store, part: readonly RenewRequest[]): Promise<RenewResult[]> {
+async function send(store: PostgresStore, part: readonly RenewRequest[]): Promise<RenewResult[]> {
   const rows = await store.client.run(store.statements.renew, renewParameters(part), { urgent: true });
   const held = new Map(nameRows(renewFields, rows).map((row) => [Number(row.ordinal), row.cancelRequested === true]));
   return part.map(({ fence }, index) => {
@@ -28,7 +28,11 @@ async function send(store: Store, part: readonly RenewRequest[]): Promise<RenewR
   });
 }
 
-async function withoutLocked(store: Store, part: readonly RenewRequest[], thrown: unknown): Promise<RenewResult[]> {
+async function withoutLocked(
+  store: PostgresStore,
+  part: readonly RenewRequest[],
+  thrown: unknown,
+): Promise<RenewResult[]> {
   const locked = await findLockedThreads(
     store,
     part.map(({ fence }) => fence.threadId),

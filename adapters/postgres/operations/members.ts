@@ -3,22 +3,22 @@ import { type Member, maxMembers } from "../../../src/run/store/run-store.ts";
 import { checkText } from "../sql/literals.ts";
 import { nameRows } from "../sql/rows.ts";
 import { memberFields } from "../sql/runs.ts";
-import type { Store } from "../store.ts";
+import type { PostgresStore } from "../store.ts";
 
-export async function beat(store: Store, memberId: string): Promise<number> {
+export async function beat(store: PostgresStore, memberId: string): Promise<number> {
   checkText("memberId", memberId);
   await store.ready();
   const [row] = await store.client.run(store.statements.beat, [memberId, maxMembers], { urgent: true });
   return Number(row?.[0]);
 }
 
-export async function members(store: Store): Promise<readonly Member[]> {
+export async function members(store: PostgresStore): Promise<readonly Member[]> {
   await store.ready();
   const rows = await store.client.run(store.statements.members, []);
   return nameRows(memberFields, rows).map(({ id, beat: count }) => ({ id: String(id), beat: Number(count) }));
 }
 
-export async function removeMember(store: Store, memberId: string): Promise<void> {
+export async function removeMember(store: PostgresStore, memberId: string): Promise<void> {
   checkText("memberId", memberId);
   await store.ready();
   await store.client.run(store.statements.removeMember, [memberId]);

@@ -18,7 +18,7 @@ import type { Parameter } from "../connection/client.ts";
 import { headSnapshotFields, indexFields, removeFields, writtenFields } from "../sql/history.ts";
 import { byteArray, intArray } from "../sql/literals.ts";
 import { bytes, json, nameRow, nameRows, type Row } from "../sql/rows.ts";
-import type { Store } from "../store.ts";
+import type { PostgresStore } from "../store.ts";
 import { beingDeleted } from "./delete-thread.ts";
 
 /** The limits per statement on rows and on rewritten value bytes. */
@@ -45,7 +45,7 @@ export interface HeadSnapshot {
  * `ThreadBusy` if the thread has an unfinished run, or `Unavailable` if it keeps changing.
  */
 export async function withHeadSnapshot(
-  store: Store,
+  store: PostgresStore,
   threadId: string,
   work: (snapshot: HeadSnapshot) => Promise<boolean>,
 ): Promise<void> {
@@ -73,7 +73,7 @@ export async function withHeadSnapshot(
 
 /** Returns the number of checkpoints deleted, or false if the head no longer matches the snapshot. */
 async function removeIfUnchanged(
-  store: Store,
+  store: PostgresStore,
   threadId: string,
   snapshot: HeadSnapshot,
   more: readonly Parameter[],
@@ -122,7 +122,7 @@ export class IndexRow implements HistoryRow {
 }
 
 /** Loads the metadata of all of a thread's commits, oldest first. */
-export async function loadCommitIndex(store: Store, threadId: string): Promise<readonly IndexRow[]> {
+export async function loadCommitIndex(store: PostgresStore, threadId: string): Promise<readonly IndexRow[]> {
   const found: IndexRow[] = [];
   for (;;) {
     const rows = await store.client.run(store.statements.index, [threadId, found.at(-1)?.seq ?? 0, pageSize]);
@@ -146,7 +146,7 @@ interface ApplyOptions {
 
 /** Applies the plan in batches. Returns false if the thread changed and a new plan is needed. */
 export async function applyPrunePlan(
-  store: Store,
+  store: PostgresStore,
   threadId: string,
   snapshot: HeadSnapshot,
   rows: readonly IndexRow[],
@@ -156,7 +156,7 @@ export async function applyPrunePlan(
   const removed = new Set(plan.removed);
   const steps: Step[] = [];
   for (const row of rows.toReversed()) {
-    const needs = plan.hollow.get(row.seq);
+    const needs = plan.valuesOnly.get(row.seq);
     if (needs || removed.has(row.seq)) steps.push({ row, needs });
   }
   for (let at = 0; ; ) {
@@ -179,7 +179,7 @@ function batchFrom(steps: readonly Step[], from: number): readonly Step[] {
 }
 
 async function applyBatch(
-  store: Store,
+  store: PostgresStore,
   threadId: string,
   snapshot: HeadSnapshot,
   batch: readonly Step[],
@@ -206,7 +206,7 @@ async function applyBatch(
   return deleted !== false;
 }
 
-async function countDeleted(store: Store, threadId: string, steps: readonly Step[]): Promise<number> {
+async function countDeleted(store: PostgresStore, threadId: string, steps: readonly Step[]): Promise<number> {
   const rows = await loadCommitIndex(store, threadId);
   const remaining = new Set(rows.filter(({ hollow }) => !hollow).map(({ seq }) => seq));
   return steps.filter(({ row }) => !row.hollow && !remaining.has(row.seq)).length;
@@ -233,7 +233,7 @@ function equal(a: ReferencedChannels, b: ReferencedChannels): boolean {
 
 /** Returns the reduced value blobs by sequence number, omitting rows that would not shrink. */
 async function loadReducedValues(
-  store: Store,
+  store: PostgresStore,
   threadId: string,
   steps: readonly Step[],
 ): Promise<Map<number, Uint8Array>> {

@@ -11,12 +11,12 @@ import { byteLiteral, checkText, textArray } from "../sql/literals.ts";
 import { encodeJson, type Row } from "../sql/rows.ts";
 import { nameRecordRow, toRecord } from "../sql/run-record.ts";
 import { confirmRunFields, updateRunFields } from "../sql/runs.ts";
-import type { Store } from "../store.ts";
+import type { PostgresStore } from "../store.ts";
 
 /** The retry limit for a statement that was invalidated by a concurrent change. */
 export const maxRaceRetries = 64;
 
-export async function admit(store: Store, admits: AdmitBatcher, admission: Admission): Promise<Admitted> {
+export async function admit(store: PostgresStore, admits: AdmitBatcher, admission: Admission): Promise<Admitted> {
   const { runId, threadId } = admission.spec;
   const { region } = await store.checkIds({ threadId, runId });
   checkStoreRegion(admission.spec.residency, region);
@@ -57,13 +57,13 @@ function existingAdmission({ spec, claimer }: Admission, values: Row): Admitted 
   return { record, created: false, ...(holds && { claim: toTaken(spec.threadId, claimer.nonce, row) }) };
 }
 
-export async function getRun(store: Store, runId: string): Promise<RunRecord | undefined> {
+export async function getRun(store: PostgresStore, runId: string): Promise<RunRecord | undefined> {
   await store.checkIds({ runId });
   const [row] = await store.client.run(store.statements.getRun, [runId]);
   return row && toRecord(nameRecordRow(row));
 }
 
-export async function listRuns(store: Store, query: RunQuery): Promise<readonly RunRecord[]> {
+export async function listRuns(store: PostgresStore, query: RunQuery): Promise<readonly RunRecord[]> {
   checkLimit(query.limit, maxRunsPerQuery);
   await store.ready();
   const { threadId } = query;
@@ -81,7 +81,7 @@ export async function listRuns(store: Store, query: RunQuery): Promise<readonly 
   return rows.map((row) => toRecord(nameRecordRow(row)));
 }
 
-export async function updateRun(store: Store, runId: string, next: RunState): Promise<RunRecord> {
+export async function updateRun(store: PostgresStore, runId: string, next: RunState): Promise<RunRecord> {
   await store.checkIds({ runId });
   const parameters = stateParameters(runId, next);
   let lost = false;

@@ -6,9 +6,9 @@ import { SqlSearchIndex } from "../../host/search/sql-search-index.ts";
 import type { Parameter } from "../connection/client.ts";
 import { textArray } from "../sql/literals.ts";
 import { nearestStatement, searchDialect } from "../sql/search.ts";
-import type { Store } from "../store.ts";
+import type { PostgresStore } from "../store.ts";
 
-export function createSearchIndex(store: Store, name: string): SearchIndex {
+export function createSearchIndex(store: PostgresStore, name: string): SearchIndex {
   const schema = `"${name}"`;
   const query = (statement: string, parameters: SearchParameters) =>
     store.client.run(...bindParameters(statement, parameters)).catch(explainMissingSearchSchema);
@@ -40,7 +40,7 @@ export function explainMissingSearchSchema(thrown: unknown): never {
 }
 
 /** Returns the extension's quoted schema, and enables the extension first if the role may. */
-async function findPgvector({ client }: Store): Promise<string> {
+async function findPgvector({ client }: PostgresStore): Promise<string> {
   const cause = await client
     .run("CREATE EXTENSION IF NOT EXISTS vector", [])
     .then(() => undefined, AgentmaticError.from);

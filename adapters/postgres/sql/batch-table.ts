@@ -37,7 +37,7 @@ export function batchTableParameters(columns: Columns, rows: readonly (readonly 
   const parameters: Value[] = [];
   const chunks: Uint8Array[] = [];
   let bytes = 0;
-  const place = (value: Uint8Array | null) => {
+  const appendBytes = (value: Uint8Array | null) => {
     if (value === null) return null;
     chunks.push(value);
     bytes += value.length;
@@ -49,7 +49,7 @@ export function batchTableParameters(columns: Columns, rows: readonly (readonly 
     else if (type === "bigint") parameters.push(intArray(values as (number | null)[]));
     else {
       const all = values as (Uint8Array | null)[];
-      parameters.push(intArray(all.map(place)), intArray(all.map((value) => value?.length ?? 0)));
+      parameters.push(intArray(all.map(appendBytes)), intArray(all.map((value) => value?.length ?? 0)));
     }
   });
   if (hasBytes(columns)) parameters.push(Buffer.concat(chunks, bytes));

@@ -9,7 +9,7 @@ import {
   sharesMostNodes,
   slotOf,
 } from "./cluster-slots.ts";
-import { addressOf, Connection, type ConnectionOptions, connectionError } from "./connection.ts";
+import { addressOf, connectionError, RedisConnection, type RedisConnectionOptions } from "./connection.ts";
 import { closedError } from "./errors.ts";
 import type { IdentityCheck } from "./transport.ts";
 
@@ -24,14 +24,14 @@ export class ClusterDiscovery {
   /** The latest slot map, or undefined until the seed node has responded. */
   map: SlotMap | undefined;
   identityCheck: IdentityCheck | undefined;
-  readonly #options: ConnectionOptions;
+  readonly #options: RedisConnectionOptions;
   readonly #seed: ClusterNode;
   readonly #closing: AbortController = new AbortController();
   #refreshing: Promise<SlotMap> | undefined;
   #refreshedMs = Number.NEGATIVE_INFINITY;
   #refreshCount = 0;
 
-  constructor(options: ConnectionOptions) {
+  constructor(options: RedisConnectionOptions) {
     this.#options = options;
     this.#seed = nodeAt(addressOf(options.url));
   }
@@ -81,13 +81,13 @@ export class ClusterDiscovery {
     const done = new AbortController();
     const end = () => done.abort(this.#closing.signal.reason);
     this.#closing.signal.addEventListener("abort", end);
-    const connections: Connection[] = [];
+    const connections: RedisConnection[] = [];
     done.signal.addEventListener("abort", () => {
       for (const connection of connections) connection.end();
     });
     const send: SendCommand = (address, ...args) => {
       done.signal.throwIfAborted();
-      const connection = new Connection({ ...this.#options, address });
+      const connection = new RedisConnection({ ...this.#options, address });
       connections.push(connection);
       return connection.send(args);
     };
@@ -128,4 +128,4 @@ export class ClusterDiscovery {
   }
 }
 
-type SendCommand = (node: ClusterNode, ...args: string[]) => ReturnType<Connection["send"]>;
+type SendCommand = (node: ClusterNode, ...args: string[]) => ReturnType<RedisConnection["send"]>;

@@ -1,11 +1,11 @@
 /** Maps keys to Redis Cluster nodes (https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/). */
-import { type Address, connectionError } from "./connection.ts";
+import { connectionError, type RedisAddress } from "./connection.ts";
 import { type Reply, ReplyError } from "./transport.ts";
 
 const slotCount = 16_384;
 const encoder = new TextEncoder();
 
-export interface ClusterNode extends Address {
+export interface ClusterNode extends RedisAddress {
   /** The address as `host:port`. */
   readonly name: string;
 }
@@ -24,12 +24,12 @@ export interface SlotMap {
 type NodeReply = readonly [host: string | null, port: number, id: string];
 type Range = readonly [first: number, last: number, master: NodeReply, ...replicas: NodeReply[]];
 
-export function nodeAt({ host, port }: Address): ClusterNode {
+export function nodeAt({ host, port }: RedisAddress): ClusterNode {
   return { host, port, name: `${host}:${port}` };
 }
 
 /** Parses a `CLUSTER SLOTS` reply. Throws if the node has not joined a cluster. */
-export function readSlots(reply: Reply, responder: Address): SlotMap {
+export function readSlots(reply: Reply, responder: RedisAddress): SlotMap {
   const owners: (ClusterNode | undefined)[] = new Array(slotCount).fill(undefined);
   const masters = new Map<string, ClusterNode>();
   const nodes = new Map<string, ClusterNode>();
@@ -57,7 +57,10 @@ export function sharesMostNodes(known: SlotMap, reported: SlotMap): boolean {
 }
 
 /** Returns the target of a `MOVED` or `ASK` redirect, or undefined for any other error. */
-export function redirectOf(thrown: unknown, responder: Address): { node: ClusterNode; asking: boolean } | undefined {
+export function redirectOf(
+  thrown: unknown,
+  responder: RedisAddress,
+): { node: ClusterNode; asking: boolean } | undefined {
   const found = thrown instanceof ReplyError && /^(MOVED|ASK) \d+ (.*):(\d+)$/.exec(thrown.message);
   if (!found) return undefined;
   return { node: nodeAt({ host: found[2] || responder.host, port: Number(found[3]) }), asking: found[1] === "ASK" };

@@ -5,10 +5,17 @@
 
 import { ClusterDiscovery } from "./cluster-discovery.ts";
 import { type ClusterNode, readSlots, redirectOf, sharesMostNodes, slotOf } from "./cluster-slots.ts";
-import { type ConnectionOptions, connectionError } from "./connection.ts";
+import { connectionError, type RedisConnectionOptions } from "./connection.ts";
 import { closedError } from "./errors.ts";
 import { TcpTransport } from "./tcp-transport.ts";
-import { type IdentityCheck, type Lane, type Reply, ReplyError, type ScriptCall, type Transport } from "./transport.ts";
+import {
+  type IdentityCheck,
+  type Reply,
+  ReplyError,
+  type ScriptCall,
+  type TrafficClass,
+  type Transport,
+} from "./transport.ts";
 
 /** A call that has been redirected through this many nodes fails as a transient error. */
 const maxHops = 5;
@@ -25,24 +32,24 @@ interface Server {
 
 export class ClusterTransport implements Transport {
   readonly name = "Redis";
-  readonly #options: ConnectionOptions;
+  readonly #options: RedisConnectionOptions;
   readonly #discovery: ClusterDiscovery;
   readonly #servers: Map<string, Server> = new Map();
   #closed = false;
 
-  constructor(options: ConnectionOptions) {
+  constructor(options: RedisConnectionOptions) {
     this.#options = options;
     this.#discovery = new ClusterDiscovery(options);
   }
 
-  async script(call: ScriptCall, lane: Lane): Promise<Reply> {
+  async script(call: ScriptCall, trafficClass: TrafficClass): Promise<Reply> {
     if (this.#discovery.isDue) void this.#refreshSlots();
     const slot = slotOf(call.keys[0] ?? "");
     let node = this.#discovery.map?.owners[slot] ?? (await this.#discovery.refresh()).owners[slot];
     let asking = false;
     for (let hops = 0; node && hops < maxHops; hops++) {
       try {
-        return await this.#serverOf(node).script(call, lane, asking);
+        return await this.#serverOf(node).script(call, trafficClass, asking);
       } catch (thrown) {
         const redirect = redirectOf(thrown, node);
         if (!redirect) {
@@ -98,15 +105,15 @@ export class ClusterTransport implements Transport {
   }
 
   #transportTo(address: ClusterNode): TcpTransport {
-    const handshake: ConnectionOptions["handshake"] = async (ask) => {
+    const handshake: RedisConnectionOptions["handshake"] = async (sendCommand) => {
       // A standalone server rejects this command. That is not a configuration error, because the address came from
       // discovery.
-      const reported = readSlots(await ask(["CLUSTER", "SLOTS"]).catch(() => []), address);
+      const reported = readSlots(await sendCommand(["CLUSTER", "SLOTS"]).catch(() => []), address);
       if (!sharesMostNodes(this.#discovery.map!, reported)) throw connectionError("ANOTHER_CLUSTER");
       // Only the node that holds the store ID is checked for it, so the other nodes stay usable while that one is down.
       const { identityCheck: check } = this.#discovery;
       if (!check || reported.owners[slotOf(check.key)]?.name !== address.name) return;
-      await ask(["HGET", check.key, check.field]).then(check.verify, (thrown: unknown) => {
+      await sendCommand(["HGET", check.key, check.field]).then(check.verify, (thrown: unknown) => {
         // A redirect only means that the slot is being migrated.
         if (!redirectOf(thrown, address)) throw thrown;
       });

@@ -4,7 +4,7 @@ import { unquote } from "../../host/config/unquote.ts";
 import { checkCredentials } from "../../host/config/url-credentials.ts";
 import { sentinelAdvice } from "./errors.ts";
 
-export interface ConnectionConfig {
+export interface RedisConfig {
   /** The URL without `agentmatic_*` parameters or the REST token. */
   readonly url: string;
   /** The REST token, or undefined for TCP. */
@@ -25,7 +25,7 @@ const expectedFormat =
  * Parses a URL and extracts its `agentmatic_*` query parameters. Throws `InvalidArgument` without quoting the URL,
  * which may contain a password.
  */
-export function parseUrl(setting: string, field = "url"): ConnectionConfig {
+export function parseUrl(setting: string, field = "url"): RedisConfig {
   const given = unquote(setting);
   if (/^[\w+-]*sentinel[\w+-]*:\/\//i.test(given)) throw invalid(field, sentinelAdvice);
   const url = URL.canParse(given) ? new URL(given) : undefined;
@@ -77,7 +77,7 @@ function restUrl(given: string, { host, pathname }: URL): string {
 /**
  * Reads `UPSTASH_REDIS_REST_URL` and `UPSTASH_REDIS_REST_TOKEN`, falling back to `REDIS_URL`. Throws `InvalidArgument`.
  */
-export function fromEnvironment(env: Readonly<Record<string, string | undefined>>): ConnectionConfig {
+export function fromEnvironment(env: Readonly<Record<string, string | undefined>>): RedisConfig {
   const rest = unquote(env.UPSTASH_REDIS_REST_URL ?? "");
   const token = unquote(env.UPSTASH_REDIS_REST_TOKEN ?? "");
   const tcp = env.REDIS_URL;

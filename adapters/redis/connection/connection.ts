@@ -16,20 +16,20 @@ interface DriverClient {
   destroy(): void;
 }
 
-export interface Address {
+export interface RedisAddress {
   readonly host: string;
   readonly port: number;
 }
 
-export interface ConnectionOptions {
+export interface RedisConnectionOptions {
   readonly url: string;
   /** Overrides the URL's host and port. The URL's credentials and scheme still apply. */
-  readonly address?: Address | undefined;
+  readonly address?: RedisAddress | undefined;
   /** How long the server may stay silent while replies are pending. */
   readonly timeoutMs: number;
   readonly ports: Ports;
   /** Runs before the first call and throws if this is not the expected server. */
-  readonly handshake?: (ask: (args: readonly string[]) => Promise<Reply>) => Promise<void>;
+  readonly handshake?: (sendCommand: (args: readonly string[]) => Promise<Reply>) => Promise<void>;
 }
 
 const connectTimeoutMs = 3_000;
@@ -45,13 +45,13 @@ export const driverOptions = {
   commandOptions: { timeout: 0 },
 };
 
-export function addressOf(url: string): Address {
+export function addressOf(url: string): RedisAddress {
   const { hostname, port } = new URL(url);
   return { host: hostname.replace(/^\[(.*)\]$/, "$1"), port: port === "" ? defaultPort : Number(port) };
 }
 
-export class Connection {
-  readonly #options: ConnectionOptions;
+export class RedisConnection {
+  readonly #options: RedisConnectionOptions;
   readonly #watchdog: ReplyWatchdog;
   /** Aborts a socket that is still connecting, which node-redis's `destroy` does not do. */
   readonly #ending: AbortController = new AbortController();
@@ -61,7 +61,7 @@ export class Connection {
   #calls = 0;
   #isOpen = false;
 
-  constructor(options: ConnectionOptions) {
+  constructor(options: RedisConnectionOptions) {
     this.#options = options;
     this.#watchdog = new ReplyWatchdog(options.ports.timers, options.timeoutMs, () => this.#onTimeout());
     this.#opening = this.#openWithTimeout();
@@ -144,8 +144,8 @@ export class Connection {
     this.#client = client;
     client.on("error", (thrown) => this.end(thrown));
     await client.connect();
-    const refuse = (rejection: unknown) => Promise.reject(this.#normalizeError(rejection));
-    await this.#options.handshake?.((args) => client.sendCommand(args).catch(refuse) as Promise<Reply>);
+    const rethrow = (rejection: unknown) => Promise.reject(this.#normalizeError(rejection));
+    await this.#options.handshake?.((args) => client.sendCommand(args).catch(rethrow) as Promise<Reply>);
   }
 
   /** Converts a node-redis error reply to `ReplyError`. */
@@ -164,7 +164,11 @@ export class Connection {
   }
 }
 
-function createDriverClient(driver: Driver, { url, address }: ConnectionOptions, signal: AbortSignal): DriverClient {
+function createDriverClient(
+  driver: Driver,
+  { url, address }: RedisConnectionOptions,
+  signal: AbortSignal,
+): DriverClient {
   // `createClient` builds a class with all commands for each URL, which takes longer than connecting.
   const create = driver.RedisClient.factory({ RESP: driverOptions.RESP });
   try {

@@ -4,7 +4,7 @@
  *
  * An extra connection is used only once it is open, so no call waits for one or fails without one.
  */
-import { Connection, type ConnectionOptions } from "./connection.ts";
+import { RedisConnection, type RedisConnectionOptions } from "./connection.ts";
 
 export const maxExtraConnections = 3;
 /**
@@ -22,7 +22,7 @@ export const dialEveryMs = 250;
 export const idleTimeoutMs = 10_000;
 
 interface PooledConnection {
-  readonly connection: Connection;
+  readonly connection: RedisConnection;
   usedMs: number;
 }
 
@@ -35,7 +35,7 @@ export class OverflowPool {
   }
 
   /** Picks the first connection with spare capacity, or else the least loaded one. */
-  pick(main: Connection, options: ConnectionOptions): Connection {
+  pick(main: RedisConnection, options: RedisConnectionOptions): RedisConnection {
     if (main.calls < growAtCalls && this.#all.length === 0) return main;
     const nowMs = options.ports.clock.monotonicMs();
     this.#dropUnused(nowMs);
@@ -66,9 +66,9 @@ export class OverflowPool {
     }
   }
 
-  #dial(options: ConnectionOptions, nowMs: number): void {
+  #dial(options: RedisConnectionOptions, nowMs: number): void {
     if (this.#all.length >= maxExtraConnections || nowMs - this.#dialledMs < dialEveryMs) return;
     this.#dialledMs = nowMs;
-    this.#all.push({ connection: new Connection(options), usedMs: nowMs });
+    this.#all.push({ connection: new RedisConnection(options), usedMs: nowMs });
   }
 }

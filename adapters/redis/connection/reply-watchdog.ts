@@ -9,8 +9,8 @@ const ticksPerTimeout = 10;
 
 export class ReplyWatchdog {
   readonly #timers: Timers;
-  readonly #silentMs: number;
-  readonly #onSilent: () => void;
+  readonly #timeoutMs: number;
+  readonly #onTimeout: () => void;
   readonly #settled: () => void = () => {
     this.#waiting -= 1;
     this.#answers += 1;
@@ -19,10 +19,10 @@ export class ReplyWatchdog {
   #answers = 0;
   #cancel: (() => void) | undefined;
 
-  constructor(timers: Timers, silentMs: number, onSilent: () => void) {
+  constructor(timers: Timers, timeoutMs: number, onTimeout: () => void) {
     this.#timers = timers;
-    this.#silentMs = silentMs;
-    this.#onSilent = onSilent;
+    this.#timeoutMs = timeoutMs;
+    this.#onTimeout = onTimeout;
   }
 
   /** Registers a pending call. Call the returned function when it settles. */
@@ -40,12 +40,12 @@ export class ReplyWatchdog {
 
   /** One timer covers all calls and restarts after any reply, so a long queue that makes progress does not time out. */
   #arm(tick: number, before: number): void {
-    this.#cancel = this.#timers.after(this.#silentMs / ticksPerTimeout, () => {
+    this.#cancel = this.#timers.after(this.#timeoutMs / ticksPerTimeout, () => {
       this.#cancel = undefined;
       if (this.#waiting === 0) return;
       if (this.#answers !== before) this.#arm(1, this.#answers);
       else if (tick < ticksPerTimeout) this.#arm(tick + 1, before);
-      else this.#onSilent();
+      else this.#onTimeout();
     });
   }
 }

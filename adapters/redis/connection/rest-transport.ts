@@ -3,7 +3,7 @@
 import { invalid } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { closedError } from "./errors.ts";
-import { type Lane, type Reply, ReplyError, type ScriptCall, type Transport } from "./transport.ts";
+import { type Reply, ReplyError, type ScriptCall, type TrafficClass, type Transport } from "./transport.ts";
 
 type Redis = import("@upstash/redis").Redis;
 
@@ -45,7 +45,7 @@ export class RestTransport implements Transport {
     this.#options = options;
   }
 
-  script(call: ScriptCall, _lane: Lane): Promise<Reply> {
+  script(call: ScriptCall, _trafficClass: TrafficClass): Promise<Reply> {
     return new Promise((resolve, reject) => {
       this.#waiting.push({ call, resolve, reject });
       if (this.#scheduled) return;

@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { closedError, isTransient, toSaverError } from "./errors.ts";
-import { type Lane, type Reply, ReplyError, type Transport } from "./transport.ts";
+import { type Reply, ReplyError, type TrafficClass, type Transport } from "./transport.ts";
 
 /** With the delays below, the retries take about four seconds in total. */
 const defaultMaxRetries = 8;
@@ -12,8 +12,8 @@ const retryBackoff: BackoffPolicy = { initialMs: 25, maxMs: 1_000 };
 /** The limit on in-flight and queued calls. */
 export const maxPendingCalls = 10_000;
 
-export interface RunOptions {
-  readonly lane?: Lane;
+export interface ScriptCallOptions {
+  readonly trafficClass?: TrafficClass;
   /** The number of calls batched into this one. Defaults to 1. */
   readonly weight?: number;
   /** The retry limit for transient failures. Defaults to 8. */
@@ -38,7 +38,12 @@ export class ScriptClient {
    * Runs a script, repeating the identical call if the reply is lost (P7), so every script must be idempotent. Rejects
    * only with `AgentmaticError`.
    */
-  run(source: string, keys: readonly string[], args: readonly string[], options: RunOptions = {}): Promise<Reply> {
+  run(
+    source: string,
+    keys: readonly string[],
+    args: readonly string[],
+    options: ScriptCallOptions = {},
+  ): Promise<Reply> {
     if (this.#calls >= maxPendingCalls) {
       const message = `${maxPendingCalls} calls are already waiting for ${this.transport.name}. Retry later or reduce concurrency.`;
       return Promise.reject(new AgentmaticError("ResourceExhausted", message, { retryAfterMs: 100 }));
@@ -49,7 +54,7 @@ export class ScriptClient {
   /**
    * Sends a plain command with retries. Returns one reply per primary, or none if the command is unknown or forbidden.
    */
-  async command(args: readonly string[], options: RunOptions = {}): Promise<readonly Reply[]> {
+  async command(args: readonly string[], options: ScriptCallOptions = {}): Promise<readonly Reply[]> {
     try {
       return await this.#withRetries(() => this.transport.command(args), options);
     } catch (error) {
@@ -65,7 +70,7 @@ export class ScriptClient {
     await this.transport.close();
   }
 
-  async #withRetries<T>(call: () => Promise<T>, options: RunOptions): Promise<T> {
+  async #withRetries<T>(call: () => Promise<T>, options: ScriptCallOptions): Promise<T> {
     const { maxRetries = defaultMaxRetries, weight = 1 } = options;
     this.#calls += weight;
     try {
@@ -85,14 +90,21 @@ export class ScriptClient {
   }
 
   /** Tries EVALSHA, and falls back to EVAL if the server has not cached the script. */
-  #script(source: string, keys: readonly string[], args: readonly string[], options: RunOptions): Promise<Reply> {
-    const { lane = "writes", weight = 1 } = options;
+  #script(
+    source: string,
+    keys: readonly string[],
+    args: readonly string[],
+    options: ScriptCallOptions,
+  ): Promise<Reply> {
+    const { trafficClass = "writes", weight = 1 } = options;
     const sha = this.#shaOf(source);
     if (typeof sha !== "string") return sha.then(() => this.#script(source, keys, args, options));
-    return this.transport.script({ sha, source: undefined, keys, args, weight }, lane).catch((thrown: unknown) => {
-      if (!(thrown instanceof ReplyError) || thrown.prefix !== "NOSCRIPT") throw thrown;
-      return this.transport.script({ sha, source, keys, args, weight }, lane);
-    });
+    return this.transport
+      .script({ sha, source: undefined, keys, args, weight }, trafficClass)
+      .catch((thrown: unknown) => {
+        if (!(thrown instanceof ReplyError) || thrown.prefix !== "NOSCRIPT") throw thrown;
+        return this.transport.script({ sha, source, keys, args, weight }, trafficClass);
+      });
   }
 
   /** Returns the script's SHA-1, or a promise while it is still being computed. */

@@ -23,7 +23,7 @@ export interface Transport {
   readonly name: string;
   /** True if all keys are believed to be on one server. */
   readonly isOneServer?: boolean;
-  script(call: ScriptCall, lane: Lane): Promise<Reply>;
+  script(call: ScriptCall, trafficClass: TrafficClass): Promise<Reply>;
   /**
    * Sends a command such as INFO to every primary and returns their replies, with null for those that failed. Rejects
    * if all fail or the service does not support it.
@@ -47,7 +47,7 @@ export interface IdentityCheck {
  * Selects a connection. `reads` are separate so that large replies cannot delay lease renewals. `unordered` writes may
  * be reordered, because dependent calls wait for their reply.
  */
-export type Lane = "writes" | "unordered" | "reads";
+export type TrafficClass = "writes" | "unordered" | "reads";
 
 /** An error reply from the server, such as `OOM command not allowed when used memory > 'maxmemory'`. */
 export class ReplyError extends Error {

@@ -17,7 +17,7 @@ import { checkText } from "../codec/text-encoding.ts";
 import type { Reply } from "../connection/transport.ts";
 import { touchThread } from "../lua/indexes.ts";
 import { admit as admitScript } from "../lua/thread-writes.ts";
-import type { Store } from "../store.ts";
+import type { RedisStore } from "../store.ts";
 import { checkClaimer } from "./checkpoints.ts";
 import { evict } from "./index-eviction.ts";
 import { readRecord, releaseTokenInBackground } from "./runs.ts";
@@ -29,7 +29,7 @@ const maxEntryAgeMs = 60_000;
 /** Admission restarts if its index entry is too old, points to another thread, or was invalidated by a barrier. */
 const maxAttempts = 20;
 
-export async function admit(store: Store, admission: Admission): Promise<Admitted> {
+export async function admit(store: RedisStore, admission: Admission): Promise<Admitted> {
   const { spec, coordinator, whenBusy, claimer } = admission;
   const { runId, threadId } = spec;
   await store.checkIds({ threadId, runId });

@@ -42,16 +42,16 @@ import type { Reply } from "../connection/transport.ts";
 import * as reads from "../lua/thread-reads.ts";
 import { type FastPathCommit, isFastPathCommit, tipsOf } from "../lua/thread-tip.ts";
 import * as scripts from "../lua/thread-writes.ts";
-import type { Store } from "../store.ts";
+import type { RedisStore } from "../store.ts";
 import { ok, toFailedWrite } from "./fast-path-committer.ts";
 import { releaseTokenInBackground } from "./runs.ts";
 
 /** Commits can use any connection, because a thread has only one in flight at a time. */
-const unordered = { lane: "unordered" } as const;
+const unordered = { trafficClass: "unordered" } as const;
 /** Longer checkpoint lists are fetched in several calls. */
 const maxPageSize = 100;
 
-export async function claim(store: Store, request: ClaimRequest): Promise<Claim> {
+export async function claim(store: RedisStore, request: ClaimRequest): Promise<Claim> {
   const { threadId, runId, attempt, nonce, owner, proposedEpoch = 0 } = request;
   await store.checkIds({ threadId, runId });
   checkClaimer(request);
@@ -71,13 +71,13 @@ export function checkClaimer({ owner, nonce }: Claimer): void {
   checkText("owner", owner);
 }
 
-export async function renew(store: Store, { fence, runId }: RenewRequest): Promise<RenewResult> {
+export async function renew(store: RedisStore, { fence, runId }: RenewRequest): Promise<RenewResult> {
   await store.ready();
   const reply = await store.onThread(scripts.renew, fence.threadId, [String(fence.epoch), fence.nonce, runId]);
   return reply === null ? fencedOutResult(fence) : { ok: true, cancelRequested: reply === "1" };
 }
 
-export async function putWrites(store: Store, { fence, writes }: TaskWritesRequest): Promise<WriteResult> {
+export async function putWrites(store: RedisStore, { fence, writes }: TaskWritesRequest): Promise<WriteResult> {
   await store.ready();
   const tooBig = checkSizes({ writes });
   if (tooBig) throw tooBig;
@@ -99,7 +99,7 @@ export interface EncodedCommit {
 }
 
 /** Commits through the fast path if possible, otherwise through the general script. Never rejects. */
-export function commit(store: Store, entry: Commit, encoded: EncodedCommit): Promise<WriteResult> {
+export function commit(store: RedisStore, entry: Commit, encoded: EncodedCommit): Promise<WriteResult> {
   if (!store.usesFastPath || !isFastPathCommit(entry)) return commitGeneral(store, entry, encoded);
   const fallback = () => commitGeneral(store, entry, encoded);
   const { threadId } = entry.fence;
@@ -132,7 +132,7 @@ function fieldsOf({ seq, checkpoint }: FastPathCommit, { name, meta, values }: E
   return fields;
 }
 
-function commitGeneral(store: Store, entry: Commit, encoded: EncodedCommit): Promise<WriteResult> {
+function commitGeneral(store: RedisStore, entry: Commit, encoded: EncodedCommit): Promise<WriteResult> {
   const script = store.unfenced ? scripts.commitUnfenced : scripts.commit;
   return store
     .onThread(script, entry.fence.threadId, generalArguments(entry, encoded), unordered)
@@ -147,7 +147,7 @@ function generalArguments(entry: Commit, { name, meta, values, extraArgs }: Enco
   return args.concat([ns, checkpointId, runId, String(atMs)], extraArgs);
 }
 
-function toWriteResult(store: Store, entry: Commit, verdict: Reply): WriteResult {
+function toWriteResult(store: RedisStore, entry: Commit, verdict: Reply): WriteResult {
   const { fence, finish } = entry;
   if (verdict === "fenced") return fencedOutResult(fence);
   if (verdict === "conflict") return { ok: false, error: commitConflict(entry) };
@@ -191,25 +191,25 @@ function writeArguments(writes: readonly TaskWrites[]): string[] {
   });
 }
 
-export async function head(store: Store, threadId: string): Promise<ThreadHead | undefined> {
+export async function head(store: RedisStore, threadId: string): Promise<ThreadHead | undefined> {
   await store.checkIds({ threadId });
   const [commitId, seq, checkpointId, runId] = (await store.onThread(reads.head, threadId, [])) as readonly Reply[];
   return commitId === null ? undefined : toHead(commitId!, seq!, checkpointId!, runId!);
 }
 
 export async function get(
-  store: Store,
+  store: RedisStore,
   threadId: string,
   ns: string,
   checkpointId?: string,
 ): Promise<StoredCheckpoint | undefined> {
   await store.checkIds({ threadId });
   const which = checkpointId !== undefined ? "named" : ns === "" ? "current" : "newest";
-  const reply = await store.onThread(reads.get, threadId, [ns, which, checkpointId ?? ""], { lane: "reads" });
+  const reply = await store.onThread(reads.get, threadId, [ns, which, checkpointId ?? ""], { trafficClass: "reads" });
   return reply === null ? undefined : toCheckpoints(threadId, reply)[0];
 }
 
-export async function list(store: Store, query: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {
+export async function list(store: RedisStore, query: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {
   const { threadId, ns = "", before, runId, limit } = query;
   await store.checkIds({ threadId });
   checkLimit(limit, checkpointQueryMax);
@@ -219,14 +219,16 @@ export async function list(store: Store, query: CheckpointQuery): Promise<readon
   do {
     const count = String(Math.min(maxPageSize, limit - found.length));
     const args = [ns, below, below === "" ? optional(before) : "", optional(runId), count];
-    const [page, next] = (await store.onThread(reads.list, threadId, args, { lane: "reads" })) as readonly Reply[];
+    const [page, next] = (await store.onThread(reads.list, threadId, args, {
+      trafficClass: "reads",
+    })) as readonly Reply[];
     found.push(...toCheckpoints(threadId, page!));
     below = String(next);
   } while (below !== "" && found.length < limit);
   return found;
 }
 
-export async function namespaces(store: Store, query: NamespaceQuery): Promise<readonly string[]> {
+export async function namespaces(store: RedisStore, query: NamespaceQuery): Promise<readonly string[]> {
   const { threadId, afterSeq, limit } = query;
   await store.checkIds({ threadId });
   checkLimit(limit, checkpointQueryMax);
@@ -235,7 +237,9 @@ export async function namespaces(store: Store, query: NamespaceQuery): Promise<r
   let after = query.after === undefined ? "" : `=${query.after}`;
   do {
     const args = [after, String(afterSeq), String(limit - found.length)];
-    const reply = (await store.onThread(reads.namespaces, threadId, args, { lane: "reads" })) as readonly Reply[];
+    const reply = (await store.onThread(reads.namespaces, threadId, args, {
+      trafficClass: "reads",
+    })) as readonly Reply[];
     found.push(...(reply[0] as readonly string[]));
     after = String(reply[1]);
   } while (after !== "" && found.length < limit);

@@ -9,7 +9,7 @@ import {
   type StoredDocument,
 } from "../../../src/run/store/document-store.ts";
 import { checkText, decodeBytes, encodeBytes } from "../codec/text-encoding.ts";
-import type { Store } from "../store.ts";
+import type { RedisStore } from "../store.ts";
 
 const documents = `
 local VALUES, ORDER = KEYS[1], KEYS[2]
@@ -55,14 +55,14 @@ end
 return found
 `;
 
-export async function getDocument(store: Store, key: string): Promise<StoredDocument | undefined> {
+export async function getDocument(store: RedisStore, key: string): Promise<StoredDocument | undefined> {
   checkDocumentKey(key);
   await store.ready();
-  const found = await store.client.run(get, store.keys.documents, [key], { lane: "reads" });
+  const found = await store.client.run(get, store.keys.documents, [key], { trafficClass: "reads" });
   return typeof found === "string" ? toDocument(key, found) : undefined;
 }
 
-export async function putDocument(store: Store, wanted: DocumentPut): Promise<void> {
+export async function putDocument(store: RedisStore, wanted: DocumentPut): Promise<void> {
   checkDocument(wanted);
   const { key, version, expected, value } = wanted;
   checkText("version", expected ?? "");
@@ -71,19 +71,21 @@ export async function putDocument(store: Store, wanted: DocumentPut): Promise<vo
   if (Number(await store.client.run(put, store.keys.documents, args)) === 0) throw documentConflict(key);
 }
 
-export async function deleteDocument(store: Store, key: string, expected: string): Promise<void> {
+export async function deleteDocument(store: RedisStore, key: string, expected: string): Promise<void> {
   checkDocumentKey(key);
   checkText("version", expected);
   await store.ready();
   if (Number(await store.client.run(remove, store.keys.documents, [key, expected])) === 0) throw documentConflict(key);
 }
 
-export async function listDocuments(store: Store, query: DocumentsQuery): Promise<readonly StoredDocument[]> {
+export async function listDocuments(store: RedisStore, query: DocumentsQuery): Promise<readonly StoredDocument[]> {
   const { from, after, to } = documentRange(query);
   checkText("after", after);
   await store.ready();
   const args = [after > from ? `(${after}` : `[${from}`, `(${to}`, String(query.limit)];
-  const flat = (await store.client.run(list, store.keys.documents, args, { lane: "reads" })) as readonly string[];
+  const flat = (await store.client.run(list, store.keys.documents, args, {
+    trafficClass: "reads",
+  })) as readonly string[];
   return Array.from({ length: flat.length / 2 }, (_, index) => toDocument(flat[index * 2]!, flat[index * 2 + 1]!));
 }
 

@@ -67,7 +67,7 @@ export class FastPathCommitter {
   }
 
   #send(args: readonly string[], keys: readonly string[], weight: number): Promise<Reply> {
-    return this.#client.run(this.#script, keys, args, { lane: "unordered", weight });
+    return this.#client.run(this.#script, keys, args, { trafficClass: "unordered", weight });
   }
 }
 

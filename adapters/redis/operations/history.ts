@@ -28,7 +28,7 @@ import * as index from "../lua/indexes.ts";
 import * as removals from "../lua/prune.ts";
 import * as reads from "../lua/thread-reads.ts";
 import { removeThread, touch as touchScript } from "../lua/thread-writes.ts";
-import type { Store } from "../store.ts";
+import type { RedisStore } from "../store.ts";
 import { evict } from "./index-eviction.ts";
 import { locateRun, readRecord } from "./runs.ts";
 
@@ -41,25 +41,25 @@ const maxAttempts = 20;
 const sweepBatchSize = 200;
 const maxCandidates = 5_000;
 
-interface Row {
+interface CommitRow {
   readonly seq: number;
   readonly epoch: number;
   readonly hollow: boolean;
   readonly checkpoint: NewCheckpoint;
 }
 
-export async function commits(store: Store, query: CommitsQuery): Promise<readonly StoredCommit[]> {
+export async function commits(store: RedisStore, query: CommitsQuery): Promise<readonly StoredCommit[]> {
   const { threadId, afterSeq, limit } = query;
   await store.checkIds({ threadId });
   checkLimit(limit, checkpointQueryMax);
   const found: StoredCommit[] = [];
   for await (const { rows, writes } of readCommitPages(store, threadId, afterSeq, limit, true)) {
     for (const { hollow, checkpoint, ...row } of rows) {
-      const left = hollow ? asHollow(checkpoint) : checkpoint;
+      const retained = hollow ? toPrunedCheckpoint(checkpoint) : checkpoint;
       found.push({
         ...row,
         hollow,
-        checkpoint: left,
+        checkpoint: retained,
         writes: (!hollow && writes.get(checkpointKey(checkpoint))) || [],
       });
     }
@@ -70,20 +70,22 @@ export async function commits(store: Store, query: CommitsQuery): Promise<readon
 /**
  * Presents a pruned commit. It keeps all stored values, which after an interrupted prune may include unreferenced ones.
  */
-function asHollow(checkpoint: NewCheckpoint): NewCheckpoint {
+function toPrunedCheckpoint(checkpoint: NewCheckpoint): NewCheckpoint {
   const all = (of: object) => new Set(Object.keys(of));
   return stripCheckpoint(checkpoint, { values: all(checkpoint.values), changes: all(checkpoint.changes ?? {}) });
 }
 
-export async function threads(store: Store, { after, limit }: ThreadsQuery): Promise<readonly string[]> {
+export async function threads(store: RedisStore, { after, limit }: ThreadsQuery): Promise<readonly string[]> {
   checkLimit(limit, threadQueryMax);
   await store.ready();
   const found: string[] = [];
   let from = after ?? "";
   for (;;) {
     const count = Math.min(sweepBatchSize, Math.max(limit - found.length, 20));
-    const ids = (await store.onIndex(index.listThreads, [from, String(count)], { lane: "reads" })) as readonly string[];
-    const heads = await Promise.all(ids.map((id) => store.onThread(reads.head, id, [], { lane: "reads" })));
+    const ids = (await store.onIndex(index.listThreads, [from, String(count)], {
+      trafficClass: "reads",
+    })) as readonly string[];
+    const heads = await Promise.all(ids.map((id) => store.onThread(reads.head, id, [], { trafficClass: "reads" })));
     for (const [at, id] of ids.entries()) {
       const [commitId] = heads[at] as readonly Reply[];
       if (commitId !== null) found.push(id);
@@ -94,13 +96,13 @@ export async function threads(store: Store, { after, limit }: ThreadsQuery): Pro
   }
 }
 
-export async function prune(store: Store, request: PruneRequest): Promise<number> {
+export async function prune(store: RedisStore, request: PruneRequest): Promise<number> {
   await store.checkIds({ threadId: request.threadId });
   checkPrune(request);
   return removeCheckpoints(store, request.threadId, (rows, headId) => planPrune(rows, headId, request));
 }
 
-export async function deleteRun(store: Store, runId: string): Promise<void> {
+export async function deleteRun(store: RedisStore, runId: string): Promise<void> {
   await store.checkIds({ runId });
   const run = await locateRun(store, runId);
   if (!run) return;
@@ -114,12 +116,12 @@ export async function deleteRun(store: Store, runId: string): Promise<void> {
   await unindexRun(store, runId, threadId, token);
 }
 
-async function unindexRun(store: Store, runId: string, threadId: string, token: string): Promise<void> {
+async function unindexRun(store: RedisStore, runId: string, threadId: string, token: string): Promise<void> {
   store.runThreads.delete(runId);
   await evict(store, threadId, [runId], { token });
 }
 
-export async function deleteThread(store: Store, threadId: string, withRunId = ""): Promise<void> {
+export async function deleteThread(store: RedisStore, threadId: string, withRunId = ""): Promise<void> {
   await store.checkIds({ threadId });
   const run = withRunId === "" ? undefined : await locateRun(store, withRunId);
   const [verdict, found] = (await store.onThread(removeThread, threadId, ["", withRunId])) as readonly Reply[];
@@ -128,12 +130,12 @@ export async function deleteThread(store: Store, threadId: string, withRunId = "
   if (verdict === "deleted") await unindexThread(store, threadId, found as readonly string[]);
 }
 
-export async function touch(store: Store, threadId: string, atMs: number): Promise<void> {
+export async function touch(store: RedisStore, threadId: string, atMs: number): Promise<void> {
   await store.checkIds({ threadId });
   await store.onThread(touchScript, threadId, [String(atMs)]);
 }
 
-export async function expire(store: Store, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
+export async function expire(store: RedisStore, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
   checkLimit(limit, threadQueryMax);
   await store.ready();
   const removed: string[] = [];
@@ -141,7 +143,7 @@ export async function expire(store: Store, { beforeMs, limit }: ExpireRequest): 
   let busyCount = 0;
   for (;;) {
     const args = [String(beforeMs), String(busyCount), String(maxCandidates)];
-    const found = (await store.onIndex(index.listUntouched, args, { lane: "reads" })) as readonly string[];
+    const found = (await store.onIndex(index.listUntouched, args, { trafficClass: "reads" })) as readonly string[];
     const ids = [...found].sort(compareCodePoints);
     for (let from = 0; from < ids.length; ) {
       const part = ids.slice(from, from + Math.min(sweepBatchSize, limit - removed.length));
@@ -155,7 +157,11 @@ export async function expire(store: Store, { beforeMs, limit }: ExpireRequest): 
   }
 }
 
-async function expireOne(store: Store, threadId: string, beforeMs: number): Promise<"deleted" | "busy" | "reindexed"> {
+async function expireOne(
+  store: RedisStore,
+  threadId: string,
+  beforeMs: number,
+): Promise<"deleted" | "busy" | "reindexed"> {
   let lost = false;
   const onLost = () => {
     lost = true;
@@ -173,7 +179,7 @@ async function expireOne(store: Store, threadId: string, beforeMs: number): Prom
 }
 
 /** Removes a deleted thread from the index, and restores the entry if the thread was recreated concurrently. */
-async function unindexThread(store: Store, threadId: string, runs: readonly string[]): Promise<void> {
+async function unindexThread(store: RedisStore, threadId: string, runs: readonly string[]): Promise<void> {
   for (const runId of runs) store.runThreads.delete(runId);
   await evict(store, threadId, runs);
   await store.onIndex(index.removeThread, [threadId]);
@@ -188,19 +194,19 @@ type Plan = (rows: readonly HistoryRow[], headId: string | null) => PrunePlan;
  * Removes the checkpoints that `plan` selects and returns their count. The record of `runId` is deleted with the last
  * batch.
  */
-async function removeCheckpoints(store: Store, threadId: string, plan: Plan, runId = ""): Promise<number> {
+async function removeCheckpoints(store: RedisStore, threadId: string, plan: Plan, runId = ""): Promise<number> {
   let hidden = 0;
   for (let tries = 0; tries < maxAttempts; tries++) {
     const headFields = (await store.onThread(removals.readPlanInputs, threadId, [])) as readonly (string | null)[];
     const [active = null, headId = null] = headFields.slice(4);
     checkIdle(threadId, active);
-    const rows: Row[] = [];
+    const rows: CommitRow[] = [];
     for await (const page of readCommitPages(store, threadId, 0, Number.POSITIVE_INFINITY, false))
       rows.push(...page.rows);
     const pruning = plan(rows.map(historyRow), headId);
     const pruneId = store.ports.ids.next();
     const guard = [...headFields.slice(0, 4).map((field) => field ?? ""), pruneId];
-    const removed = new Set([...pruning.removed, ...pruning.hollow.keys()]);
+    const removed = new Set([...pruning.removed, ...pruning.valuesOnly.keys()]);
     const toHide = rows.filter(({ hollow, seq }) => !hollow && removed.has(seq)).map(({ seq }) => String(seq));
     const done = await hide(store, threadId, guard, toHide, runId);
     hidden += done.hidden;
@@ -220,7 +226,7 @@ async function removeCheckpoints(store: Store, threadId: string, plan: Plan, run
 
 /** Hides checkpoints in batches, stopping early if the thread has changed since the plan was made. */
 async function hide(
-  store: Store,
+  store: RedisStore,
   threadId: string,
   guard: readonly string[],
   seqs: readonly string[],
@@ -241,25 +247,36 @@ async function hide(
 }
 
 /** Reduces pruned commits to the values that remaining checkpoints still reference. */
-async function shrink(store: Store, threadId: string, lastPrune: string, { hollow }: PrunePlan): Promise<void> {
-  if (hollow.size === 0) return;
+async function shrink(
+  store: RedisStore,
+  threadId: string,
+  lastPrune: string,
+  { valuesOnly }: PrunePlan,
+): Promise<void> {
+  if (valuesOnly.size === 0) return;
   for await (const { rows } of readCommitPages(store, threadId, 0, Number.POSITIVE_INFINITY, true)) {
     const args: string[] = [];
     for (const { seq, epoch, checkpoint } of rows) {
-      const needs = hollow.get(seq);
+      const needs = valuesOnly.get(seq);
       if (!needs) continue;
-      const left = stripCheckpoint(checkpoint, needs);
-      args.push(String(seq), encodeMeta(left, epoch), packText(left.values, left.changes));
+      const retained = stripCheckpoint(checkpoint, needs);
+      args.push(String(seq), encodeMeta(retained, epoch), packText(retained.values, retained.changes));
     }
     if (args.length > 0) await store.onThread(removals.shrink, threadId, [lastPrune, ...args]);
   }
 }
 
-async function* readCommitPages(store: Store, threadId: string, afterSeq: number, limit: number, withValues: boolean) {
+async function* readCommitPages(
+  store: RedisStore,
+  threadId: string,
+  afterSeq: number,
+  limit: number,
+  withValues: boolean,
+) {
   let after = String(afterSeq);
   for (let found = 0; found < limit; ) {
     const args = [after, String(Math.min(maxRowsPerRead, limit - found)), withValues ? "1" : ""];
-    const reply = (await store.onThread(reads.commits, threadId, args, { lane: "reads" })) as readonly Reply[];
+    const reply = (await store.onThread(reads.commits, threadId, args, { trafficClass: "reads" })) as readonly Reply[];
     const rows = (reply[0] as readonly Reply[]).map(toRow);
     yield { rows, writes: toWrites(reply[1] as readonly Reply[]) };
     found += rows.length;
@@ -268,7 +285,7 @@ async function* readCommitPages(store: Store, threadId: string, afterSeq: number
   }
 }
 
-function toRow(reply: Reply): Row {
+function toRow(reply: Reply): CommitRow {
   const [seq, stored, hollow, values] = reply as readonly (string | null)[];
   const { epoch, versions, checkpoint } = decodeMeta(stored!);
   const changed = values ? unpackText(values) : { values: {}, changes: {} };
@@ -277,7 +294,7 @@ function toRow(reply: Reply): Row {
   return { seq: Number(seq), epoch, hollow: hollow === "1", checkpoint: whole };
 }
 
-function historyRow({ seq, hollow, checkpoint }: Row): HistoryRow {
+function historyRow({ seq, hollow, checkpoint }: CommitRow): HistoryRow {
   return { ...checkpoint, seq, hollow, atMs: checkpoint.atMs ?? 0 };
 }
 

@@ -5,7 +5,7 @@
  */
 import * as index from "../lua/indexes.ts";
 import { absent } from "../lua/thread-writes.ts";
-import type { Store } from "../store.ts";
+import type { RedisStore } from "../store.ts";
 
 /** Limits the entries per script, because a script blocks the server. */
 const maxBatchSize = 1_000;
@@ -21,7 +21,7 @@ interface EvictOptions {
 
 /** Removes the index entries of those given runs that have no record in the thread. */
 export async function evict(
-  store: Store,
+  store: RedisStore,
   threadId: string,
   runIds: readonly string[],
   options: EvictOptions = {},
@@ -33,7 +33,7 @@ export async function evict(
 }
 
 async function evictBatch(
-  store: Store,
+  store: RedisStore,
   threadId: string,
   runIds: readonly string[],
   options: EvictOptions,

@@ -10,7 +10,7 @@ import type { Reply } from "../connection/transport.ts";
 import * as index from "../lua/indexes.ts";
 import { liveIds, record as recordScript, runIds } from "../lua/thread-reads.ts";
 import { update } from "../lua/thread-writes.ts";
-import type { Store } from "../store.ts";
+import type { RedisStore } from "../store.ts";
 import { evict } from "./index-eviction.ts";
 
 /** One listing evicts at most this many index entries that have no record. */
@@ -18,7 +18,7 @@ const maxOrphanEvictions = 20;
 /** The maximum number of index entries fetched per call. */
 const maxPageSize = 250;
 
-export async function getRun(store: Store, runId: string): Promise<RunRecord | undefined> {
+export async function getRun(store: RedisStore, runId: string): Promise<RunRecord | undefined> {
   await store.checkIds({ runId });
   return (await locateRun(store, runId))?.record;
 }
@@ -30,13 +30,13 @@ interface LocatedRun {
   readonly token: string;
 }
 
-export async function readRecord(store: Store, runId: string, threadId: string): Promise<LocatedRun | undefined> {
+export async function readRecord(store: RedisStore, runId: string, threadId: string): Promise<LocatedRun | undefined> {
   const reply = await store.onThread(recordScript, threadId, [runId]);
   return reply === null ? undefined : { threadId, record: toRecord(reply), token: tokenOf(reply) };
 }
 
 /** Finds a run with one call if its thread ID is cached, and with two otherwise. */
-export async function locateRun(store: Store, runId: string): Promise<LocatedRun | undefined> {
+export async function locateRun(store: RedisStore, runId: string): Promise<LocatedRun | undefined> {
   const known = store.runThreads.get(runId);
   if (known !== undefined) {
     const found = await readRecord(store, runId, known);
@@ -50,7 +50,7 @@ export async function locateRun(store: Store, runId: string): Promise<LocatedRun
   return found;
 }
 
-export async function updateRun(store: Store, runId: string, next: RunState): Promise<RunRecord> {
+export async function updateRun(store: RedisStore, runId: string, next: RunState): Promise<RunRecord> {
   await store.checkIds({ runId });
   const args = [runId, String(next.revision), encodeState(next)];
   const known = store.runThreads.get(runId);
@@ -64,7 +64,7 @@ export async function updateRun(store: Store, runId: string, next: RunState): Pr
 
 /** Returns undefined if the thread has no such run. */
 async function updateIn(
-  store: Store,
+  store: RedisStore,
   threadId: string,
   args: readonly string[],
   next: RunState,
@@ -84,7 +84,7 @@ async function updateIn(
   return record;
 }
 
-export async function listRuns(store: Store, query: RunQuery): Promise<readonly RunRecord[]> {
+export async function listRuns(store: RedisStore, query: RunQuery): Promise<readonly RunRecord[]> {
   checkLimit(query.limit, maxRunsPerQuery);
   await store.ready();
   if (query.statuses?.length === 0) return [];
@@ -97,7 +97,9 @@ export async function listRuns(store: Store, query: RunQuery): Promise<readonly 
     const count = Math.min(maxPageSize, Math.max(query.limit - found.length, 50));
     const entries = await listEntries(store, query.threadId, live, after, count);
     const replies = await Promise.all(
-      entries.map(([runId, threadId]) => store.onThread(recordScript, threadId, [runId, ...filter], { lane: "reads" })),
+      entries.map(([runId, threadId]) =>
+        store.onThread(recordScript, threadId, [runId, ...filter], { trafficClass: "reads" }),
+      ),
     );
     for (const [at, [runId, threadId]] of entries.entries()) {
       const reply = replies[at]!;
@@ -118,24 +120,24 @@ export async function listRuns(store: Store, query: RunQuery): Promise<readonly 
 type Entry = readonly [runId: string, threadId: string];
 
 async function listEntries(
-  store: Store,
+  store: RedisStore,
   threadId: string | undefined,
   live: boolean,
   after: string,
   count: number,
 ): Promise<readonly Entry[]> {
   if (threadId !== undefined && live) {
-    const ids = (await store.onThread(liveIds, threadId, [], { lane: "reads" })) as readonly string[];
+    const ids = (await store.onThread(liveIds, threadId, [], { trafficClass: "reads" })) as readonly string[];
     return pageOf(ids, after, count).map((runId) => [runId, threadId]);
   }
   if (threadId !== undefined) {
     const ids = (await store.onThread(runIds, threadId, [after, String(count)], {
-      lane: "reads",
+      trafficClass: "reads",
     })) as readonly string[];
     return ids.map((runId) => [runId, threadId]);
   }
   const args = [live ? "live" : "all", after, String(count)];
-  const members = (await store.onIndex(index.listRuns, args, { lane: "reads" })) as readonly string[];
+  const members = (await store.onIndex(index.listRuns, args, { trafficClass: "reads" })) as readonly string[];
   return members.map((member) => member.split("\0", 2) as unknown as Entry);
 }
 
@@ -152,7 +154,7 @@ function filterOf({ statuses, coordinator, notCoordinator }: RunQuery): readonly
  * live index.
  */
 export function releaseTokenInBackground(
-  store: Store,
+  store: RedisStore,
   runId: string,
   threadId: string,
   token: string,
@@ -161,19 +163,19 @@ export function releaseTokenInBackground(
   store.settlements.add([runId, threadId, token, hasEnded ? "over" : ""]).catch(() => {});
 }
 
-export async function beat(store: Store, memberId: string): Promise<number> {
+export async function beat(store: RedisStore, memberId: string): Promise<number> {
   checkText("memberId", memberId);
   await store.ready();
   return Number(await store.client.run(index.beat, store.keys.members, [memberId, String(maxMembers)]));
 }
 
-export async function members(store: Store): Promise<readonly Member[]> {
+export async function members(store: RedisStore): Promise<readonly Member[]> {
   await store.ready();
   const flat = (await store.client.run(index.listMembers, store.keys.members, [])) as readonly string[];
   return Array.from({ length: flat.length / 2 }, (_, at) => ({ id: flat[at * 2]!, beat: Number(flat[at * 2 + 1]) }));
 }
 
-export async function removeMember(store: Store, memberId: string): Promise<void> {
+export async function removeMember(store: RedisStore, memberId: string): Promise<void> {
   checkText("memberId", memberId);
   await store.ready();
   await store.client.run(index.removeMember, store.keys.members, [memberId]);

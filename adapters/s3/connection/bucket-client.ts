@@ -25,7 +25,7 @@ type Request<T> = (
   extendTimeout: (bytes: number) => void,
 ) => Promise<T>;
 
-export interface ClientOptions {
+export interface BucketClientOptions {
   readonly bucket: string;
   readonly endpoint?: string | undefined;
   readonly bucketRegion?: string | undefined;
@@ -73,7 +73,7 @@ const throttledMs = 1_000;
 const bytesPerMs = 1024;
 
 export class BucketClient {
-  readonly #options: ClientOptions;
+  readonly #options: BucketClientOptions;
   readonly #semaphore: Semaphore;
   #connecting: Promise<{ readonly client: S3Client; readonly sdk: Sdk }> | undefined;
   #closed = false;
@@ -85,7 +85,7 @@ export class BucketClient {
   /** Whether the endpoint expects ETags without quotes, as detected by `setup()`. */
   bareEtags = false;
 
-  constructor(options: ClientOptions) {
+  constructor(options: BucketClientOptions) {
     this.#options = options;
     this.#semaphore = new Semaphore({ permits: options.connections, maxWaiting, resource: "an S3 connection" });
   }

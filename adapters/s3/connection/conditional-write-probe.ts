@@ -9,7 +9,7 @@ const staleEtag = '"00000000000000000000000000000000"';
 const racers = 3;
 const maxRaces = 3;
 /** The statuses that AWS, R2 and Ceph's gateway may return instead of 412 to the loser of a race. */
-const losersStatuses: ReadonlySet<unknown> = new Set([409, 429, 500]);
+const conflictStatuses: ReadonlySet<unknown> = new Set([409, 429, 500]);
 
 /**
  * Runs the probe and returns whether the endpoint expects ETags without quotes. `key` must be a unique prefix. The
@@ -86,8 +86,8 @@ async function race(
 ): Promise<readonly PutResult[]> {
   const all = Array.from({ length: racers }, (_, racer) => encoder.encode(`${name}, racer ${racer}`));
   // Read once per writer to open its connection. A writer that still had to connect would miss the race.
-  const [got] = await Promise.all(all.map(() => client.get(key)));
-  const condition: Condition = typeof got === "object" ? { match: got.etag } : "absent";
+  const [fetched] = await Promise.all(all.map(() => client.get(key)));
+  const condition: Condition = typeof fetched === "object" ? { match: fetched.etag } : "absent";
   const puts = all.map((body) => client.putIf(key, body, condition, bareEtags));
   // Wait for all writes even if one fails, so that none arrives after the key is deleted.
   await Promise.allSettled(puts);
@@ -95,7 +95,7 @@ async function race(
 }
 
 function hasLost(put: PutResult): boolean {
-  return put.kind === "refused" || (put.kind === "unknown" && losersStatuses.has(put.error.details.status));
+  return put.kind === "refused" || (put.kind === "unknown" && conflictStatuses.has(put.error.details.status));
 }
 
 /** Returns the ETag, or undefined if the precondition failed. */
@@ -109,8 +109,8 @@ async function put(
   const etag = await client.putIfWithRetries(key, encoder.encode(body), condition, bareEtags);
   if (etag !== undefined) return etag;
   // If a write succeeded but its response was lost, the retry fails its precondition.
-  const got = await client.get(key);
-  return typeof got === "object" && decoder.decode(got.body) === body ? got.etag : undefined;
+  const fetched = await client.get(key);
+  return typeof fetched === "object" && decoder.decode(fetched.body) === body ? fetched.etag : undefined;
 }
 
 function unsupportedError(storeName: string, problem: string): AgentmaticError {

@@ -2,7 +2,7 @@
 import { invalid } from "../../../src/errors.ts";
 import { unquote } from "../../host/config/unquote.ts";
 
-export interface ConnectionConfig {
+export interface S3Config {
   readonly bucket: string;
   readonly prefix?: string;
   readonly endpoint?: string;
@@ -17,11 +17,11 @@ const expectedFormat =
 const knownParameters = "endpoint, path_style, bucket_region, agentmatic_zone, agentmatic_region";
 
 /** Parses an `s3://` URL. Throws `InvalidArgument` if it is malformed. */
-export function parseUrl(url: string): ConnectionConfig {
+export function parseUrl(url: string): S3Config {
   const match = /^s3:\/\/([^/?#@:]+)(?:\/([^?#]*))?(?:\?([^#]*))?$/i.exec(unquote(url));
   if (!match) throw invalid("url", expectedFormat);
   const [, bucket = "", prefix = "", query = ""] = match;
-  const location: { -readonly [Name in keyof ConnectionConfig]: ConnectionConfig[Name] } = { bucket };
+  const location: { -readonly [Name in keyof S3Config]: S3Config[Name] } = { bucket };
   if (prefix !== "") location.prefix = decode(prefix);
   for (const [name, value] of new URLSearchParams(query)) {
     if (name === "endpoint") location.endpoint = value;
@@ -35,7 +35,7 @@ export function parseUrl(url: string): ConnectionConfig {
 }
 
 /** Reads the `AGENTMATIC_S3_*` variables and the AWS endpoint and region variables. */
-export function fromEnvironment(env: Readonly<Record<string, string | undefined>>): ConnectionConfig {
+export function fromEnvironment(env: Readonly<Record<string, string | undefined>>): S3Config {
   const bucket = unquote(env.AGENTMATIC_S3_BUCKET || "");
   if (!bucket) throw invalid("AGENTMATIC_S3_BUCKET", "is not set");
   const prefix = unquote(env.AGENTMATIC_S3_PREFIX || "");
@@ -51,7 +51,7 @@ export function fromEnvironment(env: Readonly<Record<string, string | undefined>
 /** Reads the endpoint and signing region from the standard AWS variables. */
 export function endpointOf(
   env: Readonly<Record<string, string | undefined>>,
-): Pick<ConnectionConfig, "endpoint" | "bucketRegion"> {
+): Pick<S3Config, "endpoint" | "bucketRegion"> {
   const endpoint = unquote(env.AWS_ENDPOINT_URL_S3 || env.AWS_ENDPOINT_URL || "");
   const bucketRegion = unquote(env.AWS_REGION || env.AWS_DEFAULT_REGION || "");
   return { ...(endpoint ? { endpoint } : {}), ...(bucketRegion ? { bucketRegion } : {}) };

@@ -14,7 +14,7 @@ import { initialState } from "../../../src/run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/record.ts";
 import { type CommitEntry, checkpointKey, type HeadRun, type WriteEntry } from "../history/log-entries.ts";
 import { append } from "../history/paged-log.ts";
-import type { Change, ChangeResult } from "./head-store.ts";
+import type { HeadChange, HeadChangeResult } from "./head-store.ts";
 import { type DeletedRun, newThread, type Thread } from "./thread-head.ts";
 
 /** Limits a thread's unfinished runs, because they are all stored in its head object. */
@@ -24,7 +24,7 @@ export const maxQueuedRuns = 1_000;
 export class StaleReadError extends Error {}
 
 /** A record without its spec. */
-export interface RunView extends Omit<RunRecord, "spec"> {
+export interface HeadRunView extends Omit<RunRecord, "spec"> {
   readonly token: string;
 }
 
@@ -38,7 +38,14 @@ export interface AdmitRunOptions {
   readonly since: number;
 }
 
-export function admitRun({ spec, token, life, coordinator, whenBusy, since }: AdmitRunOptions): Change<RunView> {
+export function admitRun({
+  spec,
+  token,
+  life,
+  coordinator,
+  whenBusy,
+  since,
+}: AdmitRunOptions): HeadChange<HeadRunView> {
   const { runId, threadId, fromCheckpointId } = spec;
   return (found) => {
     const thread = found ?? newThread(threadId);
@@ -88,7 +95,7 @@ export function revokeAdmission({
   life,
   since,
   before,
-}: RevokeOptions): Change<RunView | undefined> {
+}: RevokeOptions): HeadChange<HeadRunView | undefined> {
   return (found) => {
     // Create a head if there is none, because the admission could otherwise still create one.
     const thread = found ?? { ...newThread(threadId), deleted: true };
@@ -111,10 +118,10 @@ export function withDeleted(
 }
 
 export interface ClaimView extends Omit<Claim, "record"> {
-  readonly view: RunView;
+  readonly view: HeadRunView;
 }
 
-export function claimRun(request: ClaimRequest): Change<ClaimView> {
+export function claimRun(request: ClaimRequest): HeadChange<ClaimView> {
   const { threadId, runId, nonce, owner, attempt, proposedEpoch = 0 } = request;
   return (found) => {
     const run = found?.runs.find((candidate) => candidate.runId === runId);
@@ -145,7 +152,7 @@ export function claimRun(request: ClaimRequest): Change<ClaimView> {
 }
 
 /** Renews the lease and returns whether cancellation was requested. */
-export function renewLease(fence: Fence, runId: string): Change<boolean> {
+export function renewLease(fence: Fence, runId: string): HeadChange<boolean> {
   return (thread) => {
     const run = thread?.runs.find((candidate) => candidate.runId === runId);
     if (!thread || !run || thread.activeRun !== runId || !holdsFence(thread, fence)) throw fencedOut(fence);
@@ -157,7 +164,7 @@ export function renewLease(fence: Fence, runId: string): Change<boolean> {
 
 export type NewWrite = Omit<WriteEntry, "pos">;
 
-export function appendWrites(fence: Fence, writes: readonly NewWrite[], unfenced: boolean): Change<void> {
+export function appendWrites(fence: Fence, writes: readonly NewWrite[], unfenced: boolean): HeadChange<void> {
   return (thread) => {
     if (!thread || !(unfenced || holdsFence(thread, fence))) throw fencedOut(fence);
     return { thread: writes.length === 0 ? thread : withWrites(thread, writes), result: undefined };
@@ -172,7 +179,7 @@ export function appendCommit(
   entry: NewCommitEntry | undefined,
   writes: readonly NewWrite[],
   unfenced: boolean,
-): Change<RunView | undefined> {
+): HeadChange<HeadRunView | undefined> {
   const { fence, finish, checkpoint } = commit;
   return (thread) => {
     if (!thread) throw fencedOut(fence);
@@ -213,7 +220,7 @@ export function appendCommit(
 }
 
 /** Updates a run's state by compare-and-set. Returns undefined if the run is not in the head. */
-export function updateRunState(runId: string, next: RunState): Change<RunView | undefined> {
+export function updateRunState(runId: string, next: RunState): HeadChange<HeadRunView | undefined> {
   return (thread) => {
     const run = thread?.runs.find((candidate) => candidate.runId === runId);
     if (!thread || !run) {
@@ -231,7 +238,7 @@ export function updateRunState(runId: string, next: RunState): Change<RunView | 
   };
 }
 
-export function touchThread(atMs: number): Change<void> {
+export function touchThread(atMs: number): HeadChange<void> {
   return (thread) => ({
     thread: thread && atMs > thread.touchedMs ? { ...thread, touchedMs: atMs } : thread,
     result: undefined,
@@ -239,8 +246,8 @@ export function touchThread(atMs: number): Change<void> {
 }
 
 /** Replaces the head with `next` if it is still `from`, and throws `StaleReadError` otherwise. */
-export function replaceHead(from: Thread, next: Thread): Change<void> {
-  return (thread): ChangeResult<void> => {
+export function replaceHead(from: Thread, next: Thread): HeadChange<void> {
+  return (thread): HeadChangeResult<void> => {
     if (!thread || thread.stamps[0] !== from.stamps[0]) throw new StaleReadError();
     return { thread: next, result: undefined };
   };
@@ -252,13 +259,13 @@ export function isDeleted({ deletedRun }: Thread, token: string): boolean {
 }
 
 /** Finds a run that is unfinished or whose end entry is still in the head. */
-export function findRunView(thread: Thread, runId: string, token?: string): RunView | undefined {
+export function findRunView(thread: Thread, runId: string, token?: string): HeadRunView | undefined {
   const run = thread.runs.find((candidate) => candidate.runId === runId) ?? findEndedRun(thread, runId);
   if (!run || (token !== undefined && run.token !== token)) return undefined;
   return toRunView(thread, run);
 }
 
-export function toRunView(thread: Thread, { token, state, ticket, runId }: HeadRun): RunView {
+export function toRunView(thread: Thread, { token, state, ticket, runId }: HeadRun): HeadRunView {
   return { token, state, ticket, active: thread.activeRun === runId, headSeq: thread.head.seq };
 }
 
@@ -290,8 +297,8 @@ function withWrites(thread: Thread, writes: readonly NewWrite[]): Thread {
   return append({ ...thread, loose: thread.loose || !placed }, writes);
 }
 
-function isInTail({ tail }: Thread, place: { readonly ns: string; readonly checkpointId: string }): boolean {
-  const key = checkpointKey(place);
+function isInTail({ tail }: Thread, ref: { readonly ns: string; readonly checkpointId: string }): boolean {
+  const key = checkpointKey(ref);
   return tail.some((entry) => entry.kind === "commit" && checkpointKey(entry) === key);
 }
 

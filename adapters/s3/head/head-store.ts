@@ -7,16 +7,16 @@ import { type Ports, sleep } from "../../../src/ports.ts";
 import type { BucketClient, FetchedObject } from "../connection/bucket-client.ts";
 import type { EndEntry } from "../history/log-entries.ts";
 import { isFull, spill } from "../history/paged-log.ts";
-import type { Keys } from "../keys.ts";
+import type { S3Keys } from "../keys.ts";
 import { maxStamps, packThread, type Thread, unpackThread } from "./thread-head.ts";
 
 /**
  * A pure update of a head, which is applied again after a conflict. It throws `AgentmaticError` to reject the
  * operation.
  */
-export type Change<T> = (thread: Thread | undefined) => ChangeResult<T>;
+export type HeadChange<T> = (thread: Thread | undefined) => HeadChangeResult<T>;
 
-export interface ChangeResult<T> {
+export interface HeadChangeResult<T> {
   /** The new head, or the same object if nothing needs writing. */
   readonly thread: Thread | undefined;
   readonly result: T;
@@ -24,7 +24,7 @@ export interface ChangeResult<T> {
 
 export interface HeadStoreOptions {
   readonly client: BucketClient;
-  readonly keys: Keys;
+  readonly keys: S3Keys;
   readonly ports: Ports;
   /** Copies outcomes to the run objects before their entries leave the head, so that lookups by run ID still work. */
   readonly settleRuns: (ends: readonly EndEntry[]) => Promise<void>;
@@ -37,7 +37,7 @@ interface Version {
 }
 
 interface PendingChange {
-  readonly change: Change<unknown>;
+  readonly change: HeadChange<unknown>;
   readonly resolve: (result: unknown) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -90,7 +90,7 @@ export class HeadStore {
     return version.thread;
   }
 
-  change<T>(threadId: string, change: Change<T>): Promise<T> {
+  change<T>(threadId: string, change: HeadChange<T>): Promise<T> {
     const state = this.#queueFor(threadId);
     if (state.queue.length >= maxQueuedChanges) {
       const text = `Thread ${threadId} already has ${maxQueuedChanges} queued writes. Retry later or reduce concurrency.`;
@@ -173,12 +173,12 @@ export class HeadStore {
   async #spillIfFull(thread: Thread): Promise<Thread> {
     if (!isFull(thread)) return thread;
     const { client, keys, ports, settleRuns } = this.#options;
-    const spilt = spill(thread, () => keys.data(thread.threadId, thread.epoch, ports.ids.next()));
+    const spilled = spill(thread, () => keys.data(thread.threadId, thread.epoch, ports.ids.next()));
     await Promise.all([
       settleRuns(thread.tail.filter((entry) => entry.kind === "end")),
-      ...spilt.objects.map(({ key, body }) => client.put(key, body)),
+      ...spilled.objects.map(({ key, body }) => client.put(key, body)),
     ]);
-    return spilt.thread;
+    return spilled.thread;
   }
 
   async #load(threadId: string, known: Version | undefined): Promise<Version> {

@@ -8,10 +8,10 @@ import { noHead } from "../../../src/run/store/thread-claim.ts";
 import {
   decodeEntry,
   decodeRef,
-  type Entry,
   encodeEntry,
   encodeRef,
   type HeadRun,
+  type LogEntry,
   type TreeRef,
 } from "../history/log-entries.ts";
 import { corruptObjectError, pack, unpack } from "../object-format.ts";
@@ -38,7 +38,7 @@ export interface Thread {
   readonly loose: boolean;
   readonly nextPos: number;
   /** The log entries not yet moved to a page, oldest first. */
-  readonly tail: readonly Entry[];
+  readonly tail: readonly LogEntry[];
   /**
    * References by tree level, with pages at level 0. Each level is ordered oldest first and is older than the level
    * below.

@@ -11,7 +11,7 @@ import { mayContain } from "./bloom-filter.ts";
 import {
   type CommitEntry,
   checkpointKey,
-  type Entry,
+  type LogEntry,
   namespaceKey,
   type Payload,
   type TreeRef,
@@ -41,7 +41,7 @@ const maxPrefetchedPages = 4;
 
 export class HistoryReader {
   readonly #client: BucketClient;
-  readonly #pages: LruCache<readonly Entry[]> = new LruCache(maxCacheBytes);
+  readonly #pages: LruCache<readonly LogEntry[]> = new LruCache(maxCacheBytes);
   readonly #nodes: LruCache<readonly TreeRef[]> = new LruCache(maxCacheBytes / 4);
   readonly #data: LruCache<Uint8Array> = new LruCache(maxCacheBytes);
 
@@ -50,9 +50,9 @@ export class HistoryReader {
   }
 
   /** Yields the head's tail, then the entries of each matching page, newest page first. */
-  async *scan(thread: Thread, filter: PageFilter = {}): AsyncGenerator<readonly Entry[]> {
+  async *scan(thread: Thread, filter: PageFilter = {}): AsyncGenerator<readonly LogEntry[]> {
     yield thread.tail;
-    const ahead: Promise<readonly Entry[]>[] = [];
+    const ahead: Promise<readonly LogEntry[]>[] = [];
     for await (const ref of this.pages(thread, filter)) {
       const page = this.page(ref);
       // Avoids an unhandled rejection. The error surfaces when the page is awaited.
@@ -76,7 +76,7 @@ export class HistoryReader {
     return refs.reverse();
   }
 
-  async page({ key }: TreeRef): Promise<readonly Entry[]> {
+  async page({ key }: TreeRef): Promise<readonly LogEntry[]> {
     const cached = this.#pages.get(key);
     if (cached) return cached;
     const body = await this.#object(key);
@@ -118,17 +118,17 @@ export class HistoryReader {
 
   async bySeq(thread: Thread, seqs: ReadonlySet<number>): Promise<ReadonlyMap<number, CommitEntry>> {
     const found = new Map<number, CommitEntry>();
-    const look = (entries: readonly Entry[]) => {
+    const scanEntries = (entries: readonly LogEntry[]) => {
       for (const entry of entries) if (entry.kind === "commit" && seqs.has(entry.seq)) found.set(entry.seq, entry);
     };
-    look(thread.tail);
+    scanEntries(thread.tail);
     const missing = [...seqs].filter((seq) => !found.has(seq)).sort((a, b) => a - b);
     if (missing.length === 0) return found;
-    const pages: Promise<readonly Entry[]>[] = [];
+    const pages: Promise<readonly LogEntry[]>[] = [];
     for await (const ref of this.pages(thread, { fromSeq: missing[0]!, toSeq: missing.at(-1)! })) {
       if (missing.some((seq) => ref.minSeq <= seq && seq <= ref.maxSeq)) pages.push(this.page(ref));
     }
-    for (const page of await Promise.all(pages)) look(page);
+    for (const page of await Promise.all(pages)) scanEntries(page);
     return found;
   }
 
@@ -207,9 +207,9 @@ export class HistoryReader {
   }
 
   async #object(key: string): Promise<Uint8Array> {
-    const got = await this.#client.get(key);
-    if (got === undefined || got === "same") throw new MissingObjectError(key);
-    return got.body;
+    const fetched = await this.#client.get(key);
+    if (fetched === undefined || fetched === "same") throw new MissingObjectError(key);
+    return fetched.body;
   }
 }
 
@@ -237,7 +237,7 @@ function matchesFilter(ref: TreeRef, { fromPos = 0, beforePos, fromSeq = 0, toSe
 
 /** Copies the values so that callers cannot modify the cache. */
 function copyValues({ values, pieces }: ReturnType<typeof collectChannelData>): ReturnType<typeof collectChannelData> {
-  const copies = Object.entries(pieces).map(([name, list]) => [name, list.map((piece) => piece.slice())] as const);
+  const copies = Object.entries(pieces).map(([name, list]) => [name, list.map((delta) => delta.slice())] as const);
   const fields = Object.entries(values).map(([name, value]) => [name, value.slice()] as const);
   return { values: Object.fromEntries(fields), pieces: Object.fromEntries(copies) };
 }

@@ -62,11 +62,11 @@ export interface EndEntry {
   readonly run: HeadRun;
 }
 
-export type Entry = CommitEntry | WriteEntry | EndEntry;
+export type LogEntry = CommitEntry | WriteEntry | EndEntry;
 
 type Json = readonly unknown[];
 
-export function encodeEntry(entry: Entry, blobs: Uint8Array[]): Json {
+export function encodeEntry(entry: LogEntry, blobs: Uint8Array[]): Json {
   const encodePayload = (data: Payload) => (typeof data === "string" ? data : blobs.push(data) - 1);
   if (entry.kind === "end") return ["e", entry.pos, entry.run];
   const { pos, ns, checkpointId, data } = entry;
@@ -74,11 +74,11 @@ export function encodeEntry(entry: Entry, blobs: Uint8Array[]): Json {
     return ["w", pos, ns, checkpointId, entry.taskId, entry.path, entry.of, encodePayload(data)];
   }
   const { seq, epoch, parentId, runId, step, atMs = null, hollow } = entry;
-  const place = [ns, checkpointId, parentId, runId, step];
-  return ["c", pos, seq, epoch, ...place, versionsJson(entry), atMs, hollow ? 1 : 0, encodePayload(data)];
+  const position = [ns, checkpointId, parentId, runId, step];
+  return ["c", pos, seq, epoch, ...position, versionsJson(entry), atMs, hollow ? 1 : 0, encodePayload(data)];
 }
 
-export function decodeEntry(json: unknown, blobs: readonly Uint8Array[]): Entry {
+export function decodeEntry(json: unknown, blobs: readonly Uint8Array[]): LogEntry {
   const fields = json as readonly never[];
   const data = (at: number): Payload => (typeof fields[at] === "string" ? fields[at] : blobs[Number(fields[at])]!);
   const pos = Number(fields[1]);
@@ -123,7 +123,7 @@ export function decodeRef(json: unknown): TreeRef {
   return { key, first, last, minSeq, maxSeq, ...(bloom === undefined ? {} : { bloom }) };
 }
 
-export function packPage(entries: readonly Entry[]): Uint8Array {
+export function packPage(entries: readonly LogEntry[]): Uint8Array {
   const blobs: Uint8Array[] = [];
   return pack(
     "page",
@@ -132,7 +132,7 @@ export function packPage(entries: readonly Entry[]): Uint8Array {
   );
 }
 
-export function unpackPage(body: Uint8Array, key: string): readonly Entry[] {
+export function unpackPage(body: Uint8Array, key: string): readonly LogEntry[] {
   const { json, blobs } = unpack("page", body, key);
   return (json as readonly unknown[]).map((entry) => decodeEntry(entry, blobs));
 }
@@ -145,7 +145,7 @@ export function unpackNode(body: Uint8Array, key: string): readonly TreeRef[] {
   return (unpack("node", body, key).json as readonly unknown[]).map(decodeRef);
 }
 
-export function pageRef(key: string, entries: readonly Entry[]): TreeRef {
+export function pageRef(key: string, entries: readonly LogEntry[]): TreeRef {
   const seqs = entries.flatMap((entry) => (entry.kind === "commit" ? [entry.seq] : []));
   return {
     key,
@@ -168,7 +168,7 @@ export function nodeRef(key: string, refs: readonly TreeRef[]): TreeRef {
   };
 }
 
-function bloomKeys(entry: Entry): string[] {
+function bloomKeys(entry: LogEntry): string[] {
   if (entry.kind === "end") return [];
   if (entry.kind === "write") return [checkpointKey(entry)];
   return entry.hollow ? [] : [checkpointKey(entry), namespaceKey(entry.ns)];
@@ -184,7 +184,7 @@ export function namespaceKey(ns: string): string {
 }
 
 /** Estimates the entry's encoded size in bytes. */
-export function sizeOf(entry: Entry): number {
+export function sizeOf(entry: LogEntry): number {
   if (entry.kind === "end") return JSON.stringify(entry.run).length;
   const data = entry.data.length;
   const names = entry.ns.length + entry.checkpointId.length;

@@ -4,7 +4,7 @@
  */
 
 import type { Thread } from "../head/thread-head.ts";
-import { type Entry, nodeRef, packNode, packPage, pageRef, sizeOf, type TreeRef } from "./log-entries.ts";
+import { type LogEntry, nodeRef, packNode, packPage, pageRef, sizeOf, type TreeRef } from "./log-entries.ts";
 
 /** The tail is moved into pages once it exceeds either limit. */
 export const maxTailBytes: number = 64 * 1024;
@@ -21,12 +21,12 @@ export interface NewObject {
 export type NewKey = () => string;
 
 export function append(thread: Thread, entries: readonly NewEntry[]): Thread {
-  const placed = entries.map((entry, index) => ({ ...entry, pos: thread.nextPos + index }) as Entry);
+  const placed = entries.map((entry, index) => ({ ...entry, pos: thread.nextPos + index }) as LogEntry);
   return { ...thread, nextPos: thread.nextPos + entries.length, tail: [...thread.tail, ...placed] };
 }
 
 type WithoutPosition<T> = T extends unknown ? Omit<T, "pos"> : never;
-export type NewEntry = WithoutPosition<Entry>;
+export type NewEntry = WithoutPosition<LogEntry>;
 
 export function isFull({ tail }: Thread): boolean {
   if (tail.length > maxTailEntries) return true;
@@ -46,9 +46,9 @@ export function spill(thread: Thread, newKey: NewKey): { readonly thread: Thread
   return { thread: { ...thread, tail: [], tree }, objects };
 }
 
-export function buildPages(entries: readonly Entry[], newKey: NewKey, objects: NewObject[]): TreeRef[] {
+export function buildPages(entries: readonly LogEntry[], newKey: NewKey, objects: NewObject[]): TreeRef[] {
   const refs: TreeRef[] = [];
-  let page: Entry[] = [];
+  let page: LogEntry[] = [];
   let bytes = 0;
   const close = () => {
     if (page.length === 0) return;

@@ -5,7 +5,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ids } from "../../../src/ports.ts";
 import type { BucketClient } from "../connection/bucket-client.ts";
 import type { NewCommitEntry, NewWrite } from "../head/head-changes.ts";
-import type { Keys } from "../keys.ts";
+import type { S3Keys } from "../keys.ts";
 import { pack, unpack } from "../object-format.ts";
 import type { Payload } from "./log-entries.ts";
 
@@ -40,7 +40,7 @@ export function unpackData(body: Uint8Array, key: string): Uint8Array {
 
 export interface PayloadTarget {
   readonly client: BucketClient;
-  readonly keys: Keys;
+  readonly keys: S3Keys;
   readonly ids: Ids;
 }
 

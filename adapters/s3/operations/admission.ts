@@ -13,14 +13,14 @@ import {
   type AdmitRunOptions,
   admitRun,
   findRunView,
+  type HeadRunView,
   isDeleted,
-  type RunView,
   revokeAdmission,
   StaleReadError,
 } from "../head/head-changes.ts";
 import type { Thread } from "../head/thread-head.ts";
-import type { FoundRun, RunObject } from "../run-object-store.ts";
-import type { Store } from "../store.ts";
+import type { LoadedRunObject, RunObject } from "../run-object-store.ts";
+import type { S3Store } from "../store.ts";
 import { copySpec, findRun, maxConflictAttempts, toRecord } from "./runs.ts";
 
 /** Signals that admission needs a new token, because a concurrent deletion may still target the current one. */
@@ -28,7 +28,7 @@ class TokenSpentError extends StaleReadError {}
 
 const emptyBody = new Uint8Array(0);
 
-export async function admit(store: Store, admission: Admission): Promise<Admitted> {
+export async function admit(store: S3Store, admission: Admission): Promise<Admitted> {
   const { runId, threadId } = admission.spec;
   await store.checkIds({ threadId, runId });
   checkStoreRegion(admission.spec.residency, (await store.ready()).region);
@@ -52,7 +52,7 @@ export async function admit(store: Store, admission: Admission): Promise<Admitte
 }
 
 /** `isFresh` is true if no earlier attempt used this token. */
-async function tryToAdmit(store: Store, admission: Admission, token: string, isFresh: boolean): Promise<Admitted> {
+async function tryToAdmit(store: S3Store, admission: Admission, token: string, isFresh: boolean): Promise<Admitted> {
   const { spec, coordinator, whenBusy } = admission;
   const { runId, threadId } = spec;
   const { heads, records, client, keys } = store;
@@ -95,7 +95,12 @@ async function tryToAdmit(store: Store, admission: Admission, token: string, isF
  * Returns the existing run or completes its partial admission. `since` is the log position from before the run object
  * was read.
  */
-async function joinExisting(store: Store, admission: Admission, existing: FoundRun, since: number): Promise<Admitted> {
+async function joinExisting(
+  store: S3Store,
+  admission: Admission,
+  existing: LoadedRunObject,
+  since: number,
+): Promise<Admitted> {
   const { spec, coordinator, whenBusy } = admission;
   const record = await findRun(store, spec.runId);
   if (record && record.spec.inputHash !== spec.inputHash) {
@@ -113,7 +118,7 @@ async function joinExisting(store: Store, admission: Admission, existing: FoundR
 
 /** Adds the run to the thread's head, and rolls the admission back if the thread rejects it. */
 async function completeAdmission(
-  store: Store,
+  store: S3Store,
   { spec, token, life }: RunObject,
   options: Pick<AdmitRunOptions, "coordinator" | "whenBusy" | "since">,
 ): Promise<RunRecord> {
@@ -131,7 +136,7 @@ async function completeAdmission(
 }
 
 /** Rolls back another caller's partial admission, possibly on a different thread, unless it has completed. */
-async function rollBackCompetitor(store: Store, { spec, token }: RunObject): Promise<void> {
+async function rollBackCompetitor(store: S3Store, { spec, token }: RunObject): Promise<void> {
   const thread = await store.heads.read(spec.threadId);
   if (thread && findRunView(thread, spec.runId, token)) return;
   // Read this after the head: an outcome that has left the head is already in the run object.
@@ -140,7 +145,11 @@ async function rollBackCompetitor(store: Store, { spec, token }: RunObject): Pro
 }
 
 /** Rolls back a partial admission. Returns the run instead if another process completed it first. */
-async function rollBack(store: Store, { spec, token, life }: RunObject, since: number): Promise<RunView | undefined> {
+async function rollBack(
+  store: S3Store,
+  { spec, token, life }: RunObject,
+  since: number,
+): Promise<HeadRunView | undefined> {
   const { runId, threadId } = spec;
   const { heads, records, client, keys } = store;
   const before = (await heads.readCached(threadId))?.deletedRun;
@@ -153,13 +162,13 @@ async function rollBack(store: Store, { spec, token, life }: RunObject, since: n
 }
 
 /** Returns false if the run or its thread was deleted, which frees the run ID. */
-async function isCurrent(store: Store, { spec, life, token, gone }: FoundRun): Promise<boolean> {
+async function isCurrent(store: S3Store, { spec, life, token, gone }: LoadedRunObject): Promise<boolean> {
   if (gone) return false;
   const thread: Thread | undefined = await store.heads.read(spec.threadId);
   return (thread?.life ?? 1) === life && !(thread && isDeleted(thread, token));
 }
 
-async function requireRun(store: Store, runId: string): Promise<RunRecord> {
+async function requireRun(store: S3Store, runId: string): Promise<RunRecord> {
   const record = await findRun(store, runId);
   if (!record) throw new StaleReadError();
   return record;

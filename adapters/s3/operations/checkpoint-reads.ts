@@ -12,10 +12,10 @@ import type { Thread } from "../head/thread-head.ts";
 import { type HistoryReader, retryIfRewritten } from "../history/history-reader.ts";
 import { type CommitEntry, checkpointKey, namespaceKey } from "../history/log-entries.ts";
 import { unpackCommit } from "../history/payloads.ts";
-import type { Store } from "../store.ts";
+import type { S3Store } from "../store.ts";
 
 export function get(
-  { heads, reader }: Store,
+  { heads, reader }: S3Store,
   threadId: string,
   ns: string,
   checkpointId: string | undefined,
@@ -40,7 +40,7 @@ async function entryOf(
 }
 
 export function list(
-  { heads, reader }: Store,
+  { heads, reader }: S3Store,
   { threadId, ns = "", before, runId, limit }: CheckpointQuery,
 ): Promise<readonly StoredCheckpoint[]> {
   return retryIfRewritten(threadId, async () => {
@@ -62,7 +62,7 @@ export function list(
 }
 
 export function namespaces(
-  { heads, reader }: Store,
+  { heads, reader }: S3Store,
   { threadId, afterSeq, after, limit }: NamespaceQuery,
 ): Promise<readonly string[]> {
   return retryIfRewritten(threadId, async () => {
@@ -77,7 +77,7 @@ export function namespaces(
 }
 
 export function commits(
-  { heads, reader }: Store,
+  { heads, reader }: S3Store,
   { threadId, afterSeq, limit }: CommitsQuery,
 ): Promise<readonly StoredCommit[]> {
   return retryIfRewritten(threadId, async () => {

@@ -16,7 +16,7 @@ import {
 import { timerPrefix } from "../../../src/run/store/timer-documents.ts";
 import { maxListKeys } from "../connection/bucket-client.ts";
 import { pack, unpack } from "../object-format.ts";
-import type { Store } from "../store.ts";
+import type { S3Store } from "../store.ts";
 
 interface DocumentObject extends StoredDocument {
   readonly gone: boolean;
@@ -26,10 +26,10 @@ interface DocumentObject extends StoredDocument {
 const maxAttempts = 8;
 const maxConcurrentReads = 32;
 
-export class Documents {
-  readonly #store: Store;
+export class S3Documents {
+  readonly #store: S3Store;
 
-  constructor(store: Store) {
+  constructor(store: S3Store) {
     this.#store = store;
   }
 

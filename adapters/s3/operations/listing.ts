@@ -9,20 +9,20 @@ import { findRunView, toRunView } from "../head/head-changes.ts";
 import { type Thread, unpackThread } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
 import type { HeadRun } from "../history/log-entries.ts";
-import type { FoundRun } from "../run-object-store.ts";
-import type { Store } from "../store.ts";
+import type { LoadedRunObject } from "../run-object-store.ts";
+import type { S3Store } from "../store.ts";
 import { findRun, toRecord } from "./runs.ts";
 
 const maxConcurrentReads = 32;
 
-export async function listRuns(store: Store, query: RunQuery): Promise<readonly RunRecord[]> {
+export async function listRuns(store: S3Store, query: RunQuery): Promise<readonly RunRecord[]> {
   if (query.statuses?.length === 0) return [];
   if (query.threadId !== undefined) return runsOfThread(store, query.threadId, query);
   const onlyLive = query.statuses?.every((status) => !terminalStatuses.has(status)) ?? false;
   return onlyLive ? liveRuns(store, query) : allRuns(store, query);
 }
 
-async function liveRuns(store: Store, query: RunQuery): Promise<RunRecord[]> {
+async function liveRuns(store: S3Store, query: RunQuery): Promise<RunRecord[]> {
   const { keys, records } = store;
   const heads = new Map<string, Promise<Thread | undefined>>();
   const load = async ({ key: mark }: ListedObject): Promise<RunRecord | undefined> => {
@@ -44,7 +44,7 @@ async function liveRuns(store: Store, query: RunQuery): Promise<RunRecord[]> {
   return collectRuns(store, keys.live, start, query, load);
 }
 
-async function allRuns(store: Store, query: RunQuery): Promise<RunRecord[]> {
+async function allRuns(store: S3Store, query: RunQuery): Promise<RunRecord[]> {
   const { keys, records } = store;
   const load = async ({ key }: ListedObject): Promise<RunRecord | undefined> => {
     const runObject = await records.readAt(key);
@@ -54,7 +54,7 @@ async function allRuns(store: Store, query: RunQuery): Promise<RunRecord[]> {
 }
 
 async function collectRuns(
-  store: Store,
+  store: S3Store,
   prefix: string,
   start: string | undefined,
   query: RunQuery,
@@ -70,7 +70,7 @@ async function collectRuns(
   return found;
 }
 
-async function runsOfThread(store: Store, threadId: string, query: RunQuery): Promise<RunRecord[]> {
+async function runsOfThread(store: S3Store, threadId: string, query: RunQuery): Promise<RunRecord[]> {
   const candidates = await retryIfRewritten(threadId, async () => {
     const thread = await store.heads.read(threadId);
     if (!thread) return [];
@@ -97,7 +97,7 @@ async function runsOfThread(store: Store, threadId: string, query: RunQuery): Pr
 }
 
 /** Lists the IDs of threads that have commits. */
-export async function threads(store: Store, { after, limit }: ThreadsQuery): Promise<readonly string[]> {
+export async function threads(store: S3Store, { after, limit }: ThreadsQuery): Promise<readonly string[]> {
   const start = after === undefined ? undefined : store.keys.head(after);
   const ids: string[] = [];
   for await (const thread of allThreads(store, start)) {
@@ -108,7 +108,7 @@ export async function threads(store: Store, { after, limit }: ThreadsQuery): Pro
 }
 
 /** Lists threads that were last used before `beforeMs` and have no unfinished run. */
-export async function listIdleThreads(store: Store, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
+export async function listIdleThreads(store: S3Store, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
   const ids: string[] = [];
   for await (const thread of allThreads(store)) {
     if (thread.activeRun === null && thread.touchedMs < beforeMs && !thread.deleted) ids.push(thread.threadId);
@@ -118,7 +118,7 @@ export async function listIdleThreads(store: Store, { beforeMs, limit }: ExpireR
 }
 
 /** Yields every thread head, including tombstones. */
-export function allThreads(store: Store, start?: string): AsyncGenerator<Thread> {
+export function allThreads(store: S3Store, start?: string): AsyncGenerator<Thread> {
   return listAndLoad(store, store.keys.heads, start, async ({ key }) => {
     const fetched = await store.client.get(key);
     return fetched === undefined || fetched === "same" ? undefined : unpackThread(fetched.body, key);
@@ -126,7 +126,7 @@ export function allThreads(store: Store, start?: string): AsyncGenerator<Thread>
 }
 
 async function* listAndLoad<T>(
-  store: Store,
+  store: S3Store,
   prefix: string,
   start: string | undefined,
   load: (listed: ListedObject) => Promise<T | undefined>,
@@ -153,6 +153,6 @@ function matches({ spec, state }: Matched, query: RunQuery): boolean {
   return query.after === undefined || compareCodePoints(spec.runId, query.after) > 0;
 }
 
-function copySpec({ spec }: FoundRun): FoundRun["spec"] {
+function copySpec({ spec }: LoadedRunObject): LoadedRunObject["spec"] {
   return { ...spec, input: spec.input.slice() };
 }

@@ -5,7 +5,7 @@ import { sleep } from "../../../src/ports.ts";
 import { type Member, maxMembers } from "../../../src/run/store/run-store.ts";
 import { KeyedMutex } from "../../../src/util/keyed-mutex.ts";
 import { type ListedObject, maxListKeys } from "../connection/bucket-client.ts";
-import type { Store } from "../store.ts";
+import type { S3Store } from "../store.ts";
 
 interface StoredMember extends Member {
   /** A random value that keeps ETags from repeating. */
@@ -23,13 +23,13 @@ const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
 export class Members {
-  readonly #store: Store;
+  readonly #store: S3Store;
   /** Serializes each member's heartbeats within this process. */
   readonly #beatMutex: KeyedMutex = new KeyedMutex();
   #trimming: Promise<void> | undefined;
   #trimAgain: Promise<void> | undefined;
 
-  constructor(store: Store) {
+  constructor(store: S3Store) {
     this.#store = store;
   }
 
@@ -102,8 +102,8 @@ export class Members {
   async #deleteStalest(): Promise<void> {
     const listed = await this.#list();
     if (listed.length <= maxMembers) return;
-    const silent = [...listed].sort((a, b) => b.modifiedMs - a.modifiedMs).slice(maxMembers);
-    await this.#store.client.delete(silent.map(({ key }) => key));
+    const stalest = [...listed].sort((a, b) => b.modifiedMs - a.modifiedMs).slice(maxMembers);
+    await this.#store.client.delete(stalest.map(({ key }) => key));
   }
 
   async #list(): Promise<ListedObject[]> {

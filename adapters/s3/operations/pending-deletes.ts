@@ -7,7 +7,7 @@ import { maxListKeys } from "../connection/bucket-client.ts";
 import { isDeleted } from "../head/head-changes.ts";
 import type { DeletedRun, Thread } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
-import type { Store } from "../store.ts";
+import type { S3Store } from "../store.ts";
 
 export interface PendingDeletes {
   readonly runs: readonly Pick<DeletedRun, "runId" | "token">[];
@@ -32,7 +32,7 @@ const decoder = new TextDecoder();
 
 /** Writes the manifest, then calls `replace` to replace the head `from`. */
 export async function withPendingDeletes(
-  store: Store,
+  store: S3Store,
   from: Thread,
   pending: PendingDeletes,
   replace: () => Promise<void>,
@@ -53,12 +53,12 @@ export async function withPendingDeletes(
 }
 
 /** Processes the thread's manifests, deleting whatever the head no longer references. */
-export async function processPendingDeletes(store: Store, threadId: string): Promise<void> {
+export async function processPendingDeletes(store: S3Store, threadId: string): Promise<void> {
   const { client, keys } = store;
   for (const { key } of await client.list(keys.pendingDeletes(threadId), maxListKeys)) {
-    const got = await client.get(key);
-    if (got === undefined || got === "same") continue;
-    const manifest = JSON.parse(decoder.decode(got.body)) as Manifest;
+    const fetched = await client.get(key);
+    if (fetched === undefined || fetched === "same") continue;
+    const manifest = JSON.parse(decoder.decode(fetched.body)) as Manifest;
     if (await retryIfRewritten(threadId, () => processManifest(store, threadId, manifest))) await client.delete([key]);
   }
 }
@@ -67,7 +67,7 @@ export async function processPendingDeletes(store: Store, threadId: string): Pro
  * Returns false if the removal may still commit. If it lost to another change, only the objects that it wrote are
  * deleted.
  */
-async function processManifest(store: Store, threadId: string, manifest: Manifest): Promise<boolean> {
+async function processManifest(store: S3Store, threadId: string, manifest: Manifest): Promise<boolean> {
   const thread = await store.heads.read(threadId);
   if (!thread || thread.stamps[0] === manifest.stamp) return false;
   if (manifest.made !== undefined) {
@@ -84,7 +84,7 @@ async function processManifest(store: Store, threadId: string, manifest: Manifes
 
 /** Deletes the matching objects under a prefix and returns their count. */
 export async function deleteUnderPrefix(
-  store: Store,
+  store: S3Store,
   prefix: string,
   shouldDelete: (object: { readonly key: string; readonly modifiedMs: number }) => boolean,
 ): Promise<number> {

@@ -19,11 +19,11 @@ import { noHead } from "../../../src/run/store/thread-claim.ts";
 import { isDeleted, replaceHead, StaleReadError, withDeleted } from "../head/head-changes.ts";
 import type { Thread } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
-import { type CommitEntry, checkpointKey, type Entry, type TreeRef } from "../history/log-entries.ts";
+import { type CommitEntry, checkpointKey, type LogEntry, type TreeRef } from "../history/log-entries.ts";
 import { appendPages, buildPages, type NewObject } from "../history/paged-log.ts";
 import { type PayloadTarget, packCommit, storePayload, unpackCommit } from "../history/payloads.ts";
 import { epochOf } from "../keys.ts";
-import type { Store } from "../store.ts";
+import type { S3Store } from "../store.ts";
 import { listIdleThreads } from "./listing.ts";
 import {
   deleteUnderPrefix,
@@ -35,7 +35,7 @@ import { findRun, maxConflictAttempts } from "./runs.ts";
 
 const noBytes = new Uint8Array(0);
 
-export function prune(store: Store, request: PruneRequest): Promise<number> {
+export function prune(store: S3Store, request: PruneRequest): Promise<number> {
   const { threadId } = request;
   return retryOnConflict(threadId, async () => {
     const thread = await store.heads.read(threadId);
@@ -53,7 +53,7 @@ export function prune(store: Store, request: PruneRequest): Promise<number> {
  * Deletes a run. The head records the deletion until the run object is a tombstone, so a delayed admission cannot
  * revive it.
  */
-export function deleteRun(store: Store, runId: string): Promise<void> {
+export function deleteRun(store: S3Store, runId: string): Promise<void> {
   return retryOnConflict(runId, async () => {
     const runObject = await store.records.read(runId);
     if (!runObject) return;
@@ -79,7 +79,7 @@ interface Deletion {
 }
 
 /** Returns whether the thread was deleted. */
-export function deleteThread(store: Store, threadId: string, { unless, withRunId }: Deletion): Promise<boolean> {
+export function deleteThread(store: S3Store, threadId: string, { unless, withRunId }: Deletion): Promise<boolean> {
   return retryOnConflict(threadId, async () => {
     const thread = await store.heads.read(threadId);
     if (!thread || unless?.(thread)) return false;
@@ -111,7 +111,7 @@ export function deleteThread(store: Store, threadId: string, { unless, withRunId
   });
 }
 
-export async function expire(store: Store, request: ExpireRequest): Promise<readonly string[]> {
+export async function expire(store: S3Store, request: ExpireRequest): Promise<readonly string[]> {
   const isUsed = (thread: Thread) =>
     thread.touchedMs >= request.beforeMs || thread.deleted || thread.activeRun !== null;
   const deleted: string[] = [];
@@ -121,7 +121,7 @@ export async function expire(store: Store, request: ExpireRequest): Promise<read
   return deleted;
 }
 
-async function rowsOf({ reader }: Store, thread: Thread): Promise<HistoryRow[]> {
+async function rowsOf({ reader }: S3Store, thread: Thread): Promise<HistoryRow[]> {
   const rows: HistoryRow[] = [];
   for await (const part of reader.scan(thread))
     for (const entry of part) if (entry.kind === "commit") rows.push(row(entry));
@@ -132,13 +132,13 @@ function row({ ns, checkpointId, runId, versions, deltas, seq, atMs = 0, hollow 
   return { ns, checkpointId, runId, versions, ...(deltas && { deltas }), seq, atMs, hollow };
 }
 
-function changesAnything({ removed, hollow }: PrunePlan, rows: readonly HistoryRow[]): boolean {
-  return removed.length > 0 || rows.some((row) => !row.hollow && hollow.has(row.seq));
+function changesAnything({ removed, valuesOnly }: PrunePlan, rows: readonly HistoryRow[]): boolean {
+  return removed.length > 0 || rows.some((row) => !row.hollow && valuesOnly.has(row.seq));
 }
 
 /** Rewrites the history and replaces the head. `processPendingDeletes` removes the old objects afterwards. */
 async function rebuild(
-  store: Store,
+  store: S3Store,
   thread: Thread,
   plan: PrunePlan,
   run?: PendingDeletes["runs"][number],
@@ -167,7 +167,7 @@ async function rebuild(
 
 /** Writes the new history tree, reusing unaffected pages. */
 async function rewriteHistory(
-  store: Store,
+  store: S3Store,
   target: PayloadTarget,
   thread: Thread,
   removal: EntryFilter,
@@ -178,7 +178,7 @@ async function rewriteHistory(
   const objects: NewObject[] = [];
   const newKey = () => store.keys.data(thread.threadId, thread.epoch, target.ids.next());
   const refs: TreeRef[] = [];
-  let loose: Entry[] = [];
+  let loose: LogEntry[] = [];
   const flush = () => {
     refs.push(...buildPages(loose, newKey, objects));
     loose = [];
@@ -199,46 +199,46 @@ async function rewriteHistory(
 }
 
 class EntryFilter {
-  readonly #store: Store;
+  readonly #store: S3Store;
   readonly #target: PayloadTarget;
   readonly #thread: Thread;
   readonly #removed: ReadonlySet<number>;
-  readonly #hollow: ReadonlyMap<number, ReferencedChannels>;
+  readonly #stripCheckpoint: ReadonlyMap<number, ReferencedChannels>;
   readonly #runId: string | undefined;
   /** The removed checkpoints, whose task writes are removed too. */
   readonly #removedCheckpoints: Set<string> = new Set();
 
   constructor(
-    store: Store,
+    store: S3Store,
     target: PayloadTarget,
     thread: Thread,
-    { removed, hollow }: PrunePlan,
+    { removed, valuesOnly }: PrunePlan,
     runId: string | undefined,
   ) {
     this.#store = store;
     this.#target = target;
     this.#thread = thread;
     this.#removed = new Set(removed);
-    this.#hollow = hollow;
+    this.#stripCheckpoint = valuesOnly;
     this.#runId = runId;
   }
 
-  collectRemoved(entries: readonly Entry[]): void {
+  collectRemoved(entries: readonly LogEntry[]): void {
     for (const entry of entries) {
       if (entry.kind !== "commit" || entry.hollow) continue;
-      if (this.#removed.has(entry.seq) || this.#hollow.has(entry.seq))
+      if (this.#removed.has(entry.seq) || this.#stripCheckpoint.has(entry.seq))
         this.#removedCheckpoints.add(checkpointKey(entry));
     }
   }
 
   /** Returns the remaining entries, or the same array if nothing changes. */
-  async apply(entries: readonly Entry[]): Promise<readonly Entry[]> {
-    const kept: Entry[] = [];
+  async apply(entries: readonly LogEntry[]): Promise<readonly LogEntry[]> {
+    const kept: LogEntry[] = [];
     for (const entry of entries) {
       if (entry.kind === "end" && entry.run.runId === this.#runId) continue;
       if (entry.kind === "write" && this.#removedCheckpoints.has(checkpointKey(entry))) continue;
       if (entry.kind === "commit" && this.#removed.has(entry.seq)) continue;
-      const needs = entry.kind === "commit" ? this.#hollow.get(entry.seq) : undefined;
+      const needs = entry.kind === "commit" ? this.#stripCheckpoint.get(entry.seq) : undefined;
       kept.push(needs && entry.kind === "commit" ? await this.#trimCommit(entry, needs) : entry);
     }
     const same = kept.length === entries.length && kept.every((entry, index) => entry === entries[index]);

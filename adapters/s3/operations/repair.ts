@@ -2,7 +2,7 @@
 
 import { retryIfRewritten } from "../history/history-reader.ts";
 import { epochOf } from "../keys.ts";
-import type { Store } from "../store.ts";
+import type { S3Store } from "../store.ts";
 import { allThreads } from "./listing.ts";
 import { deleteUnderPrefix, processPendingDeletes } from "./pending-deletes.ts";
 
@@ -24,7 +24,7 @@ export interface Repaired {
 
 const emptyBody = new Uint8Array(0);
 
-export async function repair(store: Store, { after, limit }: RepairRequest): Promise<Repaired> {
+export async function repair(store: S3Store, { after, limit }: RepairRequest): Promise<Repaired> {
   let [seen, marked, dropped] = [0, 0, 0];
   const start = after === undefined ? undefined : store.keys.head(after);
   for await (const { threadId } of allThreads(store, start)) {
@@ -37,7 +37,7 @@ export async function repair(store: Store, { after, limit }: RepairRequest): Pro
   return { marked, dropped };
 }
 
-async function restoreMarkers(store: Store, threadId: string): Promise<number> {
+async function restoreMarkers(store: S3Store, threadId: string): Promise<number> {
   const thread = await store.heads.read(threadId);
   let marked = 0;
   for (const { runId, token } of thread?.runs ?? []) {
@@ -53,7 +53,7 @@ async function restoreMarkers(store: Store, threadId: string): Promise<number> {
  * Deletes unreferenced objects of older epochs only, because the current owner may be about to reference what it just
  * wrote.
  */
-async function deleteOrphans(store: Store, threadId: string): Promise<number> {
+async function deleteOrphans(store: S3Store, threadId: string): Promise<number> {
   const { epoch, named } = await retryIfRewritten(threadId, async () => {
     const thread = await store.heads.read(threadId);
     return { epoch: thread?.epoch ?? 0, named: thread ? await store.reader.referencedKeys(thread) : new Set<string>() };

@@ -3,20 +3,20 @@
 import type { Claim, ClaimRequest } from "../../../src/checkpoint/saver.ts";
 import { revisionConflict, runNotFound, staleAttempt } from "../../../src/checkpoint/store-errors.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/record.ts";
-import { claimRun, findRunView, isDeleted, type RunView, updateRunState } from "../head/head-changes.ts";
-import type { FoundRun } from "../run-object-store.ts";
-import type { Store } from "../store.ts";
+import { claimRun, findRunView, type HeadRunView, isDeleted, updateRunState } from "../head/head-changes.ts";
+import type { LoadedRunObject } from "../run-object-store.ts";
+import type { S3Store } from "../store.ts";
 
 /** How many times an operation is attempted when concurrent changes invalidate what it read. */
 export const maxConflictAttempts = 10;
 
-export async function getRun(store: Store, runId: string): Promise<RunRecord | undefined> {
+export async function getRun(store: S3Store, runId: string): Promise<RunRecord | undefined> {
   await store.checkIds({ runId });
   return findRun(store, runId);
 }
 
 /** Finds a run with two reads, or one if its run object is cached. */
-export async function findRun(store: Store, runId: string): Promise<RunRecord | undefined> {
+export async function findRun(store: S3Store, runId: string): Promise<RunRecord | undefined> {
   const cached = store.records.cached(runId);
   const first = cached && (await resolveRecord(store, cached, true));
   if (first) return first;
@@ -34,7 +34,11 @@ export async function findRun(store: Store, runId: string): Promise<RunRecord | 
  * Combines a run object with its thread's head. A cached object's final state is not trusted, because the run may have
  * been deleted.
  */
-async function resolveRecord(store: Store, runObject: FoundRun, cached: boolean): Promise<RunRecord | undefined> {
+async function resolveRecord(
+  store: S3Store,
+  runObject: LoadedRunObject,
+  cached: boolean,
+): Promise<RunRecord | undefined> {
   const { spec, token, life, end } = runObject;
   const thread = await store.heads.read(spec.threadId);
   if (!thread || thread.life !== life || isDeleted(thread, token)) return undefined;
@@ -44,7 +48,7 @@ async function resolveRecord(store: Store, runObject: FoundRun, cached: boolean)
   return toRecord(copySpec(spec), { ...end, token, active: false, headSeq: thread.head.seq });
 }
 
-export async function updateRun(store: Store, runId: string, next: RunState): Promise<RunRecord> {
+export async function updateRun(store: S3Store, runId: string, next: RunState): Promise<RunRecord> {
   await store.checkIds({ runId });
   for (let tries = 0; tries < maxConflictAttempts; tries++) {
     const runObject = (tries === 0 ? store.records.cached(runId) : undefined) ?? (await store.records.read(runId));
@@ -64,7 +68,7 @@ export async function updateRun(store: Store, runId: string, next: RunState): Pr
   throw runNotFound(runId);
 }
 
-export async function claim(store: Store, request: ClaimRequest): Promise<Claim> {
+export async function claim(store: S3Store, request: ClaimRequest): Promise<Claim> {
   const { threadId, runId } = request;
   const [{ view, ...rest }] = await Promise.all([
     store.heads.change(threadId, claimRun(request)),
@@ -78,15 +82,15 @@ export async function claim(store: Store, request: ClaimRequest): Promise<Claim>
 
 /** Deletes an ended run's marker in the background. If that fails, a later listing deletes it. */
 export function deleteLiveMarker(
-  store: Store,
+  store: S3Store,
   runId: string,
-  { token, state }: Pick<RunView, "token" | "state">,
+  { token, state }: Pick<HeadRunView, "token" | "state">,
 ): void {
   if (!isTerminal(state.status)) return;
   store.runInBackground(() => store.client.delete([store.keys.liveRun(runId, token)]));
 }
 
-export function toRecord(spec: RunSpec, { token: _, ...rest }: RunView): RunRecord {
+export function toRecord(spec: RunSpec, { token: _, ...rest }: HeadRunView): RunRecord {
   return { spec, ...rest };
 }
 

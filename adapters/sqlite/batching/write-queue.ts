@@ -9,7 +9,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { sleep } from "../../../src/ports.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
 import { delayMs, lockTimeoutError, type RetryPorts } from "../connection/busy-retry.ts";
-import type { Connection, Session } from "../connection/connection.ts";
+import type { SqliteConnection, SqliteSession } from "../connection/connection.ts";
 import type { FileGuard } from "../connection/file-guard.ts";
 import { isBusy, toStoreError } from "../errors.ts";
 import { checkStoredFormat } from "../store-identity.ts";
@@ -30,9 +30,9 @@ const maxLockHoldMs = 3;
 const fairnessPauseMs = 1;
 const contentionWindowMs = 1000;
 
-export type Job<T> = (session: Session) => T;
+export type Job<T> = (session: SqliteSession) => T;
 
-interface Entry {
+interface QueuedWrite {
   readonly job: Job<unknown>;
   readonly sinceMs: number;
   readonly resolve: (value: unknown) => void;
@@ -41,7 +41,7 @@ interface Entry {
 
 type Outcome = { readonly value: unknown } | { readonly error: unknown };
 
-export interface QueueOptions {
+export interface WriteQueueOptions {
   readonly path: string;
   readonly waits: RetryPorts;
   readonly busyTimeoutMs: number;
@@ -54,9 +54,9 @@ export interface QueueOptions {
 const retryWithSavepoints: unique symbol = Symbol("again");
 
 export class WriteQueue {
-  readonly #connection: Connection;
-  readonly #options: QueueOptions;
-  #entries: Entry[] = [];
+  readonly #connection: SqliteConnection;
+  readonly #options: WriteQueueOptions;
+  #entries: QueuedWrite[] = [];
   #draining: Promise<void> | undefined;
   /** When the queue last found the lock held by another process. */
   #lastBusyMs = Number.NEGATIVE_INFINITY;
@@ -66,7 +66,7 @@ export class WriteQueue {
   #lastYieldMs = Number.NEGATIVE_INFINITY;
   #skippedYields = 0;
 
-  constructor(connection: Connection, options: QueueOptions) {
+  constructor(connection: SqliteConnection, options: WriteQueueOptions) {
     this.#connection = connection;
     this.#options = options;
   }
@@ -93,15 +93,15 @@ export class WriteQueue {
     const { clock, timers, random } = this.#options.waits;
     let busyCount = 0;
     while (this.#entries.length > 0) {
-      if (this.#shouldGiveWay()) await sleep(timers, fairnessPauseMs);
+      if (this.#shouldYield()) await sleep(timers, fairnessPauseMs);
       await this.#gather();
-      const began = clock.monotonicMs();
+      const startMs = clock.monotonicMs();
       if (this.#transact()) {
         busyCount = 0;
-        this.#heldMs += clock.monotonicMs() - began;
+        this.#heldMs += clock.monotonicMs() - startMs;
         continue;
       }
-      this.#lastBusyMs = began;
+      this.#lastBusyMs = startMs;
       this.#heldMs = 0;
       this.#expire();
       if (this.#entries.length > 0) await sleep(timers, delayMs(++busyCount, random));
@@ -122,7 +122,7 @@ export class WriteQueue {
     return yieldToIo();
   }
 
-  #shouldGiveWay(): boolean {
+  #shouldYield(): boolean {
     if (this.#heldMs < maxLockHoldMs) return false;
     this.#heldMs = 0;
     return this.#options.waits.clock.monotonicMs() - this.#lastBusyMs < contentionWindowMs;
@@ -130,7 +130,7 @@ export class WriteQueue {
 
   /** Returns false if another process holds the lock. */
   #transact(): boolean {
-    let done: [Entry, Outcome][];
+    let done: [QueuedWrite, Outcome][];
     try {
       this.#begin();
       done = this.#run();
@@ -167,7 +167,7 @@ export class WriteQueue {
     checkStoredFormat(this.#connection, this.#options.path);
   }
 
-  #run(): [Entry, Outcome][] {
+  #run(): [QueuedWrite, Outcome][] {
     try {
       return this.#runJobs(runWithoutSavepoint);
     } catch (error) {
@@ -178,10 +178,10 @@ export class WriteQueue {
     }
   }
 
-  #runJobs(runJob: (connection: Connection, job: Job<unknown>) => Outcome): [Entry, Outcome][] {
+  #runJobs(runJob: (connection: SqliteConnection, job: Job<unknown>) => Outcome): [QueuedWrite, Outcome][] {
     const { clock } = this.#options.waits;
     const until = clock.monotonicMs() + maxTransactionMs;
-    const done: [Entry, Outcome][] = [];
+    const done: [QueuedWrite, Outcome][] = [];
     for (const entry of this.#entries) {
       done.push([entry, runJob(this.#connection, entry.job)]);
       if (clock.monotonicMs() >= until) break;
@@ -193,7 +193,7 @@ export class WriteQueue {
   #expire(): void {
     const { path, waits, busyTimeoutMs } = this.#options;
     const now = waits.clock.monotonicMs();
-    const waiting: Entry[] = [];
+    const waiting: QueuedWrite[] = [];
     for (const entry of this.#entries) {
       if (now - entry.sinceMs < busyTimeoutMs) waiting.push(entry);
       else entry.reject(lockTimeoutError(path, busyTimeoutMs));
@@ -203,7 +203,7 @@ export class WriteQueue {
 }
 
 /** Jobs throw `AgentmaticError` only before writing. Any other error may have left partial changes. */
-function runWithoutSavepoint(connection: Connection, job: Job<unknown>): Outcome {
+function runWithoutSavepoint(connection: SqliteConnection, job: Job<unknown>): Outcome {
   try {
     return { value: job(connection) };
   } catch (error) {
@@ -212,7 +212,7 @@ function runWithoutSavepoint(connection: Connection, job: Job<unknown>): Outcome
   }
 }
 
-function runWithSavepoint(connection: Connection, job: Job<unknown>): Outcome {
+function runWithSavepoint(connection: SqliteConnection, job: Job<unknown>): Outcome {
   connection.sql("SAVEPOINT job").run();
   try {
     const value = job(connection);

@@ -8,7 +8,7 @@ import { rejectHardLinks } from "./file-guard.ts";
 export type Synchronous = "full" | "normal";
 
 /** The part of a connection that operations use inside a transaction. */
-export interface Session {
+export interface SqliteSession {
   /** Prepares and caches a statement. The cache is unbounded, so never interpolate values into the text. */
   sql<R = Row>(text: string): Statement<R>;
   /**
@@ -18,7 +18,7 @@ export interface Session {
   readonly threadRowIds: Map<string, number>;
 }
 
-export interface Connection extends Session {
+export interface SqliteConnection extends SqliteSession {
   /** Throws a busy error (see `isBusy`) if the file is locked. */
   begin(kind: "IMMEDIATE" | "DEFERRED"): void;
   commit(): void;
@@ -29,7 +29,7 @@ export interface Connection extends Session {
 }
 
 /** Opens an existing file. Throws `FailedPrecondition` if it does not exist. */
-export async function openExisting(path: string, synchronous: Synchronous): Promise<Connection> {
+export async function openExisting(path: string, synchronous: Synchronous): Promise<SqliteConnection> {
   if (!existsSync(path))
     throw new AgentmaticError("FailedPrecondition", `SQLite ${path}: no such file; run setup() on the saver`);
   rejectHardLinks(path);
@@ -37,7 +37,7 @@ export async function openExisting(path: string, synchronous: Synchronous): Prom
 }
 
 /** Opens or creates the file. Throws `FailedPrecondition` if its directory does not exist. */
-export async function openOrCreate(path: string, synchronous: Synchronous): Promise<Connection> {
+export async function openOrCreate(path: string, synchronous: Synchronous): Promise<SqliteConnection> {
   const folder = dirname(path);
   if (!existsSync(folder))
     throw new AgentmaticError(
@@ -61,7 +61,7 @@ function preventReplanning(text: string): string {
  * checkpoint every 4,000 pages (32 MiB) copies frequently rewritten pages only once. `journal_size_limit` shrinks a WAL
  * that has grown.
  */
-function connect(db: Database, synchronous: Synchronous): Connection {
+function connect(db: Database, synchronous: Synchronous): SqliteConnection {
   try {
     db.exec(`
       PRAGMA busy_timeout = 0;

@@ -2,7 +2,7 @@
 import { invalid } from "../../../src/errors.ts";
 import { unquote } from "../../host/config/unquote.ts";
 
-export interface ParsedUrl {
+export interface SqliteUrl {
   path: string;
   zone?: string;
   region?: string;
@@ -11,12 +11,12 @@ export interface ParsedUrl {
 const form = `must look like "sqlite:./file.db" or "sqlite:///folder/file.db?region=eu-west-1&zone=eu"`;
 
 /** Throws `InvalidArgument` for a malformed URL. */
-export function parseUrl(url: string): ParsedUrl {
+export function parseUrl(url: string): SqliteUrl {
   const match = /^sqlite:(\/\/)?([^?#]+)(?:\?([^#]*))?$/.exec(unquote(url));
   if (!match) throw invalid("store", form);
   const [, authority, rawPath = "", query = ""] = match;
   if (authority && !rawPath.startsWith("/")) throw invalid("store", `must not include a host; it ${form}`);
-  const location: ParsedUrl = { path: decodePath(rawPath) };
+  const location: SqliteUrl = { path: decodePath(rawPath) };
   for (const [name, value] of new URLSearchParams(query)) {
     if (name !== "zone" && name !== "region")
       throw invalid("store", `has the unknown parameter "${name}". Use region or zone.`);
@@ -25,7 +25,7 @@ export function parseUrl(url: string): ParsedUrl {
   return location;
 }
 
-export function fromEnvironment(env: Readonly<Record<string, string | undefined>>): ParsedUrl {
+export function fromEnvironment(env: Readonly<Record<string, string | undefined>>): SqliteUrl {
   const path = env.AGENTMATIC_SQLITE_PATH;
   if (path) return { path: unquote(path) };
   const store = env.AGENTMATIC_STORE;

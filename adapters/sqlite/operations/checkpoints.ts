@@ -25,7 +25,7 @@ import type {
 } from "../../../src/checkpoint/saver.ts";
 import { checkSizes } from "../../../src/checkpoint/size-limits.ts";
 import { commitConflict, fencedOut, finishOfInactiveRun } from "../../../src/checkpoint/store-errors.ts";
-import type { Session } from "../connection/connection.ts";
+import type { SqliteSession } from "../connection/connection.ts";
 import type { SqlValue } from "../connection/driver.ts";
 import {
   deleteCheckpoints,
@@ -115,7 +115,7 @@ const ok: WriteResult = { ok: true };
 export const maxFastPathBytes = 4096;
 
 /** `unfenced` is the test hook that accepts every commit and overwrites existing ones. */
-export function writeCommit(session: Session, prepared: PreparedCommit, unfenced: boolean): WriteResult {
+export function writeCommit(session: SqliteSession, prepared: PreparedCommit, unfenced: boolean): WriteResult {
   const { commit } = prepared;
   const { fence, checkpoint, writes, finish: end } = commit;
   const held = checkCommitFast(session, commit);
@@ -132,7 +132,11 @@ export function writeCommit(session: Session, prepared: PreparedCommit, unfenced
   return ok;
 }
 
-export function putWrites(session: Session, { fence, writes }: TaskWritesRequest, unfenced: boolean): WriteResult {
+export function putWrites(
+  session: SqliteSession,
+  { fence, writes }: TaskWritesRequest,
+  unfenced: boolean,
+): WriteResult {
   const thread = findThread(session, fence.threadId);
   if (!thread || !(unfenced || isFenceValid(thread, fence))) throw fencedOut(fence);
   for (const write of writes) insertWrite(session, thread.id, write);
@@ -140,7 +144,7 @@ export function putWrites(session: Session, { fence, writes }: TaskWritesRequest
 }
 
 export function getCheckpoint(
-  session: Session,
+  session: SqliteSession,
   threadId: string,
   ns: string,
   checkpointId: string | undefined,
@@ -154,23 +158,23 @@ export function getCheckpoint(
 }
 
 export function listCheckpoints(
-  session: Session,
+  session: SqliteSession,
   { threadId, ns = "", before, runId, limit }: CheckpointQuery,
 ): StoredCheckpoint[] {
   const thread = findThread(session, threadId);
   if (!thread) return [];
   const from = before === undefined ? undefined : findById(session, thread, ns, before);
   if (before !== undefined && !from) return [];
-  const place = [thread.id, ns, from?.seq ?? Number.MAX_SAFE_INTEGER];
+  const rangeParameters = [thread.id, ns, from?.seq ?? Number.MAX_SAFE_INTEGER];
   const rows =
     runId === undefined
-      ? session.sql<CheckpointRow>(selectBefore).all(...place, limit)
-      : session.sql<CheckpointRow>(selectOfRunBefore).all(...place, runId, limit);
+      ? session.sql<CheckpointRow>(selectBefore).all(...rangeParameters, limit)
+      : session.sql<CheckpointRow>(selectOfRunBefore).all(...rangeParameters, runId, limit);
   return rows.map((row) => toStoredCheckpoint(session, threadId, thread, row));
 }
 
 /** SQLite orders text by its UTF-8 bytes, which is by code point. */
-export function listNamespaces(session: Session, { threadId, afterSeq, after, limit }: NamespaceQuery): string[] {
+export function listNamespaces(session: SqliteSession, { threadId, afterSeq, after, limit }: NamespaceQuery): string[] {
   const thread = findThread(session, threadId);
   if (!thread) return [];
   const rows = session
@@ -180,7 +184,7 @@ export function listNamespaces(session: Session, { threadId, afterSeq, after, li
 }
 
 /** Leaves the thread's row as a tombstone with a higher epoch (P2). */
-export function deleteThread(session: Session, threadId: string, withRunId?: string): void {
+export function deleteThread(session: SqliteSession, threadId: string, withRunId?: string): void {
   const thread = findThread(session, threadId);
   if (!thread) return;
   if (thread.active !== withRunId || session.sql(selectWaiting).get(thread.id)) checkIdle(threadId, thread);
@@ -194,11 +198,16 @@ export function deleteThread(session: Session, threadId: string, withRunId?: str
   session.sql(leaveTombstone).run(thread.id);
 }
 
-function findById(session: Session, thread: ThreadRow, ns: string, checkpointId: string): CheckpointRow | undefined {
+function findById(
+  session: SqliteSession,
+  thread: ThreadRow,
+  ns: string,
+  checkpointId: string,
+): CheckpointRow | undefined {
   return session.sql<CheckpointRow>(selectNamed).get(thread.id, ns, checkpointId);
 }
 
-function newestOf(session: Session, thread: ThreadRow, ns: string): CheckpointRow | undefined {
+function newestOf(session: SqliteSession, thread: ThreadRow, ns: string): CheckpointRow | undefined {
   // Every subgraph call looks up a new namespace. This index check avoids scanning the whole thread for it.
   if (!session.sql(selectAnyOf).get(thread.id, ns)) return undefined;
   return session.sql<CheckpointRow>(selectNewest).get(thread.id, ns);
@@ -208,7 +217,7 @@ function newestOf(session: Session, thread: ThreadRow, ns: string): CheckpointRo
  * Checks the commit without fetching the thread row, which saves a quarter of the time. Returns the row ID, or
  * undefined if it is not cached, the fence or head differs, or the row must be synced first.
  */
-function checkCommitFast(session: Session, commit: Commit): number | undefined {
+function checkCommitFast(session: SqliteSession, commit: Commit): number | undefined {
   const { fence, expectedHead, seq, checkpoint, finish: end } = commit;
   const { threadId, epoch, nonce } = fence;
   const row = session.threadRowIds.get(threadId);
@@ -232,7 +241,7 @@ function canSkipThreadUpdate({ commit: { seq, checkpoint, finish: end }, changed
  * Checks the commit, syncs the thread row and returns its ID. Returns undefined if the commit is already stored, and
  * throws if it is rejected.
  */
-function checkCommit(session: Session, commit: Commit, unfenced: boolean): number | undefined {
+function checkCommit(session: SqliteSession, commit: Commit, unfenced: boolean): number | undefined {
   const { fence, commitId, expectedHead, seq, finish: end } = commit;
   const thread = findThread(session, fence.threadId);
   if (!thread) throw fencedOut(fence);
@@ -256,7 +265,7 @@ function headColumns({ commitId, seq, checkpoint }: Commit, row: number): SqlVal
 }
 
 function storeCheckpoint(
-  session: Session,
+  session: SqliteSession,
   row: number,
   prepared: PreparedCommit,
   unfenced: boolean,
@@ -283,12 +292,12 @@ function storeCheckpoint(
     );
 }
 
-function insertWrite(session: Session, row: number, write: TaskWrites): void {
+function insertWrite(session: SqliteSession, row: number, write: TaskWrites): void {
   session.sql(insertTaskWrite).run(row, write.ns, write.checkpointId, write.taskId, write.kind, write.path, write.data);
 }
 
 function toStoredCheckpoint(
-  session: Session,
+  session: SqliteSession,
   threadId: string,
   thread: ThreadRow,
   row: CheckpointRow,
@@ -313,13 +322,18 @@ function toStoredCheckpoint(
   };
 }
 
-export function taskWritesOf(session: Session, thread: ThreadRow, ns: string, checkpointId: string): TaskWrites[] {
+export function taskWritesOf(
+  session: SqliteSession,
+  thread: ThreadRow,
+  ns: string,
+  checkpointId: string,
+): TaskWrites[] {
   const rows = session.sql<WriteRow>(selectTaskWrites).all(thread.id, ns, checkpointId);
   return rows.map(({ task_id, path, kind, data }) => ({ ns, checkpointId, taskId: task_id, path, kind, data }));
 }
 
 function gather(
-  session: Session,
+  session: SqliteSession,
   threadId: string,
   thread: ThreadRow,
   row: CheckpointRow,

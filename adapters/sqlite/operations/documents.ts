@@ -8,7 +8,7 @@ import {
   documentRange,
   type StoredDocument,
 } from "../../../src/run/store/document-store.ts";
-import type { Session } from "../connection/connection.ts";
+import type { SqliteSession } from "../connection/connection.ts";
 import { deleteDocument, replaceDocument, selectDocument, selectDocuments } from "../sql/statements.ts";
 import { indexThreadRecord } from "./search.ts";
 
@@ -18,13 +18,13 @@ interface Row {
   readonly value: Uint8Array;
 }
 
-export function find(session: Session, key: string): StoredDocument | undefined {
+export function find(session: SqliteSession, key: string): StoredDocument | undefined {
   checkDocumentKey(key);
   const row = session.sql<Row>(selectDocument).get(key);
   return row && { ...row };
 }
 
-export function put(session: Session, wanted: DocumentPut): void {
+export function put(session: SqliteSession, wanted: DocumentPut): void {
   checkDocument(wanted);
   const { key, version, expected, value } = wanted;
   const found = find(session, key)?.version ?? null;
@@ -34,13 +34,13 @@ export function put(session: Session, wanted: DocumentPut): void {
   session.sql(replaceDocument).run(key, version, value);
 }
 
-export function remove(session: Session, key: string, expected: string): void {
+export function remove(session: SqliteSession, key: string, expected: string): void {
   const found = find(session, key);
   if (found && found.version !== expected) throw documentConflict(key);
   session.sql(deleteDocument).run(key);
 }
 
-export function list(session: Session, query: DocumentsQuery): StoredDocument[] {
+export function list(session: SqliteSession, query: DocumentsQuery): StoredDocument[] {
   const { from, after, to } = documentRange(query);
   return session
     .sql<Row>(selectDocuments)

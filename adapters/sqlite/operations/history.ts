@@ -20,7 +20,7 @@ import type {
   StoredCommit,
   ThreadsQuery,
 } from "../../../src/checkpoint/saver.ts";
-import type { Session } from "../connection/connection.ts";
+import type { SqliteSession } from "../connection/connection.ts";
 import {
   deleteCheckpoint,
   deleteRemain,
@@ -57,7 +57,7 @@ interface CommitRow extends MetadataRow {
   readonly changed: Uint8Array;
 }
 
-export function listCommits(session: Session, { threadId, afterSeq, limit }: CommitsQuery): StoredCommit[] {
+export function listCommits(session: SqliteSession, { threadId, afterSeq, limit }: CommitsQuery): StoredCommit[] {
   const thread = findThread(session, threadId);
   if (!thread) return [];
   const rows = session.sql<CommitRow>(selectCommits).all(thread.id, afterSeq, thread.id, afterSeq, limit);
@@ -69,12 +69,12 @@ export function listCommits(session: Session, { threadId, afterSeq, limit }: Com
   });
 }
 
-export function listThreads(session: Session, { after = "", limit }: ThreadsQuery): string[] {
+export function listThreads(session: SqliteSession, { after = "", limit }: ThreadsQuery): string[] {
   const rows = session.sql<{ thread: string }>(selectThreads).all(after, limit);
   return rows.map(({ thread }) => thread);
 }
 
-export function prune(session: Session, { threadId, ...request }: PruneRequest): number {
+export function prune(session: SqliteSession, { threadId, ...request }: PruneRequest): number {
   const thread = findThread(session, threadId);
   if (!thread) return 0;
   checkIdle(threadId, thread);
@@ -82,7 +82,7 @@ export function prune(session: Session, { threadId, ...request }: PruneRequest):
   return remove(session, thread, rows, planPrune(rows, thread.checkpoint_id, request));
 }
 
-export function removeRun(session: Session, runId: string): void {
+export function removeRun(session: SqliteSession, runId: string): void {
   const run = findRun(session, runId);
   if (!run) return;
   const { threadId } = run.record.spec;
@@ -94,25 +94,25 @@ export function removeRun(session: Session, runId: string): void {
   session.sql(deleteRun).run(run.id);
 }
 
-export function touch(session: Session, threadId: string, atMs: number): void {
+export function touch(session: SqliteSession, threadId: string, atMs: number): void {
   session.sql(touchThread).run(atMs, threadId);
 }
 
 /** Lists expiry candidates. `expireThread` rechecks each one in its own write. */
-export function findExpired(session: Session, { beforeMs, limit }: ExpireRequest): string[] {
+export function findExpired(session: SqliteSession, { beforeMs, limit }: ExpireRequest): string[] {
   const rows = session.sql<{ thread: string }>(selectExpired).all(beforeMs, limit);
   return rows.map(({ thread }) => thread);
 }
 
 /** Returns false if the thread was used or deleted since it was listed. */
-export function expireThread(session: Session, threadId: string, beforeMs: number): boolean {
+export function expireThread(session: SqliteSession, threadId: string, beforeMs: number): boolean {
   const thread = findThread(session, threadId);
   if (!thread || thread.active !== null || thread.deleted === 1 || !(thread.touched < beforeMs)) return false;
   deleteThread(session, threadId);
   return true;
 }
 
-function historyOf(session: Session, thread: ThreadRow): HistoryRow[] {
+function historyOf(session: SqliteSession, thread: ThreadRow): HistoryRow[] {
   const rows = session.sql<MetadataRow>(selectHistory).all(thread.id, thread.id);
   return rows.map((row) => ({
     seq: row.seq,
@@ -130,13 +130,13 @@ interface RetainedValues {
   readonly changed: Uint8Array;
 }
 
-function remove(session: Session, thread: ThreadRow, rows: readonly HistoryRow[], plan: PrunePlan): number {
+function remove(session: SqliteSession, thread: ThreadRow, rows: readonly HistoryRow[], plan: PrunePlan): number {
   // Decode everything before the first write, so that corrupt data cannot leave a partial prune.
-  const remains = [...plan.hollow].map(([seq, needs]) => loadRetainedValues(session, thread, seq, needs));
+  const remains = [...plan.valuesOnly].map(([seq, needs]) => loadRetainedValues(session, thread, seq, needs));
   const bySeq = new Map(rows.map((row) => [row.seq, row]));
   for (const { seq, changed } of remains) session.sql(replaceRemain).run(changed, thread.id, seq, thread.id, seq);
   for (const seq of plan.removed) session.sql(deleteRemain).run(thread.id, seq);
-  for (const seq of [...plan.removed, ...plan.hollow.keys()]) {
+  for (const seq of [...plan.removed, ...plan.valuesOnly.keys()]) {
     const { ns, checkpointId, hollow } = bySeq.get(seq)!;
     if (hollow) continue;
     session.sql(deleteCheckpoint).run(thread.id, seq);
@@ -146,7 +146,7 @@ function remove(session: Session, thread: ThreadRow, rows: readonly HistoryRow[]
 }
 
 function loadRetainedValues(
-  session: Session,
+  session: SqliteSession,
   thread: ThreadRow,
   seq: number,
   needs: ReferencedChannels,

@@ -14,7 +14,7 @@ import { claimedState, initialState } from "../../../src/run/lifecycle/state-tra
 import { isTerminal, type RunRecord, type RunSpec, type RunState, type RunStatus } from "../../../src/run/record.ts";
 import type { Admission, Admitted, RunQuery } from "../../../src/run/store/run-store.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim.ts";
-import type { Session } from "../connection/connection.ts";
+import type { SqliteSession } from "../connection/connection.ts";
 import {
   giveTicket,
   incrementLease,
@@ -51,12 +51,12 @@ interface StoredRun {
   readonly record: RunRecord;
 }
 
-export function findRun(session: Session, runId: string): StoredRun | undefined {
+export function findRun(session: SqliteSession, runId: string): StoredRun | undefined {
   const row = session.sql<RunRow>(selectRunById).get(runId);
   return row && { id: row.id, thread: row.thread, record: recordOf(row) };
 }
 
-export function admit(session: Session, { spec, coordinator, whenBusy, claimer }: Admission): Admitted {
+export function admit(session: SqliteSession, { spec, coordinator, whenBusy, claimer }: Admission): Admitted {
   const { runId, threadId } = spec;
   const existing = findRun(session, runId)?.record;
   if (existing) return existingAdmission(session, existing, spec, claimer);
@@ -67,29 +67,34 @@ export function admit(session: Session, { spec, coordinator, whenBusy, claimer }
     throw threadBusy(threadId, thread.active);
   }
   const [ticket, active, head] = [thread.tickets + 1, thread.active === null, headOf(thread)];
-  const taker = active ? claimer : undefined;
-  const { epoch, nonce } = taker ? { epoch: thread.epoch + 1, nonce: taker.nonce } : thread;
+  const activeClaimer = active ? claimer : undefined;
+  const { epoch, nonce } = activeClaimer ? { epoch: thread.epoch + 1, nonce: activeClaimer.nonce } : thread;
   const queued = initialState(coordinator);
-  const state = taker ? claimedState({ spec, state: queued }, taker.owner, head) : queued;
+  const state = activeClaimer ? claimedState({ spec, state: queued }, activeClaimer.owner, head) : queued;
   const specText = JSON.stringify(specJson(spec));
   const touched = Math.max(thread.touched, spec.createdAtMs);
   const columns = [epoch, nonce, ticket, thread.active ?? runId, touched];
   if (found) session.sql(giveTicket).run(...columns, found.id);
   const row = found?.id ?? session.sql(insertThread).insert(...columns, threadId);
-  if (taker) cacheRowId(session, threadId, row);
+  if (activeClaimer) cacheRowId(session, threadId, row);
   const id = session
     .sql(insertRun)
     .insert(runId, row, ticket, ...stateColumns(state), state.lease, Number(state.cancelRequested), stateText(state));
   session.sql(insertSpec).run(specText, spec.input, id);
   if (spec.terms) indexRun(session, id, spec.terms);
   const record = { spec, state, ticket, active, headSeq: head.seq };
-  return taker
+  return activeClaimer
     ? { record, created: true, claim: { fence: { threadId, epoch, nonce }, head } }
     : { record, created: true };
 }
 
 /** Includes the claim if this same admission succeeded earlier (P7). */
-function existingAdmission(session: Session, record: RunRecord, spec: RunSpec, claimer: Claimer | undefined): Admitted {
+function existingAdmission(
+  session: SqliteSession,
+  record: RunRecord,
+  spec: RunSpec,
+  claimer: Claimer | undefined,
+): Admitted {
   if (record.spec.inputHash !== spec.inputHash) {
     throw runIdReused(spec.runId);
   }
@@ -100,7 +105,7 @@ function existingAdmission(session: Session, record: RunRecord, spec: RunSpec, c
   return { record, created: false, claim: { fence, head: headOf(thread) } };
 }
 
-export function updateRun(session: Session, runId: string, next: RunState): RunRecord {
+export function updateRun(session: SqliteSession, runId: string, next: RunState): RunRecord {
   const run = findRun(session, runId);
   if (!run) throw runNotFound(runId);
   const { state } = run.record;
@@ -115,7 +120,7 @@ export function updateRun(session: Session, runId: string, next: RunState): RunR
   return findRun(session, runId)!.record;
 }
 
-export function claim(session: Session, request: ClaimRequest): Claim {
+export function claim(session: SqliteSession, request: ClaimRequest): Claim {
   const thread = findThread(session, request.threadId);
   const run = findRun(session, request.runId);
   if (!thread || !run || run.thread !== thread.id || thread.active !== request.runId) {
@@ -138,7 +143,7 @@ export function claim(session: Session, request: ClaimRequest): Claim {
   return { fence, head, record: { ...run.record, state: claimed } };
 }
 
-export function renew(session: Session, { fence, runId }: RenewRequest): RenewResult {
+export function renew(session: SqliteSession, { fence, runId }: RenewRequest): RenewResult {
   const thread = findThread(session, fence.threadId);
   if (!thread || thread.active !== runId || !isFenceValid(thread, fence)) throw fencedOut(fence);
   const run = session.sql<{ id: number; cancel: number }>(selectCancel).get(runId);
@@ -148,7 +153,7 @@ export function renew(session: Session, { fence, runId }: RenewRequest): RenewRe
 }
 
 /** Finishes a run as part of its final commit (P9), releasing the thread without changing the epoch. */
-export function finish(session: Session, { runId, status, outcome }: RunFinish): void {
+export function finish(session: SqliteSession, { runId, status, outcome }: RunFinish): void {
   const run = session.sql<Pick<RunRow, "id" | "thread" | "state">>(selectState).get(runId);
   if (!run) return;
   const state = JSON.parse(run.state) as RunState;
@@ -156,7 +161,7 @@ export function finish(session: Session, { runId, status, outcome }: RunFinish):
   release(session, run.thread, runId, false);
 }
 
-export function listRuns(session: Session, query: RunQuery): RunRecord[] {
+export function listRuns(session: SqliteSession, query: RunQuery): RunRecord[] {
   const { statuses, threadId, coordinator, notCoordinator, after, limit } = query;
   const text = selectRuns({
     thread: threadId !== undefined,
@@ -175,18 +180,18 @@ export function listRuns(session: Session, query: RunQuery): RunRecord[] {
  * Activates the thread's next queued run. Set `fenceOut` to increment the epoch when the run was not ended by its
  * owner.
  */
-function release(session: Session, thread: number, runId: string, fenceOut: boolean): void {
+function release(session: SqliteSession, thread: number, runId: string, fenceOut: boolean): void {
   session.sql(releaseThread).run(fenceOut ? 1 : 0, thread, runId);
 }
 
 /** Omits the lease counter, which the worker may have renewed since the caller read the record. */
-function writeState(session: Session, id: number, state: RunState): void {
+function writeState(session: SqliteSession, id: number, state: RunState): void {
   session
     .sql(updateState)
     .run(...stateColumns(state), Number(state.cancelRequested), stateText(state), isTerminal(state.status) ? 0 : 1, id);
 }
 
-function renewLease(session: Session, id: number): void {
+function renewLease(session: SqliteSession, id: number): void {
   session.sql(incrementLease).run(id);
 }
 

@@ -1,8 +1,11 @@
 /** Deleted rows remain in free pages and in the WAL until they are overwritten. */
-import type { Connection } from "../connection/connection.ts";
+import type { SqliteConnection } from "../connection/connection.ts";
 
 /** Rebuilds the file and truncates the WAL, retrying while other processes use the database. */
-export async function scrub(connection: Connection, retry: <T>(body: () => T) => Promise<Awaited<T>>): Promise<void> {
+export async function scrub(
+  connection: SqliteConnection,
+  retry: <T>(body: () => T) => Promise<Awaited<T>>,
+): Promise<void> {
   await retry(() => connection.exec("VACUUM"));
   await retry(() => {
     const done = connection.sql<{ busy: number }>("PRAGMA wal_checkpoint(TRUNCATE)").get();

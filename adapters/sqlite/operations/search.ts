@@ -3,10 +3,10 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import type { DocumentPut } from "../../../src/run/store/document-store.ts";
 import { threadRecordPrefix } from "../../../src/run/store/thread-record.ts";
 import type { SearchParameters } from "../../host/search/search-dialect.ts";
-import type { Session } from "../connection/connection.ts";
+import type { SqliteSession } from "../connection/connection.ts";
 import { deleteThreadTerms, insertRunTerm, insertThreadTerm, selectSearchSchema } from "../sql/search.ts";
 
-export function executeSearch(session: Session, statement: string, parameters: SearchParameters): unknown[][] {
+export function executeSearch(session: SqliteSession, statement: string, parameters: SearchParameters): unknown[][] {
   requireSearchSchema(session);
   const values: (string | number | null)[] = [];
   const text = statement.replaceAll(/@(\w+)/g, (_match, name: string) => {
@@ -20,11 +20,11 @@ export function executeSearch(session: Session, statement: string, parameters: S
     .map((row) => Object.values(row));
 }
 
-export function indexRun(session: Session, rowId: number, terms: string): void {
+export function indexRun(session: SqliteSession, rowId: number, terms: string): void {
   for (const term of terms.split(" ")) session.sql(insertRunTerm).run(rowId, term);
 }
 
-export function indexThreadRecord(session: Session, { key, index }: DocumentPut): void {
+export function indexThreadRecord(session: SqliteSession, { key, index }: DocumentPut): void {
   if (!index) return;
   requireSearchSchema(session);
   const threadId = key.slice(threadRecordPrefix.length);
@@ -32,7 +32,7 @@ export function indexThreadRecord(session: Session, { key, index }: DocumentPut)
   for (const term of ["", ...index.terms]) session.sql(insertThreadTerm).run(threadId, term, index.createdAtMs);
 }
 
-export function requireSearchSchema(session: Session): void {
+export function requireSearchSchema(session: SqliteSession): void {
   if (session.sql(selectSearchSchema).get()) return;
   throw new AgentmaticError("FailedPrecondition", "This SQLite file has no search indexes yet. Call setup() once.");
 }

@@ -8,7 +8,7 @@
 
 import type { Fence, ThreadHead } from "../../../src/checkpoint/saver.ts";
 import { threadBusy } from "../../../src/checkpoint/store-errors.ts";
-import type { Session } from "../connection/connection.ts";
+import type { SqliteSession } from "../connection/connection.ts";
 import { selectThread } from "../sql/statements.ts";
 
 export interface ThreadRow {
@@ -30,14 +30,14 @@ export interface ThreadRow {
   readonly deleted: number;
 }
 
-export function findThread(session: Session, threadId: string): ThreadRow | undefined {
+export function findThread(session: SqliteSession, threadId: string): ThreadRow | undefined {
   return session.sql<ThreadRow>(selectThread).get(threadId);
 }
 
 /** Bounds the cache, because entries are not evicted when a run finishes in another process. */
 export const maxCachedRowIds = 10_000;
 
-export function cacheRowId({ threadRowIds }: Session, threadId: string, row: number): void {
+export function cacheRowId({ threadRowIds }: SqliteSession, threadId: string, row: number): void {
   if (threadRowIds.size >= maxCachedRowIds) threadRowIds.clear();
   threadRowIds.set(threadId, row);
 }

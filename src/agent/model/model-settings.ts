@@ -17,7 +17,7 @@ import { checkModel, type LanguageModel } from "./language-model.ts";
 import type { TurnOptions } from "./model-turn.ts";
 import { selectTools } from "./offer-tools.ts";
 import type { PrepareStep, SystemPrompt } from "./prepare-step.ts";
-import { checkRateLimit, checkSharedLimit, type RateLimitPolicy, type SharedLimit } from "./rate-limit.ts";
+import { checkRateLimit, checkSharedLimit, type RateLimitPolicy, type SharedModelLimit } from "./rate-limit.ts";
 
 export interface ModelSettings extends CallSettings {
   llm: LanguageModel;
@@ -43,7 +43,7 @@ export interface ModelSettings extends CallSettings {
    */
   rateLimit?: RateLimitPolicy | false;
   /** Limits model requests and tokens per minute across all processes that share the store. */
-  sharedLimit?: SharedLimit;
+  sharedLimit?: SharedModelLimit;
   /** Suspends calls to the model after repeated failures. */
   circuitBreaker?: BreakerPolicy;
   /** Retries the whole model step, including its fallbacks. It changes the default of `maxRetries` to 0. */
@@ -88,12 +88,12 @@ export const agentOptionHints: Readonly<Record<string, string>> = {
   recursionLimit: "maxSteps",
 };
 
-export type Policies = Pick<NodeOptions, "circuitBreaker" | "retryPolicy" | "timeout">;
+export type ModelPolicies = Pick<NodeOptions, "circuitBreaker" | "retryPolicy" | "timeout">;
 
 export interface ModelNode {
   readonly turn: TurnOptions;
   /** The policies of the node that calls the model. */
-  readonly policies: Policies;
+  readonly policies: ModelPolicies;
 }
 
 /** Validates the settings and splits them into turn options and node policies. Throws `InvalidArgument`. */
@@ -141,9 +141,9 @@ export function checkFunction(value: unknown, field: string): void {
 
 /** Validates node policies. Throws `InvalidArgument` with `prefix` before the option's name. */
 export function nodePolicies(
-  { circuitBreaker, retryPolicy, timeout }: { [K in keyof Policies]: Policies[K] | undefined },
+  { circuitBreaker, retryPolicy, timeout }: { [K in keyof ModelPolicies]: ModelPolicies[K] | undefined },
   prefix: string,
-): Policies {
+): ModelPolicies {
   if (circuitBreaker !== undefined) checkBreaker(`${prefix}circuitBreaker`, circuitBreaker);
   for (const policy of toRetryPolicies(retryPolicy)) checkRetry(`${prefix}retryPolicy`, policy);
   return {

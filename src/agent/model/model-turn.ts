@@ -29,7 +29,7 @@ export interface TurnOptions extends StepOptions {
 }
 
 /** The state update that a model turn produces. */
-export interface Turn<Output = unknown> {
+export interface ModelTurn<Output = unknown> {
   readonly messages: AgentMessage;
   /** The total usage of all requests. */
   readonly usage: Usage;
@@ -38,7 +38,7 @@ export interface Turn<Output = unknown> {
 }
 
 /** Sends the conversation, followed by messages that are not stored in it. */
-type Ask = (extra: readonly AgentMessage[], stream: MessageStream) => Promise<ModelResponse>;
+type CallModel = (extra: readonly AgentMessage[], stream: MessageStream) => Promise<ModelResponse>;
 
 /** The number of attempts that the model gets to produce valid structured output. */
 const maxOutputAttempts = 3;
@@ -51,7 +51,11 @@ const maxPauses = 20;
  * @throws `BudgetExceeded` before a call that would exceed the budget.
  * @throws `InvalidArgument` if the structured output is still invalid after the last attempt.
  */
-export async function runModelTurn(options: TurnOptions, state: Conversation, context: NodeContext): Promise<Turn> {
+export async function runModelTurn(
+  options: TurnOptions,
+  state: Conversation,
+  context: NodeContext,
+): Promise<ModelTurn> {
   const { final, fallbacks, contextWindow } = options;
   const continuesTask = options.continuesTask || state.messages.at(-1)?.role === "tool";
   const usage = new TurnUsage(context, state.usage, options.budget, continuesTask);
@@ -77,22 +81,23 @@ export async function runModelTurn(options: TurnOptions, state: Conversation, co
       return textOf(message);
     },
   );
-  const ask: Ask = (extra, stream) => window.send(extra, (prompt) => send(target, { prompt, ...offered }, stream));
+  const callModel: CallModel = (extra, stream) =>
+    window.send(extra, (prompt) => send(target, { prompt, ...offered }, stream));
 
-  const { message, ...output } = await requestValidMessage(ask, final, context);
+  const { message, ...output } = await requestValidMessage(callModel, final, context);
   return { messages: window.annotate(markInactiveTools(message, options.tools, tools)), usage: usage.total, ...output };
 }
 
 /** Asks again while the final answer does not match the output schema. Invalid answers are not stored. */
 async function requestValidMessage(
-  ask: Ask,
+  callModel: CallModel,
   final: StructuredOutput | undefined,
   context: NodeContext,
 ): Promise<{ readonly message: AssistantMessage; readonly output?: unknown }> {
   let correction: readonly AgentMessage[] = [];
   for (let attempt = 1; ; attempt++) {
     const stream = new MessageStream(attempt === 1 ? context.taskId : `${context.taskId}/${attempt}`, context);
-    const message = await requestWholeMessage(ask, correction, stream);
+    const message = await requestWholeMessage(callModel, correction, stream);
     if (!final || getToolCalls(message).length > 0) return { message };
     const read = await final.read(textOf(message));
     // If the model's output looks like an overwrite marker, wrap it so that it is stored literally.
@@ -111,13 +116,13 @@ async function requestValidMessage(
 
 /** A provider may pause a long turn of its own tool calls. Sending the partial message back continues it. */
 async function requestWholeMessage(
-  ask: Ask,
+  callModel: CallModel,
   extra: readonly AgentMessage[],
   stream: MessageStream,
 ): Promise<AssistantMessage> {
   let partial: AssistantMessage | undefined;
   for (let pauses = 0; pauses <= maxPauses; pauses++) {
-    const { message, result }: ModelResponse = await ask(partial ? [...extra, partial] : extra, stream);
+    const { message, result }: ModelResponse = await callModel(partial ? [...extra, partial] : extra, stream);
     partial = partial ? { ...message, content: [...partial.content, ...message.content] } : message;
     if (result.finishReason.raw !== "pause_turn" || getToolCalls(message).length > 0) return partial;
   }

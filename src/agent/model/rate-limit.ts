@@ -24,14 +24,16 @@ export interface RateLimitPolicy {
 }
 
 /** A fixed rate limit, or a function that selects one for each call, such as one limit per customer. */
-export type SharedLimit = LimitPolicy | ((context: Pick<NodeContext, "runId" | "threadId" | "context">) => LimitPolicy);
+export type SharedModelLimit =
+  | LimitPolicy
+  | ((context: Pick<NodeContext, "runId" | "threadId" | "context">) => LimitPolicy);
 
-export function checkSharedLimit(limit: SharedLimit | undefined, field: string): void {
+export function checkSharedLimit(limit: SharedModelLimit | undefined, field: string): void {
   if (limit !== undefined && typeof limit !== "function") checkLimit(field, limit);
 }
 
 /** Waits until the shared limit allows one more call. */
-export async function acquirePermit(limit: SharedLimit, context: NodeContext): Promise<LimitPass> {
+export async function acquirePermit(limit: SharedModelLimit, context: NodeContext): Promise<LimitPass> {
   return await context.limit(typeof limit === "function" ? limit(context) : limit);
 }
 
@@ -90,7 +92,7 @@ export async function waitForRateLimit(
 interface RateLimitResponse {
   readonly status: number;
   /** The delay that the provider requested, or 0 if it requested none. */
-  readonly askedMs: number;
+  readonly retryAfterMs: number;
 }
 
 /** Returns the delay before the next attempt. Throws `ResourceExhausted` if no attempts or time remain. */
@@ -98,28 +100,28 @@ function computeDelayMs(
   { ports, deadlineMs }: WaitContext,
   policy: RateLimitPolicy,
   attempt: number,
-  { status, askedMs }: RateLimitResponse,
+  { status, retryAfterMs }: RateLimitResponse,
   waitedMs: number,
   cause: unknown,
 ): number {
   const { maxTries = 6, initialMs = 1_000, maxDelayMs = 30_000, maxWaitMs = 300_000 } = policy;
   const random = ports.random.next();
   const exponentialMs = Math.min(initialMs * 2 ** (attempt - 1), maxDelayMs) * (0.5 + random / 2);
-  const minDelayMs = askedMs > 0 ? askedMs : exponentialMs;
+  const minDelayMs = retryAfterMs > 0 ? retryAfterMs : exponentialMs;
   const remainingMs = Math.min(
     maxWaitMs - waitedMs,
     deadlineMs === undefined ? Number.POSITIVE_INFINITY : deadlineMs - ports.clock.monotonicMs(),
   );
   if (attempt < maxTries && minDelayMs < remainingMs) {
-    const jitterMs = askedMs > 0 ? random * Math.min(askedMs / 10, maxJitterMs) : 0;
+    const jitterMs = retryAfterMs > 0 ? random * Math.min(retryAfterMs / 10, maxJitterMs) : 0;
     return Math.min(minDelayMs + jitterMs, remainingMs);
   }
-  const asks = askedMs > 0 ? ` and requested a delay of ${Math.ceil(askedMs)} ms` : "";
+  const requestedDelay = retryAfterMs > 0 ? ` and requested a delay of ${Math.ceil(retryAfterMs)} ms` : "";
   const why =
     attempt >= maxTries
       ? `giving up after ${attempt} attempts`
       : `only ${Math.max(0, Math.floor(remainingMs))} ms remain before the deadline or rateLimit.maxWaitMs`;
-  const text = `The model provider returned HTTP ${status}${asks}; ${why}`;
+  const text = `The model provider returned HTTP ${status}${requestedDelay}; ${why}`;
   throw new AgentmaticError("ResourceExhausted", text, {
     cause,
     retryAfterMs: Math.ceil(minDelayMs),
@@ -137,16 +139,16 @@ export function parseRateLimitError(thrown: unknown, wallMs: number): RateLimitR
     Object.entries(fieldsOf(responseHeaders)).map(([name, value]) => [name.toLowerCase(), value] as const),
   );
   const exact = Number(headers.get("retry-after-ms") ?? Number.NaN);
-  const askedMs = exact > 0 ? exact : readRetryAfter(headers.get("retry-after"), wallMs);
-  return { status: statusCode as number, askedMs };
+  const retryAfterMs = exact > 0 ? exact : readRetryAfter(headers.get("retry-after"), wallMs);
+  return { status: statusCode as number, retryAfterMs };
 }
 
 /** Parses Retry-After, in seconds or as a date (RFC 9110, section 10.2.3), to milliseconds. Returns 0 if invalid. */
 function readRetryAfter(value: unknown, wallMs: number): number {
   if (typeof value !== "string" || value.trim() === "") return 0;
   const seconds = Number(value);
-  const askedMs = Number.isNaN(seconds) ? Date.parse(value) - wallMs : seconds * 1_000;
-  return askedMs > 0 ? askedMs : 0;
+  const retryAfterMs = Number.isNaN(seconds) ? Date.parse(value) - wallMs : seconds * 1_000;
+  return retryAfterMs > 0 ? retryAfterMs : 0;
 }
 
 function fieldsOf(value: unknown): Readonly<Record<string, unknown>> {

@@ -16,18 +16,18 @@ import type { CallSettings } from "./call-settings.ts";
 import { callModel, type LanguageModel, normalizeResponse, openStream } from "./language-model.ts";
 import type { MessageStream } from "./message-stream.ts";
 import { type AssistantMessage, dropIncompleteCalls, toAssistantMessage } from "./model-response.ts";
-import { acquirePermit, type SharedLimit } from "./rate-limit.ts";
-import { RequestRetries, type RetryOptions } from "./request-retries.ts";
+import { acquirePermit, type SharedModelLimit } from "./rate-limit.ts";
+import { RequestRetries, type RequestRetryOptions } from "./request-retries.ts";
 import { assembleResponse } from "./response-stream.ts";
 
-export interface ModelRequestOptions extends RetryOptions {
+export interface ModelRequestOptions extends RequestRetryOptions {
   readonly model: LanguageModel;
   /** The region that hosts the model. Without it, runs with a residency rule cannot use the model. */
   readonly region?: string | undefined;
   readonly price?: Price | undefined;
   readonly settings?: CallSettings;
   readonly download?: Download | undefined;
-  readonly sharedLimit?: SharedLimit | undefined;
+  readonly sharedLimit?: SharedModelLimit | undefined;
   /** Streams even without subscribers, so that each chunk resets the idle timeout. */
   readonly alwaysStream?: boolean;
   /** Hides the response from stream subscribers. Used for internal requests such as query rewriting. */
@@ -106,7 +106,7 @@ async function traceRequest(
   prompt: LanguageModelV4Prompt,
   request: () => Promise<LanguageModelV4GenerateResult>,
 ): Promise<LanguageModelV4GenerateResult> {
-  span.tell(genAi.inputMessages, () => prompt, ["messages"], true, toGenAiMessages);
+  span.recordContent(genAi.inputMessages, () => prompt, ["messages"], true, toGenAiMessages);
   try {
     const result = await span.around(request);
     const { usage, response, finishReason, content } = result;
@@ -118,7 +118,7 @@ async function traceRequest(
       ...(response?.modelId ? { [genAi.responseModel]: response.modelId } : {}),
     });
     const reshape = (messages: unknown) => toGenAiMessages(messages, finishReason.unified);
-    span.tell(genAi.outputMessages, () => [{ role: "assistant", content }], ["messages"], false, reshape);
+    span.recordContent(genAi.outputMessages, () => [{ role: "assistant", content }], ["messages"], false, reshape);
     return result;
   } catch (thrown) {
     span.fail(AgentmaticError.from(thrown));

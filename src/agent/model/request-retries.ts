@@ -6,7 +6,7 @@ import { backoffDelayMs } from "../../util/backoff.ts";
 import { isPromptRejection, isRetryableModelError } from "./model-errors.ts";
 import { parseRateLimitError, type RateLimitPolicy, waitForRateLimit } from "./rate-limit.ts";
 
-export interface RetryOptions {
+export interface RequestRetryOptions {
   readonly rateLimit?: RateLimitPolicy | false | undefined;
   /** True if the node has a retry policy, whose attempts the default retries would multiply. */
   readonly hasRetryPolicy?: boolean;
@@ -23,7 +23,11 @@ export class RequestRetries {
   #rateLimitedAttempts = 0;
   #waitedMs = 0;
 
-  constructor({ rateLimit = {}, hasRetryPolicy }: RetryOptions, maxRetries: number | undefined, context: NodeContext) {
+  constructor(
+    { rateLimit = {}, hasRetryPolicy }: RequestRetryOptions,
+    maxRetries: number | undefined,
+    context: NodeContext,
+  ) {
     this.#context = context;
     this.#maxRetries = maxRetries ?? (hasRetryPolicy ? 0 : defaultMaxRetries);
     this.#rateLimit = rateLimit && maxRetries !== undefined ? { maxTries: maxRetries + 1, ...rateLimit } : rateLimit;

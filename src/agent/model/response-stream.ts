@@ -94,7 +94,7 @@ type Text = { type: "text" | "reasoning"; text: string; providerMetadata?: Share
 class ResponseAssembler {
   readonly #content: LanguageModelV4Content[] = [];
   /** Text blocks by type and stream ID, because a model may interleave several. */
-  readonly #texts: Map<string, { readonly part: Text; readonly pieces: string[] }> = new Map();
+  readonly #texts: Map<string, { readonly part: Text; readonly deltas: string[] }> = new Map();
   #chars = 0;
   #parts = 0;
   #end: { usage: LanguageModelV4Usage; finishReason: LanguageModelV4FinishReason } | undefined;
@@ -138,7 +138,7 @@ class ResponseAssembler {
   result(): LanguageModelV4GenerateResult {
     if (!this.#end || isCutOff(this.#end.finishReason))
       throw new AgentmaticError("Unavailable", "The model's response stream was cut off before it finished");
-    for (const { part, pieces } of this.#texts.values()) part.text = pieces.join("");
+    for (const { part, deltas } of this.#texts.values()) part.text = deltas.join("");
     const { usage, finishReason } = this.#end;
     const result = { content: this.#content.filter(hasContent), usage, finishReason, warnings: [] };
     checkResponse(result);
@@ -152,7 +152,7 @@ class ResponseAssembler {
     const key = `${type} ${id}`;
     let open = this.#texts.get(key);
     if (!open) {
-      open = { part: { type, text: "" }, pieces: [] };
+      open = { part: { type, text: "" }, deltas: [] };
       this.#texts.set(key, open);
       this.#content.push(open.part);
     }
@@ -160,7 +160,7 @@ class ResponseAssembler {
     if (providerMetadata) open.part.providerMetadata = providerMetadata;
     if (!delta) return;
     this.#count(delta.length);
-    open.pieces.push(delta);
+    open.deltas.push(delta);
   }
 
   #count(chars: number): void {

@@ -47,7 +47,7 @@ export function resolveCitations(answer: AgentMessage, documents: readonly Retri
   const outsideCode = (text: string): string =>
     text
       .split(codePattern)
-      .map((piece, index) => (index % 2 === 0 ? removeUnknownMarks(piece) : piece))
+      .map((segment, index) => (index % 2 === 0 ? removeUnknownMarks(segment) : segment))
       .join("");
   const content = (answer.content as readonly { readonly type: string; readonly text?: string }[]).map((part) =>
     part.type === "text" ? { ...part, text: outsideCode(part.text ?? "") } : part,

@@ -23,7 +23,7 @@ export type SupervisedAgent =
       readonly description?: string;
     };
 
-export interface Member {
+export interface TeamMember {
   readonly name: string;
   readonly graph: SupervisedGraph;
   /** The hand-off tool, named `transfer_to_<name>`. */
@@ -51,10 +51,10 @@ const taskSchema = {
 } as const;
 
 /** Validates the `agents` option. Throws `InvalidArgument` with the index of an invalid entry. */
-export function readTeam(agents: unknown, mode: OutputMode): readonly Member[] {
+export function readTeam(agents: unknown, mode: OutputMode): readonly TeamMember[] {
   if (!Array.isArray(agents) || agents.length === 0) throw invalid("agents", "must be a list of at least one agent");
   checkCount("agents.length", agents.length, 1, maxAgents);
-  const members = new Map<string, Member>();
+  const members = new Map<string, TeamMember>();
   for (const [index, entry] of agents.entries()) {
     const member = readMember(entry, `agents[${index}]`, mode);
     const other = [...members.values()].find(
@@ -70,7 +70,7 @@ export function readTeam(agents: unknown, mode: OutputMode): readonly Member[] {
   return [...members.values()];
 }
 
-function readMember(entry: unknown, field: string, mode: OutputMode): Member {
+function readMember(entry: unknown, field: string, mode: OutputMode): TeamMember {
   const fields: Readonly<Record<string, unknown>> = isObject(entry) ? entry : {};
   const graph = (isGraph(entry) ? entry : fields.graph) as SupervisedGraph;
   if (!isGraph(graph)) throw invalid(field, "must be a compiled graph, an Agent, or { graph, description }");
@@ -128,7 +128,7 @@ function readTask(input: unknown): string {
 }
 
 /** Throws `InvalidArgument` if supervisors, including this one, are nested deeper than `maxDepth`. */
-export function checkDepth(name: string, team: readonly Member[], maxDepth: number): void {
+export function checkDepth(name: string, team: readonly TeamMember[], maxDepth: number): void {
   checkCount("maxDepth", maxDepth, 1, maxSubgraphDepth);
   for (const [index, member] of team.entries()) {
     const path = [name, ...longestSupervisorChain(member.name, member.graph.plan as Plan)];

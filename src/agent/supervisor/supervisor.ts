@@ -25,7 +25,7 @@ import type { Tool } from "../tools/tool.ts";
 import { readToolSet, type ToolSet } from "../tools/tool-set.ts";
 import { type Usage, usageChannel } from "../usage/usage-and-budget.ts";
 import type { OutputMode } from "./sub-agent-report.ts";
-import { checkDepth, type Member, readTeam, type SupervisedAgent, supervisorRole } from "./sub-agents.ts";
+import { checkDepth, readTeam, type SupervisedAgent, supervisorRole, type TeamMember } from "./sub-agents.ts";
 
 export interface SupervisorOptions extends StateGraphCompileOptions, ModelSettings {
   name: string;
@@ -127,7 +127,7 @@ export function createSupervisor(options: SupervisorOptions): CompiledGraph<Supe
   return new CompiledGraph(withToolManifest(plan, tools), compile);
 }
 
-function checkSupervisorTools(rawTools: unknown, team: readonly Member[]): readonly Tool[] {
+function checkSupervisorTools(rawTools: unknown, team: readonly TeamMember[]): readonly Tool[] {
   const tools = readToolSet(rawTools, "tools");
   tools.forEach(({ name }, index) => {
     const member = team.find(({ tool }) => tool.name === name);
@@ -139,7 +139,7 @@ function checkSupervisorTools(rawTools: unknown, team: readonly Member[]): reado
 
 function routeAssignments(
   name: string,
-  team: readonly Member[],
+  team: readonly TeamMember[],
   maxRounds: number,
   messages: readonly AgentMessage[],
   used: Usage,
@@ -154,7 +154,7 @@ function routeAssignments(
   }
   const roundLimitMessage =
     rounds > maxRounds ? `no more work in this run, after ${maxRounds} rounds: answer with what you have` : "";
-  const busy = new Set<Member>();
+  const busy = new Set<TeamMember>();
   return calls.map((call) => {
     const member = team.find(({ tool }) => tool.name === call.toolName);
     const refusal = roundLimitMessage || call.refusal || (member ? reserveStatefulAgent(member, busy) : "");
@@ -172,7 +172,7 @@ function countRounds(messages: readonly AgentMessage[]): number {
  * Marks a stateful agent as busy, or returns an error message if it already is. Such an agent has a single checkpoint
  * history, so concurrent tasks would overwrite each other.
  */
-function reserveStatefulAgent(member: Member, busy: Set<Member>): string {
+function reserveStatefulAgent(member: TeamMember, busy: Set<TeamMember>): string {
   if (member.graph.subgraphState !== "thread") return "";
   if (busy.has(member))
     return `"${member.name}" remembers its tasks and takes one at a time: hand it this one afterwards`;

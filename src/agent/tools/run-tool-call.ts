@@ -158,10 +158,10 @@ function executeTool(tool: Tool, input: unknown, toolContext: ToolCallContext, c
 }
 
 async function traceToolCall(span: CallSpan, input: unknown, run: () => unknown): Promise<unknown> {
-  span.tell(genAi.toolArguments, () => input, ["arguments"]);
+  span.recordContent(genAi.toolArguments, () => input, ["arguments"]);
   try {
     const result = await span.around(run);
-    span.tell(genAi.toolResult, () => (result instanceof ToolOutput ? result.parts : result), ["result"]);
+    span.recordContent(genAi.toolResult, () => (result instanceof ToolOutput ? result.parts : result), ["result"]);
     return result;
   } catch (thrown) {
     if (!isGraphInterrupt(thrown)) span.fail(AgentmaticError.from(thrown));

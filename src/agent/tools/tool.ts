@@ -13,7 +13,7 @@ import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";
 import { readTimeout } from "../../policy/timeout.ts";
 import { checkCount } from "../../run/request/validation.ts";
 import type { AgentMessage } from "../messages.ts";
-import { checkSharedLimit, type SharedLimit } from "../model/rate-limit.ts";
+import { checkSharedLimit, type SharedModelLimit } from "../model/rate-limit.ts";
 import { convertSchemaWithSdk, needsSdkConversion } from "../sdk-utilities.ts";
 
 /** What every caller of a tool provides, including a test that calls `execute` directly. See {@link ToolRunContext}. */
@@ -65,7 +65,7 @@ export interface ToolPolicies {
   /** Retries the tool before reporting an error to the model. There are no retries by default. */
   readonly retryPolicy?: RetryPolicy | readonly RetryPolicy[];
   /** Limits calls per minute across all processes that share the store. Each attempt counts as a call. */
-  readonly sharedLimit?: SharedLimit;
+  readonly sharedLimit?: SharedModelLimit;
   /**
    * The region of the service that the tool calls. A run whose residency rule excludes it fails with
    * `ResidencyViolation` before the call. If omitted, the tool is assumed to keep its data inside the worker.

@@ -16,18 +16,18 @@ import type { Taken } from "../../run/store/thread-claim.ts";
 import { compareCodePoints } from "../code-point-order.ts";
 import type { ClaimRequest, Fence, Releases } from "../saver.ts";
 import { runIdReused, staleAttempt, threadBusy } from "../store-errors.ts";
-import { newThread, type Thread } from "./memory-thread.ts";
+import { type MemoryThread, newThread } from "./memory-thread.ts";
 
 interface Run {
   readonly spec: RunSpec;
-  readonly thread: Thread;
+  readonly thread: MemoryThread;
   state: RunState;
   readonly ticket: number;
 }
 
 /** In-memory data that several `MemorySaver`s in one process can share, like clients of one database. */
 export class MemoryStore {
-  readonly threads: Map<string, Thread> = new Map();
+  readonly threads: Map<string, MemoryThread> = new Map();
   readonly runs: Map<string, Run> = new Map();
   readonly members: Map<string, number> = new Map();
   readonly documents: Map<string, StoredDocument> = new Map();
@@ -109,7 +109,7 @@ export class MemoryStore {
     if (next !== undefined) this.#notifyRelease(run.spec.threadId);
   }
 
-  #thread(threadId: string): Thread {
+  #thread(threadId: string): MemoryThread {
     let thread = this.threads.get(threadId);
     if (!thread) {
       thread = newThread();

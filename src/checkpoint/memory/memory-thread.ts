@@ -8,7 +8,7 @@ import { type HistoryRow, type PrunePlan, stripCheckpoint } from "../prune-plan.
 import type { Checkpoint, Fence, NewCheckpoint, StoredCheckpoint, TaskWrites, ThreadHead } from "../saver.ts";
 
 /** One stored commit. */
-export interface Row {
+export interface MemoryCommit {
   readonly seq: number;
   readonly epoch: number;
   /** The checkpoint without its delta references, which `deltas` holds as ranges. */
@@ -18,7 +18,7 @@ export interface Row {
   readonly hollow?: boolean;
 }
 
-export interface Thread {
+export interface MemoryThread {
   epoch: number;
   /** Whether the thread is a tombstone that only preserves the epoch. */
   deleted: boolean;
@@ -31,7 +31,7 @@ export interface Thread {
   waiting: string[];
   nextTicket: number;
   /** Commits by sequence number, in ascending order. */
-  readonly rows: Map<number, Row>;
+  readonly rows: Map<number, MemoryCommit>;
   /** The sequence number of the root graph's latest commit, or 0. */
   newestRoot: number;
   /** The latest sequence number per subgraph namespace. Allocated lazily, since there may be millions of threads. */
@@ -40,7 +40,7 @@ export interface Thread {
   writes: Map<string, Map<string, TaskWrites>> | undefined;
 }
 
-export function newThread(): Thread {
+export function newThread(): MemoryThread {
   return {
     epoch: 0,
     deleted: false,
@@ -58,7 +58,7 @@ export function newThread(): Thread {
 }
 
 /** Clears the thread but increments its epoch, so that old fences stay invalid if the ID is reused. */
-export function tombstoneThread(thread: Thread): void {
+export function tombstoneThread(thread: MemoryThread): void {
   thread.rows.clear();
   thread.newestRoot = 0;
   thread.newest = undefined;
@@ -69,13 +69,13 @@ export function tombstoneThread(thread: Thread): void {
   thread.deleted = true;
 }
 
-export function applyPrunePlan(thread: Thread, { removed, hollow, checkpoints }: PrunePlan): number {
-  for (const seq of [...removed, ...hollow.keys()]) {
+export function applyPrunePlan(thread: MemoryThread, { removed, valuesOnly, checkpoints }: PrunePlan): number {
+  for (const seq of [...removed, ...valuesOnly.keys()]) {
     const { checkpoint } = thread.rows.get(seq)!;
     thread.writes?.delete(writesKey(checkpoint));
   }
   for (const seq of removed) thread.rows.delete(seq);
-  for (const [seq, needs] of hollow) {
+  for (const [seq, needs] of valuesOnly) {
     const row = thread.rows.get(seq)!;
     const { deltas: _deltas, ...rest } = row;
     thread.rows.set(seq, { ...rest, hollow: true, checkpoint: stripCheckpoint(row.checkpoint, needs) });
@@ -88,7 +88,7 @@ export function applyPrunePlan(thread: Thread, { removed, hollow, checkpoints }:
   return checkpoints;
 }
 
-export function loadCheckpoint(threadId: string, thread: Thread, row: Row): StoredCheckpoint {
+export function loadCheckpoint(threadId: string, thread: MemoryThread, row: MemoryCommit): StoredCheckpoint {
   const { checkpoint, seq, epoch } = row;
   const values = Object.entries(checkpoint.versions).map(([channel, version]): [string, Uint8Array] => {
     const from = thread.rows.get(version)?.checkpoint.values;
@@ -112,11 +112,11 @@ export function loadCheckpoint(threadId: string, thread: Thread, row: Row): Stor
   return { checkpoint: full, writes };
 }
 
-function newestOf(thread: Thread, ns: string): number {
+function newestOf(thread: MemoryThread, ns: string): number {
   return ns === "" ? thread.newestRoot : (thread.newest?.get(ns) ?? 0);
 }
 
-export function setNewest(thread: Thread, ns: string, seq: number): void {
+export function setNewest(thread: MemoryThread, ns: string, seq: number): void {
   if (ns === "") {
     thread.newestRoot = seq;
     return;
@@ -126,11 +126,11 @@ export function setNewest(thread: Thread, ns: string, seq: number): void {
 }
 
 /** Finds a checkpoint by ID, or the namespace's latest if no ID is given. */
-export function findRow(thread: Thread, ns: string, checkpointId: string | undefined): Row | undefined {
+export function findRow(thread: MemoryThread, ns: string, checkpointId: string | undefined): MemoryCommit | undefined {
   const newest = thread.rows.get(newestOf(thread, ns));
   if (checkpointId === undefined || newest?.checkpoint.checkpointId === checkpointId) return newest;
   // Reads of old checkpoints are rare, so a scan is cheaper than maintaining an index on every commit.
-  let found: Row | undefined;
+  let found: MemoryCommit | undefined;
   for (const row of thread.rows.values()) {
     const { checkpoint, hollow } = row;
     if (checkpoint.checkpointId === checkpointId && checkpoint.ns === ns && !hollow) found = row;
@@ -138,7 +138,7 @@ export function findRow(thread: Thread, ns: string, checkpointId: string | undef
   return found;
 }
 
-export function rowOf(checkpoint: NewCheckpoint, seq: number, epoch: number): Row {
+export function rowOf(checkpoint: NewCheckpoint, seq: number, epoch: number): MemoryCommit {
   const { deltas, ...rest } = copyCheckpoint(checkpoint);
   return { checkpoint: rest, seq, epoch, ...(deltas && { deltas: mapValues(deltas, toSeqRanges) }) };
 }
@@ -157,7 +157,7 @@ export function copyCheckpoint(checkpoint: NewCheckpoint): NewCheckpoint {
   };
 }
 
-export function deltasOf({ deltas }: Row): Pick<NewCheckpoint, "deltas"> {
+export function deltasOf({ deltas }: MemoryCommit): Pick<NewCheckpoint, "deltas"> {
   return deltas ? { deltas: mapValues(deltas, fromSeqRanges) } : {};
 }
 
@@ -166,7 +166,7 @@ function mapValues<T, R>(byName: Readonly<Record<string, T>>, change: (value: T)
   return Object.fromEntries(Object.entries(byName).map(([name, value]) => [name, change(value)]));
 }
 
-function readDelta(thread: Thread, threadId: string, channel: string, seq: number): Uint8Array {
+function readDelta(thread: MemoryThread, threadId: string, channel: string, seq: number): Uint8Array {
   const from = thread.rows.get(seq)?.checkpoint.changes;
   if (from && Object.hasOwn(from, channel)) return from[channel]!.slice();
   throw new AgentmaticError(
@@ -175,7 +175,7 @@ function readDelta(thread: Thread, threadId: string, channel: string, seq: numbe
   );
 }
 
-export function putWrite(thread: Thread, write: TaskWrites): void {
+export function putWrite(thread: MemoryThread, write: TaskWrites): void {
   const key = writesKey(write);
   thread.writes ??= new Map();
   const tasks = thread.writes.get(key) ?? new Map<string, TaskWrites>();
@@ -188,12 +188,15 @@ function writesKey({ ns, checkpointId }: { ns: string; checkpointId: string }): 
 }
 
 /** Returns copies that the caller may modify. */
-export function sortedWrites(thread: Thread, checkpoint: Pick<NewCheckpoint, "ns" | "checkpointId">): TaskWrites[] {
+export function sortedWrites(
+  thread: MemoryThread,
+  checkpoint: Pick<NewCheckpoint, "ns" | "checkpointId">,
+): TaskWrites[] {
   const writes = [...(thread.writes?.get(writesKey(checkpoint))?.values() ?? [])].sort(compareWrites);
   return writes.map((write) => ({ ...write, data: write.data.slice() }));
 }
 
-export function historyOf(thread: Thread): HistoryRow[] {
+export function historyOf(thread: MemoryThread): HistoryRow[] {
   const rows = [...thread.rows.values()];
   return rows.map((row) => {
     const { seq, checkpoint, hollow = false } = row;
@@ -201,6 +204,6 @@ export function historyOf(thread: Thread): HistoryRow[] {
   });
 }
 
-export function isFenceValid(thread: Thread, fence: Fence): boolean {
+export function isFenceValid(thread: MemoryThread, fence: Fence): boolean {
   return thread.epoch === fence.epoch && thread.nonce === fence.nonce && thread.nonce !== "";
 }

@@ -110,7 +110,7 @@ export class ConsensusClient {
     try {
       await ownership.enter(self, {
         take: (runIds) => listener.take(runIds),
-        gone: (other) => this.#onPeerDead(other),
+        departed: (other) => this.#onPeerDead(other),
       });
       this.#registered = true;
       if (!this.#closed) listener.changed();
@@ -127,7 +127,7 @@ export class ConsensusClient {
   #onPeerDead(other: PeerProcess): void {
     const { self, listener } = this.#options;
     if (other.coordinatorId !== self.coordinatorId) {
-      listener.gone(other);
+      listener.departed(other);
     } else if (this.#registered && !this.#closed) {
       // The peers declared this process dead while it was paused and reassigned its runs, so it registers again.
       this.#registered = false;

@@ -14,11 +14,11 @@ import type { WorkerLink } from "../workers/worker-link.ts";
 import type { DispatchLatency, TrackedRun } from "./tracked-run.ts";
 
 export interface DispatchSenderOptions {
-  readonly gates: RegionChecker;
+  readonly regionChecker: RegionChecker;
   readonly metrics: Metrics;
   readonly ports: Ports;
   readonly spans: Spans;
-  readonly witness: AuditWriter;
+  readonly auditWriter: AuditWriter;
 }
 
 export class DispatchSender {
@@ -46,25 +46,25 @@ export class DispatchSender {
       return false;
     }
     const { workerId, region } = worker.info;
-    void this.#options.witness.record(tracked.record, { event: "dispatched", worker: workerId, region });
+    void this.#options.auditWriter.record(tracked.record, { event: "dispatched", worker: workerId, region });
     this.#recordLatency(tracked.markDispatched(link, span, this.#options.ports.clock.monotonicMs()));
     return true;
   }
 
   /** Enforces residency at dispatch, even if a custom strategy chose a worker outside the allowed regions. */
   #passesResidency({ record }: TrackedRun, { info }: WorkerView): boolean {
-    const { gates, ports, witness } = this.#options;
+    const { regionChecker, ports, auditWriter } = this.#options;
     const { spec } = record;
     try {
-      gates.check("dispatch", spec.residency, "the worker", info.region);
-      gates.check("dispatch", spec.residency, "the worker's store", info.store.region);
+      regionChecker.check("dispatch", spec.residency, "the worker", info.region);
+      regionChecker.check("dispatch", spec.residency, "the worker's store", info.store.region);
       return true;
     } catch (thrown) {
       ports.logger.log("error", "Blocked a dispatch to a worker outside the run's allowed regions", {
         ...logNames(spec),
         worker: info.workerId,
       });
-      void witness.recordRejection(record, thrown, { worker: info.workerId, region: info.region });
+      void auditWriter.recordRejection(record, thrown, { worker: info.workerId, region: info.region });
       return false;
     }
   }

@@ -42,7 +42,7 @@ type InternalDependency =
 export interface DispatcherOptions extends ResidencyGuardOptions, Omit<RunReconcilerOptions, InternalDependency> {
   readonly takeoverMs: number;
   /** True if the coordinator is request-scoped: it releases its unfinished runs when it closes. */
-  readonly brief: boolean;
+  readonly requestScoped: boolean;
 }
 
 /** Concurrent record reads when the peers reassign runs to this coordinator. */
@@ -70,7 +70,7 @@ export class Dispatcher {
   constructor(options: DispatcherOptions) {
     this.#options = options;
     this.#residencyGuard = new ResidencyGuard(options);
-    const { saver, ports, coordinatorId, takeoverMs, brief, fleet } = options;
+    const { saver, ports, coordinatorId, takeoverMs, requestScoped, fleet } = options;
     this.#sleeper = new RetrySleeper(ports);
     this.#memoryAffinity = new MemoryStoreAffinity(saver, ports);
     this.#sweepers = new PerStore(
@@ -81,7 +81,7 @@ export class Dispatcher {
           ports,
           coordinatorId,
           takeoverMs,
-          brief,
+          requestScoped,
           hasConsensus: () => options.consensus?.ready !== false,
           hasRuns: () => this.#runs.size > 0,
           isTracked: (runId) => this.#runs.has(runId),
@@ -112,7 +112,7 @@ export class Dispatcher {
     });
     this.placer = this.reconciler.placer;
     const workers = () => fleet.views();
-    this.planner = new VersionPlanner({ saver, clock: ports.clock, binder: options.binder, workers });
+    this.planner = new VersionPlanner({ saver, clock: ports.clock, enforcer: options.enforcer, workers });
     this.mover = new RunMover({
       saver,
       ports,
@@ -149,7 +149,7 @@ export class Dispatcher {
   start(store: StoreIdentity): void {
     this.#memoryAffinity.start(store);
     for (const sweeper of this.#sweepers.all) sweeper.start();
-    if (!this.#options.brief) for (const depth of this.#depthReporters.all) depth.start();
+    if (!this.#options.requestScoped) for (const depth of this.#depthReporters.all) depth.start();
   }
 
   /** Stops tracking all runs and rejects their callers with `error`. */
@@ -161,10 +161,11 @@ export class Dispatcher {
     this.#sleeper.close();
     await finalReports;
     await Promise.all(this.#sweepers.all.map((sweeper) => sweeper.close()));
-    if (this.#options.brief) await Promise.all(this.#runs.all.map((tracked) => this.reconciler.release(tracked)));
+    if (this.#options.requestScoped)
+      await Promise.all(this.#runs.all.map((tracked) => this.reconciler.release(tracked)));
     for (const tracked of this.#runs.all) tracked.fail(error);
     this.#runs.clear();
-    await this.#options.witness.flush();
+    await this.#options.auditWriter.flush();
   }
 
   find(runId: string): TrackedRun | undefined {

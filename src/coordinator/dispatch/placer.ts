@@ -138,7 +138,7 @@ export class Placer {
     this.#queue.drain(this.#options.ports.clock.monotonicMs(), (tracked) => {
       const workers = this.#options.fleet.views();
       if (!workers.some(({ permits, healthy }) => healthy && permits > 0)) {
-        this.#askForSlots();
+        this.#requestSlots();
         return "stop";
       }
       const run = this.placeable(tracked.record, tracked.avoidedWorkers);
@@ -158,10 +158,10 @@ export class Placer {
   }
 
   /** Asks once per backlog. Regular heartbeats repeat the request until the queue is empty. */
-  #askForSlots(): void {
+  #requestSlots(): void {
     if (this.#slotsRequested) return;
     this.#slotsRequested = true;
-    this.#options.fleet.askForSlots();
+    this.#options.fleet.requestSlots();
   }
 
   #scheduleWake(): void {
@@ -192,7 +192,7 @@ export class Placer {
       needs: placementClass(this.placeable(tracked.record)),
       sinceMs: spec.createdAtMs,
       // A handed-off run skips the backlog.
-      begun: state.claimSeq !== null,
+      hasStarted: state.claimSeq !== null,
       notBeforeMs: delayMs === 0 ? 0 : clock.monotonicMs() + withJitter(delayMs, random),
     });
     this.placeQueued();
@@ -269,13 +269,13 @@ export class Placer {
     const proposal = consensus.assign(tracked.runId, tracked.record.state.attempt, worker.info.workerId);
     const releasePermit = link.reserve();
     tracked.propose(proposal);
-    const agreed = await proposal.catch((thrown: unknown) => AgentmaticError.from(thrown));
+    const decision = await proposal.catch((thrown: unknown) => AgentmaticError.from(thrown));
     releasePermit();
     // The run was cancelled or reassigned while the proposal was pending.
     if (tracked.proposal !== proposal || tracked.phase !== "proposed") return;
-    if ("coordinatorId" in agreed && agreed.coordinatorId === this.#options.coordinatorId) {
-      if (!this.#dispatch(tracked, link, worker, agreed.epoch)) this.enqueue(tracked);
-    } else if ("code" in agreed && agreed.code !== "StaleAttempt") {
+    if ("coordinatorId" in decision && decision.coordinatorId === this.#options.coordinatorId) {
+      if (!this.#dispatch(tracked, link, worker, decision.epoch)) this.enqueue(tracked);
+    } else if ("code" in decision && decision.code !== "StaleAttempt") {
       tracked.recordProposalFailure();
       this.enqueue(tracked, placementBackoffMs(tracked));
     } else {

@@ -16,10 +16,10 @@ import type { Fleet } from "../workers/fleet.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 
 export interface ResidencyGuardOptions {
-  readonly binder: Pick<ResidencyEnforcer, "read" | "checkReader" | "checkRunReader" | "canBeExcluded">;
+  readonly enforcer: Pick<ResidencyEnforcer, "read" | "checkReader" | "checkRunReader" | "canBeExcluded">;
   readonly fleet: Fleet;
   readonly ports: Ports;
-  readonly witness: AuditWriter;
+  readonly auditWriter: AuditWriter;
 }
 
 /** Excluded runs are remembered because every recovery sweep finds them again. */
@@ -40,14 +40,14 @@ export class ResidencyGuard {
   /** Whether the run's residency rule excludes this process. Adopting a run means receiving its events and result. */
   isExcluded(record: RunRecord): boolean {
     if (this.#excludedRuns.has(record.spec.runId)) return true;
-    const refusal = this.runViolation(record);
-    if (refusal) this.reportExcluded(record, refusal);
-    return refusal !== undefined;
+    const violation = this.runViolation(record);
+    if (violation) this.reportExcluded(record, violation);
+    return violation !== undefined;
   }
 
   /** Logs and audits the exclusion, and remembers the run so that later sweeps do not repeat that. */
-  reportExcluded(record: RunRecord, refusal: AgentmaticError): void {
-    const { witness, ports } = this.#options;
+  reportExcluded(record: RunRecord, violation: AgentmaticError): void {
+    const { auditWriter, ports } = this.#options;
     if (this.#excludedRuns.size >= maxExcludedRuns) this.#excludedRuns.clear();
     this.#excludedRuns.add(record.spec.runId);
     ports.logger.log(
@@ -55,15 +55,15 @@ export class ResidencyGuard {
       "Run is outside this coordinator's region; it waits for a coordinator in its allowed regions",
       logNames(record.spec),
     );
-    void witness.recordRejection(record, refusal, {});
+    void auditWriter.recordRejection(record, violation, {});
   }
 
   /** Returns the violation if the residency rule of the run or of its graph excludes this process. */
   runViolation({ spec, state }: RunRecord): AgentmaticError | undefined {
-    const { binder, fleet } = this.#options;
+    const { enforcer, fleet } = this.#options;
     try {
       for (const rule of [spec.residency, ...fleet.graphResidencyRules(currentGraph({ spec, state }))])
-        binder.checkReader(binder.read(rule));
+        enforcer.checkReader(enforcer.read(rule));
       return undefined;
     } catch (thrown) {
       return violationOrThrow(thrown);
@@ -76,7 +76,7 @@ export class ResidencyGuard {
    */
   async threadViolation(tracked: TrackedRun): Promise<AgentmaticError | undefined> {
     try {
-      await this.#options.binder.checkRunReader(tracked.record.spec);
+      await this.#options.enforcer.checkRunReader(tracked.record.spec);
       return undefined;
     } catch (thrown) {
       return violationOrThrow(thrown);
@@ -85,7 +85,7 @@ export class ResidencyGuard {
 
   /** Ends a run's events with `ResidencyViolation` as soon as its thread's rule excludes this process. */
   guardEvents(spec: RunSpec, handle: RunHandle): RunHandle {
-    if (!this.#options.binder.canBeExcluded(spec.threadId)) return handle;
+    if (!this.#options.enforcer.canBeExcluded(spec.threadId)) return handle;
     const events = checkEachEvent(handle.events, {
       filter: (batch) => this.#checkWithRetries(spec).then(() => batch),
       isLarge: ({ seq }) => seq > 0,
@@ -94,10 +94,10 @@ export class ResidencyGuard {
   }
 
   async #checkWithRetries(spec: RunSpec): Promise<void> {
-    const { binder, ports } = this.#options;
+    const { enforcer, ports } = this.#options;
     for (let retries = 0; ; retries++) {
       try {
-        return await binder.checkRunReader(spec);
+        return await enforcer.checkRunReader(spec);
       } catch (thrown) {
         if (!AgentmaticError.is(thrown, ...transientCodes) || retries >= maxRuleRetries) throw thrown;
       }

@@ -132,16 +132,16 @@ export class RunReconciler implements UnplacedRunHandler {
   }
 
   async #handOff(tracked: TrackedRun, record: RunRecord, reason: HandoffReason): Promise<void> {
-    const { saver, coordinatorId, ports, metrics, witness, onHandoff } = this.#options;
+    const { saver, coordinatorId, ports, metrics, auditWriter, onHandoff } = this.#options;
     if (record.state.cancelRequested) return await this.#recordCancellation(tracked, record);
     const next = handOff(record, coordinatorId, reason, ports.clock.wallMs());
     if (isPoison(next, record.spec.maxAttempts)) {
       const code = reason === "broken" ? tracked.lastErrorCode : undefined;
-      const dead = await witness.update(record, deadState(record, next.poison, next.history, code));
+      const dead = await auditWriter.update(record, deadState(record, next.poison, next.history, code));
       return await this.completeFromRecord(tracked, dead);
     }
     tracked.updateRecord(await saver.updateRun(tracked.runId, next));
-    void witness.record(tracked.record);
+    void auditWriter.record(tracked.record);
     if (record.state.status === "running") {
       tracked.events.retract(record.state.attempt);
       metrics.add(metricNames.handoffs, 1, { reason });
@@ -188,7 +188,7 @@ export class RunReconciler implements UnplacedRunHandler {
       return await this.reconcile(tracked, "recovered");
     }
     if (this.#options.memoryAffinity.hasPrivateStore(link.view!)) {
-      await this.#options.witness.recordEnd(tracked.record, end.status, link.view?.info.workerId);
+      await this.#options.auditWriter.recordEnd(tracked.record, end.status, link.view?.info.workerId);
       await this.#options.memoryAffinity.finish(tracked.record, end);
       return this.#complete(tracked, end);
     }
@@ -221,17 +221,17 @@ export class RunReconciler implements UnplacedRunHandler {
   async #recordCancellation(tracked: TrackedRun, record: RunRecord): Promise<void> {
     const error = { code: "Cancelled", message: "the run was cancelled" } as const;
     const next = endState(record, "cancelled", { checkpointId: null, error });
-    await this.completeFromRecord(tracked, await this.#options.witness.update(record, next));
+    await this.completeFromRecord(tracked, await this.#options.auditWriter.update(record, next));
   }
 
   /** Fails a run that is not on a worker. */
   async failUnplaced(tracked: TrackedRun, error: AgentmaticError): Promise<void> {
     this.placer.remove(tracked);
     tracked.startFailing();
-    const { witness, ports } = this.#options;
+    const { auditWriter, ports } = this.#options;
     const outcome = { checkpointId: null, error: errorValue(error) };
     try {
-      const record = await witness.change(tracked.runId, (current) =>
+      const record = await auditWriter.change(tracked.runId, (current) =>
         current.state.status === "queued" ? endState(current, "failed", outcome) : undefined,
       );
       if (isTerminal(record.state.status)) await this.completeFromRecord(tracked, record);
@@ -262,7 +262,9 @@ export class RunReconciler implements UnplacedRunHandler {
     tracked.startFailing();
     const text = `Run ${tracked.runId} lost its worker and the checkpoints in that worker's memory. To enable hand-offs, give the workers a shared store (Postgres, Redis, S3, or SQLite on one host).`;
     const outcome = { checkpointId: null, error: errorValue(new AgentmaticError("DataLoss", text)) };
-    const record = await this.#options.witness.change(tracked.runId, (current) => endState(current, "failed", outcome));
+    const record = await this.#options.auditWriter.change(tracked.runId, (current) =>
+      endState(current, "failed", outcome),
+    );
     await this.completeFromRecord(tracked, record);
   }
 

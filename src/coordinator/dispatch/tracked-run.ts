@@ -60,7 +60,7 @@ export class TrackedRun {
     this.hadEnded = isTerminal(record.state.status);
     this.#record = record;
     this.#backlog = backlog;
-    this.events = new RunEventStream(this.runId, (open) => this.#link?.flow(this.runId, open));
+    this.events = new RunEventStream(this.runId, (open) => this.#link?.sendFlowControl(this.runId, open));
     backlog.enter(this.key);
     // An adopted run has no local caller, so its rejection would be unhandled.
     this.end.catch(() => undefined);

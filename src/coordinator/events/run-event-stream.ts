@@ -19,7 +19,7 @@ import { EventSubscriber, maxUnreadEvents, slowSubscriberError } from "./event-s
 
 export class RunEventStream {
   readonly #runId: string;
-  readonly #sendFlow: (open: boolean) => void;
+  readonly #sendFlowControl: (open: boolean) => void;
   readonly #subscribers: Set<EventSubscriber> = new Set();
   /** False while a subscriber's buffer is full and the run has been asked to pause. */
   #flowOpen = true;
@@ -46,9 +46,9 @@ export class RunEventStream {
   #unconfirmedCommit: { readonly attempt: number; readonly seq: number } | undefined;
 
   /** `sendFlow` asks the run's worker to pause (false) or resume (true). */
-  constructor(runId: string, sendFlow: (open: boolean) => void) {
+  constructor(runId: string, sendFlowControl: (open: boolean) => void) {
     this.#runId = runId;
-    this.#sendFlow = sendFlow;
+    this.#sendFlowControl = sendFlowControl;
   }
 
   /** The event kinds that have a subscriber. */
@@ -119,7 +119,7 @@ export class RunEventStream {
 
   /** Repeats a pause request for a worker that has just been dispatched or attached to. */
   resendBackpressure(): void {
-    if (!this.#flowOpen) this.#sendFlow(false);
+    if (!this.#flowOpen) this.#sendFlowControl(false);
   }
 
   /** Accepts a live event. Events from a fenced-out owner are dropped. */
@@ -262,7 +262,7 @@ export class RunEventStream {
       : subscribers.every(({ hasRoom }) => hasRoom);
     if (open === this.#flowOpen) return;
     this.#flowOpen = open;
-    this.#sendFlow(open);
+    this.#sendFlowControl(open);
   }
 
   #notice(kind: "retract" | "gap", payload: { readonly attempt: number; readonly after?: number }): RunEvent {

@@ -19,7 +19,7 @@ export type MovePlan = { readonly to: string } | { readonly obstacle: string };
 export interface VersionPlannerOptions {
   readonly saver: Saver;
   readonly clock: Clock;
-  readonly binder: Pick<ResidencyEnforcer, "checkRunReader">;
+  readonly enforcer: Pick<ResidencyEnforcer, "checkRunReader">;
   readonly workers: () => readonly WorkerView[];
 }
 
@@ -69,9 +69,11 @@ export class VersionPlanner {
   async admissible(run: Placeable): Promise<CatalogEntry | undefined> {
     const { name, version: from } = run.graph;
     const catalog = await this.catalog(name, run.threadId);
-    const isPoolAway = servedVersions(this.#options.workers(), name).length === 0;
+    const isPoolUnreachable = servedVersions(this.#options.workers(), name).length === 0;
     const canMoveTo = (to: string) => !obstacleToAutomaticMove({ catalog, from, to, position: startPosition });
-    return isPoolAway || this.alternatives(run).some(canMoveTo) ? catalog[indexOfVersion(catalog, from)] : undefined;
+    return isPoolUnreachable || this.alternatives(run).some(canMoveTo)
+      ? catalog[indexOfVersion(catalog, from)]
+      : undefined;
   }
 
   /**
@@ -91,7 +93,7 @@ export class VersionPlanner {
       // The application was probably deployed before its workers, and its runs must not execute older code.
       return { obstacle: "The run's version has not been deployed to any worker yet." };
     }
-    await this.#options.binder.checkRunReader(record.spec);
+    await this.#options.enforcer.checkRunReader(record.spec);
     const position = await readPosition(this.#options.saver, record, catalog[indexOfVersion(catalog, from)]);
     const findObstacle = mode === "forced" ? obstacleToForcedMove : obstacleToAutomaticMove;
     const obstacles: string[] = [];

@@ -28,7 +28,7 @@ export interface QueueEntryOptions {
   /** The creation time, which orders runs within a key. */
   readonly sinceMs: number;
   /** True if an earlier attempt ran on a worker. Such a run skips the backlog. */
-  readonly begun: boolean;
+  readonly hasStarted: boolean;
   /** The earliest time at which the run may be placed. */
   readonly notBeforeMs: number;
 }
@@ -36,7 +36,7 @@ export interface QueueEntryOptions {
 /** The virtual time charged per run. A priority's share is the inverse of its cost. */
 const costs: Readonly<Record<Priority, number>> = { high: 1, normal: 8, low: 64 };
 
-interface Entry<T> extends QueueEntryOptions {
+interface QueueEntry<T> extends QueueEntryOptions {
   heapIndex: number;
   readonly readyMs: number;
   readonly item: T;
@@ -52,7 +52,7 @@ interface SubQueue<T> {
   heapIndex: number;
   readonly tenant: TenantState<SubQueue<T>>;
   readonly share: FairShare;
-  readonly runs: IndexedHeap<Entry<T>>;
+  readonly runs: IndexedHeap<QueueEntry<T>>;
   /** The heap of all sub-queues with the same placement class and priority. */
   readonly subQueues: IndexedHeap<SubQueue<T>>;
 }
@@ -61,7 +61,7 @@ interface PlacementClass<T> {
   /** The last pass in which no worker was free for this class. */
   blockedInPass: number;
   waiting: number;
-  readonly handedOff: IndexedHeap<Entry<T>>;
+  readonly handedOff: IndexedHeap<QueueEntry<T>>;
   readonly subQueues: Readonly<Record<Priority, IndexedHeap<SubQueue<T>>>>;
 }
 
@@ -70,13 +70,13 @@ const evictionThreshold = 1_000;
 
 export class RunQueue<T> {
   readonly #options: QueueOptions;
-  readonly #waiting: Map<T, Entry<T>> = new Map();
+  readonly #waiting: Map<T, QueueEntry<T>> = new Map();
   /** The runs on workers, each with the tenant whose concurrency it uses. */
   readonly #running: Map<T, TenantState<SubQueue<T>>> = new Map();
   readonly #tenants: Map<string, TenantState<SubQueue<T>>> = new Map();
   readonly #placementClasses: Map<string, PlacementClass<T>> = new Map();
   /** Runs in backoff and rate-limited keys, ordered by when they become eligible. */
-  readonly #delayed: IndexedHeap<Entry<T> | TenantState<SubQueue<T>>> = new IndexedHeap(
+  readonly #delayed: IndexedHeap<QueueEntry<T> | TenantState<SubQueue<T>>> = new IndexedHeap(
     (a, b) => a.readyMs < b.readyMs,
   );
   /** The virtual time across priorities. Each priority also has its own, across its keys. */
@@ -110,21 +110,21 @@ export class RunQueue<T> {
     return tenant !== undefined && (tenant.atConcurrencyLimit || tenant.nextStartMs > nowMs);
   }
 
-  add(item: T, place: QueueEntryOptions): void {
+  add(item: T, options: QueueEntryOptions): void {
     this.#dequeue(item);
-    const tenant = this.#tenant(place.key);
-    const placementClass = this.#placementClass(place.needs);
+    const tenant = this.#tenant(options.key);
+    const placementClass = this.#placementClass(options.needs);
     // A run that a worker rejected has already been charged, and keeps its concurrency slot.
-    const begun = place.begun || this.#running.has(item);
+    const hasStarted = options.hasStarted || this.#running.has(item);
     const order = ++this.#order;
-    const entry: Entry<T> = {
-      ...place,
-      begun,
+    const entry: QueueEntry<T> = {
+      ...options,
+      hasStarted,
       item,
       tenant,
       placementClass,
       order,
-      readyMs: place.notBeforeMs,
+      readyMs: options.notBeforeMs,
       heapIndex: -1,
       subQueue: undefined,
     };
@@ -186,9 +186,9 @@ export class RunQueue<T> {
     }
   }
 
-  #markPlaced(entry: Entry<T>, nowMs: number): void {
-    const { item, tenant, priority, begun, key } = entry;
-    if (!begun) {
+  #markPlaced(entry: QueueEntry<T>, nowMs: number): void {
+    const { item, tenant, priority, hasStarted, key } = entry;
+    if (!hasStarted) {
       this.#charge(tenant, priority);
       tenant.recordStart(nowMs);
     }
@@ -208,8 +208,8 @@ export class RunQueue<T> {
     for (const subQueue of tenant.subQueues.values()) if (subQueue.share === share) subQueue.subQueues.update(subQueue);
   }
 
-  #oldestHandedOff(): Entry<T> | undefined {
-    let oldest: Entry<T> | undefined;
+  #oldestHandedOff(): QueueEntry<T> | undefined {
+    let oldest: QueueEntry<T> | undefined;
     for (const { handedOff, blockedInPass } of this.#placementClasses.values()) {
       const first = blockedInPass === this.#pass ? undefined : handedOff.top;
       if (first && (!oldest || first.order < oldest.order)) oldest = first;
@@ -217,7 +217,7 @@ export class RunQueue<T> {
     return oldest;
   }
 
-  #nextFresh(nowMs: number): Entry<T> | undefined {
+  #nextFresh(nowMs: number): QueueEntry<T> | undefined {
     for (;;) {
       const subQueue = this.#nextSubQueue();
       if (!subQueue || !this.#park(subQueue.tenant, nowMs)) return subQueue?.runs.top;
@@ -242,7 +242,7 @@ export class RunQueue<T> {
     let first: SubQueue<T> | undefined;
     for (const { subQueues, blockedInPass } of this.#placementClasses.values()) {
       const subQueue = blockedInPass === this.#pass ? undefined : subQueues[priority].top;
-      if (subQueue && (!first || goesBefore(subQueue, first))) first = subQueue;
+      if (subQueue && (!first || precedes(subQueue, first))) first = subQueue;
     }
     return first;
   }
@@ -276,9 +276,9 @@ export class RunQueue<T> {
     }
   }
 
-  #makeEligible(entry: Entry<T>): void {
-    const { placementClass, begun, priority, tenant } = entry;
-    if (begun) {
+  #makeEligible(entry: QueueEntry<T>): void {
+    const { placementClass, hasStarted, priority, tenant } = entry;
+    if (hasStarted) {
       placementClass.handedOff.push(entry);
       return;
     }
@@ -328,8 +328,8 @@ export class RunQueue<T> {
   #placementClass(needs: string): PlacementClass<T> {
     let placementClass = this.#placementClasses.get(needs);
     if (!placementClass) {
-      const subQueues = () => new IndexedHeap<SubQueue<T>>(goesBefore);
-      const handedOff = new IndexedHeap<Entry<T>>((a, b) => a.order < b.order);
+      const subQueues = () => new IndexedHeap<SubQueue<T>>(precedes);
+      const handedOff = new IndexedHeap<QueueEntry<T>>((a, b) => a.order < b.order);
       placementClass = {
         blockedInPass: 0,
         waiting: 0,
@@ -358,12 +358,12 @@ export class RunQueue<T> {
   }
 }
 
-function isOlder<T>(a: Entry<T>, b: Entry<T>): boolean {
+function isOlder<T>(a: QueueEntry<T>, b: QueueEntry<T>): boolean {
   return a.sinceMs < b.sinceMs || (a.sinceMs === b.sinceMs && a.order < b.order);
 }
 
 /** Orders by start tag and then by oldest run, so that an adopting coordinator breaks ties in the same way. */
-function goesBefore<T>(a: SubQueue<T>, b: SubQueue<T>): boolean {
+function precedes<T>(a: SubQueue<T>, b: SubQueue<T>): boolean {
   return (
     a.share.startTag < b.share.startTag || (a.share.startTag === b.share.startTag && isOlder(a.runs.top!, b.runs.top!))
   );

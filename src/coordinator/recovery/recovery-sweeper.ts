@@ -23,7 +23,7 @@ export interface RecoveryOptions {
   readonly coordinatorId: string;
   readonly takeoverMs: number;
   /** True for a request-scoped coordinator, which rechecks its tracked runs but does not scan for others. */
-  readonly brief: boolean;
+  readonly requestScoped: boolean;
   /** False while this coordinator is a peer without a quorum. */
   readonly hasConsensus: () => boolean;
   /** Whether this coordinator tracks any run. */
@@ -129,10 +129,10 @@ export class RecoverySweeper {
 
   /** Keeps sending heartbeats during a slow sweep, so that this process does not appear dead or paused. */
   #scheduleHeartbeat(): void {
-    const { saver, ports, coordinatorId, takeoverMs, brief, hasConsensus } = this.#options;
+    const { saver, ports, coordinatorId, takeoverMs, requestScoped, hasConsensus } = this.#options;
     this.#cancelHeartbeatTimer = ports.timers.after(takeoverMs / sweepsPerTimeout, () => {
       for (const watch of [this.#members, this.#leases, this.#ownRunsScan.detector]) watch.checkForPause();
-      if (this.#sweeping && !this.isIdle && !brief && hasConsensus()) {
+      if (this.#sweeping && !this.isIdle && !requestScoped && hasConsensus()) {
         // Send one heartbeat at a time. Errors are ignored because the sweep logs store failures.
         this.#pendingHeartbeat ??= saver
           .beat(coordinatorId)
@@ -164,8 +164,8 @@ export class RecoverySweeper {
     this.#unsubscribe?.();
     await this.#running;
     await this.#pendingHeartbeat;
-    const { saver, coordinatorId, brief } = this.#options;
-    if (!brief) await saver.removeMember(coordinatorId).catch(() => undefined);
+    const { saver, coordinatorId, requestScoped } = this.#options;
+    if (!requestScoped) await saver.removeMember(coordinatorId).catch(() => undefined);
   }
 
   /** Records that the peers declared a process dead, so its runs can be adopted without waiting for the timeout. */
@@ -218,17 +218,17 @@ export class RecoverySweeper {
 
   /** Never rejects: the next sweep retries an unreachable store. */
   async #sweep(): Promise<void> {
-    const { saver, coordinatorId, ports, brief, hasConsensus } = this.#options;
+    const { saver, coordinatorId, ports, requestScoped, hasConsensus } = this.#options;
     try {
-      if (brief && this.#options.waiting().length === 0) return;
-      if (!brief && (await this.#staysIdle())) return;
+      if (requestScoped && this.#options.waiting().length === 0) return;
+      if (!requestScoped && (await this.#staysIdle())) return;
       this.#leases.beginPoll();
       // A peer without a quorum cannot dispatch. It adopts nothing and stops its heartbeat, so that others adopt its
       // runs.
       if (hasConsensus()) {
-        if (!brief) await saver.beat(coordinatorId);
+        if (!requestScoped) await saver.beat(coordinatorId);
         await this.#watchMembers();
-        if (!brief) await this.#sweepAll();
+        if (!requestScoped) await this.#sweepAll();
       }
       for (const tracked of this.#options.waiting()) this.#options.reconcile(tracked);
     } catch (thrown) {

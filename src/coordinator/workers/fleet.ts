@@ -21,7 +21,7 @@ export interface FleetOptions {
   readonly workers: readonly string[];
   readonly discovery?: Discovery;
   readonly graphs: readonly GraphRef[];
-  readonly silentMs: number;
+  readonly heartbeatTimeoutMs: number;
   readonly packageVersion: string;
   /** Returns the number of runs waiting for a worker slot. */
   readonly waiting: () => number;
@@ -152,7 +152,7 @@ export class Fleet {
   }
 
   /** Notifies all workers that runs are waiting, because their free slots may be granted to another coordinator. */
-  askForSlots(): void {
+  requestSlots(): void {
     for (const link of this.#links.values()) link.sendHeartbeat();
   }
 
@@ -262,7 +262,7 @@ export class Fleet {
 
   #link(address: string): void {
     if (this.#links.has(address) || this.#duplicateAddresses.has(address)) return;
-    const { dialer, ports, coordinatorId, silentMs, packageVersion, waiting, listener } = this.#options;
+    const { dialer, ports, coordinatorId, heartbeatTimeoutMs, packageVersion, waiting, listener } = this.#options;
     const link = new WorkerLink({
       address,
       dialer,
@@ -270,7 +270,7 @@ export class Fleet {
       coordinatorId,
       store: this.#store!,
       graphs: () => [...this.#graphs.values()],
-      silentMs,
+      heartbeatTimeoutMs,
       packageVersion,
       waiting,
       listener: {
@@ -309,11 +309,11 @@ export class Fleet {
 
   #versionProblem(link: WorkerLink): AgentmaticError | undefined {
     for (const { name, version } of link.view?.info.graphs ?? []) {
-      const ours = this.#graphs.get(name);
-      if (!ours || ours.version === version) continue;
-      const text = `graph ${name}: the application has version ${ours.version}, worker ${link.address} has ${version}`;
+      const local = this.#graphs.get(name);
+      if (!local || local.version === version) continue;
+      const text = `graph ${name}: the application has version ${local.version}, worker ${link.address} has ${version}`;
       return new AgentmaticError("FailedPrecondition", text, {
-        details: { graph: name, ours: ours.version, theirs: version },
+        details: { graph: name, ours: local.version, theirs: version },
       });
     }
     return undefined;

@@ -9,7 +9,7 @@ export interface LivenessMonitorOptions {
   readonly clock: Clock;
   readonly endpoint: RemoteWorker;
   /** How long one liveness signal stays valid. */
-  readonly silentMs: number;
+  readonly heartbeatTimeoutMs: number;
   /** Called on the first signal after `listen`, which means that the worker's event loop is blocked. */
   readonly onBlocked: () => void;
 }
@@ -26,7 +26,7 @@ export class LivenessMonitor {
 
   /** How long the event loop had been blocked at the last signal, or undefined if there is no recent signal. */
   get blockedForMs(): number | undefined {
-    const isRecent = this.#options.clock.monotonicMs() - this.#lastSignalMs < this.#options.silentMs;
+    const isRecent = this.#options.clock.monotonicMs() - this.#lastSignalMs < this.#options.heartbeatTimeoutMs;
     return isRecent ? this.#blockedForMs : undefined;
   }
 
@@ -39,7 +39,7 @@ export class LivenessMonitor {
   listen(worker: WorkerInfo): void {
     if (this.#listening || worker.pulsePort === undefined) return;
     const listening = new AbortController();
-    const signals = this.#options.endpoint.pulse?.(worker, listening.signal);
+    const signals = this.#options.endpoint.watchLiveness?.(worker, listening.signal);
     if (!signals) return;
     this.#listening = listening;
     void this.#read(signals, listening.signal).finally(() => {

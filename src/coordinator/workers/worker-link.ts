@@ -2,7 +2,7 @@
  * A coordinator's connection to one worker address: handshake, heartbeats and reconnection.
  *
  * A broken stream is retried once immediately before the worker counts as `lost` (docs/internals/protocol.md, P14). A
- * worker that sends nothing for `silentMs`, across reconnections, counts as `silent`, unless its liveness signal shows
+ * worker that sends nothing for `heartbeatTimeoutMs`, across reconnections, counts as `silent`, unless its liveness signal shows
  * a blocked event loop. Fencing makes a wrong verdict harmless.
  */
 import { AgentmaticError } from "../../errors.ts";
@@ -31,7 +31,7 @@ export interface LinkOptions {
   readonly coordinatorId: string;
   readonly store: StoreRef;
   readonly graphs: () => readonly GraphRef[];
-  readonly silentMs: number;
+  readonly heartbeatTimeoutMs: number;
   readonly packageVersion: string;
   /** Returns the number of runs waiting for a worker slot. */
   readonly waiting: () => number;
@@ -64,9 +64,9 @@ const maxRetryMs = 2_000;
 const connectTimeoutThresholdMs = 2_000;
 /** Missed heartbeats after which the link starts to monitor the worker's liveness signal. */
 const missedHeartbeatsBeforeProbe = 2;
-/** How many times per `silentMs` the heartbeat timeout is checked. */
+/** How many times per `heartbeatTimeoutMs` the heartbeat timeout is checked. */
 const checksPerTimeout = 20;
-/** The same timer sends heartbeats, so it must fire often even if `silentMs` is long. */
+/** The same timer sends heartbeats, so it must fire often even if `heartbeatTimeoutMs` is long. */
 const maxCheckIntervalMs = 500;
 
 export class WorkerLink {
@@ -109,7 +109,7 @@ export class WorkerLink {
     this.#liveness = new LivenessMonitor({
       clock: options.ports.clock,
       endpoint: this.#endpoint,
-      silentMs: options.silentMs,
+      heartbeatTimeoutMs: options.heartbeatTimeoutMs,
       onBlocked: () => options.listener.blocked(this),
     });
     void this.#connectLoop();
@@ -170,7 +170,7 @@ export class WorkerLink {
   }
 
   /** Applies backpressure: the worker pauses the run at its next superstep, or resumes it if `open`. */
-  flow(runId: string, open: boolean): void {
+  sendFlowControl(runId: string, open: boolean): void {
     this.#send({ type: "flow", runId, open });
   }
 
@@ -221,7 +221,7 @@ export class WorkerLink {
   }
 
   async #connectLoop(): Promise<void> {
-    const { ports, silentMs } = this.#options;
+    const { ports, heartbeatTimeoutMs } = this.#options;
     let reached = false;
     let shortConnections = 0;
     for (let delayMs = 0; !this.#closed.signal.aborted; ) {
@@ -232,22 +232,22 @@ export class WorkerLink {
       const startMs = ports.clock.monotonicMs();
       // Carry the silence over to the new connection, excluding the backoff delay and leaving time for the first
       // reconnect.
-      const countedMs = reached ? Math.min(silenceMs, silentMs / 2) : silenceMs;
+      const countedMs = reached ? Math.min(silenceMs, heartbeatTimeoutMs / 2) : silenceMs;
       this.#lastReceivedMs = startMs - (this.#isReconnecting ? countedMs : 0);
       reached = await this.#connectOnce();
-      const tookMs = ports.clock.monotonicMs() - startMs;
+      const elapsedMs = ports.clock.monotonicMs() - startMs;
       this.#resolveFirstAttempt();
       if (this.#closed.signal.aborted) return;
       if (this.#timedOut) this.#reportDown("silent");
       if (reached) {
         // Reconnect immediately after a stream ends, but back off if streams keep ending right after they open.
-        shortConnections = tookMs < maxRetryMs ? shortConnections + 1 : 0;
+        shortConnections = elapsedMs < maxRetryMs ? shortConnections + 1 : 0;
         delayMs = shortConnections > 1 ? Math.min(maxRetryMs, initialRetryMs * 2 ** Math.min(shortConnections, 8)) : 0;
         continue;
       }
       shortConnections = 0;
       // A worker with a blocked event loop answers neither new connections nor pings.
-      const mayBeAlive = this.isBlocked || (this.#isReconnecting && tookMs >= connectTimeoutThresholdMs);
+      const mayBeAlive = this.isBlocked || (this.#isReconnecting && elapsedMs >= connectTimeoutThresholdMs);
       if (!mayBeAlive) {
         this.#reportDown("lost");
         this.#options.listener.failed?.(this, this.#lastError!);
@@ -349,15 +349,15 @@ export class WorkerLink {
   }
 
   #startHeartbeatTimer(connection: AbortController): () => void {
-    const { ports, silentMs } = this.#options;
-    const periodMs = Math.min(silentMs / checksPerTimeout, maxCheckIntervalMs);
+    const { ports, heartbeatTimeoutMs } = this.#options;
+    const periodMs = Math.min(heartbeatTimeoutMs / checksPerTimeout, maxCheckIntervalMs);
     let tickMs = ports.clock.monotonicMs();
     let cancel: () => void = () => {};
     this.#lastHeartbeatMs = tickMs;
     const tick = () => {
       const nowMs = ports.clock.monotonicMs();
       // If this process was paused, the silence is not the worker's fault. Restart the timeout.
-      if (nowMs - tickMs > silentMs / 2) this.#lastReceivedMs = nowMs;
+      if (nowMs - tickMs > heartbeatTimeoutMs / 2) this.#lastReceivedMs = nowMs;
       tickMs = nowMs;
       return nowMs;
     };
@@ -365,17 +365,20 @@ export class WorkerLink {
       const nowMs = tick();
       // Start monitoring early enough to get a liveness signal before the timeout, and before the transport drops the
       // stream.
-      const probeAfterMs = Math.min(silentMs / 2, missedHeartbeatsBeforeProbe * (this.#info?.heartbeatMs ?? silentMs));
+      const probeAfterMs = Math.min(
+        heartbeatTimeoutMs / 2,
+        missedHeartbeatsBeforeProbe * (this.#info?.heartbeatMs ?? heartbeatTimeoutMs),
+      );
       if (this.#info && nowMs - this.#lastReceivedMs >= probeAfterMs) this.#liveness.listen(this.#info);
-      if (nowMs - Math.max(this.#lastReceivedMs, this.#liveness.lastSignalMs) >= silentMs) {
+      if (nowMs - Math.max(this.#lastReceivedMs, this.#liveness.lastSignalMs) >= heartbeatTimeoutMs) {
         this.#timedOut = true;
         connection.abort(
-          new AgentmaticError("Unavailable", `Worker ${this.address} sent no heartbeat for ${silentMs} ms.`),
+          new AgentmaticError("Unavailable", `Worker ${this.address} sent no heartbeat for ${heartbeatTimeoutMs} ms.`),
         );
         return;
       }
       // The worker revokes the permits of a coordinator that sends no heartbeats.
-      if (nowMs - this.#lastHeartbeatMs >= (this.#info?.heartbeatMs ?? silentMs)) this.sendHeartbeat();
+      if (nowMs - this.#lastHeartbeatMs >= (this.#info?.heartbeatMs ?? heartbeatTimeoutMs)) this.sendHeartbeat();
       cancel = ports.timers.after(periodMs, check);
     };
     cancel = ports.timers.after(periodMs, check);

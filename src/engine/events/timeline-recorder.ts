@@ -45,7 +45,8 @@ export class TimelineRecorder {
     let outcome: TimelineSpan["outcome"] = "ok";
     let results: Attributes = {};
     return {
-      tell: (...args) => traced.tell(...args),
+      recordContent: (...args) => traced.recordContent(...args),
+      tell: (...args) => traced.recordContent(...args),
       around: (body) => traced.around(body),
       set(added) {
         results = { ...results, ...added };

@@ -149,7 +149,7 @@ export class GraphLoop implements Waiter {
   }
 
   get #builder(): CheckpointBuilder {
-    this.#lazyBuilder ??= new CheckpointBuilder(this.#plan, this.#scope.journal.piecesPerRead);
+    this.#lazyBuilder ??= new CheckpointBuilder(this.#plan, this.#scope.journal.deltasPerRead);
     return this.#lazyBuilder;
   }
 

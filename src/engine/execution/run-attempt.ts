@@ -37,7 +37,7 @@ import { deadlineError } from "./run-limits.ts";
 import type { RunScope } from "./run-scope.ts";
 import { readCallerTools, toolsDiffer } from "./submitted-tool-manifest.ts";
 
-export interface RunOptions {
+export interface RunAttemptOptions {
   readonly plan: Plan;
   readonly saver: Saver;
   /**
@@ -85,14 +85,14 @@ export interface RunOptions {
  * Executes a claimed attempt. Resolves with a terminal status, or with `queued` and an error if the run needs another
  * attempt: `FencedOut` if it has a new owner, or `Unavailable` if the worker is draining or the store is unreachable.
  */
-export function executeRun(options: RunOptions): Promise<RunEnd> {
+export function executeRun(options: RunAttemptOptions): Promise<RunEnd> {
   return new RunAttempt(options).run();
 }
 
 const defaultSettings: RunSettings = Object.freeze({});
 
 class RunAttempt {
-  readonly #options: RunOptions;
+  readonly #options: RunAttemptOptions;
   readonly #cancellation: CancellationScope;
   readonly #settings: RunSettings & Pick<Plan, "tools">;
   readonly #scope: RunScope;
@@ -105,7 +105,7 @@ class RunAttempt {
   #cancelDeadline: (() => void) | undefined;
   #interrupts: readonly Interrupt[] = [];
 
-  constructor(options: RunOptions) {
+  constructor(options: RunAttemptOptions) {
     const { claim, plan, spans: tracer = noSpans, ports, lease, cancellation } = options;
     const { spec, state } = claim.record;
     this.#options = options;

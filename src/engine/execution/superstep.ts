@@ -26,7 +26,7 @@ import { type CacheableOutcome, nodeCacheOptions, runCacheableTask } from "../ta
 import { isControlFlowSignal, wrapPolicyError } from "../tasks/node-errors.ts";
 import { callUserCode, getTaskInput, resolveHandlerOutcome, runTask } from "../tasks/run-task.ts";
 import { getNodePolicies, runWithPolicies } from "../tasks/run-with-policies.ts";
-import type { AttemptOptions, ContextTask, DurableCalls, TaskAttempt } from "../tasks/task-attempt.ts";
+import type { ContextTask, DurableCalls, TaskAttempt, TaskAttemptOptions } from "../tasks/task-attempt.ts";
 import { startAttempt } from "../tasks/task-context.ts";
 import type { RunScope, TaskLocation } from "./run-scope.ts";
 
@@ -37,7 +37,7 @@ export interface SuperstepOptions {
   readonly snapshot: Snapshot;
   /** The pending writes that earlier attempts or runs stored on the snapshot's checkpoint. */
   readonly pendingWrites: readonly TaskWrites[];
-  readonly trace: AttemptOptions["trace"];
+  readonly trace: TaskAttemptOptions["trace"];
   readonly stateChanges: StateDiffTracker | undefined;
 }
 
@@ -116,7 +116,7 @@ export class Superstep implements DurableCalls {
     };
   }
 
-  startAttempt(task: Task, trace: AttemptOptions["trace"], retryAttempt = 1): TaskAttempt {
+  startAttempt(task: Task, trace: TaskAttemptOptions["trace"], retryAttempt = 1): TaskAttempt {
     const { scope, location, snapshot } = this.#options;
     const previous = location.plan.functional ? snapshot.values[PREVIOUS] : undefined;
     return startAttempt({ scope, location, task, retryAttempt, trace, calls: this, previous, state: snapshot.values });
@@ -265,11 +265,11 @@ export class Superstep implements DurableCalls {
     const span = scope.spans.start("agentmatic.node.execute", attributes, trace, scope.content);
     const input = () => getTaskInput(snapshot, task);
     const tracedInput = () => (task.send || !stateChanges ? input() : stateChanges.of(input() as Snapshot["values"]));
-    span.tell("agentmatic.node.input", () => visibleInput(location, tracedInput()), []);
+    span.recordContent("agentmatic.node.input", () => visibleInput(location, tracedInput()), []);
     return span;
   }
 
-  #runNode(task: Task, trace: AttemptOptions["trace"]): Promise<Outcome> {
+  #runNode(task: Task, trace: TaskAttemptOptions["trace"]): Promise<Outcome> {
     const { location, snapshot } = this.#options;
     const { node } = task;
     if (!node.retry && !node.timeout && !node.cache && !node.breaker && !node.limit && !node.onError) {
@@ -280,7 +280,7 @@ export class Superstep implements DurableCalls {
 
   async #runNodeWithPolicies(
     task: Task,
-    trace: AttemptOptions["trace"],
+    trace: TaskAttemptOptions["trace"],
   ): Promise<Pick<TaskOutcome, "result" | "preview">> {
     const { scope, location, snapshot, pendingWrites } = this.#options;
     const { plan } = location;
@@ -353,7 +353,7 @@ export class Superstep implements DurableCalls {
   ): void {
     const { scope, tasks } = this.#options;
     this.#running--;
-    if (scope.content) span.tell("agentmatic.node.output", () => visibleResult(result.updates), []);
+    if (scope.content) span.recordContent("agentmatic.node.output", () => visibleResult(result.updates), []);
     span.end();
     scope.cancellation.throwIfStopped();
     const outcome = preview && tasks.length === 1 ? { task, result, preview } : { task, result };

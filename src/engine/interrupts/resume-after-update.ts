@@ -81,7 +81,7 @@ function scheduledTasksByPath({ checkpoint }: StoredCheckpoint): ReadonlyMap<str
   const { next, sends } = decodeBody(checkpoint);
   return new Map([
     ...next.map((name) => [nodePath(name), name] as const),
-    ...sends.map((packet, index) => [sendTaskPath(index), stringifyTagged(packet, "sends")] as const),
+    ...sends.map((send, index) => [sendTaskPath(index), stringifyTagged(send, "sends")] as const),
   ]);
 }
 

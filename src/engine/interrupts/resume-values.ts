@@ -26,7 +26,7 @@ export type ResumeValues =
   | { readonly kind: "none" };
 
 /** The stored input of a resume run: the resume values, plus the `update` and `goto` of the caller's Command. */
-export interface ResumeRequest {
+export interface ResumeInput {
   readonly answers: ResumeValues;
   readonly update?: unknown;
   readonly goto?: readonly unknown[];
@@ -34,8 +34,8 @@ export interface ResumeRequest {
 }
 
 /** Parses the input of a resume run. Also accepts bare resume values, as the first storage format wrote them. */
-export function parseResumeRequest(input: unknown): ResumeRequest {
-  const request = input as (Partial<ResumeRequest> & Partial<ResumeValues>) | null;
+export function parseResumeRequest(input: unknown): ResumeInput {
+  const request = input as (Partial<ResumeInput> & Partial<ResumeValues>) | null;
   if (request?.answers !== undefined) return { ...request, answers: parseResumeValues(request.answers) };
   return { answers: parseResumeValues(request) };
 }

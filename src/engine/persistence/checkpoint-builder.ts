@@ -141,9 +141,12 @@ export class CheckpointBuilder {
     this.#entries.clear();
     for (const [name, bytes] of Object.entries(checkpoint.values)) {
       // Check own properties only: a channel may be named like an inherited one, such as "constructor".
-      const pieces = Object.hasOwn(checkpoint.pieces, name) ? checkpoint.pieces[name]! : [];
-      values[name] = applyListDeltas(decodeMemoized(bytes), pieces.map(decodeListDelta));
-      this.#entries.set(name, toStoredChannel(name, checkpoint, bytes.length, pieces, values[name], this.#mergeAt));
+      const encodedDeltas = Object.hasOwn(checkpoint.pieces, name) ? checkpoint.pieces[name]! : [];
+      values[name] = applyListDeltas(decodeMemoized(bytes), encodedDeltas.map(decodeListDelta));
+      this.#entries.set(
+        name,
+        toStoredChannel(name, checkpoint, bytes.length, encodedDeltas, values[name], this.#mergeAt),
+      );
     }
     const { next, sends, joins, deferred = [] } = body;
     const { checkpointId, step } = checkpoint;
@@ -283,15 +286,15 @@ function toStoredChannel(
   name: string,
   checkpoint: Checkpoint,
   fullBytes: number,
-  pieces: readonly Uint8Array[],
+  encodedDeltas: readonly Uint8Array[],
   value: unknown,
   mergeAt: number,
 ): StoredChannel {
-  const deltaSeqs = pieces.length > 0 ? [...checkpoint.deltas![name]!] : [];
+  const deltaSeqs = encodedDeltas.length > 0 ? [...checkpoint.deltas![name]!] : [];
   // The store does not record which deltas were merged, so infer it from their item counts.
-  const merged = pieces.findLastIndex((bytes) => countItems(bytes) >= mergeAt);
-  const deltaBytes = pieces.reduce((sum, chunk) => sum + chunk.length, 0);
-  const unmerged = pieces.slice(merged + 1);
+  const merged = encodedDeltas.findLastIndex((bytes) => countItems(bytes) >= mergeAt);
+  const deltaBytes = encodedDeltas.reduce((sum, chunk) => sum + chunk.length, 0);
+  const unmerged = encodedDeltas.slice(merged + 1);
   const items = Array.isArray(value) ? { items: value.slice() } : {};
   return { version: checkpoint.versions[name]!, fullBytes, deltaSeqs, unmerged, deltaBytes, ...items };
 }

@@ -29,7 +29,7 @@ export interface Journal {
   /** The number of the thread's last completed commit. */
   readonly seq: number;
   /** See `Saver.piecesPerRead`. */
-  readonly piecesPerRead: number | undefined;
+  readonly deltasPerRead: number | undefined;
   /** Loads the given checkpoint, or the latest one in the namespace. */
   load(ns: string, checkpointId?: string): Promise<StoredCheckpoint | undefined>;
   /** Stores pending writes, such as the results of completed tasks. */
@@ -48,7 +48,7 @@ export interface Journal {
 export class NoopJournal implements Journal {
   readonly persists = false;
   readonly durable = false;
-  readonly piecesPerRead = undefined;
+  readonly deltasPerRead = undefined;
   #seq = 0;
 
   get seq(): number {
@@ -82,7 +82,7 @@ export interface StoreJournalOptions {
 export class StoreJournal implements Journal {
   readonly persists = true;
   readonly durable: boolean = true;
-  readonly piecesPerRead: number | undefined;
+  readonly deltasPerRead: number | undefined;
   protected readonly options: StoreJournalOptions;
   readonly #saver: Saver;
   readonly #fence: Fence;
@@ -98,7 +98,7 @@ export class StoreJournal implements Journal {
 
   constructor(options: StoreJournalOptions) {
     this.options = options;
-    this.piecesPerRead = options.saver.piecesPerRead;
+    this.deltasPerRead = options.saver.piecesPerRead;
     const { fence, head, record } = options.claim;
     this.#saver = options.saver;
     this.#fence = fence;

@@ -14,7 +14,7 @@ export function omitUntracked<T>({ untracked }: Plan, values: T): T {
 
 /** A `Send` often carries the whole state, including its untracked channels. */
 export function omitUntrackedFromSends(plan: Plan, sends: readonly SendTask[]): readonly SendTask[] {
-  return plan.untracked ? sends.map((packet) => ({ ...packet, args: omitUntracked(plan, packet.args) })) : sends;
+  return plan.untracked ? sends.map((send) => ({ ...send, args: omitUntracked(plan, send.args) })) : sends;
 }
 
 export function omitUntrackedFromResult(plan: Plan, result: TaskResult): TaskResult {

@@ -55,7 +55,7 @@ export function interruptSerializationError(
 }
 
 function* sendCandidates(node: string, { sends }: TaskResult): Generator<Candidate> {
-  for (const packet of sends) yield [[node], `Send("${packet.node}").args`, packet.args];
+  for (const send of sends) yield [[node], `Send("${send.node}").args`, send.args];
 }
 
 function attributeError(plan: Plan, thrown: unknown, candidates: () => Iterable<Candidate>): unknown {

@@ -58,8 +58,8 @@ export function filterAcceptedOutcomes(
 /** Returns the outcomes that are rejected individually, or all of them if they only conflict with each other. */
 function findRejectedOutcomes<T extends TaskOutcome>(plan: Plan, from: Snapshot, finished: readonly T[]): readonly T[] {
   if (canApply(plan, from, finished)) return [];
-  const alone = finished.filter((outcome) => !canApply(plan, from, [outcome]));
-  return alone.length > 0 ? alone : finished;
+  const individuallyInvalid = finished.filter((outcome) => !canApply(plan, from, [outcome]));
+  return individuallyInvalid.length > 0 ? individuallyInvalid : finished;
 }
 
 function canApply(plan: Plan, from: Snapshot, finished: readonly TaskOutcome[]): boolean {

@@ -40,17 +40,19 @@ export function adaptSnapshot(plan: Plan, stored: Snapshot, body: CheckpointBody
   if (!plan.migrate || from === plan.version) return unconverted;
 
   // Channels that the writer only carried over are not part of the version that `migrate` converts from.
-  const carried = body.preserved ?? [];
+  const alreadyPreserved = body.preserved ?? [];
   const input = {
     ...stored,
     values: omit(
       stored.values,
-      unknown.filter((name) => carried.includes(name)),
+      unknown.filter((name) => alreadyPreserved.includes(name)),
     ),
   };
   const preserved = order < 0 ? [] : unknown;
   const result = runMigrate(plan, input, from, preserved);
-  const restored = Object.entries(stored.values).filter(([name]) => carried.includes(name) && plan.channels.has(name));
+  const restored = Object.entries(stored.values).filter(
+    ([name]) => alreadyPreserved.includes(name) && plan.channels.has(name),
+  );
   const snapshot = { ...result, values: { ...defaults, ...Object.fromEntries(restored), ...result.values } };
   if (order > 0 && isUnchanged(unconverted.snapshot, snapshot)) return unconverted;
   return { snapshot, converted: true, preserved, version: plan.version };
@@ -92,7 +94,7 @@ function runMigrate(plan: Plan, from: Snapshot, version: string, preserved: read
   }
   const migrated = { sends, joins, deferred, ...returned };
   if (!isNameList(migrated.deferred)) throw migrationError("deferred must be a list of node names");
-  if (!Array.isArray(migrated.sends) || !migrated.sends.every(isPacket))
+  if (!Array.isArray(migrated.sends) || !migrated.sends.every(isSendTask))
     throw migrationError("sends must be a list of { node, args }");
   if (!isPlainObject(migrated.joins) || !Object.values(migrated.joins).every(isNameList)) {
     throw migrationError("joins must be an object of lists of node names");
@@ -145,6 +147,6 @@ function isNameList(value: unknown): value is readonly string[] {
   return Array.isArray(value) && value.every((name) => typeof name === "string");
 }
 
-function isPacket(value: unknown): boolean {
+function isSendTask(value: unknown): boolean {
   return isPlainObject(value) && typeof value.node === "string";
 }

@@ -17,21 +17,26 @@ export class SubgraphInvocation {
 
   /**
    * `from` is the step at which the subgraph received its input, and `first` is that step in the original attempt,
-   * which idempotency keys refer to. `begun` is the parent task's failure count when this invocation started.
+   * which idempotency keys refer to. `failureCountAtStart` is the parent task's failure count when this invocation started.
    */
   constructor(
     call: SubgraphCall,
     checkpointPrefix: string,
     from: number = 0,
     first: number = from,
-    begun: FailureCount = call.failureCount,
+    failureCountAtStart: FailureCount = call.failureCount,
   ) {
     const { caller, plan, failureCount, ns, originalNs = ns } = call;
     this.id = caller;
     this.checkpointPrefix = checkpointPrefix;
-    this.stored = begun === 0 ? [plan.name, failureCount, from, first] : [plan.name, failureCount, from, first, begun];
-    const isFirst = from === first && originalNs === ns && begun === 0;
-    this.original = isFirst ? undefined : { ns: originalNs, stepOffset: from - first, failureCount: begun };
+    this.stored =
+      failureCountAtStart === 0
+        ? [plan.name, failureCount, from, first]
+        : [plan.name, failureCount, from, first, failureCountAtStart];
+    const isFirst = from === first && originalNs === ns && failureCountAtStart === 0;
+    this.original = isFirst
+      ? undefined
+      : { ns: originalNs, stepOffset: from - first, failureCount: failureCountAtStart };
   }
 }
 
@@ -74,7 +79,7 @@ export function nextInvocation(
   call: SubgraphCall,
   previous: PreviousInvocation,
 ): { readonly resumes: boolean; readonly invocation: SubgraphInvocation } {
-  const [graph, tried, from, first, begun = 0] = previous.stored;
+  const [graph, tried, from, first, failureCountAtStart = 0] = previous.stored;
   const { checkpointId, step, next, sends, deferred } = previous.at;
   const scheduled = [...next, ...sends.map(({ node }) => node), ...deferred];
   const isRetry = call.failureCount !== tried;
@@ -87,5 +92,8 @@ export function nextInvocation(
   const checkpointPrefix = checkpointIdPrefix(checkpointId);
   if (scheduled.length === 0 && isRetry)
     return { resumes: false, invocation: new SubgraphInvocation(call, checkpointPrefix, step + 1, first) };
-  return { resumes: true, invocation: new SubgraphInvocation(call, checkpointPrefix, from, first, begun) };
+  return {
+    resumes: true,
+    invocation: new SubgraphInvocation(call, checkpointPrefix, from, first, failureCountAtStart),
+  };
 }

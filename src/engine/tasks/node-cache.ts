@@ -92,7 +92,7 @@ export async function runWithCache<T>(
     regions: scope.residency?.regions,
     encode: (input: unknown) => buildCacheKey(target, input),
     signal: cancellation.signal,
-    renews: target.refresh === true,
+    refresh: target.refresh === true,
     ...(form ? { form: form.name } : {}),
     ...(target.unkeyed ? { unkeyed: target.unkeyed } : {}),
   };

@@ -14,7 +14,7 @@ import { type PolicyTarget, runWithCache } from "./node-cache.ts";
 import { isNonRetryable } from "./node-errors.ts";
 import { acquireSharedLimit } from "./shared-rate-limit.ts";
 
-export interface Policies {
+export interface TaskPolicies {
   readonly retry?: readonly RetryPolicy[];
   readonly timeout?: TimeoutPolicy;
   readonly cache?: CachePolicy;
@@ -22,7 +22,7 @@ export interface Policies {
   readonly limit?: LimitPolicy;
 }
 
-export function getNodePolicies({ retry, timeout, cache, breaker, limit }: PlanNode, uncached = false): Policies {
+export function getNodePolicies({ retry, timeout, cache, breaker, limit }: PlanNode, uncached = false): TaskPolicies {
   return {
     ...(retry ? { retry } : {}),
     ...(timeout ? { timeout } : {}),
@@ -34,7 +34,7 @@ export function getNodePolicies({ retry, timeout, cache, breaker, limit }: PlanN
 
 type Work<T> = (attempt: number, timed: TimeoutScope | undefined) => Promise<T>;
 
-export async function runWithPolicies<T>(target: PolicyTarget<T>, policies: Policies, work: Work<T>): Promise<T> {
+export async function runWithPolicies<T>(target: PolicyTarget<T>, policies: TaskPolicies, work: Work<T>): Promise<T> {
   const { scope } = target;
   const { ports, cancellation, deadlineMs } = scope;
   const { retry, timeout, breaker, limit, cache } = policies;

@@ -21,7 +21,7 @@ export type ContextTask = Pick<Task, "id" | "index" | "path" | "isErrorHandler">
 /** Runs durable calls. All tasks of a superstep share one instance, because few tasks make any calls. */
 export interface DurableCalls {
   call(
-    from: Pick<AttemptOptions, "task" | "trace">,
+    from: Pick<TaskAttemptOptions, "task" | "trace">,
     parent: TaskAttempt,
     index: number,
     options: CallOptions,
@@ -37,7 +37,7 @@ export interface DurableCalls {
   isOver(task: ContextTask): boolean;
 }
 
-export interface AttemptOptions {
+export interface TaskAttemptOptions {
   readonly scope: RunScope;
   readonly location: TaskLocation;
   readonly task: ContextTask;
@@ -54,7 +54,7 @@ export interface AttemptOptions {
 }
 
 export class TaskAttempt<Context extends NodeContext = NodeContext> {
-  readonly options: AttemptOptions;
+  readonly options: TaskAttemptOptions;
   /** The `ctx` argument that user code receives. */
   readonly context: Context;
   readonly failures: FailureLog = new FailureLog();
@@ -74,7 +74,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   #activeChildren = 0;
   #abandoned = false;
 
-  constructor(options: AttemptOptions, createContext: (attempt: TaskAttempt) => Context) {
+  constructor(options: TaskAttemptOptions, createContext: (attempt: TaskAttempt) => Context) {
     this.options = options;
     this.context = createContext(this);
   }
@@ -328,7 +328,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   /** Pauses those idle timeouts while the task waits for slow subscribers. */
   pauseIdleTimeout(wait: Promise<void>): void {
-    this.timeout?.excuse(wait);
+    this.timeout?.pauseIdleTimeout(wait);
     (this.parent ?? this.options.scope.parentTask)?.pauseIdleTimeout(wait);
   }
 }

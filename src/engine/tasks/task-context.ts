@@ -14,18 +14,18 @@ import type { RunHost } from "../execution/run-host.ts";
 import { noContext } from "../execution/run-scope.ts";
 import { receiveSignal, sleepDurably } from "../waits/wait-calls.ts";
 import { acquireSharedLimit } from "./shared-rate-limit.ts";
-import { type AttemptOptions, TaskAttempt } from "./task-attempt.ts";
+import { TaskAttempt, type TaskAttemptOptions } from "./task-attempt.ts";
 import { createTaskStore } from "./task-store.ts";
 
 /** Creates an attempt together with its context. */
-export function startAttempt(options: AttemptOptions): TaskAttempt {
+export function startAttempt(options: TaskAttemptOptions): TaskAttempt {
   return new TaskAttempt(options, (attempt) => new TaskContext(attempt));
 }
 
 /** Members are getters, so that `graph.invoke(input, { ...ctx })` does not receive them as options. */
 export class TaskContext implements NodeContext {
   readonly #attempt: TaskAttempt;
-  readonly #options: AttemptOptions;
+  readonly #options: TaskAttemptOptions;
   #store: NodeContext["store"] | undefined;
   #tokenPacker: TokenPacker | undefined;
 

@@ -99,14 +99,14 @@ export class StateSchema<F extends Fields> {
   }
 
   /** Converts the fields to channels. Throws `InvalidArgument` for an unsupported field. */
-  getChannels(place = "state"): ChannelsOf<F> {
+  getChannels(path = "state"): ChannelsOf<F> {
     const channels: Record<string, Channel<unknown, unknown>> = {};
-    for (const [name, field] of Object.entries(this.fields)) channels[name] = channelOf(`${place}.${name}`, field);
+    for (const [name, field] of Object.entries(this.fields)) channels[name] = channelOf(`${path}.${name}`, field);
     return channels as ChannelsOf<F>;
   }
 }
 
-function channelOf(place: string, field: Field): Channel<unknown, unknown> {
+function channelOf(path: string, field: Field): Channel<unknown, unknown> {
   if (field instanceof ReducedValue) {
     const { valueSchema, inputSchema, reducer } = field;
     return { kind: "reduce", reduce: reducer, schema: inputSchema, valueSchema, ...defaultOf(valueSchema) };
@@ -119,7 +119,7 @@ function channelOf(place: string, field: Field): Channel<unknown, unknown> {
   if (typeof field === "function" || (typeof field === "object" && field !== null && "kind" in field)) {
     return resolveChannel(field);
   }
-  throw invalid(place, "must be a Standard Schema, a ReducedValue, an UntrackedValue or a channel");
+  throw invalid(path, "must be a Standard Schema, a ReducedValue, an UntrackedValue or a channel");
 }
 
 /** A schema that parses `undefined` to a value has a default. The default is evaluated separately for each thread. */

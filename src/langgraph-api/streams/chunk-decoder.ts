@@ -6,7 +6,7 @@ import type { JoinedEvent } from "../../run/runs-api.ts";
 import { type FlatMessage, isFlatMessage, toClientValues } from "../graphs/message-conversion.ts";
 import type { ServedGraph } from "../graphs/served-graph.ts";
 
-export interface StreamChunk {
+export interface DecodedChunk {
   /** The subgraph's path, empty for the root graph. */
   readonly path: readonly string[];
   /** A LangGraph stream mode, `protocol`, `commit` for a stored checkpoint, or the notice `retract` or `gap`. */
@@ -25,7 +25,7 @@ export class ChunkDecoder {
     this.isHosted = graph?.plan.hosted === true;
   }
 
-  decode(event: JoinedEvent): StreamChunk | undefined {
+  decode(event: JoinedEvent): DecodedChunk | undefined {
     const { kind, ns, node, data } = event;
     const path = ns === "" ? [] : ns.split("|");
     if (this.isHosted && kind === "custom" && isObject(data) && Array.isArray(data.langgraph))
@@ -51,13 +51,13 @@ export class ChunkDecoder {
   }
 }
 
-function unwrapHostedChunk(wrapped: readonly unknown[]): StreamChunk | undefined {
+function unwrapHostedChunk(wrapped: readonly unknown[]): DecodedChunk | undefined {
   const [path, mode, data] = wrapped as [string[], string, unknown];
   const repeatsCommit = path.length === 0 && (mode === "values" || mode === "updates");
   return repeatsCommit ? undefined : { path, mode, data };
 }
 
-function decodeNativeToken({ data, node, taskId }: JoinedEvent, path: readonly string[]): StreamChunk | undefined {
+function decodeNativeToken({ data, node, taskId }: JoinedEvent, path: readonly string[]): DecodedChunk | undefined {
   if (!Array.isArray(data)) return undefined;
   const [given, origin] = data as [unknown, JsonObject];
   const token = isObject(given) ? given : { delta: String(given) };

@@ -11,7 +11,7 @@ import { type FlatMessage, findMessages } from "../graphs/message-conversion.ts"
 import type { ServedGraph } from "../graphs/served-graph.ts";
 import { detailsOf, failureOf, type RunSummary } from "../runs/run-views.ts";
 import { toWireStep } from "../threads/state-views.ts";
-import { ChunkDecoder, type MessageTuple, type StreamChunk } from "./chunk-decoder.ts";
+import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "./chunk-decoder.ts";
 import { type EventDraft, type EventSource, MessageEvents } from "./message-events.ts";
 
 export interface SequencedEvent extends EventDraft {
@@ -85,7 +85,7 @@ export class ProtocolEncoder {
     ]);
   }
 
-  #convert(event: JoinedEvent, { mode, path: namespace, data }: StreamChunk): EventDraft[] {
+  #convert(event: JoinedEvent, { mode, path: namespace, data }: DecodedChunk): EventDraft[] {
     if (mode === "protocol") return this.#forward(data as HostedEvent);
     const source = { key: this.#keyOf(event, mode), namespace };
     switch (mode) {

@@ -10,7 +10,7 @@ import { hasEntries } from "../request/authorizer.ts";
 import type { FoundRun } from "../runs/find-runs.ts";
 import { detailsOf, failureOf, wireStatuses } from "../runs/run-views.ts";
 import { toCheckpoint } from "../threads/state-views.ts";
-import { ChunkDecoder, type MessageTuple, type StreamChunk } from "./chunk-decoder.ts";
+import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "./chunk-decoder.ts";
 import type { EventBatches, ServerSentEvent } from "./event-stream-response.ts";
 import { joinRun } from "./join-run.ts";
 import { mergeMessageChunks } from "./merge-message-chunks.ts";
@@ -206,7 +206,7 @@ class RunStreamEncoder {
     return events;
   }
 
-  #event({ path, mode, data }: StreamChunk): ServerSentEvent[] {
+  #event({ path, mode, data }: DecodedChunk): ServerSentEvent[] {
     return this.#modes.includes(mode) ? [{ event: this.#name(mode, path), data }] : [];
   }
 

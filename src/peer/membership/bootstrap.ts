@@ -93,14 +93,14 @@ export async function bootstrapIdentity(options: BootstrapOptions): Promise<Pick
   }
 }
 
-type MeetResult = IntroductionReply | AgentmaticError;
+type IntroductionResult = IntroductionReply | AgentmaticError;
 
 /** Introduces this peer to the configured peers and to any further members that they report. */
 async function introduceToAll(
   { initialCluster, introduction, dial, ports, signal }: BootstrapOptions,
   peers: Map<string, ReturnType<PeerDialer>>,
-): Promise<readonly MeetResult[]> {
-  const introduce = async (address: string): Promise<MeetResult> => {
+): Promise<readonly IntroductionResult[]> {
+  const introduce = async (address: string): Promise<IntroductionResult> => {
     const timeout = new AbortController();
     const cancel = ports.timers.after(requestTimeoutMs, () => timeout.abort());
     const peer = peers.get(address) ?? dial(address);
@@ -118,6 +118,6 @@ async function introduceToAll(
   listed.delete(introduction.address);
   const results = await Promise.all([...listed].map(introduce));
   const discovered = new Set(results.flatMap((result) => ("members" in result ? [...result.members.values()] : [])));
-  const unasked = [...discovered].filter((address) => !listed.has(address) && address !== introduction.address);
-  return [...results, ...(await Promise.all(unasked.map(introduce)))];
+  const uncontacted = [...discovered].filter((address) => !listed.has(address) && address !== introduction.address);
+  return [...results, ...(await Promise.all(uncontacted.map(introduce)))];
 }

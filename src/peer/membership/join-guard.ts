@@ -20,7 +20,7 @@ export class JoinGuard {
   }
 
   /** Handles the introduction of a peer with a new data directory. Throws `FailedPrecondition` if it may not join. */
-  async meet(introduction: Introduction): Promise<IntroductionReply> {
+  async handleIntroduction(introduction: Introduction): Promise<IntroductionReply> {
     this.#checkZone(introduction);
     const { cluster, address: localAddress } = this.#identity.hello;
     const { address } = introduction;

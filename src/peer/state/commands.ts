@@ -10,7 +10,7 @@ export interface EnteringProcess extends PeerProcess {
 }
 
 /** A command that names no coordinator applies to the proposing member's process. */
-export type Command =
+export type OwnershipCommand =
   | { readonly type: "enter"; readonly owner: EnteringProcess }
   | { readonly type: "leave" }
   /** The leader has detected that this process is dead. */
@@ -29,11 +29,11 @@ export interface Batch {
   readonly boot: number;
   /** The sequence number, which restarts at 1 on each boot. */
   readonly seq: number;
-  readonly commands: readonly Command[];
+  readonly commands: readonly OwnershipCommand[];
 }
 
 const format = 1;
-const kinds: readonly Command["type"][] = ["enter", "leave", "gone", "admit", "assign", "finish"];
+const kinds: readonly OwnershipCommand["type"][] = ["enter", "leave", "gone", "admit", "assign", "finish"];
 
 export function encodeBatch({ member, boot, seq, commands }: Batch): Uint8Array {
   const writer = new ByteWriter().uint(format).uint(member).uint(boot).uint(seq).uint(commands.length);
@@ -56,7 +56,7 @@ export function decodeBatch(data: Uint8Array): Batch {
   return batch;
 }
 
-function writeCommand(writer: ByteWriter, command: Command): void {
+function writeCommand(writer: ByteWriter, command: OwnershipCommand): void {
   writer.uint(kinds.indexOf(command.type));
   switch (command.type) {
     case "enter": {
@@ -78,7 +78,7 @@ function writeCommand(writer: ByteWriter, command: Command): void {
   }
 }
 
-function readCommand(reader: ByteReader): Command {
+function readCommand(reader: ByteReader): OwnershipCommand {
   const kind = reader.uint();
   const type = kinds[kind];
   switch (type) {

@@ -11,7 +11,7 @@ export interface StateMachineListener {
   /** Called after a batch from any member was applied. */
   onApplied(batch: Batch, outcome: BatchOutcome): void;
   /** Called when processes have departed or runs were reassigned. */
-  onMoved(moved: Pick<BatchOutcome, "gone" | "taken">): void;
+  onMoved(moved: Pick<BatchOutcome, "departed" | "taken">): void;
   /** Called for each committed membership change. `isApplied` is false if an earlier change made it obsolete. */
   onChange(token: string | undefined, isApplied: boolean): void;
   /** Called after a snapshot replaced the whole state. */
@@ -63,15 +63,15 @@ export class OwnershipStateMachine implements StateMachine {
     this.#listener.onRestored();
   }
 
-  #notifyMoved(moved: Pick<BatchOutcome, "gone" | "taken">): void {
-    if (moved.gone.length > 0 || moved.taken.size > 0) this.#listener.onMoved(moved);
+  #notifyMoved(moved: Pick<BatchOutcome, "departed" | "taken">): void {
+    if (moved.departed.length > 0 || moved.taken.size > 0) this.#listener.onMoved(moved);
   }
 }
 
 /** Derives the departures and reassignments that a member missed because it received a snapshot instead of entries. */
-function diffStates(before: OwnershipState, after: OwnershipState): Pick<BatchOutcome, "gone" | "taken"> {
+function diffStates(before: OwnershipState, after: OwnershipState): Pick<BatchOutcome, "departed" | "taken"> {
   const liveIds = new Set([...after.members.values()].map(({ owner }) => owner?.coordinatorId));
-  const gone = [...before.members.values()]
+  const departed = [...before.members.values()]
     .map(({ owner }) => owner)
     .filter((owner): owner is ProcessState => owner !== undefined && !liveIds.has(owner.coordinatorId))
     .map(({ coordinatorId, workerId }): PeerProcess => ({ coordinatorId, workerId }));
@@ -82,5 +82,5 @@ function diffStates(before: OwnershipState, after: OwnershipState): Pick<BatchOu
     if (runs) runs.push(runId);
     else taken.set(coordinator.coordinatorId, [runId]);
   }
-  return { gone, taken };
+  return { departed, taken };
 }

@@ -4,7 +4,7 @@
  */
 import type { MemberId } from "../../raft/types.ts";
 import type { Assignment, PeerProcess } from "../../run/peer-ownership.ts";
-import type { Batch, Command, EnteringProcess } from "./commands.ts";
+import type { Batch, EnteringProcess, OwnershipCommand } from "./commands.ts";
 
 /** The limit on unfinished runs. Further runs are rejected. */
 export const maxRuns = 1_000_000;
@@ -26,7 +26,7 @@ export interface ProcessState extends EnteringProcess {
   runs: number;
 }
 
-export interface RunState {
+export interface RunOwnership {
   /** Undefined while no process is available to coordinate the run. */
   coordinator: ProcessState | undefined;
   /** 0 before the first assignment. */
@@ -44,7 +44,7 @@ export type CommandResult =
 export interface BatchOutcome {
   /** One result per command, in order. */
   readonly answers: readonly CommandResult[];
-  readonly gone: readonly PeerProcess[];
+  readonly departed: readonly PeerProcess[];
   /** The IDs of reassigned runs, keyed by their new coordinator. */
   readonly taken: ReadonlyMap<string, readonly string[]>;
 }
@@ -54,12 +54,12 @@ const refused = (reason: "stale" | "gone" | "full"): CommandResult => ({ type: "
 
 export class OwnershipState {
   readonly members: Map<MemberId, MemberState> = new Map();
-  readonly runs: Map<string, RunState> = new Map();
+  readonly runs: Map<string, RunOwnership> = new Map();
   /** The highest member ID ever assigned. IDs are never reused. */
   lastMemberId: MemberId = 0;
   /** The most recently issued fencing epoch. */
   epoch = 0;
-  #gone: PeerProcess[] = [];
+  #departed: PeerProcess[] = [];
   #taken: Map<string, string[]> = new Map();
 
   /** Applies a batch. Returns undefined if it is a duplicate or its sender is not a member. */
@@ -73,7 +73,7 @@ export class OwnershipState {
   }
 
   /** Reconstructs the result of a command whose effect arrived in a snapshot instead of a log entry. */
-  reconstructResult(memberId: MemberId, command: Command): CommandResult {
+  reconstructResult(memberId: MemberId, command: OwnershipCommand): CommandResult {
     const owner = this.members.get(memberId)?.owner;
     if (command.type === "enter") {
       return owner?.coordinatorId === command.owner.coordinatorId ? done : refused("gone");
@@ -89,21 +89,21 @@ export class OwnershipState {
     this.lastMemberId = Math.max(this.lastMemberId, id);
   }
 
-  removeMember(id: MemberId): Pick<BatchOutcome, "gone" | "taken"> {
+  removeMember(id: MemberId): Pick<BatchOutcome, "departed" | "taken"> {
     const member = this.members.get(id);
     this.members.delete(id);
     if (member?.owner) this.#retireProcess(member.owner);
     return this.#takeChanges();
   }
 
-  #takeChanges(): Pick<BatchOutcome, "gone" | "taken"> {
-    const changes = { gone: this.#gone, taken: this.#taken };
-    if (this.#gone.length > 0) this.#gone = [];
+  #takeChanges(): Pick<BatchOutcome, "departed" | "taken"> {
+    const changes = { departed: this.#departed, taken: this.#taken };
+    if (this.#departed.length > 0) this.#departed = [];
     if (this.#taken.size > 0) this.#taken = new Map();
     return changes;
   }
 
-  #applyCommand(member: MemberState, command: Command): CommandResult {
+  #applyCommand(member: MemberState, command: OwnershipCommand): CommandResult {
     switch (command.type) {
       case "enter":
         return this.#enter(member, command.owner);
@@ -111,8 +111,8 @@ export class OwnershipState {
         if (member.owner) this.#leave(member);
         return done;
       case "gone": {
-        const gone = [...this.members.values()].find(({ owner }) => owner?.coordinatorId === command.coordinatorId);
-        if (gone) this.#leave(gone);
+        const departed = [...this.members.values()].find(({ owner }) => owner?.coordinatorId === command.coordinatorId);
+        if (departed) this.#leave(departed);
         return done;
       }
       case "admit":
@@ -145,7 +145,7 @@ export class OwnershipState {
   }
 
   #retireProcess(owner: ProcessState): void {
-    this.#gone.push({ coordinatorId: owner.coordinatorId, workerId: owner.workerId });
+    this.#departed.push({ coordinatorId: owner.coordinatorId, workerId: owner.workerId });
     this.#reassignRuns(owner);
   }
 
@@ -163,7 +163,7 @@ export class OwnershipState {
     }
   }
 
-  #transferRun(runId: string, run: RunState, to: ProcessState): void {
+  #transferRun(runId: string, run: RunOwnership, to: ProcessState): void {
     run.coordinator = to;
     to.runs++;
     const taken = this.#taken.get(to.coordinatorId);
@@ -178,7 +178,7 @@ export class OwnershipState {
   }
 
   /** Makes `owner` the run's coordinator. Returns undefined if a new run would exceed `maxRuns`. */
-  #setCoordinator(owner: ProcessState, runId: string): RunState | undefined {
+  #setCoordinator(owner: ProcessState, runId: string): RunOwnership | undefined {
     let run = this.runs.get(runId);
     if (run?.coordinator === owner) return run;
     if (run?.coordinator) run.coordinator.runs--;
@@ -192,7 +192,10 @@ export class OwnershipState {
     return run;
   }
 
-  #assign(owner: ProcessState, { runId, attempt, workerId }: Command & { readonly type: "assign" }): CommandResult {
+  #assign(
+    owner: ProcessState,
+    { runId, attempt, workerId }: OwnershipCommand & { readonly type: "assign" },
+  ): CommandResult {
     const existing = this.runs.get(runId);
     if (existing && existing.attempt > attempt) return refused("stale");
     if (existing && existing.attempt === attempt && existing.coordinator) {
@@ -213,7 +216,7 @@ function isNewBatch(member: MemberState, { boot, seq }: Batch): boolean {
   return boot === member.boot ? seq > member.seq : boot > member.boot;
 }
 
-function assigned(runId: string, { attempt, workerId, coordinator, epoch }: RunState): CommandResult {
+function assigned(runId: string, { attempt, workerId, coordinator, epoch }: RunOwnership): CommandResult {
   const coordinatorId = coordinator?.coordinatorId ?? "";
   return { type: "assigned", assignment: { runId, attempt, workerId, coordinatorId, epoch } };
 }

@@ -16,7 +16,7 @@ export interface OutboundConnectionOptions extends OutboxOptions {
   /** Called when the connection is lost or cannot be established. */
   onDisconnect(): void;
   /** Called with the remote member's rejection, or with undefined if it accepted the connection. */
-  onHandshake(refusal: AgentmaticError | undefined): void;
+  onHandshake(rejection: AgentmaticError | undefined): void;
 }
 
 /** The reconnect backoff. It is short, so that a restarted peer is reached before it is declared dead. */

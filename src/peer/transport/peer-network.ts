@@ -26,7 +26,7 @@ export interface NetworkOptions {
   onConnectivityChange(id: MemberId): void;
   onSnapshot(id: MemberId, sent: boolean): void;
   /** Called when a majority of the other members rejects this one. */
-  onRefused(error: AgentmaticError): void;
+  onRejected(error: AgentmaticError): void;
 }
 
 /**
@@ -192,7 +192,7 @@ export class PeerNetwork {
       return;
     }
     this.#rejections.set(id, rejection);
-    if (this.#rejections.size > this.#outbound.size / 2) this.#options.onRefused(rejection);
+    if (this.#rejections.size > this.#outbound.size / 2) this.#options.onRejected(rejection);
   }
 }
 

@@ -6,7 +6,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { type DocumentPut, documentConflict, type StoredDocument } from "../../run/store/document-store.ts";
 import { burstOf, type RateLimit } from "../../run/token-bucket.ts";
 import { checkLimit, type LimitPolicy } from "./limit-policy.ts";
-import { type Documents, type LimitPorts, SharedLimit, type WaitOptions } from "./shared-limit.ts";
+import { type Documents, type LimitPorts, type LimitWaitOptions, SharedLimit } from "./shared-limit.ts";
 
 /** A permit to make one call under a shared rate limit. */
 export interface LimitPass {
@@ -34,7 +34,7 @@ export class LimitRegistry {
     policy: LimitPolicy,
     documents: Documents | undefined,
     ports: LimitPorts,
-    waiting: WaitOptions,
+    waiting: LimitWaitOptions,
   ): Promise<LimitPass> {
     const limit = this.#limit(policy, documents, ports);
     const taken = await limit.take(waiting);

@@ -12,7 +12,7 @@ import { BucketEstimate, type StoredBucket } from "./token-bucket-estimate.ts";
 export type Documents = Pick<DocumentStore, "getDocument" | "putDocument">;
 export type LimitPorts = Pick<Ports, "clock" | "timers" | "random" | "ids">;
 
-export interface WaitOptions {
+export interface LimitWaitOptions {
   readonly signal: AbortSignal;
   /** The deadline on the monotonic clock. */
   readonly deadlineMs?: number | undefined;
@@ -20,7 +20,7 @@ export interface WaitOptions {
   readonly heartbeat?: () => void;
 }
 
-interface Waiter extends WaitOptions {
+interface Waiter extends LimitWaitOptions {
   readonly untilMs: number;
   readonly grant: (tokens: number) => void;
   readonly fail: (error: unknown) => void;
@@ -87,7 +87,7 @@ export class SharedLimit {
    *
    * @throws `ResourceExhausted` once the wait is certain to exceed the deadline or `maxWaitMs`.
    */
-  async take(waiting: WaitOptions): Promise<number> {
+  async take(waiting: LimitWaitOptions): Promise<number> {
     waiting.signal.throwIfAborted();
     const nowMs = this.#ports.clock.monotonicMs();
     if (this.#waiters.size === 0 && this.#takePermit(nowMs)) return this.#tokens;
@@ -162,11 +162,11 @@ export class SharedLimit {
 
   async #refresh(): Promise<void> {
     const { clock } = this.#ports;
-    const askedMs = clock.monotonicMs();
+    const requestedMs = clock.monotonicMs();
     const found = await this.#documents.getDocument(limitKey(this.#policy.name));
     const nowMs = clock.monotonicMs();
     const stored = readStored(found);
-    for (const [kind, level] of this.#levels) level.observe(stored[kind], askedMs, nowMs);
+    for (const [kind, level] of this.#levels) level.observe(stored[kind], requestedMs, nowMs);
     this.#version = found?.version ?? null;
   }
 

@@ -38,9 +38,9 @@ export async function auditRun(
   key?: Uint8Array,
 ): Promise<AuditFinding | undefined> {
   const record = await store.getRun(runId);
-  const { evidence, problem } = await tryLoadRecord(store, runId);
-  if (!evidence && !problem && !record?.spec.residency) return undefined;
-  return buildFinding(runId, record, evidence, problem ? [problem] : findProblems(record, evidence, key));
+  const { auditRecord, problem } = await tryLoadRecord(store, runId);
+  if (!auditRecord && !problem && !record?.spec.residency) return undefined;
+  return buildFinding(runId, record, auditRecord, problem ? [problem] : findProblems(record, auditRecord, key));
 }
 
 /** Audits every run with a residency rule that was accepted since `sinceMs`, including runs of deleted threads. */
@@ -114,10 +114,10 @@ async function auditBatch(
 async function tryLoadRecord(
   store: AuditedStore,
   runId: string,
-): Promise<{ evidence?: AuditRecord; problem?: string }> {
+): Promise<{ auditRecord?: AuditRecord; problem?: string }> {
   try {
-    const evidence = await loadAuditRecord(store, runId);
-    return evidence ? { evidence } : {};
+    const auditRecord = await loadAuditRecord(store, runId);
+    return auditRecord ? { auditRecord } : {};
   } catch (thrown) {
     if (AgentmaticError.is(thrown, "DataLoss")) return { problem: thrown.message };
     throw thrown;
@@ -127,10 +127,10 @@ async function tryLoadRecord(
 function buildFinding(
   runId: string,
   record: RunRecord | undefined,
-  evidence: AuditRecord | undefined,
+  auditRecord: AuditRecord | undefined,
   problems: readonly string[],
 ): AuditFinding {
-  const entries = evidence?.entries ?? [];
+  const entries = auditRecord?.entries ?? [];
   const all = (wanted: AuditEntry["event"]) => entries.filter(({ event }) => event === wanted);
   const regions = [...new Set(all("claimed").map(({ region }) => region))];
   const [handoffs, refusals] = [all("handed-off").length, all("refused").length];
@@ -139,12 +139,12 @@ function buildFinding(
 
 function findProblems(
   record: RunRecord | undefined,
-  evidence: AuditRecord | undefined,
+  auditRecord: AuditRecord | undefined,
   key?: Uint8Array,
 ): readonly string[] {
-  if (!evidence) return ["has no residency record"];
-  const { entries } = evidence;
-  const fault = verifyAuditRecord(evidence, key);
+  if (!auditRecord) return ["has no residency record"];
+  const { entries } = auditRecord;
+  const fault = verifyAuditRecord(auditRecord, key);
   return [
     ...(fault ? [`entry ${fault.seq} ${fault.problem}`] : []),
     ...findMissingEntries(record, entries),

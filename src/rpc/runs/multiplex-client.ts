@@ -24,8 +24,8 @@ export interface MultiplexOptions extends Pick<Ports, "clock" | "timers"> {
   retired?(): number;
 }
 
-type Question = MessageInitShape<typeof QuestionSchema>;
-type Call = Extract<NonNullable<Question["call"]>, { case: "submit" | "wait" }>;
+type MultiplexedRequest = MessageInitShape<typeof QuestionSchema>;
+type Call = Extract<NonNullable<MultiplexedRequest["call"]>, { case: "submit" | "wait" }>;
 interface Responses {
   readonly submit: SubmitResponse;
   readonly wait: WaitResponse;
@@ -70,7 +70,7 @@ export class MultiplexClient {
 
 class MultiplexStream {
   readonly #timers: MultiplexOptions["timers"];
-  readonly #requests: AsyncQueue<Question> = new AsyncQueue(maxQueuedRequests);
+  readonly #requests: AsyncQueue<MultiplexedRequest> = new AsyncQueue(maxQueuedRequests);
   readonly #pending: Map<number, PromiseWithResolvers<Answer["answer"]>> = new Map();
   readonly #isFresh: () => boolean;
   #count = 0;
@@ -145,7 +145,7 @@ class MultiplexStream {
   }
 }
 
-function bytesOf({ call }: Question): number {
+function bytesOf({ call }: MultiplexedRequest): number {
   const { input, settings } = (call?.case === "submit" && call.value.encoded) || {};
   return requestOverheadBytes + (input?.length ?? 0) + (settings?.length ?? 0);
 }

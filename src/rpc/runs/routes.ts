@@ -172,7 +172,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       return { states: states.map((state) => stateToWire(omitValues ? { ...state, values: null } : state, budget)) };
     }),
     updateState: unary(async ({ threadId, values, asNode, checkpointId, graph, options: runOptions }, caller) => {
-      const { checkpointId: made } = await runs.updateState({
+      const { checkpointId: withContext } = await runs.updateState({
         threadId,
         values: values ? jsonFromWire("values", values) : null,
         ...optionalString("asNode", asNode),
@@ -180,7 +180,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
         ...optionalString("graph", graph),
         ...resolveRunOptions(caller, runOptions),
       });
-      return { checkpointId: made };
+      return { checkpointId: withContext };
     }),
     fork: unary(async ({ threadId, checkpointId, newThreadId }) => {
       return await runs.fork({
@@ -194,8 +194,8 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     })),
     putSchedule: unary(async ({ schedule }, { trace: _own, known }) => {
       const { run, nextMs: _given, ...request } = scheduleFromWire("schedule", schedule);
-      const made = { ...request, run: { ...run, context: { ...run.context, ...known } } };
-      return { schedule: scheduleToWire(await runs.putSchedule(made)) };
+      const withContext = { ...request, run: { ...run, context: { ...run.context, ...known } } };
+      return { schedule: scheduleToWire(await runs.putSchedule(withContext)) };
     }),
     deleteSchedule: unary(async ({ scheduleId }) => {
       await runs.deleteSchedule(scheduleId);

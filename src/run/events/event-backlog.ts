@@ -29,7 +29,7 @@ export class EventBacklog {
   }
 
   /** Returns a promise that resolves once there is room, or undefined if there is room now. */
-  flow(): Promise<void> | undefined {
+  waitForCapacity(): Promise<void> | undefined {
     if (this.#bytes < backlogHighBytes) return undefined;
     this.#room ??= Promise.withResolvers();
     return this.#room.promise;

@@ -84,10 +84,10 @@ export interface Rollback {
 /** Returns where a `rollback` run starts, or undefined if no displaced run was cancelled after it started. */
 export async function findRollback(store: RunStore, record: RunRecord): Promise<Rollback | undefined> {
   if (record.spec.displaces?.how !== "rollback") return undefined;
-  const begun = (await listDisplaced(store, record, ["cancelled"])).filter(({ state }) => state.base !== undefined);
-  const [first] = begun;
+  const started = (await listDisplaced(store, record, ["cancelled"])).filter(({ state }) => state.base !== undefined);
+  const [first] = started;
   if (!first) return undefined;
-  const runIds = begun.map(({ spec }) => spec.runId);
+  const runIds = started.map(({ spec }) => spec.runId);
   // If the first displaced run was itself a rollback, its `base` is the head that it discarded, so go further back.
   const earlier = await findRollback(store, first);
   return earlier

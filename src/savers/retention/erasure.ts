@@ -25,7 +25,10 @@ import { isEncrypted } from "../encryption/cipher.ts";
  * Whose data to erase. A tenant matches its own IDs and the runs with it as caller. A caller matches only the runs that
  * name it.
  */
-export type Whose = { readonly tenant: string } | { readonly caller: string };
+export type ErasureSubject = { readonly tenant: string } | { readonly caller: string };
+
+/** @deprecated Use `ErasureSubject`. */
+export type Whose = ErasureSubject;
 
 export interface EraseOptions {
   /** Counts the matching data without deleting it. Default: false. */
@@ -70,7 +73,7 @@ const decoder = new TextDecoder();
  * @example
  * const { threads, mentions } = await erase(saver, { tenant: "acme" }, { cancel: true });
  */
-export async function erase(saver: Saver, subject: Whose, options: EraseOptions = {}): Promise<Erased> {
+export async function erase(saver: Saver, subject: ErasureSubject, options: EraseOptions = {}): Promise<Erased> {
   return await new Erasure(saver, subject, options).run();
 }
 
@@ -84,7 +87,7 @@ class Erasure {
   readonly #runs: Set<string> = new Set();
   #documents = 0;
 
-  constructor(saver: Saver, subject: Whose, options: EraseOptions) {
+  constructor(saver: Saver, subject: ErasureSubject, options: EraseOptions) {
     const [field, name] = "tenant" in subject ? ["tenant", subject.tenant] : ["caller", subject.caller];
     if (typeof name !== "string" || name === "") throw invalid(field!, "must be a non-empty string");
     this.#saver = saver;

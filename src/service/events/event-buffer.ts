@@ -4,7 +4,7 @@ import { readEarlyUpdate } from "../../run/events/early-updates.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
 import type { Position } from "./cursor.ts";
 
-export interface Entry {
+export interface BufferedEvent {
   readonly event: RunEvent;
   /** Undefined if the event cannot be rebuilt from the store. */
   readonly position: Position | undefined;
@@ -19,7 +19,7 @@ export function retainedBytes({ data }: RunEvent): number {
   return data.length + entryOverheadBytes;
 }
 
-export class EventBuffer {
+export class ReplayBuffer {
   /** Number of the oldest buffered event. */
   first = 1;
   /** Number of the newest committed event; 0 if there was none. */
@@ -28,7 +28,7 @@ export class EventBuffer {
   lastLost = -1;
   /** Events of commits up to this one may be missing, and must be read from the store. */
   floorSeq = 0;
-  readonly #events: Map<number, Entry> = new Map();
+  readonly #events: Map<number, BufferedEvent> = new Map();
   #appendedBytes = 0;
 
   /** Number that the next event will get. */
@@ -46,7 +46,7 @@ export class EventBuffer {
     return oldest ? this.#appendedBytes - oldest.offset : 0;
   }
 
-  get(number: number): Entry | undefined {
+  get(number: number): BufferedEvent | undefined {
     return this.#events.get(number);
   }
 

@@ -11,7 +11,7 @@ import {
   ProvisionalTracker,
   writeCursor,
 } from "./cursor.ts";
-import type { EventBuffer } from "./event-buffer.ts";
+import type { ReplayBuffer } from "./event-buffer.ts";
 
 /** An event and the ID to resume after it; "" if the event may be repeated. */
 export interface FeedEvent {
@@ -30,7 +30,7 @@ export class FeedReader {
   /** The last committed event that it received. */
   position: Position | undefined;
   readonly #feedId: string;
-  readonly #buffer: EventBuffer;
+  readonly #buffer: ReplayBuffer;
   readonly #kinds: readonly EventKind[];
   readonly #start: Position | undefined;
   readonly #provisional: ProvisionalTracker;
@@ -43,7 +43,7 @@ export class FeedReader {
 
   constructor(
     feedId: string,
-    buffer: EventBuffer,
+    buffer: ReplayBuffer,
     kinds: readonly EventKind[],
     { position, buffered, open, early = 0n }: Cursor,
   ) {

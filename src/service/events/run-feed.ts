@@ -13,7 +13,7 @@ import type { RunRecord } from "../../run/record.ts";
 import type { RunHandle } from "../../run/runner.ts";
 import type { RunEnd } from "../../run/worker-protocol.ts";
 import { type Cursor, PositionCounter, writeCursor } from "./cursor.ts";
-import { EventBuffer, retainedBytes } from "./event-buffer.ts";
+import { ReplayBuffer, retainedBytes } from "./event-buffer.ts";
 import { type FeedEvent, FeedReader } from "./feed-reader.ts";
 import { storedEvents } from "./stored-events.ts";
 
@@ -55,7 +55,7 @@ export class RunFeed {
   readonly #options: FeedOptions;
   readonly #saver: Saver;
   readonly #id: string;
-  readonly #buffer: EventBuffer = new EventBuffer();
+  readonly #buffer: ReplayBuffer = new ReplayBuffer();
   #resultBytes = 0;
   readonly #readers: Set<Reader> = new Set();
   /** A placeholder that retains events from the start of the run until the first reader joins. */

@@ -19,12 +19,12 @@ interface Fork {
 
 /** Throws `NotFound`, `FailedPrecondition`, `ResidencyViolation`. */
 export async function prepareFork(
-  { saver, binder }: CoordinatorCore,
+  { saver, enforcer }: CoordinatorCore,
   { threadId, checkpointId }: ForkRequest,
   newThreadId: string,
   callerRule: CallerRule,
 ): Promise<Fork> {
-  const residency = await binder.checkThread(threadId);
+  const residency = await enforcer.checkThread(threadId);
   // The run ID is derived from the thread ID so that it keeps the tenant prefix.
   const runId = `${newThreadId}~fork`;
   // A repeated request copies the same checkpoint, even if the source thread has advanced.

@@ -14,7 +14,7 @@ import { addWrapperState, companionThreadState, publishedThreadState } from "../
 import { threadState } from "../response-views.ts";
 import { decodeHistoryPage } from "./history-page.ts";
 
-type Store = Pick<CoordinatorCore, "saver" | "binder">;
+type Store = Pick<CoordinatorCore, "saver" | "enforcer">;
 
 interface Companion {
   readonly threadId: string;
@@ -80,13 +80,13 @@ async function findCompanion(
   ns: string,
   known: StoredCheckpoint | undefined,
 ): Promise<Companion | undefined> {
-  const { saver, binder } = store;
+  const { saver, enforcer } = store;
   const threadId = stateThreadOf(runThreadId);
   const head = threadId && (await saver.head(threadId));
   if (!head) return undefined;
   const latest = (known ?? (await saver.get(runThreadId, "")))?.checkpoint;
   if (latest && !isLangGraphCheckpoint(latest)) return undefined;
-  await binder.checkThread(threadId);
+  await enforcer.checkThread(threadId);
   const isCurrent = latest?.checkpointId === head.checkpointId || isHostedClaim(head.runId);
   return {
     threadId,

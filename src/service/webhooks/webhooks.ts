@@ -57,7 +57,7 @@ export interface WebhooksOptions extends WebhookSettings {
   readonly documents: DocumentStore;
   readonly runs: Pick<RunsApi, "get" | "wait">;
   /** Looks up a run's residency rule. */
-  readonly binder: Pick<ResidencyEnforcer, "isInside" | "ruleOf">;
+  readonly enforcer: Pick<ResidencyEnforcer, "isInside" | "ruleOf">;
   readonly ports: Ports;
 }
 
@@ -198,11 +198,11 @@ export class Webhooks {
   }
 
   async #deliver(entry: DocumentEntry<Webhook>): Promise<void> {
-    const { ports, runs, binder, regions = {} } = this.#options;
+    const { ports, runs, enforcer, regions = {} } = this.#options;
     const { runId, url, tries } = entry.value;
-    const residency = await binder.ruleOf(runId);
+    const residency = await enforcer.ruleOf(runId);
     // This process may not read the result, so a coordinator in an allowed region delivers it.
-    if (!binder.isInside(residency)) return;
+    if (!enforcer.isInside(residency)) return;
     // Recording the attempt first acts as a lease: only one coordinator sends, and others retry if it crashes.
     const waitMs = Math.min(maxBackoffMs, initialBackoffMs * 2 ** tries) * (0.75 + ports.random.next() / 2);
     const tried: Webhook = { runId, url, tries: tries + 1, nextMs: ports.clock.wallMs() + responseTimeoutMs + waitMs };

@@ -2,12 +2,12 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Admitted } from "../../run/store/run-store.ts";
 import { isRestricted, toIdAttributes } from "./run-id-attributes.ts";
-import type { AdmissionRequest, Admit, Spans } from "./spans.ts";
+import type { AdmissionSpanRequest, Admit, Spans } from "./spans.ts";
 
 /** Admits a run inside a span. The run's worker spans are children of that span and may outlive it. */
 export async function admitTraced(
   spans: Spans,
-  { graph, threadId, trace, mayHaveResidency }: AdmissionRequest,
+  { graph, threadId, trace, mayHaveResidency }: AdmissionSpanRequest,
   admit: Admit,
 ): Promise<Admitted> {
   const span = spans.start("agentmatic.run.admit", { "agentmatic.graph": graph }, trace);

@@ -78,6 +78,7 @@ class UnsampledSpan implements Span {
 
   set(): void {}
   link(): void {}
+  recordContent(): void {}
   tell(): void {}
   fail(): void {}
   end(): void {}
@@ -122,7 +123,11 @@ class TracedSpan implements Span {
     if (remote) this.#span.addLink({ context: remote });
   }
 
-  tell(
+  tell(...args: Parameters<Span["recordContent"]>): void {
+    this.recordContent(...args);
+  }
+
+  recordContent(
     attribute: string,
     value: () => unknown,
     path: readonly string[],

@@ -30,13 +30,15 @@ export interface Span {
    * @param whole If true, the value is recorded only at the `full` content level.
    * @param reshape Converts the value after redaction.
    */
-  tell(
+  recordContent(
     attribute: string,
     value: () => unknown,
     path: readonly string[],
     whole?: boolean,
     reshape?: (redacted: unknown) => unknown,
   ): void;
+  /** @deprecated Use `recordContent`. Nodes reach this name through `ctx.callSpan`. */
+  tell: Span["recordContent"];
   /** Marks the span as failed. The message may contain state, so it is recorded only if content is. */
   fail(error: AgentmaticError): void;
   end(): void;
@@ -45,7 +47,7 @@ export interface Span {
 }
 
 /** Describes a run that is about to be admitted and has no ID yet. */
-export interface AdmissionRequest {
+export interface AdmissionSpanRequest {
   readonly graph: string;
   readonly threadId: string;
   readonly trace: TraceContext | undefined;
@@ -57,7 +59,7 @@ export type Admit = (trace: TraceContext | undefined) => Promise<Admitted>;
 
 export interface Spans {
   /** Calls `admit` with the trace context to store in the run record, so that all attempts join one trace. */
-  admit(request: AdmissionRequest, admit: Admit): Promise<Admitted>;
+  admit(request: AdmissionSpanRequest, admit: Admit): Promise<Admitted>;
   /** Serializes state, arguments and messages for spans. Undefined if content recording is off. */
   readonly content: ContentRecorder | undefined;
   /** Starts a span under `parent`, or else under the active span. It records content only if `recorder` is given. */
@@ -69,6 +71,7 @@ export const noSpan: Span = {
   recording: false,
   set() {},
   link() {},
+  recordContent() {},
   tell() {},
   fail() {},
   end() {},

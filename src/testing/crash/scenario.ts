@@ -84,16 +84,16 @@ export class Scenario {
     await this.#client.setup();
     const inbox = new SignalInbox(this.#client, threadId, this.#options.ports);
     for (const { name, payload } of this.#options.signals) await inbox.append(name, payload);
-    let what: NextRun | undefined = this.#options.input;
+    let nextRun: NextRun | undefined = this.#options.input;
     let record: RunRecord | undefined;
-    for (let round = 0; what; round++) {
+    for (let round = 0; nextRun; round++) {
       if (round >= maxResumes)
         throw new AgentmaticError(
           "ResourceExhausted",
           `answers: the graph still interrupts after ${maxResumes} resumes; return undefined to stop resuming`,
         );
-      record = await this.#runToEnd(what.runId ?? `run-${round + 1}`, what);
-      what = record.state.status === "interrupted" ? await this.#nextRun(record) : undefined;
+      record = await this.#runToEnd(nextRun.runId ?? `run-${round + 1}`, nextRun);
+      nextRun = record.state.status === "interrupted" ? await this.#nextRun(record) : undefined;
     }
     const { status, outcome } = record!.state;
     const stored = await this.#currentCheckpoint();
@@ -120,11 +120,11 @@ export class Scenario {
 
   #newProcess(): Saver {
     return createCrashingSaver(this.#options.open(), {
-      beforeWrite: (what) => {
+      beforeWrite: (nextRun) => {
         this.writes++;
         const { crashPoint } = this.#options;
         if (this.crashedAt !== undefined || this.writes !== crashPoint?.at) return undefined;
-        this.crashedAt = what;
+        this.crashedAt = nextRun;
         return crashPoint.when;
       },
       afterWrite: (writes, checkpoint) => {
@@ -139,14 +139,14 @@ export class Scenario {
   }
 
   /** Executes a run until it finishes, continuing on a second process if the first one crashes. */
-  async #runToEnd(runId: string, what: NextRun): Promise<RunRecord> {
+  async #runToEnd(runId: string, nextRun: NextRun): Promise<RunRecord> {
     const { ports, settings, maxSteps } = this.#options;
     const encoded = encodeSettings(settings);
     const spec = makeSpec(
-      { runId, threadId, graph: this.#plan, maxSteps, ...what, ...(encoded ? { settings: encoded } : {}) },
+      { runId, threadId, graph: this.#plan, maxSteps, ...nextRun, ...(encoded ? { settings: encoded } : {}) },
       ports,
     );
-    const { createdAtMs = spec.createdAtMs } = what;
+    const { createdAtMs = spec.createdAtMs } = nextRun;
     let { record } = await this.#client.admit({
       spec: { ...spec, createdAtMs },
       coordinator: null,
@@ -155,7 +155,7 @@ export class Scenario {
     for (let attempt = 1; ; attempt++) {
       const isFirstProcess = this.crashedAt === undefined;
       // Untracked input values are not stored, so they are lost in a crash.
-      const error = await this.#attempt(record, isFirstProcess ? what.whole : undefined);
+      const error = await this.#attempt(record, isFirstProcess ? nextRun.whole : undefined);
       record = (await this.#client.getRun(runId))!;
       if (isFirstProcess && this.crashedAt !== undefined) {
         await this.#nodes.waitUntilIdle(ports.timers);

@@ -13,7 +13,7 @@ const own = { coordinatorId: `coordinator-${peer}`, workerId: `worker-${peer}` }
 await using ownership = openEtcdOwnership({ endpoints: [endpoint], cluster, peer, leaseMs: Number(leaseMs) });
 await ownership.enter(own, {
   take: (runIds) => console.log(runIds.map((runId) => `take ${runId}`).join("\n")),
-  gone: ({ coordinatorId }) => console.log(`gone ${coordinatorId}`),
+  departed: ({ coordinatorId }) => console.log(`gone ${coordinatorId}`),
 });
 console.log("entered");
 for (let count = 0; ; count++) {

@@ -47,7 +47,7 @@ async function enter(
   const coordinatorId = `coordinator-${peer}`;
   await ownership.enter(
     { coordinatorId, workerId: `worker-${peer}` },
-    { take: (runIds) => taken.push(...runIds), gone: (process) => gone.push(process.coordinatorId) },
+    { take: (runIds) => taken.push(...runIds), departed: (process) => gone.push(process.coordinatorId) },
   );
   return { ownership, coordinatorId, taken, gone, [Symbol.asyncDispose]: () => ownership[Symbol.asyncDispose]() };
 }

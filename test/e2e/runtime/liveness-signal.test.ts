@@ -22,7 +22,7 @@ test.each(runtimes())("on $name the pulse is heard while a node computes, and on
   const listening = new AbortController();
   const beats: number[] = [];
   const heard = (async () => {
-    for await (const heldForMs of client.pulse!(worker, listening.signal)) beats.push(heldForMs);
+    for await (const heldForMs of client.watchLiveness!(worker, listening.signal)) beats.push(heldForMs);
   })();
   const run = newRun({}, { runId: "", threadId: "t", graph: "hog", events: [] });
   const frames = await collectFrames(client.execute({ ...run, input: { ms: 2_000, attempts: 1 } }, listening.signal));

@@ -14,7 +14,7 @@ const testMsMax = 60_000;
 
 async function works(options: Omit<EtcdOptions, "peer">, meanwhile = async () => {}): Promise<void> {
   await using ownership = openEtcdOwnership({ ...options, peer: "a" });
-  await ownership.enter(process, { take: () => {}, gone: () => {} });
+  await ownership.enter(process, { take: () => {}, departed: () => {} });
   await ownership.admit("run");
   await meanwhile();
   const wish = { runId: "run", attempt: 1, ...process };

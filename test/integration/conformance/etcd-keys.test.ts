@@ -14,7 +14,7 @@ test(
       await using ownership = openEtcdOwnership({ endpoints, cluster: "prod", zone, peer: "worker-1:9090" });
       const process = { coordinatorId: `c-${zone}`, workerId: `w-${zone}` };
       // A peer with the same name in another zone must not be evicted.
-      await ownership.enter(process, { take: () => expect.unreachable(), gone: () => expect.unreachable() });
+      await ownership.enter(process, { take: () => expect.unreachable(), departed: () => expect.unreachable() });
       const [own, other] = zone === "eu" ? ["eu::run", "run"] : ["run", "eu::run"];
       await ownership.admit(own);
       await expect(ownership.admit(other)).rejects.toMatchObject({ code: "ResidencyViolation" });

@@ -40,7 +40,7 @@ class Seat {
     const seat = new Seat(process, await group.open(peer));
     await seat.ownership.enter(process, {
       take: (runIds) => seat.heard.push(...runIds),
-      gone: ({ coordinatorId, workerId }) => {
+      departed: ({ coordinatorId, workerId }) => {
         equal(workerId, coordinatorId.replace("coordinator", "worker"), "the departed process's worker ID");
         seat.heard.push(coordinatorId);
       },
@@ -175,7 +175,7 @@ const restart: OwnershipCase = {
     await shared(group, [a, b, next], runIds, c.process.coordinatorId);
     await next.ownership.admit("fresh");
     // Repeating the call is harmless.
-    await next.ownership.enter(next.process, { take: () => {}, gone: () => {} });
+    await next.ownership.enter(next.process, { take: () => {}, departed: () => {} });
     await next.ownership.admit("fresh");
   },
 };

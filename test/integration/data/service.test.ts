@@ -109,7 +109,7 @@ test("data under a residency rule reaches neither other regions nor unrestricted
   expect((await european.searchRuns({ metadata })).runs).toHaveLength(1);
 
   const violation = { code: "ResidencyViolation" };
-  const outside = dataApiOf(filterRunsByRegion(coordinator.runs, "us-east-1", coordinator.binder));
+  const outside = dataApiOf(filterRunsByRegion(coordinator.runs, "us-east-1", coordinator.enforcer));
   expect(await outside.searchRuns({ metadata })).toEqual({ runs: [] });
   expect(await outside.searchThreads({ metadata, limit: 1 })).toEqual({ threads: [] });
   expect(await outside.searchItems({ filter: { visits: 11 } })).toEqual([]);

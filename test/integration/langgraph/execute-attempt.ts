@@ -1,7 +1,7 @@
 import { cancelClaims } from "../../../adapters/langgraph/checkpointer/claim-thread.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { CancellationScope } from "../../../src/engine/execution/cancellation-scope.ts";
-import { executeRun, type RunOptions } from "../../../src/engine/execution/run-attempt.ts";
+import { executeRun, type RunAttemptOptions } from "../../../src/engine/execution/run-attempt.ts";
 import { LeaseKeeper } from "../../../src/engine/persistence/lease-keeper.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
@@ -14,7 +14,7 @@ const ports: Ports = { ...systemPorts, timers: { after: (_delayMs, run) => syste
 export async function executeAttempt(
   store: Saver,
   { spec: { threadId, runId }, state: { attempt } }: RunRecord,
-  options: Pick<RunOptions, "plan"> & Partial<RunOptions>,
+  options: Pick<RunAttemptOptions, "plan"> & Partial<RunAttemptOptions>,
 ): Promise<RunRecord> {
   const claim = await store.claim({ threadId, runId, attempt, owner: "worker", nonce: ports.ids.next() });
   const leases = new LeaseKeeper(store, systemPorts, { leaseMs: 600_000 });

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, describe, expect, it } from "vitest";
-import { connectPeers, openPeer, type Peer } from "../../../adapters/cluster/peers/raft-peer.ts";
+import { connectPeers, openPeer, type RaftPeer } from "../../../adapters/cluster/peers/raft-peer.ts";
 import { listen, type RpcListener } from "../../../adapters/host/server/rpc-server.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { silentLogger, systemPorts } from "../../../src/ports.ts";
@@ -11,7 +11,7 @@ import { until } from "../../support/wait.ts";
 
 interface Served {
   readonly address: string;
-  readonly peer: Peer;
+  readonly peer: RaftPeer;
   readonly server: RpcListener;
   readonly coordinatorId: string;
   readonly taken: string[];
@@ -51,7 +51,7 @@ async function start(address: string, peers: readonly string[]): Promise<Served>
 }
 
 async function enter({ peer, coordinatorId, taken }: Served): Promise<void> {
-  const listener = { take: (runIds: readonly string[]) => void taken.push(...runIds), gone() {} };
+  const listener = { take: (runIds: readonly string[]) => void taken.push(...runIds), departed() {} };
   await peer.ownership.enter({ coordinatorId, workerId: `${coordinatorId}-worker` }, listener);
 }
 

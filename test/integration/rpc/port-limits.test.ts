@@ -5,7 +5,7 @@ import { afterEach, describe, expect, it } from "vitest";
 import { createDialer, type DialProtocol } from "../../../adapters/cluster/transport/dialer.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { limitRpcBody } from "../../../adapters/host/server/body-limits.ts";
-import type { Call } from "../../../adapters/host/server/call-limiter.ts";
+import type { LimitedCall } from "../../../adapters/host/server/call-limiter.ts";
 import { ClientQuota, clientKey } from "../../../adapters/host/server/client-quota.ts";
 import { listen, type PortLimits } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
@@ -135,7 +135,10 @@ it("a message in pieces of a byte is handed on in few", async () => {
   const bytes = 50_000;
   const head = [0, 0, 0, bytes >> 8, bytes & 255];
   const held: number[] = [];
-  const call = { reserveBytes: (count: number) => held.push(count) > 0, expectData: () => {} } as unknown as Call;
+  const call = {
+    reserveBytes: (count: number) => held.push(count) > 0,
+    expectData: () => {},
+  } as unknown as LimitedCall;
   async function* body() {
     for (let message = 0; message < 2; message++) {
       for (const byte of head) yield Uint8Array.of(byte);

@@ -114,7 +114,7 @@ export class SimConsensus {
     if (!seat) return;
     this.#seats.delete(name);
     for (const { proc, listener } of [...this.#seats.values(), seat]) {
-      if (!this.cutOff.has(proc.name)) proc.deliver(() => listener.gone(seat.process));
+      if (!this.cutOff.has(proc.name)) proc.deliver(() => listener.departed(seat.process));
     }
     this.#share();
   }

@@ -82,7 +82,7 @@ class Zones {
       ports: proc.ports,
       metrics: { ...metrics, add },
       spans: this.watch.spans("us"),
-      ...(this.#without ? { unsafeWithoutGate: this.#without } : {}),
+      ...(this.#without ? { unsafeSkipEnforcement: this.#without } : {}),
     };
   }
 

@@ -231,7 +231,7 @@ class Torture {
       ports: proc.ports,
       silentMs: 1_500,
       takeoverMs,
-      brief: true,
+      requestScoped: true,
     });
     const work = async (): Promise<boolean> => {
       try {

@@ -13,7 +13,7 @@ import * as scripts from "../../../adapters/redis/lua/thread-writes.ts";
 import { admit } from "../../../adapters/redis/operations/admission.ts";
 import { deleteRun, deleteThread } from "../../../adapters/redis/operations/history.ts";
 import { getRun, listRuns, readRecord, updateRun } from "../../../adapters/redis/operations/runs.ts";
-import { Store } from "../../../adapters/redis/store.ts";
+import { RedisStore } from "../../../adapters/redis/store.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts as ports } from "../../../src/ports.ts";
 import { isTerminal } from "../../../src/run/record.ts";
@@ -62,15 +62,15 @@ class Queued extends ScriptClient {
   }
 }
 
-const admission = (whenBusy: "enqueue" | "reject") => (store: Store, threadId: string) =>
+const admission = (whenBusy: "enqueue" | "reject") => (store: RedisStore, threadId: string) =>
   admit(store, { spec: newSpec({ runId: "r", threadId, inputHash: threadId }), coordinator: null, whenBusy });
 
-async function end(store: Store, runId = "r"): Promise<void> {
+async function end(store: RedisStore, runId = "r"): Promise<void> {
   const record = await getRun(store, runId);
   if (record) await updateRun(store, runId, endState(record, "cancelled"));
 }
 
-const moves: readonly ((store: Store, threadId: string) => Promise<unknown>)[] = [
+const moves: readonly ((store: RedisStore, threadId: string) => Promise<unknown>)[] = [
   admission("enqueue"),
   admission("enqueue"),
   admission("reject"),
@@ -82,7 +82,7 @@ const moves: readonly ((store: Store, threadId: string) => Promise<unknown>)[] =
   (store) => listRuns(store, { limit: 10 }),
 ];
 
-async function play(store: Store, random: () => number): Promise<void> {
+async function play(store: RedisStore, random: () => number): Promise<void> {
   const pick = <T>(list: readonly T[]) => list[Math.floor(random() * list.length)]!;
   for (let made = 0; made < movesEach; made++) {
     await pick(moves)(store, pick(threads)).catch((thrown) => {
@@ -91,7 +91,7 @@ async function play(store: Store, random: () => number): Promise<void> {
   }
 }
 
-async function problem(store: Store): Promise<string | undefined> {
+async function problem(store: RedisStore): Promise<string | undefined> {
   const entries = (which: string) => store.onIndex(index.listRuns, [which, "ahead", "9"]) as Promise<string[]>;
   const records = threads.map((threadId) => readRecord(store, "r", threadId));
   const [all, live, ...found] = await Promise.all([entries("all"), entries("live"), ...records]);
@@ -115,7 +115,7 @@ test(
     const open = async (turns?: Pick<Queued, "line" | "chance">) => {
       const client = new Queued(transport, ports);
       const place = { prefix: stage.prefix, zone: undefined, region: undefined };
-      const store = new Store({ ...place, client, durability: "none", unfenced: false, ports });
+      const store = new RedisStore({ ...place, client, durability: "none", unfenced: false, ports });
       await store.ready();
       Object.assign(client, turns);
       return store;

@@ -26,7 +26,7 @@ test("a sleeping run wakes on the next release, and passes its webhook on", asyn
     return new Response();
   };
   const runs = new RunsService(coordinator, { webhooks: { secret: `whsec_${btoa("s".repeat(32))}`, fetch } });
-  runs.tend();
+  runs.startBackgroundJobs();
   await cluster.do(runs.submit({ graph: "shop", runId: "r", webhook: "http://127.0.0.1/hook" }));
   await cluster.do(runs.wait("r"));
 
@@ -46,7 +46,7 @@ test("a coordinator outside the region cancels a wait without reading its checkp
   const open = () => new MemorySaver({ store: cluster.world.store, region });
   await cluster.worker("w0", { region, saver: open() });
   const inside = new RunsService(cluster.lead({ region, saver: open() }).coordinator, {});
-  inside.tend();
+  inside.startBackgroundJobs();
   await cluster.do(inside.submit({ graph: "shop", runId: "r", context: { residency: "eu" } }));
   await cluster.do(inside.wait("r"));
 

@@ -16,12 +16,12 @@ function stageOf(stepMs: number): { stage: TestCluster; ran: string[] } {
 test("an accepted run waits for whoever joins it first, and begins at once then", async () => {
   const { stage, ran } = stageOf(10);
   await stage.worker("a");
-  const first = stage.lead({ brief: true }).coordinator;
+  const first = stage.lead({ requestScoped: true }).coordinator;
   expect((await stage.do(first.accept(stage.request()))).state).toMatchObject({ status: "queued", attempt: 1 });
   await stage.do(first.close());
   expect(ran).toEqual([]);
   const fromMs = stage.sim.nowMs;
-  const run = await stage.do(stage.lead({ brief: true }).coordinator.join("r", ["values"]));
+  const run = await stage.do(stage.lead({ requestScoped: true }).coordinator.join("r", ["values"]));
   const events = collectEvents(run);
   expect(await stage.do(run.end)).toMatchObject({ status: "succeeded", attempt: 1 });
   expect(stage.sim.nowMs - fromMs).toBeLessThan(500);
@@ -32,7 +32,7 @@ test("of two that join at once one has the run, and the other hears of it while 
   const { stage, ran } = stageOf(2_000);
   const one = await stage.worker("a");
   const two = await stage.worker("b");
-  const leads = ["a", "b"].map((address) => stage.lead({ brief: true, workers: [address] }).coordinator);
+  const leads = ["a", "b"].map((address) => stage.lead({ requestScoped: true, workers: [address] }).coordinator);
   await stage.do(leads[0]!.accept(stage.request()));
   const runs = await stage.do(Promise.all(leads.map((each) => each.join("r", ["values"]))));
   const heard = runs.map(collectEvents);
@@ -47,14 +47,14 @@ test("of two that join at once one has the run, and the other hears of it while 
 test("what is not over when the request ends goes on with the next one, at once", async () => {
   const { stage, ran } = stageOf(300);
   const { worker } = await stage.worker("a");
-  const first = stage.lead({ brief: true }).coordinator;
+  const first = stage.lead({ requestScoped: true }).coordinator;
   await stage.do(first.start(stage.request()));
   await stage.until(() => ran.length === 2);
   await stage.do(worker.drain(1_000));
   await stage.do(first.close());
   await stage.worker("a");
   const fromMs = stage.sim.nowMs;
-  const run = await stage.do(stage.lead({ brief: true }).coordinator.join("r"));
+  const run = await stage.do(stage.lead({ requestScoped: true }).coordinator.join("r"));
   expect(await stage.do(run.end)).toMatchObject({ status: "succeeded" });
   expect(stage.sim.nowMs - fromMs).toBeLessThan(500);
   expect(ran).toEqual(["one", "two", "three"]);
@@ -63,7 +63,7 @@ test("what is not over when the request ends goes on with the next one, at once"
 test("a coordinator that stays takes what nobody comes for, if its workers could go on with it", async () => {
   const { stage, ran } = stageOf(10);
   await stage.worker("a");
-  await stage.do(stage.lead({ brief: true }).coordinator.accept(stage.request()));
+  await stage.do(stage.lead({ requestScoped: true }).coordinator.accept(stage.request()));
   const other = stepsGraph(() => {});
   await stage.worker("b", { graphs: [{ ...other, name: "another" }] });
   const strange = stage.lead({ workers: ["b"] }).coordinator;

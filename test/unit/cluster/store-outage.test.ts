@@ -111,7 +111,7 @@ test.each(["Unauthenticated", "Internal"] as const)(
     const stage = staged(once("admit", code));
     await stage.worker("w");
     const service = new RunsService(stage.lead().coordinator);
-    service.tend();
+    service.startBackgroundJobs();
     await stage.do(service.putSchedule({ scheduleId: "s", atMs: 5_000, run: { graph: "steps" } }));
     expect(await stage.until(() => stage.world.store.runs.size === 1)).toBe(true);
   },
@@ -319,7 +319,11 @@ test("no call of the service tells its caller that he was refused, where the sto
   const message = expect.stringContaining("credentials: no");
   const refused = { code: "Unavailable", message, retryAfterMs: 1_000 };
   for (const [name, call] of Object.entries(all)) await expect(stage.do(call()), name).rejects.toMatchObject(refused);
-  const seen = new RegionBoundary(saver, coordinator.binder).restrictRuns(api, { place: "eu" }, coordinator.ports.ids);
+  const seen = new RegionBoundary(saver, coordinator.enforcer).restrictRuns(
+    api,
+    { resolvedRegion: "eu" },
+    coordinator.ports.ids,
+  );
   await expect(stage.do(seen.get("r"))).rejects.toMatchObject(refused);
 });
 
@@ -505,7 +509,7 @@ test("a founder of peers waits for a store that is slow, and says so", async () 
   expect(problems).toEqual([expect.stringMatching(/store.*DeadlineExceeded/)]);
 });
 
-test.each([false, true])("P4 a slow answer is no lease that stands still (brief: %s)", async (brief) => {
+test.each([false, true])("P4 a slow answer is no lease that stands still (brief: %s)", async (requestScoped) => {
   const stage = new TestCluster(stepsGraph(() => stage.sim.sleep(20_000)));
   await stage.worker("w");
   const { coordinator } = stage.lead();
@@ -524,7 +528,7 @@ test.each([false, true])("P4 a slow answer is no lease that stands still (brief:
     },
   });
   // It does not know the worker: only the leases tell it that the runs are alive.
-  const other = stage.lead({ saver: slow, workers: ["other"], brief }).coordinator;
+  const other = stage.lead({ saver: slow, workers: ["other"], requestScoped }).coordinator;
   for (const runId of runIds) await stage.do(other.join(runId, []));
   await stage.until(() => false, 30_000);
   expect(stage.record()).toMatchObject({ status: "running", attempt: 1 });

@@ -19,7 +19,7 @@ function watching() {
     ports,
     coordinatorId: "self",
     takeoverMs,
-    brief: false,
+    requestScoped: false,
     hasConsensus: () => true,
     hasRuns: () => false,
     isTracked: () => false,

@@ -5,7 +5,14 @@ import { type OfferResult, type QueueEntryOptions, RunQueue } from "../../../src
 import type { Priority } from "../../../src/run/record.ts";
 import { replayable } from "../../support/seed.ts";
 
-const place: QueueEntryOptions = { key: "", priority: "normal", needs: "g", sinceMs: 0, begun: false, notBeforeMs: 0 };
+const place: QueueEntryOptions = {
+  key: "",
+  priority: "normal",
+  needs: "g",
+  sinceMs: 0,
+  hasStarted: false,
+  notBeforeMs: 0,
+};
 
 /** Takes `count` runs out of the queue, in their order. */
 function take(queue: RunQueue<string>, count: number, nowMs = 0): string[] {
@@ -25,8 +32,8 @@ test("begun runs go first, then by priority, and within one the oldest", () => {
   add("late", { sinceMs: 9 });
   add("early", { sinceMs: 3 });
   add("high", { priority: "high" });
-  add("begun 1", { begun: true, sinceMs: 99, priority: "low" });
-  add("begun 2", { begun: true, sinceMs: 50 });
+  add("begun 1", { hasStarted: true, sinceMs: 99, priority: "low" });
+  add("begun 2", { hasStarted: true, sinceMs: 50 });
   expect(take(queue, 10)).toEqual(["begun 1", "begun 2", "high", "early", "late", "low"]);
   expect(queue.size).toBe(0);
 });
@@ -145,7 +152,7 @@ test("at random: no run is lost or placed twice, no limit is ever exceeded, nobo
         if (random() < 0.8) queue.remove(item);
         else {
           // Handed off.
-          waiting.set(item, { ...place, key, needs: "g", begun: true });
+          waiting.set(item, { ...place, key, needs: "g", hasStarted: true });
           queue.add(item, waiting.get(item)!);
         }
       } else if (chance < 0.85 && waiting.size > 0) {
@@ -155,12 +162,12 @@ test("at random: no run is lost or placed twice, no limit is ever exceeded, nobo
       }
       const away = pick(["g", "h", "i", "none"]);
       queue.drain(nowMs, (item) => {
-        const { key, needs, begun, notBeforeMs } = waiting.get(item)!;
+        const { key, needs, hasStarted, notBeforeMs } = waiting.get(item)!;
         expect(notBeforeMs).toBeLessThanOrEqual(nowMs);
         if (needs === away) return "keep";
         waiting.delete(item);
         running.set(item, key);
-        if (!begun) starts.set(key, [...(starts.get(key) ?? []), nowMs]);
+        if (!hasStarted) starts.set(key, [...(starts.get(key) ?? []), nowMs]);
         return "done";
       });
       expect(queue.size).toBe(waiting.size);

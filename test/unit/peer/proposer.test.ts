@@ -13,7 +13,7 @@ test("all who ask at once make up one batch, also after what nobody waited for",
       const batch = decodeBatch(data);
       proposed.push(batch.commands.length);
       const answers = batch.commands.map(() => ({ type: "done" }) as const);
-      queueMicrotask(() => proposer.onApplied(batch, { answers, gone: [], taken: new Map() }));
+      queueMicrotask(() => proposer.onApplied(batch, { answers, departed: [], taken: new Map() }));
       return undefined;
     },
   });

@@ -40,7 +40,7 @@ export class Process implements OwnershipListener {
     this.taken.push(...runIds);
   }
 
-  gone(process: PeerProcess): void {
+  departed(process: PeerProcess): void {
     this.lost.push(process);
   }
 }

@@ -134,7 +134,7 @@ test("a schedule that is due waits for a coordinator in its regions", async () =
   await until(problem, { what: "the schedule's problem" });
   expect(await problem()).toMatch(/this application is in us-east-1/);
   expect(JSON.stringify(await abroad.schedules())).not.toContain(secret);
-  serve("eu-west-1").tend();
+  serve("eu-west-1").startBackgroundJobs();
   const ended = () => [...store.runs.values()].some(({ state }) => state.status === "succeeded");
   await until(ended, { what: "the scheduled run" });
   await until(async () => (await abroad.schedules()).length === 0, { what: "the schedule to be done with" });
@@ -162,9 +162,9 @@ test("a webhook of a run is sent from inside of its regions", async () => {
   await first.coordinator.saver.putDocument({ key: "webhook/r", version: "1", expected: null, value });
   await (await first.coordinator.start(request("r"))).end;
   const abroad = serve("us-east-1");
-  abroad.runs.tend();
+  abroad.runs.startBackgroundJobs();
   await until(() => abroad.reads.length >= 3, { what: "the coordinator outside to look at the webhook" });
-  first.runs.tend();
+  first.runs.startBackgroundJobs();
   await until(() => told.length > 0, { what: "the webhook" });
   expect(told).toEqual(["eu-west-1"]);
 });

@@ -14,7 +14,7 @@ const [eu, us] = [{ regions: ["eu-west-1", "eu-north-1"] }, { regions: ["us-east
 function setting(region = "eu-west-1", own = region) {
   const store = new MemorySaver({ store: new MemoryStore(), region });
   const refusals: EnforcementPoint[] = [];
-  const gates = createRegionChecker({
+  const regionChecker = createRegionChecker({
     add: (_, __, labels) => void refusals.push(labels!.gate as EnforcementPoint),
     gauge() {},
     observe() {},
@@ -24,9 +24,9 @@ function setting(region = "eu-west-1", own = region) {
     ports: systemPorts,
     metrics: noMetrics,
     zones: new Zones(),
-    gates,
+    regionChecker,
     region: own,
-    whose: "this application",
+    processLabel: "this application",
   });
   const spec = (residency?: ResidencyRule, threadId = "t", runId?: string): RunSpec =>
     makeSpec(

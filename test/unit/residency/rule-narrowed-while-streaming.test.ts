@@ -40,7 +40,7 @@ async function startCluster(stack: AsyncDisposableStack) {
     const coordinator = stack.use(new CoordinatorCore({ saver, dialer, workers: ["a"], region, ports: systemPorts }));
     const service = new RunsService(coordinator);
     stack.defer(() => service.close());
-    return { runs: service.api, binder: coordinator.binder };
+    return { runs: service.api, binder: coordinator.enforcer };
   };
   const home = serve("eu-west-1");
   const subscribe = async (runs: RunsApi) => {

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { encodeId, epochOf, Keys } from "../../../adapters/s3/keys.ts";
+import { encodeId, epochOf, S3Keys } from "../../../adapters/s3/keys.ts";
 import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
 import { maxIdBytes } from "../../../src/run/ids.ts";
 import { replayable } from "../../support/seed.ts";
@@ -50,7 +50,7 @@ test("keys have nothing that servers or proxies read meaning into, and plain ids
 });
 
 test("the longest id has a key within S3's 1,024 bytes, prefix and all", () => {
-  const keys = new Keys(`${"p".repeat(128)}/`);
+  const keys = new S3Keys(`${"p".repeat(128)}/`);
   const id = "é".repeat(maxIdBytes / 2);
   for (const key of [
     keys.head(id),
@@ -64,7 +64,7 @@ test("the longest id has a key within S3's 1,024 bytes, prefix and all", () => {
 
 test("long ids are cut into parts that can be names of files, and keep their order, that of their marks too", () =>
   replayable((random) => {
-    const keys = new Keys("");
+    const keys = new S3Keys("");
     const pick = () => alphabet[Math.floor(random() * alphabet.length)]!;
     // They differ around the places where they are cut.
     const starts = ["a".repeat(197), "é".repeat(32), "é".repeat(66), "é".repeat(99)];
@@ -82,7 +82,7 @@ test("long ids are cut into parts that can be names of files, and keep their ord
   }));
 
 test("marks of live runs sort by their run, and a start behind a run leaves out all of its own", () => {
-  const keys = new Keys("");
+  const keys = new S3Keys("");
   const marks = ["a", "a-1", "a0", "b"].map((id) => keys.liveRun(id, "zzz"));
   expect([...marks].sort()).toEqual(marks);
   const after = marks.filter((mark) => mark > keys.liveAfter("a"));
@@ -91,5 +91,5 @@ test("marks of live runs sort by their run, and a start behind a run leaves out 
 });
 
 test("an object's epoch stands in its key", () => {
-  expect(epochOf(new Keys("p/").data("t", 5_000_000_000, "token-with-dashes"))).toBe(5_000_000_000);
+  expect(epochOf(new S3Keys("p/").data("t", 5_000_000_000, "token-with-dashes"))).toBe(5_000_000_000);
 });

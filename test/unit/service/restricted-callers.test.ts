@@ -38,7 +38,7 @@ async function startCluster(stack: AsyncDisposableStack) {
     const coordinator = stack.use(new CoordinatorCore({ saver, dialer, workers: ["a"], region, ports: systemPorts }));
     const service = new RunsService(coordinator);
     stack.defer(() => service.close());
-    return { runs: service.api, binder: coordinator.binder };
+    return { runs: service.api, binder: coordinator.enforcer };
   };
   const { runs, binder } = serve("eu-west-1");
   return { saver, runs, outsiders: [serve("us-east-1").runs, filterRunsByRegion(runs, "us-east-1", binder)] };

@@ -59,8 +59,8 @@ function hooks(
       return { run: ended.run!, output: { text: "hello" }, interrupts: [] };
     },
   };
-  const binder = { isInside: () => true, ruleOf: async () => undefined };
-  return new Webhooks({ documents: saver, runs, binder, ports, secret, ...options });
+  const enforcer = { isInside: () => true, ruleOf: async () => undefined };
+  return new Webhooks({ documents: saver, runs, enforcer, ports, secret, ...options });
 }
 
 const run = (state: string): RunView => ({ runId: "r1", threadId: "t1", status: state }) as RunView;

@@ -174,7 +174,7 @@ test("a thread's next run on the same worker reads nothing; after another's run,
 });
 
 test("states are kept up to a number and a size, the latest used ones", async () => {
-  const threads = new Box(new MemoryStore(), { ...defaultCacheLimits, threadsMax: 3 });
+  const threads = new Box(new MemoryStore(), { ...defaultCacheLimits, maxThreads: 3 });
   for (const threadId of ["a", "b", "c", "a", "d"]) await counter(threads.saver).invoke({}, { threadId });
   expect(threads.hot.size).toBe(3);
   const before = threads.reads;
@@ -183,7 +183,7 @@ test("states are kept up to a number and a size, the latest used ones", async ()
   await counter(threads.saver).invoke({}, { threadId: "b" });
   expect(threads.reads).toBe(before + 1);
 
-  const bytes = new Box(new MemoryStore(), { threadsMax: 100, bytesMax: 10_000, stateBytesMax: 5_000 });
+  const bytes = new Box(new MemoryStore(), { maxThreads: 100, maxBytes: 10_000, maxStateBytes: 5_000 });
   for (let n = 0; n < 20; n++) await counter(bytes.saver).invoke({ text: "x".repeat(2_000) }, { threadId: `t${n}` });
   expect(bytes.hot.bytes).toBeLessThanOrEqual(10_000);
   expect(bytes.hot.size).toBe(4);

@@ -36,7 +36,7 @@ process.once("SIGTERM", () => void end());
 
 const listener = {
   take: (runIds: readonly string[]) => console.log(`took ${runIds.length}`),
-  gone: (other: { readonly coordinatorId: string }) => console.log(`gone ${other.coordinatorId}`),
+  departed: (other: { readonly coordinatorId: string }) => console.log(`gone ${other.coordinatorId}`),
 };
 while (
   !isEnding &&

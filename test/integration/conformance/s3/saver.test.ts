@@ -7,7 +7,7 @@ import {
   type S3Client,
 } from "@aws-sdk/client-s3";
 import { beforeAll, expect, test } from "vitest";
-import { Keys } from "../../../../adapters/s3/keys.ts";
+import { S3Keys } from "../../../../adapters/s3/keys.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { maxEncodedValueBytes } from "../../../../src/checkpoint/codec/state-codec.ts";
 import {
@@ -45,7 +45,7 @@ async function stage() {
   const list = async (under = "") => keysUnder(client, bucket, prefix + under);
   const put = (key: string) => client.send(new PutObjectCommand({ Bucket: bucket, Key: key, Body: "left behind" }));
   const open = () => new S3Saver({ ...place.options(), prefix });
-  return { saver, prefix, open, list, put, keys: new Keys(prefix), [Symbol.asyncDispose]: () => saver.close() };
+  return { saver, prefix, open, list, put, keys: new S3Keys(prefix), [Symbol.asyncDispose]: () => saver.close() };
 }
 
 async function keysUnder(client: S3Client, bucket: string, prefix: string): Promise<string[]> {

@@ -119,7 +119,7 @@ test("does not retry other errors, an exhausted quota, or with rateLimit: false"
   const { time, context } = virtual();
   const error = busy();
   await expect(asked(context, false, failing(time, [error]).run)).rejects.toBe(error);
-  expect(parseRateLimitError(busy({}, 529), 0)).toEqual({ status: 529, askedMs: 0 });
+  expect(parseRateLimitError(busy({}, 529), 0)).toEqual({ status: 529, retryAfterMs: 0 });
 });
 
 test("stops retrying when aborted", async () => {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { type Command, decodeBatch, encodeBatch } from "../../../../src/peer/state/commands.ts";
+import { decodeBatch, encodeBatch, type OwnershipCommand } from "../../../../src/peer/state/commands.ts";
 import { type BatchOutcome, OwnershipState } from "../../../../src/peer/state/ownership-state.ts";
 import { decodeState, encodeState } from "../../../../src/peer/state/snapshot-codec.ts";
 import { replayable } from "../../../support/seed.ts";
@@ -13,7 +13,7 @@ class Group {
     for (let id = 1; id <= members; id++) this.state.addMember(id, `peer-${id}:9090`);
   }
 
-  do(member: number, commands: readonly Command[], boot = 1): BatchOutcome | undefined {
+  do(member: number, commands: readonly OwnershipCommand[], boot = 1): BatchOutcome | undefined {
     const seq = (this.#seqs.get(`${member} ${boot}`) ?? 0) + 1;
     this.#seqs.set(`${member} ${boot}`, seq);
     return this.state.apply(decodeBatch(encodeBatch({ member, boot, seq, commands })));
@@ -25,7 +25,7 @@ class Group {
   }
 }
 
-const assign = (runId: string, attempt: number, workerId: string): Command => ({
+const assign = (runId: string, attempt: number, workerId: string): OwnershipCommand => ({
   type: "assign",
   runId,
   attempt,
@@ -71,7 +71,7 @@ describe("what peers agree on", () => {
     );
     group.do(2, [{ type: "admit", runId: "f" }]);
     const gone = group.do(3, [{ type: "gone", coordinatorId: "c1" }]);
-    expect(gone?.gone).toEqual([{ coordinatorId: "c1", workerId: "w1" }]);
+    expect(gone?.departed).toEqual([{ coordinatorId: "c1", workerId: "w1" }]);
     expect(gone?.taken).toEqual(
       new Map([
         ["c3", ["a", "c", "e"]],
@@ -81,7 +81,7 @@ describe("what peers agree on", () => {
     // It only stood still: what it asks for now nobody would look after.
     expect(group.do(1, [{ type: "admit", runId: "g" }])?.answers).toEqual([{ type: "refused", reason: "gone" }]);
     const again = group.enter(2, "2b", 2);
-    expect(again?.gone).toEqual([{ coordinatorId: "c2", workerId: "w2" }]);
+    expect(again?.departed).toEqual([{ coordinatorId: "c2", workerId: "w2" }]);
     expect(again?.taken).toEqual(new Map([["c2b", ["b", "d", "f"]]]));
   });
 
@@ -91,7 +91,7 @@ describe("what peers agree on", () => {
     group.do(1, [{ type: "admit", runId: "a" }, { type: "leave" }]);
     expect(group.state.runs.size).toBe(1);
     expect(group.enter(2)?.taken).toEqual(new Map([["c2", ["a"]]]));
-    expect(group.state.removeMember(2).gone).toEqual([{ coordinatorId: "c2", workerId: "w2" }]);
+    expect(group.state.removeMember(2).departed).toEqual([{ coordinatorId: "c2", workerId: "w2" }]);
     expect(group.enter(3)?.taken).toEqual(new Map([["c3", ["a"]]]));
   });
 
@@ -104,7 +104,7 @@ describe("what peers agree on", () => {
       for (let step = 0; step < 400; step++) {
         const member = 1 + pick(4);
         const runId = `run-${pick(30)}`;
-        const choices: readonly (() => readonly Command[])[] = [
+        const choices: readonly (() => readonly OwnershipCommand[])[] = [
           () => [{ type: "admit", runId }],
           () => [assign(runId, 1 + pick(3), `w${pick(6)}`), { type: "finish", runId: `run-${pick(30)}` }],
           () => [{ type: "gone", coordinatorId: `c${1 + pick(4)}-${boots[1 + pick(4)]}` }],

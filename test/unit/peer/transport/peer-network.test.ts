@@ -41,7 +41,7 @@ test("a member that is removed while it is being admitted is told so, and is not
     onUnreachable: none,
     onConnectivityChange: none,
     onSnapshot: none,
-    onRefused: none,
+    onRejected: none,
   });
   async function* frames(): AsyncGenerator<PeerFrame> {
     yield { type: "hello", hello: helloOf(3) };

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { BucketClient } from "../../../../adapters/s3/connection/bucket-client.ts";
 import { admitRun, replaceHead, StaleReadError, touchThread } from "../../../../adapters/s3/head/head-changes.ts";
 import { HeadStore } from "../../../../adapters/s3/head/head-store.ts";
-import { Keys } from "../../../../adapters/s3/keys.ts";
+import { S3Keys } from "../../../../adapters/s3/keys.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { newSpec } from "../../../../src/testing/conformance/fixtures.ts";
 import { clientOf } from "../../../support/s3.ts";
@@ -14,7 +14,7 @@ function headsOn({ endpoint }: FakeS3Server): HeadStore {
   const network = { bucket: "b", client: clientOf(url), connections: 8, timeoutMs: 1_000, ports: systemPorts };
   return new HeadStore({
     client: new BucketClient(network),
-    keys: new Keys(""),
+    keys: new S3Keys(""),
     ports: systemPorts,
     settleRuns: async () => {},
   });
