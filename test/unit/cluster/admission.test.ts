@@ -1,4 +1,4 @@
-/** The queue of a coordinator: whose run goes to a worker next, who is refused, and what another coordinator makes of it. */
+/** Tests the coordinator's queue: dispatch order, rejections, and their survival of a takeover. */
 import { expect, test } from "vitest";
 import { MetricsSampler } from "../../../adapters/host/telemetry/metrics-sampler.ts";
 import type { AgentmaticError } from "../../../src/errors.ts";
@@ -6,7 +6,7 @@ import type { RunRequest } from "../../../src/run/runner.ts";
 import type { Metrics } from "../../../src/telemetry/metrics/metrics.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
-/** One slot. `order` has the runs in the order of their first steps, of which each takes `stepMs`. */
+/** Starts a worker with one slot. `order` lists the runs as they begin, and each run takes `stepMs`. */
 async function oneSlot(stepMs: number): Promise<{ stage: TestCluster; order: string[] }> {
   const order: string[] = [];
   const stage: TestCluster = new TestCluster(
@@ -22,7 +22,7 @@ async function oneSlot(stepMs: number): Promise<{ stage: TestCluster; order: str
 
 const run = (runId: string, fields: Partial<RunRequest> = {}) => ({ runId, threadId: `t-${runId}`, ...fields });
 
-test("keys take turns and priorities go first, also with the coordinator that takes the runs over", async () => {
+test("dispatches by priority and alternates between keys, also after a coordinator takeover", async () => {
   for (const takeover of [false, true]) {
     const { stage, order } = await oneSlot(takeover ? 20_000 : 100);
     const { coordinator, proc } = stage.lead();
@@ -31,7 +31,7 @@ test("keys take turns and priorities go first, also with the coordinator that ta
     for (let i = 0; i < 4; i++) {
       await stage.do(coordinator.start(stage.request(run(`a${i}`, { context: { caller: "a" } }))));
     }
-    // Explicit keys count before callers.
+    // An explicit key takes precedence over the caller.
     await stage.do(coordinator.start(stage.request(run("b0", { key: "b", context: { caller: "a" } }))));
     await stage.do(coordinator.start(stage.request(run("low", { key: "c", priority: "low" }))));
     await stage.do(coordinator.start(stage.request(run("urgent", { key: "a", priority: "high" }))));
@@ -44,7 +44,7 @@ test("keys take turns and priorities go first, also with the coordinator that ta
   }
 });
 
-test("a full queue tells when to come back by how fast it moves, each caller for a place of its own", async () => {
+test("a full queue staggers its retry-after hints by the rate at which it drains", async () => {
   for (const stepMs of [200, 4_000]) {
     const { stage } = await oneSlot(stepMs);
     const { coordinator } = stage.lead({ queue: { max: 20 } });
@@ -70,7 +70,7 @@ test("a full queue tells when to come back by how fast it moves, each caller for
   }
 });
 
-test("one key cannot fill the queue, nor the workers, for the others", async () => {
+test("per-key limits stop one key from filling the queue or the workers", async () => {
   const running = new Map<string, number>();
   let most = 0;
   const stage: TestCluster = new TestCluster(
@@ -105,7 +105,7 @@ test("one key cannot fill the queue, nor the workers, for the others", async () 
   expect(most).toBe(2);
 });
 
-test("a run whose time is over ends in the queue, and leaves its place to another one", async () => {
+test("a queued run fails at its deadline and frees its place in the queue", async () => {
   const { stage, order } = await oneSlot(10_000);
   const { coordinator } = stage.lead({ queue: { max: 1 } });
   await stage.do(coordinator.start(stage.request(run("first"))));
@@ -117,7 +117,7 @@ test("a run whose time is over ends in the queue, and leaves its place to anothe
   expect(order).toEqual(["first", "next"]);
 });
 
-test("workers tell how many runs wait in the whole cluster: with two coordinators, and while and after one has died", async () => {
+test("workers report the queue depth of all coordinators, also during and after a takeover", async () => {
   const gates: (() => void)[] = [];
   const stage = new TestCluster(
     stepsGraph((name) => name === "one" && new Promise<void>((resolve) => gates.push(resolve))),
@@ -138,7 +138,7 @@ test("workers tell how many runs wait in the whole cluster: with two coordinator
   for (let i = 0; i < 4; i++) await stage.do(b.coordinator.start(stage.request(run(`b${i}`))));
   expect(await stage.until(() => depth.now === 9, 20_000)).toBe(true);
   a.proc.kill();
-  // Its runs wait as before: until b has taken them over, and then with it.
+  // The dead coordinator's runs must be counted both before and after b adopts them.
   const seen = new Set<number>();
   for (let i = 0; i < 60; i++) {
     await stage.until(() => false, 1_000);
@@ -153,7 +153,7 @@ test("workers tell how many runs wait in the whole cluster: with two coordinator
   }, 120_000);
   expect(depth.now).toBe(0);
   expect(stage.world.store.runs.size).toBe(11);
-  // Who leaves in order leaves nothing behind.
+  // A graceful shutdown removes the queue depth documents.
   await stage.do(b.coordinator.close());
   expect(await stage.do(stage.world.saver(worker).listDocuments({ prefix: "queue/", limit: 10 }))).toEqual([]);
   sampler.close();

@@ -1,4 +1,4 @@
-/** A node that computes holds its worker's event loop: the worker is busy, not dead (PROTOCOL.md P4, P5, P14). */
+/** A worker whose event loop is blocked by a CPU-bound node is busy, not dead (protocol rules P4, P5, P14). */
 import { expect, test } from "vitest";
 import type { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import type { CoordinatorEvent } from "../../../src/coordinator/events/coordinator-event.ts";
@@ -6,21 +6,21 @@ import type { Strategy } from "../../../src/placement/strategies.ts";
 import type { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
-/** Far beyond `silentMs`, the lease and `takeoverMs` of the stage. */
+/** Much longer than the test cluster's `silentMs`, `leaseMs` and `takeoverMs`. */
 const heldMs = 10_000;
 
-/** Pings that go unanswered break a connection after so long, and the next one, which is not even welcomed. */
+/** The transport drops a connection, even one still in its handshake, after pings go unanswered for this long. */
 const pingsMs = 2_500;
 
 interface Scene {
   readonly stage: TestCluster;
   readonly workers: readonly SimProcess[];
   readonly starts: string[];
-  /** The process that executes step two, when it does. */
+  /** Resolves with the blocked process once it reaches step two. */
   readonly reached: Promise<SimProcess>;
 }
 
-/** Two workers with a pulse; step two computes for `heldMs`. */
+/** Starts two workers, with a liveness signal by default. Step two blocks the event loop until the test resumes it. */
 async function scene({ pulse = true } = {}): Promise<Scene> {
   const starts: string[] = [];
   const { promise: reached, resolve } = Promise.withResolvers<SimProcess>();
@@ -54,8 +54,8 @@ function watch(coordinator: CoordinatorCore): CoordinatorEvent[] {
 
 test.each([
   ["stays", false],
-  ["breaks, as pings go unanswered", true],
-])("a worker whose loop is held keeps its run while the connection %s", async (_what, breaks) => {
+  ["drops after ping timeouts", true],
+])("a blocked worker keeps its run while the connection %s", async (_what, breaks) => {
   const { stage, starts, reached } = await scene();
   const { coordinator } = stage.lead();
   const events = watch(coordinator);
@@ -80,7 +80,7 @@ test.each([
   ["stays", false],
   ["breaks", true],
 ])(
-  "what a held worker has not begun goes elsewhere, and is void there when the connection %s",
+  "runs that a blocked worker has not started move to another worker and execute once when the connection %s",
   async (_what, breaks) => {
     const { stage, starts, reached } = await scene();
     const mostActive: Strategy = {
@@ -106,7 +106,7 @@ test.each([
 );
 
 test.each([1_500, 20_000])(
-  "a coordinator that sees the worker alive takes its lease for good after another one has died (silentMs %i)",
+  "after a takeover, the new coordinator honors the lease of a blocked but live worker (silentMs %i)",
   async (silentMs) => {
     const { stage, starts, reached } = await scene();
     const first = stage.lead();
@@ -127,10 +127,10 @@ test.each([1_500, 20_000])(
 );
 
 test.each([
-  ["is killed while its loop is held", true, (proc: SimProcess) => proc.kill()],
-  ["stands still with its pulse", true, (proc: SimProcess) => proc.pause()],
-  ["has no pulse", false, () => {}],
-])("a worker that %s loses its runs as ever", async (_what, pulse, strike) => {
+  ["is killed", true, (proc: SimProcess) => proc.kill()],
+  ["freezes along with its liveness signal", true, (proc: SimProcess) => proc.pause()],
+  ["has no liveness signal", false, () => {}],
+])("hands off the runs of a blocked worker that %s", async (_what, pulse, strike) => {
   const { stage, reached } = await scene({ pulse });
   const { coordinator } = stage.lead();
   const events = watch(coordinator);
@@ -146,7 +146,7 @@ test.each([
   expect(events.filter(({ type }) => type === "handoff")).toHaveLength(1);
 });
 
-/** A run whose worker has just stopped answering, behind a transport that gives up each connection after `pingsMs`. */
+/** Starts a run whose worker stops responding. The transport drops each connection after `pingTimeoutMs`. */
 async function unanswered(silentMs: number, pulse: boolean) {
   const { stage, starts, reached } = await scene({ pulse });
   const lead = stage.lead({ silentMs });
@@ -154,7 +154,7 @@ async function unanswered(silentMs: number, pulse: boolean) {
   const handle = await stage.do(lead.coordinator.start(stage.request()));
   const proc = await stage.do(reached);
   const fromMs = stage.sim.nowMs;
-  /** Milliseconds until the worker was given up; undefined where it was not within `limitMs`. */
+  /** Returns the time until the worker is declared down, or undefined if that takes longer than `limitMs`. */
   const downAfterMs = async (limitMs: number) => {
     while (stage.sim.nowMs - fromMs < limitMs) {
       if (await stage.until(() => events.length > 0, pingsMs)) return stage.sim.nowMs - fromMs;
@@ -166,11 +166,11 @@ async function unanswered(silentMs: number, pulse: boolean) {
 }
 
 test.each([1_500, 3_000, 4_000, 20_000])(
-  "a worker is silent after a silentMs of %i, however many connections are given up meanwhile",
+  "declares a worker down after a silentMs of %i, regardless of reconnects",
   async (silentMs) => {
     const { stage, events, handle, downAfterMs } = await unanswered(silentMs, false);
     const afterMs = await downAfterMs(2 * silentMs);
-    // Its last heartbeat may be half a second old.
+    // The last heartbeat may be up to 500 ms old.
     expect(afterMs).toBeGreaterThanOrEqual(silentMs - 500);
     expect(afterMs).toBeLessThan(1.5 * silentMs);
     expect(events[0]).toMatchObject({ type: "worker-down", reason: "silent" });
@@ -179,9 +179,9 @@ test.each([1_500, 3_000, 4_000, 20_000])(
 );
 
 test.each([
-  ["with a pulse, for longer than that", true, 60_000],
-  ["without a pulse, for less than that", false, 15_000],
-])("under a long silentMs a held worker keeps its run: %s", async (_what, pulse, forMs) => {
+  ["beyond the timeout with a liveness signal", true, 60_000],
+  ["within the timeout without a liveness signal", false, 15_000],
+])("with a long silentMs, a blocked worker keeps its run %s", async (_what, pulse, forMs) => {
   const { stage, starts, handle, proc, downAfterMs } = await unanswered(20_000, pulse);
   expect(await downAfterMs(forMs)).toBeUndefined();
   proc.resume();
@@ -189,7 +189,7 @@ test.each([
   expect(starts).toEqual(["r one 1", "r two 1", "r three 1"]);
 });
 
-test("silence counts from the last beat of a pulse", async () => {
+test("measures the heartbeat timeout from the last liveness signal", async () => {
   const { proc, downAfterMs } = await unanswered(20_000, true);
   expect(await downAfterMs(10_000)).toBeUndefined();
   proc.heldSinceMs = undefined;
@@ -198,12 +198,12 @@ test("silence counts from the last beat of a pulse", async () => {
   expect(afterMs).toBeLessThan(32_000);
 });
 
-test("a connection that breaks just before the limit is followed by one that has half of it", async () => {
+test("gives a connection made just before the heartbeat timeout half of that timeout to respond", async () => {
   const { downAfterMs } = await unanswered(3_200, false);
   expect(await downAfterMs(10_000)).toBeGreaterThanOrEqual(pingsMs + 1_600);
 });
 
-test("a coordinator's pause between two connections is no part of a worker's silence", async () => {
+test("does not count a coordinator pause between connections toward the heartbeat timeout", async () => {
   const { stage, lead, events, downAfterMs } = await unanswered(20_000, false);
   await downAfterMs(2 * pingsMs);
   await stage.until(() => false, 40);
@@ -213,7 +213,7 @@ test("a coordinator's pause between two connections is no part of a worker's sil
   expect(await stage.until(() => events.length > 0, 14_000)).toBe(false);
 });
 
-test("a worker that was given up has the whole limit for each new connection", async () => {
+test("gives each reconnect to a down worker the full heartbeat timeout", async () => {
   const { stage, lead, downAfterMs } = await unanswered(3_000, false);
   await downAfterMs(10_000);
   const before = new Set(stage.world.links);
@@ -226,7 +226,7 @@ test("a worker that was given up has the whole limit for each new connection", a
   await stage.do(lead.coordinator.close());
 });
 
-test("a worker that dies within a long silentMs is lost at once", async () => {
+test("detects a dead worker immediately despite a long silentMs", async () => {
   const { stage, events, proc, downAfterMs } = await unanswered(60_000, false);
   expect(await downAfterMs(10_000)).toBeUndefined();
   await stage.until(() => false, pingsMs);
@@ -236,7 +236,7 @@ test("a worker that dies within a long silentMs is lost at once", async () => {
   expect(events[0]).toMatchObject({ type: "worker-down", reason: "lost" });
 });
 
-test("a coordinator's own pause is no part of a worker's silence, though it breaks the connection", async () => {
+test("does not count a coordinator pause that drops the connection toward the heartbeat timeout", async () => {
   const { stage, lead, events } = await unanswered(3_000, false);
   lead.proc.pause();
   stage.cut();

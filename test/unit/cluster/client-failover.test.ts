@@ -11,7 +11,7 @@ import type {
 } from "../../../src/run/runs-api.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
-/** Peers that refuse for so long, and what they were asked. */
+/** Creates fake peers that record their calls and are unavailable for the first `outageMs`. */
 function peers(count: number, awayMs: number) {
   const ports = virtualPorts();
   const asked: string[] = [];
@@ -36,13 +36,13 @@ function peers(count: number, awayMs: number) {
   return { ports, asked, runs: createFailoverRuns(clients as unknown as RunsApi[], ports) };
 }
 
-test("a call outlasts an election, as the same run at each peer", async () => {
+test("retries a submit through an election with the same run ID on every peer", async () => {
   const { runs, asked, ports } = peers(3, 6_000);
   const { runId } = await ports.settle(runs.submit({ graph: "g" }));
   expect(new Set(asked)).toEqual(new Set([0, 1, 2].map((index) => `${index} ${runId}`)));
 });
 
-test("where nobody is there for long, the caller is told by the one that answers when to come back", async () => {
+test("gives up after a long outage with the error of the peer that sent a retry-after hint", async () => {
   const { runs, ports } = peers(3, Number.POSITIVE_INFINITY);
   await expect(ports.settle(runs.submit({ graph: "g" }))).rejects.toMatchObject({
     message: expect.stringMatching(/^0 has no leader; /),
@@ -57,7 +57,7 @@ test.each([
   ["resume", "runId"],
   ["updateState", "runId"],
   ["fork", "newThreadId"],
-] as const)("a %s that is given up names the %s that each of its tries had", async (call, field) => {
+] as const)("a failed %s reports the %s that all of its attempts used", async (call, field) => {
   const { runs, asked, ports } = peers(1, Number.POSITIVE_INFINITY);
   const failing: Promise<unknown> = runs[call]({ graph: "g", threadId: "eu::t", values: {} });
   const { details } = (await ports.settle(failing.catch((thrown: unknown) => thrown))) as AgentmaticError;
@@ -70,7 +70,7 @@ test.each([
   [["Unavailable", "InvalidArgument"], false],
   [["ResourceExhausted"], false],
   [["DeadlineExceeded"], true],
-] as const)("a submit that met %j may have been accepted: %s", async (codes, isNamed) => {
+] as const)("a submit that fails with %j reports its run as possibly accepted: %s", async (codes, isNamed) => {
   const ports = virtualPorts();
   const clients = codes.map((code) => ({ submit: () => Promise.reject(new AgentmaticError(code, "no")) }));
   const failing = createFailoverRuns(clients as unknown as RunsApi[], ports).submit({ graph: "g", runId: "r" });
@@ -78,7 +78,7 @@ test.each([
   expect([code, details.runId]).toEqual([codes.at(-1), isNamed ? "r" : undefined]);
 });
 
-test("a caller whose time is up between two tries is told the run", async () => {
+test("reports the run ID when the caller's deadline passes between attempts", async () => {
   const { runs, ports } = peers(3, Number.POSITIVE_INFINITY);
   const limit = new AbortController();
   ports.timers.after(3_000, () => limit.abort(new DOMException("late", "TimeoutError")));
@@ -86,7 +86,7 @@ test("a caller whose time is up between two tries is told the run", async () => 
   await expect(failing).rejects.toMatchObject({ code: "DeadlineExceeded", details: { runId: "r" } });
 });
 
-test("an empty id is not left for each peer to mint", async () => {
+test("replaces an empty ID once on the client, so that retries share it", async () => {
   const { runs, asked, ports } = peers(1, 1_000);
   await ports.settle(
     Promise.all([runs.submit({ graph: "g", runId: "" }), runs.fork({ threadId: "t", newThreadId: "" })]),
@@ -95,7 +95,7 @@ test("an empty id is not left for each peer to mint", async () => {
   expect(new Set(asked).size).toBe(2);
 });
 
-test("what must not be said twice is said once, to one that answers", async () => {
+test("sends a non-idempotent call once, to a peer that responds", async () => {
   const { runs, asked, ports } = peers(3, 6_000);
   await ports.settle(runs.deleteSchedule("daily"));
   expect(asked.filter((call) => call.endsWith("daily"))).toHaveLength(1);

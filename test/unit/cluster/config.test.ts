@@ -4,7 +4,7 @@ import { MemorySaver } from "../../../src/mod.ts";
 
 const good: ClusterOptions = { topology: "coordinator-worker", workers: ["w-1:9090", "w-2:9090"] };
 
-test("the settings of the product's own text are taken", () => {
+test("accepts the documented options", () => {
   const config = new ClusterConfig({ ...good, transport: "grpc", loadBalancing: "least-loaded" });
   expect(config.options.workers).toEqual(["w-1:9090", "w-2:9090"]);
 });
@@ -19,7 +19,7 @@ test.each([
   ["silentMs", { silentMs: 0 }],
   ["queue.max", { queue: { max: Number.NaN } }],
   ["peers", { peers: ["p:1"] }],
-])("%s is named where it is wrong", (field, change) => {
+])("rejects an invalid %s", (field, change) => {
   const build = () => new ClusterConfig({ ...good, ...change } as never);
   expect(build).toThrow(expect.objectContaining({ code: "InvalidArgument", message: expect.stringContaining(field) }));
 });
@@ -31,7 +31,7 @@ test.each([
   ["consensus", { peers: ["p:1"], consensus: "votes" }],
   ["workers", { peers: ["p:1"], workers: ["w:1"] }],
   ["queue", { peers: ["p:1"], queue: { max: 1 } }],
-])("%s is named where it is wrong for peers (%j)", (field, change) => {
+])("rejects an invalid %s in the p2p topology (%j)", (field, change) => {
   const build = () => new ClusterConfig({ topology: "p2p", ...change } as never);
   expect(build).toThrow(
     expect.objectContaining({
@@ -41,13 +41,13 @@ test.each([
   );
 });
 
-test("a cluster of peers has no coordinator here, one of workers no runs", () => {
+test("rejects coordinator() in the p2p topology, and runs in the coordinator-worker topology", () => {
   const peers = new ClusterConfig({ topology: "p2p", peers: ["p:1", "p:2", "p:3"], consensus: "raft" });
   expect(() => peers.coordinator(new MemorySaver())).toThrow(/^topology: .*config\.runs/);
   expect(() => new ClusterConfig(good).runs).toThrow(/^topology: .*coordinator\(/);
 });
 
-test("a name stands for workers; the other options go with it", () => {
+test("fromDns() configures discovery and passes the other options through", () => {
   const { options } = ClusterConfig.fromDns("agentmatic-worker.default.svc.cluster.local:9090", { silentMs: 500 });
   expect(options).toMatchObject({ topology: "coordinator-worker", silentMs: 500, discovery: {} });
 });
@@ -59,7 +59,7 @@ test.each([
   ["servers", "w:9090", { dns: { servers: ["somewhere"] } }],
   ["everyMs", "w:9090", { dns: { everyMs: 0 } }],
   ["workers[0]", "w:9090", { workers: [""] }],
-] as const)("%s is named where a discovery is wrong (%j)", (field, name, options: FromDnsOptions = {}) => {
+] as const)("fromDns() rejects an invalid %s (%j)", (field, name, options: FromDnsOptions = {}) => {
   const build = () => ClusterConfig.fromDns(name, options);
   expect(build).toThrow(expect.objectContaining({ code: "InvalidArgument", message: expect.stringContaining(field) }));
 });

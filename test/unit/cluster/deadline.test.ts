@@ -1,11 +1,11 @@
-/** A run's deadline holds by its coordinator's clock, however wrong the clock of its worker is. */
+/** A run's deadline follows its coordinator's clock, regardless of clock skew on the worker. */
 import { expect, test } from "vitest";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const hourMs = 3_600_000;
 
-test.each([3, -3])("on a worker whose clock is off by %i hours a run has the time that it was given", async (hours) => {
+test.each([3, -3])("enforces the deadline on a worker whose clock is off by %i hours", async (hours) => {
   let stuck = false;
   const stage: TestCluster = new TestCluster(stepsGraph(() => (stuck ? new Promise(() => {}) : stage.sim.sleep(500))));
   const { ports } = new SimProcess(stage.sim, "w");
@@ -22,7 +22,7 @@ test.each([3, -3])("on a worker whose clock is off by %i hours a run has the tim
   expect(stage.sim.nowMs - sinceMs).toBeLessThan(6_000);
 });
 
-test("a coordinator that only follows a run does not end it by a clock of its own", async () => {
+test("a coordinator that only joined a run does not enforce the deadline by its own clock", async () => {
   const gate = Promise.withResolvers<void>();
   const stage = new TestCluster(stepsGraph(() => gate.promise));
   await stage.worker("w", { slots: 1 });

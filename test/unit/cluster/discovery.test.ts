@@ -1,10 +1,10 @@
-/** Workers that come and go by discovery, in virtual time. */
+/** Tests worker discovery in virtual time. */
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Discovery } from "../../../src/placement/worker-discovery.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
-/** What DNS would say: changed by the test. */
+/** Stands in for DNS with an answer that the test controls. */
 class Names implements Discovery {
   answer: readonly string[] | "fails";
   looks = 0;
@@ -26,7 +26,7 @@ const healthy = (coordinator: ReturnType<TestCluster["lead"]>["coordinator"]) =>
     .filter((worker) => worker.healthy)
     .map(({ address }) => address);
 
-test("a coordinator finds its workers, and further ones within its interval", async () => {
+test("discovers workers on connect, and new ones within the polling interval", async () => {
   const stage = new TestCluster(stepsGraph(() => undefined));
   await stage.worker("a");
   await stage.worker("b");
@@ -45,7 +45,7 @@ test("a coordinator finds its workers, and further ones within its interval", as
   await stage.do(coordinator.close());
 });
 
-test("workers that live are kept while the look-up fails, finds nothing, or leaves them out", async () => {
+test("keeps live workers when the lookup fails, is empty or omits them", async () => {
   const stage = new TestCluster(stepsGraph(() => undefined));
   await stage.worker("a");
   await stage.worker("b");
@@ -60,7 +60,7 @@ test("workers that live are kept while the look-up fails, finds nothing, or leav
   await stage.do(coordinator.close());
 });
 
-test("a lost worker's successor is looked for at once and takes its run over; the old address is let go", async () => {
+test("looks up a lost worker's replacement immediately, hands the run off and drops the old address", async () => {
   const gates = new Map<string, () => void>();
   const stage = new TestCluster(
     stepsGraph((name, { attempt }) => (attempt > 1 ? undefined : new Promise<void>((go) => gates.set(name, go)))),
@@ -71,7 +71,7 @@ test("a lost worker's successor is looked for at once and takes its run over; th
   const handle = await stage.do(coordinator.start(stage.request()));
   await stage.until(() => gates.has("one"));
   await stage.worker("b");
-  // Just looked: the timer alone would take the whole interval.
+  // Start right after a poll, so that the timer alone would take a full interval.
   const { looks } = discovery;
   await stage.until(() => discovery.looks > looks);
   discovery.answer = ["b"];
@@ -85,7 +85,7 @@ test("a lost worker's successor is looked for at once and takes its run over; th
   await stage.do(coordinator.close());
 });
 
-test("a worker that drains keeps its link until its runs have left it", async () => {
+test("keeps the link to a draining worker until its runs are handed off", async () => {
   const gates = new Map<string, () => void>();
   const stage = new TestCluster(stepsGraph((name) => new Promise<void>((go) => gates.set(name, go))));
   const { worker } = await stage.worker("a");
@@ -109,7 +109,7 @@ test("a worker that drains keeps its link until its runs have left it", async ()
   await stage.do(coordinator.close());
 });
 
-test("a worker with two addresses has one link, and the other address when that is lost", async () => {
+test("opens one link to a worker with two addresses, and fails over to the other address", async () => {
   const stage = new TestCluster(stepsGraph(() => undefined));
   const { proc, worker } = await stage.worker("four", { slots: 8 });
   stage.world.endpoints.set("six", { endpoint: worker.endpoint, proc });

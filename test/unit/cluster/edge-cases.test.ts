@@ -1,4 +1,4 @@
-/** What coordinators, workers and callers may do to each other: each case broke something once. */
+/** Regression tests for interactions between coordinators, workers and callers. */
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, Command, encodeValue, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
@@ -10,7 +10,7 @@ import { collectEvents, listChannel, newRun, stepsGraph, TestCluster } from "./t
 
 const refused = (thrown: AgentmaticError) => thrown.code;
 
-test("no more runs wait than the queue may hold, however many ask at once", async () => {
+test("enforces the queue limit under concurrent submits", async () => {
   const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
   await stage.worker("w", { slots: 1 });
   const { coordinator } = stage.lead({ queue: { max: 5 } });
@@ -19,11 +19,11 @@ test("no more runs wait than the queue may hold, however many ask at once", asyn
     coordinator.start(stage.request({ runId: `r${i}`, threadId: `t${i}` })).then(() => "accepted", refused),
   );
   const answers = await stage.do(Promise.all(asked));
-  // One in the slot.
+  // Five runs fit in the queue and one in the worker's slot.
   expect(answers.filter((answer) => answer === "accepted").length).toBeLessThanOrEqual(6);
 });
 
-test("runs that wait for another one of their thread count as waiting too", async () => {
+test("counts runs that wait for their thread toward the queue limit", async () => {
   const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
   await stage.worker("w", { slots: 4 });
   const { coordinator } = stage.lead({ queue: { max: 5 } });
@@ -35,7 +35,7 @@ test("runs that wait for another one of their thread count as waiting too", asyn
   expect(answers.filter((answer) => answer === "accepted").length).toBeLessThanOrEqual(6);
 });
 
-test("a repeated runId under another residency rule is not the same run", async () => {
+test("rejects a repeated runId with a different residency rule", async () => {
   const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
   await stage.worker("w");
   const { coordinator } = stage.lead();
@@ -45,7 +45,7 @@ test("a repeated runId under another residency rule is not the same run", async 
   expect(["AlreadyExists", "ResidencyViolation"]).toContain(answer);
 });
 
-test("a reader of `updates` gets those of a gap, or is told that they are missing", async () => {
+test("an `updates` subscriber either receives the events missed during a disconnect or gets an error", async () => {
   const gates = new Map<string, () => void>();
   const stage = new TestCluster(
     stepsGraph(async (name) => {
@@ -78,7 +78,7 @@ test("a reader of `updates` gets those of a gap, or is told that they are missin
   if (told === undefined) expect(nodes).toEqual(["one", "two", "three"]);
 });
 
-test("a coordinator that allows long silence is not silent itself", async () => {
+test("a coordinator with a long silentMs keeps its idle links alive", async () => {
   const stage = new TestCluster(stepsGraph(() => undefined));
   await stage.worker("w");
   const { coordinator } = stage.lead({ silentMs: 300_000 });
@@ -97,7 +97,7 @@ test("a closed coordinator leaves no timer behind", async () => {
   const { coordinator, proc } = stage.lead();
   await stage.do(coordinator.start(stage.request()));
   await stage.until(() => worker.active === 1);
-  // The run's record cannot be read, and the coordinator waits before it tries again.
+  // The store outage leaves the coordinator with a pending backoff timer.
   stage.world.outage(proc, 600_000);
   stage.world.refuse.add("w");
   stage.cut();
@@ -107,7 +107,7 @@ test("a closed coordinator leaves no timer behind", async () => {
   expect(stage.sim.pending().filter((owner) => owner === "coordinator")).toEqual([]);
 });
 
-test("a coordinator that was too late to take runs over does not read them again and again", async () => {
+test("a coordinator that lost a takeover race does not keep polling the runs", async () => {
   const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
   await stage.worker("w", { slots: 60 });
   const { coordinator, proc } = stage.lead();
@@ -125,7 +125,7 @@ test("a coordinator that was too late to take runs over does not read them again
   expect(reads).toBeLessThan(50);
 });
 
-test("resuming ten times as many tasks takes about ten times as long, not a hundred times", {
+test("the CPU cost of resuming grows less than quadratically with the number of tasks", {
   timeout: 60_000,
 }, async () => {
   const resumeMs = async (count: number): Promise<number> => {
@@ -167,7 +167,7 @@ function asking() {
   return { graph, keys };
 }
 
-test("a fork that asks anew can be answered like any other run", async () => {
+test("resumes an interrupt that a fork raised again", async () => {
   const { graph } = asking();
   await graph.invoke({}, { threadId: "t" });
   const asked = await graph.getState({ threadId: "t" });
@@ -178,7 +178,7 @@ test("a fork that asks anew can be answered like any other run", async () => {
   expect((await graph.invoke(new Command({ resume: "no" }), { threadId: "t" })).log).toEqual(["no"]);
 });
 
-test("an answer that names the thread's head as its checkpoint is no fork: what has finished is not run again", async () => {
+test("resuming from the latest checkpoint by ID does not fork or repeat finished tasks", async () => {
   let ran = 0;
   const graph = new StateGraph({ log: listChannel() })
     .addNode("ask", (_s, ctx) => ({ log: [ctx.interrupt<string>("well?")] }))
@@ -196,18 +196,18 @@ test("an answer that names the thread's head as its checkpoint is no fork: what 
   expect(ran).toBe(1);
 });
 
-test("what a fork does anew has idempotency keys of its own", async () => {
+test("a fork gives its repeated tasks new idempotency keys", async () => {
   const { graph, keys } = asking();
   await graph.invoke({}, { threadId: "t" });
   const asked = await graph.getState({ threadId: "t" });
   await graph.invoke(new Command({ resume: "yes" }), { threadId: "t" });
-  // Asked and answered within one superstep: one effect.
+  // The interrupt and its resume belong to the same superstep, so they share a key.
   expect(keys[1]).toBe(keys[0]);
   await graph.invoke(new Command({ resume: "no" }), { threadId: "t", checkpointId: asked!.checkpointId });
   expect(keys[2]).not.toBe(keys[0]);
 });
 
-test("nothing of a run stays in coordinator and worker once it has ended", async () => {
+test("the coordinator and worker release the memory of finished runs", async () => {
   const signals: WeakRef<AbortSignal>[] = [];
   const stage = new TestCluster(
     stepsGraph((_name, ctx) => {
@@ -231,14 +231,14 @@ test("nothing of a run stays in coordinator and worker once it has ended", async
   expect(channels.filter((ref) => ref.deref()).length).toBeLessThan(5);
 });
 
-test("a run that ends badly at every write is not tried for ever", async () => {
+test("stops retrying a run whose commits always fail", async () => {
   const stage = new TestCluster(stepsGraph(() => undefined));
   const { proc } = await stage.worker("w");
   const { coordinator } = stage.lead();
   let claims = 0;
   stage.world.onCall = (caller, key) => {
     if (caller === proc && key === "claim") claims++;
-    // A store that refuses this run's commits for a reason of its own: damaged, or a value that it cannot take.
+    // Simulates a permanent store error, such as corruption or a value that cannot be stored.
     if (caller === proc && key === "commit") throw new AgentmaticError("DataLoss", "the thread's rows are damaged");
   };
   const handle = await stage.do(coordinator.start(stage.request({ maxAttempts: 3 })));
@@ -246,7 +246,7 @@ test("a run that ends badly at every write is not tried for ever", async () => {
   expect(claims).toBeLessThan(20);
 });
 
-/** A client's own run at a worker; resolves with the status, or with the error's code. */
+/** Executes a run directly on a worker, and returns its final status or the error code. */
 async function execute(
   worker: Worker,
   runId: string,
@@ -262,7 +262,7 @@ async function execute(
   }
 }
 
-test("a client that calls again with the runId of a run that has ended is given its end", async () => {
+test("returns the stored result when a client repeats the runId of a finished run", async () => {
   let ran = 0;
   const stage = new TestCluster(stepsGraph(() => void ran++));
   const { worker } = await stage.worker("w");
@@ -271,7 +271,7 @@ test("a client that calls again with the runId of a run that has ended is given 
   expect(ran).toBe(3);
 });
 
-test("a client that calls another worker with the same runId does not take the run from the one that has it", async () => {
+test("repeating a runId on a second worker does not take the run from the first", async () => {
   const gate = Promise.withResolvers<void>();
   const ran: string[] = [];
   const stage = new TestCluster(
@@ -292,11 +292,11 @@ test("a client that calls another worker with the same runId does not take the r
   expect(ran).toEqual(["one 1", "two 1", "three 1"]);
 });
 
-test("a run that waits at a coordinator is not executed by whoever calls a worker with its runId", async () => {
+test("a direct call to a worker does not execute a run that is queued at a coordinator", async () => {
   let ran = 0;
   const stage = new TestCluster(stepsGraph(() => void ran++));
   const { worker } = await stage.worker("w0");
-  // A coordinator that cannot reach the worker has accepted the run.
+  // The run stays queued because the coordinator cannot reach the worker.
   stage.world.refuse.add("w0");
   const { coordinator } = stage.lead();
   const handle = await stage.do(coordinator.start(stage.request()));
@@ -308,7 +308,7 @@ test("a run that waits at a coordinator is not executed by whoever calls a worke
   expect(ran).toBe(3);
 });
 
-test("events for a coordinator that does not read do not pile up without bound within a step", async () => {
+test("limits the events buffered within a step for a stalled coordinator", async () => {
   let spoken = false;
   const stage: TestCluster = new TestCluster(
     stepsGraph(async (_name, ctx) => {
@@ -331,7 +331,7 @@ test("events for a coordinator that does not read do not pile up without bound w
   expect(kept).toBeLessThan(50_000_000);
 });
 
-test("a second caller of a run who leaves does not cancel it for the first", async () => {
+test("a second caller's disconnect does not cancel the run for the first", async () => {
   const gate = Promise.withResolvers<void>();
   let began = false;
   const stage = new TestCluster(
@@ -353,7 +353,7 @@ test("a second caller of a run who leaves does not cancel it for the first", asy
   await stage.do(again);
 });
 
-test("a run without a coordinator that takes each of its workers down is dead-lettered in the end", async () => {
+test("dead-letters a directly executed run that keeps crashing its workers", async () => {
   const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
   let claims = 0;
   stage.world.onCall = (_proc, key) => {
@@ -364,12 +364,12 @@ test("a run without a coordinator that takes each of its workers down is dead-le
     const { worker, proc } = await stage.worker(`w${i}`);
     const before = claims;
     const call = execute(worker, "r");
-    await stage.do(until(() => claims > before || dead(), { what: "the next worker has it", timeoutMs: 20_000 }));
+    await stage.do(until(() => claims > before || dead(), { what: "the next worker to claim the run", timeoutMs: 20_000 }));
     await stage.until(() => false, 100);
     proc.kill();
     void call;
   }
-  // As many as spec.ts allows where nothing is said; the first of them commits the input.
+  // The default is five attempts, plus the first, which makes progress by committing the input.
   expect(claims).toBeLessThanOrEqual(6);
   expect(stage.record().status).toBe("dead");
 });

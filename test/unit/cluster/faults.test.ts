@@ -1,4 +1,4 @@
-/** Defects of coordinator and worker, one test each, in virtual time. */
+/** Regression tests for the coordinator and worker under faults, in virtual time. */
 import { expect, test } from "vitest";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
@@ -9,7 +9,7 @@ import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { collectGarbage } from "../../support/retained-memory.ts";
 import { collectEvents, logs, stepsGraph, TestCluster } from "./test-cluster.ts";
 
-test("a link keeps nothing of the frames that it has passed on", async () => {
+test("a link does not retain the frames that it has delivered", async () => {
   const seen: WeakRef<Uint8Array>[] = [];
   const passed = Promise.withResolvers<void>();
   const worker: WorkerInfo = {
@@ -47,7 +47,7 @@ test("a link keeps nothing of the frames that it has passed on", async () => {
       await new Promise((resolve) => signal.addEventListener("abort", resolve));
     },
     execute: () => {
-      throw new Error("not here");
+      throw new Error("execute() is not used in this test");
     },
   };
   const dialer: Dialer = { dial: () => ({ ...endpoint, close: async () => {} }) };
@@ -60,7 +60,7 @@ test("a link keeps nothing of the frames that it has passed on", async () => {
   expect(kept).toBeLessThan(10);
 });
 
-test("who asks again for a run that has ended is told, though the store was away at the first try", async () => {
+test("a repeated submit returns the finished run's result after a store error on the first attempt", async () => {
   const stage = new TestCluster(stepsGraph(() => undefined));
   await stage.worker("w");
   const { coordinator } = stage.lead();
@@ -69,7 +69,7 @@ test("who asks again for a run that has ended is told, though the store was away
   await stage.do(other.connect());
   await stage.until(() => false, 1_000);
   const first = other.start(stage.request()).catch(() => undefined);
-  // The record has been read, the result not yet.
+  // The failure hits after the record is read and before the result is loaded.
   const saver = stage.world.store.runs.get("r");
   expect(saver?.state.status).toBe("succeeded");
   stage.world.failOnce(proc, "get");
@@ -78,7 +78,7 @@ test("who asks again for a run that has ended is told, though the store was away
   expect((await stage.do(handle.end)).status).toBe("succeeded");
 });
 
-test("over memory of its own a run that ends while its link is broken is told or fails, and does not go round for ever", async () => {
+test("with a private memory store, a run that ends during a disconnect settles instead of retrying forever", async () => {
   const gate = Promise.withResolvers<void>();
   let began = false;
   const stage = new TestCluster(
@@ -100,7 +100,7 @@ test("over memory of its own a run that ends while its link is broken is told or
   expect(end).toBeDefined();
 });
 
-test("a run that `execute` refuses for want of a slot is not left behind on its thread", async () => {
+test("a run that `execute` rejects for lack of a slot does not stay queued on its thread", async () => {
   const gate = Promise.withResolvers<void>();
   const stage = new TestCluster(stepsGraph(() => gate.promise));
   const { worker } = await stage.worker("w", { slots: 1 });
@@ -129,11 +129,11 @@ test("a run that `execute` refuses for want of a slot is not left behind on its 
   const ends = await stage.do(Promise.all(all));
   expect([...ends].sort()).toEqual(["ResourceExhausted", "succeeded"]);
   const refused = ["a", "b"][ends.indexOf("ResourceExhausted")]!;
-  // Accepted or refused, never both.
+  // A rejected run must not execute later.
   expect(stage.world.store.runs.get(refused)?.state.status ?? "absent").not.toBe("queued");
 });
 
-test("a run that was accepted while the coordinator closed is let go of with an error", async () => {
+test("rejects the handle of a run that is accepted while the coordinator closes", async () => {
   const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
   await stage.worker("w");
   const { coordinator } = stage.lead();
@@ -162,7 +162,7 @@ test("joining a run at a closed coordinator is an error", async () => {
   expect(await stage.do(end, 10_000)).toMatchObject({ code: "Unavailable" });
 });
 
-test("who joins a run that is under way here gets the events asked for, once each", async () => {
+test("joining an active run delivers each requested event once", async () => {
   const gate = Promise.withResolvers<void>();
   let began = false;
   const stage = new TestCluster(
@@ -184,7 +184,7 @@ test("who joins a run that is under way here gets the events asked for, once eac
   expect(logs(events).slice(-2)).toEqual(["one,two", "one,two,three"]);
 });
 
-test("who joins at a second coordinator gets the events asked for while the first lives", async () => {
+test("joining through a second coordinator delivers the requested events while the first is alive", async () => {
   const gate = Promise.withResolvers<void>();
   let began = false;
   const stage = new TestCluster(
@@ -208,7 +208,7 @@ test("who joins at a second coordinator gets the events asked for while the firs
   expect(logs(events).slice(-2)).toEqual(["one,two", "one,two,three"]);
 });
 
-/** Runs with a reader of `values`; the link breaks in step two, and nobody can call the worker until `back`. */
+/** Starts a run with a subscriber and calls `disrupt` during step two. `disrupt` must let the run finish. */
 async function gap(
   kinds: readonly EventKind[],
   lasting: (stage: TestCluster, gates: Map<string, () => void>) => Promise<void>,
@@ -237,7 +237,7 @@ test("`values` of commits made while the link was broken are delivered, in order
   const { events } = await gap(["values"], async (stage, gates) => {
     stage.cut();
     gates.get("two")!();
-    // The next step's commit comes right after the link is there again.
+    // Commit the next step right after the link reconnects.
     await stage.until(() => gates.has("three"));
     await stage.until(() => stage.world.links.size === 1);
     gates.get("three")!();
@@ -245,7 +245,7 @@ test("`values` of commits made while the link was broken are delivered, in order
   expect(logs(events)).toEqual(["", "one", "one,two", "one,two,three"]);
 });
 
-test("`values` are complete where the run ended while the link was broken", async () => {
+test("delivers all `values` when the run ends during a disconnect", async () => {
   const { events } = await gap(["values"], async (stage, gates) => {
     stage.world.refuse.add("w");
     stage.cut();
@@ -258,7 +258,7 @@ test("`values` are complete where the run ended while the link was broken", asyn
   expect(logs(events)).toEqual(["", "one", "one,two", "one,two,three"]);
 });
 
-test("`values` of what a lost worker committed unheard are delivered before those of its successor", async () => {
+test("delivers the `values` that a lost worker committed but never sent before those of its successor", async () => {
   let second = false;
   const { events, stage } = await gap(["values"], async (at, gates) => {
     const { proc } = at.world.endpoints.get("w")!;
@@ -278,7 +278,7 @@ test("`values` of what a lost worker committed unheard are delivered before thos
   expect(logs(events)).toEqual(["", "one", "one,two", "one,two,three"]);
 });
 
-test("tokens of an attempt that a drain broke off are retracted", async () => {
+test("retracts the streamed events of an attempt that a drain aborted", async () => {
   let spoke = 0;
   const stage = new TestCluster(
     stepsGraph((name, ctx) => {
@@ -302,7 +302,7 @@ test("tokens of an attempt that a drain broke off are retracted", async () => {
   expect(events.map(({ kind, attempt }) => `${kind} ${attempt}`)).toEqual(["custom 1", "retract 1", "custom 2"]);
 });
 
-test("an observer that throws costs no run its hand-off", async () => {
+test("hands off a run even if an observer throws", async () => {
   let began = 0;
   const stage = new TestCluster(
     stepsGraph((_name, ctx) => {
@@ -313,7 +313,7 @@ test("an observer that throws costs no run its hand-off", async () => {
   const { proc } = await stage.worker("w0");
   const { coordinator } = stage.lead();
   coordinator.observe(() => {
-    throw new Error("a fault of the application's");
+    throw new Error("observer failed");
   });
   const handle = await stage.do(coordinator.start(stage.request()));
   await stage.until(() => began === 1);
@@ -326,7 +326,7 @@ test("an observer that throws costs no run its hand-off", async () => {
   expect(stage.record().attempt).toBe(2);
 });
 
-test("connecting in vain again and again leaves one sweep, not one more each time", async () => {
+test("repeated failed connects do not start additional recovery sweeps", async () => {
   const stage = new TestCluster(stepsGraph(() => undefined));
   let beats = 0;
   const proc = new SimProcess(stage.sim, "coordinator");
@@ -353,7 +353,7 @@ test("connecting in vain again and again leaves one sweep, not one more each tim
   expect(stage.sim.pending()).toEqual([]);
 });
 
-test("a run whose cancel was asked for ends, though no worker is left to do it", async () => {
+test("completes a cancellation when no worker is left", async () => {
   let began = false;
   const stage = new TestCluster(
     stepsGraph(() => {
@@ -365,17 +365,17 @@ test("a run whose cancel was asked for ends, though no worker is left to do it",
   const { coordinator } = stage.lead();
   const handle = await stage.do(coordinator.start(stage.request()));
   await stage.until(() => began);
-  // The worker is gone before it hears of the cancel.
+  // The worker dies before it receives the cancellation.
   proc.kill();
   await stage.do(coordinator.cancel("r"));
   stage.cut();
   expect((await stage.do(handle.end, 60_000)).status).toBe("cancelled");
 });
 
-test("a node that makes each of its workers stand still is dead-lettered in the end", async () => {
+test("dead-letters a run that freezes every worker it reaches", async () => {
   const stage = new TestCluster(
     stepsGraph((_name, ctx) => {
-      // An endless loop: its process never does anything again.
+      // Simulates an infinite loop.
       stage.world.endpoints.get(String(ctx.config.process))!.proc.pause();
       return new Promise(() => {});
     }),
@@ -389,7 +389,7 @@ test("a node that makes each of its workers stand still is dead-lettered in the 
   expect(frozen).toBeLessThanOrEqual(4);
 });
 
-test("a coordinator that thaws takes no run away from the worker that its successor gave it to", async () => {
+test("a coordinator that resumes from a pause does not reassign a run that its successor dispatched", async () => {
   const gates = { x: Promise.withResolvers<void>(), r: Promise.withResolvers<void>() };
   const begun: string[] = [];
   const stage = new TestCluster(
@@ -409,7 +409,7 @@ test("a coordinator that thaws takes no run away from the worker that its succes
   const second = stage.lead();
   await stage.do(second.coordinator.connect());
   expect(await stage.until(() => begun.includes("r one"))).toBe(true);
-  // The frozen one wakes with the run in its queue, and finds a free slot for it.
+  // The paused coordinator resumes with the run still in its queue and a free slot for it.
   gates.x.resolve();
   first.proc.resume();
   await stage.do(x.end);

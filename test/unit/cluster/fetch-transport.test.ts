@@ -1,4 +1,4 @@
-/** Workers that are reached by single calls, as over `fetch`, in place of a stream (virtual time). */
+/** Tests workers that are reached with one call per run, as over `fetch`, in virtual time. */
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
@@ -9,7 +9,7 @@ import { collectEvents, logs, stepsGraph, TestCluster } from "./test-cluster.ts"
 
 const lost = () => new AgentmaticError("Unavailable", "lost", { cause: new ConnectError("lost", Code.Unavailable) });
 
-/** As the network has it: a call to a process that dies breaks, one to a process that stands still says nothing. */
+/** Simulates the network: a call to a dead process fails, and a call to a paused process hangs. */
 async function* overNetwork(stage: TestCluster, worker: SimProcess, frames: AsyncIterator<ExecuteFrame>) {
   for (;;) {
     let next: IteratorResult<ExecuteFrame> | AgentmaticError | undefined;
@@ -32,7 +32,7 @@ async function* overNetwork(stage: TestCluster, worker: SimProcess, frames: Asyn
   }
 }
 
-/** A coordinator that reaches its workers by calls; `executed` has the address of each. */
+/** Creates a coordinator that makes one call per run, and appends each call's address to `executed`. */
 function lead(stage: TestCluster, executed: string[] = []) {
   const proc = new SimProcess(stage.sim, "links");
   const dialer: Dialer = {
@@ -60,7 +60,7 @@ function lead(stage: TestCluster, executed: string[] = []) {
   return stage.lead({ dialer }).coordinator;
 }
 
-test("a run comes to its end, with its events in order", async () => {
+test("completes a run and delivers its events in order", async () => {
   const stage: TestCluster = new TestCluster(stepsGraph(() => stage.sim.sleep(1_700)));
   await stage.worker("a");
   const executed: string[] = [];
@@ -72,7 +72,7 @@ test("a run comes to its end, with its events in order", async () => {
 });
 
 test.each(["dies", "freezes"])(
-  "where a worker %s another one goes on, and no finished step runs again",
+  "continues on another worker without repeating finished steps when a worker %s",
   async (how) => {
     const ran: string[] = [];
     const stage: TestCluster = new TestCluster(
@@ -91,13 +91,13 @@ test.each(["dies", "freezes"])(
     const fromMs = stage.sim.nowMs;
     expect(await stage.do(run.end)).toMatchObject({ status: "succeeded", attempt: 2 });
     expect(stage.sim.nowMs - fromMs).toBeLessThan(how === "dies" ? 1_200 : 5_000);
-    // What was under way may have come to be stored all the same.
+    // The in-flight step may or may not have been committed.
     expect(ran.filter((name) => name !== "two")).toEqual(["one", "three"]);
     expect(new Set(executed)).toEqual(new Set(["a", "b"]));
   },
 );
 
-test("a worker gets no more runs than it has slots, and the others after them", async () => {
+test("queues the runs that exceed a worker's slots", async () => {
   let most = 0;
   let now = 0;
   const stage: TestCluster = new TestCluster(
@@ -116,7 +116,7 @@ test("a worker gets no more runs than it has slots, and the others after them", 
   expect([most, executed.length]).toEqual([2, 5]);
 });
 
-test("a reader who comes later hears the run's events, without a second call", async () => {
+test("a late subscriber receives the run's events without a second call", async () => {
   const stage: TestCluster = new TestCluster(stepsGraph(() => stage.sim.sleep(400)));
   await stage.worker("a");
   const executed: string[] = [];
@@ -129,7 +129,7 @@ test("a reader who comes later hears the run's events, without a second call", a
   expect(executed).toEqual(["a"]);
 });
 
-test("a run is cancelled by its record", async () => {
+test("cancels a run through its stored record", async () => {
   const stage: TestCluster = new TestCluster(stepsGraph(() => stage.sim.sleep(4_000)));
   await stage.worker("a");
   const coordinator = lead(stage);
@@ -140,13 +140,13 @@ test("a run is cancelled by its record", async () => {
   expect(stage.sim.nowMs).toBeLessThan(4_000);
 });
 
-test("a worker that loses every call is not hurried, and its run comes to an end", async () => {
+test("dead-letters a run after maxAttempts calls when each call loses its worker", async () => {
   const stage: TestCluster = new TestCluster(stepsGraph(() => stage.sim.sleep(50)));
   await stage.worker("a");
   const executed: string[] = [];
   const coordinator = lead(stage, executed);
   stage.world.onCall = (by, key) => {
-    // The process dies whenever it has the run, and a new one takes its place.
+    // The worker crashes on every claim and is replaced.
     if (key !== "claim") return;
     by.kill();
     void stage.worker("a");

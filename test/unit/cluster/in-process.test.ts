@@ -1,4 +1,4 @@
-/** Coordinators and workers in one process: real decision code, no network. */
+/** Tests real coordinators and workers in one process, without a network. */
 import { afterEach, expect, test } from "vitest";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, MemorySaver, MemoryStore, START, StateGraph, systemPorts } from "../../../src/mod.ts";
@@ -36,7 +36,7 @@ function builder() {
     .addEdge("two", "three");
 }
 
-/** An in-process network whose addresses can be cut. */
+/** An in-process network whose connections the test can drop. */
 class Net implements Dialer {
   readonly endpoints = new Map<string, WorkerEndpoint>();
   readonly cuts = new Map<string, AbortController>();
@@ -104,7 +104,7 @@ async function cluster(count: number, options: { slots?: number; regions?: strin
   return { store, net, workers, coordinator, graph, saver, make };
 }
 
-test("invoke and stream through the cluster are as in this process", async () => {
+test("invoke and stream give the same results through the cluster as locally", async () => {
   gate.resolve();
   const { graph, coordinator } = await cluster(2);
   const local = await builder().compile({ name: "g" }).invoke({ n: 1 });
@@ -115,7 +115,7 @@ test("invoke and stream through the cluster are as in this process", async () =>
   expect(coordinator.queueDepth).toBe(0);
 });
 
-test("many runs on few slots all end, in any order, none refused", async () => {
+test("completes all runs when they outnumber the slots", async () => {
   gate.resolve();
   const { graph } = await cluster(2, { slots: 2 });
   const results = await Promise.all(
@@ -124,7 +124,7 @@ test("many runs on few slots all end, in any order, none refused", async () => {
   expect(results.map(({ n }) => n)).toEqual(Array.from({ length: 50 }, (_, i) => i));
 });
 
-test("P14: a broken stream is re-attached, a lost worker's run goes on elsewhere from its last checkpoint", async () => {
+test("P14: reattaches after a dropped link, and resumes a lost worker's run from its last checkpoint", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
   const { graph, net, workers, saver } = await cluster(2, { slots: 1 });
@@ -134,7 +134,7 @@ test("P14: a broken stream is re-attached, a lost worker's run goes on elsewhere
   net.cuts.get(`w${owner}`)!.abort();
   await until(() => net.cuts.get(`w${owner}`)!.signal.aborted === false, {
     timeoutMs: 5_000,
-    what: "the link is made again",
+    what: "the link reconnects",
   });
   expect((await saver.getRun("r"))?.state.attempt).toBe(1);
   net.endpoints.delete(`w${owner}`);
@@ -143,13 +143,13 @@ test("P14: a broken stream is re-attached, a lost worker's run goes on elsewhere
   expect(ran).toEqual(["one@1", "two@1", "two@2"]);
   const record = await saver.getRun("r");
   expect(record?.state).toMatchObject({ status: "succeeded", attempt: 2 });
-  // The zombie wakes up and finds that its claim is over.
+  // The zombie worker continues and is fenced out.
   gate.resolve();
   await until(() => workers[owner]!.active === 0, { timeoutMs: 5_000, what: "the zombie stops" });
   expect((await saver.getRun("r"))?.state).toEqual(record?.state);
 });
 
-test("a drained worker hands its runs over without an attempt being counted as poison", async () => {
+test("a drain hands off runs without counting a failed attempt", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
   const { graph, workers, saver } = await cluster(2, { slots: 1 });
@@ -164,7 +164,7 @@ test("a drained worker hands its runs over without an attempt being counted as p
   expect((await saver.getRun("r"))?.state).toMatchObject({ attempt: 2, poison: 0 });
 });
 
-test("P4: when the coordinator vanishes workers go on; another coordinator re-attaches and follows", async () => {
+test("P4: workers continue without their coordinator, and another coordinator reattaches", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
   const { graph, coordinator, make, saver, workers } = await cluster(1);
@@ -182,7 +182,7 @@ test("P4: when the coordinator vanishes workers go on; another coordinator re-at
   expect((await saver.getRun("r"))?.state.attempt).toBe(1);
 });
 
-test("P12: the same runId is the same run, with other input AlreadyExists", async () => {
+test("P12: a repeated runId returns the same run, or AlreadyExists if the input differs", async () => {
   gate.resolve();
   ran.length = 0;
   const { graph } = await cluster(1);
@@ -192,14 +192,14 @@ test("P12: the same runId is the same run, with other input AlreadyExists", asyn
   expect(ran.filter((step) => step.startsWith("one"))).toHaveLength(1);
 });
 
-test("runs of one thread follow one another", async () => {
+test("executes the runs of a thread one at a time", async () => {
   gate.resolve();
   const { graph } = await cluster(2);
   const all = await Promise.all([1, 2, 3, 4].map((n) => graph.invoke({ n }, { threadId: "t" })));
   expect(all.map(({ log }) => log.length).sort((a, b) => a - b)).toEqual([3, 6, 9, 12]);
 });
 
-test("residency: only workers within the rule; none at all is an error that names the filter; unknown is outside", async () => {
+test("dispatches only to workers that the residency rule allows, and excludes those without a region", async () => {
   gate.resolve();
   const { graph, workers, saver } = await cluster(2, { regions: ["us-east-1", "eu-west-1"] });
   const residency = { regions: ["eu-west-1"] };
@@ -214,7 +214,7 @@ test("residency: only workers within the rule; none at all is an error that name
   });
 });
 
-test("the residency record of a run that was handed off has both workers and the reason, and its end is its last", async () => {
+test("the audit record of a handed-off run lists both workers and the reason, and finishes with its end entry", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
   const { graph, net, workers, saver, coordinator } = await cluster(2, {
@@ -244,7 +244,7 @@ test("the residency record of a run that was handed off has both workers and the
   expect(JSON.stringify(entries)).not.toContain('"t"');
 });
 
-test("what the gates of a coordinator and of a worker refuse stands in the run's residency record", async () => {
+test("the audit record includes the residency rejections of the coordinator and the worker", async () => {
   gate.resolve();
   const { net, workers, saver } = await cluster(2, { regions: ["us-east-1", "eu-west-1"] });
   const [outside, inside] = workers.map((worker) => worker.info);
@@ -273,13 +273,13 @@ test("what the gates of a coordinator and of a worker refuse stands in the run's
   } as const;
   expect(() => workers[0]!.take({ ...lie, context })).toThrow(expect.objectContaining({ code: "ResidencyViolation" }));
   const refusals = async () => (await auditRun(saver, "r"))!.entries.filter(({ event }) => event === "refused");
-  await until(async () => (await refusals()).length === 2, { what: "both refusals are written down" });
+  await until(async () => (await refusals()).length === 2, { what: "both rejections are recorded" });
   const { workerId: worker, region } = outside!;
   expect(await refusals()).toMatchObject(["dispatch", "worker"].map((name) => ({ gate: name, worker, region })));
   expect(await auditRun(saver, "r")).toMatchObject({ regions: ["eu-west-1"], refusals: 2, problems: [] });
 });
 
-test("the worker checks residency and version itself, whatever a dispatch says", async () => {
+test("the worker checks the residency rule and graph version of every dispatch", async () => {
   const { workers } = await cluster(1, { regions: ["us-east-1"] });
   const worker = workers[0]!;
   const graph = worker.info.graphs[0]!;
@@ -291,7 +291,7 @@ test("the worker checks residency and version itself, whatever a dispatch says",
   ).toThrow(expect.objectContaining({ code: "FailedPrecondition" }));
 });
 
-test("graph versions are compared at connect: an error names both", async () => {
+test("reports both versions on a graph version mismatch", async () => {
   const { coordinator, saver } = await cluster(1);
   const other = builder().compile({
     name: "g",
@@ -312,7 +312,7 @@ test("graph versions are compared at connect: an error names both", async () => 
   expect([...coordinator.problems().values()][0]?.message).toMatch(/application has version v9, worker w0 has h-/);
 });
 
-test("a full queue refuses before it accepts, with a hint when to try again", async () => {
+test("a full queue rejects a run with a retry-after hint", async () => {
   gate = Promise.withResolvers();
   const { net, saver } = await cluster(1, { slots: 1 });
   const coordinator = new CoordinatorCore({
@@ -340,7 +340,7 @@ test("a full queue refuses before it accepts, with a hint when to try again", as
   for (const handle of [await first, ...others]) expect((await handle.end).status).toBe("succeeded");
 });
 
-test("P19: a run behind another coordinator's goes on when the store tells of its turn, long before the next sweep", async () => {
+test("P19: a store notification starts a run queued behind another coordinator's run without waiting for a sweep", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
   const { graph, net, saver } = await cluster(1);
@@ -356,7 +356,7 @@ test("P19: a run behind another coordinator's goes on when the store tells of it
   expect((await second.end).status).toBe("succeeded");
 });
 
-test("a cancel reaches the node and the record", async () => {
+test("aborting the signal cancels the run and updates its record", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
   const { graph, saver } = await cluster(1);
@@ -369,7 +369,7 @@ test("a cancel reaches the node and the record", async () => {
   expect((await saver.getRun("r"))?.state.status).toBe("cancelled");
 });
 
-test("over memory savers of its own a lost worker's run fails with an error that says why", async () => {
+test("fails a run with DataLoss when its worker's private memory store is lost", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
   const net = new Net();
@@ -390,7 +390,7 @@ test("over memory savers of its own a lost worker's run fails with an error that
   gate.resolve();
 });
 
-test("stores are compared at connect: an error names both", async () => {
+test("reports both stores on a store mismatch", async () => {
   const net = new Net();
   const shared = (store: MemoryStore): MemorySaver =>
     new Proxy(new MemorySaver({ store }), { get: (saver, key) => (key === "shared" ? true : bound(saver, key)) });
@@ -405,7 +405,7 @@ test("stores are compared at connect: an error names both", async () => {
   });
   closers.push(() => coordinator.close());
   await coordinator.connect();
-  await until(() => coordinator.problems().has("w0"), { timeoutMs: 5_000, what: "the link is refused" });
+  await until(() => coordinator.problems().has("w0"), { timeoutMs: 5_000, what: "the link is rejected" });
   await until(
     () => /store is memory .*, the worker's is memory /.test(coordinator.problems().get("w0")?.message ?? ""),
     {

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import type { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
-/** Starts so many processes at "a", in place of those that were there. */
+/** Replaces the processes at address "a" with `count` new ones. */
 async function start(stage: TestCluster, count: number, before: readonly SimProcess[] = []): Promise<SimProcess[]> {
   for (const proc of before) proc.kill();
   stage.cut();
@@ -17,7 +17,7 @@ async function start(stage: TestCluster, count: number, before: readonly SimProc
   return procs;
 }
 
-test("each process is linked, and the address goes with all of them when there are fewer or none", async () => {
+test("links to every process behind an address, follows changes in their number, and removes them together", async () => {
   const stage = new TestCluster(stepsGraph(() => undefined));
   let procs = await start(stage, 3);
   const { coordinator } = stage.lead({ workers: ["a"] });

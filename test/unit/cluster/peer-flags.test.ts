@@ -9,7 +9,7 @@ test.each([
   ["0.0.0.0:9090", "b", "b.peers:9090"],
   ["0.0.0.0:9090", "b.peers", "b.peers:9090"],
   ["0.0.0.0:9090", "c.peers:9090", "c.peers:9090"],
-])("listening on %s with id %s is %s", (listen, id, self) => {
+])("resolves listen address %s and id %s to peer %s", (listen, id, self) => {
   const options = { peers, consensus: "store", ...(id === undefined ? {} : { id }) } as const;
   expect(resolvePeerOptions(options, listen)).toMatchObject({ self });
 });

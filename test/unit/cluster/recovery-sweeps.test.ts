@@ -1,4 +1,4 @@
-/** Runs that several coordinators see, over a store that takes its time. */
+/** Tests recovery with several coordinators and a slow store. */
 import { expect, test } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { CoordinatorOptions } from "../../../src/coordinator/options.ts";
@@ -7,7 +7,7 @@ import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const takeoverMs = 6_000;
 
-/** A coordinator whose calls of these names take so long. */
+/** Creates a coordinator whose listed store calls are each delayed by `ms`. */
 function slowLead(
   stage: TestCluster,
   ms: number,
@@ -29,7 +29,7 @@ function slowLead(
   return stage.lead({ saver, ports, dialer: stage.world.dialer(proc), takeoverMs, ...more }).coordinator;
 }
 
-test("a run that is joined in the moment in which it is accepted begins once", async () => {
+test("executes a run once when it is joined right after it is accepted", async () => {
   const begun: string[] = [];
   const stage: TestCluster = new TestCluster(
     stepsGraph(async (name, { runId }) => {
@@ -56,7 +56,7 @@ test("a run that is joined in the moment in which it is accepted begins once", a
   expect(new Set(begun).size).toBe(3 * count);
 });
 
-test("a dead coordinator's run is taken over by one that needs seconds to list runs", async () => {
+test("adopts a dead coordinator's run even when listing runs takes seconds", async () => {
   const stage = new TestCluster(stepsGraph(() => {}));
   const first = stage.lead({ workers: ["nowhere"], takeoverMs });
   await stage.do(first.coordinator.start(stage.request()));
@@ -66,7 +66,7 @@ test("a dead coordinator's run is taken over by one that needs seconds to list r
   expect(await stage.until(() => stage.record().status === "succeeded", 5 * takeoverMs)).toBe(true);
 });
 
-test("a coordinator that needs longer than the limit to list runs lives, and keeps what it has queued", async () => {
+test("a coordinator keeps its queued runs when listing runs takes longer than takeoverMs", async () => {
   const stage: TestCluster = new TestCluster(stepsGraph(() => stage.sim.sleep(3 * takeoverMs)));
   await stage.worker("w", { slots: 1 });
   const other = stage.lead({ takeoverMs }).coordinator;
@@ -79,7 +79,7 @@ test("a coordinator that needs longer than the limit to list runs lives, and kee
   expect(stage.record()).toMatchObject({ status: "queued", attempt: 1, coordinator: coordinator.id });
 });
 
-test("a coordinator hears within seconds that a run of its queue was cancelled at another one", async () => {
+test("a coordinator notices within seconds that another one cancelled its queued run", async () => {
   const stage: TestCluster = new TestCluster(stepsGraph(() => stage.sim.sleep(600_000)));
   await stage.worker("w", { slots: 1 });
   const [one, other] = [stage.lead().coordinator, stage.lead().coordinator];

@@ -1,4 +1,4 @@
-/** Coordinators that live as long as a request, and leave their runs to whoever comes next (virtual time). */
+/** Tests coordinators that live for one request and leave their runs to the next one, in virtual time. */
 import { expect, test } from "vitest";
 import { collectEvents, logs, stepsGraph, TestCluster } from "./test-cluster.ts";
 
@@ -13,7 +13,7 @@ function stageOf(stepMs: number): { stage: TestCluster; ran: string[] } {
   return { stage, ran };
 }
 
-test("an accepted run waits for whoever joins it first, and begins at once then", async () => {
+test("an accepted run stays queued until it is joined, then starts immediately", async () => {
   const { stage, ran } = stageOf(10);
   await stage.worker("a");
   const first = stage.lead({ requestScoped: true }).coordinator;
@@ -28,7 +28,7 @@ test("an accepted run waits for whoever joins it first, and begins at once then"
   expect(logs(events)).toEqual(["", "one", "one,two", "one,two,three"]);
 });
 
-test("of two that join at once one has the run, and the other hears of it while it goes on", async () => {
+test("when two coordinators join concurrently, one dispatches the run and both receive live events", async () => {
   const { stage, ran } = stageOf(2_000);
   const one = await stage.worker("a");
   const two = await stage.worker("b");
@@ -44,7 +44,7 @@ test("of two that join at once one has the run, and the other hears of it while 
   expect(ran).toEqual(["one", "two", "three"]);
 });
 
-test("what is not over when the request ends goes on with the next one, at once", async () => {
+test("the next request immediately continues a run that the previous one left unfinished", async () => {
   const { stage, ran } = stageOf(300);
   const { worker } = await stage.worker("a");
   const first = stage.lead({ requestScoped: true }).coordinator;
@@ -60,7 +60,7 @@ test("what is not over when the request ends goes on with the next one, at once"
   expect(ran).toEqual(["one", "two", "three"]);
 });
 
-test("a coordinator that stays takes what nobody comes for, if its workers could go on with it", async () => {
+test("a long-lived coordinator adopts an unassigned run only if its workers serve the graph", async () => {
   const { stage, ran } = stageOf(10);
   await stage.worker("a");
   await stage.do(stage.lead({ requestScoped: true }).coordinator.accept(stage.request()));

@@ -1,4 +1,4 @@
-/** Residency records of runs whose processes are killed, at each of their calls to the store (virtual time). */
+/** Kills a process at each of its store calls in turn, and checks the run's audit record, in virtual time. */
 import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
@@ -7,7 +7,7 @@ import { stepsGraph, TestCluster } from "./test-cluster.ts";
 const region = "eu-west-1";
 const callsMax = 200;
 
-/** True where the run was over before its `nth` call. */
+/** Kills the victim at its `nth` store call and audits the run. Returns true if the run ended before that call. */
 async function endsThoughKilled(victim: "worker" | "coordinator", nth: number): Promise<boolean> {
   const stage = new TestCluster(stepsGraph(() => {}));
   const open = () => new MemorySaver({ store: stage.world.store, region });
@@ -31,7 +31,7 @@ async function endsThoughKilled(victim: "worker" | "coordinator", nth: number): 
   if (!survived) {
     stage.cut();
     await stage.worker("second", { region });
-    // Whoever was not told that the run was accepted asks again.
+    // A caller that got no acknowledgement submits again.
     const next = victim === "worker" ? lead.coordinator : stage.lead({ region }).coordinator;
     next.addWorker("second");
     const again = await stage.do(next.start(request));
@@ -44,7 +44,7 @@ async function endsThoughKilled(victim: "worker" | "coordinator", nth: number): 
 }
 
 test.each(["worker", "coordinator"] as const)(
-  "a %s that is killed at any of its calls to the store leaves a record that is whole",
+  "the audit record stays complete when the %s is killed at any store call",
   async (victim) => {
     let nth = 0;
     while (!(await endsThoughKilled(victim, nth))) {

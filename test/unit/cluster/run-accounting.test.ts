@@ -1,4 +1,4 @@
-/** What a coordinator counts and remembers of runs: it must not add up over those that were refused or have ended. */
+/** A coordinator's counters and caches must not accumulate rejected or finished runs. */
 import { expect, test } from "vitest";
 import type { AgentmaticError } from "../../../src/errors.ts";
 import { encodeValue, MemorySaver } from "../../../src/mod.ts";
@@ -7,9 +7,9 @@ import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const codeOf = (thrown: AgentmaticError) => thrown.code;
 
-test("runs that are refused for their strategy take no place in the queue", async () => {
+test("runs rejected for their whenBusy strategy do not occupy the queue", async () => {
   const stage = new TestCluster(stepsGraph(() => undefined));
-  // A worker with a memory of its own, where nobody knows what was before a run.
+  // A worker with a private memory store does not support the "interrupt" strategy.
   await stage.worker("w", { saver: new MemorySaver() });
   const { coordinator } = stage.lead({ queue: { max: 3 } });
   for (let i = 0; i < 5; i++) {
@@ -19,7 +19,7 @@ test("runs that are refused for their strategy take no place in the queue", asyn
   expect((await stage.do(coordinator.start(stage.request()))).created).toBe(true);
 });
 
-test("a version that a caller makes up is no graph of the application", async () => {
+test("an unknown version in a request is not reported as a worker mismatch", async () => {
   const stage = new TestCluster(stepsGraph(() => undefined));
   await stage.worker("w");
   const { coordinator } = stage.lead();
@@ -29,7 +29,7 @@ test("a version that a caller makes up is no graph of the application", async ()
   expect([...coordinator.problems()]).toEqual([]);
 });
 
-test("a lost coordinator's run is found, however many runs of others come before it", { timeout: 60_000 }, async () => {
+test("finds a dead coordinator's run behind 10,000 runs of a live one", { timeout: 60_000 }, async () => {
   const stage = new TestCluster(stepsGraph(() => undefined));
   const { proc } = await stage.worker("w");
   const saver = new MemorySaver({ store: stage.world.store });

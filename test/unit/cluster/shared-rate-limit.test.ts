@@ -4,7 +4,7 @@ import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { rateLimitExcess } from "../../support/rate-limit-excess.ts";
 import { TestCluster } from "./test-cluster.ts";
 
-test("a worker takes part in a limit once, and not anew with each run: few writes, and all that the limit allows", async () => {
+test("workers reuse a shared rate limit across runs, reaching the full rate with few store writes", async () => {
   const limit = { name: "crm", requests: { perMinute: 600, burst: 60 } };
   const timesMs: number[] = [];
   const plan = new StateGraph({ n: Annotation<number>() })
@@ -12,7 +12,7 @@ test("a worker takes part in a limit once, and not anew with each run: few write
     .addEdge(START, "call")
     .plan({ name: "calls" });
   const stage: TestCluster = new TestCluster(plan);
-  // As with a real store: workers then keep states of their own between runs.
+  // Mark the store as shared, like a real one, so that workers cache state between runs.
   const open = stage.world.saver.bind(stage.world);
   stage.world.saver = (proc) =>
     new Proxy(open(proc), { get: (saver, key) => key === "shared" || (Reflect.get(saver, key) as unknown) });
@@ -29,7 +29,7 @@ test("a worker takes part in a limit once, and not anew with each run: few write
   expect(timesMs.length).toBe(400);
   expect(rateLimitExcess(timesMs, 600, 60)).toBeLessThanOrEqual(1e-6);
   const seconds = (timesMs.at(-1)! - timesMs[0]!) / 1_000;
-  console.log(`400 calls in ${seconds.toFixed(0)} s of at least 34, with ${writes} writes`);
+  console.log(`400 calls took ${seconds.toFixed(0)} s (minimum 34 s) and ${writes} writes`);
   expect(seconds).toBeLessThan(45);
   expect(writes).toBeLessThan(200);
 });

@@ -1,4 +1,4 @@
-/** What coordinator and workers make of a store that fails some of their calls, in virtual time. */
+/** Tests coordinators and workers against a store that fails some calls, in virtual time. */
 
 import { describe, expect, test, vi } from "vitest";
 import { RegionBoundary } from "../../../adapters/host/auth/caller-authorization.ts";
@@ -24,7 +24,7 @@ import { newRun, stepsGraph, TestCluster } from "./test-cluster.ts";
 const calls = ["admit", "claim", "renew", "commit", "getRun", "updateRun", "head", "list", "getDocument"] as const;
 type Fault = (proc: string, call: (typeof calls)[number], given: readonly unknown[]) => ErrorCode | false;
 
-/** With a store that refuses what `fault` says. `at` is called in each step. */
+/** Creates a cluster whose store calls fail with the code that `fault` returns. Each step calls `onStep`. */
 function staged(
   fault: Fault,
   at: (stage: TestCluster, context: NodeContext, name: string) => unknown = () => undefined,
@@ -51,15 +51,15 @@ function once(wanted: string, code: ErrorCode = "Unavailable"): Fault {
   return (_, call) => call === wanted && left-- > 0 && code;
 }
 
-/** As a caller without a coordinator does. */
+/** Executes a run directly on a worker, without a coordinator. */
 async function execute({ endpoint }: { readonly endpoint: WorkerEndpoint }, runId: string): Promise<void> {
   for await (const _frame of endpoint.execute(newRun(runId), new AbortController().signal));
 }
 
 test.each([
   ["", 0],
-  [", also after all were without it", 5_000],
-])("a worker without its store keeps no run from one that has more to do%s", async (_, allMs) => {
+  [", also after an outage on all workers", 5_000],
+])("prefers a busier worker to one that cannot reach the store%s", async (_, allMs) => {
   let fromMs = Number.POSITIVE_INFINITY;
   const stage = staged(
     (proc, call) =>
@@ -81,9 +81,9 @@ test.each([
 });
 
 test.each([
-  ["a password that is refused is no poison", "Unauthenticated", { status: "succeeded" }],
+  ["rejected store credentials do not count as failed attempts", "Unauthenticated", { status: "succeeded" }],
   [
-    "a privilege to write that stays away is",
+    "a lasting lack of write permission dead-letters the run",
     "PermissionDenied",
     { status: "dead", error: { message: expect.stringContaining("PermissionDenied") } },
   ],
@@ -117,7 +117,7 @@ test.each(["Unauthenticated", "Internal"] as const)(
   },
 );
 
-test("a caller's abort outlasts the store's outage", async () => {
+test("applies a caller's abort after a store outage ends", async () => {
   let untilMs = 0;
   const stage = staged(
     (proc) => proc === "coordinator" && stage.sim.nowMs < untilMs && "Unavailable",
@@ -132,14 +132,14 @@ test("a caller's abort outlasts the store's outage", async () => {
   expect(await stage.do(end, 120_000)).toMatchObject({ status: "cancelled" });
 });
 
-test.each(["Unavailable", "Unauthenticated"] as const)("an admission that ends with %s names its run", async (code) => {
+test.each(["Unavailable", "Unauthenticated"] as const)("an admission that fails with %s reports the run ID", async (code) => {
   const stage = staged(once("admit", code));
   await stage.worker("w");
   const start = stage.lead().coordinator.start(stage.request());
   await expect(stage.do(start)).rejects.toMatchObject({ code, details: { runId: "r" } });
 });
 
-test("a worker that was called by itself names the run that it could not begin, and goes on with it", async () => {
+test("a direct call whose claim fails reports a run ID that can be retried", async () => {
   const stage = staged(once("claim"));
   const { worker } = await stage.worker("w");
   const error = (await stage.do(execute(worker, "")).catch((thrown: unknown) => thrown)) as AgentmaticError;
@@ -148,7 +148,7 @@ test("a worker that was called by itself names the run that it could not begin, 
   expect(stage.record(runId).status).toBe("succeeded");
 });
 
-test("a worker that is closed while a lease is in doubt asks no further", async () => {
+test("a closed worker stops retrying a failed lease renewal", async () => {
   let renewals = 0;
   const stage = staged(
     (_, call) => call === "renew" && ++renewals > 0 && "Unavailable",
@@ -164,7 +164,7 @@ test("a worker that is closed while a lease is in doubt asks no further", async 
 });
 
 test.each(["async", "exit"])(
-  "under %s a run that the store refused tells of no state that it lacks",
+  "with %s durability, a run whose commit is rejected reports only a stored checkpoint",
   async (durability) => {
     const stage = staged((_, call, [batch]) => {
       const [commit] = call === "commit" ? (batch as Parameters<Saver["commit"]>[0]) : [];
@@ -178,7 +178,7 @@ test.each(["async", "exit"])(
   },
 );
 
-test("a tenant is told of its run by the id that it knows", async () => {
+test("an admission error reports the run ID without the tenant prefix", async () => {
   const stage = staged(once("admit"));
   await stage.worker("w");
   const { coordinator } = stage.lead();
@@ -189,7 +189,7 @@ test("a tenant is told of its run by the id that it knows", async () => {
   });
 });
 
-test("a client of the service is told of the run that it has lost sight of", async () => {
+test("a remote runner reports the run ID when it can no longer follow the run", async () => {
   let isAway = false;
   const stage = staged((proc, call) => {
     const code = isAway && proc === "coordinator" && "Unavailable";
@@ -204,7 +204,7 @@ test("a client of the service is told of the run that it has lost sight of", asy
   await expect(stage.do(end)).rejects.toMatchObject({ details: { runId: "r" } });
 });
 
-test("a join that fails halfway leaves no reader behind to hold the run up", async () => {
+test("a join that fails midway leaves no subscriber that blocks the run", async () => {
   let looks = Number.NEGATIVE_INFINITY;
   const stage = staged(
     (proc, call) => proc === "coordinator" && call === "head" && ++looks === 2 && "Unavailable",
@@ -229,7 +229,7 @@ test("a join that fails halfway leaves no reader behind to hold the run up", asy
   expect(await stage.until(() => stage.record().status === "succeeded")).toBe(true);
 });
 
-test.each([1, 2, 3])("no event is skipped where the store is away from look %i for what was missed", async (nth) => {
+test.each([1, 2, 3])("skips no event when a store outage begins at catch-up query %i", async (nth) => {
   for (let cutMs = 100; cutMs <= 1_100; cutMs += 200) {
     let [looks, untilMs] = [Number.NEGATIVE_INFINITY, 0];
     const stage = staged(
@@ -265,7 +265,7 @@ test.each([1, 2, 3])("no event is skipped where the store is away from look %i f
 });
 
 test.each(["Unavailable", "Unauthenticated", "PermissionDenied"] as const)(
-  "a browser is not sent off for good while the store says %s",
+  "tells an EventSource client to reconnect while the store fails with %s",
   async (code) => {
     const stage = staged(() => code);
     const app = createRunsApp(new RunsService(stage.lead().coordinator).api);
@@ -280,7 +280,7 @@ test.each(["Unavailable", "Unauthenticated", "PermissionDenied"] as const)(
   },
 );
 
-test("no call of the service tells its caller that he was refused, where the store has refused the service", async () => {
+test("every service call reports rejected store credentials as Unavailable, not Unauthenticated", async () => {
   const stage = staged(() => false);
   await stage.worker("w");
   let isRefusing = false;
@@ -296,7 +296,7 @@ test("no call of the service tells its caller that he was refused, where the sto
   isRefusing = true;
   const { api } = new RunsService(coordinator);
   const thread = { threadId: "t" };
-  // `workers` asks no store.
+  // `workers` does not query the store.
   const all: Record<Exclude<keyof RunsApi, "workers" | DataMethod>, () => Promise<unknown>> = {
     submit: () => api.submit({ graph: "steps" }),
     wait: () => api.wait("r"),
@@ -327,7 +327,7 @@ test("no call of the service tells its caller that he was refused, where the sto
   await expect(stage.do(seen.get("r"))).rejects.toMatchObject(refused);
 });
 
-test("a browser that leaves in order to cancel, while the store is away, brings no process down", async () => {
+test("cancelling an event stream during a store outage causes no unhandled rejection", async () => {
   async function* frames(): AsyncGenerator<JoinFrame> {
     try {
       yield* new Array(100).fill({ type: "event", kind: "custom", id: "" });
@@ -343,7 +343,7 @@ test("a browser that leaves in order to cancel, while the store is away, brings 
   expect(onUnhandled).not.toHaveBeenCalled();
 });
 
-/** A run that does not end by itself, whose callers have left while the store said `store.code` to every change of a record. */
+/** Starts an endless run whose callers disconnect while every run update fails with `store.code`. */
 async function abandoned(...hows: readonly string[]) {
   const store = { code: "Unavailable" as ErrorCode | false, asked: 0 };
   const stage = staged(
@@ -371,7 +371,7 @@ async function abandoned(...hows: readonly string[]) {
   return { stage, store, service, triesIn, logged };
 }
 
-test.each(["wait", "join"])("a run that the end of a %s is to cancel is, once the store is back", async (how) => {
+test.each(["wait", "join"])("completes the cancel-on-disconnect of a %s once the store recovers", async (how) => {
   const { stage, store, triesIn, logged } = await abandoned(how);
   await triesIn(60_000);
   expect(stage.record().status).toBe("running");
@@ -380,21 +380,21 @@ test.each(["wait", "join"])("a run that the end of a %s is to cancel is, once th
   expect(await stage.until(() => stage.record().status === "cancelled", 5_000)).toBe(true);
 });
 
-test("the cancel of a run that many have left is tried once a second, and no more after the service is closed", async () => {
+test("retries a cancel-on-disconnect once a second per run, until the service closes", async () => {
   const { service, triesIn } = await abandoned("wait", "join", "wait");
   expect(await triesIn(10_500)).toBe(10);
   service.close();
   expect(await triesIn(10_000)).toBe(0);
 });
 
-test("the cancel of a run that was left is given up, and logged, where the store's error will not pass", async () => {
+test("logs and abandons a cancel-on-disconnect after a permanent store error", async () => {
   const { store, triesIn, logged } = await abandoned("wait");
   store.code = "DataLoss";
   expect(await triesIn(10_000)).toBe(1);
   expect(logged()).toMatchObject([{ code: "Unavailable" }, { code: "DataLoss" }]);
 });
 
-test.each(["admit", "claim"])("a worker whose %s the store refuses tells no caller that he was", async (call) => {
+test.each(["admit", "claim"])("a worker reports rejected store credentials in %s as Unavailable", async (call) => {
   const stage = staged(once(call, "Unauthenticated"));
   const { worker } = await stage.worker("w");
   await expect(stage.do(execute(worker, "r"))).rejects.toMatchObject({ code: "Unavailable", details: { runId: "r" } });
@@ -405,12 +405,12 @@ test.each(["admit", "claim"])("a worker whose %s the store refuses tells no call
 const callers: Record<string, (runs: RunsApi, ids: Ids) => RunsApi> = {
   "a caller": (runs) => runs,
   "a tenant": (runs, ids) => scopeRunsToTenant(runs, "acme", ids),
-  "a caller abroad": (runs) => redactedRuns(runs),
-  "a tenant abroad": (runs, ids) => scopeRunsToTenant(redactedRuns(runs), "acme", ids),
+  "an out-of-region caller": (runs) => redactedRuns(runs),
+  "an out-of-region tenant": (runs, ids) => scopeRunsToTenant(redactedRuns(runs), "acme", ids),
 };
 
-describe.each(Object.entries(callers))("%s repeats by the id that the error names", (_, seenBy) => {
-  /** With a thread "t". `cutOff` has the run of a call admitted, and the store's answer lost. */
+describe.each(Object.entries(callers))("when %s retries with the ID from the error", (_, seenBy) => {
+  /** Starts a service with a thread "t". `loseReply` lets a call's admission succeed but drops the store's reply. */
   async function served() {
     const stage = staged(() => false);
     await stage.worker("w");
@@ -439,7 +439,7 @@ describe.each(Object.entries(callers))("%s repeats by the id that the error name
     return { stage, api, runs, run, cutOff };
   }
 
-  test("a submit, and makes no second run", async () => {
+  test("a submit creates no second run", async () => {
     const { stage, api, runs, cutOff } = await served();
     const request = { graph: "steps", threadId: "t" };
     const runId = String((await cutOff(() => runs.submit(request))).details.runId);
@@ -447,7 +447,7 @@ describe.each(Object.entries(callers))("%s repeats by the id that the error name
     expect((await stage.do(api.list())).runs).toHaveLength(2);
   });
 
-  test("a fork, and makes no second thread, though the source has gone on", async () => {
+  test("a fork creates no second thread, even if the source has advanced", async () => {
     const { stage, api, runs, run, cutOff } = await served();
     const { message, details } = await cutOff(() => runs.fork({ threadId: "t" }));
     const newThreadId = String(details.newThreadId);
@@ -461,7 +461,7 @@ describe.each(Object.entries(callers))("%s repeats by the id that the error name
   });
 });
 
-test("a fork of another thread or checkpoint, or under another rule, is no repeat", async () => {
+test("does not treat a fork with a different thread, checkpoint or residency rule as a retry", async () => {
   const stage = staged(() => false);
   await stage.worker("w");
   const runs = new RunsService(stage.lead().coordinator);
@@ -474,7 +474,7 @@ test("a fork of another thread or checkpoint, or under another rule, is no repea
   await expect(stage.do(bound)).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
-test("an edit that was accepted names its run where its end cannot be read", async () => {
+test("an accepted state update reports its run ID when its result cannot be read", async () => {
   const stage = staged(() => false);
   await stage.worker("w");
   const { coordinator } = stage.lead();
@@ -483,7 +483,7 @@ test("an edit that was accepted names its run where its end cannot be read", asy
   await expect(stage.do(edit)).rejects.toMatchObject({ code: "Unavailable", details: { runId: "e" } });
 });
 
-test.each(["reducer", "router"])("an edit that the graph's %s refuses is no outage", async (part) => {
+test.each(["reducer", "router"])("does not report a state update that the graph's %s rejects as an outage", async (part) => {
   const check = (where: string, role: string) => {
     if (where === part && role === "admin") throw new AgentmaticError("PermissionDenied", "not that role");
     return role;
@@ -500,7 +500,7 @@ test.each(["reducer", "router"])("an edit that the graph's %s refuses is no outa
   await expect(stage.do(edit)).rejects.toMatchObject({ code: "NodeFailed" });
 });
 
-test("a founder of peers waits for a store that is slow, and says so", async () => {
+test("a bootstrapping peer reports a store timeout and retries", async () => {
   const stage = staged(once("getDocument", "DeadlineExceeded"));
   const { saver: documents, ports } = stage.lead().coordinator;
   const problems: string[] = [];
@@ -509,7 +509,7 @@ test("a founder of peers waits for a store that is slow, and says so", async () 
   expect(problems).toEqual([expect.stringMatching(/store.*DeadlineExceeded/)]);
 });
 
-test.each([false, true])("P4 a slow answer is no lease that stands still (brief: %s)", async (requestScoped) => {
+test.each([false, true])("P4 does not mistake a slow store read for an expired lease (request-scoped: %s)", async (requestScoped) => {
   const stage = new TestCluster(stepsGraph(() => stage.sim.sleep(20_000)));
   await stage.worker("w");
   const { coordinator } = stage.lead();
@@ -527,14 +527,14 @@ test.each([false, true])("P4 a slow answer is no lease that stands still (brief:
       return record;
     },
   });
-  // It does not know the worker: only the leases tell it that the runs are alive.
+  // This coordinator has no link to the worker, so it judges the runs by their leases alone.
   const other = stage.lead({ saver: slow, workers: ["other"], requestScoped }).coordinator;
   for (const runId of runIds) await stage.do(other.join(runId, []));
   await stage.until(() => false, 30_000);
   expect(stage.record()).toMatchObject({ status: "running", attempt: 1 });
 });
 
-test("the stream of a run that is over ends, though its thread's other checkpoints cannot be read", async () => {
+test("streams a finished run to its end even if the thread's other checkpoints are unreadable", async () => {
   const stage = staged((_, call, [query]) => call === "list" && !(query as { runId?: string }).runId && "DataLoss");
   await stage.worker("w");
   const runs = new RunsService(stage.lead().coordinator);
@@ -549,7 +549,7 @@ test("the stream of a run that is over ends, though its thread's other checkpoin
   expect(told).toEqual(["one", "two", "three", "end"]);
 });
 
-test("a retry without an answer names the run that it is to be repeated with", async () => {
+test("a retry that fails in admission reports the original run ID", async () => {
   let fault: Fault = () => false;
   const stage = staged(
     (...call) => fault(...call),

@@ -1,4 +1,4 @@
-/** A small cluster in virtual time, without any fault but those that a test makes. */
+/** A small cluster in virtual time. Faults occur only when a test injects them. */
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import type { CoordinatorOptions } from "../../../src/coordinator/options.ts";
 import type { Plan } from "../../../src/graph/execution-plan.ts";
@@ -13,13 +13,13 @@ import { generator } from "../../support/seed.ts";
 
 export const listChannel = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
-/** A run of `steps`, as a caller without a coordinator brings it to a worker. */
+/** Builds a request to execute the `steps` graph directly on a worker. */
 export function newRun(runId: string): NewRun {
   const context = { correlationId: "" };
   return { type: "new", runId, threadId: "t", graph: "steps", input: {}, context, maxSteps: 0, events: [] };
 }
 
-/** Steps one, two, three; `at` is called in each and may wait. */
+/** Builds a chain of the nodes "one", "two" and "three", each of which awaits `onStep`. */
 export function stepsGraph(at: (name: string, ctx: NodeContext) => unknown): Plan {
   const node = (name: string) => async (_s: unknown, ctx: NodeContext) => {
     await at(name, ctx);
@@ -88,19 +88,19 @@ export class TestCluster {
     };
   }
 
-  /** Lets time pass until the promise has settled. Throws where it has not within `limitMs`. */
+  /** Advances virtual time until the promise settles, and throws if that takes longer than `limitMs`. */
   async do<T>(promise: Promise<T>, limitMs = 60_000): Promise<T> {
     let over = false;
     const settled = () => {
       over = true;
     };
     promise.then(settled, settled);
-    // What the real world (a hash in another thread) answers takes no virtual time.
+    // Yield to the real event loop, so that work outside the simulator, such as hashing, can finish.
     for (let i = 0; i < 200 && !over; i++) {
       await this.sim.run(() => over, limitMs / 200);
       await new Promise((resolve) => setTimeout(resolve, i < 20 ? 0 : 1));
     }
-    if (!over) throw new Error(`nothing came of it in ${limitMs} ms`);
+    if (!over) throw new Error(`The promise did not settle within ${limitMs} ms of virtual time`);
     return await promise;
   }
 
@@ -125,7 +125,7 @@ export function collectEvents(handle: RunHandle): RunEvent[] {
   return events;
 }
 
-/** Logs as the `values` events show them. */
+/** Returns the `log` channel of each `values` event, joined with commas. */
 export function logs(events: readonly RunEvent[]): string[] {
   return events
     .filter(({ kind }) => kind === "values")

@@ -67,7 +67,7 @@ async function cluster(stack: AsyncDisposableStack) {
   return { startWorker, lead, open, gate, ran, endpoints };
 }
 
-test("a run goes to the workers of its zone alone, and its record to that zone's store", async () => {
+test("sends each run only to the workers and store of its zone", async () => {
   await using stack = new AsyncDisposableStack();
   const { startWorker, lead, open } = await cluster(stack);
   const workers = { eu: await startWorker("a", "eu"), us: await startWorker("b", "us") };
@@ -87,7 +87,7 @@ test("a run goes to the workers of its zone alone, and its record to that zone's
   await expect(graph.invoke({ text: "hi" }, { threadId: "t" })).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
-test("a rule is kept beside its thread, and measured by the region of that zone's store", async () => {
+test("stores a residency rule in its thread's zone and checks it against that store's region", async () => {
   await using stack = new AsyncDisposableStack();
   const { startWorker, lead, open } = await cluster(stack);
   await startWorker("a", "eu");
@@ -99,19 +99,19 @@ test("a rule is kept beside its thread, and measured by the region of that zone'
   expect((await open("us").listDocuments({ prefix: "residency/", limit: 10 })).length).toBe(0);
   const astray = graph.invoke({ text: "hi" }, { threadId: "us::t", residency });
   await expect(astray).rejects.toThrow(/the store is in us-east-1/);
-  // The thread is bound, whoever asks, and what he says of it.
+  // The stored rule also applies to a caller that passes none.
   const abroad = lead(["a", "b"], regions.us).graph.invoke({ text: "hi" }, { threadId: "eu::t" });
   await expect(abroad).rejects.toThrow(/this application is in us-east-1/);
 });
 
-test("runs of a zone without workers wait or are refused, and hold up no other zone's", async () => {
+test("a zone without workers queues or rejects its runs without blocking other zones", async () => {
   await using stack = new AsyncDisposableStack();
   const { startWorker, lead, endpoints } = await cluster(stack);
   await startWorker("a", "eu");
-  // The other address does not answer yet: nobody can say "never".
+  // Address "b" has not responded yet and might serve the zone, so the run is queued.
   const { graph, coordinator } = lead(["a", "b"]);
   const waiting = graph.invoke({ text: "late" }, { threadId: "us::t" });
-  await until(() => coordinator.queueDepth === 1, { what: "the run of the zone without workers in the queue" });
+  await until(() => coordinator.queueDepth === 1, { what: "the US run to be queued" });
   expect(await graph.invoke({ text: "hi" }, { threadId: "eu::t" })).toEqual({ text: "hi!" });
   expect(coordinator.queueDepth).toBe(1);
   await startWorker("b", "us");
@@ -122,27 +122,27 @@ test("runs of a zone without workers wait or are refused, and hold up no other z
   await expect(alone.graph.invoke({ text: "no" }, { threadId: "us::t2" })).rejects.toThrow(/the store of zone "us"/);
 });
 
-test("a coordinator that died is replaced in each zone, also while the other zone's store is away", async () => {
+test("recovers runs in one zone while another zone's store is unavailable", async () => {
   await using stack = new AsyncDisposableStack();
   const { startWorker, lead, open, gate, ran } = await cluster(stack);
   await startWorker("a", "eu");
   const first = lead(["a"]);
   const lost = first.graph.invoke({ text: "wait" }, { threadId: "eu::t", runId: "eu::r" });
   lost.catch(() => undefined);
-  await until(() => ran.length === 1, { what: "the run in its step" });
+  await until(() => ran.length === 1, { what: "the run to start its step" });
   const second = lead(["a"]);
   await second.coordinator.connect();
-  // Whatever is asked of it from now on fails.
+  // Closing the saver makes every later call to it fail.
   await second.saver.zones.get("us")!.close();
   await first.coordinator.close();
   gate.resolve();
   const ended = async () => (await open("eu").getRun("eu::r"))?.state.status === "succeeded";
-  await until(ended, { what: "the run's end" });
-  // Accepted by nobody who lives: only a sweep finds it.
+  await until(ended, { what: "the run to finish" });
+  // This run has no coordinator, so only a recovery sweep can find it.
   const { spec: other } = (await open("eu").getRun("eu::r"))!;
   const spec = { ...other, threadId: "eu::o", runId: "eu::o", inputHash: "another" };
   await open("eu").admit({ spec, coordinator: null, whenBusy: "enqueue" });
   await until(async () => (await open("eu").getRun("eu::o"))?.state.status === "succeeded", {
-    what: "the run that nobody looked after",
+    what: "the orphaned run to finish",
   });
 });

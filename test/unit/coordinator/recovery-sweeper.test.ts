@@ -1,4 +1,4 @@
-/** What a coordinator remembers of the others that have gone. */
+/** Tests how a coordinator detects and remembers departed coordinators. */
 import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { RecoverySweeper } from "../../../src/coordinator/recovery/recovery-sweeper.ts";
@@ -7,7 +7,7 @@ import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import { virtualPorts } from "../../../src/testing/virtual-clock.ts";
 
 const takeoverMs = 6_000;
-/** More than are remembered. */
+/** Together, the rounds exceed the number of departures that the sweeper remembers. */
 const rounds = 5;
 const perRound = 300;
 
@@ -34,11 +34,11 @@ function watching() {
   return { ports, saver, recovery };
 }
 
-test("the runs of those that went lately are free at once, and it does not remember everybody who ever went", async () => {
+test("orphans the runs of recently departed members immediately, and forgets old departures", async () => {
   const { ports, saver, recovery } = watching();
   const record = await admitRun(saver);
   let revision = 100;
-  // As if it had just changed: its standing still says nothing.
+  // Each record gets a new revision, so that it cannot be orphaned for being stale.
   const of = (state: Partial<RunRecord["state"]>): RunRecord => {
     return { ...record, state: { ...record.state, ...state, revision: revision++ } };
   };
@@ -62,13 +62,13 @@ test("the runs of those that went lately are free at once, and it does not remem
   await recovery.close();
 });
 
-test("a coordinator that is in no list is judged by when its run's record was asked for, not by when the answer came", async () => {
+test("measures the staleness of an unregistered coordinator's run at the time of the query, not of the reply", async () => {
   const { ports, saver, recovery } = watching();
   const found = await admitRun(saver);
   const record = { ...found, state: { ...found.state, coordinator: "unlisted" } };
   recovery.start();
   const askedMs = ports.clock.monotonicMs();
-  // Looks that come often enough not to be taken for a pause of this process.
+  // Poll often enough that the gaps are not mistaken for a process pause.
   for (let ms = 0; ms < 2 * takeoverMs; ms += takeoverMs / 6) {
     expect(recovery.isOrphaned(record, askedMs)).toBe(false);
     await ports.advance(takeoverMs / 6);

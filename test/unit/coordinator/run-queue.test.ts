@@ -1,4 +1,4 @@
-/** Whose turn it is: in virtual time, with as many runs as a queue may hold. */
+/** Tests the ordering, fairness and limits of the run queue, up to its full size. */
 import { expect, test } from "vitest";
 import type { QueueOptions } from "../../../src/coordinator/queue/limits.ts";
 import { type OfferResult, type QueueEntryOptions, RunQueue } from "../../../src/coordinator/queue/run-queue.ts";
@@ -14,7 +14,7 @@ const place: QueueEntryOptions = {
   notBeforeMs: 0,
 };
 
-/** Takes `count` runs out of the queue, in their order. */
+/** Dequeues up to `count` runs in order. */
 function take(queue: RunQueue<string>, count: number, nowMs = 0): string[] {
   const taken: string[] = [];
   queue.drain(nowMs, (item): OfferResult => {
@@ -25,7 +25,7 @@ function take(queue: RunQueue<string>, count: number, nowMs = 0): string[] {
   return taken;
 }
 
-test("begun runs go first, then by priority, and within one the oldest", () => {
+test("orders started runs first, then by priority, then by age", () => {
   const queue = new RunQueue<string>();
   const add = (item: string, given: Partial<QueueEntryOptions>) => queue.add(item, { ...place, ...given });
   add("low", { priority: "low" });
@@ -38,7 +38,7 @@ test("begun runs go first, then by priority, and within one the oldest", () => {
   expect(queue.size).toBe(0);
 });
 
-test("a low priority is reached in bounded time, however many higher ones keep coming", () => {
+test("does not starve a low-priority run", () => {
   const queue = new RunQueue<string>();
   let made = 0;
   const flood = (priority: Priority) => queue.add(`${priority} ${made++}`, { ...place, priority, sinceMs: made });
@@ -57,7 +57,7 @@ test("a low priority is reached in bounded time, however many higher ones keep c
   expect(before).toEqual({ high: 64, normal: 8 });
 });
 
-test("keys get their shares within one turn, however many runs each has, and a new one is served at once", async () => {
+test("serves keys in proportion to their shares regardless of backlog, and serves a new key promptly", async () => {
   await replayable((random) => {
     const shares: Record<string, number> = { a: 1, b: 1, c: 3, d: 2 };
     const queue = new RunQueue<string>({
@@ -72,7 +72,7 @@ test("keys get their shares within one turn, however many runs each has, and a n
       got[next![0]!]!++;
       for (const one of keysOf(got)) {
         for (const other of keysOf(got)) {
-          // The bound of start-time fair queueing: a run's cost of each.
+          // Start-time fair queueing keeps two keys within the sum of their costs for one run.
           const apart = Math.abs(got[one]! / shares[one]! - got[other]! / shares[other]!);
           expect(apart).toBeLessThanOrEqual(1 / shares[one]! + 1 / shares[other]! + 1e-9);
         }
@@ -85,7 +85,7 @@ test("keys get their shares within one turn, however many runs each has, and a n
 
 const keysOf = (record: object): string[] => Object.keys(record);
 
-test("who could not go for a while has no claim to the turns that others had", () => {
+test("a key earns no credit while its runs cannot be placed", () => {
   const queue = new RunQueue<string>();
   for (let i = 0; i < 200; i++) {
     queue.add(`a ${i}`, { ...place, key: "a", needs: "away" });
@@ -97,21 +97,21 @@ test("who could not go for a while has no claim to the turns that others had", (
   expect(next.filter((item) => item.startsWith("a")).length).toBeLessThanOrEqual(11);
 });
 
-test("a key's runs on workers are never more than its limit, and go on as soon as one has ended", () => {
+test("enforces a key's concurrency limit and releases the next run when one ends", () => {
   const queue = new RunQueue<string>({ perKey: { concurrency: 2 } });
   for (let i = 0; i < 5; i++) queue.add(`a${i}`, { ...place, key: "a" });
-  queue.add("nobody 1", place);
-  queue.add("nobody 2", place);
-  queue.add("nobody 3", place);
-  expect(take(queue, 10).sort()).toEqual(["a0", "a1", "nobody 1", "nobody 2", "nobody 3"]);
-  // Refused by its worker, or handed off: it keeps what it holds.
+  queue.add("unkeyed 1", place);
+  queue.add("unkeyed 2", place);
+  queue.add("unkeyed 3", place);
+  expect(take(queue, 10).sort()).toEqual(["a0", "a1", "unkeyed 1", "unkeyed 2", "unkeyed 3"]);
+  // A run that is requeued after a rejection or hand-off keeps its concurrency slot.
   queue.add("a1", { ...place, key: "a" });
   expect(take(queue, 10)).toEqual(["a1"]);
   queue.remove("a0");
   expect(take(queue, 10)).toEqual(["a2"]);
 });
 
-test("a pause holds up nobody else, and the queue says when to look again", () => {
+test("a delayed run does not block others, and nextMs gives the next wake-up time", () => {
   const queue = new RunQueue<string>({ keys: { slow: { rate: { perMinute: 60, burst: 1 } } } });
   queue.add("paused", { ...place, notBeforeMs: 700 });
   queue.add("s1", { ...place, key: "slow" });
@@ -125,7 +125,7 @@ test("a pause holds up nobody else, and the queue says when to look again", () =
   expect(queue.nextMs).toBeUndefined();
 });
 
-test("at random: no run is lost or placed twice, no limit is ever exceeded, nobody waits while he could go", async () => {
+test("random operations never lose, duplicate or needlessly delay a run, or exceed a limit", async () => {
   await replayable((random) => {
     const limits = { concurrency: 3, rate: { perMinute: 600, burst: 4 } };
     const options: QueueOptions = { perKey: limits };
@@ -151,7 +151,7 @@ test("at random: no run is lost or placed twice, no limit is ever exceeded, nobo
         running.delete(item);
         if (random() < 0.8) queue.remove(item);
         else {
-          // Handed off.
+          // Simulates a hand-off.
           waiting.set(item, { ...place, key, needs: "g", hasStarted: true });
           queue.add(item, waiting.get(item)!);
         }
@@ -178,12 +178,12 @@ test("at random: no run is lost or placed twice, no limit is ever exceeded, nobo
         for (let first = Math.max(0, begun.length - 30); first < begun.length; first++) {
           const most = limits.rate.burst + (nowMs - begun[first]!) * (limits.rate.perMinute / 60_000);
           if (begun.length - first > most + 1e-6)
-            throw new Error(`${key} began ${begun.length - first}, ${most} at most`);
+            throw new Error(`${key} started ${begun.length - first} runs, but the limit is ${most}`);
         }
       }
-      // Whoever has no limits and is wanted waits for nothing but a pause.
+      // A placeable run without limits may wait only for its own delay.
       for (const { key, needs, notBeforeMs } of waiting.values()) {
-        if (key === "" && needs !== away && notBeforeMs <= nowMs) throw new Error("a run waits that could go");
+        if (key === "" && needs !== away && notBeforeMs <= nowMs) throw new Error("A placeable run was left in the queue");
       }
     }
     for (; queue.size > 0 && nowMs < 1e9; nowMs += 1_000) {
@@ -198,7 +198,7 @@ test("at random: no run is lost or placed twice, no limit is ever exceeded, nobo
   });
 });
 
-/** Fills a queue with runs of many keys, a tenth of which nobody can take, and measures looks at it that place one run. */
+/** Fills a queue with runs of many keys, a tenth of them unplaceable, and measures a drain that places one run. */
 function cost(runs: number): { asked: number; lookMs: number } {
   const queue = new RunQueue<number>({ perKey: { concurrency: 50 } });
   const priorities: readonly Priority[] = ["high", "normal", "low"];
@@ -229,18 +229,18 @@ function cost(runs: number): { asked: number; lookMs: number } {
     tookMs.push(performance.now() - startMs);
     queue.add(placed!, { ...place, key: `key ${look}`, needs: "here", sinceMs: runs + look });
   }
-  // The middle one: the collector of garbage comes when it likes.
+  // The median excludes garbage collection pauses.
   return { asked: asked / looks, lookMs: tookMs.sort((a, b) => a - b)[looks >> 1]! };
 }
 
-test("a look at 100,000 queued runs costs what one at 1,000 does", () => {
+test("a drain costs about the same with 100,000 queued runs as with 1,000", () => {
   cost(1_000);
   const few = cost(1_000);
   const many = cost(100_000);
-  // The one that goes, the next one, and one that nobody can take.
+  // A drain offers the placed run, the next run, and one unplaceable run.
   expect(many.asked).toBeLessThanOrEqual(3);
   const ratio = many.lookMs / few.lookMs;
-  console.log(`a look at 100,000 runs: ${(many.lookMs * 1_000).toFixed(1)} µs, ${ratio.toFixed(1)} × one at 1,000`);
-  // Going through them would make it 100 times as long.
+  console.log(`Drain of 100,000 runs: ${(many.lookMs * 1_000).toFixed(1)} µs, ${ratio.toFixed(1)} × that of 1,000`);
+  // A linear scan would give a ratio of 100.
   expect(ratio).toBeLessThan(20);
 });

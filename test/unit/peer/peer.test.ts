@@ -10,7 +10,7 @@ function assign({ peer, ids }: Process, runId: string, attempt = 1) {
 }
 
 describe("peers", () => {
-  it("agree on who owns a run, whichever of them is asked", async () => {
+  it("agree on a run's owner regardless of which peer proposes it", async () => {
     const cluster = new Cluster(3);
     const [one, two] = await cluster.startAll();
     const first = await cluster.settle(assign(two!, "run"));
@@ -20,7 +20,7 @@ describe("peers", () => {
     expect(one!.peer.status.runs).toBe(1);
   });
 
-  it("admit again within two seconds of their leader's end, and look after its runs", async () => {
+  it("admit runs again within two seconds of the leader's death, and adopt its runs", async () => {
     const gaps: number[] = [];
     for (let seed = 1; seed <= 10; seed++) {
       const cluster = new Cluster(seed % 2 === 0 ? 3 : 5, seed);
@@ -37,11 +37,11 @@ describe("peers", () => {
       for (const { lost } of cluster.living) expect(lost).toEqual([leader.ids]);
     }
     expect(Math.max(...gaps)).toBeLessThan(2000);
-    // Mostly at once: what was on its way to the old leader is said again to the new one.
+    // The median is low because pending proposals are resent to the new leader.
     expect(gaps.sort((a, b) => a - b)[5]).toBeLessThan(300);
   });
 
-  it("elect a leader at once also with one that has just come back, to whom nobody had tried to connect for a while", async () => {
+  it("elect a leader promptly with a peer that just returned from a long outage", async () => {
     const gaps: number[] = [];
     for (let seed = 1; seed <= 12; seed++) {
       const cluster = new Cluster(3, seed);
@@ -56,11 +56,11 @@ describe("peers", () => {
       gaps.push(cluster.ports.clock.monotonicMs() - killedMs);
     }
     expect(Math.max(...gaps)).toBeLessThan(800);
-    // Without a try to connect when the other one does, it takes three times as long.
+    // This takes three times as long unless an inbound connection triggers an immediate redial.
     expect(gaps.sort((a, b) => a - b)[6]).toBeLessThan(120);
   });
 
-  it("wait for a leader that is only silent, and give it up where that lasts", async () => {
+  it("wait for an unresponsive leader, then replace it", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const leader = cluster.leader!;
@@ -71,7 +71,7 @@ describe("peers", () => {
     await cluster.settle(Promise.all(cluster.living.map(({ peer }) => peer.ownership.admit("next"))));
     expect(await cluster.until(() => cluster.living.some(({ taken }) => taken.includes("run")))).toBe(true);
 
-    // It comes back without a word against the new leader, and takes new runs, but not its old ones.
+    // The old leader returns without forcing an election. It takes new runs, but has lost its old ones.
     const { term } = cluster.leader!.peer.status;
     leader.timers.thaw();
     await cluster.settle(leader.peer.ownership.admit("another"));
@@ -80,13 +80,13 @@ describe("peers", () => {
     expect(await cluster.settle(assign(leader, "run", 2))).toMatchObject(leader.ids);
   });
 
-  it("have another leader soon after theirs hears nobody and still speaks to all", async () => {
+  it("promptly replace a leader that can send but not receive", async () => {
     const gaps: number[] = [];
     for (let seed = 1; seed <= 10; seed++) {
       const cluster = new Cluster(seed % 2 === 0 ? 3 : 5, seed);
       await cluster.startAll();
       const leader = cluster.leader!;
-      // The silence begins at any time between two looks of the leader's.
+      // Vary where the fault falls between two of the leader's quorum checks.
       await cluster.ports.advance(seed * 190);
       for (const { address } of cluster.followers) cluster.mute(address, leader.address);
       const mutedMs = cluster.ports.clock.monotonicMs();
@@ -100,7 +100,7 @@ describe("peers", () => {
     expect(Math.max(...gaps)).toBeLessThan(2500);
   });
 
-  it("elect a leader although each write to their disks takes a second, as on a machine that has too much to do", async () => {
+  it("elect a leader when every disk write takes about a second", async () => {
     const gaps: number[] = [];
     for (let seed = 1; seed <= 10; seed++) {
       const cluster = new Cluster(5, seed);
@@ -115,7 +115,7 @@ describe("peers", () => {
     expect(Math.max(...gaps)).toBeLessThan(10_000);
   });
 
-  it("do not elect anybody because one of them stood still", async () => {
+  it("hold no election when a follower pauses", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const [follower] = cluster.followers;
@@ -130,7 +130,7 @@ describe("peers", () => {
     }
   });
 
-  it("do not hear what is meant for another, whose name leads to them", async () => {
+  it("ignore messages for another peer whose address resolves to them", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const leader = cluster.leader!;
@@ -146,7 +146,7 @@ describe("peers", () => {
     expect(await cluster.until(() => cluster.leader !== undefined)).toBe(true);
   });
 
-  it("say so where no majority answers, and refuse nobody for the length of an election", async () => {
+  it("report a lost quorum, and recover when it returns", async () => {
     const cluster = new Cluster(3);
     const [one, two, three] = await cluster.startAll();
     expect(one!.peer.ownership.problem).toBeUndefined();
@@ -160,7 +160,7 @@ describe("peers", () => {
     expect(one!.peer.ownership.problem).toBeUndefined();
   });
 
-  it("say so where they hear their leader and do not reach it", async () => {
+  it("report a leader that they receive from but cannot reach", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     await cluster.ports.advance(1000);
@@ -176,16 +176,16 @@ describe("peers", () => {
     expect(one!.peer.status.problem).toBeUndefined();
   });
 
-  it("keep every acknowledged run, wherever a crash comes between a member and its disk", async () => {
+  it("keep every acknowledged run after a crash at any disk operation", async () => {
     const { operations } = await crashAt(Number.POSITIVE_INFINITY, 1);
     expect(operations).toBeGreaterThan(5);
     let acknowledged = 0;
-    // How much of a write arrives makes no difference here; `disk-log.test.ts` tries every part.
+    // The size of a torn write does not matter here, and `disk-log.test.ts` covers it.
     for (let at = 1; at <= operations; at++) acknowledged += (await crashAt(at, (at % 3) / 2)).acknowledged;
     expect(acknowledged).toBeGreaterThan(operations);
   });
 
-  it("do not say that they have what is only on its way to their disk", async () => {
+  it("do not acknowledge an entry before it is on disk", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const leader = cluster.leader!;
@@ -205,7 +205,7 @@ describe("peers", () => {
     expect(isAgreed).toBe(false);
   });
 
-  it("stop a member whose disk is full, and go on without it", async () => {
+  it("stop a member whose disk is full, and continue without it", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const leader = cluster.leader!;
@@ -225,7 +225,7 @@ describe("peers", () => {
     expect(again.peer.status.runs).toBeGreaterThan(0);
   });
 
-  it("share a write: what comes while one is on its way is the next one", async () => {
+  it("batch concurrent proposals into few disk writes", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const { peer, address } = cluster.leader!;
@@ -236,7 +236,7 @@ describe("peers", () => {
     expect(disk.operations.length - before).toBeLessThan(20);
   });
 
-  it("begin anew on an old store, whose fences go on from where they were (P25)", async () => {
+  it("continue from the store's epochs when a new cluster uses an existing store (P25)", async () => {
     const saver = new MemorySaver();
     const record = await admitRun(saver);
     await saver.claim(claimRequest(record, { proposedEpoch: 57 }));
@@ -254,7 +254,7 @@ interface Crashed {
   readonly acknowledged: number;
 }
 
-/** Admits runs while the leader's disk stops at one of its operations, and starts that one again. */
+/** Admits runs while the leader's disk crashes at operation `at`, then restarts that peer. */
 async function crashAt(at: number, part: number): Promise<Crashed> {
   const cluster = new Cluster(3);
   await cluster.startAll();
@@ -275,7 +275,7 @@ async function crashAt(at: number, part: number): Promise<Crashed> {
   const others = cluster.living.filter((process) => process !== victim);
   cluster.kill(victim);
   const again = await cluster.start(victim.address);
-  // Of the others one may go now: what was acknowledged is on two disks at least.
+  // Acknowledged runs are on at least two disks, so another peer may fail now.
   cluster.kill(others[0]!);
   await cluster.settle(cluster.enter(again));
   const place = `operation ${at}, ${part}`;

@@ -3,7 +3,7 @@ import { Proposer } from "../../../src/peer/proposer.ts";
 import { decodeBatch } from "../../../src/peer/state/commands.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
-test("all who ask at once make up one batch, also after what nobody waited for", async () => {
+test("batches concurrent commands, including a pending background command", async () => {
   const ports = virtualPorts();
   const proposed: number[] = [];
   const proposer = new Proposer({

@@ -1,6 +1,6 @@
 /**
- * Peers in trouble of every kind at once, in virtual time: they end, stand still and are cut off from each other, and their
- * disks stop in the middle of a write. Then all is well again, and what was ever told must hold.
+ * Subjects peers to random crashes, pauses, partitions and torn writes in virtual time, then heals the cluster and
+ * checks that everything it acknowledged still holds.
  */
 import { expect, it } from "vitest";
 import type { PeerMember } from "../../../src/peer/admin-api.ts";
@@ -13,20 +13,20 @@ const histories = isLong ? 60 : 4;
 const steps = 40;
 const stepMsMax = 800;
 const changeMsMax = 12_000;
-/** Small ones, so that files come and go all the time. */
+/** Small limits force frequent segment rotation and compaction. */
 const sizes = { segmentBytes: 1_500, snapshotBytes: 1_000 };
 
 class Trouble {
   readonly cluster: Cluster;
   readonly #random: () => number;
-  /** What somebody was told. */
+  /** The runs that a peer has acknowledged. */
   readonly #admitted: Set<string> = new Set();
   readonly #finished: Set<string> = new Set();
-  /** What each epoch was given out for, whoever asked. */
+  /** The assignment that each epoch was issued for. An epoch must never have two. */
   readonly #epochs: Map<number, string> = new Map();
   readonly #broken: string[] = [];
   #runs = 0;
-  /** A peer whose folder is lost, on its way back as a new member. */
+  /** The peer that lost its data and is rejoining as a new member. */
   #replaced: { readonly address: string; readonly back: Promise<void> } | undefined;
 
   constructor(random: () => number) {
@@ -69,7 +69,7 @@ class Trouble {
         const { epoch, workerId } = assignment;
         const told = `attempt ${assignment.attempt} of ${runId} on ${workerId}`;
         const before = this.#epochs.get(epoch) ?? told;
-        if (before !== told) this.#broken.push(`epoch ${epoch} is ${before}, and ${told}`);
+        if (before !== told) this.#broken.push(`epoch ${epoch} was issued for both ${before} and ${told}`);
         this.#epochs.set(epoch, told);
         if (this.#random() < 0.2) this.#finish(process, runId);
       },
@@ -129,14 +129,14 @@ class Trouble {
         isBack = members.some(isNew);
         const isThere = members.some((member) => member.address === address && !isNew(member));
         const change = isThere ? peer.remove(address) : isBack ? undefined : peer.add(address);
-        // The one that was asked may end before it answers.
+        // The peer may crash before it responds.
         await Promise.race([change, sleep(cluster.ports.timers, changeMsMax)]);
       } catch {
-        // No majority, or another one has done it: it is looked at again.
+        // There is no quorum, or another peer made the change. The next iteration checks again.
       }
     }
     await cluster.start(address);
-    // The next one may lose its folder once this one counts again: two of three would be a majority.
+    // Wait for its promotion before wiping another peer, because two of three disks would be a majority.
     const hasVote = async () => {
       const told = await Promise.all(cluster.living.map(({ peer }) => peer.members().catch(() => [])));
       return told.flat().some((member) => isNew(member) && member.role !== "learner");
@@ -145,7 +145,7 @@ class Trouble {
     this.#replaced = undefined;
   }
 
-  /** Everybody is there, and nothing stands in the way. */
+  /** Restarts every peer, removes all faults, and waits for the logs to converge. */
   async #heal(): Promise<void> {
     const { cluster } = this;
     cluster.join();
@@ -168,7 +168,7 @@ class Trouble {
     };
     await cluster.settle(Promise.all(cluster.living.map(insist)), 120_000);
     const applied = () => new Set(cluster.living.map(({ peer }) => peer.status.applied));
-    expect(await cluster.until(() => applied().size === 1, 30_000), "all to have all").toBe(true);
+    expect(await cluster.until(() => applied().size === 1, 30_000), "all peers converge").toBe(true);
   }
 
   #check(): void {
@@ -182,6 +182,6 @@ class Trouble {
   }
 }
 
-it(`peers keep what they said through ${histories} histories of trouble`, { timeout: 600_000 }, async () => {
+it(`peers keep all acknowledged state in ${histories} random fault histories`, { timeout: 600_000 }, async () => {
   for (let history = 0; history < histories; history++) await replayable((random) => new Trouble(random).play());
 });

@@ -1,4 +1,4 @@
-/** Peers in one process and virtual time: processes end and stand still, connections break, disks stay. */
+/** Runs peers in one process and in virtual time. Processes crash or pause and connections drop, but disks persist. */
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { defaultLogSizes, type LogSizes } from "../../../src/peer/log/disk-log.ts";
@@ -12,7 +12,7 @@ import type { OwnershipListener, PeerProcess } from "../../../src/run/peer-owner
 import { type VirtualPorts, virtualPorts } from "../../../src/testing/virtual-clock.ts";
 import { TestDisk } from "./simulated-disk.ts";
 
-/** Of a frame on its way. */
+/** The longest network delay of a frame. */
 const delayMaxMs = 10;
 
 interface Wire {
@@ -45,7 +45,7 @@ export class Process implements OwnershipListener {
   }
 }
 
-/** Timers that fire no more once their process has ended, and late while it stands still. */
+/** Timers that never fire after their process is killed, and are deferred while it is frozen. */
 class StoppableTimers implements Timers {
   readonly #timers: Timers;
   state: "running" | "frozen" | "ended" = "running";
@@ -81,7 +81,7 @@ export class Cluster {
   readonly store: MemorySaver;
   readonly disks: Map<string, TestDisk> = new Map();
   readonly processes: Map<string, Process> = new Map();
-  /** Names that lead to another peer, as when machines have changed their places. */
+  /** Addresses that resolve to the wrong peer, as with a stale DNS record. */
   readonly mistaken: Map<string, string> = new Map();
   readonly #wires: Set<Wire> = new Set();
   readonly #apart: Set<string> = new Set();
@@ -127,7 +127,7 @@ export class Cluster {
     return process;
   }
 
-  /** All of them, with their processes among the others. */
+  /** Starts all peers and registers their processes with the cluster. */
   async startAll(): Promise<readonly Process[]> {
     const processes = await Promise.all(this.addresses.map((address) => this.start(address)));
     await this.settle(Promise.all(processes.map((process) => this.enter(process))));
@@ -142,7 +142,7 @@ export class Cluster {
     return this.ports.settle(promise, { limitMs });
   }
 
-  /** Lets time pass until it is so; false where that takes longer. */
+  /** Advances virtual time until the condition holds. Returns false if that takes longer than `limitMs`. */
   async until(isSo: () => boolean, limitMs = 20_000): Promise<boolean> {
     for (let passedMs = 0; passedMs < limitMs; passedMs += 20) {
       if (isSo()) return true;
@@ -163,7 +163,7 @@ export class Cluster {
     return this.living.filter((process) => process !== this.leader);
   }
 
-  /** As by `kill -9`: its disk keeps what was durable, its connections break at once. */
+  /** Simulates `kill -9`: the disk keeps what was durable, and connections drop immediately. */
   kill({ address, timers }: Process): void {
     timers.state = "ended";
     this.processes.delete(address);
@@ -171,13 +171,13 @@ export class Cluster {
     this.#break((wire) => wire.from === address || wire.to === address);
   }
 
-  /** Packets between the two are lost from now on; a connection notices after a while, as by its pings. */
+  /** Drops packets between two peers. Their connections fail after a simulated ping timeout. */
   part(one: string, other: string): void {
     this.mute(one, other);
     this.mute(other, one);
   }
 
-  /** The same in one direction. */
+  /** Drops packets in one direction only. */
   mute(from: string, to: string): void {
     this.#apart.add(`${from} ${to}`);
     this.ports.timers.after(3000, () => this.#break(({ from, to }) => this.#apart.has(`${from} ${to}`)));
@@ -188,7 +188,7 @@ export class Cluster {
   }
 
   #break(isMeant: (wire: Wire) => boolean): void {
-    // Not all notice it in the same moment.
+    // Each connection notices the failure at a different time.
     for (const wire of this.#wires) if (isMeant(wire)) this.ports.timers.after(this.#delayMs(), () => wire.cut.abort());
   }
 
@@ -198,7 +198,7 @@ export class Cluster {
       const reach = () => {
         const process = this.processes.get(this.mistaken.get(to) ?? to);
         if (process?.timers.state === "running" && !this.#apart.has(`${from} ${to}`)) return process.peer;
-        throw new AgentmaticError("Unavailable", `${to} does not answer`);
+        throw new AgentmaticError("Unavailable", `${to} is unreachable`);
       };
       const cluster = this;
       return {
@@ -227,7 +227,7 @@ export class Cluster {
     };
   }
 
-  /** Frames take their time, and are lost while the connection leads nowhere. */
+  /** Delays each frame, and drops it during a partition or pause. */
   async *#carried(frames: AsyncIterable<PeerFrame>, from: string, to: string): AsyncGenerator<PeerFrame> {
     for await (const frame of frames) {
       await sleep(this.ports.timers, this.#delayMs());
@@ -245,7 +245,7 @@ export class Cluster {
   }
 }
 
-/** Throws as a broken connection does, without waiting for what is under way. */
+/** Fails the stream on abort like a dropped connection, without waiting for a pending read. */
 function untilCut<Value>(source: AsyncIterable<Value>, signal: AbortSignal): AsyncIterable<Value> {
   return {
     [Symbol.asyncIterator]() {

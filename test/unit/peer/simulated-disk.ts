@@ -1,21 +1,21 @@
-/** Folders in memory that stop in the middle of any operation, as a crash does, and keep only what was durable. */
+/** An in-memory data directory that can crash in the middle of any operation, keeping only what was durable. */
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { AppendFile, DataDirectory } from "../../../src/peer/log/data-directory.ts";
 
 export class TestDisk {
   readonly files: Map<string, Uint8Array> = new Map();
-  /** Operations that change something, by name. */
+  /** The names of the write operations so far. */
   readonly operations: string[] = [];
-  /** Before the operation of this number the power goes; of what it was to write `part` (0 to 1) arrives. */
+  /** Cuts the power during operation number `at`, after the fraction `part` (0 to 1) of it is written. */
   cut: { readonly at: number; readonly part: number } | undefined;
-  /** What operations throw from now on, as a full disk does. */
+  /** The error that every write throws while this is set, as on a full disk. */
   broken: AgentmaticError | undefined;
-  /** How long an append takes. */
+  /** Simulates the latency of an append. */
   wait: () => Promise<void> = async () => {};
   #isOff = false;
   #life = 0;
 
-  /** The next process's view, after the last one has ended or was cut off. */
+  /** Opens the directory for a new process, invalidating the handles of the previous one. */
   open(): DataDirectory {
     const life = ++this.#life;
     this.#isOff = false;
@@ -65,7 +65,7 @@ export class TestDisk {
     };
   }
 
-  /** The process has ended: what it does from now on has no effect. */
+  /** Discards all further writes of the current process. */
   stop(): void {
     this.#isOff = true;
   }
@@ -77,7 +77,7 @@ export class TestDisk {
 
 export const diskFull = new AgentmaticError("ResourceExhausted", "/disk: no space left");
 
-/** Whoever waits for a process that has ended waits for ever. */
+/** The operations of a crashed process never complete. */
 function never(): Promise<never> {
   return new Promise(() => {});
 }

@@ -1,4 +1,4 @@
-/** A strategy of the application's own, from the cluster's settings to the workers. */
+/** Tests a user-defined placement strategy with real workers. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -21,7 +21,7 @@ function graph(answer: string) {
   return new StateGraph({ by: Annotation<string>() }).addNode("sign", () => ({ by: answer })).addEdge(START, "sign");
 }
 
-it("decides where each run goes, and is given the thread to decide by", async () => {
+it("a custom strategy chooses each run's worker by its thread ID", async () => {
   const folder = await mkdtemp(join(tmpdir(), "agentmatic-strategy-"));
   open.push(() => rm(folder, { recursive: true, force: true }));
   const addresses: string[] = [];

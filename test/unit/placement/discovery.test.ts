@@ -4,17 +4,17 @@ import { DiscoveredAddresses, missesBeforeRemoval } from "../../../src/placement
 const never = () => false;
 const always = () => true;
 
-test("what is new in an answer is added once", () => {
+test("adds each new address once", () => {
   const roster = new DiscoveredAddresses();
   expect(roster.update(["a", "b", "a"], never)).toEqual({ add: ["a", "b"], remove: [] });
   expect(roster.update(["b", "c"], never)).toEqual({ add: ["c"], remove: [] });
 });
 
-test("an address is let go only after several answers in a row without it, and only where it is not used", () => {
+test("removes an address only after consecutive misses, and only if it is not in use", () => {
   const roster = new DiscoveredAddresses();
   roster.update(["a", "b"], never);
   for (let n = 1; n < missesBeforeRemoval; n++) expect(roster.update(["b"], never).remove).toEqual([]);
-  // It was there again: the count begins anew.
+  // Seeing the address again resets its miss count.
   expect(roster.update(["a", "b"], never)).toEqual({ add: [], remove: [] });
   for (let n = 1; n < missesBeforeRemoval; n++) expect(roster.update(["b"], never).remove).toEqual([]);
   expect(roster.update(["b"], always).remove).toEqual([]);
@@ -22,7 +22,7 @@ test("an address is let go only after several answers in a row without it, and o
   expect(roster.update(["a", "b"], never).add).toEqual(["a"]);
 });
 
-test("an empty answer takes nothing away, however often it comes", () => {
+test("removes nothing after empty lookups", () => {
   const roster = new DiscoveredAddresses();
   roster.update(["a"], never);
   for (let n = 0; n < 10; n++) expect(roster.update([], never)).toEqual({ add: [], remove: [] });

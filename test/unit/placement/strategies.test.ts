@@ -21,7 +21,7 @@ function worker(workerId: string, slots = 1_000): Spot {
 const workers = (count: number, slots?: number) => Array.from({ length: count }, (_, at) => worker(`w-${at}`, slots));
 const runOn = (threadId: string): Placeable => ({ runId: `run of ${threadId}`, threadId, graph });
 
-/** As the placer does it. */
+/** Chooses a worker in the same way as the coordinator. */
 function place(strategy: Strategy, all: readonly WorkerView[], threadId: string): Spot {
   const { workers: fit, eligible } = findCandidates(all, runOn(threadId));
   return strategy.choose(fit, runOn(threadId), eligible) as Spot;
@@ -34,7 +34,7 @@ function homes(all: readonly WorkerView[], threads: readonly string[]): Map<stri
 
 const threads = Array.from({ length: 2_000 }, (_, at) => `thread-${at}`);
 
-test("consistent-hash: the threads of a worker that leaves move, and no other", () => {
+test("consistent-hash: removing a worker moves only its threads", () => {
   const all = workers(20);
   const before = homes(all, threads);
   for (const gone of all) {
@@ -45,7 +45,7 @@ test("consistent-hash: the threads of a worker that leaves move, and no other", 
   }
 });
 
-test("consistent-hash: a worker that joins takes its part, and nothing moves between the others", () => {
+test("consistent-hash: adding a worker moves a fair share of threads to it and no others", () => {
   const all = workers(20);
   const before = homes(all, threads);
   const moved = [...homes([...all, worker("new")], threads)].filter(
@@ -56,18 +56,18 @@ test("consistent-hash: a worker that joins takes its part, and nothing moves bet
   expect(moved.length / threads.length).toBeLessThan(1.5 / 21);
 });
 
-test("consistent-hash: every coordinator knows the same home, in whatever order it met the workers", () => {
+test("consistent-hash: placement does not depend on the order of workers", () => {
   const all = workers(50);
   expect(homes([...all].reverse(), threads)).toEqual(homes(all, threads));
 });
 
-test("consistent-hash: no worker of 1,000 is above 1.25 times the mean, however the threads are skewed", () =>
+test("consistent-hash: none of 1,000 workers exceeds 1.25 times the mean load under skew", () =>
   replayable((random) => {
     const all = workers(1_000);
     const strategy = resolveStrategy("consistent-hash");
     let over = 0;
     for (let placed = 1; placed <= 5_000; placed++) {
-      // Half of the runs are of a hundred threads.
+      // Half of the runs belong to 100 hot threads.
       const among = random() < 0.5 ? 100 : 1_000_000;
       const chosen = place(strategy, all, `thread-${Math.floor(random() * among)}`);
       chosen.active++;
@@ -77,7 +77,7 @@ test("consistent-hash: no worker of 1,000 is above 1.25 times the mean, however 
     expect(over).toBe(0);
   }));
 
-test("consistent-hash: a thread whose worker is full goes to the next one, and comes back", () => {
+test("consistent-hash: a thread uses the next worker only while its own is full", () => {
   const all = workers(10);
   const strategy = resolveStrategy("consistent-hash");
   const home = place(strategy, all, "t");
@@ -89,7 +89,7 @@ test("consistent-hash: a thread whose worker is full goes to the next one, and c
   expect(place(strategy, all, "t")).toBe(home);
 });
 
-test("consistent-hash: where those below the bound are full of others' runs, the least loaded of the rest takes it", () => {
+test("consistent-hash: falls back to the least loaded worker when none under the load limit has permits", () => {
   const [full, busy, busier] = workers(3) as [Spot, Spot, Spot];
   full.permits = 0;
   busy.active = 50;
@@ -97,7 +97,7 @@ test("consistent-hash: where those below the bound are full of others' runs, the
   expect(place(resolveStrategy("consistent-hash"), [full, busier, busy], "t")).toBe(busy);
 });
 
-test("least-loaded takes the most free permits, round-robin each in turn", () => {
+test("least-loaded picks the worker with the most permits, and round-robin cycles through them", () => {
   const all = workers(3, 4);
   all[1]!.permits = 5;
   expect(place(resolveStrategy("least-loaded"), all, "t")).toBe(all[1]);
@@ -106,7 +106,7 @@ test("least-loaded takes the most free permits, round-robin each in turn", () =>
   expect(turns).toEqual(["w-0", "w-1", "w-2", "w-0"]);
 });
 
-test("a peer keeps runs to itself while it has a slot and time for them", () => {
+test("a peer prefers its local worker while that has permits and a responsive event loop", () => {
   const strategy = preferLocalWorker("w-1", resolveStrategy("least-loaded"));
   const all = workers(3);
   const own = all[1]!;

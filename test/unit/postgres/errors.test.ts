@@ -3,11 +3,11 @@ import { toStoreError } from "../../../adapters/postgres/errors.ts";
 import { transientCodes } from "../../../src/run/store/transient-errors.ts";
 
 it.each([
-  ["an error of its disk", "58030", true],
+  ["a disk I/O error", "58030", true],
   ["a full disk", "53100", true],
-  ["a privilege that is missing", "42501", true],
-  ["damaged data", "XX001", false],
-])("where the server tells of %s (%s), a run waits: %s", (_, code, waits) => {
+  ["a missing privilege", "42501", true],
+  ["corrupt data", "XX001", false],
+])("classifies %s (%s) as transient: %s", (_, code, waits) => {
   expect(transientCodes.includes(toStoreError({ code, severity_local: "ERROR" }).code)).toBe(waits);
 });
 

@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { RaftLog } from "../../../src/raft/log/raft-log.ts";
 import { append, entry, follower, termsOf } from "./in-memory-network.ts";
 
-/** A follower that has entries 2 to 5, of terms 2, 2, 3, 3, and knows that 3 is committed. */
+/** Creates a follower with entries 2 to 5 in terms 2, 2, 3 and 3, and commit index 3. */
 function filled() {
   const member = follower();
   member.node.step(append(3, [1, 1], [2, 2, 3, 3], 3));
@@ -11,7 +11,7 @@ function filled() {
 }
 
 describe("a follower", () => {
-  it("takes entries only behind one that it has with the same term", () => {
+  it("rejects entries unless the previous index and term match", () => {
     const member = filled();
     member.node.step(append(4, [5, 2], [4]));
     member.node.step(append(4, [7, 3], [4]));
@@ -22,14 +22,14 @@ describe("a follower", () => {
     expect(termsOf(member)).toEqual([1, 2, 2, 3, 3]);
   });
 
-  it("replaces its own where they differ, from there on", () => {
+  it("overwrites its log from the first conflicting entry", () => {
     const member = filled();
     member.node.step(append(4, [3, 2], [3, 4]));
     expect(member.work()).toMatchObject([{ index: 5 }]);
     expect(termsOf(member)).toEqual([1, 2, 2, 3, 4]);
   });
 
-  it("keeps what it has when an old message with a part of it comes late, or again", () => {
+  it("does not truncate its log on a delayed or duplicate append", () => {
     const member = filled();
     member.node.step(append(3, [3, 2], [3], 3));
     member.node.step(append(3, [1, 1], [2], 1));
@@ -37,9 +37,9 @@ describe("a follower", () => {
     expect([termsOf(member), member.node.status().commit]).toEqual([[1, 2, 2, 3, 3], 3]);
   });
 
-  it("never gives up what is committed", () => {
+  it("never overwrites committed entries", () => {
     const member = filled();
-    // No leader can have this, since a majority has another entry there.
+    // No valid leader can send this, because a majority has a different entry at that index.
     member.node.step(append(4, [2, 2], [4, 4], 4));
     expect(member.work()).toMatchObject([{ index: 3 }]);
     expect(termsOf(member)).toEqual([1, 2, 2, 3, 3]);
@@ -47,7 +47,7 @@ describe("a follower", () => {
     expect(() => log.maybeAppend(2, 2, [entry(3, 4)], 4)).toThrow("entry 3 conflicts");
   });
 
-  it("takes from its leader's word only what the message covers", () => {
+  it("advances its commit index only to the last entry of the message", () => {
     const member = filled();
     member.node.step(append(3, [3, 2], [3], 99));
     expect(member.node.status().commit).toBe(4);
@@ -58,11 +58,11 @@ describe("a malformed message", () => {
   const heartbeat = { type: "heartbeat", from: 2, to: 1, term: 3, commit: 0 } as const;
 
   it.each([
-    ["a number that is not exact", { ...heartbeat, term: 2 ** 53 }, "message.term"],
-    ["half an index", { ...heartbeat, commit: 1.5 }, "message.commit"],
+    ["an unsafe integer", { ...heartbeat, term: 2 ** 53 }, "message.term"],
+    ["a fractional index", { ...heartbeat, commit: 1.5 }, "message.commit"],
     ["a gap", { ...append(3, [1, 1], []), entries: [entry(3, 3)] }, "message.entries"],
-    ["terms that fall", append(3, [1, 1], [3, 2]), "message.entries"],
-  ])("with %s is refused by name, and changes nothing", (_, message, field) => {
+    ["decreasing terms", append(3, [1, 1], [3, 2]), "message.entries"],
+  ])("with %s is rejected without changing state", (_, message, field) => {
     const { node } = follower();
     expect(() => node.step(message)).toThrow(field);
     expect([node.hasReady(), node.status().term]).toEqual([false, 0]);

@@ -9,7 +9,7 @@ describe("a new leader", () => {
     expect(network.member(1).log.entries(2, 3, 1)).toMatchObject([{ type: "normal", data: new Uint8Array() }]);
   });
 
-  it("does not commit an older term's entry by counting, but with one of its own (paper, figure 8)", () => {
+  it("commits an older term's entry only along with one from its own term (Raft paper, figure 8)", () => {
     const member = follower({ preVote: false });
     member.node.step(append(2, [1, 1], [2, 2]));
     member.work();
@@ -27,7 +27,7 @@ describe("a new leader", () => {
 });
 
 describe("an entry", () => {
-  it("is committed once a majority has it, and the others are told", () => {
+  it("is committed once a majority has it, and is then applied on all members", () => {
     const network = new Network([1, 2, 3, 4, 5]);
     network.elect(1);
     network.passes = ({ from, type }) => type !== "append-response" || from === 2;
@@ -38,7 +38,7 @@ describe("an entry", () => {
     expect([...network.members.values()].map(({ applied }) => applied)).toEqual(Array(5).fill(["a"]));
   });
 
-  it("is not committed twice by answers that come again", () => {
+  it("is not committed by duplicate acknowledgements from one follower", () => {
     const network = new Network([1, 2, 3, 4, 5]);
     network.elect(1);
     network.passes = ({ type }) => type !== "append-response";

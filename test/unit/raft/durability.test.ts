@@ -4,8 +4,8 @@ import { append, conf, follower, Member, Network, termsOf } from "./in-memory-ne
 
 const request = { from: 2, to: 1, lastIndex: 1, lastTerm: 1, transfer: false, commit: 1, commitTerm: 1 } as const;
 
-describe("what is said has been stored before", () => {
-  it("a vote comes out together with the hard state that remembers it, to be stored first", () => {
+describe("persisting before sending", () => {
+  it("emits a vote together with the hard state that must be synced first", () => {
     const { node } = follower();
     node.step({ ...request, type: "vote", term: 4 });
     const { hardState, mustSync, messages } = node.ready();
@@ -13,7 +13,7 @@ describe("what is said has been stored before", () => {
     expect([mustSync, messages.length]).toEqual([true, 1]);
   });
 
-  it("a vote alone is durable as well, in a term that is known already", () => {
+  it("syncs a vote even if the term is unchanged", () => {
     const member = follower();
     member.node.step({ ...request, type: "vote", term: 4, lastTerm: 0 });
     member.work();
@@ -30,7 +30,7 @@ describe("what is said has been stored before", () => {
     expect(member.work()).toMatchObject([{ type: "vote-response", to: 3, granted: false }]);
   });
 
-  it("entries come out together with the answer that promises them", () => {
+  it("emits entries together with their acknowledgement", () => {
     const { node } = follower();
     node.step(append(2, [1, 1], [2, 2]));
     const { entries, mustSync, messages } = node.ready();
@@ -39,7 +39,7 @@ describe("what is said has been stored before", () => {
     expect(messages).toMatchObject([{ type: "append-response", index: 3 }]);
   });
 
-  it("an answer to what arrives while the disk is busy waits for the next turn", () => {
+  it("defers responses to the next Ready while one is being persisted", () => {
     const { node } = follower();
     node.step(append(2, [1, 1], [2]));
     const { messages } = node.ready();
@@ -48,7 +48,7 @@ describe("what is said has been stored before", () => {
     expect(() => node.ready()).toThrow(expect.objectContaining({ code: "FailedPrecondition" }));
   });
 
-  it("entries that another leader replaces while they are being stored are stored anew", () => {
+  it("persists the replacements of entries that a new leader overwrites during a write", () => {
     const member = follower();
     member.node.step(append(2, [1, 1], [2, 2, 2]));
     const ready = member.node.ready();
@@ -59,7 +59,7 @@ describe("what is said has been stored before", () => {
     expect(termsOf(member)).toEqual([1, 2, 3]);
   });
 
-  it("entries before those are not stored a second time: the write might be torn, and they are promised", () => {
+  it("does not rewrite the acknowledged entries before a conflict, which a torn write could lose", () => {
     const { node } = follower();
     node.step(append(2, [1, 1], [2, 2, 2]));
     node.ready();
@@ -68,7 +68,7 @@ describe("what is said has been stored before", () => {
     expect(node.ready().entries.map(({ index }) => index)).toEqual([3]);
   });
 
-  it("how far the log is committed may be lost, but not where entries that came later are kept", () => {
+  it("does not sync a commit index by itself, but repeats it with the next entries", () => {
     const member = follower();
     const { node } = member;
     node.step(append(2, [1, 1], [2]));
@@ -83,7 +83,7 @@ describe("what is said has been stored before", () => {
 });
 
 describe("a member whose disk is lost", () => {
-  it("stops when it is told that something is committed which it does not have", () => {
+  it("fails with DataLoss on a commit index beyond its log", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.propose(1, "a");
@@ -96,13 +96,13 @@ describe("a member whose disk is lost", () => {
     expect(() => heartbeat && wiped.node.step(heartbeat)).toThrow(expect.objectContaining({ code: "DataLoss" }));
   });
 
-  it("does not start where the stored hard state is ahead of the stored log", () => {
+  it("does not start if the stored commit index is ahead of the stored log", () => {
     const log = new MemoryLog(conf([1, 2, 3]));
     log.setHardState({ term: 2, vote: 0, commit: 7 });
     expect(() => new Member(1, log, {})).toThrow(/7 is committed.* 1\b/);
   });
 
-  it("comes back under a new id, as a learner first", () => {
+  it("rejoins as a learner with a new ID", () => {
     const network = new Network([1, 2, 3, 4], {}, conf([1, 2, 3]));
     network.elect(1);
     network.propose(1, "a");

@@ -13,7 +13,7 @@ describe("a vote", () => {
     [3, 3, true, "an equal log"],
     [3, 4, true, "the same term and a longer log"],
     [4, 2, true, "a shorter log of a newer term"],
-  ])("for a log that ends in term %i at %i: %s (%s)", (lastTerm, lastIndex, granted) => {
+  ])("for a log ending in term %i at index %i is granted: %s (%s)", (lastTerm, lastIndex, granted) => {
     const member = follower();
     member.node.step(append(3, [1, 1], [2, 3]));
     member.work();
@@ -22,14 +22,14 @@ describe("a vote", () => {
     expect(member.work()).toMatchObject([{ granted }]);
   });
 
-  it("goes to one member in a term, who may ask again", () => {
+  it("is granted to one candidate per term, including its repeated requests", () => {
     const member = follower();
     for (const from of [3, 2, 3]) member.node.step(request("vote", 5, 1, 1, from));
     const answers = member.work().map((message) => "granted" in message && message.granted);
     expect(answers).toEqual([true, false, true]);
   });
 
-  it("counts once, however often its answer arrives", () => {
+  it("counts once even if its response is duplicated", () => {
     const network = new Network([1, 2, 3, 4, 5], { preVote: false });
     network.passes = ({ type }) => type !== "vote";
     network.elect(1);
@@ -42,7 +42,7 @@ describe("a vote", () => {
 });
 
 describe("an election", () => {
-  it("does not come while the leader is heard", () => {
+  it("does not start while heartbeats arrive", () => {
     const { node } = follower();
     for (let at = 0; at < 3 * electionTicks; at++) {
       if (at % 5 === 0) node.step({ type: "heartbeat", from: 2, to: 1, term: 1, commit: 0 });
@@ -51,7 +51,7 @@ describe("an election", () => {
     expect(node.status().role).toBe("follower");
   });
 
-  it("comes after silence, at a random time", () => {
+  it("starts after a randomized timeout", () => {
     const waits = [0, 4, 9].map((random) => {
       const { node } = follower({ random: () => random });
       let ticks = 0;
@@ -63,7 +63,7 @@ describe("an election", () => {
 });
 
 describe("pre-vote with check-quorum", () => {
-  it("a member that was cut off does not depose the leader when it is back", () => {
+  it("a member does not depose the leader when it returns from a partition", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.cut(3);
@@ -75,7 +75,7 @@ describe("pre-vote with check-quorum", () => {
     expect(network.node(3).status()).toMatchObject({ role: "follower", term: 1, leader: 1 });
   });
 
-  it("a member of a higher term is brought back, though its votes are ignored", () => {
+  it("a member with a higher term rejoins even though its vote requests are ignored", () => {
     const network = new Network([1, 2, 3], { preVote: false });
     network.elect(1);
     network.cut(3);
@@ -87,7 +87,7 @@ describe("pre-vote with check-quorum", () => {
     expect(network.node(3).status()).toMatchObject({ role: "follower", leader: 1 });
   });
 
-  it("a leader that hears nobody steps down", () => {
+  it("an isolated leader steps down", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.cut(1);
@@ -95,7 +95,7 @@ describe("pre-vote with check-quorum", () => {
     expect(network.node(1).status()).toMatchObject({ role: "follower", leader: 0 });
   });
 
-  it("who hears its leader does not vote for another", () => {
+  it("a follower with an active leader ignores vote requests", () => {
     const member = follower();
     member.node.step(append(2, [1, 1], []));
     member.work();
@@ -106,7 +106,7 @@ describe("pre-vote with check-quorum", () => {
 });
 
 describe("when the leader's connections break", () => {
-  it("the others take turns, so that they do not split the votes", () => {
+  it("followers stagger their campaigns to avoid a split vote", () => {
     const network = new Network([1, 2, 3, 4, 5]);
     network.elect(2);
     network.cut(2);
@@ -115,7 +115,7 @@ describe("when the leader's connections break", () => {
     expect(network.leaders()).toEqual([1, 2]);
   });
 
-  it("who notices it later answers who has asked before", () => {
+  it("a follower that notices later answers the earlier pre-vote request", () => {
     const network = new Network([1, 2, 3]);
     network.elect(2);
     network.cut(2);
@@ -127,7 +127,7 @@ describe("when the leader's connections break", () => {
     expect(network.leaders()).toEqual([1, 2]);
   });
 
-  it("the next one tries if the first cannot win", () => {
+  it("the next follower campaigns if the first cannot win", () => {
     const network = new Network([1, 2, 3]);
     network.elect(2);
     network.cut(1);
@@ -140,7 +140,7 @@ describe("when the leader's connections break", () => {
     expect(network.leaders()).toEqual([2, 3]);
   });
 
-  it("a leader that its driver knows to be alone steps down, in its own term", () => {
+  it("stepDown() demotes the leader without changing the term", () => {
     const network = new Network([1, 2, 3]);
     network.elect(2);
     for (const id of [1, 2]) network.node(id).stepDown();
@@ -148,7 +148,7 @@ describe("when the leader's connections break", () => {
     expect(network.node(1).status().leader).toBe(2);
   });
 
-  it("a leader that lives stays", () => {
+  it("a false alarm does not depose a live leader", () => {
     const network = new Network([1, 2, 3]);
     network.elect(2);
     network.node(1).leaderLost();
@@ -157,7 +157,7 @@ describe("when the leader's connections break", () => {
     expect(network.node(1).status()).toMatchObject({ role: "follower", term: 1, leader: 2 });
   });
 
-  it("who hears it again is as patient with it as before", () => {
+  it("a heartbeat restores a follower's full election timeout", () => {
     const network = new Network([1, 2, 3]);
     network.elect(2);
     network.node(3).leaderLost();

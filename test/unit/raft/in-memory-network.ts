@@ -1,6 +1,6 @@
 /**
- * A few members in one process, driven as `Ready` asks for it, with a network that delivers at once and in order. Time
- * passes only by `tick`, so a test decides who waits longest.
+ * Drives Raft members in one process over a network that delivers immediately and in order. Time advances only through
+ * `tick`, so the test decides which member times out first.
  */
 import {
   type ConfState,
@@ -24,19 +24,19 @@ export function conf(voters: readonly MemberId[], rest: Partial<ConfState> = {})
 export const text = (data: Uint8Array) => new TextDecoder().decode(data);
 export const bytes = (value: string) => new TextEncoder().encode(value);
 
-/** Options of one member; elections come after exactly `electionTicks`, and nobody else's random number matters. */
+/** Builds options without jitter, so that an election starts after exactly `electionTicks`. */
 export function options(id: MemberId, storage: MemoryLog, more: Partial<RaftOptions> = {}): RaftOptions {
   return { id, storage, electionTicks, heartbeatTicks: 1, random: () => 0, ...more };
 }
 
-/** A member with the least of drivers. */
+/** A Raft node with a minimal driver. */
 export class Member {
   readonly id: MemberId;
   readonly log: MemoryLog;
   readonly #more: Partial<RaftOptions>;
   node: RaftNode;
   conf: ConfState;
-  /** What was applied, and the places up to which snapshots were installed. */
+  /** The applied values, and a marker with the index of each installed snapshot. */
   readonly applied: string[] = [];
   readonly reads: ReadState[] = [];
 
@@ -48,7 +48,7 @@ export class Member {
     this.node = new RaftNode(options(id, log, more));
   }
 
-  /** Does what the next `Ready` asks for, and gives what is to be sent. */
+  /** Processes the next `Ready` and returns the messages to send. */
   work(): readonly Message[] {
     const ready = this.node.ready();
     this.store(ready);
@@ -77,7 +77,7 @@ export class Member {
     else if (entry.data.length > 0) this.applied.push(text(entry.data));
   }
 
-  /** All that was not stored is gone; what follows the snapshot is applied again. */
+  /** Discards volatile state. The entries after the snapshot will be applied again. */
   restart(): void {
     this.applied.length = 0;
     this.conf = this.log.initialState().conf;
@@ -93,12 +93,12 @@ export class Member {
 
 export class Network {
   readonly members: ReadonlyMap<MemberId, Member>;
-  /** False for a message that is to be lost. */
+  /** Returns false to drop a message. */
   passes: (message: Message) => boolean = () => true;
   readonly #queue: Message[] = [];
 
   constructor(ids: readonly MemberId[], more: Partial<RaftOptions> = {}, start: ConfState = conf(ids)) {
-    // Who is not in the first configuration joins later, and starts without one.
+    // A member outside the initial configuration joins later, so it starts without one.
     const isFounder = (id: MemberId) => start.voters.includes(id) || start.learners.includes(id);
     this.members = new Map(
       ids.map((id) => [id, new Member(id, new MemoryLog(isFounder(id) ? start : undefined), more)]),
@@ -107,7 +107,7 @@ export class Network {
 
   member(id: MemberId): Member {
     const member = this.members.get(id);
-    if (!member) throw new Error(`there is no member ${id}`);
+    if (!member) throw new Error(`Unknown member ${id}`);
     return member;
   }
 
@@ -142,7 +142,7 @@ export class Network {
     this.passes = () => true;
   }
 
-  /** Until nobody has anything to say. */
+  /** Delivers messages until none are left. */
   settle(): void {
     for (let at = 0; at < deliveriesMax; at++) {
       for (const member of this.members.values()) {
@@ -152,7 +152,7 @@ export class Network {
       if (!message) return;
       if (this.passes(message)) this.members.get(message.to)?.node.step(message);
     }
-    throw new Error("the members do not stop talking");
+    throw new Error(`The network did not settle within ${deliveriesMax} messages`);
   }
 
   leaders(): readonly MemberId[] {
@@ -160,7 +160,7 @@ export class Network {
   }
 }
 
-/** A follower of three, whose leader is played by the test. */
+/** Creates a follower in a group of three. The test acts as its leader. */
 export function follower(more: Partial<RaftOptions> = {}): Member {
   return new Member(1, new MemoryLog(conf([1, 2, 3])), more);
 }
@@ -169,7 +169,7 @@ export function entry(index: number, term: number, value = `${index}.${term}`): 
   return { type: "normal", index, term, data: bytes(value) };
 }
 
-/** As the leader of a term sends it: entries of these terms behind `prev`. */
+/** Builds an append message from leader 2, with one entry after `prev` for each of `terms`. */
 export function append(
   term: number,
   prev: readonly [index: number, term: number],
@@ -180,7 +180,7 @@ export function append(
   return { type: "append", from: 2, to: 1, term, prevIndex: prev[0], prevTerm: prev[1], entries, commit };
 }
 
-/** The terms of all entries, from the founders' snapshot on. */
+/** Returns the term of the initial snapshot, followed by the terms of all entries. */
 export function termsOf({ log }: Member): readonly number[] {
   const first = log.firstIndex() - 1;
   return Array.from({ length: log.lastIndex() - first + 1 }, (_, at) => log.term(first + at));

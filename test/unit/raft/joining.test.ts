@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { conf, Network } from "./in-memory-network.ts";
 
-test("who joins later learns who the first members were, which no entry says", () => {
+test("a new member learns the initial membership, which is in no log entry", () => {
   const network = new Network([1, 2, 3, 4], {}, conf([1, 2, 3]));
   network.elect(1);
   network.node(1).proposeConfChange({ transition: "auto", steps: [{ type: "add-voter", id: 4 }] });
@@ -10,7 +10,7 @@ test("who joins later learns who the first members were, which no entry says", (
   expect(network.member(4).conf).toEqual(conf([1, 2, 3, 4]));
 });
 
-test("a membership change that is applied while a snapshot waits leaves the snapshot's membership alone", () => {
+test("applying a membership change does not overwrite the membership of a pending snapshot", () => {
   const member = new Network([1, 2, 3]).member(3);
   const { node } = member;
   const sent = { from: 1, to: 3, term: 1 };

@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
 import { bytes, conf, electionTicks, Network } from "./in-memory-network.ts";
 
-describe("a transfer of leadership", () => {
-  it("happens at once, although the others have just heard their leader", () => {
+describe("a leadership transfer", () => {
+  it("completes immediately despite recent heartbeats", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.node(1).transferLeadership(3);
@@ -11,7 +11,7 @@ describe("a transfer of leadership", () => {
     expect(network.node(1).status()).toMatchObject({ role: "follower", leader: 3 });
   });
 
-  it("may be asked for at a follower", () => {
+  it("can be requested on a follower", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.node(2).transferLeadership(2);
@@ -19,7 +19,7 @@ describe("a transfer of leadership", () => {
     expect(network.leaders()).toEqual([2]);
   });
 
-  it("brings the other one up to date first, and takes no proposals meanwhile", () => {
+  it("catches the target up first, and rejects proposals meanwhile", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.passes = ({ to, type }) => to !== 3 || type !== "append";
@@ -32,7 +32,7 @@ describe("a transfer of leadership", () => {
     expect([network.leaders(), network.member(3).applied]).toEqual([[3], ["a"]]);
   });
 
-  it("is given up when it takes longer than an election", () => {
+  it("is aborted after an election timeout", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.cut(3);
@@ -44,7 +44,7 @@ describe("a transfer of leadership", () => {
     expect(network.node(1).propose(bytes("a"))).toBeUndefined();
   });
 
-  it("does not go to a learner, a stranger, or the leader itself", () => {
+  it("is ignored for a learner, a non-member or the leader itself", () => {
     const network = new Network([1, 2, 3, 4], {}, conf([1, 2, 3], { learners: [4] }));
     network.elect(1);
     for (const id of [4, 5, 1]) {

@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { MemoryLog, type RaftOptions } from "../../../src/raft/mod.ts";
 import { append, bytes, conf, follower, Member, Network } from "./in-memory-network.ts";
 
-/** A leader of three whose followers do not answer, and the entries that it sends to one of them for each proposal. */
+/** Creates a leader whose two followers' responses are dropped. */
 function unanswered(more: Partial<RaftOptions>) {
   const network = new Network([1, 2, 3], more);
   network.elect(1);
@@ -11,8 +11,8 @@ function unanswered(more: Partial<RaftOptions>) {
   return { network, node };
 }
 
-describe("what is in flight is bounded:", () => {
-  it("messages to a follower that does not answer", () => {
+describe("limits", () => {
+  it("the in-flight messages to an unresponsive follower", () => {
     const { network, node } = unanswered({ inflightMax: 3 });
     let sent = 0;
     network.passes = ({ from, to, type }) => {
@@ -26,14 +26,14 @@ describe("what is in flight is bounded:", () => {
     expect(node.status().progress[1]?.match).toBe(12);
   });
 
-  it("their bytes", () => {
+  it("the in-flight bytes to an unresponsive follower", () => {
     const { network, node } = unanswered({ inflightBytesMax: 1000 });
     for (let at = 0; at < 10; at++) network.propose(1, "a".repeat(400));
-    // Three messages reach it: 424 bytes each.
+    // Three messages of 424 bytes each reach the limit.
     expect(node.status().progress[1]?.next).toBe(6);
   });
 
-  it("the size of a message, but for an entry that is larger", () => {
+  it("the size of a message, except for a single larger entry", () => {
     const { network, node } = unanswered({ messageBytesMax: 100, inflightMax: 1 });
     for (const size of [10, 10, 10, 500, 10]) network.propose(1, "a".repeat(size));
     const counts: number[] = [];
@@ -47,7 +47,7 @@ describe("what is in flight is bounded:", () => {
     expect(node.status().commit).toBe(7);
   });
 
-  it("proposals that are not committed yet", () => {
+  it("uncommitted proposals", () => {
     const { network, node } = unanswered({ uncommittedBytesMax: 10 });
     expect([6, 6, 4].map((size) => node.propose(bytes("a".repeat(size))))).toEqual([undefined, "too-much", undefined]);
     network.heal();
@@ -55,7 +55,7 @@ describe("what is in flight is bounded:", () => {
     expect(node.propose(bytes("aaaaaa"))).toBeUndefined();
   });
 
-  it("proposals on their way to the leader", () => {
+  it("proposals being forwarded to the leader", () => {
     const network = new Network([1, 2, 3], { uncommittedBytesMax: 10 });
     network.elect(1);
     const { node } = network.member(2);
@@ -64,7 +64,7 @@ describe("what is in flight is bounded:", () => {
     expect(node.propose(bytes("aaaaaa"))).toBeUndefined();
   });
 
-  it("what is given out to be applied at once", () => {
+  it("the committed entries in one Ready", () => {
     const { node } = follower({ committedBytesMax: 60 });
     node.step(append(2, [1, 1], [2, 2, 2, 2, 2], 6));
     expect(node.ready().committed.map(({ index }) => index)).toEqual([2, 3]);
@@ -72,13 +72,13 @@ describe("what is in flight is bounded:", () => {
     expect(node.hasReady()).toBe(true);
   });
 
-  it("messages that nobody fetches", () => {
+  it("outgoing messages that the driver has not collected", () => {
     const { node } = follower();
     for (let at = 0; at < 70_000; at++) node.step({ type: "heartbeat", from: 2, to: 1, term: 2, commit: 0 });
     expect(node.ready().messages).toHaveLength(65_536);
   });
 
-  it("reads that wait", () => {
+  it("pending reads", () => {
     const { node } = unanswered({});
     const refusals = Array.from({ length: 65_537 }, (_, at) => node.readIndex(String(at)));
     expect([refusals.indexOf("too-much"), refusals.at(-2)]).toEqual([65_536, undefined]);
@@ -88,13 +88,13 @@ describe("what is in flight is bounded:", () => {
 describe("settings", () => {
   const start = (more: Partial<RaftOptions>) => () => new Member(1, new MemoryLog(conf([1])), more);
 
-  it("are refused by name", () => {
+  it("rejects invalid values and names the field", () => {
     expect(start({ heartbeatTicks: 10 })).toThrow(/^electionTicks: .*heartbeatTicks/);
     expect(start({ inflightMax: 0 })).toThrow(/^inflightMax: .*0/);
     expect(start({ id: 1.5 })).toThrow(/^id: .*1\.5/);
   });
 
-  it("a first membership that later members would not get is refused", () => {
+  it("rejects an initial membership that later members could not receive", () => {
     class Bare extends MemoryLog {
       override initialState() {
         return { ...super.initialState(), conf: conf([1, 2, 3]) };
@@ -105,7 +105,7 @@ describe("settings", () => {
 });
 
 describe("a step", () => {
-  it("takes as long with a long log as with a short one", () => {
+  it("does not scan a long log to reject an append", () => {
     const looked = [1_000, 100_000].map((length) => {
       const log = new Counted(conf([1, 2, 3]));
       log.append(

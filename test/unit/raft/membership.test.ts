@@ -12,12 +12,12 @@ function change(transition: ConfChange["transition"], ...steps: readonly Short[]
   return { transition, steps: full };
 }
 
-describe("a change of the membership", () => {
+describe("a membership change", () => {
   it.each<[string, ConfState, ConfChange, ConfState]>([
     ["adds a voter", conf([1, 2, 3]), change("auto", "+4"), conf([1, 2, 3, 4])],
     ["adds a learner", conf([1, 2, 3]), change("auto", "~4"), conf([1, 2, 3], { learners: [4] })],
     ["promotes a learner", conf([1, 2, 3], { learners: [4] }), change("auto", "+4"), conf([1, 2, 3, 4])],
-    ["makes a voter a learner", conf([1, 2, 3]), change("auto", "~3"), conf([1, 2], { learners: [3] })],
+    ["demotes a voter", conf([1, 2, 3]), change("auto", "~3"), conf([1, 2], { learners: [3] })],
     ["removes", conf([1, 2, 3]), change("auto", "-3"), conf([1, 2])],
     [
       "with several steps begins a joint configuration",
@@ -26,7 +26,7 @@ describe("a change of the membership", () => {
       conf([1, 2, 4], { outgoing: [1, 2, 3], autoLeave: true }),
     ],
     [
-      "lets a voter of the outgoing half vote until its end, and makes it a learner then",
+      "defers a voter's demotion until the joint configuration ends",
       conf([1, 2, 3]),
       change("joint-explicit", "~3"),
       conf([1, 2], { outgoing: [1, 2, 3], learnersNext: [3] }),
@@ -37,12 +37,12 @@ describe("a change of the membership", () => {
       change("auto"),
       conf([1, 2], { learners: [3] }),
     ],
-    ["without steps does nothing where there is none", conf([1, 2]), change("auto"), conf([1, 2])],
+    ["without steps does nothing outside a joint configuration", conf([1, 2]), change("auto"), conf([1, 2])],
   ])("%s", (_, before, between, after) => {
     expect(applyChange(before, between)).toEqual(after);
   });
 
-  it("that leaves no voter is refused before it is in any log", () => {
+  it("that leaves no voter is rejected before it is appended", () => {
     const network = new Network([1]);
     network.elect(1);
     expect(() => network.node(1).proposeConfChange(change("auto", "-1"))).toThrow(/^change.steps: .*voters/);
@@ -50,7 +50,7 @@ describe("a change of the membership", () => {
     expect(network.node(1).status().lastIndex).toBe(2);
   });
 
-  it("leaves alone what is known of the members that stay", () => {
+  it("preserves the replication progress of the remaining members", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.cut(2);
@@ -59,7 +59,7 @@ describe("a change of the membership", () => {
     expect(network.node(1).status().progress[1]).toMatchObject({ id: 2, match: 2, state: "replicate" });
   });
 
-  it("waits until the one before is applied", () => {
+  it("is rejected until the previous change is applied", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     const { node } = network.member(1);
@@ -69,7 +69,7 @@ describe("a change of the membership", () => {
     expect(node.proposeConfChange(change("auto", "~5"))).toBeUndefined();
   });
 
-  it("waits for what an earlier leader may have left behind", () => {
+  it("is rejected while a previous leader's change may be pending", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.passes = ({ type }) => type !== "append-response";
@@ -84,7 +84,7 @@ describe("a change of the membership", () => {
 });
 
 describe("a member that has not applied a change yet", () => {
-  it("does not ask for votes: the majority it knows may be too old to meet that of a later one", () => {
+  it("does not campaign, because its outdated quorum might not overlap a newer one", () => {
     const { node } = follower();
     const entries = [{ type: "conf-change", index: 2, term: 1, change: change("auto", "+4") }] as const;
     node.step({ type: "append", from: 2, to: 1, term: 1, prevIndex: 1, prevTerm: 1, entries, commit: 2 });
@@ -95,7 +95,7 @@ describe("a member that has not applied a change yet", () => {
 });
 
 describe("a joint configuration", () => {
-  it("decides by both majorities, and is left by the leader", () => {
+  it("requires both majorities until the leader explicitly ends it", () => {
     const network = new Network([1, 2, 3, 4, 5], {}, conf([1, 2, 3]));
     network.elect(1);
     network.node(1).proposeConfChange(change("joint-explicit", "+4", "+5", "-2"));
@@ -103,7 +103,7 @@ describe("a joint configuration", () => {
     network.tick(1, 2);
     const joint = conf([1, 3, 4, 5], { outgoing: [1, 2, 3] });
     expect(network.member(4).conf).toEqual(joint);
-    // The new half could decide without them, the old one has only its leader.
+    // The new voters have a majority without 2 and 3, but the old voters do not.
     network.cut(2, 3);
     network.propose(1, "a");
     expect(network.member(1).applied).toEqual([]);
@@ -116,7 +116,7 @@ describe("a joint configuration", () => {
     expect(network.member(4).conf).toEqual(conf([1, 3, 4, 5]));
   });
 
-  it("is left by itself where the change says so, by the next leader too", () => {
+  it("ends automatically in joint-implicit mode, even after a leader change", () => {
     const network = new Network([1, 2, 3, 4, 5]);
     network.elect(1);
     const leaves = (entry: Entry) => entry.type === "conf-change" && entry.change.steps.length === 0;
@@ -132,7 +132,7 @@ describe("a joint configuration", () => {
 });
 
 describe("a learner", () => {
-  it("has the log, and neither votes nor counts", () => {
+  it("replicates the log, but does not campaign or count toward a quorum", () => {
     const network = new Network([1, 2, 3, 4], {}, conf([1, 2, 3], { learners: [4] }));
     network.elect(1);
     network.propose(1, "a");
@@ -146,7 +146,7 @@ describe("a learner", () => {
 });
 
 describe("a member that was removed", () => {
-  it("cannot depose the leader by a late answer of a higher term", () => {
+  it("cannot depose the leader with a late response from a higher term", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.node(1).proposeConfChange(change("auto", "-3"));
@@ -155,7 +155,7 @@ describe("a member that was removed", () => {
     expect(network.leaders()).toEqual([1]);
   });
 
-  it("stops leading, and the others go on", () => {
+  it("steps down as leader, and the others elect a new one", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.node(1).proposeConfChange(change("auto", "-1"));
@@ -167,12 +167,12 @@ describe("a member that was removed", () => {
     expect([network.leaders(), network.member(3).conf]).toEqual([[3], conf([2, 3])]);
   });
 
-  it("does not keep one from leading that has not heard of the removal, though its own log is longer", () => {
+  it("does not block, despite its longer log, the election of a member that missed the removal", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.node(1).proposeConfChange(change("joint-explicit", "-1", "-2"));
     network.settle();
-    // What 3 is told last: that it has the entry, not that this was enough.
+    // Member 3 receives the entry but never learns that it is committed.
     network.node(1).proposeConfChange(change("auto"));
     for (const value of ["a", "b"]) network.node(1).propose(bytes(value));
     const left = network.node(1).status().lastIndex - 2;

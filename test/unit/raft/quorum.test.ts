@@ -16,11 +16,11 @@ describe("majorities", () => {
     [[1, 2, 3], 4],
     [[1, 2, 3, 4], 3],
     [[1, 2, 3, 4, 5], 3],
-  ])("of %j have reached %i", (voters, index) => {
+  ])("of voters %j has reached index %i", (voters, index) => {
     expect(quorumValue({ voters, outgoing: [] }, (id) => 6 - id)).toBe(index);
   });
 
-  it("reach what more than half of both configurations have, and no more", () => {
+  it("commits the highest index that a majority of both configurations has", () => {
     fc.assert(
       fc.property(halves, fc.array(fc.integer({ min: 0, max: 9 }), { minLength: 7, maxLength: 7 }), (conf, match) => {
         const of = (id: MemberId) => match[id - 1] ?? 0;
@@ -39,7 +39,7 @@ describe("majorities", () => {
     );
   });
 
-  it("are won with enough votes in both configurations, lost once that cannot happen any more, and open in between", () => {
+  it("wins a vote with both majorities, loses it once that is impossible, and is otherwise undecided", () => {
     const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 7, maxLength: 7 });
     fc.assert(
       fc.property(halves, votes, (conf, given) => {

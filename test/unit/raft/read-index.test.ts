@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { append, follower, Network } from "./in-memory-network.ts";
 
 describe("a read", () => {
-  it("is answered with what is committed, to a follower as to the leader", () => {
+  it("returns the commit index on both the leader and a follower", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.propose(1, "a");
@@ -41,7 +41,7 @@ describe("a read", () => {
     expect(member.reads).toEqual([{ context: "a", index: 3 }]);
   });
 
-  it("shares its heartbeats with those that are asked in the same turn, but not with later ones", () => {
+  it("shares a heartbeat round with the reads of the same Ready, but not with later ones", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     const { node } = network.member(1);
@@ -53,7 +53,7 @@ describe("a read", () => {
     expect(node.ready().readStates.map(({ context }) => context)).toEqual(["a", "b"]);
   });
 
-  it("of a leader that is a majority by itself needs nobody", () => {
+  it("needs no heartbeat round when the leader is the only voter", () => {
     const network = new Network([1]);
     network.elect(1);
     network.node(1).readIndex("a");

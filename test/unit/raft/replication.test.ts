@@ -1,22 +1,22 @@
 import { describe, expect, it } from "vitest";
 import { Network } from "./in-memory-network.ts";
 
-describe("a log with a leader", () => {
-  it("is the same everywhere, and applied in order", () => {
+describe("replication", () => {
+  it("applies the same entries in order on every member", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     for (const value of ["a", "b", "c"]) network.propose(1, value);
     expect([...network.members.values()].map(({ applied }) => applied)).toEqual(Array(3).fill(["a", "b", "c"]));
   });
 
-  it("takes proposals by way of a follower", () => {
+  it("forwards a follower's proposal to the leader", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.propose(2, "a");
     expect(network.member(3).applied).toEqual(["a"]);
   });
 
-  it("is sent again from the last certain place on when a message was not delivered", () => {
+  it("resends from the match index after a delivery failure", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
     network.cut(3);
@@ -28,7 +28,7 @@ describe("a log with a leader", () => {
     expect(network.member(3).applied).toEqual(["a", "b"]);
   });
 
-  it("goes on without a minority, and brings it up to date afterwards", () => {
+  it("continues without a minority, and catches it up afterward", () => {
     const network = new Network([1, 2, 3, 4, 5]);
     network.elect(1);
     network.cut(4, 5);

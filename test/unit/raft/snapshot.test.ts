@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { append, bytes, conf, electionTicks, follower, Network } from "./in-memory-network.ts";
 
-/** Three members, of which the third has missed what the others have compacted. */
+/** Creates three members, the third of which lacks entries that the others have compacted. */
 function behind() {
   const network = new Network([1, 2, 3]);
   network.elect(1);
@@ -12,7 +12,7 @@ function behind() {
 }
 
 describe("a snapshot", () => {
-  it("goes to a member that lacks what is compacted, and entries follow it", () => {
+  it("is sent to a member that lacks compacted entries, followed by newer entries", () => {
     const network = behind();
     network.heal();
     network.tick(1, 2);
@@ -21,7 +21,7 @@ describe("a snapshot", () => {
     expect(network.node(1).status().progress[2]).toMatchObject({ state: "replicate", match: 5 });
   });
 
-  it("is sent once, and again when it has not arrived", () => {
+  it("is resent only after a delivery failure", () => {
     const network = behind();
     let snapshots = 0;
     network.passes = ({ type }) => {
@@ -36,7 +36,7 @@ describe("a snapshot", () => {
     expect(network.member(3).applied).toEqual(["snapshot 4"]);
   });
 
-  it("is not sent to a member that does not answer", () => {
+  it("is not sent to an unresponsive member", () => {
     const network = behind();
     let snapshots = 0;
     network.passes = ({ from, to, type }) => {
@@ -52,7 +52,7 @@ describe("a snapshot", () => {
     expect(network.member(3).applied).toEqual(["snapshot 4", "c"]);
   });
 
-  it("brings the membership of its place", () => {
+  it("carries the membership as of its index", () => {
     const network = new Network([1, 2, 3, 4], {}, conf([1, 2, 3]));
     network.elect(1);
     network.cut(3);
@@ -65,7 +65,7 @@ describe("a snapshot", () => {
     expect(network.node(3).status().conf).toEqual(conf([1, 2, 3], { learners: [4] }));
   });
 
-  it("and entries are never given out together: one would undo the other", () => {
+  it("is never in the same Ready as committed entries", () => {
     const { node, log } = follower();
     const snapshot = { index: 9, term: 2, conf: conf([1, 2, 3]), data: bytes("state") };
     node.step({ type: "snapshot", from: 2, to: 1, term: 2, snapshot });
@@ -78,7 +78,7 @@ describe("a snapshot", () => {
     expect(node.ready().committed.map(({ index }) => index)).toEqual([10]);
   });
 
-  it("that comes while entries are being applied is installed after them", () => {
+  it("that arrives while entries are being applied is installed after them", () => {
     const member = follower();
     member.node.step(append(2, [1, 1], [2, 2], 3));
     const ready = member.node.ready();
@@ -91,7 +91,7 @@ describe("a snapshot", () => {
     expect([member.applied, member.node.status().applied]).toEqual([["2.2", "3.2", "snapshot 9"], 9]);
   });
 
-  it("that comes while another one is being stored is installed after it", () => {
+  it("that arrives while another is being stored is installed after it", () => {
     const member = follower();
     const snapshot = { index: 9, term: 2, conf: conf([1, 2, 3]), data: bytes("state") };
     const sent = { type: "snapshot", from: 2, to: 1, term: 2 } as const;
@@ -104,7 +104,7 @@ describe("a snapshot", () => {
     expect([member.log.snapshot()?.index, member.node.status().applied]).toEqual([12, 12]);
   });
 
-  it("is where a member goes on after a restart, though older entries are kept for others", () => {
+  it("is the starting point after a restart, even if older entries are retained", () => {
     const network = new Network([1]);
     network.elect(1);
     for (const value of ["a", "b"]) network.propose(1, value);
@@ -115,7 +115,7 @@ describe("a snapshot", () => {
     expect([member.log.firstIndex(), member.applied]).toEqual([2, ["b"]]);
   });
 
-  it("that is older than what is committed, or equal to what is there, changes nothing", () => {
+  it("is not installed if the log already covers it", () => {
     const member = follower();
     member.node.step(append(2, [1, 1], [2, 2, 2], 2));
     member.work();

@@ -29,7 +29,7 @@ afterEach(() => installAuditKey(undefined));
 
 describe.each([
   ["hashes", undefined],
-  ["hashes with a key", key],
+  ["a keyed hash chain", key],
 ])("%s", (_, own) => {
   const evidence = appendAuditEvents(none(own !== undefined), whole, own);
   const changed = (change: (entries: AuditEntry[]) => unknown) => {
@@ -38,14 +38,14 @@ describe.each([
     return verifyAuditRecord({ ...evidence, entries }, own)?.seq;
   };
 
-  test("fit what was written, however it was written", () => {
+  test("verifies, and is the same for batched and single appends", () => {
     expect(verifyAuditRecord(evidence, own)).toBeUndefined();
     const single = whole.reduce((before, one) => appendAuditEvents(before, [one], own), none(own !== undefined));
     expect(single).toEqual(evidence);
   });
 
   test.each(evidence.entries.map(({ seq, event }) => [seq, event] as const))(
-    "tell that entry %i (%s) was changed, removed, added or moved",
+    "detects that entry %i (%s) was changed, removed, duplicated or moved",
     (seq) => {
       const at = seq - 1;
       const last = evidence.entries.length;
@@ -58,19 +58,19 @@ describe.each([
       }
       expect(changed((entries) => Object.assign(entries[at]!.store, { region: "us-east-1" }))).toBe(seq);
       expect(changed((entries) => Object.assign(entries[at]!, { regions: ["us-east-1"] }))).toBe(seq);
-      // The last one is missed by its run, which is over without an end: see the audit's tests.
+      // Removal of the last entry is detected by comparing with the run's status. See audit.test.ts.
       if (seq < last) expect(changed((entries) => entries.splice(at, 1))).toBe(seq);
       expect(changed((entries) => entries.splice(at, 0, entries[at]!))).toBe(seq + 1);
       if (seq < last) expect(changed((entries) => entries.splice(at, 2, entries[at + 1]!, entries[at]!))).toBe(seq);
     },
   );
 
-  test("belong to their run", () => {
+  test("is bound to its run ID", () => {
     expect(verifyAuditRecord({ ...evidence, runId: "other" }, own)?.seq).toBe(1);
   });
 });
 
-test("without the key nobody can make a record that fits, and none that was made without it passes", () => {
+test("verification fails with a wrong key, an unkeyed record or a missing key", () => {
   const forged = appendAuditEvents(none(true), whole, new Uint8Array(32));
   expect(verifyAuditRecord(forged, key)?.seq).toBe(1);
   expect(verifyAuditRecord(appendAuditEvents(none(false), whole), key)?.problem).toContain(
@@ -81,7 +81,7 @@ test("without the key nobody can make a record that fits, and none that was made
   );
 });
 
-test("what is said twice stands there once, and what comes late has the end after it", () => {
+test("deduplicates events, and keeps the end entry last when an event arrives late", () => {
   const evidence = appendAuditEvents(none(false), whole);
   expect(appendAuditEvents(evidence, whole.slice(1)).entries).toHaveLength(whole.length);
   const late = appendAuditEvents(evidence, [remark("refused", { worker: "c", gate: "worker" })]);
@@ -93,7 +93,7 @@ test("what is said twice stands there once, and what comes late has the end afte
   expect(next.entries.at(-1)?.event).toBe("claimed");
 });
 
-test("a record that is full says so, and has room for the end", () => {
+test("marks a full record and reserves room for the end entry", () => {
   let evidence = appendAuditEvents(none(false), whole.slice(0, 1));
   for (let attempt = 1; attempt < 400; attempt++) {
     evidence = appendAuditEvents(evidence, [remark("claimed", { worker: "w".repeat(22), attempt })]);
@@ -105,6 +105,6 @@ test("a record that is full says so, and has room for the end", () => {
   expect(verifyAuditRecord(evidence)).toBeUndefined();
 });
 
-test("a key has 32 bytes", () => {
+test("rejects a key shorter than 32 bytes", () => {
   expect(() => installAuditKey(new Uint8Array(31), "AGENTMATIC_AUDIT_KEY")).toThrow(/^AGENTMATIC_AUDIT_KEY: /);
 });

@@ -46,7 +46,7 @@ async function all(saver: MemorySaver, sinceMs = 0, own?: Uint8Array): Promise<r
   return findings;
 }
 
-/** As somebody does who can write to the store. */
+/** Edits an audit record directly in the store. */
 function tamper({ documents }: MemoryStore, runId: string, change: (evidence: AuditRecord) => unknown): void {
   const name = `evidence/${runId}`;
   const found = documents.get(name) as StoredDocument;
@@ -55,7 +55,7 @@ function tamper({ documents }: MemoryStore, runId: string, change: (evidence: Au
   documents.set(name, { ...found, value });
 }
 
-test("a local run's record is whole, however it ended, and says nothing of its state", async () => {
+test("a local run has a complete audit record without state, whether it succeeds or fails", async () => {
   const { saver, graph } = setting();
   await graph.invoke({ n: 1 }, { threadId: "anna 1", runId: "good", residency });
   await expect(graph.invoke({ n: -1 }, { threadId: "anna 2", runId: "bad", residency })).rejects.toThrow("a secret");
@@ -69,13 +69,13 @@ test("a local run's record is whole, however it ended, and says nothing of its s
   expect(await all(saver, Date.now() + 1_000)).toEqual([]);
 });
 
-test("runs without a rule pay no request for it", async () => {
+test("writes no audit record for a run without a rule", async () => {
   const { store, graph } = setting();
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "free" });
   expect([...store.documents.keys()]).toEqual([]);
 });
 
-test("a record that was cut at its end, or is gone, shows", async () => {
+test("reports truncated, missing and corrupt records", async () => {
   const { store, saver, graph } = setting();
   for (const runId of ["cut", "gone", "torn", "whole"])
     await graph.invoke({ n: 1 }, { threadId: runId, runId, residency });
@@ -91,19 +91,19 @@ test("a record that was cut at its end, or is gone, shows", async () => {
   });
 });
 
-test("a record outlives its thread, and can be checked without it", async () => {
+test("keeps and verifies a record after its thread is deleted", async () => {
   const { store, saver, graph } = setting();
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
   await saver.deleteThread("t");
   expect(await all(saver)).toMatchObject([{ runId: "r", status: "gone", regions: [region], problems: [] }]);
   tamper(store, "r", (evidence) => ({ ...evidence, entries: evidence.entries.slice(0, 2) }));
   expect((await auditRun(saver, "r"))?.problems.join()).toContain("truncated");
-  // Its id names another run from now on.
+  // A new run reuses the ID.
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
   expect((await auditRun(saver, "r"))?.entries.at(-1)?.event).toBe("ended");
 });
 
-test("records are forgotten once their threads are gone and they are old enough", async () => {
+test("prunes only old records whose threads are deleted", async () => {
   const { store, saver, graph } = setting();
   for (const runId of ["gone", "there"]) await graph.invoke({ n: 1 }, { threadId: runId, runId, residency });
   await saver.deleteThread("gone");
@@ -112,7 +112,7 @@ test("records are forgotten once their threads are gone and they are old enough"
   expect([...store.documents.keys()].filter((name) => name.startsWith("evidence/"))).toEqual(["evidence/there"]);
 });
 
-test("a run that was outside of its rule shows, and so does a rule that was changed", async () => {
+test("reports execution outside the rule, and a rule that was altered", async () => {
   const { store, saver, graph, witness } = setting();
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
   const record = (await saver.getRun("r"))!;
@@ -124,7 +124,7 @@ test("a run that was outside of its rule shows, and so does a rule that was chan
   expect((await auditRun(saver, "r"))?.problems.join()).toContain("was admitted under");
 });
 
-test("of several who write about a run at once every entry is kept, in one order", async () => {
+test("keeps the entries of all concurrent writers in one valid chain", async () => {
   const { saver, graph, witness } = setting();
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
   const record = (await saver.getRun("r"))!;
@@ -136,7 +136,7 @@ test("of several who write about a run at once every entry is kept, in one order
   expect(told.sort()).toEqual(names.sort());
 });
 
-test("with a key a record that was made anew shows, and a process without the key breaks none", async () => {
+test("with a key, detects a rewritten record, and a process without the key does not corrupt one", async () => {
   installAuditKey(key);
   const { store, saver, graph, witness } = setting();
   for (const runId of ["forged", "real"]) await graph.invoke({ n: 1 }, { threadId: runId, runId, residency });
@@ -151,7 +151,7 @@ test("with a key a record that was made anew shows, and a process without the ke
   expect(real!.problems).toEqual([]);
 });
 
-test("a run that is refused leaves no record behind", async () => {
+test("leaves no audit record for a rejected run", async () => {
   const { store, graph } = setting();
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
   await expect(graph.invoke({ n: 2 }, { threadId: "t", runId: "r", residency })).rejects.toMatchObject({
@@ -171,7 +171,7 @@ test("a run that is refused leaves no record behind", async () => {
   expect(names).toEqual(["evidence/r", "evidence/first"]);
 });
 
-test("what the store refuses by its own tag is counted by whoever asked it", async () => {
+test("counts a rejection by the store's region check in the caller's metrics", async () => {
   const store = new MemorySaver({ region: "us-east-1" });
   const counts: unknown[] = [];
   const metrics = { ...noMetrics, add: (...counted: unknown[]) => void counts.push(counted) };

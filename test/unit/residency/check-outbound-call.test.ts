@@ -5,7 +5,7 @@ import { RunsService } from "../../../src/service/runs-service.ts";
 import { type Metrics, noMetrics } from "../../../src/telemetry/metrics/metrics.ts";
 import { listChannel, TestCluster } from "../cluster/test-cluster.ts";
 
-test("a service is called where the rule allows its region; an unknown one is outside of every rule", () => {
+test("allows a call only to a service in a known region within the rule", () => {
   const rule = { regions: ["eu-west-1"] };
   expect(() => checkOutboundCall(undefined, "the CRM", undefined, noMetrics)).not.toThrow();
   expect(() => checkOutboundCall(rule, "the CRM", "eu-west-1", noMetrics)).not.toThrow();
@@ -16,7 +16,7 @@ test("a service is called where the rule allows its region; an unknown one is ou
     expect(() => checkOutboundCall(rule, "it", unknown, noMetrics)).toThrow("in no known region");
 });
 
-test("a call that is refused ends the run at its first attempt, and is counted", async () => {
+test("a rejected outbound call fails the run without a retry, and is counted", async () => {
   const counted: unknown[] = [];
   const metrics: Metrics = { add: (...one) => void counted.push(one), gauge() {}, observe() {} };
   const seen: NodeContext["residency"][] = [];

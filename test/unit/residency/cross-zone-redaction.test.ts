@@ -9,16 +9,16 @@ const eu = { zone: "eu", region: "eu-west-1" };
 const rules = { ruleOf: async () => undefined, threadRule: async () => undefined, read: () => undefined };
 
 test.each<[string, Saver | undefined, string | undefined]>([
-  ["in another region: by each run's rule", new MemorySaver({ region: "eu-west-1" }), "us-east-1"],
-  ["that can keep no rules: all", new MemorySaver(), undefined],
-  ["of a zone: what may cross its border", new MemorySaver(eu), ""],
-  ["of several zones: the same", new RegionalSaver({ eu: new MemorySaver(eu) }), ""],
-  ["that is not known: the same", undefined, ""],
-])("an application elsewhere sees of a store %s", async (_, saver, place) => {
+  ["applies each run's rule on a store with a region", new MemorySaver({ region: "eu-west-1" }), "us-east-1"],
+  ["redacts nothing on a store without a region", new MemorySaver(), undefined],
+  ["applies cross-zone redaction on a zoned store", new MemorySaver(eu), ""],
+  ["applies cross-zone redaction on a multi-zone store", new RegionalSaver({ eu: new MemorySaver(eu) }), ""],
+  ["applies cross-zone redaction on an unknown store", undefined, ""],
+])("for a caller in another region, %s", async (_, saver, place) => {
   expect(await new RegionBoundary(saver, rules).resolveRegion("us-east-1")).toBe(place);
 });
 
-test("one that has a zone's store itself sees its runs by their rules", async () => {
+test("applies each run's rule for a caller with direct access to the zone's store", async () => {
   expect(await new RegionBoundary(new MemorySaver(eu), rules).resolveRegion(`us-east-1${storeAccessSuffix}`)).toBe(
     "us-east-1",
   );

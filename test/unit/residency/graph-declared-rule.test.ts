@@ -1,4 +1,4 @@
-/** The rule that the author of a graph gives it, where whoever asks for runs knows nothing of it. */
+/** Tests a residency rule that is declared on the graph and unknown to the caller. */
 import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
@@ -51,7 +51,7 @@ async function setting(stack: AsyncDisposableStack) {
   return { saver, ran, workers, serve };
 }
 
-test("runs that are asked for by the graph's name are under its rule, and so is their thread", async () => {
+test("applies a graph's rule to runs submitted by graph name, and to their threads", async () => {
   await using stack = new AsyncDisposableStack();
   const { saver, ran, serve } = await setting(stack);
   const runs = serve("eu-west-1");
@@ -66,7 +66,7 @@ test("runs that are asked for by the graph's name are under its rule, and so is 
   expect(await saver.listRuns({ threadId: "u", limit: 1 })).toEqual([]);
 });
 
-test("a worker that is asked itself refuses them before it stores anything", async () => {
+test("an out-of-region worker rejects a direct call before storing anything", async () => {
   await using stack = new AsyncDisposableStack();
   const { saver, workers } = await setting(stack);
   const context = { correlationId: "" };
@@ -85,7 +85,7 @@ test("a worker that is asked itself refuses them before it stores anything", asy
   expect(await saver.getRun("r")).toBeUndefined();
 });
 
-test("a run that was accepted without the rule binds its thread when a worker has it", async () => {
+test("a worker binds the thread of a run that was admitted without the graph's rule", async () => {
   await using stack = new AsyncDisposableStack();
   const { saver, workers, ran } = await setting(stack);
   const graph = { name: "bound", version: "1" };
@@ -100,7 +100,7 @@ test("a run that was accepted without the rule binds its thread when a worker ha
   expect(await saver.getDocument("residency/t")).toBeDefined();
 });
 
-test("a run that no worker could ever have leaves its thread as it was, and one that waits says what for", async () => {
+test("an unplaceable run does not bind its thread, and a run that expires in the queue reports why", async () => {
   await using stack = new AsyncDisposableStack();
   const { serve, workers } = await setting(stack);
   const alone = serve("eu-west-1", ["a"]);
@@ -110,7 +110,7 @@ test("a run that no worker could ever have leaves its thread as it was, and one 
   const { runId } = await serve("eu-west-1").submit({ ...run, ...only("eu") });
   expect(runId).toBeDefined();
 
-  // Another worker is expected: nobody can say that it will not do.
+  // The run is queued because the worker that has not connected yet might be eligible.
   const waits = serve("eu-west-1", ["a", "later"]);
   const waiting = await waits.submit({ graph: "free", ...only("eu"), deadlineMs: 200 });
   const { error } = (await waits.wait(waiting.runId)).run;
@@ -121,7 +121,7 @@ test("a run that no worker could ever have leaves its thread as it was, and one 
 
 const refused = { code: "ResidencyViolation", message: expect.stringMatching(/this application is in us-east-1/) };
 
-test("a run that is accepted before any worker has told of the rule ends as it would have been refused", async () => {
+test("fails a run accepted outside the region once a worker reports the graph's rule", async () => {
   await using stack = new AsyncDisposableStack();
   const { saver, ran, serve, workers } = await setting(stack);
   await expect(serve("us-east-1", ["later"]).submit({ graph: "bound" })).rejects.toMatchObject(refused);
@@ -138,7 +138,7 @@ test("a run that is accepted before any worker has told of the rule ends as it w
   expect(await saver.getDocument("residency/t")).toBeUndefined();
 });
 
-test("one that was accepted inside is left to a coordinator there", async () => {
+test("an out-of-region coordinator releases an adopted run once it learns the graph's rule", async () => {
   await using stack = new AsyncDisposableStack();
   const { saver, ran, serve, workers } = await setting(stack);
   const spec = {
@@ -152,16 +152,16 @@ test("one that was accepted inside is left to a coordinator there", async () => 
   const abroad = serve("us-east-1", ["later"]);
   await abroad.coordinator.connect();
   const isTaken = async () => (await stateOf()).coordinator === abroad.coordinator.id;
-  await until(isTaken, { what: "the coordinator outside to take the run over" });
+  await until(isTaken, { what: "the out-of-region coordinator to adopt the run" });
   workers.later = workers.b!;
-  await until(async () => (await stateOf()).coordinator === anyone, { what: "the run to be anyone's" });
+  await until(async () => (await stateOf()).coordinator === anyone, { what: "the run to be unassigned" });
   expect(ran).toEqual([]);
   await serve("eu-west-1").coordinator.connect();
-  await until(async () => (await stateOf()).status === "succeeded", { what: "the run's end" });
+  await until(async () => (await stateOf()).status === "succeeded", { what: "the run to finish" });
   expect(ran).toEqual(["bound in eu-west-1"]);
 });
 
-test("what a run gives is told to nobody outside of the rule that its thread has by then", async () => {
+test("withholds a run's result from callers outside its thread's current rule", async () => {
   await using stack = new AsyncDisposableStack();
   const { serve, workers } = await setting(stack);
   const [inside, abroad] = [serve("eu-west-1"), serve("us-east-1", ["later"])];
@@ -172,7 +172,7 @@ test("what a run gives is told to nobody outside of the rule that its thread has
   told.catch(() => undefined);
   workers.later = workers.b!;
   await expect(told).rejects.toMatchObject(refused);
-  // Neither to one who comes later.
+  // Later callers are rejected too.
   await expect(abroad.wait(runId)).rejects.toMatchObject(refused);
   await expect(abroad.join(runId).next()).rejects.toMatchObject(refused);
   expect((await inside.wait(runId)).output).toEqual({ text: "a secret!" });

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { logNames } from "../../../src/run/record.ts";
 
-test("log lines of a run with a rule are without what its caller has called it", () => {
+test("omits a caller-supplied correlation ID from the logs of a run with a residency rule", () => {
   const trace = { traceparent: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01" };
   const traceId = "0af7651916cd43dd8448eb211c80319c";
   const own = { runId: "r", correlationId: "4111-1111", trace };

@@ -1,4 +1,4 @@
-/** A coordinator that is outside of a run's rule, on the same store and workers as one inside. */
+/** Tests a coordinator outside a run's allowed regions that shares the store and workers with one inside. */
 import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
@@ -24,7 +24,7 @@ async function setting(stack: AsyncDisposableStack) {
     })
     .addEdge(START, "answer")
     .plan({ name: "g" });
-  // Renewed each second: seen to stand still for a whole `takeoverMs` even by a coordinator that never met the one before it.
+  // The lease is renewed once a second, so any coordinator sees the record unchanged for a full `takeoverMs`.
   const worker = new Worker({ graphs: [plan], saver: open(), ports: systemPorts, region: "eu-west-1", leaseMs: 3_000 });
   await worker.start();
   stack.defer(() => worker.drain(0));
@@ -73,7 +73,7 @@ const decoder = new TextDecoder("latin1");
 const knows = (frames: readonly ToCoordinator[]) =>
   frames.some((frame) => frame.type === "end" && frame.values && decoder.decode(frame.values).includes(secret));
 
-test("a coordinator outside takes over no run of one that is gone, and one inside does", async () => {
+test("only an in-region coordinator adopts an orphaned run", async () => {
   await using stack = new AsyncDisposableStack();
   const { lead, request, gate, ran, store } = await setting(stack);
   const inside = lead("eu-west-1");
@@ -81,21 +81,21 @@ test("a coordinator outside takes over no run of one that is gone, and one insid
   await outside.coordinator.connect();
   const lost = await inside.coordinator.start(request("r"));
   lost.end.catch(() => undefined);
-  await until(() => ran.length === 1, { what: "the run in its step" });
+  await until(() => ran.length === 1, { what: "the run to start its step" });
   await inside.coordinator.close();
   const left = "Run is outside this coordinator's region; it waits for a coordinator in its allowed regions";
-  await until(() => outside.said.includes(left), { what: "the coordinator outside to find the run" });
+  await until(() => outside.said.includes(left), { what: "the out-of-region coordinator to find the run" });
   const next = lead("eu-west-1");
   await next.coordinator.connect();
   const isTaken = () => store.runs.get("r")?.state.coordinator === next.coordinator.id;
-  await until(isTaken, { what: "another one inside to take it over" });
+  await until(isTaken, { what: "an in-region coordinator to adopt the run" });
   gate.resolve();
-  await until(() => knows(next.seen), { what: "the run's end" });
+  await until(() => knows(next.seen), { what: "the run to finish" });
   expect(knows(outside.seen)).toBe(false);
   expect(outside.said.filter((line) => line === left)).toHaveLength(1);
 });
 
-test("what a run has made is read inside of its regions only", async () => {
+test("a run's output and state can be read only in its allowed regions", async () => {
   await using stack = new AsyncDisposableStack();
   const { lead, request, gate } = await setting(stack);
   gate.resolve();
@@ -111,7 +111,7 @@ test("what a run has made is read inside of its regions only", async () => {
     () => runs.fork({ threadId: "r", newThreadId: "other" }),
   ];
   for (const ask of asked) await expect(ask()).rejects.toThrow(/this application is in us-east-1/);
-  // Whoever asked for it may have put anything into its names.
+  // The caller and correlation ID may contain personal data.
   for (const run of [await runs.get("r"), ...(await runs.list()).runs]) {
     expect(run).toMatchObject({ runId: "r", status: "succeeded" });
     expect(JSON.stringify(run)).not.toContain("Ada");
@@ -137,10 +137,10 @@ test("a schedule that is due waits for a coordinator in its regions", async () =
   serve("eu-west-1").startBackgroundJobs();
   const ended = () => [...store.runs.values()].some(({ state }) => state.status === "succeeded");
   await until(ended, { what: "the scheduled run" });
-  await until(async () => (await abroad.schedules()).length === 0, { what: "the schedule to be done with" });
+  await until(async () => (await abroad.schedules()).length === 0, { what: "the schedule to be removed" });
 });
 
-test("a webhook of a run is sent from inside of its regions", async () => {
+test("sends a run's webhook only from its allowed regions", async () => {
   await using stack = new AsyncDisposableStack();
   const { lead, request, gate } = await setting(stack);
   gate.resolve();
@@ -163,7 +163,7 @@ test("a webhook of a run is sent from inside of its regions", async () => {
   await (await first.coordinator.start(request("r"))).end;
   const abroad = serve("us-east-1");
   abroad.runs.startBackgroundJobs();
-  await until(() => abroad.reads.length >= 3, { what: "the coordinator outside to look at the webhook" });
+  await until(() => abroad.reads.length >= 3, { what: "the out-of-region coordinator to poll the webhook" });
   first.runs.startBackgroundJobs();
   await until(() => told.length > 0, { what: "the webhook" });
   expect(told).toEqual(["eu-west-1"]);

@@ -55,7 +55,7 @@ test("a thread keeps the rule of its first run, and later runs may narrow it", a
   expect((await binder.bind(spec(undefined, "other"))).residency).toBeUndefined();
 });
 
-test("of runs that bind a thread at once none widens what another one has narrowed", async () => {
+test("concurrent binds never widen a thread's rule", async () => {
   const { binder, spec } = setting();
   const rules = [eu, { regions: ["eu-west-1"] }, { regions: ["eu-west-1", "eu-central-1"] }, undefined];
   await Promise.allSettled(Array.from({ length: 40 }, (_, index) => binder.bind(spec(rules[index % rules.length]))));
@@ -67,7 +67,7 @@ test("of runs that bind a thread at once none widens what another one has narrow
   }
 });
 
-test("a store or a process outside of the rule is refused at admission, and counted", async () => {
+test("rejects and counts an admission when the store or process is outside the rule", async () => {
   const outside = setting("us-east-1", "eu-west-1");
   await expect(outside.binder.bind(outside.spec(eu))).rejects.toThrow(/the store is in us-east-1/);
   const nowhere = setting("", "eu-west-1");
@@ -77,7 +77,7 @@ test("a store or a process outside of the rule is refused at admission, and coun
   for (const { refusals } of [outside, nowhere, stranger]) expect(refusals).toEqual(["admission"]);
 });
 
-test("a repeated run is the one that it was, whatever its thread is bound to by now", async () => {
+test("a repeated run stays idempotent after its thread's rule is narrowed", async () => {
   const { binder, spec, store } = setting();
   const first = await binder.bind(spec(eu, "t", "r"));
   await store.admit({ spec: first, coordinator: null, whenBusy: "enqueue" });
@@ -87,7 +87,7 @@ test("a repeated run is the one that it was, whatever its thread is bound to by 
   expect(admitted.created).toBe(false);
 });
 
-test("a claim is measured by the thread's rule of now, and by the graph's", async () => {
+test("checks a claim against the thread's current rule and the graph's rule", async () => {
   const { binder, spec, refusals, store } = setting();
   const before = await binder.bind(spec());
   await binder.checkThread("t");
@@ -95,7 +95,7 @@ test("a claim is measured by the thread's rule of now, and by the graph's", asyn
   const narrow = { regions: ["eu-west-1"] };
   await binder.bind(spec(narrow));
   const threads = await binder.checkThread("t");
-  // What the run may call is measured by it, too.
+  // The returned rule also restricts the run's outbound calls.
   expect(binder.checkClaim({ ...before, residency: eu }, { regions: ["eu"] }, threads)).toEqual(narrow);
   const refused = expect.objectContaining({ details: { filter: "residency", gate: "claim" } });
   expect(() => binder.checkClaim(before, { regions: ["us"] })).toThrow(refused);
@@ -106,7 +106,7 @@ test("a claim is measured by the thread's rule of now, and by the graph's", asyn
   expect(refusals).toEqual(["claim", "claim"]);
 });
 
-test("a store without a region has no rules, and is asked for none", async () => {
+test("reads no rules from a store without a region", async () => {
   const { binder, spec, store } = setting("");
   let asked = 0;
   store.getDocument = async () => void asked++ as undefined;

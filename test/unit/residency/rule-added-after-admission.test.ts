@@ -1,10 +1,10 @@
-/** A thread that is bound while a run of it is on its way into the store. */
+/** Tests a thread that gets a residency rule while one of its runs is being admitted. */
 import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 
-test("a run that was not bound when it was asked for sees nothing of what came between", async () => {
+test("an out-of-region run cannot read a thread that was bound during its admission", async () => {
   const store = new MemoryStore();
   const seen: string[] = [];
   const open = (region: string, saver: MemorySaver) =>
@@ -33,7 +33,7 @@ test("a run that was not bound when it was asked for sees nothing of what came b
   expect(seen).toEqual(["kept in eu-west-1"]);
 });
 
-test("a graph's own rule is no wish to widen that of a thread that is bound more narrowly", async () => {
+test("a graph's rule does not count as widening a thread's narrower rule", async () => {
   const graph = new StateGraph({ text: Annotation<string> })
     .addNode("greet", ({ text }) => ({ text: `hello ${text}` }))
     .addEdge(START, "greet")
@@ -49,7 +49,7 @@ test("a graph's own rule is no wish to widen that of a thread that is bound more
   await expect(wider).rejects.toThrow(/narrowed/);
 });
 
-test("a thread's state is read inside of its regions only", async () => {
+test("a thread's state can be read only in its allowed regions", async () => {
   const checkpointer = new MemorySaver({ region: "eu-west-1" });
   const open = (region: string) =>
     new StateGraph({ text: Annotation<string> })

@@ -13,7 +13,7 @@ test.each<[Residency, readonly string[]]>([
   ],
   [{ regions: ["eu-north-1"] }, ["eu-north-1"]],
   [(region) => region.startsWith("eu-"), ["eu-west-1", "eu-north-1"]],
-])("%s stands for regions", (given, regions) => {
+])("expands %s to a list of regions", (given, regions) => {
   expect(
     expandRule(
       given,
@@ -27,13 +27,13 @@ test.each<[Residency, readonly string[]]>([
 });
 
 test.each([[], [""], { regions: [] }, { regions: "eu" }, () => false, { region: ["eu"] }, null, 5])(
-  "%j allows nothing, and is refused",
+  "rejects %j, which allows no region",
   (given) => {
     expect(() => expandRule(given as never, zones)).toThrow(/^residency\.regions: /);
   },
 );
 
-test("unknown is outside of every rule", () => {
+test("no rule allows an unknown region", () => {
   expect(allowsRegion({ regions: ["eu-west-1"] }, "eu-west-1")).toBe(true);
   expect(allowsRegion({ regions: ["eu-west-1"] }, "eu-west-2")).toBe(false);
   expect(allowsRegion({ regions: ["", "eu-west-1"] }, "")).toBe(false);

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { StoreLocator } from "../../../src/residency/store-locator.ts";
 
-test("runs that begin together ask their store once, and a failure is not kept", async () => {
+test("concurrent lookups share one store query, and a failure is not cached", async () => {
   let asked = 0;
   const stores = new StoreLocator({
     async identity() {
@@ -15,7 +15,7 @@ test("runs that begin together ask their store once, and a failure is not kept",
   expect(asked).toBe(2);
 });
 
-test("of runs in a zone that no store keeps, none hears the refusal that names another", async () => {
+test("concurrent lookups in an unknown zone each get an error with their own ID", async () => {
   const stores = new StoreLocator({
     zones: new Map([["eu", {}]]),
     identity: (id) => Promise.reject(new Error(`no store for ${id}`)),

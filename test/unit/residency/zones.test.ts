@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { defaultZones, parseZones, Zones } from "../../../src/residency/zones.ts";
 
-test("regions are in the zone whose law holds there, whatever their names suggest", () => {
+test("maps regions to zones by jurisdiction, not by name", () => {
   const zones = new Zones();
   for (const region of ["eu-west-1", "europe-west4", "northeurope"]) expect(zones.zoneOf(region)).toBe("eu");
   expect(zones.zoneOf("eu-west-2")).toBe("uk");
@@ -15,7 +15,7 @@ test("no region is in two zones", () => {
   expect(new Set(all).size).toBe(all.length);
 });
 
-test("an operator's list stands in place of the default one, and beside the others", () => {
+test("a custom zone replaces the default of the same name and keeps the others", () => {
   const zones = new Zones(parseZones(" eu = eu-west-1 , cellar-2; attic=roof ;"));
   expect(zones.regionsOf("eu")).toEqual(["eu", "eu-west-1", "cellar-2"]);
   expect(zones.regionsOf("attic")).toEqual(["attic", "roof"]);
@@ -24,13 +24,13 @@ test("an operator's list stands in place of the default one, and beside the othe
 });
 
 test.each(["eu", "eu=", "=x", "eu eu-west-1", "eu=eu-west-1 eu-north-1", "eu=eu-west-1;eu=eu-north-1"])(
-  "%j is refused, naming the variable",
+  "rejects %j and names the variable",
   (text) => {
     expect(() => parseZones(text, "AGENTMATIC_ZONES")).toThrow(/^AGENTMATIC_ZONES: /);
   },
 );
 
-test("what is no table of names is refused", () => {
+test("rejects invalid zone names and region lists", () => {
   expect(() => new Zones({ "E U": ["x"] })).toThrow(/zones\.E U/);
   expect(() => new Zones({ eu: "eu-west-1" as never })).toThrow(/zones\.eu/);
   expect(() => new Zones({ eu: [""] })).toThrow(/zones\.eu/);

@@ -28,7 +28,7 @@ const alphabet = [
   "\u{1f600}",
 ];
 
-test("keys sort as ids do by code point, and are apart where ids are", () =>
+test("encoded IDs stay distinct and keep their code point order", () =>
   replayable((random) => {
     const ids = Array.from({ length: 400 }, () => {
       const length = 1 + Math.floor(random() * 6);
@@ -41,7 +41,7 @@ test("keys sort as ids do by code point, and are apart where ids are", () =>
     expect(new Set(byKey).size).toBe(distinct.length);
   }));
 
-test("keys have nothing that servers or proxies read meaning into, and plain ids are read as they are", () => {
+test("encoded IDs contain no URL or path syntax, and simple IDs are unchanged", () => {
   for (const id of ["..", ".", "a/../b", "a//b", "é?x=1#y", "\u0001"])
     expect(encodeId(id)).toMatch(/^[A-Za-z0-9$(.:_~-]+$/);
   for (const id of ["..", ".", "a/..", "/"]) expect(encodeId(id)).not.toMatch(/(^|\/)\.{1,2}($|\/)/);
@@ -49,7 +49,7 @@ test("keys have nothing that servers or proxies read meaning into, and plain ids
   expect(encodeId("eu::customer-42")).toBe("eu:0:0customer-42");
 });
 
-test("the longest id has a key within S3's 1,024 bytes, prefix and all", () => {
+test("keys fit S3's 1,024-byte limit with the longest ID and prefix", () => {
   const keys = new S3Keys(`${"p".repeat(128)}/`);
   const id = "é".repeat(maxIdBytes / 2);
   for (const key of [
@@ -62,11 +62,11 @@ test("the longest id has a key within S3's 1,024 bytes, prefix and all", () => {
   }
 });
 
-test("long ids are cut into parts that can be names of files, and keep their order, that of their marks too", () =>
+test("splits long IDs into valid file names, preserving the order of heads and live-run markers", () =>
   replayable((random) => {
     const keys = new S3Keys("");
     const pick = () => alphabet[Math.floor(random() * alphabet.length)]!;
-    // They differ around the places where they are cut.
+    // These IDs differ near the split points.
     const starts = ["a".repeat(197), "é".repeat(32), "é".repeat(66), "é".repeat(99)];
     const ending = () => Array.from({ length: Math.floor(random() * 5) }, pick).join("");
     const ids = [...new Set(starts.flatMap((start) => Array.from({ length: 100 }, () => start + ending())))];
@@ -81,7 +81,7 @@ test("long ids are cut into parts that can be names of files, and keep their ord
     expect(ids.map((id) => keys.runOfLive(keys.liveRun(id, "t")).key)).toEqual(ids.map((id) => keys.run(id)));
   }));
 
-test("marks of live runs sort by their run, and a start behind a run leaves out all of its own", () => {
+test("live-run markers sort by run ID, and liveAfter() skips all markers of a run", () => {
   const keys = new S3Keys("");
   const marks = ["a", "a-1", "a0", "b"].map((id) => keys.liveRun(id, "zzz"));
   expect([...marks].sort()).toEqual(marks);
@@ -90,6 +90,6 @@ test("marks of live runs sort by their run, and a start behind a run leaves out 
   expect(keys.runOfLive(keys.liveRun("a/b", "t"))).toEqual({ key: keys.run("a/b"), token: "t" });
 });
 
-test("an object's epoch stands in its key", () => {
+test("reads an object's epoch from its key", () => {
   expect(epochOf(new S3Keys("p/").data("t", 5_000_000_000, "token-with-dashes"))).toBe(5_000_000_000);
 });

@@ -7,7 +7,7 @@ import { copyThread } from "../../../src/transfer/mod.ts";
 
 const regions = { eu: "eu-west-1", "eu-x": "eu-north-1", us: "us-east-1" };
 
-/** With the names of the calls that each zone's store was asked. */
+/** Creates a store for each zone, and records every call to them. */
 function setting(own: Readonly<Record<string, string>> = regions) {
   const asked: string[] = [];
   const spied = (zone: string, saver: Saver): Saver =>
@@ -30,7 +30,7 @@ function setting(own: Readonly<Record<string, string>> = regions) {
   return { savers, saver: new RegionalSaver(savers), asked };
 }
 
-test("each thread lies in its zone's store alone", async () => {
+test("stores each thread only in its zone's store", async () => {
   const { saver, savers } = setting();
   await saver.setup();
   for (const zone of Object.keys(regions)) {
@@ -42,7 +42,7 @@ test("each thread lies in its zone's store alone", async () => {
   }
 });
 
-test("an id without a zone, or of one that is not there, is refused and no store is asked", async () => {
+test("rejects an ID with a missing or unknown zone without calling any store", async () => {
   const { saver, asked } = setting();
   const fence = (threadId: string) => ({ threadId, epoch: 1, nonce: "n" });
   for (const id of ["t", "ap::t", "eu"]) {
@@ -66,14 +66,14 @@ test("an id without a zone, or of one that is not there, is refused and no store
   expect(asked).toEqual([]);
 });
 
-test("a run of one zone on a thread of another is refused by the thread's store", async () => {
+test("rejects a run whose zone differs from its thread's", async () => {
   const { saver } = setting();
   const spec = newSpec({ runId: "us::r", threadId: "eu::t" });
   const refused = saver.admit({ spec, coordinator: null, whenBusy: "enqueue" });
   await expect(refused).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
-test("a batch is answered entry by entry, whatever zone's store is away", async () => {
+test("returns a result for each batch entry when one zone's store is unavailable", async () => {
   const { savers } = setting();
   const saver = new RegionalSaver({
     ...savers,
@@ -94,7 +94,7 @@ test("a batch is answered entry by entry, whatever zone's store is away", async 
   expect(answers[4]).toMatchObject({ error: { code: "FencedOut" } });
 });
 
-test("pages over all zones have each run, thread and document once, in order", async () => {
+test("paginates runs and documents across zones in order and without duplicates", async () => {
   const { saver } = setting();
   const ids = Object.keys(regions).flatMap((zone) => ["a", "b", "c", "~"].map((name) => `${zone}::${name}`));
   for (const id of ids) {
@@ -120,14 +120,14 @@ test("pages over all zones have each run, thread and document once, in order", a
       documents.push(...page.map(({ key }) => key));
       full = page.length === limit;
     }
-    // "-" comes before ":".
+    // "eu-x::" sorts before "eu::".
     const inOrder = [...ids].sort();
     expect(runs).toEqual(inOrder);
     expect(documents).toEqual(inOrder.map((id) => `schedule/${id}`));
   }
 });
 
-test("a store under another zone's name is refused before it is used", async () => {
+test("rejects mismatched, missing and nested zone stores before use", async () => {
   const { savers } = setting();
   const swapped = new RegionalSaver({ eu: savers.us!, us: savers.eu! });
   await expect(swapped.setup()).rejects.toThrow(/savers\.eu: .*zone "us"/);
@@ -139,7 +139,7 @@ test("a store under another zone's name is refused before it is used", async () 
   expect(() => compressed(new RegionalSaver({ eu: savers.eu! }))).toThrow(/^saver: .*RegionalSaver/);
 });
 
-test("no branch takes a thread's state to another zone, and a thread with a rule can be imported into its own", async () => {
+test("branches and copies a thread only within its zone", async () => {
   const saver = new RegionalSaver({
     eu: new MemorySaver({ zone: "eu", region: "eu-west-1" }),
     us: new MemorySaver({ zone: "us", region: "us-east-1" }),

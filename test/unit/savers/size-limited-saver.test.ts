@@ -7,7 +7,7 @@ import { admitAndClaim, commitStep, nextCommit, taskWrites } from "../../../src/
 
 const bytes = (length: number) => new Uint8Array(length).fill(1);
 
-test("lower bounds refuse an entry of a batch, and the others go through in their places", async () => {
+test("rejects only the oversized entries of a batch, and keeps the order of results", async () => {
   const saver = limited(new MemorySaver(), { maxValueBytes: 1_000, maxCommitBytes: 1_500 });
   const all = await Promise.all(["a", "b", "c", "d"].map((name) => admitAndClaim(saver, { threadId: name })));
   const sizes = [{ x: 1_000 }, { x: 1_001 }, { x: 800, y: 900 }, { x: 1 }];
@@ -33,14 +33,14 @@ test("lower bounds refuse an entry of a batch, and the others go through in thei
   await commitStep(saver, all[1]!);
 });
 
-test("bounds can only be lowered", () => {
+test("limits can only be lowered", () => {
   for (const maxValueBytes of [0, 1.5, Number.NaN, 17 * 1024 * 1024]) {
     expect(() => limited(new MemorySaver(), { maxValueBytes })).toThrow("maxValueBytes");
   }
   expect(() => limited(new MemorySaver(), { maxCommitBytes: defaultMaxCommitBytes + 1 })).toThrow("maxCommitBytes");
 });
 
-test("a checkpoint's own part and pieces count", () => {
+test("counts a checkpoint's body and deltas", () => {
   const checkpoint = {
     ns: "",
     checkpointId: "c",
@@ -58,7 +58,7 @@ test("a checkpoint's own part and pieces count", () => {
   expect(checkSizes({ checkpoint }, { maxValueBytes: 60, maxCommitBytes: 100 })).toBeUndefined();
 });
 
-test("a run whose state is too big fails at once, with the channel and the size, and its thread is free", async () => {
+test("fails a run whose state is too large, and leaves its thread usable", async () => {
   const saver = limited(new MemorySaver(), { maxCommitBytes: 2_000, maxValueBytes: 1_500 });
   const graph = new StateGraph({ n: Annotation<number>, text: Annotation<string>, more: Annotation<string> })
     .addNode("grow", ({ n }) => ({ text: "x".repeat(n), more: "y".repeat(n) }))
@@ -72,7 +72,7 @@ test("a run whose state is too big fails at once, with the channel and the size,
   expect(runs.map(({ state }) => state.status).sort()).toEqual(["failed", "failed", "succeeded"]);
 });
 
-test("the channel is named also where a node's writes are stored while others still run", async () => {
+test("names the channel when a node's pending writes are too large", async () => {
   const checkpointer = limited(new MemorySaver(), { maxValueBytes: 1_000 });
   const graph = new StateGraph({ title: Annotation<string>(), essay: Annotation<string>() })
     .addNode("write", () => ({ title: "short", essay: "x".repeat(2_000) }))

@@ -1,10 +1,10 @@
-/** Runs that go on where others ended: what they take over from them, and what a repeated call makes of them. */
+/** Tests retries, resumes and state updates: their idempotency, and what they inherit from earlier runs. */
 import { expect, test } from "vitest";
 import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { listChannel, stepsGraph, TestCluster } from "../cluster/test-cluster.ts";
 
-test("a retry that is asked for again is the same run, however far it has come", async () => {
+test("a repeated retry returns the same run, even after it has finished", async () => {
   let broken = true;
   const stage = new TestCluster(
     stepsGraph((name) => {
@@ -21,7 +21,7 @@ test("a retry that is asked for again is the same run, however far it has come",
   expect(await stage.do(runs.retry("r"))).toMatchObject({ runId: again.runId, status: "succeeded" });
 });
 
-test("what goes on from a checkpoint is not tried again behind another run of its thread; what never began waits for its turn", async () => {
+test("on a busy thread, rejects the retry of a started run but queues the retry of one that never started", async () => {
   let broken = true;
   const gates: (() => void)[] = [];
   const stage = new TestCluster(
@@ -35,7 +35,7 @@ test("what goes on from a checkpoint is not tried again behind another run of it
   await stage.do(runs.submit({ graph: "steps", runId: "a", threadId: "t" }));
   expect((await stage.do(runs.wait("a"))).run.status).toBe("failed");
   broken = false;
-  // It has the one slot, so that the thread's next run has committed nothing yet.
+  // This run occupies the only slot, so the next run on thread "t" cannot commit anything yet.
   await stage.do(runs.submit({ graph: "steps", runId: "other", threadId: "u" }));
   await stage.do(runs.submit({ graph: "steps", runId: "b", threadId: "t" }));
   await stage.do(runs.submit({ graph: "steps", runId: "c", threadId: "t" }));
@@ -50,7 +50,7 @@ test("what goes on from a checkpoint is not tried again behind another run of it
   expect(stage.record("c~retry").status).toBe("succeeded");
 });
 
-test("an answer and an edit keep to the rule of residency that their thread's run was under", async () => {
+test("a resume and a state update inherit the thread's residency rule", async () => {
   const asks = new StateGraph({ log: listChannel() })
     .addNode("ask", (_state, ctx) => ({ log: [ctx.interrupt<string>("well?")] }))
     .addEdge(START, "ask")

@@ -1,4 +1,4 @@
-/** Clients that follow a run, are cut off and come again, here or at another coordinator (virtual time). */
+/** Tests clients that disconnect from a run and rejoin it on the same or another coordinator, in virtual time. */
 import { describe, expect, test } from "vitest";
 import type { NodeContext } from "../../../src/graph/nodes/node-context.ts";
 import { START, StateGraph } from "../../../src/mod.ts";
@@ -9,7 +9,7 @@ import { collectEvents, listChannel, stepsGraph, TestCluster } from "../cluster/
 
 const kinds = ["updates", "values", "custom"] as const;
 
-/** Three steps of some milliseconds, with two words in each. */
+/** Creates a cluster whose three steps each stream two tokens. */
 async function stageOf(): Promise<TestCluster> {
   const stage: TestCluster = new TestCluster(
     stepsGraph(async (name: string, ctx: NodeContext) => {
@@ -22,7 +22,7 @@ async function stageOf(): Promise<TestCluster> {
   return stage;
 }
 
-/** Reads up to `most` frames, as a connection that breaks after them would. True once the run has ended. */
+/** Reads up to `maxFrames` frames and disconnects. Returns true if the run has ended. */
 async function read(
   runs: RunsService,
   events: JoinedEvent[],
@@ -39,7 +39,7 @@ async function read(
   return false;
 }
 
-/** Comes again after every `most` frames and every error, at the next of the services, until the run's end. */
+/** Reads a run to its end, reconnecting to the next service after each error and after every `maxFrames` frames. */
 async function persist(services: readonly RunsService[], most: () => number): Promise<JoinedEvent[]> {
   const events: JoinedEvent[] = [];
   for (let turn = 0; ; turn++) {
@@ -51,7 +51,7 @@ async function persist(services: readonly RunsService[], most: () => number): Pr
   }
 }
 
-/** All that a coordinator tells of the run that has not heard of it before. */
+/** Returns the run's events as a new coordinator replays them from the store. */
 async function wholeOf(stage: TestCluster): Promise<JoinedEvent[]> {
   const events: JoinedEvent[] = [];
   await stage.do(read(new RunsService(stage.lead().coordinator), events));
@@ -62,7 +62,7 @@ const committed = (events: readonly JoinedEvent[]) => events.filter(({ seq }) =>
 const told = (events: readonly JoinedEvent[]) =>
   committed(events).map(({ id, kind, node, data }) => ({ id: id.replace(/@.*/, ""), kind, node, data }));
 
-/** Words that count: those after the last `retract` of each superstep. */
+/** Returns the tokens that were followed by a commit and not retracted. */
 function words(events: readonly JoinedEvent[]): unknown[] {
   let open: unknown[] = [];
   const sure: unknown[] = [];
@@ -74,11 +74,11 @@ function words(events: readonly JoinedEvent[]): unknown[] {
   return sure;
 }
 
-describe("a client that is cut off after every event", () => {
+describe("a client that disconnects repeatedly", () => {
   const all = ["one a", "one b", "two a", "two b", "three a", "three b"];
 
   test.each([1, 2, 3, 5])(
-    "and comes again to the same coordinator (%i events each time) misses nothing",
+    "misses nothing on the same coordinator (%i events per connection)",
     async (most) => {
       const stage = await stageOf();
       await stage.worker("w0");
@@ -93,7 +93,7 @@ describe("a client that is cut off after every event", () => {
     },
   );
 
-  test.each([1, 2, 3, 5])("and comes to the other coordinator gets each committed event once (%i)", async (most) => {
+  test.each([1, 2, 3, 5])("gets each committed event once across two coordinators (%i events per connection)", async (most) => {
     const stage = await stageOf();
     await stage.worker("w0");
     const services = [0, 1].map(() => new RunsService(stage.lead().coordinator));
@@ -105,11 +105,11 @@ describe("a client that is cut off after every event", () => {
 });
 
 test.each([false, true])(
-  "whoever comes at whatever moment misses nothing (others follow it already: %s)",
+  "a client that joins at any time misses no committed event (other subscribers: %s)",
   async (others) => {
     for (let atMs = 0; atMs < 150; atMs += 2) {
       const stage = await stageOf();
-      // The store knows of a superstep long before the worker knows of the reader.
+      // With a slow link, supersteps are committed before the worker learns of the subscriber.
       stage.world.linkMs = 40;
       await stage.worker("w0");
       const { coordinator } = stage.lead();
@@ -124,7 +124,7 @@ test.each([false, true])(
   },
 );
 
-test("while workers are killed and links break, committed events come once each, at whichever coordinator", async () => {
+test("delivers each committed event once across coordinators while workers are killed and links drop", async () => {
   let handoffs = 0;
   for (let seed = 1; seed <= 80; seed++) {
     const random = generator(seed);
@@ -149,7 +149,7 @@ test("while workers are killed and links break, committed events come once each,
   expect(handoffs).toBeGreaterThan(10);
 });
 
-test("a client that hardly reads holds nobody up, and still gets every committed event", async () => {
+test("a slow client does not stall the run, and still gets every committed event", async () => {
   const words = 5_000;
   const stage: TestCluster = new TestCluster(
     stepsGraph(async (name, ctx) => {
@@ -171,7 +171,7 @@ test("a client that hardly reads holds nobody up, and still gets every committed
     }
   })();
   await stage.do(runs.wait("r"));
-  // Three steps of 50 ms each, and the moments for which the reader was waited for.
+  // This allows for three steps of 50 ms and brief backpressure.
   expect(stage.sim.nowMs).toBeLessThan(5_000);
   await stage.do(reading, 2_000_000);
   expect(told(events)).toEqual(told(await wholeOf(stage)));
@@ -179,7 +179,7 @@ test("a client that hardly reads holds nobody up, and still gets every committed
   expect(events.map(({ kind }) => kind)).toContain("gap");
 });
 
-test("a superstep of more tasks than fit into one frame is told of as a whole, wherever the link breaks", async () => {
+test("delivers all updates of a superstep that spans several frames, whenever the link drops", async () => {
   const tasks = 600;
   const graph = new StateGraph({ log: listChannel() }).addNode("end", () => ({ log: ["end"] }));
   for (let n = 0; n < tasks; n++) {
@@ -201,20 +201,20 @@ test("a superstep of more tasks than fit into one frame is told of as a whole, w
   }
 });
 
-describe("whoever comes from another coordinator in the middle of a superstep hears that its words are void", () => {
-  /** Reads until an event that `isLast`, as a connection that breaks after it would. */
+describe("a client that switches coordinators during a superstep gets a retraction", () => {
+  /** Reads up to the first event that matches `isLast`, and disconnects. */
   async function readTo(runs: RunsService, isLast: (event: JoinedEvent) => boolean): Promise<JoinedEvent> {
     for await (const frame of runs.join("r", { events: kinds })) {
       if (frame.type === "event" && isLast(frame)) return frame;
     }
-    throw new Error("the run has ended");
+    throw new Error("The run ended before the expected event");
   }
   const firstAfter = async (runs: RunsService, { id: after }: JoinedEvent) => {
     for await (const frame of runs.join("r", { events: kinds, after })) return frame;
     return undefined;
   };
 
-  test("those of the attempt that it has heard, also where the run was followed before that", async () => {
+  test("for the attempt that it last saw, even if the new coordinator joined during an earlier one", async () => {
     const stage = await stageOf();
     const workers = [await stage.worker("w0"), await stage.worker("w1")];
     const [here, there] = [0, 1].map(() => new RunsService(stage.lead().coordinator));
@@ -227,7 +227,7 @@ describe("whoever comes from another coordinator in the middle of a superstep he
     expect(await stage.do(firstAfter(there!, last))).toMatchObject({ kind: "retract", data: { attempt: 2 } });
   });
 
-  test("also where a graph inside another node has finished a step since", async () => {
+  test("even if a parallel subgraph has committed a step since its last token", async () => {
     const inner = new StateGraph({ log: listChannel() })
       .addNode("soon", () => ({ log: ["soon"] }))
       .addEdge(START, "soon")

@@ -1,4 +1,4 @@
-/** P15: runs that interrupt or roll back those before them, whoever dies between the steps (virtual time). */
+/** P15: tests runs that interrupt or roll back earlier runs, including under crashes, in virtual time. */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -19,7 +19,7 @@ const log = async (stage: TestCluster, runId: string) => {
   return { status: run.status, log: (output as { log?: string[] } | null)?.log ?? [] };
 };
 
-/** Steps of 100 ms, which say whose they are. */
+/** Creates a cluster whose steps take 100 ms each. */
 const slow = () => {
   const stage: TestCluster = new TestCluster(stepsGraph((_name: string, _ctx: NodeContext) => stage.sim.sleep(100)));
   return stage;
@@ -33,7 +33,7 @@ const asked = (runId: string, whenBusy?: WhenBusy) => ({
   ...(whenBusy ? { whenBusy } : {}),
 });
 
-describe("a run that comes while another one of its thread is in its second step", () => {
+describe("submitting a run while its thread's active run is in step two", () => {
   const all = ["one", "two", "three"];
   test.each([
     ["enqueue", "succeeded", ["a", ...all, "b", ...all]],
@@ -57,7 +57,7 @@ describe("a run that comes while another one of its thread is in its second step
   });
 });
 
-test("finished tasks of an interrupted superstep count, and are not run again", async () => {
+test("keeps the writes of an interrupted superstep's finished tasks", async () => {
   const ran: string[] = [];
   const stage: TestCluster = new TestCluster(
     new StateGraph({ log: listChannel() })
@@ -83,7 +83,7 @@ test("finished tasks of an interrupted superstep count, and are not run again", 
   expect(ran).toEqual(["quick", "slow", "quick", "slow"]);
 });
 
-test("an answer that was rolled back can be given otherwise, with what came after it undone", async () => {
+test("a resume with rollback replaces the previous resume value and undoes its effects", async () => {
   const stage: TestCluster = new TestCluster(
     new StateGraph({ log: listChannel() })
       .addNode("ask", (_state, ctx) => ({ log: [`ask ${ctx.interrupt("first?")} ${ctx.interrupt("second?")}`] }))
@@ -109,7 +109,7 @@ test("an answer that was rolled back can be given otherwise, with what came afte
   expect(await log(stage, "d")).toEqual({ status: "succeeded", log: ["a", "ask 1 zwei", "work"] });
 });
 
-/** Asks one coordinator after the other until one has answered, as a client does that must be sure. */
+/** Submits to each coordinator in turn until one responds, like a client with failover. */
 async function submit(stage: TestCluster, services: readonly RunsService[], request: SubmitRequest): Promise<void> {
   for (let turn = 0; ; turn++) {
     const patience = stage.sim.sleep(5_000).then(() => undefined);
@@ -119,7 +119,7 @@ async function submit(stage: TestCluster, services: readonly RunsService[], requ
   }
 }
 
-test("who takes over a run from the coordinator that accepted it cancels what is in its way", async () => {
+test("a coordinator that adopts a rollback run cancels the run ahead of it", async () => {
   const stage: TestCluster = new TestCluster(
     stepsGraph((_name, ctx) => stage.sim.sleep(ctx.runId === "a" ? 1_000_000 : 10)),
   );
@@ -130,7 +130,7 @@ test("who takes over a run from the coordinator that accepted it cancels what is
   let admitted = false;
   stage.world.onCall = (proc, key) => {
     if (proc !== first.proc) return;
-    // The first thing that it does after the run is in the store is its last.
+    // The coordinator dies at its first store call after the admission.
     if (admitted) proc.kill();
     admitted ||= key === "admit";
   };
@@ -147,7 +147,7 @@ afterEach(async () => {
 });
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-/** The same cluster over an SQLite file. */
+/** Switches the cluster's store to a SQLite file. */
 function onDisk(stage: TestCluster, name: string): void {
   stage.world.open = () => {
     const saver = new SqliteSaver({ path: join(folder, `${name}.db`), synchronous: "normal" });
@@ -161,7 +161,7 @@ test.each([
   ["memory", "rollback", 60],
   ["sqlite", "interrupt", 12],
   ["sqlite", "rollback", 12],
-] as const)("%s: %s holds whatever dies between its steps", async (store, whenBusy, seeds) => {
+] as const)("%s: %s stays correct when the coordinator and a worker crash", async (store, whenBusy, seeds) => {
   const seen = { cancelled: 0, succeeded: 0 };
   for (let seed = 1; seed <= seeds; seed++) {
     const random = generator(seed);
@@ -171,7 +171,7 @@ test.each([
     const leads = [stage.lead(), stage.lead()];
     const services = leads.map(({ coordinator }) => new RunsService(coordinator));
     await stage.do(submit(stage, services, asked("a")));
-    // The one that accepts the second run may die at any moment after that, and so may a worker.
+    // The coordinator and a worker die at random times shortly after the second submit.
     const atMs = random() * 300;
     stage.sim.after(atMs + random() * 40, () => leads[0]!.proc.kill());
     stage.sim.after(atMs + random() * 60, () => {

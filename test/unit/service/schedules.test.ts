@@ -1,4 +1,4 @@
-/** Schedules that several coordinators look after, in virtual time. */
+/** Tests schedules that several coordinators poll, in virtual time. */
 import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/mod.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
@@ -40,7 +40,7 @@ test("several coordinators start one run at each tick", async () => {
   expect(idsOf(stage).length).toBe(5);
 });
 
-test("who dies between a run's start and the note of it leaves no second run", async () => {
+test("a crash between starting a run and recording it creates no duplicate", async () => {
   const { stage, keepers } = await open(2);
   await stage.do(keepers[0]!.schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "steps" } }));
   stage.world.onCall = (proc, key) => {
@@ -50,7 +50,7 @@ test("who dies between a run's start and the note of it leaves no second run", a
   expect(idsOf(stage)).toEqual([1, 2, 3, 4].map(minute));
 });
 
-test("of ticks that nobody was there for one is made up for", async () => {
+test("catches up on missed ticks with a single run", async () => {
   const { stage, keepers } = await open(1);
   const { proc, schedules } = keepers[0]!;
   await stage.do(schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "steps" } }));
@@ -62,7 +62,7 @@ test("of ticks that nobody was there for one is made up for", async () => {
   expect(idsOf(stage)).toEqual([1, 2, 12].map(minute));
 });
 
-test("a delayed run is started once, and its schedule is gone", async () => {
+test("starts a one-time schedule once, then deletes it", async () => {
   const { stage, keepers } = await open(2);
   const [{ schedules }] = keepers as [Keeper];
   await stage.do(schedules.put({ scheduleId: "later", atMs: 90_000, run: { graph: "steps", threadId: "t" } }));
@@ -73,7 +73,7 @@ test("a delayed run is started once, and its schedule is gone", async () => {
   expect(await stage.do(schedules.list())).toEqual([]);
 });
 
-test("a pattern goes by its time zone, over the change of its clocks", async () => {
+test("evaluates a cron expression in its time zone", async () => {
   const { stage, keepers } = await open(1);
   const [{ schedules }] = keepers as [Keeper];
   const made = await stage.do(
@@ -82,7 +82,7 @@ test("a pattern goes by its time zone, over the change of its clocks", async () 
   expect(new Date(made.nextMs).toISOString()).toBe("1970-01-01T06:00:00.000Z");
 });
 
-test("a graph that nobody serves is told with the schedule, which goes on", async () => {
+test("records an unknown graph as the schedule's problem, and keeps the schedule", async () => {
   const { stage, keepers } = await open(1);
   const [{ schedules }] = keepers as [Keeper];
   await stage.do(schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "other" } }));
@@ -91,7 +91,7 @@ test("a graph that nobody serves is told with the schedule, which goes on", asyn
   expect(told).toMatchObject({ nextMs: 2 * minuteMs, problem: expect.stringContaining("other") });
 });
 
-test("a schedule that nobody can make anything of does not stop the others", async () => {
+test("an unreadable schedule does not block the others", async () => {
   const { stage, keepers } = await open(1);
   const [{ schedules }] = keepers as [Keeper];
   const put = async (name: string, stored: object) => {
@@ -122,7 +122,7 @@ test.each([
   [{ atMs: 5, run: { graph: "steps", threadId: "eu::t" } }, "scheduleId"],
   [{ atMs: 5, run: {} }, "run.graph"],
   [{ atMs: 5, scheduleId: "" }, "scheduleId"],
-])("%j is refused", async (fields, field) => {
+])("rejects %j", async (fields, field) => {
   const { stage, keepers } = await open(1);
   const request = { scheduleId: "a", run: { graph: "steps" }, ...fields } as unknown as Parameters<Schedules["put"]>[0];
   await expect(stage.do(keepers[0]!.schedules.put(request))).rejects.toMatchObject({

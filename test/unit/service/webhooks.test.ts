@@ -1,4 +1,4 @@
-/** Calls at the end of runs, to a real server, checked with the reference library of Standard Webhooks. */
+/** Delivers webhooks to a real server, and checks them with the Standard Webhooks reference library. */
 import { createServer, type IncomingHttpHeaders, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
@@ -65,18 +65,18 @@ function hooks(
 
 const run = (state: string): RunView => ({ runId: "r1", threadId: "t1", status: state }) as RunView;
 
-/** Virtual time goes on while the call is under way in the real one. */
+/** Advances virtual time while the HTTP request proceeds in real time. */
 async function passing(clock: VirtualClock, done: () => boolean | Promise<boolean>): Promise<void> {
   await until(
     async () => {
       await clock.advance(1_000);
       return await done();
     },
-    { what: "a call" },
+    { what: "the delivery" },
   );
 }
 
-test("the end of a run is told once, signed as its receivers check it", async () => {
+test("delivers one correctly signed webhook when a run ends", async () => {
   const [saver, clock] = [new MemorySaver(), new VirtualClock()];
   const ended: Ended = { run: run("running") };
   const all = [hooks(saver, ended, clock), hooks(saver, ended, clock)];
@@ -89,7 +89,7 @@ test("the end of a run is told once, signed as its receivers check it", async ()
   expect(heard.length).toBe(1);
   const [{ headers, body }] = heard as [(typeof heard)[number]];
   expect(headers["webhook-id"]).toBe("r1");
-  // The library compares the time with the real one.
+  // `verify()` would check the virtual timestamp against the real clock, so compare signatures instead.
   const signature = new Webhook(secret).sign("r1", new Date(Number(headers["webhook-timestamp"]) * 1_000), body);
   expect(headers["webhook-signature"]).toBe(signature);
   expect(JSON.parse(body)).toMatchObject({
@@ -100,7 +100,7 @@ test("the end of a run is told once, signed as its receivers check it", async ()
 });
 
 test.each([503, 302])(
-  "one that answers %i is told again, with growing pauses, until it is given up",
+  "retries status %i with backoff for about a day, then gives up",
   async (answer) => {
     const [saver, clock] = [new MemorySaver(), new VirtualClock()];
     // The wall clock jumps to each retry, which spares a day of polls.
@@ -118,7 +118,7 @@ test.each([503, 302])(
         await clock.advance(10_000);
         return false;
       },
-      { what: "the last try", timeoutMs: 20_000 },
+      { what: "the last attempt", timeoutMs: 20_000 },
     );
     expect(heard.length).toBe(18);
     const seconds = heard.map(({ headers }) => Number(headers["webhook-timestamp"]));
@@ -130,7 +130,7 @@ test.each([503, 302])(
   },
 );
 
-test("a receiver that does not answer holds up no other one's calls", async () => {
+test("an unresponsive receiver does not delay deliveries to others", async () => {
   const [saver, clock] = [new MemorySaver(), new VirtualClock()];
   const silent = "http://silent.example/done";
   let asked = 0;
@@ -147,31 +147,31 @@ test("a receiver that does not answer holds up no other one's calls", async () =
   await one.add("r1", url);
   for (let i = 0; i < 20; i++) one.onRunEnded(`a${i}`);
   one.onRunEnded("r1");
-  // No time goes by.
-  await until(() => heard.length === 1, { what: "the call to the one that answers" });
+  // Virtual time is stopped, so the hung requests never time out.
+  await until(() => heard.length === 1, { what: "the delivery to the responsive receiver" });
   expect(asked).toBeLessThan(20);
   await one.close();
 });
 
-test("what is told of a receiver that cannot be reached has nothing of its address", async () => {
+test("keeps the URL of an unreachable receiver out of logs and status", async () => {
   const [saver, clock] = [new MemorySaver(), new VirtualClock()];
   const logged: unknown[] = [];
   const ports = { ...systemPorts, clock, timers: clock, logger: { log: (...line: unknown[]) => logged.push(line) } };
   const one = hooks(saver, { run: run("succeeded") }, clock, {
     ports,
-    // As Deno's says it.
+    // Deno's fetch includes the URL in its error.
     fetch: async (to) => {
       throw new TypeError(`error sending request for url (${to})`);
     },
   });
   await one.add("r1", "https://hooks.example/T0/secret-token");
   one.onRunEnded("r1");
-  await until(async () => (await one.list())[0]?.problem !== undefined, { what: "the first try" });
+  await until(async () => (await one.list())[0]?.problem !== undefined, { what: "the first attempt" });
   expect(JSON.stringify([logged, (await one.list())[0]?.problem])).toMatch(/^(?!.*secret-token).*cannot be reached/);
   await one.close();
 });
 
-test("an address is checked before anything is stored", async () => {
+test("validates the URL before storing anything", async () => {
   const [saver, clock] = [new MemorySaver(), new VirtualClock()];
   const one = hooks(saver, {}, clock, { hosts: ["hooks.example.com"] });
   for (const wrong of [
@@ -190,7 +190,7 @@ test.each([
   [undefined, false],
   ["us", false],
   ["eu", true],
-])("of a run with a residency rule a host in %s hears what may leave the zone", async (region, whole) => {
+])("a host in region %s gets the unredacted payload of an EU run: %s", async (region, whole) => {
   const mark = "4111-1111";
   const pays = new StateGraph({ log: listChannel() })
     .addNode("pay", ({ log }) => Promise.reject(new Error(`${log} is refused`)))
@@ -213,14 +213,14 @@ test.each([
     runs.submit({ graph: "pays", runId: "r1", threadId: `t ${mark}`, input: { log: [mark] }, context, webhook }),
   );
   expect((await stage.do(runs.wait("r1"))).run.error?.message).toContain(mark);
-  await stage.do(until(() => told.length === 1, { what: "the call" }));
+  await stage.do(until(() => told.length === 1, { what: "the delivery" }));
   expect(told[0]).toContain("run.failed");
   expect(told[0]).toContain("NodeFailed");
   expect(told[0]!.includes(mark)).toBe(whole);
   runs.close();
 });
 
-test("regions of hosts are checked", () => {
+test("rejects invalid host regions", () => {
   const wrong: Record<string, string>[] = [{ "https://a.example": "eu" }, { "a.example": "" }];
   for (const regions of wrong)
     expect(() => hooks(new MemorySaver(), {}, new VirtualClock(), { regions })).toThrow("webhooks.regions");

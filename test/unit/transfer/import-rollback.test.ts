@@ -28,7 +28,7 @@ async function linesOf(saver: Saver, threadId: string): Promise<string[]> {
   return lines;
 }
 
-/** The saver, of which the commits of batch number `at` do `instead`. */
+/** Wraps a saver so that its commit call number `at` is replaced by `instead`. */
 function breaking(saver: MemorySaver, at: number, instead: () => Promise<never>): MemorySaver {
   let batches = 0;
   return new Proxy(saver, {
@@ -42,25 +42,25 @@ function breaking(saver: MemorySaver, at: number, instead: () => Promise<never>)
 
 const tooBig = () => Promise.reject(new AgentmaticError("StateNotSerializable", "log: takes too much"));
 
-describe("the residency rule of a thread onto which a copy fails", () => {
+describe("the residency rule of a copy's destination", () => {
   async function stage() {
     const store = new MemoryStore();
     const saver = new MemorySaver({ store, region: eu });
     const here = counter(saver, eu);
     await here.invoke({ n: 0 }, { threadId: "strict", residency: { regions: [eu] } });
     const rules = new ThreadRules(saver, systemPorts.ids);
-    // The same data, seen from a process in the other region.
+    // `there` accesses the same store from another region.
     return { saver, here, there: counter(saver, us), rules };
   }
 
-  test("stays as it was where the copy is refused", async () => {
+  test("is unchanged when the copy is rejected", async () => {
     const { saver, there } = await stage();
     await there.invoke({ n: 0 }, { threadId: "free" });
     await expect(copyThread(saver, "strict", { threadId: "free" })).rejects.toMatchObject({ code: "AlreadyExists" });
     expect((await there.invoke({ n: 120 }, { threadId: "free" })).n).toBe(240);
   });
 
-  test("is taken back where an import is cut off, and where the store fails in the middle of it", async () => {
+  test("is rolled back after a truncated import or a store failure", async () => {
     const { saver, there, rules } = await stage();
     const lines = await linesOf(saver, "strict");
     await expect(importThread(saver, lines.slice(0, -1), { threadId: "free" })).rejects.toThrow(/truncated/);
@@ -73,7 +73,7 @@ describe("the residency rule of a thread onto which a copy fails", () => {
     expect((await there.invoke({ n: 0 }, { threadId: "free" })).n).toBe(120);
   });
 
-  test("goes back to what it was, and stays where somebody else has relied on it meanwhile", async () => {
+  test("returns to its previous value, unless another writer has relied on it meanwhile", async () => {
     const { saver, rules } = await stage();
     await rules.narrow("a", { regions: [eu, us] });
     await expect(copyThread(saver, "strict", { threadId: "a", to: breaking(saver, 2, tooBig) })).rejects.toThrow();
@@ -86,15 +86,15 @@ describe("the residency rule of a thread onto which a copy fails", () => {
     expect(await rules.get("b")).toEqual({ regions: [eu] });
   });
 
-  test("comes along with a copy that succeeds", async () => {
+  test("is inherited from the source when the copy succeeds", async () => {
     const { saver, there } = await stage();
     await copyThread(saver, "strict", { threadId: "copy" });
     await expect(there.invoke({ n: 0 }, { threadId: "copy" })).rejects.toMatchObject({ code: "ResidencyViolation" });
   });
 });
 
-describe("a run on the thread of an import that fails", () => {
-  test("has the thread for itself while the import is being read", async () => {
+describe("a run on the destination of a failing import", () => {
+  test("can use the thread while the import is still being read", async () => {
     const saver = new MemorySaver();
     const graph = counter(saver);
     await graph.invoke({ n: 0 }, { threadId: "a" });
@@ -113,7 +113,7 @@ describe("a run on the thread of an import that fails", () => {
     expect((await saver.listRuns({ threadId: "c", limit: 10 })).length).toBe(1);
   });
 
-  test("does not get its turn where it comes just before the thread is deleted", async () => {
+  test("does not become active if it is admitted just before the rollback deletes the thread", async () => {
     const saver = new MemorySaver();
     await counter(saver).invoke({ n: 0 }, { threadId: "a" });
     let isActive: boolean | undefined;
@@ -128,7 +128,7 @@ describe("a run on the thread of an import that fails", () => {
     expect([await saver.head("b"), await saver.listRuns({ threadId: "b", limit: 10 })]).toEqual([undefined, []]);
   });
 
-  test("cannot go on with it under the same id while it is taken back, however often that is tried", async () => {
+  test("cannot resume the import under the same ID during the rollback", async () => {
     const saver = new MemorySaver();
     await counter(saver).invoke({ n: 0 }, { threadId: "a" });
     const copy = (to: Saver) => copyThread(saver, "a", { threadId: "b", runId: "copy", to });
@@ -146,7 +146,7 @@ describe("a run on the thread of an import that fails", () => {
     expect(await copy(saver)).toMatchObject({ checkpoints: 121 });
   });
 
-  test("keeps the thread where it has brought the import to its end just before", async () => {
+  test("keeps the thread if it completes the import just before the rollback", async () => {
     const saver = new MemorySaver();
     await counter(saver).invoke({ n: 0 }, { threadId: "a" });
     const copy = (to: Saver) => copyThread(saver, "a", { threadId: "b", runId: "copy", to });
@@ -157,7 +157,7 @@ describe("a run on the thread of an import that fails", () => {
     expect(await linesOf(saver, "b")).toHaveLength((await linesOf(saver, "a")).length);
   });
 
-  test("ends with it where it has waited for it: nothing of the import is left to build on", async () => {
+  test("fails with the import if it was queued behind it, leaving the thread empty", async () => {
     const saver = new MemorySaver();
     const graph = counter(saver);
     await graph.invoke({ n: 0 }, { threadId: "a" });
@@ -165,7 +165,7 @@ describe("a run on the thread of an import that fails", () => {
     const broken = breaking(saver, 2, async () => {
       waiting = graph.invoke({ n: 0 }, { threadId: "b" }).catch((thrown: unknown) => thrown);
       const waits = async () => (await saver.listRuns({ threadId: "b", limit: 10 })).length === 2;
-      await until(waits, { what: "the run that waits" });
+      await until(waits, { what: "the run to be queued" });
       return await tooBig();
     });
     await expect(copyThread(saver, "a", { threadId: "b", to: broken })).rejects.toThrow(/takes too much/);
@@ -174,7 +174,7 @@ describe("a run on the thread of an import that fails", () => {
     expect((await graph.invoke({ n: 0 }, { threadId: "b" })).n).toBe(120);
   });
 
-  test("never has its turn on a part of the import, however many have waited", async () => {
+  test("never becomes active on a partial import, however many runs are queued", async () => {
     const saver = new MemorySaver();
     await counter(saver).invoke({ n: 0 }, { threadId: "a" });
     const updateRun = saver.updateRun.bind(saver);
@@ -204,7 +204,7 @@ describe("a thread whose only run was cancelled before its first step", () => {
     return { saver, graph, threads: await saver.threads({ limit: 100 }) };
   }
 
-  test("is copied as it is, so that a loop over all threads comes to its end, also when it is run again", async () => {
+  test("can be copied, so a migration of all threads completes and can be repeated", async () => {
     const { saver, threads } = await stage();
     expect(threads).toEqual(["a", "b", "c"]);
     const to = new MemorySaver();
@@ -217,7 +217,7 @@ describe("a thread whose only run was cancelled before its first step", () => {
     expect(await there.threads({ limit: 100 })).toEqual(threads);
   });
 
-  test("can be imported onto, and goes on from there", async () => {
+  test("can be the destination of a copy, and continues from the copied state", async () => {
     const { saver, graph } = await stage();
     await copyThread(saver, "a", { threadId: "b" });
     expect((await graph.invoke({ n: 120 }, { threadId: "b" })).n).toBe(240);
@@ -226,8 +226,8 @@ describe("a thread whose only run was cancelled before its first step", () => {
   });
 });
 
-describe("a copy with the state of a LangGraph.js graph beside it", () => {
-  /** Both threads have the channel by which a thread is known to have its state elsewhere. */
+describe("a copy with a companion LangGraph thread", () => {
+  /** Creates threads with the marker channel that indicates a companion thread. */
   async function stage(threadIds: readonly string[]) {
     const saver = new MemorySaver();
     const graph = new StateGraph({ [langgraphFeed]: Annotation<number>() })
@@ -241,7 +241,7 @@ describe("a copy with the state of a LangGraph.js graph beside it", () => {
     return { saver, graph, use };
   }
 
-  test("that was cut off between the two takes nothing from who has used them since", async () => {
+  test("does not delete newer data when it is retried after copying only the companion", async () => {
     const { saver, graph, use } = await stage(["t", langgraphThread("t")]);
     const state = { threadId: langgraphThread("copy"), runId: langgraphThread("own") };
     await copyThread(saver, langgraphThread("t"), state);
@@ -252,7 +252,7 @@ describe("a copy with the state of a LangGraph.js graph beside it", () => {
     expect((await graph.getState({ threadId: state.threadId }))?.values).toEqual({ [langgraphFeed]: 2 });
   });
 
-  test("that is whole keeps its state when it is asked for again, of a thread that has gone on", async () => {
+  test("keeps the companion when it is repeated after the source has advanced", async () => {
     const { saver, use } = await stage(["t", langgraphThread("t")]);
     const copy = () => copyThread(saver, "t", { threadId: "copy", runId: "own" });
     await copy();
@@ -261,7 +261,7 @@ describe("a copy with the state of a LangGraph.js graph beside it", () => {
     expect(await saver.head(langgraphThread("copy"))).toBeDefined();
   });
 
-  test("keeps its state where the answer to its last commit is lost", async () => {
+  test("keeps the companion when the reply to its last commit is lost", async () => {
     const { saver } = await stage(["t", langgraphThread("t")]);
     const commit = saver.commit.bind(saver);
     saver.commit = async (batch) => {
@@ -273,7 +273,7 @@ describe("a copy with the state of a LangGraph.js graph beside it", () => {
     expect(await saver.threads({ limit: 100 })).toEqual(["copy", "lg/copy", "lg/t", "t"]);
   });
 
-  test("without a run's id leaves nothing where the store is away in the middle of either", async () => {
+  test("without a runId leaves nothing behind after an outage in either thread", async () => {
     for (const at of [1, 2]) {
       const { saver } = await stage(["t", langgraphThread("t")]);
       const away = breaking(saver, at, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
@@ -282,20 +282,20 @@ describe("a copy with the state of a LangGraph.js graph beside it", () => {
     }
   });
 
-  test("takes its state back where the thread cannot be copied", async () => {
+  test("rolls back the companion when the main thread cannot be copied", async () => {
     const { saver } = await stage(["t", langgraphThread("t"), "copy"]);
     await expect(copyThread(saver, "t", { threadId: "copy" })).rejects.toMatchObject({ code: "AlreadyExists" });
     expect(await saver.threads({ limit: 100 })).toEqual(["copy", langgraphThread("t"), "t"].sort());
   });
 });
 
-test("a thread that is imported in part is not handed on as a whole one", async () => {
+test("does not export a partially imported thread", async () => {
   const [from, to] = [new MemorySaver(), new MemorySaver()];
   await counter(from).invoke({ n: 0 }, { threadId: "t" });
   const away = breaking(to, 2, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
   await expect(copyThread(from, "t", { to: away, runId: "own" })).rejects.toThrow("away");
   await expect(linesOf(to, "t")).rejects.toMatchObject({ code: "ThreadBusy" });
-  // Nor where the import comes to its end between the reads of the head and of the runs.
+  // The export also fails if the import completes between its reads of the head and of the runs.
   const listRuns = to.listRuns.bind(to);
   to.listRuns = async (query) => {
     to.listRuns = listRuns;
@@ -306,7 +306,7 @@ test("a thread that is imported in part is not handed on as a whole one", async 
   expect(await linesOf(to, "t")).toHaveLength((await linesOf(from, "t")).length);
 });
 
-test("a copy goes on where somebody has called on the thread since, without a checkpoint", async () => {
+test("resumes a copy after the source gained a run without a checkpoint", async () => {
   const [from, to] = [new MemorySaver(), new MemorySaver()];
   await counter(from).invoke({ n: 0 }, { threadId: "t", caller: "ann" });
   const away = breaking(to, 2, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
@@ -316,7 +316,7 @@ test("a copy goes on where somebody has called on the thread since, without a ch
   expect((await counter(to).getState({ threadId: "t" }))?.values).toEqual({ n: 120 });
 });
 
-test("a thread is copied although the record of one of its runs does not open", async () => {
+test("copies a thread even if one of its run records cannot be decrypted", async () => {
   const [store, to] = [new MemorySaver(), new MemorySaver()];
   const from = encrypted(store, { keys: new KeyRing([{ id: "k", key: new Uint8Array(32) }]) });
   await counter(from).invoke({ n: 0 }, { threadId: "t" });

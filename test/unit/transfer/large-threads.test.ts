@@ -11,7 +11,7 @@ import { copyThread, exportThread, importThread } from "../../../src/transfer/mo
 const mebibyte = 1024 * 1024;
 const list = () => Annotation<string[], string[]>({ reducer: (all, more) => [...all, ...more], default: () => [] });
 
-/** Adds a long text at each step; each of the names is written by one step, and then no more. */
+/** Builds a graph that appends 1 MiB per step, and writes 12 MiB once to each channel in `names`. */
 function grows(checkpointer: Saver, steps: number, names: readonly string[] = []) {
   const single = Object.fromEntries(names.map((name) => [name, Annotation<string>()]));
   return new StateGraph({ ...single, log: list(), n: Annotation<number>() })
@@ -28,8 +28,8 @@ async function stateOf(saver: Saver, threadId: string): Promise<unknown> {
   return (await grows(saver, 0).getState({ threadId }))?.values;
 }
 
-describe("a list that is larger than one value may be", { timeout: 60_000 }, () => {
-  test("is exported and imported after a prune, goes on growing, and can be pruned and copied again", async () => {
+describe("a list larger than the value size limit", { timeout: 60_000 }, () => {
+  test("can be pruned, exported and imported, then extended, pruned and copied again", async () => {
     const saver = new MemorySaver();
     await grows(saver, 24).invoke({ n: 0 }, { threadId: "t" });
     const whole = await stateOf(saver, "t");
@@ -51,7 +51,7 @@ describe("a list that is larger than one value may be", { timeout: 60_000 }, () 
     expect(await stateOf(to, "again")).toEqual(await stateOf(to, "t"));
   });
 
-  test("comes whole to a store on disk, with values that are too much for one commit together", async () => {
+  test("is copied to SQLite along with values that together exceed the commit size limit", async () => {
     const names = ["a", "b", "c", "d", "e", "f"];
     const saver = new MemorySaver();
     const graph = grows(saver, 8, names);

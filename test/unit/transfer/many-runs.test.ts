@@ -3,7 +3,7 @@ import { MemorySaver } from "../../../src/mod.ts";
 import { admitAndClaim, commitFinalStep } from "../../../src/testing/conformance/fixtures.ts";
 import { readThread } from "../../../src/transfer/export/read-thread.ts";
 
-/** Reads a thread whose runs have inputs of these sizes. Resolves with how many runs each page had. */
+/** Reads a thread whose runs have inputs of these sizes, and returns the size of each page of runs. */
 async function pagesOf(inputBytes: readonly number[]): Promise<number[]> {
   const saver = new MemorySaver();
   const callers = inputBytes.map((_, at) => String(at).padStart(5, "0"));
@@ -20,6 +20,6 @@ test("an export finds every caller of thousands of runs in few pages", async () 
   expect((await pagesOf(Array(3_000).fill(10))).length).toBeLessThan(10);
 });
 
-test("its pages stay short once a run had a large input", async () => {
+test("an export does not grow its pages after it sees a large input", async () => {
   expect(Math.max(...(await pagesOf([1024 * 1024, ...Array(300).fill(10)])))).toBe(50);
 });

@@ -18,7 +18,7 @@ const replay = { ...(seed === undefined ? {} : { seed }), ...(path === undefined
 
 const list = () => Annotation<string[], string[]>({ reducer: (all, more) => [...all, ...more], default: () => [] });
 
-/** Says something long at each step, so that its list is kept in pieces; asks before it ends, from a graph inside. */
+/** Builds a graph that appends enough per step to be stored as deltas, then interrupts in a subgraph. */
 function talk(checkpointer: MemorySaver, steps: number) {
   const inner = new StateGraph({ answer: Annotation<string>() })
     .addNode("ask", (_state, { interrupt }) => ({ answer: interrupt<string>("go on?") }))
@@ -49,7 +49,7 @@ async function linesOf(saver: MemorySaver, threadId: string): Promise<string[]> 
 }
 
 describe("a thread that is exported and imported", () => {
-  test("has the same history in the other store, and its open question is answered there", async () => {
+  test("keeps its history, and its pending interrupt can be resumed in the new store", async () => {
     const [from, to] = [new MemorySaver(), new MemorySaver()];
     const graph = talk(from, 60);
     await graph.invoke({ log: ["first"] }, { threadId: "t", maxSteps: 100 });
@@ -64,7 +64,7 @@ describe("a thread that is exported and imported", () => {
     expect((await graph.getState({ threadId: "t" }))?.next).toEqual(["inner"]);
   });
 
-  test("is the same after a prune, whatever commits its values lay in", async () => {
+  test("keeps its history after any prune", async () => {
     await fc.assert(
       fc.asyncProperty(fc.integer({ min: 1, max: 90 }), fc.integer({ min: 1, max: 40 }), async (steps, keepLast) => {
         const saver = new MemorySaver();
@@ -84,7 +84,7 @@ describe("a thread that is exported and imported", () => {
     );
   });
 
-  test("takes hardly more room after a prune, however many checkpoints are left", async () => {
+  test("does not grow excessively when many checkpoints remain after a prune", async () => {
     const saver = new MemorySaver();
     await talk(saver, 600).invoke({ log: [] }, { threadId: "t", maxSteps: 1_000 });
     await saver.prune({ threadId: "t", keepLast: 300 });
@@ -99,7 +99,7 @@ describe("a thread that is exported and imported", () => {
     expect(await historyOf(talk(to, 600), "t")).toEqual(await historyOf(talk(saver, 600), "t"));
   });
 
-  test("takes its residency rule along, and goes to no store outside of it", async () => {
+  test("keeps its residency rule, and is rejected by a store outside it", async () => {
     const [here, there] = [new MemorySaver({ region: "eu-west-1" }), new MemorySaver({ region: "us-east-1" })];
     const graph = new StateGraph({ log: list() })
       .addNode("say", () => ({ log: ["said"] }))
@@ -122,7 +122,7 @@ describe("an import", () => {
     return { saver, lines: await linesOf(saver, "t") };
   }
 
-  test("of a thread that is there, or has a run, changes nothing", async () => {
+  test("changes nothing if the destination exists or the source does not", async () => {
     const { saver, lines } = await exported();
     const before = await linesOf(saver, "t");
     await expect(importThread(saver, lines)).rejects.toMatchObject({ code: "AlreadyExists" });
@@ -132,23 +132,23 @@ describe("an import", () => {
   });
 
   test.each([
-    ["cut off", (lines: string[]) => lines.slice(0, -1), /truncated/],
-    ["without one of its commits", (lines: string[]) => lines.toSpliced(2, 1), /4 commits.*5|is missing/],
-    ["with a broken line", (lines: string[]) => lines.with(3, "{"), /line 4: .*JSON/],
+    ["that is truncated", (lines: string[]) => lines.slice(0, -1), /truncated/],
+    ["with a missing commit", (lines: string[]) => lines.toSpliced(2, 1), /4 commits.*5|is missing/],
+    ["with invalid JSON", (lines: string[]) => lines.with(3, "{"), /line 4: .*JSON/],
     [
-      "in another order",
+      "with reordered commits",
       (lines: string[]) => [lines[0]!, lines[2]!, lines[1]!, ...lines.slice(3)],
       /comes after|is missing/,
     ],
-    ["that starts twice", (lines: string[]) => [lines[0]!, ...lines], /second header/],
-    ["with another one behind it", (lines: string[]) => [...lines, "", ...lines], /after its "end"/],
+    ["with two headers", (lines: string[]) => [lines[0]!, ...lines], /second header/],
+    ["followed by a second export", (lines: string[]) => [...lines, "", ...lines], /after its "end"/],
     [
-      "with bytes that are none",
+      "with invalid base64",
       (lines: string[]) => lines.with(1, lines[1]!.replace(/"body":"[^"]+"/, '"body":"?"')),
       /line 2.checkpoint.body: .*base64/,
     ],
     [
-      "of a newer format",
+      "in a newer format",
       (lines: string[]) => lines.with(0, lines[0]!.replace('"format":1', '"format":2')),
       /line 1.format: .*2.*1/,
     ],
@@ -161,7 +161,7 @@ describe("an import", () => {
       /line 1.checkpointId: .*empty/,
     ],
     [
-      "with one checkpoint's id twice",
+      "with a duplicate checkpoint ID",
       (lines: string[]) => {
         const [{ checkpointId }, again] = [JSON.parse(lines[1]!).checkpoint, JSON.parse(lines[2]!)];
         return lines.with(2, JSON.stringify({ ...again, checkpoint: { ...again.checkpoint, checkpointId } }));
@@ -169,7 +169,7 @@ describe("an import", () => {
       /checkpoint .+ twice/,
     ],
     ["that is empty", () => [], /begin with a header/],
-  ])("of one %s leaves nothing", async (_what, spoil, message) => {
+  ])("rejects an export %s and stores nothing", async (_what, spoil, message) => {
     const { lines } = await exported();
     const to = new MemorySaver();
     await expect(importThread(to, spoil(lines))).rejects.toThrow(message);
@@ -179,7 +179,7 @@ describe("an import", () => {
     expect((await linesOf(to, "t")).length).toBe(lines.length);
   });
 
-  test("that was cut off by a crash goes on where it was, and once it is done changes nothing", async () => {
+  test("resumes after a crash, and is idempotent once complete", async () => {
     const saver = new MemorySaver();
     await talk(saver, 120).invoke({ log: [] }, { threadId: "t", maxSteps: 200 });
     const lines = await linesOf(saver, "t");
@@ -206,7 +206,7 @@ describe("an import", () => {
     expect(await historyOf(talk(to, 120), "t")).toEqual(await historyOf(talk(saver, 120), "t"));
   });
 
-  test("hands over a bounded number of bytes at once, in whatever part of a commit they lie", async () => {
+  test("limits the bytes per commit batch, counting both values and deltas", async () => {
     const saver = new MemorySaver();
     const graph = new StateGraph({ log: list(), n: Annotation<number>() })
       .addNode("add", ({ n }) => ({ log: ["x".repeat(300_000)], n: n + 1 }))
@@ -216,7 +216,7 @@ describe("an import", () => {
     await graph.invoke({ n: 0 }, { threadId: "t" });
     const sizes: number[] = [];
     const to = watched(new MemorySaver(), "commit", (batch: readonly Commit[]) => {
-      // One alone may be as big as a commit is.
+      // A single commit may exceed the batch limit.
       if (batch.length === 1) return;
       const parts = batch.flatMap(({ checkpoint }) => [checkpoint?.values ?? {}, checkpoint?.changes ?? {}]);
       sizes.push(parts.flatMap((part) => Object.values(part)).reduce((sum, { length }) => sum + length, 0));
@@ -226,7 +226,7 @@ describe("an import", () => {
     expect(Math.max(...sizes)).toBeLessThanOrEqual(8 * 1024 * 1024);
   });
 
-  test("of a list that names another commit's piece for its value leaves nothing", async () => {
+  test("rejects a checkpoint that references a delta as a full value, and stores nothing", async () => {
     const saver = new MemorySaver();
     await talk(saver, 12).invoke({ log: [] }, { threadId: "t" });
     const lines = await linesOf(saver, "t");
@@ -239,7 +239,7 @@ describe("an import", () => {
   });
 });
 
-/** A saver of which one method calls `before` first, each time. */
+/** Wraps a saver so that `before` runs ahead of each call to `method`. */
 function watched(saver: MemorySaver, method: "commits" | "commit", before: (given: never) => unknown): MemorySaver {
   return new Proxy(saver, {
     get: (target, name) => {
@@ -254,7 +254,7 @@ function watched(saver: MemorySaver, method: "commits" | "commit", before: (give
   });
 }
 
-describe("a copy of a thread that changes meanwhile", () => {
+describe("a copy that is disrupted", () => {
   async function long() {
     const saver = new MemorySaver();
     await talk(saver, 120).invoke({ log: [] }, { threadId: "t", maxSteps: 200 });
@@ -262,7 +262,7 @@ describe("a copy of a thread that changes meanwhile", () => {
     return { saver, to: new MemorySaver() };
   }
 
-  test.each([undefined, "copy-1"])("leaves nothing, and may be made again (run %s)", async (runId) => {
+  test.each([undefined, "copy-1"])("fails with Conflict and leaves nothing when the source is deleted (runId %s)", async (runId) => {
     const { saver, to } = await long();
     let pages = 0;
     const gone = watched(saver, "commits", () => (++pages === 3 ? saver.deleteThread("t") : undefined));
@@ -272,7 +272,7 @@ describe("a copy of a thread that changes meanwhile", () => {
     expect([await to.head("t"), await to.listRuns({ limit: 10 })]).toEqual([undefined, []]);
   });
 
-  test("is refused where a run and a prune have left only values of the checkpoint that it stands on", async () => {
+  test("fails with Conflict when the checkpoint being copied is pruned", async () => {
     const saver = new MemorySaver();
     const holding = await admitAndClaim(saver, { threadId: "t" });
     await commitStep(saver, holding, { values: { kept: bytes("kept") }, finish: finishOf(holding) });
@@ -283,7 +283,7 @@ describe("a copy of a thread that changes meanwhile", () => {
     await expect(copyThread(pruned, "t", { to: new MemorySaver() })).rejects.toMatchObject({ code: "Conflict" });
   });
 
-  test("is taken back where the store fails and nobody has an id to go on with", async () => {
+  test("is rolled back after a store failure if it has no runId to resume with", async () => {
     const { saver, to } = await long();
     let batches = 0;
     const fails = watched(to, "commit", () => {
@@ -293,7 +293,7 @@ describe("a copy of a thread that changes meanwhile", () => {
     expect([await to.head("t"), await to.listRuns({ limit: 10 })]).toEqual([undefined, []]);
   });
 
-  test.each([100, 3])("does not go on in the middle of another history (%i checkpoints are left)", async (keepLast) => {
+  test.each([100, 3])("does not resume after the source was pruned to %i checkpoints", async (keepLast) => {
     const { saver, to } = await long();
     let batches = 0;
     const fails = watched(to, "commit", () => {

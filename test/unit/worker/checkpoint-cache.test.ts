@@ -18,7 +18,7 @@ import { CheckpointCache, defaultCacheLimits } from "../../../src/worker/checkpo
 import { Worker } from "../../../src/worker/worker.ts";
 import { replayable } from "../../support/seed.ts";
 
-/** A process with hot threads of its own: as a worker, what it claims it reads and writes through them. */
+/** Routes claimed threads through a checkpoint cache as a worker does, and checks each claim against the store. */
 class Box {
   readonly hot: CheckpointCache;
   readonly saver: Saver;
@@ -32,7 +32,7 @@ class Box {
     this.hot = new CheckpointCache(limits);
     this.#plain = new MemorySaver({ store });
     const own: Partial<Saver> = {
-      // Claims all come by the one way that is watched here.
+      // Drop `claimer`, so that every claim goes through `claim` below.
       admit: ({ claimer: _, ...admission }) => this.#plain.admit(admission),
       claim: async (request) => await this.#claim(await this.#plain.claim(request)),
       get: (threadId, ns, checkpointId) => this.#of(threadId).get(threadId, ns, checkpointId),
@@ -116,7 +116,7 @@ function graphOver(checkpointer: Saver) {
     .compile({ name: "zoo", checkpointer });
 }
 
-test("what is read from memory is what the store has, whatever the runs before did", () =>
+test("cached checkpoints match the store after random runs, updates, prunes and lost writes", () =>
   replayable(async (random) => {
     const store = new MemoryStore();
     const boxes = [new Box(store), new Box(store)];
@@ -151,7 +151,7 @@ function counter(checkpointer: Saver) {
     .compile({ name: "counter", checkpointer });
 }
 
-test("a thread's next run on the same worker reads nothing; after another's run, an edit or a deletion it does", async () => {
+test("reads from the store only after another process has written to the thread", async () => {
   const store = new MemoryStore();
   const [here, there] = [new Box(store), new Box(store)];
   const thread = { threadId: "t" };
@@ -173,7 +173,7 @@ test("a thread's next run on the same worker reads nothing; after another's run,
   expect(await run(here)).toEqual({ n: 2, reads: 0 });
 });
 
-test("states are kept up to a number and a size, the latest used ones", async () => {
+test("evicts the least recently used threads at the count and size limits", async () => {
   const threads = new Box(new MemoryStore(), { ...defaultCacheLimits, maxThreads: 3 });
   for (const threadId of ["a", "b", "c", "a", "d"]) await counter(threads.saver).invoke({}, { threadId });
   expect(threads.hot.size).toBe(3);
@@ -191,7 +191,7 @@ test("states are kept up to a number and a size, the latest used ones", async ()
   expect(bytes.hot.size).toBe(4);
 });
 
-test("what a lost worker left beside the newest checkpoint is read, although the thread's head is as it was", async () => {
+test("reads a lost worker's pending writes from the store even though the head is unchanged", async () => {
   const store = new MemoryStore();
   const [here, lost] = [new Box(store), new Box(store)];
   await counter(here.saver).invoke({}, { threadId: "t" });
@@ -204,12 +204,12 @@ test("what a lost worker left beside the newest checkpoint is read, although the
   const write = { ns: "", checkpointId: head.checkpointId!, taskId: "a", path: "a", kind: "done" as const };
   await lost.saver.putWrites([{ fence, writes: [{ ...write, data: encodeValue(1) }] }]);
   await here.saver.updateRun(spec.runId, handOff((await here.saver.getRun(spec.runId))!, "c", "lost", 0));
-  // The claim compares what it reads with the store's.
+  // `CachingProcess` asserts on each claim that its read matches the store.
   await here.saver.claim({ ...claim, attempt: 2, owner: "here", nonce: "m".repeat(22) });
   expect(here.reads).toBe(1);
 });
 
-test("a store that has gone back to an older copy of itself is read, although its epoch comes next", async () => {
+test("bypasses the cache after the store is restored from a backup, even with a consecutive epoch", async () => {
   const box = new Box(new MemoryStore());
   await counter(box.saver).invoke({}, { threadId: "t" });
   const head = (await box.saver.head("t"))!;

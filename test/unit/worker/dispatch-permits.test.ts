@@ -5,7 +5,7 @@ import type { Dialer } from "../../../src/run/worker-protocol.ts";
 import { allocatePermits, divideSlots, turnOf } from "../../../src/worker/dispatch-permits.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 
-test("free slots are divided exactly; what is over comes to each in its turn, and first to whom the turn is given", () => {
+test("divides free slots evenly and rotates the remainder", () => {
   for (let free = 0; free < 9; free++) {
     for (let turn = 0; turn < 9; turn++) {
       const parts = divideSlots(free, 4, turn);
@@ -17,7 +17,7 @@ test("free slots are divided exactly; what is over comes to each in its turn, an
   expect(divideSlots(5, 0, 0)).toEqual([]);
 });
 
-test("who has no runs on a worker hears little of those that others have, and no slot is granted twice", () => {
+test("rarely updates the permits of idle coordinators, and grants no slot twice", () => {
   let told = 0;
   let before: readonly number[] = [];
   for (let free = 48; free >= 0; free--) {
@@ -27,7 +27,7 @@ test("who has no runs on a worker hears little of those that others have, and no
     told += parts.filter((part, index) => index > 0 && part !== before[index]).length;
     before = parts;
   }
-  // 16, 8, 4, 2, 1, 0.
+  // Each of the two idle coordinators sees 16, 8, 4, 2, 1 and 0.
   expect(told).toBe(2 * 6);
   expect(allocatePermits(10, [false], 0)).toEqual([10]);
   expect(allocatePermits(48, [false, false, false], 0)).toEqual([16, 16, 16]);
@@ -41,7 +41,7 @@ test("the last free slot goes to the coordinator that has a run for it, without 
     .addNode("double", ({ n }) => ({ n: n * 2 }))
     .addEdge(START, "double");
   const saver = new MemorySaver({ store: new MemoryStore() });
-  // Longer than a test may take.
+  // This exceeds the test timeout, so no heartbeat can help.
   const heartbeatMs = 600_000;
   const worker = new Worker({ graphs: [graph.plan({ name: "g" })], saver, ports: systemPorts, slots: 1, heartbeatMs });
   await worker.start();

@@ -15,7 +15,7 @@ function snapshotAt(index: number, term: number): Snapshot {
   return { index, term, conf, data: new TextEncoder().encode(`all up to ${index}`) };
 }
 
-/** What a log comes to, step by step, by the rules alone. */
+/** A log operation and the state that recovery must find after it. */
 interface Step {
   do(log: DiskLog): Promise<void>;
   readonly after: RecoveredLog;
@@ -24,7 +24,7 @@ interface Step {
 const start: RecoveredLog = { hardState: { term: 0, vote: 0, commit: 0 }, snapshot: undefined, entries: [] };
 const hard = (term: number, vote: number, commit: number): HardState => ({ term, vote, commit });
 
-/** Terms, votes, entries, a conflict, a change of members, an own snapshot, one of a leader's, and what follows it. */
+/** Covers terms, votes, entries, a conflict, a membership change, compaction, a leader's snapshot and later entries. */
 function story(): readonly Step[] {
   const steps: Step[] = [];
   let now = start;
@@ -59,7 +59,7 @@ async function load(disk: TestDisk): Promise<RecoveredLog> {
   return stored;
 }
 
-/** Runs the story on a disk that stops at an operation; the number of steps that were told to be durable. */
+/** Runs the scenario on a disk that crashes at operation `at`. Returns the number of acknowledged steps. */
 async function runUntilCut(disk: TestDisk, at: number, part: number, segmentBytes: number): Promise<number> {
   const { log } = await DiskLog.open(disk.open(), silentLogger, { segmentBytes, snapshotBytes: 1 });
   disk.cut = { at, part };
@@ -77,8 +77,8 @@ async function settled(disk: TestDisk): Promise<false> {
   return false;
 }
 
-describe("a member's log", () => {
-  it("is read again as it was written", async () => {
+describe("DiskLog", () => {
+  it("recovers what was written", async () => {
     const disk = new TestDisk();
     expect(await load(disk)).toEqual(start);
     for (const { do: act, after } of story()) {
@@ -90,9 +90,9 @@ describe("a member's log", () => {
   });
 
   it.each([
-    ["one file", 10_000],
+    ["one segment", 10_000],
     ["many", 100],
-  ])("has all that was durable, and nothing by halves, wherever a crash comes: in %s", async (_, segmentBytes) => {
+  ])("recovers every acknowledged write and no partial one after a crash at any point (%s)", async (_, segmentBytes) => {
     const whole = new TestDisk();
     await runUntilCut(whole, Number.POSITIVE_INFINITY, 1, segmentBytes);
     const states = [start, ...story().map(({ after }) => after)];
@@ -108,7 +108,7 @@ describe("a member's log", () => {
           allowed.map((state) => JSON.stringify(state)),
           place,
         ).toContain(JSON.stringify(stored));
-        // And it goes on from there.
+        // The recovered log must accept further writes.
         const { log } = await DiskLog.open(disk.open(), silentLogger);
         const next = (stored.entries.at(-1)?.index ?? stored.snapshot?.index ?? 0) + 1;
         await log.write({ hardState: hard(9, 1, 0), entries: [entry(next, 9)] });
@@ -118,7 +118,7 @@ describe("a member's log", () => {
     }
   });
 
-  it("loses no more than its last write when its file is cut off at any byte", async () => {
+  it("loses only the last write when that write is truncated at any byte", async () => {
     const disk = new TestDisk();
     const { log } = await DiskLog.open(disk.open(), silentLogger);
     await log.write({ hardState: hard(1, 1, 0), entries: [entry(1, 1)] });
@@ -134,7 +134,7 @@ describe("a member's log", () => {
     }
   });
 
-  it("is refused where a byte is wrong before whole records, with what to do", async () => {
+  it("rejects a corrupt byte that precedes intact records", async () => {
     const disk = new TestDisk();
     const { log } = await DiskLog.open(disk.open(), silentLogger);
     await log.write({ hardState: hard(1, 1, 0), entries: [entry(1, 1)] });
@@ -149,7 +149,7 @@ describe("a member's log", () => {
     }
   });
 
-  it("is refused where a record or a file is missing", async () => {
+  it("rejects a log with a missing record or segment", async () => {
     const disk = new TestDisk();
     const { log } = await DiskLog.open(disk.open(), silentLogger);
     const sizes: number[] = [];
@@ -171,7 +171,7 @@ describe("a member's log", () => {
     await expect(load(first)).rejects.toThrow(/snapshot is missing/);
   });
 
-  it("gives up the files that a snapshot covers", async () => {
+  it("deletes the segments that a snapshot covers", async () => {
     const disk = await inSegments(5);
     expect(disk.files.size).toBe(5);
     const { log, stored } = await DiskLog.open(disk.open(), silentLogger);
@@ -181,7 +181,7 @@ describe("a member's log", () => {
     expect((await load(disk)).entries.map((one) => one.index)).toEqual([index + 1, index + 2]);
   });
 
-  it("tells a newer version's records from damage", async () => {
+  it("reports a newer record format as Unsupported, not as corruption", async () => {
     const disk = new TestDisk();
     const { log } = await DiskLog.open(disk.open(), silentLogger);
     await log.write({ entries: [entry(1, 1)] });
@@ -196,7 +196,7 @@ function nameOf(disk: TestDisk): string {
   return [...disk.files.keys()].find((name) => name.startsWith("log-"))!;
 }
 
-/** A log in so many files, with an entry in each. */
+/** Writes a log of `count` segments with one entry each. */
 async function inSegments(count: number): Promise<TestDisk> {
   const disk = new TestDisk();
   const { log } = await DiskLog.open(disk.open(), silentLogger, { segmentBytes: 1, snapshotBytes: 1 });

@@ -7,8 +7,8 @@ async function roles(cluster: Cluster): Promise<Record<string, string>> {
   return Object.fromEntries(members.map(({ address, role }) => [address.slice(0, "peer-1".length), role]));
 }
 
-describe("the first start", () => {
-  it("refuses lists that no cluster should begin with", () => {
+describe("bootstrap", () => {
+  it("rejects invalid initial peer lists", () => {
     expect(() => parseInitialCluster(["a:1", "b:1"])).toThrow(/^peers: two/);
     expect(() => parseInitialCluster([])).toThrow(/peers/);
     expect(() => parseInitialCluster(["a:1", "b:1", "a:1"])).toThrow(/twice/);
@@ -16,7 +16,7 @@ describe("the first start", () => {
     expect(parseInitialCluster(["b:1", "c:1", "a:1"])).toEqual(parseInitialCluster(["a:1", "b:1", "c:1"]));
   });
 
-  it("waits for as many as must know a peer's disk, and takes the others later", async () => {
+  it("waits until enough peers have registered a peer's disk, and admits the rest later", async () => {
     const cluster = new Cluster(5);
     const first = await Promise.all(cluster.addresses.slice(0, 3).map((address) => cluster.start(address)));
     await cluster.ports.advance(5000);
@@ -29,7 +29,7 @@ describe("the first start", () => {
     expect(last.peer.status.id).toBe(5);
   });
 
-  it("tells a peer that has lost its folder how to come back, and never lets it vote as who it was", async () => {
+  it("a peer that lost its data cannot vote under its old ID, and rejoins with a new one", async () => {
     const cluster = new Cluster(3);
     const [one, two, three] = await cluster.startAll();
     for (const lost of [one!, two!]) cluster.kill(lost);
@@ -50,7 +50,7 @@ describe("the first start", () => {
     expect(restarted.peer.status.id).toBe(4);
   });
 
-  it("refuses peers of other zones, with other lists, and strangers", async () => {
+  it("rejects peers from another zone, with a different peer list, or that were never added", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const foreign = await cluster.start("peer-4:9090", [...cluster.addresses.slice(1), "peer-4:9090"], { zone: "eu" });
@@ -64,7 +64,7 @@ describe("the first start", () => {
     expect(await unsure.until(() => /same --peers/.test(one.peer.status.problem ?? ""))).toBe(true);
   });
 
-  it("begins no cluster beside the one that has the store, unless it is told that that one is gone", async () => {
+  it("does not bootstrap a second cluster on a claimed store unless newCluster is set", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const alone = await cluster.start("peer-4:9090", ["peer-4:9090"]);
@@ -75,14 +75,14 @@ describe("the first start", () => {
     cluster.disks.clear();
     const restarted = await cluster.start("peer-4:9090", ["peer-4:9090"], { newCluster: true });
     await cluster.settle(cluster.enter(restarted));
-    // The same one again, on a new disk.
+    // The same peer list may bootstrap again on an empty disk without `newCluster`.
     cluster.kill(restarted);
     cluster.disks.clear();
     const again = await cluster.start("peer-4:9090", ["peer-4:9090"]);
     await cluster.settle(cluster.enter(again));
   });
 
-  it("gives a folder to the peer that it belongs to, and to no other", async () => {
+  it("rejects a data directory that belongs to another peer or has a corrupt identity file", async () => {
     const cluster = new Cluster(1);
     const [only] = await cluster.startAll();
     cluster.kill(only!);
@@ -94,7 +94,7 @@ describe("the first start", () => {
 });
 
 describe("members", () => {
-  it("grow from one to three without ever being two that vote", async () => {
+  it("grows from one peer to three without ever having two voters", async () => {
     const cluster = new Cluster(1);
     const [one] = await cluster.startAll();
     const join = async (address: string): Promise<Process> => {
@@ -114,7 +114,7 @@ describe("members", () => {
     await cluster.settle(cluster.living[0]!.peer.ownership.admit("run"));
   });
 
-  it("that learn never have what the only one with a vote has lost", async () => {
+  it("a learner does not apply an entry that the sole voter has not persisted", async () => {
     const cluster = new Cluster(1);
     const [voter] = await cluster.startAll();
     await cluster.settle(voter!.peer.add("peer-2:9090"));
@@ -132,7 +132,7 @@ describe("members", () => {
     expect(await cluster.until(() => learner.peer.status.runs === 1)).toBe(true);
   });
 
-  it("hear that they were removed also before they have a vote, and ask nobody for one", async () => {
+  it("a learner stops when it is removed before its promotion", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     for (const waitMs of [0, 50, 100, 200, 400, 800]) {
@@ -148,7 +148,7 @@ describe("members", () => {
     }
   });
 
-  it("are not made two that vote while the third one lives, unless that is forced", async () => {
+  it("requires force to remove one of three live voters", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     await cluster.ports.advance(1000);
@@ -158,7 +158,7 @@ describe("members", () => {
     cluster.kill(one!);
     await cluster.ports.advance(1000);
     await cluster.settle(cluster.leader!.peer.remove(one!.address));
-    // Two are no better than one, so this needs no force.
+    // Two voters tolerate no more failures than one, so this needs no force.
     await cluster.settle(cluster.leader!.peer.remove(two!.address));
     expect(await roles(cluster)).toEqual({ [cluster.leader!.address.slice(0, 6)]: "leader" });
 
@@ -168,7 +168,7 @@ describe("members", () => {
     expect(await other.leader!.peer.members()).toHaveLength(2);
   });
 
-  it("are removed, the leader too, and stop", async () => {
+  it("a removed leader steps down and stops", async () => {
     const cluster = new Cluster(5);
     await cluster.startAll();
     const leader = cluster.leader!;
@@ -181,14 +181,14 @@ describe("members", () => {
     await expect(cluster.settle(follower!.peer.add(follower!.address))).rejects.toMatchObject({
       code: "AlreadyExists",
     });
-    // Started again it hears so at once.
+    // A removed peer must not regain leadership after a restart.
     cluster.kill(leader);
     const again = await cluster.start(leader.address);
     await cluster.ports.advance(3000);
     expect(again.peer.status.role).not.toBe("leader");
   });
 
-  it("are not removed where the others would be no majority", async () => {
+  it("rejects a removal that would leave no reachable majority", async () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const leader = cluster.leader!;
@@ -205,7 +205,7 @@ describe("members", () => {
     await cluster.settle(two!.peer.ownership.admit("run"));
   });
 
-  it("hand the leader's place to one that lives", async () => {
+  it("transfers leadership to a live member when the leader is removed", async () => {
     const cluster = new Cluster(5);
     await cluster.startAll();
     const leader = cluster.leader!;
@@ -216,7 +216,7 @@ describe("members", () => {
     expect(cluster.leader).not.toBe(leader);
   });
 
-  it("go on where one was agreed on that has no address", async () => {
+  it("stays available after a member with an invalid address is added", async () => {
     const cluster = new Cluster(3);
     const [one] = await cluster.startAll();
     await cluster.settle(one!.peer.add("nowhere"));
@@ -225,7 +225,7 @@ describe("members", () => {
     expect(Object.keys(await roles(cluster))).toHaveLength(3);
   });
 
-  it("have no vote before they were ever there", async () => {
+  it("does not promote a member that has never connected", async () => {
     const cluster = new Cluster(3);
     const [one] = await cluster.startAll();
     await cluster.settle(one!.peer.add("peer-4:9090"));
@@ -233,7 +233,7 @@ describe("members", () => {
     expect((await roles(cluster))["peer-4"]).toBe("learner");
   });
 
-  it("that were away hear from a leader that came after them", async () => {
+  it("a returning member follows a leader that joined while it was down", async () => {
     const cluster = new Cluster(5);
     const [away, asked, , , lost] = await cluster.startAll();
     cluster.kill(away!);
@@ -249,7 +249,7 @@ describe("members", () => {
     await cluster.settle(cluster.enter(await cluster.start(away!.address)));
   });
 
-  it("that were away for long get what they have missed in pieces", async () => {
+  it("a member that fell far behind catches up from a chunked snapshot", async () => {
     const cluster = new Cluster(3, 1, { segmentBytes: 100_000, snapshotBytes: 100_000 });
     await cluster.startAll();
     const [away, ...others] = cluster.followers;
@@ -267,8 +267,8 @@ describe("members", () => {
   });
 });
 
-describe("a leader that closes", () => {
-  /** It asks only those that have told it their load. */
+describe("closing the leader", () => {
+  /** Waits for the first load reports, because the leader only picks a successor that has sent one. */
   async function acquainted(size: number): Promise<Cluster> {
     const cluster = new Cluster(size);
     await cluster.startAll();
@@ -276,10 +276,10 @@ describe("a leader that closes", () => {
     return cluster;
   }
 
-  it("has a successor by then, which is not a member that has died", async () => {
+  it("transfers leadership to a live member first", async () => {
     const cluster = await acquainted(5);
     const leader = cluster.leader!;
-    // Of members with equal logs the first would be asked.
+    // With equal logs, the first follower would otherwise be chosen.
     cluster.kill(cluster.followers[0]!);
     await cluster.ports.advance(100);
     const others = cluster.followers;
@@ -288,7 +288,7 @@ describe("a leader that closes", () => {
     expect(others.map(({ peer }) => peer.status.role).sort()).toEqual(["follower", "follower", "leader"]);
   });
 
-  it("waits a second at most for one that does not answer", async () => {
+  it("waits at most one second for an unresponsive successor", async () => {
     const cluster = await acquainted(3);
     const leader = cluster.leader!;
     for (const { timers } of cluster.followers) timers.state = "frozen";

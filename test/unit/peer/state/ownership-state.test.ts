@@ -4,7 +4,7 @@ import { type BatchOutcome, OwnershipState } from "../../../../src/peer/state/ow
 import { decodeState, encodeState } from "../../../../src/peer/state/snapshot-codec.ts";
 import { replayable } from "../../../support/seed.ts";
 
-/** Members, each of which proposes its batches in order. */
+/** A state machine whose members each propose their batches in sequence. */
 class Group {
   state: OwnershipState = new OwnershipState();
   readonly #seqs: Map<string, number> = new Map();
@@ -32,14 +32,14 @@ const assign = (runId: string, attempt: number, workerId: string): OwnershipComm
   workerId,
 });
 
-describe("what peers agree on", () => {
-  it("holds the first proposal for an attempt, whoever asks after it", () => {
+describe("OwnershipState", () => {
+  it("keeps the first assignment of an attempt against other coordinators", () => {
     const group = new Group();
     for (const id of [1, 2]) group.enter(id);
     const assignment = { runId: "r", attempt: 1, workerId: "w2", coordinatorId: "c1", epoch: 1 };
     expect(group.do(1, [assign("r", 1, "w2")])?.answers).toEqual([{ type: "assigned", assignment }]);
     expect(group.do(2, [assign("r", 1, "w1")])?.answers).toEqual([{ type: "assigned", assignment }]);
-    // Its own coordinator goes on after a refusal; anybody does with the next attempt, which the store has given out.
+    // The owning coordinator may reassign the same attempt, and any coordinator may assign the next one.
     expect(group.do(1, [assign("r", 1, "w3")])?.answers).toEqual([
       { type: "assigned", assignment: { ...assignment, workerId: "w3", epoch: 2 } },
     ]);
@@ -49,7 +49,7 @@ describe("what peers agree on", () => {
     expect(group.do(1, [assign("r", 1, "w3")])?.answers).toEqual([{ type: "refused", reason: "stale" }]);
   });
 
-  it("applies a batch once, however often it comes", () => {
+  it("ignores duplicate batches", () => {
     const group = new Group();
     group.enter(1);
     const batch = { member: 1, boot: 1, seq: 2, commands: [assign("r", 1, "w1")] };
@@ -57,12 +57,12 @@ describe("what peers agree on", () => {
     expect(group.state.apply({ ...batch, seq: 3, commands: [{ type: "finish", runId: "r" }] })).toBeDefined();
     expect(group.state.apply(batch)).toBeUndefined();
     expect(group.state.runs.size).toBe(0);
-    // Nor does one of a process that has ended since.
+    // A batch from a member's previous process is ignored too.
     group.enter(1, "1b", 2);
     expect(group.state.apply({ ...batch, seq: 9 })).toBeUndefined();
   });
 
-  it("gives the runs of a process that is gone to the others, evenly, and to its successor, too", () => {
+  it("spreads a dead process's runs evenly over the others, including its replacement", () => {
     const group = new Group();
     for (const id of [1, 2, 3]) group.enter(id);
     group.do(
@@ -78,14 +78,14 @@ describe("what peers agree on", () => {
         ["c2", ["b", "d"]],
       ]),
     );
-    // It only stood still: what it asks for now nobody would look after.
+    // A process that was declared dead while paused may not admit runs, which would have no owner.
     expect(group.do(1, [{ type: "admit", runId: "g" }])?.answers).toEqual([{ type: "refused", reason: "gone" }]);
     const again = group.enter(2, "2b", 2);
     expect(again?.departed).toEqual([{ coordinatorId: "c2", workerId: "w2" }]);
     expect(again?.taken).toEqual(new Map([["c2b", ["b", "d", "f"]]]));
   });
 
-  it("keeps runs that nobody can look after for the next one that comes", () => {
+  it("gives ownerless runs to the next process that registers", () => {
     const group = new Group();
     group.enter(1);
     group.do(1, [{ type: "admit", runId: "a" }, { type: "leave" }]);
@@ -95,7 +95,7 @@ describe("what peers agree on", () => {
     expect(group.enter(3)?.taken).toEqual(new Map([["c3", ["a"]]]));
   });
 
-  it("is the same for who was there all along and who got a snapshot on the way", () =>
+  it("behaves the same after a snapshot restore as after replaying the log", () =>
     replayable((random) => {
       const pick = (count: number) => Math.floor(random() * count);
       const group = new Group(4);
@@ -130,7 +130,7 @@ describe("what peers agree on", () => {
     }));
 });
 
-/** What the counts are kept for: who has the fewest. */
+/** Checks the per-owner run counts, which are used to find the least loaded owner. */
 function checkCounts({ members, runs }: OwnershipState): void {
   for (const { owner } of members.values()) {
     if (owner) expect([...runs.values()].filter(({ coordinator }) => coordinator === owner)).toHaveLength(owner.runs);

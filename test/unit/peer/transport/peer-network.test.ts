@@ -14,10 +14,10 @@ function helloOf(id: number): Hello {
   return { cluster: peers.join(","), zone: "", address: peers[id - 1]!, disk: `disk-${id}`, id, boot: 1 };
 }
 
-test("a member that is removed while it is being admitted is told so, and is not left to wait", async () => {
+test("rejects the connection of a member that is removed during its handshake", async () => {
   const state = new OwnershipState();
   for (const [index, address] of peers.entries()) state.addMember(index + 1, address);
-  // A slow disk: what is to be remembered of the one that comes takes its time.
+  // A slow disk write keeps the handshake open.
   const remembered = Promise.withResolvers<boolean>();
   const asked = Promise.withResolvers<void>();
   const verifyDisk = () => {
@@ -31,7 +31,7 @@ test("a member that is removed while it is being admitted is told so, and is not
     joinGuard: new JoinGuard(identity as unknown as MemberIdentity, parseInitialCluster(peers), () => state),
     failureDetector: new FailureDetector(ports),
     dial: () => {
-      throw new Error("nobody is dialled here");
+      throw new Error("dial() is not used in this test");
     },
     ports,
     hello: () => identity.hello,

@@ -13,7 +13,7 @@ const seed = givenSeed();
 const settings = seed === undefined ? {} : { seed };
 const values = fc.dictionary(name, anyBytes, { noNullPrototype: true });
 
-test("bytes come back as they went in, as text that UTF-8 carries", () => {
+test("round-trips bytes through well-formed text", () => {
   const samples = ["", "plain", "\ufeffmark first", "a\0b", "\ud83d\ude00 é", "\ufffd"].map((text) =>
     new TextEncoder().encode(text),
   );
@@ -30,7 +30,7 @@ test("bytes come back as they went in, as text that UTF-8 carries", () => {
   expect(encodeBytes(new TextEncoder().encode("as it is"))).toBe("tas it is");
 });
 
-test("values and pieces of any name and content come back", () => {
+test("round-trips values and deltas with any name and content", () => {
   fc.assert(
     fc.property(values, values, (full, pieces) => {
       const stored = packText(full, pieces);
@@ -43,7 +43,7 @@ test("values and pieces of any name and content come back", () => {
   );
 });
 
-test("what packText cannot have made is damage, and a newer format says so", () => {
+test("reports malformed text as DataLoss and a newer format as FailedPrecondition", () => {
   const codeOf = (stored: string) => {
     try {
       unpackText(stored);

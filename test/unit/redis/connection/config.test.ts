@@ -3,7 +3,7 @@ import { openStore } from "../../../../adapters/host/config/store-url.ts";
 import { fromEnvironment, parseUrl } from "../../../../adapters/redis/connection/config.ts";
 import { RedisSaver } from "../../../../adapters/redis/mod.ts";
 
-test("a URL's own parameters are taken out of it, and the rest is the client's", () => {
+test("extracts agentmatic_ parameters from a URL and leaves the rest to the client", () => {
   const ours = "agentmatic_prefix=shop&agentmatic_zone=eu&agentmatic_region=eu-west-1&agentmatic_cluster=true";
   expect(parseUrl(`redis://user:p%40ss@host:6380/2?${ours}&agentmatic_durability=everysec`)).toEqual({
     url: "redis://user:p%40ss@host:6380/2",
@@ -30,19 +30,19 @@ test.each([
   "upstash+https://:secret%zz@host",
   "redis://user:secret%zz@host",
   "nonsense",
-])("a URL that is none of Redis is an InvalidArgument that does not repeat it: %s", (url) => {
+])("rejects an invalid URL without revealing its credentials: %s", (url) => {
   const parse = () => parseUrl(url);
   expect(parse).toThrow(/^url: /);
   expect(parse).not.toThrow("secret");
 });
 
-test("a database in the query, which the client would pass over, is refused by its name", () => {
+test("rejects a db query parameter, which the client would ignore", () => {
   const parse = () => parseUrl("redis://:secret@host?db=3");
   expect(parse).toThrow(/^url: .*"db"/);
   expect(parse).not.toThrow("secret");
 });
 
-test("REST's variables go before REDIS_URL, and one without the other is an error", () => {
+test("prefers the Upstash REST variables to REDIS_URL, and requires both of them", () => {
   const rest = { UPSTASH_REDIS_REST_URL: "https://name.upstash.io", UPSTASH_REDIS_REST_TOKEN: "token" };
   const tcp = { REDIS_URL: "redis://host" };
   expect(fromEnvironment({ ...rest, ...tcp })).toEqual({ url: "https://name.upstash.io", token: "token" });
@@ -62,11 +62,11 @@ test.each([
   ["durability", { durability: "sometimes" as "none" }],
   ["timeoutMs", { timeoutMs: 0 }],
   ["token", { token: "x" }],
-])("the option %s is checked where the saver is made", (field, options) => {
+])("the constructor rejects an invalid %s", (field, options) => {
   expect(() => new RedisSaver({ url: "redis://host", ...options })).toThrow(new RegExp(`^${field}: `));
 });
 
-test("one form of URL serves the worker's --store, and errors name that", async () => {
+test("--store accepts Redis and Upstash URLs, and its errors name the flag", async () => {
   for (const url of ["redis://127.0.0.1:1?agentmatic_prefix=x", "rediss://h", "upstash+https://:token@h"]) {
     const saver = await openStore(url);
     expect([saver.kind, saver.shared]).toEqual(["redis", true]);

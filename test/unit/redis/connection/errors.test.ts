@@ -26,13 +26,13 @@ test.each([
   ["ERR max concurrent connections exceeded", "Unavailable", true],
   ["ERR unknown command 'EVALSHA', with args beginning with: 'abc'", "FailedPrecondition", false],
   ["ERR user_script:3: Script attempted to access nonexistent global", "Internal", false],
-])("%s is %s, issued again: %s", (text, code, lost) => {
+])("maps %s to %s (retried: %s)", (text, code, lost) => {
   const refusal = new ReplyError(text);
   expect(isTransient(refusal)).toBe(lost);
   expect(toSaverError("Redis", refusal)).toMatchObject({ code, details: { redis: refusal.prefix } });
 });
 
-test("what no server said is a lost answer, and what was sent is in no error", () => {
+test("treats a connection error as transient, and keeps command arguments out of errors", () => {
   const thrown = Object.assign(new Error("write ECONNRESET secret"), { code: "ECONNRESET" });
   expect(isTransient(thrown)).toBe(true);
   expect(toSaverError("Redis", thrown)).toMatchObject({

@@ -11,7 +11,7 @@ function watched() {
   return { clock, state, watch };
 }
 
-test("a connection is silent when nothing is answered for the time, and not while a queue moves", async () => {
+test("times out when replies stop, but not while a long queue makes progress", async () => {
   const { clock, state, watch } = watched();
   const calls = Array.from({ length: 20 }, () => watch.begin());
   for (const answered of calls.slice(0, -1)) {
@@ -23,14 +23,14 @@ test("a connection is silent when nothing is answered for the time, and not whil
   expect(state.silent).toBe(1);
 });
 
-test("nothing is silent that nobody waits for", async () => {
+test("does not time out without a pending call", async () => {
   const { clock, state, watch } = watched();
   watch.begin()();
   await clock.advance(10_000);
   expect(state.silent).toBe(0);
 });
 
-test("a call has its whole time, whatever is left of the timer of one before it", async () => {
+test("gives a new call the full timeout regardless of an earlier call's timer", async () => {
   const { clock, state, watch } = watched();
   const answered = watch.begin();
   await clock.advance(950);
@@ -42,7 +42,7 @@ test("a call has its whole time, whatever is left of the timer of one before it"
   expect(state.silent).toBe(1);
 });
 
-test("a closed watch says nothing more", async () => {
+test("does not fire after close()", async () => {
   const { clock, state, watch } = watched();
   watch.begin();
   watch.close();
@@ -50,7 +50,7 @@ test("a closed watch says nothing more", async () => {
   expect(state.silent).toBe(0);
 });
 
-test("a process that stood still takes no answer for missing that it has not read yet", () => {
+test("does not time out on a reply that was still unread after a process pause", () => {
   let due: (() => void) | undefined;
   const after = (_delayMs: number, run: () => void) => {
     due = () => {
@@ -63,7 +63,7 @@ test("a process that stood still takes no answer for missing that it has not rea
   };
   let silent = 0;
   const answered = new ReplyWatchdog({ after }, 1_000, () => void silent++).begin();
-  // However late it is: one timer that is due says nothing yet, and what was answered is read next.
+  // One overdue timer must not cause a timeout, because buffered replies are read right after it.
   due!();
   answered();
   due!();

@@ -1,4 +1,4 @@
-// What stands between the saver and Redis over REST: a gateway with limits and refusals of its own.
+// Tests the REST transport against a gateway that has its own limits and errors.
 import { once } from "node:events";
 import { createServer, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -19,7 +19,7 @@ async function behind(answer: (body: string, to: ServerResponse) => void) {
   return { transport, call };
 }
 
-test("calls that each fit the service's limit are not sent together beyond it", async () => {
+test("does not batch calls beyond the request size limit", async () => {
   const { call } = await behind((body, to) => {
     if (Buffer.byteLength(body) > 2 ** 20) to.writeHead(413).end();
     else to.end('[{"result":1}]');
@@ -32,17 +32,17 @@ test.each([
   [401, "Unauthorized"],
   [413, "<html><title>413 Request Entity Too Large</title></html>"],
   [400, '{"error":"ERR max request size exceeded"}'],
-])("%s %s is a refusal, and no outage", async (status, body) => {
+])("treats %s %s as a rejection, not an outage", async (status, body) => {
   const { call } = await behind((_, to) => to.writeHead(status).end(body));
   await expect(call()).rejects.toBeInstanceOf(ReplyError);
 });
 
-test("a gateway that cannot hand an answer on has refused nothing", async () => {
+test("does not treat a 502 as a rejection, since the command may have run", async () => {
   const { call } = await behind((_, to) => to.writeHead(502).end("upstream response too large"));
   await expect(call()).rejects.not.toBeInstanceOf(ReplyError);
 });
 
-test("close() ends a request that is under way", async () => {
+test("close() aborts an in-flight request", async () => {
   const { transport, call } = await behind(() => void transport.close());
   await expect(call()).rejects.toMatchObject({ code: "FailedPrecondition" });
 });

@@ -10,7 +10,7 @@ import { VirtualClock } from "../../../../src/testing/virtual-clock.ts";
 import { until } from "../../../support/wait.ts";
 
 const tries = 10;
-/** Port 1, where nobody listens; a database of its own for each try, as of so many stores. */
+/** Nothing listens on port 1. Each attempt uses a different database, to simulate separate stores. */
 const urlOf = (index: number) => `redis://127.0.0.1:1/${index}`;
 
 async function ours(index: number): Promise<void> {
@@ -20,19 +20,19 @@ async function ours(index: number): Promise<void> {
   await transport.close();
 }
 
-/** Puts a class of all commands together anew for each URL. */
+/** `createClient()` rebuilds a class with every command for each URL, which is expensive. */
 async function driversOwn(index: number): Promise<void> {
   const client = createClient({ url: urlOf(index), socket: { reconnectStrategy: false } });
   client.on("error", () => {});
   await expect(client.connect()).rejects.toMatchObject({ code: "ECONNREFUSED" });
 }
 
-test("to try a connection takes a small part of what the driver's usual way does: all stores do it when a server is lost", async () => {
+test("a connection attempt uses less than half the CPU of createClient(), to keep mass reconnects cheap", async () => {
   const [few, many] = [await timeOf(ours), await timeOf(driversOwn)];
   expect(few / many).toBeLessThan(0.5);
 });
 
-/** Of the processor, for all tries but the first, which loads the driver. */
+/** Measures the CPU time of all attempts except the first, which loads the driver. */
 async function timeOf(attempt: (index: number) => Promise<void>): Promise<number> {
   await attempt(0);
   const before = process.cpuUsage();
@@ -41,7 +41,7 @@ async function timeOf(attempt: (index: number) => Promise<void>): Promise<number
   return user + system;
 }
 
-/** No time passes for it: nothing ends because it has taken too long. */
+/** Creates a saver with a stopped clock, so that no timeout fires. */
 function timelessSaver(url: string, cluster = false): RedisSaver {
   return new RedisSaver({ url, cluster, ports: { ...systemPorts, timers: new VirtualClock() } });
 }
@@ -56,7 +56,7 @@ test.for([
   ["redis", true],
   ["rediss", false],
   ["rediss", true],
-] as const)("close() ends a connection that is still being made (%s, cluster: %s)", async ([scheme, cluster]) => {
+] as const)("close() aborts a connection during its handshake (%s, cluster: %s)", async ([scheme, cluster]) => {
   const sockets: Socket[] = [];
   await using silent = createServer((socket) => void sockets.push(socket.on("error", () => {}).resume()));
   using stack = new DisposableStack();
@@ -65,13 +65,13 @@ test.for([
   });
   const saver = timelessSaver(`${scheme}://127.0.0.1:${await portOf(silent)}`, cluster);
   const refused = expect(saver.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
-  await until(() => sockets.some(({ bytesRead }) => bytesRead > 0), { what: "the first words" });
+  await until(() => sockets.some(({ bytesRead }) => bytesRead > 0), { what: "the handshake to start" });
   await saver.close();
   await refused;
-  await until(() => sockets.every(({ closed }) => closed), { what: "the connection's end", timeoutMs: 2_000 });
+  await until(() => sockets.every(({ closed }) => closed), { what: "the connection to close", timeoutMs: 2_000 });
 });
 
-test("a server over TLS is told the name that it is called by, whatever other savers the process has", async () => {
+test("sends the host name in TLS SNI, even after another transport connected without TLS", async () => {
   await ours(0);
   const names: string[] = [];
   await using server = createTlsServer({
@@ -82,7 +82,7 @@ test("a server over TLS is told the name that it is called by, whatever other sa
   });
   const saver = timelessSaver(`rediss://localhost:${await portOf(server)}`);
   const refused = expect(saver.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
-  await until(() => names.length > 0, { what: "the server's name" });
+  await until(() => names.length > 0, { what: "the SNI name" });
   await saver.close();
   await refused;
   expect(names).toEqual(["localhost"]);

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { RunThreadCache } from "../../../../adapters/redis/operations/run-thread-cache.ts";
 
-test("the threads of 10,000 runs at most are remembered, and those met last are among them", () => {
+test("caches the threads of at most the 10,000 most recent runs", () => {
   const places = new RunThreadCache();
   const runs = Array.from({ length: 25_000 }, (_, index) => `run-${index}`);
   for (const runId of runs) places.set(runId, "thread");

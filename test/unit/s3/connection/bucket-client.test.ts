@@ -1,4 +1,4 @@
-// The limits of single requests, in virtual time.
+// Tests request timeouts and retries in virtual time.
 import type { S3Client } from "@aws-sdk/client-s3";
 import { expect, test } from "vitest";
 import { BucketClient } from "../../../../adapters/s3/connection/bucket-client.ts";
@@ -13,7 +13,7 @@ const codeOf = (call: Promise<unknown>) =>
     ({ code }) => code,
   );
 
-/** Of two connections; resolves once the SDK is loaded, which takes real time. */
+/** Creates a client with two connections, and preloads the SDK because that takes real time. */
 async function staged() {
   const ports = virtualPorts();
   const stage = { requests: 0, answer: async (): Promise<unknown> => ({ ETag: "tag" }) };
@@ -34,14 +34,14 @@ async function staged() {
   return Object.assign(stage, { ports, clock: ports.clock, client, many });
 }
 
-test("calls end in time where nothing answers or heeds a signal, however many wait", async () => {
+test("all queued calls time out when the endpoint hangs and ignores abort signals", async () => {
   const stage = await staged();
   stage.answer = () => new Promise(() => {});
   expect(new Set(await stage.clock.settle(stage.many(100)))).toEqual(new Set(["Unavailable"]));
   expect(stage.clock.monotonicMs()).toBeLessThan(10 * timeoutMs);
 });
 
-test("after a connection that was closed the next try comes at once, and those after it do not", async () => {
+test("retries a connection reset immediately once, then backs off", async () => {
   const stage = await staged();
   const times: number[] = [];
   stage.answer = () => {
@@ -52,7 +52,7 @@ test("after a connection that was closed the next try comes at once, and those a
   expect(times.slice(1).map((ms, before) => ms > times[before]!)).toEqual([false, true, true]);
 });
 
-test("a long wait behind requests that are answered is no failure, also after a silence", async () => {
+test("does not time out calls in a queue that makes progress, even after an earlier timeout", async () => {
   const stage = await staged();
   stage.answer = () => new Promise(() => {});
   await stage.clock.settle(stage.many(1));
@@ -62,7 +62,7 @@ test("a long wait behind requests that are answered is no failure, also after a 
   expect(stage.requests).toBe(100);
 });
 
-test("a few requests that get no answer do not fail those that wait behind others that do", async () => {
+test("a few hung requests do not fail the calls queued behind them", async () => {
   const stage = await staged();
   stage.answer = () =>
     stage.requests % 20 === 0
@@ -72,14 +72,14 @@ test("a few requests that get no answer do not fail those that wait behind other
   expect(stage.requests).toBeLessThan(220);
 });
 
-test("a deletion is believed only where S3 says that it is done", async () => {
+test("fails a delete that S3 does not confirm", async () => {
   const stage = await staged();
   stage.answer = async () => ({ $metadata: { httpStatusCode: 200 } });
   for (const keys of [["a"], ["a", "b"]])
     expect(await stage.clock.settle(codeOf(stage.client.delete(keys)))).toBe("Unavailable");
 });
 
-test("close() ends the calls under way, and those that wait send nothing", async () => {
+test("close() aborts in-flight calls and does not send queued ones", async () => {
   const stage = await staged();
   stage.answer = () => new Promise(() => {});
   const calls = stage.many(10);
@@ -89,14 +89,14 @@ test("close() ends the calls under way, and those that wait send nothing", async
   expect([stage.requests, stage.clock.pending]).toEqual([2, 0]);
 });
 
-test("a big object has as much more time to come as it had to go", async () => {
+test("extends the download timeout for a large object", async () => {
   const stage = await staged();
   const transformToByteArray = () => sleep(stage.ports.timers, 3 * timeoutMs).then(() => new Uint8Array(0));
   stage.answer = async () => ({ ETag: "tag", ContentLength: 3 * 2 ** 20, Body: { transformToByteArray } });
   expect(await stage.clock.settle(stage.many(1))).toEqual(["answered"]);
 });
 
-test("a short page is not the end of a list", async () => {
+test("continues listing after a short page", async () => {
   const objects = new MemoryBucket();
   objects.maxPageSize = 3;
   const client = new BucketClient({

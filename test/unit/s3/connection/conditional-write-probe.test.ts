@@ -1,4 +1,4 @@
-// The race by which setup() tries an endpoint, over a network in virtual time.
+// Tests the write race that setup() uses to check an endpoint's conditional writes, in virtual time.
 import type { PutObjectCommand, S3Client } from "@aws-sdk/client-s3";
 import { expect, test } from "vitest";
 import { BucketClient } from "../../../../adapters/s3/connection/bucket-client.ts";
@@ -8,11 +8,11 @@ import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
 import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
 
 interface Endpoint {
-  /** This condition is not held where the key was written less than a request's time ago. */
+  /** The endpoint ignores this condition if the key was written less than `requestMs` ago. */
   readonly racy?: "IfNoneMatch" | "IfMatch";
-  /** The status in place of 412 for a racer that has lost. */
+  /** The status that a losing write gets. Defaults to 412. */
   readonly loser?: number;
-  /** So many of the racers' writes, the first ones, are answered with 503. */
+  /** The number of initial racing writes that get a 503. */
   readonly busy?: number;
 }
 
@@ -21,7 +21,7 @@ const connectMs = 60;
 
 const failure = (httpStatusCode: number) => Object.assign(new Error(), { $metadata: { httpStatusCode } });
 
-/** What it comes to, and what is left in the bucket. As MinIO does, the endpoint closes a connection after a refusal. */
+/** Returns the probe's verdict and the leftover objects. Like MinIO, the endpoint disconnects after a rejection. */
 async function tried({ racy, loser = 412, busy = 0 }: Endpoint): Promise<[verdict: string, left: string[]]> {
   const ports = virtualPorts();
   const bucket = new MemoryBucket();
@@ -70,7 +70,7 @@ test.each<[string, Endpoint]>([
   ["If-None-Match: *", { racy: "IfNoneMatch", busy: 2 }],
   ["If-None-Match: *", { racy: "IfNoneMatch", busy: 6 }],
 ])(
-  "P22: several winners with %s are found where a connection takes longer than a write: %o",
+  "P22: detects a non-atomic %s even when connecting takes longer than a write: %o",
   async (name, endpoint) => {
     const [verdict, left] = await tried(endpoint);
     expect(verdict).toMatch(/^FailedPrecondition/);
@@ -80,10 +80,10 @@ test.each<[string, Endpoint]>([
 );
 
 test.each<Endpoint>([{}, { loser: 409 }, { loser: 429 }, { loser: 500 }, { busy: 5 }])(
-  "P22: an endpoint with one winner is taken: %o",
+  "P22: accepts an endpoint with exactly one winner: %o",
   async (endpoint) => expect(await tried(endpoint)).toEqual(["taken", []]),
 );
 
-test("P22: one whose races cannot be heard is not taken for good", async () => {
+test("P22: fails with Unavailable if the racing writes never get through", async () => {
   expect(await tried({ racy: "IfMatch", busy: 1_000 })).toEqual([expect.stringMatching(/^Unavailable/), []]);
 });

@@ -8,7 +8,7 @@ import {
 } from "../../../../adapters/s3/connection/config.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 
-test("a URL says bucket, prefix, endpoint, style and residency", () => {
+test("parses the bucket, prefix, endpoint, addressing style and residency from a URL", () => {
   expect(parseUrl("s3://runs")).toEqual({ bucket: "runs" });
   const query =
     "endpoint=https://host:9000&path_style=true&bucket_region=auto&agentmatic_region=eu-west-1&agentmatic_zone=eu";
@@ -30,11 +30,11 @@ test.each([
   ["s3://bucket?path_style=yes", "true or false"],
   ["s3://bucket?regoin=eu", '"regoin"'],
   ["s3://bucket/%", "hexadecimal"],
-])("%s is refused", (url, text) => {
+])("rejects %s", (url, text) => {
   expect(() => parseUrl(url)).toThrow(text);
 });
 
-test("names that could not stand before keys, and endpoints with credentials, are refused without being repeated", () => {
+test("rejects invalid prefixes, buckets and endpoints without revealing credentials", () => {
   for (const prefix of ["", "a", "a/b", "a/b/", "a.b_c-d"]) expect(() => checkPrefix(prefix)).not.toThrow();
   for (const prefix of ["/a", "a//b", "..", "a/../b", "é", "x".repeat(129)])
     expect(() => checkPrefix(prefix)).toThrow("prefix");
@@ -44,7 +44,7 @@ test("names that could not stand before keys, and endpoints with credentials, ar
   expect(() => checkEndpoint("https://key:secret@host")).toThrow(/^endpoint: (?!.*secret).*credentials/);
 });
 
-test("the environment says bucket and prefix, and AWS' own variables the rest", () => {
+test("reads its options from the AGENTMATIC_S3_ and AWS_ variables", () => {
   expect(() => fromEnvironment({})).toThrow("AGENTMATIC_S3_BUCKET: is not set");
   const env = { AGENTMATIC_S3_BUCKET: "runs", AGENTMATIC_S3_PREFIX: "a", AGENTMATIC_S3_PATH_STYLE: "true" };
   expect(fromEnvironment(env)).toEqual({ bucket: "runs", prefix: "a", forcePathStyle: true });
@@ -53,7 +53,7 @@ test("the environment says bucket and prefix, and AWS' own variables the rest", 
   expect(() => fromEnvironment({ ...env, AGENTMATIC_S3_PATH_STYLE: "1" })).toThrow("AGENTMATIC_S3_PATH_STYLE");
 });
 
-test("options that are none are refused, by name", () => {
+test("the constructor rejects invalid options and names the field", () => {
   expect(() => new S3Saver({ bucket: "" })).toThrow("bucket");
   expect(() => new S3Saver({ bucket: "runs", connections: 0 })).toThrow("connections");
   expect(() => new S3Saver({ bucket: "runs", timeoutMs: 0.5 })).toThrow("timeoutMs");

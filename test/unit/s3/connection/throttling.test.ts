@@ -6,7 +6,7 @@ import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
 import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
 import { replayable } from "../../../support/seed.ts";
 
-test("a store is set up and written to where each key takes one write a second", () =>
+test("sets up and writes to a bucket that allows one write per second per key", () =>
   replayable(async (random) => {
     const ports = virtualPorts({ random });
     const bucket = new MemoryBucket();

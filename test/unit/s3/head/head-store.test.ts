@@ -25,7 +25,7 @@ function admission(threadId: string) {
   return admitRun({ spec, token: spec.runId, life: 1, coordinator: null, whenBusy: "enqueue", since: 1 });
 }
 
-test("changes of one turn go in one write, each on top of the one before", async () => {
+test("applies concurrent changes in order with a single write", async () => {
   await using double = await FakeS3Server.open();
   const heads = headsOn(double);
   let writes = 0;
@@ -37,7 +37,7 @@ test("changes of one turn go in one write, each on top of the one before", async
   expect(writes).toBe(1);
 });
 
-test("P23: what was made of a head replaces that very one, and nothing that is on its way in the same write", async () => {
+test("P23: replaceHead fails if the head changed after it was read, even within the same write", async () => {
   await using double = await FakeS3Server.open();
   const heads = headsOn(double);
   await heads.change("t", admission("t"));
@@ -59,7 +59,7 @@ test("P23: what was made of a head replaces that very one, and nothing that is o
   expect((await heads.read("t"))?.touchedMs).toBe(1);
 });
 
-test("P22: every head body is another, so that an ETag never comes again", async () => {
+test("P22: every head body is unique, so an ETag never repeats", async () => {
   await using double = await FakeS3Server.open();
   const [a, b] = [headsOn(double), headsOn(double)];
   await a.change("t", admission("t"));
@@ -72,13 +72,13 @@ test("P22: every head body is another, so that an ETag never comes again", async
   expect(bodies.size).toBe(40);
 });
 
-test("a refusal that comes of what is remembered is checked against what is there", async () => {
+test("retries a change against the stored head when it fails on the cached one", async () => {
   await using double = await FakeS3Server.open();
   const [a, b] = [headsOn(double), headsOn(double)];
   await a.change("t", admission("t"));
   const seen = (await a.read("t"))!;
   await b.change("t", touchThread(Number.MAX_SAFE_INTEGER));
-  // Remembered here is the head before that.
+  // The cache of `a` still has the head from before that change.
   const refuses = a.change("t", (thread) => {
     if (thread!.touchedMs !== Number.MAX_SAFE_INTEGER) throw new Error("old");
     return { thread, result: "seen" };

@@ -26,7 +26,7 @@ function commit(seq: number, bytes = 10): Omit<CommitEntry, "pos"> {
   return { kind: "commit", seq, epoch: 1, hollow: false, ...place, data };
 }
 
-/** A thread after so many commits, and every object that was made for it. */
+/** Returns a thread with that many commits, the objects that it spilled, and the largest size of its head. */
 function grownTo(commits: number): { thread: Thread; objects: Map<string, NewObject["body"]>; most: number } {
   const objects = new Map<string, Uint8Array>();
   let thread = newThread("t");
@@ -51,7 +51,7 @@ function seqsBelow(ref: TreeRef, level: number, objects: ReadonlyMap<string, Uin
   return unpackPage(body, ref.key).flatMap((entry) => (entry.kind === "commit" ? [entry.seq] : []));
 }
 
-test("every commit is in exactly one place, in order, and ranges say where", () => {
+test("stores every commit once and in order, with accurate sequence ranges", () => {
   const commits = (maxTailEntries + 1) * fanout * 2 + 100;
   const { thread, objects } = grownTo(commits);
   expect(thread.tree.length).toBeGreaterThan(1);
@@ -73,7 +73,7 @@ test("the head stays small however long the thread gets", () => {
   expect(big).toBeLessThan(maxTailBytes);
 });
 
-test("a head comes back as it was written", () => {
+test("round-trips a head, and rejects one that is misplaced, truncated or in a newer format", () => {
   const { thread } = grownTo(200);
   const whole: Thread = { ...thread, stamps: ["s1", "s0"], nonce: "n", activeRun: "r", touchedMs: 5 };
   expect(unpackThread(packThread(whole), "key", "t")).toEqual(whole);
@@ -84,14 +84,14 @@ test("a head comes back as it was written", () => {
   expect(() => unpackThread(newer, "key")).toThrow(/format 9\D+1/);
 });
 
-test("the estimate of an entry's size is near what it takes", () => {
+test("estimates an entry's size to within 100 bytes", () => {
   const entry = { ...commit(1, 1_000), pos: 1 };
   const thread = append(newThread("t"), [entry]);
   const real = packThread(thread).length - packThread(newThread("t")).length;
   expect(Math.abs(real - sizeOf(entry))).toBeLessThan(100);
 });
 
-test("a filter never hides a key that is in it, and seldom shows one that is not", () => {
+test("the Bloom filter has no false negatives and few false positives", () => {
   const keys = Array.from({ length: 128 }, (_, index) => checkpointKey({ ns: "", checkpointId: `run/${index}` }));
   const bloom = makeBloom(new Set([...keys, namespaceKey("sub")]));
   for (const key of [...keys, namespaceKey("sub")]) expect(mayContain(bloom, [key])).toBe(true);

@@ -1,4 +1,4 @@
-// A removal that is cut off at any of its requests leaves nothing behind once it is called again, or repaired.
+// A deletion that is interrupted at any request leaves nothing behind once it is retried or repaired.
 import { expect, test } from "vitest";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
@@ -11,7 +11,7 @@ const removals: Readonly<Record<string, (saver: S3Saver) => Promise<unknown>>> =
   prune: (saver) => saver.prune({ threadId: "thread", keepLast: 1 }),
 };
 
-/** Two runs with an input each, and a value that is an object of its own. */
+/** Stores two runs, each with an input and a value large enough to be a separate object. */
 async function filled(): Promise<MemoryBucket> {
   const objects = new MemoryBucket();
   await using saver = new S3Saver({ bucket: "runs", client: objects.client() });
@@ -48,13 +48,13 @@ test.each([
       await using saver = new S3Saver({ bucket: "runs", client: objects.client() });
       const hasHappened = (await saver.list({ threadId: "thread", limit: 10 })).length < 2;
       await (mend === "again" ? remove(saver) : saver.repair({ limit: 10 }));
-      if (mend === "again" || hasHappened) expect(left(objects), `${mend}, cut at ${at}`).toEqual(kept);
-      else expect(left(objects), `cut at ${at}, before the head`).toEqual(expect.arrayContaining(before));
+      if (mend === "again" || hasHappened) expect(left(objects), `${mend}, crash at request ${at}`).toEqual(kept);
+      else expect(left(objects), `crash at request ${at}, before the head write`).toEqual(expect.arrayContaining(before));
     }
   }
 });
 
-test("a removal that was cut off before the head takes nothing away once the thread has gone on", async () => {
+test("repair discards a deletion that crashed before the head write once the thread has advanced", async () => {
   for (const remove of Object.values(removals)) {
     const objects = await filled();
     const before = left(objects);
@@ -69,7 +69,7 @@ test("a removal that was cut off before the head takes nothing away once the thr
   }
 });
 
-test("a repair in the middle of a removal leaves alone what that has yet to name or take away", async () => {
+test("a repair during a deletion does not interfere with it", async () => {
   await overtaken(
     async (saver) => void (await saver.repair({ limit: 10 })),
     async (objects, saver) => {
@@ -81,7 +81,7 @@ test("a repair in the middle of a removal leaves alone what that has yet to name
   );
 });
 
-/** Runs whose values fill pages, so that a removal writes others in their place. */
+/** Stores a run whose values fill pages, so that a deletion has to rewrite them. */
 async function run(saver: S3Saver, runId: string, tag = runId): Promise<void> {
   const holding = await admitAndClaim(saver, { threadId: "thread", runId, input: bytes(`<input of ${tag}>`) });
   const values = { text: bytes(`<state of ${tag}>`.padEnd(15_000)) };
@@ -89,7 +89,7 @@ async function run(saver: S3Saver, runId: string, tag = runId): Promise<void> {
   await commitStep(saver, holding, { values, finish: finishOf(holding) });
 }
 
-/** Deletes the run "a", before each of whose requests in turn others do something. */
+/** Deletes run "a" repeatedly, each time calling `concurrent` before a different one of its requests. */
 async function overtaken(
   others: (saver: S3Saver) => Promise<void>,
   check: (objects: MemoryBucket, saver: S3Saver) => Promise<void>,
@@ -107,14 +107,14 @@ async function overtaken(
   }
 }
 
-test("of two runs that are deleted at once nothing stays in pages of the one that was slower", async () => {
+test("concurrent deletions of two runs leave neither in the rewritten pages", async () => {
   await overtaken(
     (saver) => saver.deleteRun("b"),
     async (objects) => expect(left(objects).filter((text) => / [ab]>/.test(text))).toEqual([]),
   );
 });
 
-test("a slow deletion takes a new run of the same id wholly, or leaves it whole", async () => {
+test("a slow deletion removes a new run with the same ID either completely or not at all", async () => {
   await overtaken(
     async (saver) => {
       await saver.deleteRun("a");

@@ -1,11 +1,11 @@
-// What one process remembers of a run must not outlive what others do to it.
+// A process's run cache must not hide the changes of other processes.
 import { expect, test } from "vitest";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { adopt } from "../../../../src/run/lifecycle/state-transitions.ts";
 import { admitRun, endState } from "../../../../src/testing/conformance/fixtures.ts";
 import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
 
-test("a run that was deleted here, and admitted again by another process, can be changed here", async () => {
+test("updates a run that this process deleted and another process admitted again", async () => {
   const objects = new MemoryBucket();
   const open = () => new S3Saver({ bucket: "runs", client: objects.client() });
   const [here, there] = [open(), open()];

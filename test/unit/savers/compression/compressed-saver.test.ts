@@ -9,7 +9,7 @@ import { replayable } from "../../../support/seed.ts";
 const mebibyte = 1024 * 1024;
 const text = new TextEncoder().encode("hello, hello, hello! ".repeat(500));
 
-/** What comes back of a value, and what the store has of it. */
+/** Commits a value, and returns it both as read back and as stored. */
 async function through(value: Uint8Array, minBytes?: number): Promise<{ read: Uint8Array; stored: Uint8Array }> {
   const inner = new MemorySaver();
   const saver = compressed(inner, minBytes === undefined ? {} : { minBytes });
@@ -22,7 +22,7 @@ async function storedIn(saver: Saver, threadId: string): Promise<Uint8Array> {
   return (await saver.get(threadId, ""))!.checkpoint.values.value!;
 }
 
-/** Reads what lies in a store as somebody put it there. */
+/** Stores raw bytes, then reads them through a compressed saver. */
 async function reading(stored: Uint8Array): Promise<Uint8Array> {
   const inner = new MemorySaver();
   const holding = await admitAndClaim(inner);
@@ -37,15 +37,15 @@ function framed(length: number, body: Uint8Array, first = 0xd1): Uint8Array {
   return new Uint8Array(Buffer.concat([header, body]));
 }
 
-describe("a compressing saver", () => {
-  it("makes long values shorter, by deflate as others know it", async () => {
+describe("compressed()", () => {
+  it("compresses large values with standard deflate", async () => {
     const { read, stored } = await through(text);
     expect(read).toEqual(text);
     expect(stored.length).toBeLessThan(text.length / 20);
     expect(await reading(framed(text.length, deflateRawSync(text)))).toEqual(text);
   });
 
-  it("leaves short values as they are, and those that get no shorter", async () => {
+  it("stores small and incompressible values unchanged", async () => {
     const short = text.subarray(0, 4095);
     expect((await through(short)).stored).toEqual(short);
     expect((await through(text.subarray(0, 4096))).stored.length).toBeLessThan(4096);
@@ -55,7 +55,7 @@ describe("a compressing saver", () => {
     expect((await through(noise)).stored).toEqual(noise);
   });
 
-  it("reads what was stored without it, and gives back whatever it was given", async () => {
+  it("reads uncompressed data and round-trips arbitrary bytes", async () => {
     expect(await reading(text)).toEqual(text);
     for (let first = 0; first < 256; first++) {
       for (const value of [Uint8Array.of(first), Uint8Array.of(first, ...text)]) {
@@ -72,24 +72,24 @@ describe("a compressing saver", () => {
   });
 
   it.each([
-    ["promises too much", framed(2 ** 32 - 1, deflateRawSync(text))],
-    ["promises too much and keeps it", framed(129 * mebibyte, deflateRawSync(new Uint8Array(129 * mebibyte)))],
-    ["becomes more than it says", framed(1000, deflateRawSync(new Uint8Array(50 * mebibyte)))],
-    ["becomes less than it says", framed(text.length + 1, deflateRawSync(text))],
-    ["is cut off", framed(text.length, deflateRawSync(text).subarray(0, 20))],
-    ["has something behind it", framed(text.length, Uint8Array.of(...deflateRawSync(text), 1, 2, 3))],
-    ["is no deflate", framed(100, Uint8Array.of(7, 7, 7, 7))],
-    ["has no header", Uint8Array.of(0xd1, 1)],
-  ])("refuses what %s, naming its place", async (_, stored) => {
+    ["declares an excessive size", framed(2 ** 32 - 1, deflateRawSync(text))],
+    ["really exceeds the size limit", framed(129 * mebibyte, deflateRawSync(new Uint8Array(129 * mebibyte)))],
+    ["inflates to more than its declared size", framed(1000, deflateRawSync(new Uint8Array(50 * mebibyte)))],
+    ["inflates to less than its declared size", framed(text.length + 1, deflateRawSync(text))],
+    ["is truncated", framed(text.length, deflateRawSync(text).subarray(0, 20))],
+    ["has trailing bytes", framed(text.length, Uint8Array.of(...deflateRawSync(text), 1, 2, 3))],
+    ["is not deflate data", framed(100, Uint8Array.of(7, 7, 7, 7))],
+    ["has an incomplete header", Uint8Array.of(0xd1, 1)],
+  ])("rejects a value that %s, and reports its location", async (_, stored) => {
     const message = expect.stringMatching(/decompress channel value of commit 1/);
     await expect(reading(stored)).rejects.toMatchObject({ code: "DataLoss", message });
   });
 
-  it("says so where a newer version has compressed", async () => {
+  it("reports a newer compression format as FailedPrecondition", async () => {
     await expect(reading(framed(4, text, 0xd2))).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
 
-  it("goes around encryption, once, and not inside it", async () => {
+  it("can wrap an encrypted saver, but cannot be nested or wrapped by encryption", async () => {
     const keys = new KeyRing([{ id: "k1", key: new Uint8Array(32) }]);
     expect(() => encrypted(compressed(new MemorySaver()), { keys })).toThrow("compressed(encrypted(");
     expect(() => compressed(compressed(new MemorySaver()))).toThrow("already compressed");

@@ -15,8 +15,8 @@ const ring = (id = "k1", first = 1) => new KeyRing([{ id, key: key(first) }]);
 const place = channelValueLocation("t1", 3, "messages");
 const plain = new TextEncoder().encode("a secret");
 
-describe("a sealed byte string", () => {
-  it("opens where it was sealed, in another process too", async () => {
+describe("a ciphertext", () => {
+  it("decrypts at its original location with another Cipher instance", async () => {
     const sealed = await new Cipher(ring()).seal(plain, place);
     expect(await new Cipher(ring()).open(sealed, place)).toEqual(plain);
     expect(Buffer.from(sealed).includes("a secret")).toBe(false);
@@ -26,14 +26,14 @@ describe("a sealed byte string", () => {
     );
   });
 
-  it("never looks the same twice", async () => {
+  it("has a unique nonce", async () => {
     const cipher = new Cipher(ring());
     const all = await Promise.all(Array.from({ length: 200 }, () => cipher.seal(plain, place)));
     const nonces = all.map((sealed) => Buffer.from(sealed.subarray(20, 32)).toString("hex"));
     expect(new Set(nonces).size).toBe(200);
   });
 
-  it("does not open once a bit of it is flipped, or a byte is missing or too many", async () => {
+  it("is rejected after a bit flip, truncation or an appended byte", async () => {
     const cipher = new Cipher(ring());
     await replayable(async (random) => {
       const sealed = await cipher.seal(plain, place);
@@ -41,7 +41,7 @@ describe("a sealed byte string", () => {
         const changed = sealed.slice();
         changed[at]! ^= 1 << Math.floor(random() * 8);
         const error = await cipher.open(changed, place).catch((thrown: unknown) => thrown);
-        // In the first bytes a change may name another format or another key.
+        // A change in the first bytes may look like a different format or key ID.
         const codes = at < 4 ? ["DataLoss", "FailedPrecondition"] : ["DataLoss"];
         expect(codes, `byte ${at}`).toContain((error as { code?: string }).code);
       }
@@ -59,22 +59,22 @@ describe("a sealed byte string", () => {
     ["commit", channelValueLocation("t1", 3, "a"), channelValueLocation("t1", 4, "a")],
     ["channel", channelValueLocation("t1", 3, "a"), channelValueLocation("t1", 3, "b")],
     ["kind", channelValueLocation("t1", 3, "a"), deltaLocation("t1", 3, "a")],
-    ["names that join to the same", channelValueLocation("t1", 3, 'a","b'), channelValueLocation('t1",3,"a', 3, "b")],
+    ["pair of names with the same concatenation", channelValueLocation("t1", 3, 'a","b'), channelValueLocation('t1",3,"a', 3, "b")],
     ["task", taskWriteLocation("t", write), taskWriteLocation("t", { ...write, taskId: "u" })],
     ["path", taskWriteLocation("t", write), taskWriteLocation("t", { ...write, path: "q" })],
-    ["kind of write", taskWriteLocation("t", write), taskWriteLocation("t", { ...write, kind: "resume" })],
-    ["write's checkpoint", taskWriteLocation("t", write), taskWriteLocation("t", { ...write, checkpointId: "d" })],
-    ["write's namespace", taskWriteLocation("t", write), taskWriteLocation("t", { ...write, ns: "n" })],
+    ["write kind", taskWriteLocation("t", write), taskWriteLocation("t", { ...write, kind: "resume" })],
+    ["write checkpoint", taskWriteLocation("t", write), taskWriteLocation("t", { ...write, checkpointId: "d" })],
+    ["write namespace", taskWriteLocation("t", write), taskWriteLocation("t", { ...write, ns: "n" })],
     ["checkpoint", bodyLocation("t", 1, frame), bodyLocation("t", 1, { ...frame, checkpointId: "d" })],
     ["parent", bodyLocation("t", 1, frame), bodyLocation("t", 1, { ...frame, parentId: "c0" })],
     ["run", bodyLocation("t", 1, frame), bodyLocation("t", 1, { ...frame, runId: "s" })],
     ["step", bodyLocation("t", 1, frame), bodyLocation("t", 1, { ...frame, step: 2 })],
-    ["a version", bodyLocation("t", 1, frame), bodyLocation("t", 1, { ...frame, versions: { a: 1, b: 1 } })],
-    ["a channel gone", bodyLocation("t", 1, frame), bodyLocation("t", 1, { ...frame, versions: { a: 1 } })],
-    ["a piece more", bodyLocation("t", 1, frame), bodyLocation("t", 1, { ...frame, deltas: { a: [1] } })],
+    ["channel version", bodyLocation("t", 1, frame), bodyLocation("t", 1, { ...frame, versions: { a: 1, b: 1 } })],
+    ["set of channels", bodyLocation("t", 1, frame), bodyLocation("t", 1, { ...frame, versions: { a: 1 } })],
+    ["set of deltas", bodyLocation("t", 1, frame), bodyLocation("t", 1, { ...frame, deltas: { a: [1] } })],
   ];
 
-  it.each(moves)("does not open elsewhere: another %s", async (_, from, to) => {
+  it.each(moves)("does not decrypt with a different %s", async (_, from, to) => {
     const cipher = new Cipher(ring());
     const sealed = await cipher.seal(plain, from);
     expect(await cipher.open(sealed, from)).toEqual(plain);
@@ -83,14 +83,14 @@ describe("a sealed byte string", () => {
     expect(error).toMatchObject({ details: { key: "k1" } });
   });
 
-  it("does not care in which order a checkpoint's channels come back", async () => {
+  it("decrypts regardless of the order of a checkpoint's channels", async () => {
     const cipher = new Cipher(ring());
     const sealed = await cipher.seal(plain, bodyLocation("t", 1, { ...frame, deltas: { b: [], a: [1] } }));
     const again = { ...frame, versions: { b: 2, a: 1 }, deltas: { a: [1] } };
     expect(await cipher.open(sealed, bodyLocation("t", 1, again))).toEqual(plain);
   });
 
-  it("does not open with another key of the same name, nor without its key", async () => {
+  it("does not decrypt with a wrong or missing key", async () => {
     const sealed = await new Cipher(ring("k1", 1)).seal(plain, place);
     await expect(new Cipher(ring("k1", 2)).open(sealed, place)).rejects.toMatchObject({ code: "DataLoss" });
     await expect(new Cipher(ring("k2", 1)).open(sealed, place)).rejects.toMatchObject({
@@ -99,7 +99,7 @@ describe("a sealed byte string", () => {
     });
   });
 
-  it("is told from what is not sealed, and from later formats", async () => {
+  it("is distinguished from plaintext and from newer formats", async () => {
     const cipher = new Cipher(ring());
     const loss = { code: "DataLoss", message: expect.stringMatching(/messages.*commit 3.*t1.*not encrypted/) };
     for (const bytes of [plain, new Uint8Array(), Uint8Array.of(1, ...plain)]) {
@@ -109,7 +109,7 @@ describe("a sealed byte string", () => {
     await expect(cipher.open(later, place)).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
 
-  it("takes bytes that share their memory with another thread", async () => {
+  it("can be made from bytes in a SharedArrayBuffer", async () => {
     const shared = new Uint8Array(new SharedArrayBuffer(8));
     shared.set(plain.subarray(0, 8));
     const cipher = new Cipher(ring());
@@ -117,10 +117,10 @@ describe("a sealed byte string", () => {
   });
 });
 
-describe("the key of a writer", () => {
+describe("a writer's derived key", () => {
   const saltOf = (sealed: Uint8Array) => Buffer.from(sealed.subarray(4, 20)).toString("hex");
 
-  it("is another for each writer, and after so many seals", async () => {
+  it("is unique to the writer and rotates at its usage limit", async () => {
     const salts: string[] = [];
     for (const cipher of [new Cipher(ring(), 3), new Cipher(ring(), 3)]) {
       for (let count = 0; count < 7; count++) {
@@ -134,7 +134,7 @@ describe("the key of a writer", () => {
     expect([...used.values()]).toEqual([3, 3, 1, 3, 3, 1]);
   });
 
-  it("is derived once for all that is read of it, and only the last ones are kept", async () => {
+  it("is derived once per reader and kept in a bounded cache", async () => {
     let derived = 0;
     class Counting extends KeyRing {
       override derive(...args: Parameters<KeyRing["derive"]>) {
@@ -147,7 +147,7 @@ describe("the key of a writer", () => {
     const reader = new Cipher(new Counting([{ id: "k1", key: key(1) }]));
     await Promise.all(sealed.map((one) => reader.open(one, place)));
     expect(derived).toBe(1);
-    // As many writers as are kept, one seal each, push the first one out.
+    // Fill the cache with other writers' keys to evict the first one.
     for (let count = 0; count < 1024; count++) {
       await reader.open(await new Cipher(ring()).seal(plain, place), place);
     }

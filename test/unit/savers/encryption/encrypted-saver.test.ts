@@ -25,7 +25,7 @@ const key = (first: number) => Uint8Array.from({ length: 32 }, (_, index) => (in
 const k1 = { id: "k1", key: key(1) };
 const k2 = { id: "k2", key: key(2) };
 
-/** A store, seen with keys and as it is. */
+/** Opens one store both with and without encryption. */
 function opened(...keys: { readonly id: string; readonly key: Uint8Array }[]) {
   const store = new MemoryStore();
   const plain = new MemorySaver({ store, region: "eu" });
@@ -36,14 +36,14 @@ function opened(...keys: { readonly id: string; readonly key: Uint8Array }[]) {
 type Store = ReturnType<typeof opened>["store"];
 type Loose = Record<string, unknown>;
 
-/** Rows that somebody has laid hands on, until they are put back. */
+/** Callbacks that restore the rows that `editableRow` handed out. */
 const taken = new Map<string, () => void>();
 
-/** What somebody who has the store may lay hands on. */
+/** Returns a stored row for the test to tamper with. */
 function rowOf(store: Store, threadId: string, seq: number): Loose & { checkpoint: Loose & Record<string, Loose> } {
   const { rows } = store.threads.get(threadId)!;
   const row = rows.get(seq)!;
-  // Found again as it was left, until it is put back.
+  // The row is marked as pruned while it is being edited, until `restoreRows` is called.
   rows.set(seq, { ...row, hollow: true });
   const held = rows.get(seq)!;
   taken.set(`${threadId} ${seq}`, () => rows.set(seq, { ...held, hollow: false }));
@@ -68,7 +68,7 @@ async function expectDataLoss(work: Promise<unknown>, place: string | RegExp): P
   expect(error?.message).toMatch(place);
 }
 
-/** Two commits, the second with pieces of a channel and a task's writes beside it. */
+/** Writes two commits. The second has a channel delta and pending task writes. */
 async function thread(saver: Saver, threadId: string): Promise<HeldClaim> {
   const holding = await admitAndClaim(saver, { threadId, runId: `run of ${threadId}` });
   await commitStep(saver, holding, { values: { a: bytes("a1"), b: bytes("b1") } });
@@ -82,11 +82,11 @@ async function thread(saver: Saver, threadId: string): Promise<HeldClaim> {
   return holding;
 }
 
-describe("what was moved in the store", () => {
+describe("tampering with the store", () => {
   type Tamper = (store: Store) => void;
   const moved: readonly (readonly [string, Tamper, RegExp])[] = [
     [
-      "a value to another channel",
+      "moving a value to another channel",
       (store) => {
         const { values } = rowOf(store, "t", 1).checkpoint;
         values!.a = values!.b;
@@ -94,28 +94,28 @@ describe("what was moved in the store", () => {
       /decrypt.* channel a of commit 1 in thread t\b/,
     ],
     [
-      "a value to another commit",
+      "moving a value to another commit",
       (store) => {
         rowOf(store, "t", 2).checkpoint.values!.b = rowOf(store, "t", 1).checkpoint.values!.b;
       },
       /decrypt.* channel b of commit 2 in thread t\b/,
     ],
     [
-      "a value to another thread",
+      "moving a value to another thread",
       (store) => {
         rowOf(store, "t", 2).checkpoint.values!.b = rowOf(store, "u", 2).checkpoint.values!.b;
       },
       /decrypt.* channel b of commit 2 in thread t\b/,
     ],
     [
-      "a value to where a piece was",
+      "replacing a delta with a value",
       (store) => {
         rowOf(store, "t", 2).checkpoint.changes!.a = rowOf(store, "t", 1).checkpoint.values!.a;
       },
       /decrypt.* delta for channel a of commit 2 in thread t\b/,
     ],
     [
-      "a whole row to another place of its thread",
+      "moving a row within its thread",
       (store) => {
         const { checkpointId } = rowOf(store, "t", 2).checkpoint;
         rowOf(store, "t", 2).checkpoint = { ...rowOf(store, "t", 1).checkpoint, checkpointId } as never;
@@ -123,14 +123,14 @@ describe("what was moved in the store", () => {
       /thread t\b/i,
     ],
     [
-      "a whole thread to another id",
+      "moving a thread to another ID",
       (store) => {
         store.threads.set("t", store.threads.get("u")!);
       },
       /thread t\b/i,
     ],
     [
-      "the name of an older value into a checkpoint",
+      "pointing a checkpoint at an older value",
       (store) => {
         const { versions } = rowOf(store, "t", 2).checkpoint;
         versions!.b = 1;
@@ -138,7 +138,7 @@ describe("what was moved in the store", () => {
       /decrypt.* checkpoint .* of commit 2 in thread t\b/,
     ],
     [
-      "a piece out of a checkpoint",
+      "removing a delta from a checkpoint",
       (store) => {
         const row = rowOf(store, "t", 2);
         for (const part of [row, row.checkpoint]) Object.assign(part, { deltas: undefined });
@@ -146,14 +146,14 @@ describe("what was moved in the store", () => {
       /decrypt.* checkpoint .* of commit 2 in thread t\b/,
     ],
     [
-      "a checkpoint to another parent",
+      "changing a checkpoint's parent",
       (store) => {
         Object.assign(rowOf(store, "t", 2).checkpoint, { parentId: null });
       },
       /decrypt.* checkpoint .* of commit 2 in thread t\b/,
     ],
     [
-      "what one task left to another",
+      "moving pending writes to another task",
       (store) => {
         const [tasks] = store.threads.get("t")!.writes!.values();
         const [one, two] = [...tasks!];
@@ -163,7 +163,7 @@ describe("what was moved in the store", () => {
     ],
   ];
 
-  it.each(moved)("%s is DataLoss that names the place", async (_, tamper, place) => {
+  it.each(moved)("%s causes DataLoss with the location", async (_, tamper, place) => {
     const { store, saver } = opened();
     await thread(saver, "t");
     await thread(saver, "u");
@@ -179,17 +179,17 @@ describe("what was moved in the store", () => {
   const records: readonly (readonly [string, (spec: Loose, state: Loose, other: Loose) => void])[] = [
     ["another run's input", (spec, _state, other) => Object.assign(spec, { input: other.input })],
     ["another run's settings", (spec, _state, other) => Object.assign(spec, { settings: other.settings })],
-    ["a whole record of another run", (spec, _state, other) => Object.assign(spec, other)],
+    ["another run's whole spec", (spec, _state, other) => Object.assign(spec, other)],
     ["another thread", (spec) => Object.assign(spec, { threadId: "u" })],
     ["another graph", (spec) => Object.assign(spec, { graph: { name: "other", version: "v1" } })],
     ["another kind", (spec) => Object.assign(spec, { kind: "resume" })],
     ["another residency rule", (spec) => Object.assign(spec, { residency: { regions: ["us"] } })],
     ["no residency rule", (spec) => Object.assign(spec, { residency: undefined })],
-    ["settings left out", (spec) => Object.assign(spec, { settings: undefined })],
-    ["a plain input", (spec) => Object.assign(spec, { input: bytes("hello") })],
+    ["no settings", (spec) => Object.assign(spec, { settings: undefined })],
+    ["a plaintext input", (spec) => Object.assign(spec, { input: bytes("hello") })],
   ];
 
-  it.each(records)("a record with %s is DataLoss", async (_, tamper) => {
+  it.each(records)("a run record with %s causes DataLoss", async (_, tamper) => {
     const { store, saver } = opened();
     const rule = { residency: { regions: ["eu"] } };
     const { spec } = await admitRun(saver, { threadId: "t", runId: "one", ...rule });
@@ -199,7 +199,7 @@ describe("what was moved in the store", () => {
     await expectDataLoss(saver.getRun("one"), /run (one|two)/);
   });
 
-  it("an error stays with its run, its status and its code", async () => {
+  it("a run's error is bound to its run ID, status and code", async () => {
     const { store, saver } = opened();
     for (const runId of ["one", "two"]) {
       const record = await admitRun(saver, { runId });
@@ -225,7 +225,7 @@ describe("what was moved in the store", () => {
     expect((await saver.getRun("one"))?.state.outcome).toEqual({ checkpointId: null, error });
   });
 
-  it("so does an end without an error, and a failure is not made a success", async () => {
+  it("a successful outcome is authenticated, so a failure cannot be turned into a success", async () => {
     const { store, saver } = opened();
     for (const runId of ["one", "two"]) {
       const holding = await admitAndClaim(saver, { threadId: "t", runId });
@@ -251,8 +251,8 @@ describe("what was moved in the store", () => {
   });
 });
 
-describe("once encryption is on", () => {
-  it("nothing plain is taken: not a value, a piece, a body, a task's writes, a record", async () => {
+describe("an encrypted saver", () => {
+  it("rejects plaintext values, deltas, bodies, pending writes and run records", async () => {
     const { store, plain, saver } = opened();
     const holding = await thread(plain, "plain");
     for (const work of [
@@ -280,13 +280,13 @@ describe("once encryption is on", () => {
     expect(await saver.get("t", "")).toBeDefined();
   });
 
-  it("a record that is damaged does not hide the others from who looks after lost runs", async () => {
+  it("skips and logs corrupt records in a recovery listing", async () => {
     const { plain } = opened();
     const told: unknown[] = [];
     const logger = { log: (...line: unknown[]) => void told.push(line) };
     const saver = encrypted(plain, { keys: new KeyRing([k1]), logger });
     const names = ["a", "b", "c", "d", "e", "f", "g"];
-    // Somebody who does not encrypt admitted some.
+    // Some of the runs are admitted without encryption.
     for (const runId of names)
       await admitRun("bcfg".includes(runId) ? plain : saver, { runId, threadId: `of ${runId}` });
     const all: string[] = [];
@@ -310,14 +310,14 @@ describe("once encryption is on", () => {
       "run b",
     );
     await expectDataLoss(saver.listRuns({ limit: 5, strict: true }), "run b");
-    // A key that is missing is no damage, where nothing opens.
+    // If no record decrypts, the missing key is reported as a configuration error.
     const without = encrypted(plain, { keys: new KeyRing([k2]) }).listRuns({ limit: 5 });
     await expect(without).rejects.toMatchObject({ code: "FailedPrecondition" });
     for (let count = 0; count < 100; count++) await admitRun(plain, { threadId: "more" });
     await expectDataLoss(saver.listRuns({ limit: 1000 }), "is not encrypted");
   });
 
-  it("nor does one that names a key which nobody has", async () => {
+  it("skips a record with an unknown key unless the listing is strict", async () => {
     const { plain, saver } = opened();
     await admitRun(encrypted(plain, { keys: new KeyRing([k2]) }), { runId: "a", threadId: "of a" });
     await admitRun(saver, { runId: "b", threadId: "of b" });
@@ -326,7 +326,7 @@ describe("once encryption is on", () => {
     await expect(auditRuns(saver, 0).next()).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
 
-  it("a process without it, or with more of it, is told by the store's identity", async () => {
+  it("has a distinct store identity and cannot be encrypted twice", async () => {
     const { plain, saver } = opened();
     const { id, ...others } = await plain.identity();
     expect(await saver.identity()).toEqual({ id: `${id}+encrypted`, ...others });
@@ -339,13 +339,13 @@ describe("once encryption is on", () => {
     expect(() => encrypted(plain, { keys: { current: "k1" } as never })).toThrow("keys: must be a KeyRing");
   });
 
-  it("every call of the port goes through it", () => {
+  it("wraps every Saver method", () => {
     const calls = Object.getOwnPropertyNames(MemorySaver.prototype).sort();
     expect(calls.length).toBeGreaterThan(20);
     expect(calls.filter((name) => !(name in TransformedSaver.prototype))).toEqual([]);
   });
 
-  it("whom a run is for and what its trace carries are hidden; what a store looks at is not", async () => {
+  it("encrypts the caller, key and trace baggage, but not the fields that the store needs", async () => {
     const { plain, saver } = opened();
     const given: Partial<RunSpec> = {
       runId: "r",
@@ -365,8 +365,8 @@ describe("once encryption is on", () => {
   });
 });
 
-describe("the hash of an input", () => {
-  it("is not the input's own, and differs for the same input in two runs", async () => {
+describe("the stored input hash", () => {
+  it("is keyed, and differs between runs with the same input", async () => {
     const { plain, saver } = opened();
     for (const runId of ["one", "two"]) await admitRun(saver, { runId, inputHash: "the hash of yes" });
     const hashes = await Promise.all(
@@ -377,7 +377,7 @@ describe("the hash of an input", () => {
     expect((await requireRun(saver, "one")).spec.inputHash).toBe("the hash of yes");
   });
 
-  it("tells the same run from another, over a change of keys", async () => {
+  it("still identifies a repeated run after key rotation", async () => {
     const { plain, saver } = opened(k1);
     const spec = newSpec({ runId: "r", inputHash: "a" });
     const admission = { spec, coordinator: null, whenBusy: "enqueue" } as const;
@@ -393,7 +393,7 @@ describe("the hash of an input", () => {
   });
 });
 
-describe("a change of keys", () => {
+describe("key rotation", () => {
   it("old data is read with the old key, new data is written with the new one", async () => {
     const { plain, saver, store } = opened(k1);
     const holding = await thread(saver, "t");
@@ -418,15 +418,15 @@ describe("a change of keys", () => {
   });
 });
 
-describe("a copy of a thread", () => {
-  it("is encrypted for its new place: of a plain store, with other keys, under another id, after a prune", async () => {
+describe("a thread copy", () => {
+  it("is re-encrypted for its destination's key and thread ID, also from a pruned plaintext source", async () => {
     const from = new MemorySaver();
     const graph = { a: bytes("a1"), b: bytes("b1") };
     const holding = await admitAndClaim(from, { threadId: "t", runId: "r" });
     await commitStep(from, holding, { values: graph });
     await commitStep(from, holding, { values: { b: bytes("b2") } });
     await commitStep(from, holding, { values: { b: bytes("b3") }, finish: finishOf(holding) });
-    // The value of `a` stands alone in a commit whose checkpoint is gone.
+    // The value of `a` remains in a commit whose checkpoint is pruned.
     expect(await from.prune({ threadId: "t" })).toBe(2);
     const first = opened(k1);
     await copyThread(from, "t", { to: first.saver });
@@ -446,7 +446,7 @@ describe("a copy of a thread", () => {
 });
 
 describe("the order of writes", () => {
-  /** Notes what is handed on, and answers what it is told. */
+  /** Records the order of writes, and fails the write of the task named "refused". */
   class Noting extends MemorySaver {
     readonly seen: string[] = [];
     override async putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
@@ -456,7 +456,7 @@ describe("the order of writes", () => {
     }
   }
 
-  it("is kept, however long each takes to encrypt; one that fails fails alone", async () => {
+  it("is preserved regardless of encryption time, and one failure does not affect the others", async () => {
     const inner = new Noting();
     const saver = encrypted(inner, { keys: new KeyRing([k1]) });
     const holding = await admitAndClaim(saver);
@@ -476,7 +476,7 @@ describe("the order of writes", () => {
       "fulfilled",
       "fulfilled",
     ]);
-    // Supersteps that are written without waiting for the one before.
+    // These commits are pipelined: the second does not wait for the first.
     const commits = [nextCommit(holding, { values: { a: new Uint8Array(16_000_000) } })];
     advanceHead(holding, commits[0]!);
     commits.push(nextCommit(holding, { values: { a: bytes("small") }, finish: finishOf(holding) }));

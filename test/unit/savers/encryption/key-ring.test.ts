@@ -10,12 +10,12 @@ const base64 = (first: number) => Buffer.from(raw(first)).toString("base64");
 const salt = new Uint8Array(16);
 
 describe("a key ring", () => {
-  it("is read from a variable, the current key first", () => {
+  it("parses an environment variable whose first key is the current one", () => {
     const ring = KeyRing.parse(`k2:${base64(2)}, k1:${base64(1)}`);
     expect([ring.current, ring.ids]).toEqual(["k2", ["k2", "k1"]]);
   });
 
-  it("takes base64 for URLs, and without its padding", async () => {
+  it("accepts unpadded base64url", async () => {
     const key = new Uint8Array(32).fill(0xfb);
     const url = KeyRing.parse(`k1:${Buffer.from(key).toString("base64url")}`);
     expect(await sample(url)).toEqual(await sample(new KeyRing([{ id: "k1", key }])));
@@ -29,21 +29,21 @@ describe("a key ring", () => {
     ["k1:ThisIsTheSecret!", "AGENTMATIC_ENCRYPTION_KEYS: key k1 is not valid base64"],
     ["k1:VGhpc0lzVGhlU2VjcmV0", "AGENTMATIC_ENCRYPTION_KEYS: key k1 must be 32 bytes, got 15"],
     [`k1:${base64(1)},k1:${base64(2)}`, "AGENTMATIC_ENCRYPTION_KEYS: duplicate key ID k1"],
-  ])("refuses %j and repeats nothing of the key", (text, message) => {
+  ])("rejects %j without revealing the key", (text, message) => {
     const error = thrownBy(() => KeyRing.parse(text));
     expect(error).toMatchObject({ code: "InvalidArgument", message: expect.stringContaining(message) });
     expect((error as Error).cause).toBeUndefined();
     expect(inspect(error)).not.toMatch(/ThisIsTheSecret|VGhpc0lz/);
   });
 
-  it("shows nothing of its keys", () => {
+  it("does not reveal its keys when inspected or serialized", () => {
     const ring = new KeyRing([{ id: "k1", key: raw(1) }]);
     const shown = `${inspect(ring, { depth: 9, showHidden: true })}${JSON.stringify(ring)}${String(ring)}`;
     expect(shown).not.toContain(base64(1).slice(0, 8));
     expect(shown).not.toMatch(/\d+, \d+, \d+/);
   });
 
-  it("takes a CryptoKey that nobody can extract, and refuses one that keys cannot be derived from", async () => {
+  it("accepts a non-extractable HKDF CryptoKey, and rejects keys that cannot derive others", async () => {
     const hkdf = await crypto.subtle.importKey("raw", raw(1), "HKDF", false, ["deriveKey"]);
     expect(await sample(new KeyRing([{ id: "k1", key: hkdf }]))).toEqual(
       await sample(new KeyRing([{ id: "k1", key: raw(1) }])),
@@ -56,7 +56,7 @@ describe("a key ring", () => {
     expect(() => new KeyRing([])).toThrow(/^keys: .*64/);
   });
 
-  it("derives other keys for other purposes, salts and ids, and names an id that it does not have", async () => {
+  it("derives a different key for each salt and key ID, and reports an unknown ID", async () => {
     const ring = new KeyRing([
       { id: "k1", key: raw(1) },
       { id: "k2", key: raw(2) },
@@ -84,7 +84,7 @@ describe("the worker's environment", () => {
     expect(transformsOf((await loadSaverWrapper(env))(new MemorySaver()))).toEqual(expected);
   });
 
-  it("leaves a saver as it is that does so already, and encrypts one that does not", async () => {
+  it("adds only the wrappers that a saver lacks", async () => {
     const around = await loadSaverWrapper({ AGENTMATIC_ENCRYPTION_KEYS: keys, AGENTMATIC_COMPRESS_MIN_BYTES: "9" });
     const own = compressed(encrypted(new MemorySaver(), { keys: KeyRing.parse(keys) }));
     expect(around(own)).toBe(own);
@@ -101,12 +101,12 @@ describe("the worker's environment", () => {
     [{ AGENTMATIC_ENCRYPTION_KEYS: "k1" }, "AGENTMATIC_ENCRYPTION_KEYS: entry 1"],
     [{ AGENTMATIC_COMPRESS_MIN_BYTES: "4k" }, "AGENTMATIC_COMPRESS_MIN_BYTES: must be a whole number"],
     [{ AGENTMATIC_COMPRESS_MIN_BYTES: "" }, "AGENTMATIC_COMPRESS_MIN_BYTES: must be a whole number"],
-  ])("%j is refused", async (env, message) => {
+  ])("rejects %j", async (env, message) => {
     await expect(loadSaverWrapper(env)).rejects.toThrow(message);
   });
 });
 
-/** What a derived key makes of nothing. */
+/** Encrypts zeros with a derived key, so that non-extractable keys can be compared. */
 async function sample(ring: KeyRing, id = "k1", from = salt): Promise<readonly number[]> {
   const key = await ring.derive(id, "encrypt", from);
   const sealed = await crypto.subtle.encrypt({ name: "AES-GCM", iv: new Uint8Array(12) }, key, new Uint8Array(4));

@@ -1,4 +1,4 @@
-/** What a store has on its disk once it is encrypted, and what earlier versions left there. */
+/** Checks the files of an encrypted store for plaintext, and reads fixtures from earlier versions. */
 import { cpSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -30,7 +30,7 @@ function sqlite(): SqliteSaver {
   return saver;
 }
 
-/** Those whose marker stands in any file of the store, as text or in a form that hides nothing. */
+/** Returns the secrets that appear in any store file as text, hex or base64. */
 function readable(): string[] {
   const all = readdirSync(folder).map((name) => readFileSync(join(folder, name)));
   return secrets.filter((name) => {
@@ -40,7 +40,7 @@ function readable(): string[] {
       Buffer.from(marker, "utf16le"),
       Buffer.from(Buffer.from(marker).toString("hex")),
     ];
-    // In base64, whatever stands before it: its inner groups begin at one of three places.
+    // The marker can start at any of three offsets within a base64 group.
     for (const skip of [0, 1, 2]) {
       const whole = marker.slice(skip, skip + Math.floor((marker.length - skip) / 3) * 3);
       forms.push(Buffer.from(Buffer.from(whole).toString("base64")));
@@ -50,7 +50,7 @@ function readable(): string[] {
 }
 
 describe("the files of a store", () => {
-  it("show everything without encryption", async () => {
+  it("contain every secret without encryption", async () => {
     const saver = sqlite();
     await saver.setup();
     await fill(saver);
@@ -60,7 +60,7 @@ describe("the files of a store", () => {
   it.each([
     ["encrypted", (saver: Saver) => encrypted(saver, { keys: ring(oldKey) })],
     ["compressed and encrypted", (saver: Saver) => compressed(encrypted(saver, { keys: ring(oldKey) }))],
-  ])("show nothing where it is %s, and every run comes to its end", async (_, wrap) => {
+  ])("contain no secret when the store is %s, and its data reads back", async (_, wrap) => {
     const inner = sqlite();
     const saver = wrap(inner);
     await saver.setup();
@@ -70,7 +70,7 @@ describe("the files of a store", () => {
   });
 });
 
-it("a list that grows by a random KiB a step takes at most twice of that, encrypted as it is", async () => {
+it("an encrypted list that grows by 1 KiB per step uses less than 2 KiB per step", async () => {
   const fileBytes = () => statSync(join(folder, "store.db")).size;
   const empty = sqlite();
   await empty.setup();
@@ -89,12 +89,12 @@ it("a list that grows by a random KiB a step takes at most twice of that, encryp
   const { log } = await graph.invoke({}, { threadId: "t", maxSteps: steps });
   expect(log).toHaveLength(steps);
   expect((await graph.getState({ threadId: "t" }))?.values).toEqual({ log });
-  // What was written ahead becomes part of the file.
+  // Closing checkpoints the write-ahead log into the database file.
   await inner.close();
   expect(fileBytes() - schemaBytes).toBeLessThan(2 * steps * 1024);
 });
 
-/** What `fill` left, after so many edits. */
+/** Asserts that the store has what `fill` wrote, after `edits` state updates. */
 async function told(saver: Saver, edits: number): Promise<void> {
   const graph = build(saver);
   const pieces = Array.from({ length: 80 }, () => secret("pieces"));
@@ -124,9 +124,9 @@ async function told(saver: Saver, edits: number): Promise<void> {
   expect(asked.some((text) => text.includes(secret("answer")))).toBe(true);
 }
 
-describe("what earlier versions stored", () => {
+describe("data stored by earlier versions", () => {
   it.each(["encrypted-1.db", "encrypted-2.db"])(
-    "%s, a whole store: read, gone on with, and still not readable",
+    "%s can be read and updated, and stays encrypted",
     async (file) => {
       cpSync(join(fixtures, file), join(folder, "store.db"));
       expect(readable()).toEqual([]);
@@ -134,7 +134,7 @@ describe("what earlier versions stored", () => {
       const saver = compressed(encrypted(inner, { keys: ring(newKey, oldKey) }));
       await saver.setup();
       await told(saver, 2);
-      // Its hash was made with the old key.
+      // This run's input hash was made with the old key.
       const { spec } = (await saver.getRun("failed-2"))!;
       const again = { coordinator: null, whenBusy: "reject" } as const;
       expect(await saver.admit({ spec, ...again })).toMatchObject({ created: false, record: { spec } });
@@ -155,11 +155,11 @@ describe("what earlier versions stored", () => {
   it.each([
     ["encrypted", (saver: Saver) => encrypted(saver, { keys: ring(newKey, oldKey) })],
     ["compressed", (saver: Saver) => compressed(saver)],
-  ])("format 1, %s: every kind of byte string", async (name, wrap) => {
+  ])("reads every kind of %s value in format 1", async (name, wrap) => {
     const store = new MemoryStore();
     const saver = wrap(new MemorySaver({ store }));
     await writeSamples(saver);
-    // What is in the store makes way for what was.
+    // Replace the bytes just written with those from the fixture.
     const { values, piece, body, write } = stored[name]!;
     const { rows, writes: left } = store.threads.get("t")!;
     const [first, second] = [rows.get(1)!, rows.get(2)!];

@@ -1,4 +1,4 @@
-/** A worker that was told to encrypt by its environment, and applications that do or do not. */
+/** Tests a worker whose environment enables encryption, with applications that do and do not encrypt. */
 import { readdirSync, readFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -42,7 +42,7 @@ async function worker(env: Record<string, string>): Promise<string> {
   return formatAddress(server.address);
 }
 
-/** The graph as an application calls it. */
+/** Compiles the graph as an application that dispatches to the worker. */
 function application(address: string, wrap: (saver: Saver) => Saver) {
   const cluster = new ClusterConfig({
     topology: "coordinator-worker",
@@ -58,7 +58,7 @@ function application(address: string, wrap: (saver: Saver) => Saver) {
   return { compiled, coordinator };
 }
 
-it("runs for an application with the same keys, and leaves nothing to read", async () => {
+it("executes runs for an application with the same keys, and stores no plaintext", async () => {
   const address = await worker({ AGENTMATIC_ENCRYPTION_KEYS: keys });
   const { compiled } = application(address, (saver) => encrypted(saver, { keys: KeyRing.parse(keys) }));
   const answer = await compiled.invoke({ text: marker }, { threadId: "t" });
@@ -67,7 +67,7 @@ it("runs for an application with the same keys, and leaves nothing to read", asy
   for (const name of readdirSync(folder)) expect(readFileSync(join(folder, name)).includes(marker), name).toBe(false);
 });
 
-it("takes no run of an application that does not encrypt, and says why", async () => {
+it("reports a store mismatch to an application that does not encrypt", async () => {
   const address = await worker({ AGENTMATIC_ENCRYPTION_KEYS: keys });
   const { compiled, coordinator } = application(address, (saver) => saver);
   const controller = new AbortController();
@@ -80,7 +80,7 @@ it("takes no run of an application that does not encrypt, and says why", async (
   await call;
 });
 
-it("names the variable as it is called, in one line, and nothing of its value", async () => {
+it("the CLI reports an invalid key in one line that has the variable's name but not its value", async () => {
   const program = join(import.meta.dirname, "../../../../bin/agentmatic-worker.ts");
   const graphs = join(import.meta.dirname, "../../../fixtures/graphs.ts");
   const env = { AGENTMATIC_ENCRYPTION_KEYS: "k1:hunter2!" };
@@ -90,7 +90,7 @@ it("names the variable as it is called, in one line, and nothing of its value", 
   expect(output.trim()).toMatch(/^agentmatic-worker: AGENTMATIC_ENCRYPTION_KEYS: key k1 [a-z ]+ base64$/);
 });
 
-it("does not start with a variable that is empty or wrong", async () => {
+it("does not start with an empty or invalid key variable", async () => {
   const message = expect.stringContaining("AGENTMATIC_ENCRYPTION_KEYS");
   for (const AGENTMATIC_ENCRYPTION_KEYS of ["", "k1:short"]) {
     await expect(worker({ AGENTMATIC_ENCRYPTION_KEYS })).rejects.toMatchObject({ code: "InvalidArgument", message });

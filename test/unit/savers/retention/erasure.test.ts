@@ -1,5 +1,5 @@
 // @tier both
-/** All of one tenant or caller is removed, and what is others' stays: looked for in the store's own files and tables. */
+/** Checks in the store's raw files and tables that erasure removes one tenant's or caller's data and nothing else. */
 import { readFileSync } from "node:fs";
 import postgres from "postgres";
 import { afterEach, describe, expect, it } from "vitest";
@@ -26,7 +26,7 @@ afterEach(async () => {
   for (const close of open.splice(0).reverse()) await close();
 });
 
-/** A store, and all that lies in its files or tables. */
+/** A store, and a way to read its raw files or tables. */
 interface Opened {
   readonly saver: Saver;
   readonly raw: () => Promise<string>;
@@ -66,7 +66,7 @@ async function inPostgres(): Promise<Opened> {
   return { saver, raw };
 }
 
-/** Runs of two callers, each with all that can lie beside a run. */
+/** Stores a run for each of two callers, with every kind of related document. */
 async function fill(saver: Saver): Promise<void> {
   const graph = new StateGraph({ text: Annotation<string>() })
     .addNode("echo", ({ text }) => ({ text: `${text}!` }))
@@ -101,7 +101,7 @@ async function begin(saver: Saver, threadId: string): Promise<void> {
 describe.each([["SQLite", inSqlite], ...integrationOnly([["Postgres", inPostgres] as const])] as const)(
   "%s",
   (_, make) => {
-    it("keeps nothing of a caller whose data was erased", async () => {
+    it("leaves no trace of an erased caller", async () => {
       const { saver, raw } = await make();
       await fill(saver);
       expect(await raw()).toContain(marker);
@@ -120,7 +120,7 @@ describe.each([["SQLite", inSqlite], ...integrationOnly([["Postgres", inPostgres
   },
 );
 
-it("a run that is not over is refused before anything is removed, or ended and removed", async () => {
+it("removes nothing while a run is unfinished, unless cancel is set", async () => {
   const { saver } = await inMemory();
   await fill(saver);
   await begin(saver, "acme/t-of-one");
@@ -134,7 +134,7 @@ it("a run that is not over is refused before anything is removed, or ended and r
   expect(await saver.getRun("waiting")).toBeUndefined();
 });
 
-it("a tenant goes with all that has its name in front, whoever called", async () => {
+it("erases everything under a tenant's prefix, for all callers", async () => {
   const { saver } = await inMemory();
   await fill(saver);
   await begin(saver, "acme-labs/t");
@@ -143,14 +143,14 @@ it("a tenant goes with all that has its name in front, whoever called", async ()
   expect((await saver.listRuns({ limit: 10 })).map(({ spec }) => spec.runId)).toEqual(["waiting"]);
 });
 
-it("a thread goes whose name is as long as one may be", async () => {
+it("erases a thread whose ID has the maximum length", async () => {
   const { saver } = await inMemory();
   const threadId = `acme/${"t".repeat(251)}`;
   await begin(saver, threadId);
   expect(await erase(saver, { tenant: "acme" }, { cancel: true })).toMatchObject({ threads: 1, runs: 1 });
 });
 
-it("where others speak of the erased one is told", async () => {
+it("reports other callers' runs that mention the erased caller", async () => {
   const { saver } = await inMemory();
   await fill(saver);
   const { mentions } = await erase(saver, { caller: "user-7" });
@@ -159,7 +159,7 @@ it("where others speak of the erased one is told", async () => {
   expect((await erase(saver, { caller: "user-7" })).mentions).toEqual(["run waiting"]);
 });
 
-it("an erasure that is cut off anywhere is done by the next one, and no thread is there without its rule", async () => {
+it("a retry completes an erasure interrupted at any write, and no thread outlives its residency rule", async () => {
   let cuts = 0;
   for (let whole = false; !whole; cuts++) {
     const { saver } = await inMemory();
@@ -189,7 +189,7 @@ it("an erasure that is cut off anywhere is done by the next one, and no thread i
   expect(cuts).toBeGreaterThan(6);
 });
 
-describe("a caller is not said to be gone who is still there", () => {
+describe("erasure never reports success while data may remain", () => {
   const mia = { caller: "mia" };
   const under = (saver: Saver, byte: number) =>
     encrypted(saver, { keys: new KeyRing([{ id: "k", key: new Uint8Array(32).fill(byte) }]) });
@@ -200,7 +200,7 @@ describe("a caller is not said to be gone who is still there", () => {
       .compile({ checkpointer })
       .invoke({ text: "hi" }, { threadId, caller });
 
-  it("behind a run that does not open; all that does is erased", async () => {
+  it("fails on a run that cannot be decrypted, after erasing the others", async () => {
     const store = new MemorySaver();
     await say(under(store, 1), "read", "mia");
     await say(under(store, 2), "unread", "mia");
@@ -209,7 +209,7 @@ describe("a caller is not said to be gone who is still there", () => {
     expect(await store.threads({ limit: 10 })).toEqual(["unread"]);
   });
 
-  it("behind a first run whose key is retired", async () => {
+  it("fails when the first run's key is retired, after erasing the others", async () => {
     const store = new MemorySaver();
     const retired = encrypted(store, { keys: new KeyRing([{ id: "old", key: new Uint8Array(32) }]) });
     await admitRun(retired, { runId: "!first", threadId: "old" });
@@ -218,13 +218,13 @@ describe("a caller is not said to be gone who is still there", () => {
     expect(await store.threads({ limit: 10 })).toEqual([]);
   });
 
-  it("in an encrypted store without its keys", async () => {
+  it("fails on an encrypted store that was opened without keys", async () => {
     const store = new MemorySaver();
     await say(under(store, 1), "t", "mia");
     await expect(erase(store, mia)).rejects.toThrow("the store is encrypted");
   });
 
-  it("in a copy, or in an import of that", async () => {
+  it("erases copied and imported threads too", async () => {
     const [first, second, third] = [new MemorySaver(), new MemorySaver(), new MemorySaver()];
     await say(first, "both", "mia");
     for (const threadId of ["both", "other"]) {

@@ -18,8 +18,8 @@ function setUp() {
   return { ports, clock, saver, graph };
 }
 
-describe("threads expire", () => {
-  test("when nobody has used them for as long as is said, by a sweep that goes on until it is stopped", async () => {
+describe("ThreadExpiry", () => {
+  test("periodically deletes threads that were unused for ttlMs, until it is stopped", async () => {
     const { ports, clock, saver, graph } = setUp();
     const expiry = new ThreadExpiry(saver, { ttlMs: 10 * dayMs, everyMs: dayMs, ports });
     await graph.invoke({}, { threadId: "old" });
@@ -42,7 +42,7 @@ describe("threads expire", () => {
     expect(await saver.threads({ limit: 10 })).toEqual([]);
   });
 
-  test("by one row of sweeps, where it is stopped and started while one is under way", async () => {
+  test("keeps a single timer when it is restarted during a sweep", async () => {
     const { ports, clock, saver } = setUp();
     const answer = Promise.withResolvers<readonly string[]>();
     let sweeps = 0;
@@ -59,7 +59,7 @@ describe("threads expire", () => {
     expect(clock.pending).toBe(0);
   });
 
-  test("all of them, however many there are, and a store that is away for once is asked again", async () => {
+  test("deletes more than one page of threads, and retries after a store outage", async () => {
     const { ports, clock, saver, graph } = setUp();
     for (let index = 0; index < 250; index++) await graph.invoke({}, { threadId: `t-${index}` });
     let away = true;
@@ -80,7 +80,7 @@ describe("threads expire", () => {
     expiry.stop();
   });
 
-  test("later where they are read, if reads are to count, and a read is noted once in a while only", async () => {
+  test("counts reads through refreshed() as use, and throttles the resulting writes", async () => {
     const { ports, clock, saver, graph } = setUp();
     let touches = 0;
     const counting = new Proxy(saver, {
@@ -105,7 +105,7 @@ describe("threads expire", () => {
     expect(await saver.threads({ limit: 10 })).toEqual(["read"]);
   });
 
-  test("not while they are read, however short they live", async () => {
+  test("keeps a thread that is being read, even with a short ttlMs", async () => {
     const { ports, clock, saver, graph } = setUp();
     const reading = refreshed(saver, { ports });
     const expiry = new ThreadExpiry(reading, { ttlMs: 30_000, ports });
@@ -119,14 +119,14 @@ describe("threads expire", () => {
     expect(await expiry.sweep()).toBe(1);
   });
 
-  test("by an age that makes sense", () => {
+  test("rejects invalid durations", () => {
     const { saver } = setUp();
     for (const ttlMs of [0, -1, Number.NaN]) expect(() => new ThreadExpiry(saver, { ttlMs })).toThrow(/ttlMs: must be/);
     expect(() => refreshed(saver, { everyMs: 0 })).toThrow(/everyMs: must be/);
   });
 });
 
-describe("the state of a LangGraph.js graph, which lies beside its thread, stays", () => {
+describe("a companion LangGraph thread does not expire", () => {
   async function old() {
     const { ports, clock, saver } = setUp();
     const graph = new StateGraph({ [langgraphFeed]: Annotation<number>() })
@@ -142,14 +142,14 @@ describe("the state of a LangGraph.js graph, which lies beside its thread, stays
     return { ports, saver, left };
   }
 
-  test("while a run of that thread waits for a worker", async () => {
+  test("while its main thread has a queued run", async () => {
     const { saver, left } = await old();
     await admitRun(saver, { threadId: "t" });
-    await admitRun(saver, { threadId: "too long to have one beside it".padEnd(256, ".") });
+    await admitRun(saver, { threadId: "too long to have a companion".padEnd(256, ".") });
     expect(await left()).toEqual(["lg/t", "t"]);
   });
 
-  test("where a read keeps that thread", async () => {
+  test("when a read refreshes its main thread", async () => {
     const { ports, saver, left } = await old();
     await refreshed(saver, { ports }).get("t", "");
     expect(await left()).toEqual(["lg/t", "t"]);
