@@ -38,19 +38,19 @@ test.each(["sync", "async", "exit"] as const)(
       .addEdge("call", "after")
       .plan({ name: "outer" });
     const stage = new TestCluster(plan);
-    const { worker } = await stage.worker("w0");
-    const { coordinator } = stage.lead();
+    const { addWorker } = await stage.addWorker("w0");
+    const { coordinator } = stage.addCoordinator();
     const request = stage.request({ settings: encodeValue({ durability }) });
-    const handle = await stage.do(coordinator.start(request));
+    const handle = await stage.settle(coordinator.start(request));
     await stage.until(() => starts.includes("two@1"));
-    await stage.worker("w1");
+    await stage.addWorker("w1");
     coordinator.addWorker("w1");
     await stage.until(() => false, 1_000);
-    const drained = worker.drain(10_000);
+    const drained = addWorker.drain(10_000);
     release();
-    await stage.do(drained);
-    await stage.do(handle.end);
+    await stage.settle(drained);
+    await stage.settle(handle.end);
     expect(starts).toEqual(["before@1", "one@1", "two@1", "three@2", "after@2"]);
-    expect(stage.record()).toMatchObject({ status: "succeeded", attempt: 2, poison: 0 });
+    expect(stage.runState()).toMatchObject({ status: "succeeded", attempt: 2, poison: 0 });
   },
 );

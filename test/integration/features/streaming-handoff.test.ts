@@ -46,19 +46,19 @@ async function lostAtSeven(given: RunSettings, before: (stage: TestCluster) => v
       return n === 7 ? await new Promise(() => {}) : undefined;
     }),
   );
-  const { proc } = await stage.worker("w0");
-  const { coordinator } = stage.lead();
+  const { proc } = await stage.addWorker("w0");
+  const { coordinator } = stage.addCoordinator();
   const request = stage.request({ events: ["updates", "custom"], ...settings(given) });
-  const handle = await stage.do(coordinator.start(request));
+  const handle = await stage.settle(coordinator.start(request));
   const events = collectEvents(handle);
   await stage.until(() => reached === 7);
   await stage.until(() => false, 100);
-  await stage.worker("w1");
+  await stage.addWorker("w1");
   coordinator.addWorker("w1");
   await stage.until(() => false, 500);
   proc.kill();
-  stage.cut();
-  expect((await stage.do(handle.end)).status).toBe("succeeded");
+  stage.cutLinks();
+  expect((await stage.settle(handle.end)).status).toBe("succeeded");
   await stage.until(() => false, 100);
   return { events, stage };
 }
@@ -76,7 +76,7 @@ test("async: steps that were told of and lost are taken back and told again; tho
   const { events, stage } = await lostAtSeven({ durability: "async" }, (world) =>
     world.world.outage({ name: "w0" } as never, 1_000_000),
   );
-  const claimed = stage.record().claimSeq!;
+  const claimed = stage.runState().claimSeq!;
   expect(claimed).toBeGreaterThan(0);
   expect(claimed).toBeLessThan(7);
   const retracts = events.filter(({ kind }) => kind === "retract").map(({ data }) => decodeValue(data));
@@ -88,7 +88,7 @@ test("async: steps that were told of and lost are taken back and told again; tho
 
 test("exit: nothing of the lost attempt stays, and the run is told of from its beginning", async () => {
   const { events, stage } = await lostAtSeven({ durability: "exit" }, () => {});
-  expect(stage.record().claimSeq).toBe(0);
+  expect(stage.runState().claimSeq).toBe(0);
   const retracts = events.filter(({ kind }) => kind === "retract").map(({ data }) => decodeValue(data));
   expect(retracts).toEqual([{ attempt: 1 }, { attempt: 1, after: 0 }]);
   expect(stepsAfterRetractions(events)).toEqual(oneToTen);
@@ -106,23 +106,23 @@ test("async: what was told while the link was broken is read from the store, onc
         : undefined,
     ),
   );
-  const { proc } = await stage.worker("w0");
-  const { coordinator } = stage.lead();
+  const { proc } = await stage.addWorker("w0");
+  const { coordinator } = stage.addCoordinator();
   const request = stage.request({ events: ["updates"], ...settings({ durability: "async" }) });
-  const handle = await stage.do(coordinator.start(request));
+  const handle = await stage.settle(coordinator.start(request));
   const events = collectEvents(handle);
   await stage.until(() => stepsAfterRetractions(events).length === 4);
   await stage.until(() => false, 100);
   stage.world.outage(proc, 500);
-  stage.cut();
+  stage.cutLinks();
   go();
   await stage.until(() => false, 50);
   go();
-  expect((await stage.do(handle.end)).status).toBe("succeeded");
+  expect((await stage.settle(handle.end)).status).toBe("succeeded");
   await stage.until(() => false, 100);
   expect(stepsAfterRetractions(events)).toEqual(oneToTen);
   expect(events.map(({ kind, seq }) => `${kind} ${seq}`)).toEqual(oneToTen.map((n) => `updates ${n + 1}`));
-  expect(stage.record().attempt).toBe(1);
+  expect(stage.runState().attempt).toBe(1);
 });
 
 test("exit: a reader whose link broke is told that something is missing", async () => {
@@ -136,20 +136,20 @@ test("exit: a reader whose link broke is told that something is missing", async 
         : undefined,
     ),
   );
-  await stage.worker("w0");
-  const { coordinator } = stage.lead();
+  await stage.addWorker("w0");
+  const { coordinator } = stage.addCoordinator();
   const request = stage.request({ events: ["updates"], ...settings({ durability: "exit" }) });
-  const handle = await stage.do(coordinator.start(request));
+  const handle = await stage.settle(coordinator.start(request));
   const reading = (async () => {
     for await (const _ of handle.events);
   })();
   reading.catch(() => undefined);
   await stage.until(() => false, 200);
-  stage.cut();
+  stage.cutLinks();
   await stage.until(() => false, 500);
   go();
-  expect((await stage.do(handle.end)).status).toBe("succeeded");
-  await expect(stage.do(reading)).rejects.toMatchObject({ code: "Unavailable", message: /durability "exit"/ });
+  expect((await stage.settle(handle.end)).status).toBe("succeeded");
+  await expect(stage.settle(reading)).rejects.toMatchObject({ code: "Unavailable", message: /durability "exit"/ });
 });
 
 test("commits of graphs inside are caught up with after a hand-off: none lost, none twice", async () => {
@@ -178,23 +178,23 @@ test("commits of graphs inside are caught up with after a hand-off: none lost, n
     .addEdge("inner", "after")
     .plan({ name: "outer" });
   const stage = new TestCluster(plan);
-  const { proc } = await stage.worker("w0");
-  const { coordinator } = stage.lead();
+  const { proc } = await stage.addWorker("w0");
+  const { coordinator } = stage.addCoordinator();
   const kinds = ["updates", "values", "checkpoints"] as const;
   const request = stage.request({ events: kinds, ...settings({ subgraphs: true }) });
-  const handle = await stage.do(coordinator.start(request));
+  const handle = await stage.settle(coordinator.start(request));
   const events = collectEvents(handle);
   await stage.until(() => events.length >= 4);
   await stage.until(() => false, 100);
   stage.world.refuse.add("w0");
-  stage.cut();
+  stage.cutLinks();
   await stage.until(() => false, 20);
   gate();
   await stage.until(() => false, 200);
   proc.kill();
-  await stage.worker("w1");
+  await stage.addWorker("w1");
   coordinator.addWorker("w1");
-  expect((await stage.do(handle.end)).status).toBe("succeeded");
+  expect((await stage.settle(handle.end)).status).toBe("succeeded");
   await stage.until(() => false, 100);
   const of = (kind: string) =>
     events

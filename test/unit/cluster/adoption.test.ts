@@ -11,11 +11,11 @@ test("a run that ends while it is being adopted does not keep its key's concurre
     Promise.withResolvers<void>(),
   ];
   const cluster = new TestCluster(stepsGraph(() => node.promise));
-  const { proc } = await cluster.worker("w");
-  const first = cluster.lead();
-  await cluster.do(first.coordinator.start(cluster.request({ key: "k" })));
-  await cluster.until(() => cluster.record().status === "running");
-  await cluster.do(sleep(proc.ports.timers, 2_000));
+  const { proc } = await cluster.addWorker("w");
+  const first = cluster.addCoordinator();
+  await cluster.settle(first.coordinator.start(cluster.request({ key: "k" })));
+  await cluster.until(() => cluster.runState().status === "running");
+  await cluster.settle(sleep(proc.ports.timers, 2_000));
   first.proc.alive = false;
 
   const store = cluster.world.saver(proc);
@@ -27,15 +27,15 @@ test("a run that ends while it is being adopted does not keep its key's concurre
       return record;
     },
   });
-  const { coordinator } = cluster.lead({ saver, queue: { perKey: { concurrency: 1 } } });
-  await cluster.do(coordinator.connect());
-  await cluster.do(adopted.promise);
+  const { coordinator } = cluster.addCoordinator({ saver, queue: { perKey: { concurrency: 1 } } });
+  await cluster.settle(coordinator.connect());
+  await cluster.settle(adopted.promise);
   node.resolve();
-  await cluster.until(() => cluster.record().status === "succeeded");
+  await cluster.until(() => cluster.runState().status === "succeeded");
   // Cancelling reads the finished record, which ends the tracked run before the adoption returns.
-  await cluster.do(coordinator.cancel("r"));
+  await cluster.settle(coordinator.cancel("r"));
   reply.resolve();
 
-  const next = await cluster.do(coordinator.start(cluster.request({ runId: "r2", threadId: "t2", key: "k" })));
-  expect((await cluster.do(next.end)).status).toBe("succeeded");
+  const next = await cluster.settle(coordinator.start(cluster.request({ runId: "r2", threadId: "t2", key: "k" })));
+  expect((await cluster.settle(next.end)).status).toBe("succeeded");
 });

@@ -12,38 +12,39 @@ import type {
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
 /** Creates fake peers that record their calls and are unavailable for the first `outageMs`. */
-function peers(count: number, awayMs: number) {
+function fakePeers(count: number, outageMs: number) {
   const ports = virtualPorts();
-  const asked: string[] = [];
+  const calls: string[] = [];
   const clients = Array.from({ length: count }, (_, index) => {
-    const answer = (call: string) => {
-      asked.push(`${index} ${call}`);
+    const respond = (call: string) => {
+      calls.push(`${index} ${call}`);
       const retry = index === 0 ? { retryAfterMs: 1_000 } : {};
-      if (ports.clock.monotonicMs() < awayMs) throw new AgentmaticError("Unavailable", `${index} has no leader`, retry);
+      if (ports.clock.monotonicMs() < outageMs)
+        throw new AgentmaticError("Unavailable", `${index} has no leader`, retry);
     };
     return {
       submit: async ({ runId = "" }: SubmitRequest) => {
-        answer(runId);
+        respond(runId);
         return { runId } as RunView;
       },
-      resume: async ({ runId = "" }: ResumeRequest) => answer(runId),
-      updateState: async ({ runId = "" }: UpdateStateRequest) => answer(runId),
-      fork: async ({ newThreadId = "" }: ForkRequest) => answer(newThreadId),
-      workers: async () => answer("workers"),
-      deleteSchedule: async (scheduleId: string) => answer(scheduleId),
+      resume: async ({ runId = "" }: ResumeRequest) => respond(runId),
+      updateState: async ({ runId = "" }: UpdateStateRequest) => respond(runId),
+      fork: async ({ newThreadId = "" }: ForkRequest) => respond(newThreadId),
+      workers: async () => respond("workers"),
+      deleteSchedule: async (scheduleId: string) => respond(scheduleId),
     };
   });
-  return { ports, asked, runs: createFailoverRuns(clients as unknown as RunsApi[], ports) };
+  return { ports, calls, runs: createFailoverRuns(clients as unknown as RunsApi[], ports) };
 }
 
 test("retries a submit through an election with the same run ID on every peer", async () => {
-  const { runs, asked, ports } = peers(3, 6_000);
+  const { runs, calls, ports } = fakePeers(3, 6_000);
   const { runId } = await ports.settle(runs.submit({ graph: "g" }));
-  expect(new Set(asked)).toEqual(new Set([0, 1, 2].map((index) => `${index} ${runId}`)));
+  expect(new Set(calls)).toEqual(new Set([0, 1, 2].map((index) => `${index} ${runId}`)));
 });
 
 test("gives up after a long outage with the error of the peer that sent a retry-after hint", async () => {
-  const { runs, ports } = peers(3, Number.POSITIVE_INFINITY);
+  const { runs, ports } = fakePeers(3, Number.POSITIVE_INFINITY);
   await expect(ports.settle(runs.submit({ graph: "g" }))).rejects.toMatchObject({
     message: expect.stringMatching(/^0 has no leader; /),
     retryAfterMs: 1_000,
@@ -58,11 +59,11 @@ test.each([
   ["updateState", "runId"],
   ["fork", "newThreadId"],
 ] as const)("a failed %s reports the %s that all of its attempts used", async (call, field) => {
-  const { runs, asked, ports } = peers(1, Number.POSITIVE_INFINITY);
+  const { runs, calls, ports } = fakePeers(1, Number.POSITIVE_INFINITY);
   const failing: Promise<unknown> = runs[call]({ graph: "g", threadId: "eu::t", values: {} });
   const { details } = (await ports.settle(failing.catch((thrown: unknown) => thrown))) as AgentmaticError;
   expect(details[field]).toMatch(/^eu::/);
-  expect(new Set(asked)).toEqual(new Set([`0 ${details[field]}`]));
+  expect(new Set(calls)).toEqual(new Set([`0 ${details[field]}`]));
 });
 
 test.each([
@@ -70,16 +71,16 @@ test.each([
   [["Unavailable", "InvalidArgument"], false],
   [["ResourceExhausted"], false],
   [["DeadlineExceeded"], true],
-] as const)("a submit that fails with %j reports its run as possibly accepted: %s", async (codes, isNamed) => {
+] as const)("a submit that fails with %j reports its run as possibly accepted: %s", async (codes, reportsRunId) => {
   const ports = virtualPorts();
   const clients = codes.map((code) => ({ submit: () => Promise.reject(new AgentmaticError(code, "no")) }));
   const failing = createFailoverRuns(clients as unknown as RunsApi[], ports).submit({ graph: "g", runId: "r" });
   const { code, details } = (await ports.settle(failing.catch((thrown: unknown) => thrown))) as AgentmaticError;
-  expect([code, details.runId]).toEqual([codes.at(-1), isNamed ? "r" : undefined]);
+  expect([code, details.runId]).toEqual([codes.at(-1), reportsRunId ? "r" : undefined]);
 });
 
 test("reports the run ID when the caller's deadline passes between attempts", async () => {
-  const { runs, ports } = peers(3, Number.POSITIVE_INFINITY);
+  const { runs, ports } = fakePeers(3, Number.POSITIVE_INFINITY);
   const limit = new AbortController();
   ports.timers.after(3_000, () => limit.abort(new DOMException("late", "TimeoutError")));
   const failing = ports.settle(runs.submit({ graph: "g", runId: "r" }, limit.signal));
@@ -87,16 +88,16 @@ test("reports the run ID when the caller's deadline passes between attempts", as
 });
 
 test("replaces an empty ID once on the client, so that retries share it", async () => {
-  const { runs, asked, ports } = peers(1, 1_000);
+  const { runs, calls, ports } = fakePeers(1, 1_000);
   await ports.settle(
     Promise.all([runs.submit({ graph: "g", runId: "" }), runs.fork({ threadId: "t", newThreadId: "" })]),
   );
-  expect(asked).not.toContain("0 ");
-  expect(new Set(asked).size).toBe(2);
+  expect(calls).not.toContain("0 ");
+  expect(new Set(calls).size).toBe(2);
 });
 
 test("sends a non-idempotent call once, to a peer that responds", async () => {
-  const { runs, asked, ports } = peers(3, 6_000);
+  const { runs, calls, ports } = fakePeers(3, 6_000);
   await ports.settle(runs.deleteSchedule("daily"));
-  expect(asked.filter((call) => call.endsWith("daily"))).toHaveLength(1);
+  expect(calls.filter((call) => call.endsWith("daily"))).toHaveLength(1);
 });

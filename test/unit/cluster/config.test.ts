@@ -2,10 +2,10 @@ import { expect, test } from "vitest";
 import { ClusterConfig, type ClusterOptions, type FromDnsOptions } from "../../../adapters/cluster/mod.ts";
 import { MemorySaver } from "../../../src/mod.ts";
 
-const good: ClusterOptions = { topology: "coordinator-worker", workers: ["w-1:9090", "w-2:9090"] };
+const validOptions: ClusterOptions = { topology: "coordinator-worker", workers: ["w-1:9090", "w-2:9090"] };
 
 test("accepts the documented options", () => {
-  const config = new ClusterConfig({ ...good, transport: "grpc", loadBalancing: "least-loaded" });
+  const config = new ClusterConfig({ ...validOptions, transport: "grpc", loadBalancing: "least-loaded" });
   expect(config.options.workers).toEqual(["w-1:9090", "w-2:9090"]);
 });
 
@@ -20,7 +20,7 @@ test.each([
   ["queue.max", { queue: { max: Number.NaN } }],
   ["peers", { peers: ["p:1"] }],
 ])("rejects an invalid %s", (field, change) => {
-  const build = () => new ClusterConfig({ ...good, ...change } as never);
+  const build = () => new ClusterConfig({ ...validOptions, ...change } as never);
   expect(build).toThrow(expect.objectContaining({ code: "InvalidArgument", message: expect.stringContaining(field) }));
 });
 
@@ -44,7 +44,7 @@ test.each([
 test("rejects coordinator() in the p2p topology, and runs in the coordinator-worker topology", () => {
   const peers = new ClusterConfig({ topology: "p2p", peers: ["p:1", "p:2", "p:3"], consensus: "raft" });
   expect(() => peers.coordinator(new MemorySaver())).toThrow(/^topology: .*config\.runs/);
-  expect(() => new ClusterConfig(good).runs).toThrow(/^topology: .*coordinator\(/);
+  expect(() => new ClusterConfig(validOptions).runs).toThrow(/^topology: .*coordinator\(/);
 });
 
 test("fromDns() configures discovery and passes the other options through", () => {

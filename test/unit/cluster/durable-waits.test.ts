@@ -17,8 +17,8 @@ const release = (version: string) =>
 
 test("a sleeping run wakes on the next release, and passes its webhook on", async () => {
   const cluster = new TestCluster(release("1"));
-  const old = await cluster.worker("w0");
-  const { coordinator } = cluster.lead();
+  const old = await cluster.addWorker("w0");
+  const { coordinator } = cluster.addCoordinator();
   const reported: (string | null)[] = [];
   const finalReport = Promise.withResolvers<void>();
   const fetch = async (_url: unknown, init?: RequestInit) => {
@@ -27,16 +27,16 @@ test("a sleeping run wakes on the next release, and passes its webhook on", asyn
   };
   const runs = new RunsService(coordinator, { webhooks: { secret: `whsec_${btoa("s".repeat(32))}`, fetch } });
   runs.startBackgroundJobs();
-  await cluster.do(runs.submit({ graph: "shop", runId: "r", webhook: "http://127.0.0.1/hook" }));
-  await cluster.do(runs.wait("r"));
+  await cluster.settle(runs.submit({ graph: "shop", runId: "r", webhook: "http://127.0.0.1/hook" }));
+  await cluster.settle(runs.wait("r"));
 
   old.proc.kill();
-  await cluster.worker("w1", { graphs: [release("2")] });
+  await cluster.addWorker("w1", { graphs: [release("2")] });
   coordinator.addWorker("w1");
-  await cluster.do(finalReport.promise, 200_000);
+  await cluster.settle(finalReport.promise, 200_000);
 
   expect(reported).toEqual(["r", "r~wake1"]);
-  expect((await cluster.do(runs.wait("r~wake1"))).output).toEqual({ log: ["2"] });
+  expect((await cluster.settle(runs.wait("r~wake1"))).output).toEqual({ log: ["2"] });
   runs.close();
 });
 
@@ -44,19 +44,19 @@ test("a coordinator outside the region cancels a wait without reading its checkp
   const cluster = new TestCluster(release("1"));
   const region = "eu-west-1";
   const open = () => new MemorySaver({ store: cluster.world.store, region });
-  await cluster.worker("w0", { region, saver: open() });
-  const inside = new RunsService(cluster.lead({ region, saver: open() }).coordinator, {});
+  await cluster.addWorker("w0", { region, saver: open() });
+  const inside = new RunsService(cluster.addCoordinator({ region, saver: open() }).coordinator, {});
   inside.startBackgroundJobs();
-  await cluster.do(inside.submit({ graph: "shop", runId: "r", context: { residency: "eu" } }));
-  await cluster.do(inside.wait("r"));
+  await cluster.settle(inside.submit({ graph: "shop", runId: "r", context: { residency: "eu" } }));
+  await cluster.settle(inside.wait("r"));
 
   const saver = open();
   const get = vi.spyOn(saver, "get");
-  const outside = new RunsService(cluster.lead({ region: "us-east-1", saver }).coordinator, {});
-  expect(await cluster.do(outside.cancel("r"))).toMatchObject({ status: "interrupted" });
-  await cluster.do(cluster.sim.sleep(30_000));
+  const outside = new RunsService(cluster.addCoordinator({ region: "us-east-1", saver }).coordinator, {});
+  expect(await cluster.settle(outside.cancel("r"))).toMatchObject({ status: "interrupted" });
+  await cluster.settle(cluster.sim.sleep(30_000));
 
-  expect(cluster.record("r~wake1").status).toBe("cancelled");
+  expect(cluster.runState("r~wake1").status).toBe("cancelled");
   expect(get).not.toHaveBeenCalled();
   inside.close();
 });

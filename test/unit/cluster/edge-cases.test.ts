@@ -8,120 +8,121 @@ import { collectGarbage, retainedMemory } from "../../support/retained-memory.ts
 import { until } from "../../support/wait.ts";
 import { collectEvents, listChannel, newRun, stepsGraph, TestCluster } from "./test-cluster.ts";
 
-const refused = (thrown: AgentmaticError) => thrown.code;
+const codeOf = (thrown: AgentmaticError) => thrown.code;
 
 test("enforces the queue limit under concurrent submits", async () => {
-  const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
-  await stage.worker("w", { slots: 1 });
-  const { coordinator } = stage.lead({ queue: { max: 5 } });
-  await stage.do(coordinator.connect());
-  const asked = Array.from({ length: 50 }, (_, i) =>
-    coordinator.start(stage.request({ runId: `r${i}`, threadId: `t${i}` })).then(() => "accepted", refused),
+  const cluster = new TestCluster(stepsGraph(() => new Promise(() => {})));
+  await cluster.addWorker("w", { slots: 1 });
+  const { coordinator } = cluster.addCoordinator({ queue: { max: 5 } });
+  await cluster.settle(coordinator.connect());
+  const pending = Array.from({ length: 50 }, (_, i) =>
+    coordinator.start(cluster.request({ runId: `r${i}`, threadId: `t${i}` })).then(() => "accepted", codeOf),
   );
-  const answers = await stage.do(Promise.all(asked));
+  const outcomes = await cluster.settle(Promise.all(pending));
   // Five runs fit in the queue and one in the worker's slot.
-  expect(answers.filter((answer) => answer === "accepted").length).toBeLessThanOrEqual(6);
+  expect(outcomes.filter((answer) => answer === "accepted").length).toBeLessThanOrEqual(6);
 });
 
 test("counts runs that wait for their thread toward the queue limit", async () => {
-  const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
-  await stage.worker("w", { slots: 4 });
-  const { coordinator } = stage.lead({ queue: { max: 5 } });
-  const answers: string[] = [];
+  const cluster = new TestCluster(stepsGraph(() => new Promise(() => {})));
+  await cluster.addWorker("w", { slots: 4 });
+  const { coordinator } = cluster.addCoordinator({ queue: { max: 5 } });
+  const outcomes: string[] = [];
   for (let i = 0; i < 20; i++) {
-    const asked = coordinator.start(stage.request({ runId: `r${i}` })).then(() => "accepted", refused);
-    answers.push(await stage.do(asked));
+    const pending = coordinator.start(cluster.request({ runId: `r${i}` })).then(() => "accepted", codeOf);
+    outcomes.push(await cluster.settle(pending));
   }
-  expect(answers.filter((answer) => answer === "accepted").length).toBeLessThanOrEqual(6);
+  expect(outcomes.filter((answer) => answer === "accepted").length).toBeLessThanOrEqual(6);
 });
 
 test("rejects a repeated runId with a different residency rule", async () => {
-  const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
-  await stage.worker("w");
-  const { coordinator } = stage.lead();
-  await stage.do(coordinator.start(stage.request()));
-  const stricter = stage.request({ context: { residency: { regions: ["eu-west-1"] } } });
-  const answer = await stage.do(coordinator.start(stricter).then(() => "accepted", refused));
+  const cluster = new TestCluster(stepsGraph(() => new Promise(() => {})));
+  await cluster.addWorker("w");
+  const { coordinator } = cluster.addCoordinator();
+  await cluster.settle(coordinator.start(cluster.request()));
+  const stricter = cluster.request({ context: { residency: { regions: ["eu-west-1"] } } });
+  const answer = await cluster.settle(coordinator.start(stricter).then(() => "accepted", codeOf));
   expect(["AlreadyExists", "ResidencyViolation"]).toContain(answer);
 });
 
 test("an `updates` subscriber either receives the events missed during a disconnect or gets an error", async () => {
   const gates = new Map<string, () => void>();
-  const stage = new TestCluster(
+  const cluster = new TestCluster(
     stepsGraph(async (name) => {
       await new Promise<void>((resolve) => gates.set(name, resolve));
     }),
   );
-  await stage.worker("w");
-  const { coordinator } = stage.lead();
-  const handle = await stage.do(coordinator.start(stage.request({ events: ["updates"] })));
+  await cluster.addWorker("w");
+  const { coordinator } = cluster.addCoordinator();
+  const handle = await cluster.settle(coordinator.start(cluster.request({ events: ["updates"] })));
   const nodes: string[] = [];
-  let told: unknown;
+  let streamError: unknown;
   void (async () => {
     for await (const event of handle.events) nodes.push(event.node);
   })().catch((thrown) => {
-    told = thrown;
+    streamError = thrown;
   });
-  await stage.until(() => gates.has("one"));
+  await cluster.until(() => gates.has("one"));
   gates.get("one")!();
-  await stage.until(() => gates.has("two"));
-  stage.world.refuse.add("w");
-  stage.cut();
+  await cluster.until(() => gates.has("two"));
+  cluster.world.refuse.add("w");
+  cluster.cutLinks();
   gates.get("two")!();
-  await stage.until(() => gates.has("three"));
-  stage.world.refuse.delete("w");
-  await stage.until(() => stage.world.links.size === 1);
-  await stage.until(() => false, 100);
+  await cluster.until(() => gates.has("three"));
+  cluster.world.refuse.delete("w");
+  await cluster.until(() => cluster.world.links.size === 1);
+  await cluster.advance(100);
   gates.get("three")!();
-  await stage.do(handle.end);
-  await stage.until(() => false, 100);
-  if (told === undefined) expect(nodes).toEqual(["one", "two", "three"]);
+  await cluster.settle(handle.end);
+  await cluster.advance(100);
+  if (streamError === undefined) expect(nodes).toEqual(["one", "two", "three"]);
 });
 
 test("a coordinator with a long silentMs keeps its idle links alive", async () => {
-  const stage = new TestCluster(stepsGraph(() => undefined));
-  await stage.worker("w");
-  const { coordinator } = stage.lead({ silentMs: 300_000 });
-  await stage.do(coordinator.connect());
-  let ups = 0;
+  const cluster = new TestCluster(stepsGraph(() => undefined));
+  await cluster.addWorker("w");
+  const { coordinator } = cluster.addCoordinator({ silentMs: 300_000 });
+  await cluster.settle(coordinator.connect());
+  let reconnects = 0;
   coordinator.observe((event) => {
-    if (event.type === "worker-up") ups++;
+    if (event.type === "worker-up") reconnects++;
   });
-  await stage.until(() => false, 120_000);
-  expect(ups).toBe(0);
+  await cluster.advance(120_000);
+  expect(reconnects).toBe(0);
 });
 
 test("a closed coordinator leaves no timer behind", async () => {
-  const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
-  const { worker } = await stage.worker("w", { slots: 1 });
-  const { coordinator, proc } = stage.lead();
-  await stage.do(coordinator.start(stage.request()));
-  await stage.until(() => worker.active === 1);
+  const cluster = new TestCluster(stepsGraph(() => new Promise(() => {})));
+  const { addWorker } = await cluster.addWorker("w", { slots: 1 });
+  const { coordinator, proc } = cluster.addCoordinator();
+  await cluster.settle(coordinator.start(cluster.request()));
+  await cluster.until(() => addWorker.active === 1);
   // The store outage leaves the coordinator with a pending backoff timer.
-  stage.world.outage(proc, 600_000);
-  stage.world.refuse.add("w");
-  stage.cut();
-  await stage.until(() => false, 5_000);
-  await stage.do(coordinator.close());
-  await stage.until(() => false, 10);
-  expect(stage.sim.pending().filter((owner) => owner === "coordinator")).toEqual([]);
+  cluster.world.outage(proc, 600_000);
+  cluster.world.refuse.add("w");
+  cluster.cutLinks();
+  await cluster.advance(5_000);
+  await cluster.settle(coordinator.close());
+  await cluster.advance(10);
+  expect(cluster.sim.pending().filter((owner) => owner === "coordinator")).toEqual([]);
 });
 
 test("a coordinator that lost a takeover race does not keep polling the runs", async () => {
-  const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
-  await stage.worker("w", { slots: 60 });
-  const { coordinator, proc } = stage.lead();
-  for (let i = 0; i < 50; i++) await stage.do(coordinator.start(stage.request({ runId: `r${i}`, threadId: `t${i}` })));
-  const others = [stage.lead(), stage.lead()];
+  const cluster = new TestCluster(stepsGraph(() => new Promise(() => {})));
+  await cluster.addWorker("w", { slots: 60 });
+  const { coordinator, proc } = cluster.addCoordinator();
+  for (let i = 0; i < 50; i++)
+    await cluster.settle(coordinator.start(cluster.request({ runId: `r${i}`, threadId: `t${i}` })));
+  const others = [cluster.addCoordinator(), cluster.addCoordinator()];
   for (const other of others) void other.coordinator.connect();
-  await stage.until(() => false, 2_000);
+  await cluster.advance(2_000);
   proc.kill();
-  await stage.until(() => false, 20_000);
+  await cluster.advance(20_000);
   let reads = 0;
-  stage.world.onCall = (_proc, key) => {
+  cluster.world.onCall = (_proc, key) => {
     if (key === "getRun") reads++;
   };
-  await stage.until(() => false, 5_000);
+  await cluster.advance(5_000);
   expect(reads).toBeLessThan(50);
 });
 
@@ -155,7 +156,7 @@ test("the CPU cost of resuming grows less than quadratically with the number of 
   expect((await resumeMs(10_000)) / few).toBeLessThan(50);
 });
 
-function asking() {
+function interruptingGraph() {
   const keys: string[] = [];
   const graph = new StateGraph({ log: listChannel() })
     .addNode("ask", (_s, ctx) => {
@@ -168,11 +169,11 @@ function asking() {
 }
 
 test("resumes an interrupt that a fork raised again", async () => {
-  const { graph } = asking();
+  const { graph } = interruptingGraph();
   await graph.invoke({}, { threadId: "t" });
-  const asked = await graph.getState({ threadId: "t" });
+  const pending = await graph.getState({ threadId: "t" });
   await graph.invoke(new Command({ resume: "yes" }), { threadId: "t" });
-  const fork = await graph.invoke(null, { threadId: "t", checkpointId: asked!.checkpointId });
+  const fork = await graph.invoke(null, { threadId: "t", checkpointId: pending!.checkpointId });
   expect(fork.__interrupt__).toHaveLength(1);
   expect((await graph.getState({ threadId: "t" }))?.interrupts).toHaveLength(1);
   expect((await graph.invoke(new Command({ resume: "no" }), { threadId: "t" })).log).toEqual(["no"]);
@@ -190,59 +191,59 @@ test("resuming from the latest checkpoint by ID does not fork or repeat finished
     .addEdge(START, "pay")
     .compile({ checkpointer: new MemorySaver() });
   await graph.invoke({}, { threadId: "t" });
-  const asked = await graph.getState({ threadId: "t" });
-  const answer = { threadId: "t", checkpointId: asked!.checkpointId };
+  const pending = await graph.getState({ threadId: "t" });
+  const answer = { threadId: "t", checkpointId: pending!.checkpointId };
   expect((await graph.invoke(new Command({ resume: "yes" }), answer)).log).toEqual(["yes", "paid"]);
   expect(ran).toBe(1);
 });
 
 test("a fork gives its repeated tasks new idempotency keys", async () => {
-  const { graph, keys } = asking();
+  const { graph, keys } = interruptingGraph();
   await graph.invoke({}, { threadId: "t" });
-  const asked = await graph.getState({ threadId: "t" });
+  const pending = await graph.getState({ threadId: "t" });
   await graph.invoke(new Command({ resume: "yes" }), { threadId: "t" });
   // The interrupt and its resume belong to the same superstep, so they share a key.
   expect(keys[1]).toBe(keys[0]);
-  await graph.invoke(new Command({ resume: "no" }), { threadId: "t", checkpointId: asked!.checkpointId });
+  await graph.invoke(new Command({ resume: "no" }), { threadId: "t", checkpointId: pending!.checkpointId });
   expect(keys[2]).not.toBe(keys[0]);
 });
 
 test("the coordinator and worker release the memory of finished runs", async () => {
   const signals: WeakRef<AbortSignal>[] = [];
-  const stage = new TestCluster(
+  const cluster = new TestCluster(
     stepsGraph((_name, ctx) => {
       signals.push(new WeakRef(ctx.signal));
     }),
   );
-  await stage.worker("w");
-  const { coordinator } = stage.lead();
+  await cluster.addWorker("w");
+  const { coordinator } = cluster.addCoordinator();
   const channels: WeakRef<object>[] = [];
   const run = async (i: number) => {
-    const request = stage.request({ runId: `r${i}`, threadId: `t${i}`, events: ["values"], input: encodeValue({}) });
+    const request = cluster.request({ runId: `r${i}`, threadId: `t${i}`, events: ["values"], input: encodeValue({}) });
     const handle = await coordinator.start(request, new AbortController().signal);
     channels.push(new WeakRef(handle.events as object));
     collectEvents(handle);
     await handle.end;
   };
-  for (let i = 0; i < 100; i++) await stage.do(run(i));
-  await stage.until(() => false, 10_000);
+  for (let i = 0; i < 100; i++) await cluster.settle(run(i));
+  await cluster.advance(10_000);
   await collectGarbage();
   expect(signals.filter((ref) => ref.deref()).length).toBeLessThan(15);
   expect(channels.filter((ref) => ref.deref()).length).toBeLessThan(5);
 });
 
 test("stops retrying a run whose commits always fail", async () => {
-  const stage = new TestCluster(stepsGraph(() => undefined));
-  const { proc } = await stage.worker("w");
-  const { coordinator } = stage.lead();
+  const cluster = new TestCluster(stepsGraph(() => undefined));
+  const { proc } = await cluster.addWorker("w");
+  const { coordinator } = cluster.addCoordinator();
   let claims = 0;
-  stage.world.onCall = (caller, key) => {
+  cluster.world.onCall = (caller, key) => {
     if (caller === proc && key === "claim") claims++;
     // Simulates a permanent store error, such as corruption or a value that cannot be stored.
     if (caller === proc && key === "commit") throw new AgentmaticError("DataLoss", "the thread's rows are damaged");
   };
-  const handle = await stage.do(coordinator.start(stage.request({ maxAttempts: 3 })));
-  await stage.do(handle.end, 300_000).catch(() => undefined);
+  const handle = await cluster.settle(coordinator.start(cluster.request({ maxAttempts: 3 })));
+  await cluster.settle(handle.end, 300_000).catch(() => undefined);
   expect(claims).toBeLessThan(20);
 });
 
@@ -264,112 +265,114 @@ async function execute(
 
 test("returns the stored result when a client repeats the runId of a finished run", async () => {
   let ran = 0;
-  const stage = new TestCluster(stepsGraph(() => void ran++));
-  const { worker } = await stage.worker("w");
-  expect(await stage.do(execute(worker, "r"))).toBe("succeeded");
-  expect(await stage.do(execute(worker, "r"))).toBe("succeeded");
+  const cluster = new TestCluster(stepsGraph(() => void ran++));
+  const { addWorker } = await cluster.addWorker("w");
+  expect(await cluster.settle(execute(addWorker, "r"))).toBe("succeeded");
+  expect(await cluster.settle(execute(addWorker, "r"))).toBe("succeeded");
   expect(ran).toBe(3);
 });
 
 test("repeating a runId on a second worker does not take the run from the first", async () => {
   const gate = Promise.withResolvers<void>();
   const ran: string[] = [];
-  const stage = new TestCluster(
+  const cluster = new TestCluster(
     stepsGraph(async (name, ctx) => {
       ran.push(`${name} ${ctx.epoch}`);
       await gate.promise;
     }),
   );
-  const { worker: first } = await stage.worker("w0");
-  const { worker: second } = await stage.worker("w1");
+  const { addWorker: first } = await cluster.addWorker("w0");
+  const { addWorker: second } = await cluster.addWorker("w1");
   const running = execute(first, "r");
-  await stage.do(until(() => ran.length === 1, { what: "the first step" }));
+  await cluster.settle(until(() => ran.length === 1, { what: "the first step" }));
   const again = execute(second, "r");
-  await stage.until(() => false, 2_000);
+  await cluster.advance(2_000);
   gate.resolve();
-  expect(await stage.do(running)).toBe("succeeded");
-  expect(["succeeded", "AlreadyExists", "ThreadBusy", "Unavailable"]).toContain(await stage.do(again));
+  expect(await cluster.settle(running)).toBe("succeeded");
+  expect(["succeeded", "AlreadyExists", "ThreadBusy", "Unavailable"]).toContain(await cluster.settle(again));
   expect(ran).toEqual(["one 1", "two 1", "three 1"]);
 });
 
 test("a direct call to a worker does not execute a run that is queued at a coordinator", async () => {
   let ran = 0;
-  const stage = new TestCluster(stepsGraph(() => void ran++));
-  const { worker } = await stage.worker("w0");
+  const cluster = new TestCluster(stepsGraph(() => void ran++));
+  const { addWorker } = await cluster.addWorker("w0");
   // The run stays queued because the coordinator cannot reach the worker.
-  stage.world.refuse.add("w0");
-  const { coordinator } = stage.lead();
-  const handle = await stage.do(coordinator.start(stage.request()));
-  const answer = await stage.do(execute(worker, "r"));
-  await stage.until(() => false, 500);
-  stage.world.refuse.delete("w0");
-  expect((await stage.do(handle.end)).status).toBe("succeeded");
+  cluster.world.refuse.add("w0");
+  const { coordinator } = cluster.addCoordinator();
+  const handle = await cluster.settle(coordinator.start(cluster.request()));
+  const answer = await cluster.settle(execute(addWorker, "r"));
+  await cluster.advance(500);
+  cluster.world.refuse.delete("w0");
+  expect((await cluster.settle(handle.end)).status).toBe("succeeded");
   expect(["AlreadyExists", "ThreadBusy", "Unavailable"]).toContain(answer);
   expect(ran).toBe(3);
 });
 
 test("limits the events buffered within a step for a stalled coordinator", async () => {
-  let spoken = false;
-  const stage: TestCluster = new TestCluster(
+  let hasStreamed = false;
+  const cluster: TestCluster = new TestCluster(
     stepsGraph(async (_name, ctx) => {
       for (let i = 0; i < 4_500; i++) {
         ctx.stream("x".repeat(20_000));
-        await stage.sim.sleep(1);
+        await cluster.sim.sleep(1);
       }
-      spoken = true;
+      hasStreamed = true;
       await new Promise(() => {});
     }),
   );
-  const { worker } = await stage.worker("w");
-  const { coordinator, proc } = stage.lead();
-  await stage.do(coordinator.start(stage.request({ events: ["custom"] })));
-  await stage.until(() => worker.active === 1);
+  const { addWorker } = await cluster.addWorker("w");
+  const { coordinator, proc } = cluster.addCoordinator();
+  await cluster.settle(coordinator.start(cluster.request({ events: ["custom"] })));
+  await cluster.until(() => addWorker.active === 1);
   const before = (await retainedMemory()).arrayBuffers;
   proc.pause();
-  await stage.until(() => spoken);
-  const kept = (await retainedMemory()).arrayBuffers - before;
-  expect(kept).toBeLessThan(50_000_000);
+  await cluster.until(() => hasStreamed);
+  const retainedBytes = (await retainedMemory()).arrayBuffers - before;
+  expect(retainedBytes).toBeLessThan(50_000_000);
 });
 
 test("a second caller's disconnect does not cancel the run for the first", async () => {
   const gate = Promise.withResolvers<void>();
   let began = false;
-  const stage = new TestCluster(
+  const cluster = new TestCluster(
     stepsGraph(async () => {
       began = true;
       await gate.promise;
     }),
   );
-  const { worker } = await stage.worker("w");
-  const running = execute(worker, "r");
-  await stage.do(until(() => began, { what: "the first step" }));
-  const leaves = new AbortController();
-  const again = execute(worker, "r", leaves.signal);
-  await stage.until(() => false, 1_000);
-  leaves.abort();
-  await stage.until(() => false, 100);
+  const { addWorker } = await cluster.addWorker("w");
+  const running = execute(addWorker, "r");
+  await cluster.settle(until(() => began, { what: "the first step" }));
+  const disconnect = new AbortController();
+  const again = execute(addWorker, "r", disconnect.signal);
+  await cluster.advance(1_000);
+  disconnect.abort();
+  await cluster.advance(100);
   gate.resolve();
-  expect(await stage.do(running)).toBe("succeeded");
-  await stage.do(again);
+  expect(await cluster.settle(running)).toBe("succeeded");
+  await cluster.settle(again);
 });
 
 test("dead-letters a directly executed run that keeps crashing its workers", async () => {
-  const stage = new TestCluster(stepsGraph(() => new Promise(() => {})));
+  const cluster = new TestCluster(stepsGraph(() => new Promise(() => {})));
   let claims = 0;
-  stage.world.onCall = (_proc, key) => {
+  cluster.world.onCall = (_proc, key) => {
     if (key === "claim") claims++;
   };
-  const dead = () => stage.world.store.runs.get("r")?.state.status === "dead";
+  const dead = () => cluster.world.store.runs.get("r")?.state.status === "dead";
   for (let i = 0; i < 12 && !dead(); i++) {
-    const { worker, proc } = await stage.worker(`w${i}`);
+    const { addWorker, proc } = await cluster.addWorker(`w${i}`);
     const before = claims;
-    const call = execute(worker, "r");
-    await stage.do(until(() => claims > before || dead(), { what: "the next worker to claim the run", timeoutMs: 20_000 }));
-    await stage.until(() => false, 100);
+    const call = execute(addWorker, "r");
+    await cluster.settle(
+      until(() => claims > before || dead(), { what: "the next worker to claim the run", timeoutMs: 20_000 }),
+    );
+    await cluster.advance(100);
     proc.kill();
     void call;
   }
   // The default is five attempts, plus the first, which makes progress by committing the input.
   expect(claims).toBeLessThanOrEqual(6);
-  expect(stage.record().status).toBe("dead");
+  expect(cluster.runState().status).toBe("dead");
 });

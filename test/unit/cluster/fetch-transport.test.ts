@@ -7,10 +7,11 @@ import type { Dialer, ExecuteFrame } from "../../../src/run/worker-protocol.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { collectEvents, logs, stepsGraph, TestCluster } from "./test-cluster.ts";
 
-const lost = () => new AgentmaticError("Unavailable", "lost", { cause: new ConnectError("lost", Code.Unavailable) });
+const connectionLost = () =>
+  new AgentmaticError("Unavailable", "lost", { cause: new ConnectError("lost", Code.Unavailable) });
 
 /** Simulates the network: a call to a dead process fails, and a call to a paused process hangs. */
-async function* overNetwork(stage: TestCluster, worker: SimProcess, frames: AsyncIterator<ExecuteFrame>) {
+async function* overNetwork(cluster: TestCluster, worker: SimProcess, frames: AsyncIterator<ExecuteFrame>) {
   for (;;) {
     let next: IteratorResult<ExecuteFrame> | AgentmaticError | undefined;
     frames.next().then(
@@ -22,8 +23,8 @@ async function* overNetwork(stage: TestCluster, worker: SimProcess, frames: Asyn
       },
     );
     while (!next) {
-      await stage.sim.sleep(1);
-      if (!worker.alive) throw lost();
+      await cluster.sim.sleep(1);
+      if (!worker.alive) throw connectionLost();
     }
     await worker.turn();
     if (next instanceof AgentmaticError) throw next;
@@ -33,40 +34,42 @@ async function* overNetwork(stage: TestCluster, worker: SimProcess, frames: Asyn
 }
 
 /** Creates a coordinator that makes one call per run, and appends each call's address to `executed`. */
-function lead(stage: TestCluster, executed: string[] = []) {
-  const proc = new SimProcess(stage.sim, "links");
+function addFetchCoordinator(cluster: TestCluster, executed: string[] = []) {
+  const proc = new SimProcess(cluster.sim, "links");
   const dialer: Dialer = {
     dial(address) {
-      const remote = stage.world.dialer(proc).dial(address);
-      const near = () => {
-        const worker = stage.world.endpoints.get(address)?.proc;
-        if (!worker?.alive) throw lost();
+      const remote = cluster.world.dialer(proc).dial(address);
+      const liveWorker = () => {
+        const worker = cluster.world.endpoints.get(address)?.proc;
+        if (!worker?.alive) throw connectionLost();
         return worker;
       };
       const calls = {
         describe: async () => {
-          await near().turn();
+          await liveWorker().turn();
           return await remote.describe();
         },
         execute: (...[run, signal]: Parameters<typeof remote.execute>) => {
           executed.push(address);
-          return overNetwork(stage, near(), remote.execute(run, signal)[Symbol.asyncIterator]());
+          return overNetwork(cluster, liveWorker(), remote.execute(run, signal)[Symbol.asyncIterator]());
         },
       };
       const link = new CallPerRunLink(calls, proc.ports);
       return { ...remote, ...calls, link: (inbound, signal) => link.link(inbound, signal) };
     },
   };
-  return stage.lead({ dialer }).coordinator;
+  return cluster.addCoordinator({ dialer }).coordinator;
 }
 
 test("completes a run and delivers its events in order", async () => {
-  const stage: TestCluster = new TestCluster(stepsGraph(() => stage.sim.sleep(1_700)));
-  await stage.worker("a");
+  const cluster: TestCluster = new TestCluster(stepsGraph(() => cluster.sim.sleep(1_700)));
+  await cluster.addWorker("a");
   const executed: string[] = [];
-  const run = await stage.do(lead(stage, executed).start(stage.request({ events: ["values"] })));
+  const run = await cluster.settle(
+    addFetchCoordinator(cluster, executed).start(cluster.request({ events: ["values"] })),
+  );
   const events = collectEvents(run);
-  expect(await stage.do(run.end)).toMatchObject({ status: "succeeded", attempt: 1 });
+  expect(await cluster.settle(run.end)).toMatchObject({ status: "succeeded", attempt: 1 });
   expect(logs(events)).toEqual(["", "one", "one,two", "one,two,three"]);
   expect(executed).toEqual(["a"]);
 });
@@ -75,22 +78,22 @@ test.each(["dies", "freezes"])(
   "continues on another worker without repeating finished steps when a worker %s",
   async (how) => {
     const ran: string[] = [];
-    const stage: TestCluster = new TestCluster(
+    const cluster: TestCluster = new TestCluster(
       stepsGraph((name) => {
         ran.push(name);
-        return stage.sim.sleep(400);
+        return cluster.sim.sleep(400);
       }),
     );
-    const workers = { a: await stage.worker("a"), b: await stage.worker("b") };
+    const workers = { a: await cluster.addWorker("a"), b: await cluster.addWorker("b") };
     const executed: string[] = [];
-    const run = await stage.do(lead(stage, executed).start(stage.request()));
-    await stage.until(() => ran.length === 2);
+    const run = await cluster.settle(addFetchCoordinator(cluster, executed).start(cluster.request()));
+    await cluster.until(() => ran.length === 2);
     const { proc } = workers[executed[0] as "a" | "b"];
     if (how === "dies") proc.kill();
     else proc.pause();
-    const fromMs = stage.sim.nowMs;
-    expect(await stage.do(run.end)).toMatchObject({ status: "succeeded", attempt: 2 });
-    expect(stage.sim.nowMs - fromMs).toBeLessThan(how === "dies" ? 1_200 : 5_000);
+    const fromMs = cluster.sim.nowMs;
+    expect(await cluster.settle(run.end)).toMatchObject({ status: "succeeded", attempt: 2 });
+    expect(cluster.sim.nowMs - fromMs).toBeLessThan(how === "dies" ? 1_200 : 5_000);
     // The in-flight step may or may not have been committed.
     expect(ran.filter((name) => name !== "two")).toEqual(["one", "three"]);
     expect(new Set(executed)).toEqual(new Set(["a", "b"]));
@@ -98,60 +101,60 @@ test.each(["dies", "freezes"])(
 );
 
 test("queues the runs that exceed a worker's slots", async () => {
-  let most = 0;
-  let now = 0;
-  const stage: TestCluster = new TestCluster(
+  let peakRunning = 0;
+  let running = 0;
+  const cluster: TestCluster = new TestCluster(
     stepsGraph(async () => {
-      most = Math.max(most, ++now);
-      await stage.sim.sleep(100);
-      now--;
+      peakRunning = Math.max(peakRunning, ++running);
+      await cluster.sim.sleep(100);
+      running--;
     }),
   );
-  await stage.worker("a", { slots: 2 });
+  await cluster.addWorker("a", { slots: 2 });
   const executed: string[] = [];
-  const coordinator = lead(stage, executed);
-  const runs = ["1", "2", "3", "4", "5"].map((id) => coordinator.start(stage.request({ runId: id, threadId: id })));
-  const ends = await stage.do(Promise.all(runs.map(async (run) => (await run).end)));
+  const coordinator = addFetchCoordinator(cluster, executed);
+  const runs = ["1", "2", "3", "4", "5"].map((id) => coordinator.start(cluster.request({ runId: id, threadId: id })));
+  const ends = await cluster.settle(Promise.all(runs.map(async (run) => (await run).end)));
   expect(ends.map(({ status, attempt }) => `${status} ${attempt}`)).toEqual(Array(5).fill("succeeded 1"));
-  expect([most, executed.length]).toEqual([2, 5]);
+  expect([peakRunning, executed.length]).toEqual([2, 5]);
 });
 
 test("a late subscriber receives the run's events without a second call", async () => {
-  const stage: TestCluster = new TestCluster(stepsGraph(() => stage.sim.sleep(400)));
-  await stage.worker("a");
+  const cluster: TestCluster = new TestCluster(stepsGraph(() => cluster.sim.sleep(400)));
+  await cluster.addWorker("a");
   const executed: string[] = [];
-  const coordinator = lead(stage, executed);
-  const run = await stage.do(coordinator.start(stage.request()));
-  await stage.until(() => stage.sim.nowMs > 500);
-  const events = collectEvents(await stage.do(coordinator.join("r", ["values"])));
-  await stage.do(run.end);
+  const coordinator = addFetchCoordinator(cluster, executed);
+  const run = await cluster.settle(coordinator.start(cluster.request()));
+  await cluster.until(() => cluster.sim.nowMs > 500);
+  const events = collectEvents(await cluster.settle(coordinator.join("r", ["values"])));
+  await cluster.settle(run.end);
   expect(logs(events)).toEqual(["", "one", "one,two", "one,two,three"]);
   expect(executed).toEqual(["a"]);
 });
 
 test("cancels a run through its stored record", async () => {
-  const stage: TestCluster = new TestCluster(stepsGraph(() => stage.sim.sleep(4_000)));
-  await stage.worker("a");
-  const coordinator = lead(stage);
-  const run = await stage.do(coordinator.start(stage.request()));
-  await stage.until(() => stage.record().status === "running");
-  await stage.do(coordinator.cancel("r"));
-  expect(await stage.do(run.end)).toMatchObject({ status: "cancelled" });
-  expect(stage.sim.nowMs).toBeLessThan(4_000);
+  const cluster: TestCluster = new TestCluster(stepsGraph(() => cluster.sim.sleep(4_000)));
+  await cluster.addWorker("a");
+  const coordinator = addFetchCoordinator(cluster);
+  const run = await cluster.settle(coordinator.start(cluster.request()));
+  await cluster.until(() => cluster.runState().status === "running");
+  await cluster.settle(coordinator.cancel("r"));
+  expect(await cluster.settle(run.end)).toMatchObject({ status: "cancelled" });
+  expect(cluster.sim.nowMs).toBeLessThan(4_000);
 });
 
 test("dead-letters a run after maxAttempts calls when each call loses its worker", async () => {
-  const stage: TestCluster = new TestCluster(stepsGraph(() => stage.sim.sleep(50)));
-  await stage.worker("a");
+  const cluster: TestCluster = new TestCluster(stepsGraph(() => cluster.sim.sleep(50)));
+  await cluster.addWorker("a");
   const executed: string[] = [];
-  const coordinator = lead(stage, executed);
-  stage.world.onCall = (by, key) => {
+  const coordinator = addFetchCoordinator(cluster, executed);
+  cluster.world.onCall = (caller, key) => {
     // The worker crashes on every claim and is replaced.
     if (key !== "claim") return;
-    by.kill();
-    void stage.worker("a");
+    caller.kill();
+    void cluster.addWorker("a");
   };
-  const run = await stage.do(coordinator.start(stage.request({ maxAttempts: 3 })));
-  expect(await stage.do(run.end)).toMatchObject({ status: "dead" });
+  const run = await cluster.settle(coordinator.start(cluster.request({ maxAttempts: 3 })));
+  expect(await cluster.settle(run.end)).toMatchObject({ status: "dead" });
   expect(executed).toHaveLength(3);
 });

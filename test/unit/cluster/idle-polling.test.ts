@@ -9,19 +9,19 @@ const takeoverMs = 6_000;
 
 async function idleCluster({ hasWorker = true } = {}) {
   const cluster = new TestCluster(stepsGraph(() => new Promise(() => {})));
-  if (hasWorker) await cluster.worker("w0");
+  if (hasWorker) await cluster.addWorker("w0");
   else cluster.addresses.push("unreachable");
   const saver = new MemorySaver({ store: cluster.world.store });
-  const [first, second] = [cluster.lead({ takeoverMs }), cluster.lead({ takeoverMs, saver })];
-  await cluster.do(Promise.all([first.coordinator.connect(), second.coordinator.connect()]));
-  await cluster.do(cluster.sim.sleep(20_000));
+  const [first, second] = [cluster.addCoordinator({ takeoverMs }), cluster.addCoordinator({ takeoverMs, saver })];
+  await cluster.settle(Promise.all([first.coordinator.connect(), second.coordinator.connect()]));
+  await cluster.settle(cluster.sim.sleep(20_000));
   return { cluster, saver, first, second };
 }
 
 test("an idle coordinator makes one query per takeover timeout", async () => {
   const { cluster, saver } = await idleCluster();
   const spies = (["listRuns", "beat", "members", "listDocuments"] as const).map((name) => vi.spyOn(saver, name));
-  await cluster.do(cluster.sim.sleep(5 * takeoverMs));
+  await cluster.settle(cluster.sim.sleep(5 * takeoverMs));
   expect(spies.map(({ mock }) => mock.calls.length)).toEqual([5, 0, 0, 0]);
 });
 
@@ -30,20 +30,20 @@ test.each([
   { hasWorker: false, limitMs: 2 * takeoverMs + 2_000 },
 ])("an idle coordinator adopts an orphan in $limitMs ms (executing: $hasWorker)", async ({ hasWorker, limitMs }) => {
   const { cluster, first, second } = await idleCluster({ hasWorker });
-  await cluster.do(first.coordinator.start(cluster.request()));
-  await cluster.do(cluster.sim.sleep(100));
+  await cluster.settle(first.coordinator.start(cluster.request()));
+  await cluster.settle(cluster.sim.sleep(100));
   first.proc.kill();
-  expect(await cluster.until(() => cluster.record().coordinator === second.coordinator.id, limitMs)).toBe(true);
+  expect(await cluster.until(() => cluster.runState().coordinator === second.coordinator.id, limitMs)).toBe(true);
 });
 
 test("a coordinator that was silent while idle keeps its new run, even if its first heartbeat is late", async () => {
   const { cluster, saver, second } = await idleCluster();
   const beat = vi.spyOn(saver, "beat").mockResolvedValue(1);
-  await cluster.do(second.coordinator.start(cluster.request()));
-  await cluster.do(cluster.sim.sleep(takeoverMs / 2));
+  await cluster.settle(second.coordinator.start(cluster.request()));
+  await cluster.settle(cluster.sim.sleep(takeoverMs / 2));
   beat.mockRestore();
-  await cluster.do(cluster.sim.sleep(2 * takeoverMs));
-  expect(cluster.record()).toMatchObject({ coordinator: second.coordinator.id, attempt: 1 });
+  await cluster.settle(cluster.sim.sleep(2 * takeoverMs));
+  expect(cluster.runState()).toMatchObject({ coordinator: second.coordinator.id, attempt: 1 });
 });
 
 test("an idle worker checks its store twice a minute, and again after a probe", async () => {

@@ -37,7 +37,7 @@ function builder() {
 }
 
 /** An in-process network whose connections the test can drop. */
-class Net implements Dialer {
+class InProcessNetwork implements Dialer {
   readonly endpoints = new Map<string, WorkerEndpoint>();
   readonly cuts = new Map<string, AbortController>();
 
@@ -68,9 +68,9 @@ class Net implements Dialer {
   }
 }
 
-async function cluster(count: number, options: { slots?: number; regions?: string[]; silentMs?: number } = {}) {
+async function startCluster(count: number, options: { slots?: number; regions?: string[]; silentMs?: number } = {}) {
   const store = new MemoryStore();
-  const net = new Net();
+  const net = new InProcessNetwork();
   const workers: Worker[] = [];
   for (let i = 0; i < count; i++) {
     const region = options.regions?.[i];
@@ -86,7 +86,7 @@ async function cluster(count: number, options: { slots?: number; regions?: strin
     net.endpoints.set(`w${i}`, worker.endpoint);
   }
   const saver = new MemorySaver({ store, region: "eu-west-1" });
-  const make = () => {
+  const createCoordinator = () => {
     const coordinator = new CoordinatorCore({
       saver,
       dialer: net,
@@ -99,14 +99,14 @@ async function cluster(count: number, options: { slots?: number; regions?: strin
     closers.push(() => coordinator.close());
     return coordinator;
   };
-  const coordinator = make();
+  const coordinator = createCoordinator();
   const graph = builder().compile({ name: "g", checkpointer: saver, cluster: { runner: () => coordinator } });
-  return { store, net, workers, coordinator, graph, saver, make };
+  return { store, net, workers, coordinator, graph, saver, make: createCoordinator };
 }
 
 test("invoke and stream give the same results through the cluster as locally", async () => {
   gate.resolve();
-  const { graph, coordinator } = await cluster(2);
+  const { graph, coordinator } = await startCluster(2);
   const local = await builder().compile({ name: "g" }).invoke({ n: 1 });
   expect(await graph.invoke({ n: 1 }, { threadId: "t1" })).toEqual(local);
   const parts: unknown[] = [];
@@ -117,7 +117,7 @@ test("invoke and stream give the same results through the cluster as locally", a
 
 test("completes all runs when they outnumber the slots", async () => {
   gate.resolve();
-  const { graph } = await cluster(2, { slots: 2 });
+  const { graph } = await startCluster(2, { slots: 2 });
   const results = await Promise.all(
     Array.from({ length: 50 }, (_, i) => graph.invoke({ n: i }, { threadId: `t${i}` })),
   );
@@ -127,7 +127,7 @@ test("completes all runs when they outnumber the slots", async () => {
 test("P14: reattaches after a dropped link, and resumes a lost worker's run from its last checkpoint", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
-  const { graph, net, workers, saver } = await cluster(2, { slots: 1 });
+  const { graph, net, workers, saver } = await startCluster(2, { slots: 1 });
   const running = graph.invoke({ n: 1 }, { threadId: "t", runId: "r" });
   await until(() => ran.includes("two@1"), { timeoutMs: 5_000, what: "the run is in its second step" });
   const owner = workers.findIndex((worker) => worker.active === 1);
@@ -152,7 +152,7 @@ test("P14: reattaches after a dropped link, and resumes a lost worker's run from
 test("a drain hands off runs without counting a failed attempt", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
-  const { graph, workers, saver } = await cluster(2, { slots: 1 });
+  const { graph, workers, saver } = await startCluster(2, { slots: 1 });
   const running = graph.invoke({ n: 1 }, { threadId: "t", runId: "r" });
   await until(() => ran.includes("two@1"), { timeoutMs: 5_000, what: "the run is in its second step" });
   const owner = workers.find((worker) => worker.active === 1)!;
@@ -167,13 +167,13 @@ test("a drain hands off runs without counting a failed attempt", async () => {
 test("P4: workers continue without their coordinator, and another coordinator reattaches", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
-  const { graph, coordinator, make, saver, workers } = await cluster(1);
+  const { graph, coordinator, make: createCoordinator, saver, workers } = await startCluster(1);
   const running = graph.invoke({ n: 1 }, { threadId: "t", runId: "r" });
   running.catch(() => undefined);
   await until(() => ran.includes("two@1"), { timeoutMs: 5_000, what: "the run is in its second step" });
   await coordinator.close();
   await expect(running).rejects.toMatchObject({ code: "Unavailable" });
-  const second = make();
+  const second = createCoordinator();
   const handle = await second.join("r");
   expect(workers[0]!.active).toBe(1);
   gate.resolve();
@@ -185,7 +185,7 @@ test("P4: workers continue without their coordinator, and another coordinator re
 test("P12: a repeated runId returns the same run, or AlreadyExists if the input differs", async () => {
   gate.resolve();
   ran.length = 0;
-  const { graph } = await cluster(1);
+  const { graph } = await startCluster(1);
   const first = await graph.invoke({ n: 1 }, { threadId: "t", runId: "r" });
   expect(await graph.invoke({ n: 1 }, { threadId: "t", runId: "r" })).toEqual(first);
   await expect(graph.invoke({ n: 2 }, { threadId: "t", runId: "r" })).rejects.toMatchObject({ code: "AlreadyExists" });
@@ -194,21 +194,21 @@ test("P12: a repeated runId returns the same run, or AlreadyExists if the input 
 
 test("executes the runs of a thread one at a time", async () => {
   gate.resolve();
-  const { graph } = await cluster(2);
+  const { graph } = await startCluster(2);
   const all = await Promise.all([1, 2, 3, 4].map((n) => graph.invoke({ n }, { threadId: "t" })));
   expect(all.map(({ log }) => log.length).sort((a, b) => a - b)).toEqual([3, 6, 9, 12]);
 });
 
 test("dispatches only to workers that the residency rule allows, and excludes those without a region", async () => {
   gate.resolve();
-  const { graph, workers, saver } = await cluster(2, { regions: ["us-east-1", "eu-west-1"] });
+  const { graph, workers, saver } = await startCluster(2, { regions: ["us-east-1", "eu-west-1"] });
   const residency = { regions: ["eu-west-1"] };
   for (let i = 0; i < 6; i++) await graph.invoke({ n: i }, { threadId: `eu${i}`, runId: `eu${i}`, residency });
   for (let i = 0; i < 6; i++) expect((await saver.getRun(`eu${i}`))?.state.owner).toBe(workers[1]!.id);
   await expect(graph.invoke({ n: 1 }, { threadId: "x", residency: { regions: ["ap-south-1"] } })).rejects.toMatchObject(
     { code: "ResidencyViolation", details: { filter: "residency" } },
   );
-  const unknown = await cluster(1);
+  const unknown = await startCluster(1);
   await expect(unknown.graph.invoke({ n: 1 }, { threadId: "x", residency })).rejects.toMatchObject({
     code: "ResidencyViolation",
   });
@@ -217,7 +217,7 @@ test("dispatches only to workers that the residency rule allows, and excludes th
 test("the audit record of a handed-off run lists both workers and the reason, and finishes with its end entry", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
-  const { graph, net, workers, saver, coordinator } = await cluster(2, {
+  const { graph, net, workers, saver, coordinator } = await startCluster(2, {
     slots: 1,
     regions: ["eu-north-1", "eu-west-1"],
   });
@@ -234,19 +234,19 @@ test("the audit record of a handed-off run lists both workers and the reason, an
   const regions = [owner, 1 - owner].map((index) => workers[index]!.info.region);
   expect(finding).toEqual({ runId: "r", status: "succeeded", regions, handoffs: 1, refusals: 0, problems: [] });
   const [first, second] = [workers[owner]!.id, workers[1 - owner]!.id];
-  const told = entries.map(({ event, worker, attempt, reason, region }) => [event, worker, attempt, reason, region]);
-  expect(told[0]).toEqual(["admitted", "", 1, "", "eu-west-1"]);
-  expect(told).toContainEqual(["dispatched", first, 1, "", regions[0]]);
-  expect(told).toContainEqual(["claimed", first, 1, "", regions[0]]);
-  expect(told).toContainEqual(["handed-off", first, 1, "lost", regions[0]]);
-  expect(told).toContainEqual(["claimed", second, 2, "", regions[1]]);
-  expect(told.at(-1)).toEqual(["ended", second, 2, "succeeded", regions[1]]);
+  const rows = entries.map(({ event, worker, attempt, reason, region }) => [event, worker, attempt, reason, region]);
+  expect(rows[0]).toEqual(["admitted", "", 1, "", "eu-west-1"]);
+  expect(rows).toContainEqual(["dispatched", first, 1, "", regions[0]]);
+  expect(rows).toContainEqual(["claimed", first, 1, "", regions[0]]);
+  expect(rows).toContainEqual(["handed-off", first, 1, "lost", regions[0]]);
+  expect(rows).toContainEqual(["claimed", second, 2, "", regions[1]]);
+  expect(rows.at(-1)).toEqual(["ended", second, 2, "succeeded", regions[1]]);
   expect(JSON.stringify(entries)).not.toContain('"t"');
 });
 
 test("the audit record includes the residency rejections of the coordinator and the worker", async () => {
   gate.resolve();
-  const { net, workers, saver } = await cluster(2, { regions: ["us-east-1", "eu-west-1"] });
+  const { net, workers, saver } = await startCluster(2, { regions: ["us-east-1", "eu-west-1"] });
   const [outside, inside] = workers.map((worker) => worker.info);
   let choices = 0;
   const choose = (): WorkerView => {
@@ -263,7 +263,7 @@ test("the audit record includes the residency rejections of the coordinator and 
   const graph = builder().compile({ name: "g", checkpointer: saver, cluster: { runner: () => coordinator } });
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency: "eu" });
   const context = { correlationId: "c", residency: { regions: ["eu-west-1"] } };
-  const lie = {
+  const misroutedDispatch = {
     type: "dispatch",
     runId: "r",
     threadId: "t",
@@ -271,16 +271,18 @@ test("the audit record includes the residency rejections of the coordinator and 
     graph: outside!.graphs[0]!,
     events: [],
   } as const;
-  expect(() => workers[0]!.take({ ...lie, context })).toThrow(expect.objectContaining({ code: "ResidencyViolation" }));
-  const refusals = async () => (await auditRun(saver, "r"))!.entries.filter(({ event }) => event === "refused");
-  await until(async () => (await refusals()).length === 2, { what: "both rejections are recorded" });
+  expect(() => workers[0]!.take({ ...misroutedDispatch, context })).toThrow(
+    expect.objectContaining({ code: "ResidencyViolation" }),
+  );
+  const rejections = async () => (await auditRun(saver, "r"))!.entries.filter(({ event }) => event === "refused");
+  await until(async () => (await rejections()).length === 2, { what: "both rejections are recorded" });
   const { workerId: worker, region } = outside!;
-  expect(await refusals()).toMatchObject(["dispatch", "worker"].map((name) => ({ gate: name, worker, region })));
+  expect(await rejections()).toMatchObject(["dispatch", "worker"].map((name) => ({ gate: name, worker, region })));
   expect(await auditRun(saver, "r")).toMatchObject({ regions: ["eu-west-1"], refusals: 2, problems: [] });
 });
 
 test("the worker checks the residency rule and graph version of every dispatch", async () => {
-  const { workers } = await cluster(1, { regions: ["us-east-1"] });
+  const { workers } = await startCluster(1, { regions: ["us-east-1"] });
   const worker = workers[0]!;
   const graph = worker.info.graphs[0]!;
   const base = { type: "dispatch", runId: "r", threadId: "t", attempt: 1, graph, events: [] } as const;
@@ -292,7 +294,7 @@ test("the worker checks the residency rule and graph version of every dispatch",
 });
 
 test("reports both versions on a graph version mismatch", async () => {
-  const { coordinator, saver } = await cluster(1);
+  const { coordinator, saver } = await startCluster(1);
   const other = builder().compile({
     name: "g",
     version: "v9",
@@ -314,7 +316,7 @@ test("reports both versions on a graph version mismatch", async () => {
 
 test("a full queue rejects a run with a retry-after hint", async () => {
   gate = Promise.withResolvers();
-  const { net, saver } = await cluster(1, { slots: 1 });
+  const { net, saver } = await startCluster(1, { slots: 1 });
   const coordinator = new CoordinatorCore({
     saver,
     dialer: net,
@@ -343,7 +345,7 @@ test("a full queue rejects a run with a retry-after hint", async () => {
 test("P19: a store notification starts a run queued behind another coordinator's run without waiting for a sweep", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
-  const { graph, net, saver } = await cluster(1);
+  const { graph, net, saver } = await startCluster(1);
   const late = new CoordinatorCore({ saver, dialer: net, workers: ["w0"], ports: systemPorts, takeoverMs: 600_000 });
   closers.push(() => late.close());
   const other = builder().compile({ name: "g", checkpointer: saver, cluster: { runner: () => late } });
@@ -359,7 +361,7 @@ test("P19: a store notification starts a run queued behind another coordinator's
 test("aborting the signal cancels the run and updates its record", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
-  const { graph, saver } = await cluster(1);
+  const { graph, saver } = await startCluster(1);
   const abort = new AbortController();
   const running = graph.invoke({ n: 1 }, { threadId: "t", runId: "r", signal: abort.signal });
   running.catch(() => undefined);
@@ -372,7 +374,7 @@ test("aborting the signal cancels the run and updates its record", async () => {
 test("fails a run with DataLoss when its worker's private memory store is lost", async () => {
   gate = Promise.withResolvers();
   ran.length = 0;
-  const net = new Net();
+  const net = new InProcessNetwork();
   const worker = new Worker({ graphs: [builder().plan({ name: "g" })], saver: new MemorySaver(), ports: systemPorts });
   await worker.start();
   net.endpoints.set("w0", worker.endpoint);
@@ -391,9 +393,9 @@ test("fails a run with DataLoss when its worker's private memory store is lost",
 });
 
 test("reports both stores on a store mismatch", async () => {
-  const net = new Net();
+  const net = new InProcessNetwork();
   const shared = (store: MemoryStore): MemorySaver =>
-    new Proxy(new MemorySaver({ store }), { get: (saver, key) => (key === "shared" ? true : bound(saver, key)) });
+    new Proxy(new MemorySaver({ store }), { get: (saver, key) => (key === "shared" ? true : boundMember(saver, key)) });
   const worker = new Worker({ graphs: [], saver: shared(new MemoryStore()), ports: systemPorts });
   await worker.start();
   net.endpoints.set("w0", worker.endpoint);
@@ -415,7 +417,7 @@ test("reports both stores on a store mismatch", async () => {
   );
 });
 
-function bound(target: MemorySaver, key: PropertyKey): unknown {
+function boundMember(target: MemorySaver, key: PropertyKey): unknown {
   const value = Reflect.get(target, key, target) as unknown;
   return typeof value === "function" ? value.bind(target) : value;
 }

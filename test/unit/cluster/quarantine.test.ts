@@ -13,7 +13,7 @@ const healthy = Array.from({ length: 12 }, (_, index) => `healthy-${index}`);
 /** A cluster that restarts crashed workers. Runs named `bad…` crash theirs after `crashAfterMs`. */
 async function startCluster({ workers = 1, coordinators = 1, crashAfterMs = 300 } = {}) {
   const live = new Map<string, { readonly worker: Worker; readonly proc: SimProcess }>();
-  const stage = new TestCluster(
+  const cluster = new TestCluster(
     stepsGraph(async (name, { runId, config }) => {
       if (name !== "one") return;
       const proc = config.proc as SimProcess;
@@ -22,11 +22,16 @@ async function startCluster({ workers = 1, coordinators = 1, crashAfterMs = 300 
       if (bad) kill(proc.name);
     }),
   );
-  const { sim, world } = stage;
+  const { sim, world } = cluster;
 
   async function startWorker(address: string): Promise<void> {
     const proc = new SimProcess(sim, address);
-    const worker = new Worker({ graphs: [stage.plan], saver: world.saver(proc), ports: proc.ports, config: { proc } });
+    const worker = new Worker({
+      graphs: [cluster.plan],
+      saver: world.saver(proc),
+      ports: proc.ports,
+      config: { proc },
+    });
     await worker.start();
     live.set(address, { worker, proc });
     world.endpoints.set(address, { endpoint: worker.endpoint, proc });
@@ -39,36 +44,38 @@ async function startCluster({ workers = 1, coordinators = 1, crashAfterMs = 300 
     sim.after(500, () => void startWorker(address));
   }
 
-  stage.addresses.push(...Array.from({ length: workers }, (_, index) => `w${index}`));
-  await stage.do(Promise.all(stage.addresses.map(startWorker)));
-  const leads: CoordinatorCore[] = Array.from(
+  cluster.addresses.push(...Array.from({ length: workers }, (_, index) => `w${index}`));
+  await cluster.settle(Promise.all(cluster.addresses.map(startWorker)));
+  const allCoordinators: CoordinatorCore[] = Array.from(
     { length: coordinators },
-    () => stage.lead({ silentMs: 3_000 }).coordinator,
+    () => cluster.addCoordinator({ silentMs: 3_000 }).coordinator,
   );
-  await stage.do(Promise.all(leads.map((lead) => lead.connect())));
+  await cluster.settle(Promise.all(allCoordinators.map((coordinator) => coordinator.connect())));
   const withStatus = (status: string) =>
     [...world.store.runs].filter(([, { state }]) => state.status === status).map(([runId]) => runId);
   return {
-    stage,
-    coordinator: leads[0]!,
+    cluster,
+    coordinator: allCoordinators[0]!,
     worker: () => live.get("w0")!.worker,
     withStatus,
     async submit(runIds: readonly string[], fields: Partial<RunRequest> = {}): Promise<void> {
       for (const [index, runId] of runIds.entries()) {
-        await stage.do(leads[index % coordinators]!.start(stage.request({ runId, threadId: runId, ...fields })));
+        await cluster.settle(
+          allCoordinators[index % coordinators]!.start(cluster.request({ runId, threadId: runId, ...fields })),
+        );
       }
     },
     /** Kills the first worker `times` times, and returns shortly after its successor has the runs. */
     async killRepeatedly(times: number): Promise<void> {
-      await stage.do(sim.sleep(500));
+      await cluster.settle(sim.sleep(500));
       for (let count = 0; count < times; count++) {
         kill("w0");
-        await stage.until(() => live.get("w0")!.proc.alive && live.get("w0")!.worker.active > 0);
-        await stage.do(sim.sleep(500));
+        await cluster.until(() => live.get("w0")!.proc.alive && live.get("w0")!.worker.active > 0);
+        await cluster.settle(sim.sleep(500));
       }
     },
     allEndWithin: (limitMs: number) =>
-      stage.until(() => [...world.store.runs.values()].every(({ state }) => isTerminal(state.status)), limitMs),
+      cluster.until(() => [...world.store.runs.values()].every(({ state }) => isTerminal(state.status)), limitMs),
   };
 }
 
@@ -80,11 +87,11 @@ test.each([
   { workers: 2, coordinators: 1, position: 12 },
   { workers: 3, coordinators: 2, position: 0 },
 ])("only the culprit is dead-lettered, and its neighbours still run concurrently: %o", async (options) => {
-  const cluster = await startCluster(options);
-  await cluster.submit(healthy.toSpliced(options.position, 0, "bad"));
-  expect(await cluster.allEndWithin(100_000)).toBe(true);
-  expect(cluster.withStatus("dead")).toEqual(["bad"]);
-  expect(cluster.withStatus("succeeded")).toEqual(healthy);
+  const harness = await startCluster(options);
+  await harness.submit(healthy.toSpliced(options.position, 0, "bad"));
+  expect(await harness.allEndWithin(100_000)).toBe(true);
+  expect(harness.withStatus("dead")).toEqual(["bad"]);
+  expect(harness.withStatus("succeeded")).toEqual(healthy);
 });
 
 test.each([
@@ -92,41 +99,41 @@ test.each([
   { crashAfterMs: 300, maxAttempts: 5 },
   { crashAfterMs: 300, maxAttempts: 2 },
 ])("several culprits harm no healthy run: %o", async ({ crashAfterMs, maxAttempts }) => {
-  const cluster = await startCluster({ crashAfterMs });
-  await cluster.submit(["bad-first", ...healthy, "bad-last"], { maxAttempts });
-  await cluster.allEndWithin(600_000);
-  expect(cluster.withStatus("dead")).toEqual(["bad-first", "bad-last"]);
-  expect(cluster.withStatus("succeeded")).toEqual(healthy);
+  const harness = await startCluster({ crashAfterMs });
+  await harness.submit(["bad-first", ...healthy, "bad-last"], { maxAttempts });
+  await harness.allEndWithin(600_000);
+  expect(harness.withStatus("dead")).toEqual(["bad-first", "bad-last"]);
+  expect(harness.withStatus("succeeded")).toEqual(healthy);
 });
 
 test.each([1, 2])("all runs resume at once after %i ordinary kills", async (kills) => {
-  const cluster = await startCluster();
-  await cluster.submit(healthy);
-  await cluster.killRepeatedly(kills);
-  expect(cluster.withStatus("running")).toEqual(healthy);
+  const harness = await startCluster();
+  await harness.submit(healthy);
+  await harness.killRepeatedly(kills);
+  expect(harness.withStatus("running")).toEqual(healthy);
 });
 
 test("a new culprit cannot join a suspect on its last attempt", async () => {
-  const cluster = await startCluster();
-  await cluster.submit(["suspect"], { maxAttempts: 2 });
-  await cluster.killRepeatedly(2);
-  await cluster.submit(["bad"]);
-  await cluster.allEndWithin(100_000);
-  expect(cluster.withStatus("succeeded")).toEqual(["suspect"]);
+  const harness = await startCluster();
+  await harness.submit(["suspect"], { maxAttempts: 2 });
+  await harness.killRepeatedly(2);
+  await harness.submit(["bad"]);
+  await harness.allEndWithin(100_000);
+  expect(harness.withStatus("succeeded")).toEqual(["suspect"]);
 });
 
 test("a waiting suspect can be cancelled, times out, and is handed back by a drain", async () => {
-  const cluster = await startCluster();
-  const { stage } = cluster;
-  await cluster.submit(["first", "cancelled", "drained"], { maxAttempts: 2 });
-  await cluster.submit(["late"], { maxAttempts: 2, deadlineMs: 10_000 });
-  await cluster.killRepeatedly(2);
-  await stage.do(cluster.coordinator.cancel("cancelled"));
-  await stage.until(() => stage.record("late").status === "failed");
-  expect(stage.record("late").outcome?.error?.code).toBe("DeadlineExceeded");
-  expect(cluster.withStatus("cancelled")).toEqual(["cancelled"]);
-  void cluster.worker().drain(stepMs);
-  await stage.until(() => cluster.worker().active === 1);
-  expect(cluster.withStatus("running")).toEqual(["first"]);
-  expect(stage.record("drained")).toMatchObject({ status: "queued", poison: 1 });
+  const harness = await startCluster();
+  const { cluster } = harness;
+  await harness.submit(["first", "cancelled", "drained"], { maxAttempts: 2 });
+  await harness.submit(["late"], { maxAttempts: 2, deadlineMs: 10_000 });
+  await harness.killRepeatedly(2);
+  await cluster.settle(harness.coordinator.cancel("cancelled"));
+  await cluster.until(() => cluster.runState("late").status === "failed");
+  expect(cluster.runState("late").outcome?.error?.code).toBe("DeadlineExceeded");
+  expect(harness.withStatus("cancelled")).toEqual(["cancelled"]);
+  void harness.worker().drain(stepMs);
+  await cluster.until(() => harness.worker().active === 1);
+  expect(harness.withStatus("running")).toEqual(["first"]);
+  expect(cluster.runState("drained")).toMatchObject({ status: "queued", poison: 1 });
 });

@@ -5,39 +5,39 @@ import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const region = "eu-west-1";
-const callsMax = 200;
+const maxCalls = 200;
 
 /** Kills the victim at its `nth` store call and audits the run. Returns true if the run ended before that call. */
-async function endsThoughKilled(victim: "worker" | "coordinator", nth: number): Promise<boolean> {
-  const stage = new TestCluster(stepsGraph(() => {}));
-  const open = () => new MemorySaver({ store: stage.world.store, region });
-  stage.world.open = () => Object.assign(open(), { shared: true });
-  const request = stage.request({ context: { residency: { regions: [region] } } });
-  const first = await stage.worker("first", { region });
-  const lead = stage.lead({ region });
-  await stage.do(lead.coordinator.connect());
-  const { proc } = victim === "worker" ? first : lead;
+async function killAndAudit(victim: "worker" | "coordinator", nth: number): Promise<boolean> {
+  const cluster = new TestCluster(stepsGraph(() => {}));
+  const open = () => new MemorySaver({ store: cluster.world.store, region });
+  cluster.world.open = () => Object.assign(open(), { shared: true });
+  const request = cluster.request({ context: { residency: { regions: [region] } } });
+  const first = await cluster.addWorker("first", { region });
+  const app = cluster.addCoordinator({ region });
+  await cluster.settle(app.coordinator.connect());
+  const { proc } = victim === "worker" ? first : app;
   let calls = 0;
-  stage.world.onCall = (caller) => {
+  cluster.world.onCall = (caller) => {
     if (caller === proc && calls++ === nth) proc.kill();
   };
-  lead.coordinator
+  app.coordinator
     .start(request)
     .then(({ end }) => end)
     .catch(() => undefined);
-  const isOver = () => stage.world.store.runs.get("r")?.state.status === "succeeded";
-  await stage.until(() => isOver() || !proc.alive, 5_000);
+  const hasSucceeded = () => cluster.world.store.runs.get("r")?.state.status === "succeeded";
+  await cluster.until(() => hasSucceeded() || !proc.alive, 5_000);
   const survived = proc.alive;
   if (!survived) {
-    stage.cut();
-    await stage.worker("second", { region });
+    cluster.cutLinks();
+    await cluster.addWorker("second", { region });
     // A caller that got no acknowledgement submits again.
-    const next = victim === "worker" ? lead.coordinator : stage.lead({ region }).coordinator;
+    const next = victim === "worker" ? app.coordinator : cluster.addCoordinator({ region }).coordinator;
     next.addWorker("second");
-    const again = await stage.do(next.start(request));
-    expect((await stage.do(again.end)).status).toBe("succeeded");
+    const again = await cluster.settle(next.start(request));
+    expect((await cluster.settle(again.end)).status).toBe("succeeded");
   }
-  await stage.until(() => false, 100);
+  await cluster.advance(100);
   const finding = await auditRun(open(), "r");
   expect(finding, `killed at call ${nth}`).toMatchObject({ status: "succeeded", problems: [] });
   return survived;
@@ -47,9 +47,9 @@ test.each(["worker", "coordinator"] as const)(
   "the audit record stays complete when the %s is killed at any store call",
   async (victim) => {
     let nth = 0;
-    while (!(await endsThoughKilled(victim, nth))) {
+    while (!(await killAndAudit(victim, nth))) {
       nth++;
-      expect(nth).toBeLessThan(callsMax);
+      expect(nth).toBeLessThan(maxCalls);
     }
     expect(nth).toBeGreaterThan(5);
   },

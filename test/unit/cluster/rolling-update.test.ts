@@ -28,11 +28,11 @@ const stepMs = 4_000;
 
 /** A cluster whose graph is a chain of slow nodes. Each logs its name and the version that executed it. */
 function deployment(options: Partial<CoordinatorOptions> = {}) {
-  const stage = new TestCluster(stepsGraph(() => undefined));
-  const { coordinator, proc: app } = stage.lead(options);
+  const cluster = new TestCluster(stepsGraph(() => undefined));
+  const { coordinator, proc: app } = cluster.addCoordinator(options);
   const runs = new RunsService(coordinator);
   const started: string[] = [];
-  const pass = (ms: number) => stage.do(new Promise<void>((resolve) => app.ports.timers.after(ms, resolve)));
+  const pass = (ms: number) => cluster.settle(new Promise<void>((resolve) => app.ports.timers.after(ms, resolve)));
   const planOf = ({ nodes, channels = [], sibling, nested, ...compile }: Release) => {
     const graph = new StateGraph({
       log: listChannel(),
@@ -55,42 +55,42 @@ function deployment(options: Partial<CoordinatorOptions> = {}) {
       .plan({ name: "shop", version: compile.version });
   };
   const deploy = async (release: Release, workerOptions: Partial<WorkerOptions> = {}) => {
-    const address = `w${stage.addresses.length}`;
-    const { worker, proc } = await stage.worker(address, { graphs: [planOf(release)], ...workerOptions });
+    const address = `w${cluster.addresses.length}`;
+    const { addWorker, proc } = await cluster.addWorker(address, { graphs: [planOf(release)], ...workerOptions });
     coordinator.addWorker(address);
-    await stage.do(coordinator.connect());
+    await cluster.settle(coordinator.connect());
     await pass(100);
-    return { address, kill: () => proc.kill(), drain: (ms = 25_000) => stage.do(worker.drain(ms)) };
+    return { address, kill: () => proc.kill(), drain: (ms = 25_000) => cluster.settle(addWorker.drain(ms)) };
   };
   return {
-    stage,
+    cluster,
     coordinator,
     runs,
     started,
     pass,
     deploy,
     submit: (runId: string, fields: Partial<SubmitRequest> = {}) =>
-      stage.do(runs.submit({ runId, threadId: "t", graph: "shop", ...fields })),
-    reach: (step: string) => stage.until(() => started.includes(step)),
-    logOf: async (runId: string) => ((await stage.do(runs.wait(runId))).output as { log: string[] }).log.join(),
-    reasonOf: async (runId: string) => (await stage.do(runs.get(runId))).waiting?.reason,
+      cluster.settle(runs.submit({ runId, threadId: "t", graph: "shop", ...fields })),
+    reach: (step: string) => cluster.until(() => started.includes(step)),
+    logOf: async (runId: string) => ((await cluster.settle(runs.wait(runId))).output as { log: string[] }).log.join(),
+    reasonOf: async (runId: string) => (await cluster.settle(runs.get(runId))).waiting?.reason,
   };
 }
 
 /** Kills the only worker of `from` during a step of run "r", with a worker of `to` ready. */
 async function replaceDuring(step: string, from: Release, to: Release, options: Partial<WorkerOptions> = {}) {
-  const cluster = deployment();
-  const old = await cluster.deploy(from, options);
-  await cluster.deploy(to);
-  await cluster.submit("r", { version: from.version });
-  await cluster.reach(step);
-  await cluster.pass(500);
+  const rollout = deployment();
+  const old = await rollout.deploy(from, options);
+  await rollout.deploy(to);
+  await rollout.submit("r", { version: from.version });
+  await rollout.reach(step);
+  await rollout.pass(500);
   old.kill();
-  return cluster;
+  return rollout;
 }
 
 test("the last draining worker of a version finishes its runs, and the others hand theirs off", async () => {
-  const { deploy, submit, reach, logOf, stage, started } = deployment();
+  const { deploy, submit, reach, logOf, cluster, started } = deployment();
   const release = { ...v2, version: "1" };
   const first = await deploy(release);
   await submit("r");
@@ -101,7 +101,7 @@ test("the last draining worker of a version finishes its runs, and the others ha
   await last.drain();
   expect(await logOf("r")).toBe("a1,b1,c1");
   expect(started).toHaveLength(3);
-  expect(stage.record().history).toMatchObject([{ reason: "drained" }]);
+  expect(cluster.runState().history).toMatchObject([{ reason: "drained" }]);
 });
 
 test("a run that outlasts the drain stops at a checkpoint and continues on the new version", async () => {
@@ -116,22 +116,22 @@ test("a run that outlasts the drain stops at a checkpoint and continues on the n
 });
 
 test("after an additive change, a run and those behind it move in order", async () => {
-  const { submit, logOf, reasonOf, pass, stage, coordinator } = await replaceDuring("b1", v1, v2);
+  const { submit, logOf, reasonOf, pass, cluster, coordinator } = await replaceDuring("b1", v1, v2);
   await submit("behind", { version: "1" });
   await pass(2_000);
   expect([await reasonOf("r"), await reasonOf("behind")]).toEqual(["moving", "thread"]);
-  await stage.until(() => stage.record().status === "running");
-  let record = (await stage.do(coordinator.get("r")))!;
+  await cluster.until(() => cluster.runState().status === "running");
+  let record = (await cluster.settle(coordinator.get("r")))!;
   for (let n = 0; n <= historyMax; n++) record = { ...record, state: handOff(record, "c", "drained", 0) };
   expect(currentGraph(record).version).toBe("2");
   expect(await logOf("behind")).toBe("a1,b2,c2,a2,b2,c2");
 });
 
 test("a coordinator that never saw the old version moves its runs", async () => {
-  const { stage, coordinator } = await replaceDuring("b1", v1, v2);
-  await stage.do(coordinator.close());
-  const runs = new RunsService(stage.lead({ workers: ["w1"] }).coordinator);
-  expect(await stage.do(runs.wait("r"))).toMatchObject({
+  const { cluster, coordinator } = await replaceDuring("b1", v1, v2);
+  await cluster.settle(coordinator.close());
+  const runs = new RunsService(cluster.addCoordinator({ workers: ["w1"] }).coordinator);
+  expect(await cluster.settle(runs.wait("r"))).toMatchObject({
     run: { graph: { version: "2" } },
     output: { log: ["a1", "b2", "c2"] },
   });
@@ -191,33 +191,33 @@ test.each<[string, ...Parameters<typeof replaceDuring>]>([
     {},
   ],
 ])("%s strands a run until any coordinator is asked to move it", async (_name, step, from, to, options) => {
-  const { stage, runs, pass, submit, reasonOf } = await replaceDuring(step, from, to, options);
+  const { cluster, runs, pass, submit, reasonOf } = await replaceDuring(step, from, to, options);
   await submit("behind", { version: to.version });
   await pass(20_000);
   expect(await reasonOf("r")).toBe("version");
-  const other = new RunsService(stage.lead().coordinator);
-  await stage.do(other.move("r"));
-  await stage.do(other.move("r"));
+  const other = new RunsService(cluster.addCoordinator().coordinator);
+  await cluster.settle(other.move("r"));
+  await cluster.settle(other.move("r"));
   for (const runId of ["r", "behind"]) {
-    expect((await stage.do(runs.wait(runId))).run).toMatchObject({
+    expect((await cluster.settle(runs.wait(runId))).run).toMatchObject({
       status: "succeeded",
       graph: { version: to.version },
     });
   }
-  expect(stage.record().history.filter(({ reason }) => reason === "moved")).toHaveLength(1);
+  expect(cluster.runState().history.filter(({ reason }) => reason === "moved")).toHaveLength(1);
 });
 
 test("a run cannot be moved to a version that lacks its next node, or that no worker serves", async () => {
-  const { stage, runs, pass, reasonOf } = await replaceDuring("c2", v2, v1);
+  const { cluster, runs, pass, reasonOf } = await replaceDuring("c2", v2, v1);
   await pass(20_000);
   for (const options of [{}, { version: "3" }]) {
-    await expect(stage.do(runs.move("r", options))).rejects.toMatchObject({ code: "FailedPrecondition" });
+    await expect(cluster.settle(runs.move("r", options))).rejects.toMatchObject({ code: "FailedPrecondition" });
   }
   expect(await reasonOf("r")).toBe("version");
 });
 
 test("a rollback keeps a pending write to a channel that the old version lacks", async () => {
-  const { stage, runs, deploy, submit, logOf } = await replaceDuring(
+  const { cluster, runs, deploy, submit, logOf } = await replaceDuring(
     "a2",
     { ...v2, sibling: true },
     { ...v1, sibling: true },
@@ -225,12 +225,12 @@ test("a rollback keeps a pending write to a channel that the old version lacks",
   expect(await logOf("r")).toBe("a1,b1");
   await deploy({ ...v2, sibling: true });
   await submit("forward", { version: "2" });
-  expect((await stage.do(runs.wait("forward"))).output).toMatchObject({ receipts: ["sibling", "sibling"] });
+  expect((await cluster.settle(runs.wait("forward"))).output).toMatchObject({ receipts: ["sibling", "sibling"] });
 });
 
 test("an old application's runs are accepted, and a version that was never deployed does not run on old code", async () => {
-  const { stage, coordinator, deploy, submit, logOf, pass, reasonOf } = deployment();
-  await stage.do(coordinator.removeWorker((await deploy(v1)).address));
+  const { cluster, coordinator, deploy, submit, logOf, pass, reasonOf } = deployment();
+  await cluster.settle(coordinator.removeWorker((await deploy(v1)).address));
   await deploy(v2);
   await submit("old", { version: "1" });
   expect(await logOf("old")).toBe("a2,b2,c2");
@@ -252,13 +252,13 @@ test("a submit without a version does not send a thread back to an older one", a
 });
 
 test.each(["listed", "removed"])("runs and schedules wait for a drained pool whose address is %s", async (address) => {
-  const { stage, coordinator, runs, deploy, submit, pass, logOf, reasonOf } = deployment();
+  const { cluster, coordinator, runs, deploy, submit, pass, logOf, reasonOf } = deployment();
   const pool = await deploy(v1);
   await deploy({ ...v1, name: "other" });
   await pool.drain();
   pool.kill();
-  if (address === "removed") await stage.do(coordinator.removeWorker(pool.address));
-  await stage.do(runs.putSchedule({ scheduleId: "once", atMs: 0, run: { graph: "shop" } }));
+  if (address === "removed") await cluster.settle(coordinator.removeWorker(pool.address));
+  await cluster.settle(runs.putSchedule({ scheduleId: "once", atMs: 0, run: { graph: "shop" } }));
   await pass(5_000);
   await submit("r");
   expect(await reasonOf("r")).toBe("no-worker");
@@ -268,13 +268,13 @@ test.each(["listed", "removed"])("runs and schedules wait for a drained pool who
 });
 
 test("every queued run reports why it waits", async () => {
-  const { stage, runs, deploy, submit, reach } = deployment({ queue: { perKey: { concurrency: 1 } } });
+  const { cluster, runs, deploy, submit, reach } = deployment({ queue: { perKey: { concurrency: 1 } } });
   await deploy(v1, { slots: 1 });
   await submit("1", { key: "k" });
   await reach("a1");
   await submit("2");
   await submit("3", { threadId: "u", key: "k" });
   await submit("4", { threadId: "v" });
-  const page = await stage.do(runs.list());
+  const page = await cluster.settle(runs.list());
   expect(page.runs.map(({ waiting }) => waiting?.reason)).toEqual([undefined, "thread", "limit", "capacity"]);
 });

@@ -22,33 +22,33 @@ import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { newRun, stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const calls = ["admit", "claim", "renew", "commit", "getRun", "updateRun", "head", "list", "getDocument"] as const;
-type Fault = (proc: string, call: (typeof calls)[number], given: readonly unknown[]) => ErrorCode | false;
+type Fault = (proc: string, call: (typeof calls)[number], args: readonly unknown[]) => ErrorCode | false;
 
 /** Creates a cluster whose store calls fail with the code that `fault` returns. Each step calls `onStep`. */
-function staged(
+function faultyCluster(
   fault: Fault,
-  at: (stage: TestCluster, context: NodeContext, name: string) => unknown = () => undefined,
+  onStep: (cluster: TestCluster, context: NodeContext, name: string) => unknown = () => undefined,
 ): TestCluster {
-  const stage: TestCluster = new TestCluster(stepsGraph((name, context) => at(stage, context, name)));
-  const saverOf = stage.world.saver.bind(stage.world);
-  stage.world.saver = (proc) => {
+  const cluster: TestCluster = new TestCluster(stepsGraph((name, context) => onStep(cluster, context, name)));
+  const saverOf = cluster.world.saver.bind(cluster.world);
+  cluster.world.saver = (proc) => {
     const saver = saverOf(proc);
     const failing = calls.map((call) => [
       call,
-      async (...given: never[]) => {
-        const code = fault(proc.name, call, given);
+      async (...args: never[]) => {
+        const code = fault(proc.name, call, args);
         if (code) throw new AgentmaticError(code, "not now");
-        return await (saver[call] as (...given: never[]) => unknown)(...given);
+        return await (saver[call] as (...args: never[]) => unknown)(...args);
       },
     ]);
     return overrideMethods<Saver>(saver, Object.fromEntries(failing));
   };
-  return stage;
+  return cluster;
 }
 
-function once(wanted: string, code: ErrorCode = "Unavailable"): Fault {
+function failOnce(expected: string, code: ErrorCode = "Unavailable"): Fault {
   let left = 1;
-  return (_, call) => call === wanted && left-- > 0 && code;
+  return (_, call) => call === expected && left-- > 0 && code;
 }
 
 /** Executes a run directly on a worker, without a coordinator. */
@@ -61,23 +61,23 @@ test.each([
   [", also after an outage on all workers", 5_000],
 ])("prefers a busier worker to one that cannot reach the store%s", async (_, allMs) => {
   let fromMs = Number.POSITIVE_INFINITY;
-  const stage = staged(
+  const cluster = faultyCluster(
     (proc, call) =>
       call === "claim" &&
-      stage.sim.nowMs >= fromMs &&
-      (proc === "cut" || stage.sim.nowMs < fromMs + allMs) &&
+      cluster.sim.nowMs >= fromMs &&
+      (proc === "cut" || cluster.sim.nowMs < fromMs + allMs) &&
       "Unavailable",
     ({ sim }, { runId }) => runId === "long" && sim.sleep(1e7),
   );
-  await stage.worker("well");
-  const { coordinator } = stage.lead();
-  await stage.do(coordinator.start(stage.request({ runId: "long", threadId: "long" })));
-  await stage.worker("cut");
+  await cluster.addWorker("well");
+  const { coordinator } = cluster.addCoordinator();
+  await cluster.settle(coordinator.start(cluster.request({ runId: "long", threadId: "long" })));
+  await cluster.addWorker("cut");
   coordinator.addWorker("cut");
-  await stage.until(() => false, 2_000);
-  fromMs = stage.sim.nowMs;
-  await stage.do(coordinator.start(stage.request()));
-  expect(await stage.until(() => stage.record().status === "succeeded", allMs + 10_000)).toBe(true);
+  await cluster.advance(2_000);
+  fromMs = cluster.sim.nowMs;
+  await cluster.settle(coordinator.start(cluster.request()));
+  expect(await cluster.until(() => cluster.runState().status === "succeeded", allMs + 10_000)).toBe(true);
 });
 
 test.each([
@@ -87,11 +87,11 @@ test.each([
     "PermissionDenied",
     { status: "dead", error: { message: expect.stringContaining("PermissionDenied") } },
   ],
-] as const)("P14 %s", async (_, code, wanted) => {
-  const stage = staged((_, call) => call === "commit" && stage.sim.nowMs < 40_000 && code);
-  await stage.worker("w");
-  const { end } = await stage.do(stage.lead().coordinator.start(stage.request({ maxAttempts: 1 })));
-  expect(await stage.do(end, 120_000)).toMatchObject(wanted);
+] as const)("P14 %s", async (_, code, expected) => {
+  const cluster = faultyCluster((_, call) => call === "commit" && cluster.sim.nowMs < 40_000 && code);
+  await cluster.addWorker("w");
+  const { end } = await cluster.settle(cluster.addCoordinator().coordinator.start(cluster.request({ maxAttempts: 1 })));
+  expect(await cluster.settle(end, 120_000)).toMatchObject(expected);
 });
 
 test.each([
@@ -99,201 +99,204 @@ test.each([
   ["commit", 25_000, "succeeded"],
   ["commit", Number.POSITIVE_INFINITY, "dead"],
 ] as const)("after unclassified errors in %s for %d ms the run is %s", async (failing, untilMs, status) => {
-  const stage = staged((_, call) => call === failing && stage.sim.nowMs < untilMs && "Internal");
-  await stage.worker("w");
-  const { end } = await stage.do(stage.lead().coordinator.start(stage.request()));
-  expect(await stage.do(end, 240_000)).toMatchObject({ status });
+  const cluster = faultyCluster((_, call) => call === failing && cluster.sim.nowMs < untilMs && "Internal");
+  await cluster.addWorker("w");
+  const { end } = await cluster.settle(cluster.addCoordinator().coordinator.start(cluster.request()));
+  expect(await cluster.settle(end, 240_000)).toMatchObject({ status });
 });
 
 test.each(["Unauthenticated", "Internal"] as const)(
   "a scheduled run starts later after a store error (%s)",
   async (code) => {
-    const stage = staged(once("admit", code));
-    await stage.worker("w");
-    const service = new RunsService(stage.lead().coordinator);
+    const cluster = faultyCluster(failOnce("admit", code));
+    await cluster.addWorker("w");
+    const service = new RunsService(cluster.addCoordinator().coordinator);
     service.startBackgroundJobs();
-    await stage.do(service.putSchedule({ scheduleId: "s", atMs: 5_000, run: { graph: "steps" } }));
-    expect(await stage.until(() => stage.world.store.runs.size === 1)).toBe(true);
+    await cluster.settle(service.putSchedule({ scheduleId: "s", atMs: 5_000, run: { graph: "steps" } }));
+    expect(await cluster.until(() => cluster.world.store.runs.size === 1)).toBe(true);
   },
 );
 
 test("applies a caller's abort after a store outage ends", async () => {
   let untilMs = 0;
-  const stage = staged(
-    (proc) => proc === "coordinator" && stage.sim.nowMs < untilMs && "Unavailable",
+  const cluster = faultyCluster(
+    (proc) => proc === "coordinator" && cluster.sim.nowMs < untilMs && "Unavailable",
     ({ sim }) => sim.sleep(30_000),
   );
-  await stage.worker("w");
+  await cluster.addWorker("w");
   const cancel = new AbortController();
-  const { end } = await stage.do(stage.lead().coordinator.start(stage.request(), cancel.signal));
-  await stage.until(() => false, 1_000);
-  untilMs = stage.sim.nowMs + 40_000;
+  const { end } = await cluster.settle(cluster.addCoordinator().coordinator.start(cluster.request(), cancel.signal));
+  await cluster.advance(1_000);
+  untilMs = cluster.sim.nowMs + 40_000;
   cancel.abort();
-  expect(await stage.do(end, 120_000)).toMatchObject({ status: "cancelled" });
+  expect(await cluster.settle(end, 120_000)).toMatchObject({ status: "cancelled" });
 });
 
-test.each(["Unavailable", "Unauthenticated"] as const)("an admission that fails with %s reports the run ID", async (code) => {
-  const stage = staged(once("admit", code));
-  await stage.worker("w");
-  const start = stage.lead().coordinator.start(stage.request());
-  await expect(stage.do(start)).rejects.toMatchObject({ code, details: { runId: "r" } });
-});
+test.each(["Unavailable", "Unauthenticated"] as const)(
+  "an admission that fails with %s reports the run ID",
+  async (code) => {
+    const cluster = faultyCluster(failOnce("admit", code));
+    await cluster.addWorker("w");
+    const start = cluster.addCoordinator().coordinator.start(cluster.request());
+    await expect(cluster.settle(start)).rejects.toMatchObject({ code, details: { runId: "r" } });
+  },
+);
 
 test("a direct call whose claim fails reports a run ID that can be retried", async () => {
-  const stage = staged(once("claim"));
-  const { worker } = await stage.worker("w");
-  const error = (await stage.do(execute(worker, "")).catch((thrown: unknown) => thrown)) as AgentmaticError;
+  const cluster = faultyCluster(failOnce("claim"));
+  const { addWorker } = await cluster.addWorker("w");
+  const error = (await cluster.settle(execute(addWorker, "")).catch((thrown: unknown) => thrown)) as AgentmaticError;
   const runId = String(error.details.runId);
-  await stage.do(execute(worker, runId));
-  expect(stage.record(runId).status).toBe("succeeded");
+  await cluster.settle(execute(addWorker, runId));
+  expect(cluster.runState(runId).status).toBe("succeeded");
 });
 
 test("a closed worker stops retrying a failed lease renewal", async () => {
   let renewals = 0;
-  const stage = staged(
+  const cluster = faultyCluster(
     (_, call) => call === "renew" && ++renewals > 0 && "Unavailable",
     ({ sim }) => sim.sleep(3_000),
   );
-  const { worker } = await stage.worker("w");
-  await stage.do(stage.lead().coordinator.start(stage.request()));
-  await stage.until(() => false, 3_500);
-  await stage.do(worker.close());
+  const { addWorker } = await cluster.addWorker("w");
+  await cluster.settle(cluster.addCoordinator().coordinator.start(cluster.request()));
+  await cluster.advance(3_500);
+  await cluster.settle(addWorker.close());
   renewals = 0;
-  await stage.until(() => false, 10_000);
+  await cluster.advance(10_000);
   expect(renewals).toBe(0);
 });
 
 test.each(["async", "exit"])(
   "with %s durability, a run whose commit is rejected reports only a stored checkpoint",
   async (durability) => {
-    const stage = staged((_, call, [batch]) => {
+    const cluster = faultyCluster((_, call, [batch]) => {
       const [commit] = call === "commit" ? (batch as Parameters<Saver["commit"]>[0]) : [];
       return (commit?.checkpoint?.step ?? 0) > 1 && "InvalidArgument";
     });
-    await stage.worker("w");
-    const request = stage.request({ settings: encodeValue({ durability }) });
-    const { end } = await stage.do(stage.lead().coordinator.start(request));
-    const { status, checkpointId } = await stage.do(end);
+    await cluster.addWorker("w");
+    const request = cluster.request({ settings: encodeValue({ durability }) });
+    const { end } = await cluster.settle(cluster.addCoordinator().coordinator.start(request));
+    const { status, checkpointId } = await cluster.settle(end);
     expect([status, checkpointId]).toEqual(["failed", durability === "async" ? "r.1" : null]);
   },
 );
 
 test("an admission error reports the run ID without the tenant prefix", async () => {
-  const stage = staged(once("admit"));
-  await stage.worker("w");
-  const { coordinator } = stage.lead();
+  const cluster = faultyCluster(failOnce("admit"));
+  await cluster.addWorker("w");
+  const { coordinator } = cluster.addCoordinator();
   const runs = scopeRunsToTenant(new RunsService(coordinator), "acme", coordinator.ports.ids);
-  await expect(stage.do(runs.submit({ graph: "steps", runId: "mine" }))).rejects.toMatchObject({
+  await expect(cluster.settle(runs.submit({ graph: "steps", runId: "mine" }))).rejects.toMatchObject({
     message: expect.stringContaining("run mine may have"),
     details: { runId: "mine" },
   });
 });
 
 test("a remote runner reports the run ID when it can no longer follow the run", async () => {
-  let isAway = false;
-  const stage = staged((proc, call) => {
-    const code = isAway && proc === "coordinator" && "Unavailable";
-    isAway ||= call === "admit";
+  let isDown = false;
+  const cluster = faultyCluster((proc, call) => {
+    const code = isDown && proc === "coordinator" && "Unavailable";
+    isDown ||= call === "admit";
     return code;
   });
-  await stage.worker("w");
-  const { coordinator } = stage.lead();
+  await cluster.addWorker("w");
+  const { coordinator } = cluster.addCoordinator();
   const { saver, ports } = coordinator;
   const runner = new RemoteRunner({ runs: new RunsService(coordinator), saver, ports });
-  const { end } = await stage.do(runner.start(stage.request({ events: ["values"] })));
-  await expect(stage.do(end)).rejects.toMatchObject({ details: { runId: "r" } });
+  const { end } = await cluster.settle(runner.start(cluster.request({ events: ["values"] })));
+  await expect(cluster.settle(end)).rejects.toMatchObject({ details: { runId: "r" } });
 });
 
 test("a join that fails midway leaves no subscriber that blocks the run", async () => {
-  let looks = Number.NEGATIVE_INFINITY;
-  const stage = staged(
-    (proc, call) => proc === "coordinator" && call === "head" && ++looks === 2 && "Unavailable",
+  let queries = Number.NEGATIVE_INFINITY;
+  const cluster = faultyCluster(
+    (proc, call) => proc === "coordinator" && call === "head" && ++queries === 2 && "Unavailable",
     async ({ sim }, context) => {
       await sim.sleep(1_000);
       for (let word = 0; word < 600; word++) context.stream(word);
     },
   );
-  await stage.worker("w");
-  const runs = new RunsService(stage.lead().coordinator);
-  await stage.do(runs.submit({ graph: "steps", runId: "r" }));
-  await stage.until(() => false, 300);
-  looks = 0;
+  await cluster.addWorker("w");
+  const runs = new RunsService(cluster.addCoordinator().coordinator);
+  await cluster.settle(runs.submit({ graph: "steps", runId: "r" }));
+  await cluster.advance(300);
+  queries = 0;
   await expect(
-    stage.do(
+    cluster.settle(
       runs
         .join("r", { events: ["custom"] })
         [Symbol.asyncIterator]()
         .next(),
     ),
   ).rejects.toThrow("not now");
-  expect(await stage.until(() => stage.record().status === "succeeded")).toBe(true);
+  expect(await cluster.until(() => cluster.runState().status === "succeeded")).toBe(true);
 });
 
 test.each([1, 2, 3])("skips no event when a store outage begins at catch-up query %i", async (nth) => {
   for (let cutMs = 100; cutMs <= 1_100; cutMs += 200) {
-    let [looks, untilMs] = [Number.NEGATIVE_INFINITY, 0];
-    const stage = staged(
+    let [queries, untilMs] = [Number.NEGATIVE_INFINITY, 0];
+    const cluster = faultyCluster(
       (proc, call) => {
         if (proc !== "coordinator") return false;
-        if (call === "list" && ++looks === nth) untilMs = stage.sim.nowMs + 9_000;
-        return stage.sim.nowMs < untilMs && "Unavailable";
+        if (call === "list" && ++queries === nth) untilMs = cluster.sim.nowMs + 9_000;
+        return cluster.sim.nowMs < untilMs && "Unavailable";
       },
       ({ sim }, _, name) => sim.sleep(name === "two" ? 1_000 : 20),
     );
-    await stage.worker("w");
-    const runs = new RunsService(stage.lead().coordinator);
+    await cluster.addWorker("w");
+    const runs = new RunsService(cluster.addCoordinator().coordinator);
     const events = ["updates"] as const;
-    await stage.do(runs.submit({ graph: "steps", runId: "r", events }));
-    const told: { node: string; id: string }[] = [];
+    await cluster.settle(runs.submit({ graph: "steps", runId: "r", events }));
+    const received: { node: string; id: string }[] = [];
     const follow = async (): Promise<void> => {
-      const after = told.at(-1)?.id;
+      const after = received.at(-1)?.id;
       try {
         for await (const frame of runs.join("r", { events, ...(after ? { after } : {}) })) {
-          if (frame.type !== "end") told.push(frame);
+          if (frame.type !== "end") received.push(frame);
         }
       } catch {
-        await stage.sim.sleep(1_000).then(follow);
+        await cluster.sim.sleep(1_000).then(follow);
       }
     };
     const followed = follow();
-    await stage.until(() => false, cutMs);
-    looks = 0;
-    stage.cut();
-    await stage.do(followed);
-    expect(told.map(({ node }) => node)).toEqual(["one", "two", "three"]);
+    await cluster.advance(cutMs);
+    queries = 0;
+    cluster.cutLinks();
+    await cluster.settle(followed);
+    expect(received.map(({ node }) => node)).toEqual(["one", "two", "three"]);
   }
 });
 
 test.each(["Unavailable", "Unauthenticated", "PermissionDenied"] as const)(
   "tells an EventSource client to reconnect while the store fails with %s",
   async (code) => {
-    const stage = staged(() => code);
-    const app = createRunsApp(new RunsService(stage.lead().coordinator).api);
-    const ask = (headers: Record<string, string>) =>
-      stage.do(Promise.resolve(app.request("http://localhost/runs/r/events", { headers })));
-    const plain = await ask({});
+    const cluster = faultyCluster(() => code);
+    const app = createRunsApp(new RunsService(cluster.addCoordinator().coordinator).api);
+    const request = (headers: Record<string, string>) =>
+      cluster.settle(Promise.resolve(app.request("http://localhost/runs/r/events", { headers })));
+    const plain = await request({});
     expect([plain.status, plain.headers.get("www-authenticate")]).toEqual([503, null]);
     for (const [name, value] of Object.entries({ accept: "text/event-stream", "last-event-id": "1.u1" })) {
-      const answer = await ask({ [name]: value });
-      expect([answer.status, await stage.do(answer.text())]).toEqual([200, "retry: 1000\n\n"]);
+      const response = await request({ [name]: value });
+      expect([response.status, await cluster.settle(response.text())]).toEqual([200, "retry: 1000\n\n"]);
     }
   },
 );
 
 test("every service call reports rejected store credentials as Unavailable, not Unauthenticated", async () => {
-  const stage = staged(() => false);
-  await stage.worker("w");
-  let isRefusing = false;
-  const saver = new Proxy(stage.world.saver(new SimProcess(stage.sim, "service")), {
+  const cluster = faultyCluster(() => false);
+  await cluster.addWorker("w");
+  let isRejecting = false;
+  const saver = new Proxy(cluster.world.saver(new SimProcess(cluster.sim, "service")), {
     get(target, name) {
       const member: unknown = Reflect.get(target, name);
       if (typeof member !== "function") return member;
-      return isRefusing ? () => Promise.reject(new AgentmaticError("Unauthenticated", "no")) : member.bind(target);
+      return isRejecting ? () => Promise.reject(new AgentmaticError("Unauthenticated", "no")) : member.bind(target);
     },
   });
-  const { coordinator } = stage.lead({ saver });
-  await stage.do(coordinator.connect());
-  isRefusing = true;
+  const { coordinator } = cluster.addCoordinator({ saver });
+  await cluster.settle(coordinator.connect());
+  isRejecting = true;
   const { api } = new RunsService(coordinator);
   const thread = { threadId: "t" };
   // `workers` does not query the store.
@@ -317,14 +320,15 @@ test("every service call reports rejected store credentials as Unavailable, not 
     schedules: () => api.schedules(),
   };
   const message = expect.stringContaining("credentials: no");
-  const refused = { code: "Unavailable", message, retryAfterMs: 1_000 };
-  for (const [name, call] of Object.entries(all)) await expect(stage.do(call()), name).rejects.toMatchObject(refused);
-  const seen = new RegionBoundary(saver, coordinator.enforcer).restrictRuns(
+  const expected = { code: "Unavailable", message, retryAfterMs: 1_000 };
+  for (const [name, call] of Object.entries(all))
+    await expect(cluster.settle(call()), name).rejects.toMatchObject(expected);
+  const restricted = new RegionBoundary(saver, coordinator.enforcer).restrictRuns(
     api,
     { resolvedRegion: "eu" },
     coordinator.ports.ids,
   );
-  await expect(stage.do(seen.get("r"))).rejects.toMatchObject(refused);
+  await expect(cluster.settle(restricted.get("r"))).rejects.toMatchObject(expected);
 });
 
 test("cancelling an event stream during a store outage causes no unhandled rejection", async () => {
@@ -344,62 +348,69 @@ test("cancelling an event stream during a store outage causes no unhandled rejec
 });
 
 /** Starts an endless run whose callers disconnect while every run update fails with `store.code`. */
-async function abandoned(...hows: readonly string[]) {
-  const store = { code: "Unavailable" as ErrorCode | false, asked: 0 };
-  const stage = staged(
-    (_, call) => call === "updateRun" && ++store.asked > 0 && store.code,
+async function abandonRun(...methods: readonly string[]) {
+  const store = { code: "Unavailable" as ErrorCode | false, attempts: 0 };
+  const cluster = faultyCluster(
+    (_, call) => call === "updateRun" && ++store.attempts > 0 && store.code,
     ({ sim }) => sim.sleep(1e7),
   );
-  await stage.worker("w");
+  await cluster.addWorker("w");
   const log = vi.fn();
-  const { coordinator } = stage.lead({ ports: { ...new SimProcess(stage.sim, "logged").ports, logger: { log } } });
-  await stage.do(coordinator.start(stage.request()));
+  const { coordinator } = cluster.addCoordinator({
+    ports: { ...new SimProcess(cluster.sim, "logged").ports, logger: { log } },
+  });
+  await cluster.settle(coordinator.start(cluster.request()));
   const service = new RunsService(coordinator);
   const { api } = service;
   const [options, signal] = [{ onDisconnect: "cancel" }, AbortSignal.abort()] as const;
-  for (const how of hows) {
+  for (const method of methods) {
     const left: Promise<unknown> =
-      how === "wait" ? api.wait("r", options, signal) : api.join("r", options, signal)[Symbol.asyncIterator]().next();
-    await expect(stage.do(left)).rejects.toMatchObject({ code: "Unavailable" });
+      method === "wait"
+        ? api.wait("r", options, signal)
+        : api.join("r", options, signal)[Symbol.asyncIterator]().next();
+    await expect(cluster.settle(left)).rejects.toMatchObject({ code: "Unavailable" });
   }
-  const triesIn = async (ms: number) => {
-    const before = store.asked;
-    await stage.do(stage.sim.sleep(ms));
-    return store.asked - before;
+  const attemptsIn = async (ms: number) => {
+    const before = store.attempts;
+    await cluster.settle(cluster.sim.sleep(ms));
+    return store.attempts - before;
   };
   const logged = () => log.mock.calls.filter(([, text]) => /cancel/i.test(text)).map(([, , ids]) => ids);
-  return { stage, store, service, triesIn, logged };
+  return { cluster, store, service, attemptsIn, logged };
 }
 
-test.each(["wait", "join"])("completes the cancel-on-disconnect of a %s once the store recovers", async (how) => {
-  const { stage, store, triesIn, logged } = await abandoned(how);
-  await triesIn(60_000);
-  expect(stage.record().status).toBe("running");
+test.each(["wait", "join"])("completes the cancel-on-disconnect of a %s once the store recovers", async (method) => {
+  const { cluster, store, attemptsIn, logged } = await abandonRun(method);
+  await attemptsIn(60_000);
+  expect(cluster.runState().status).toBe("running");
   expect(logged()).toMatchObject([{ runId: "r", code: "Unavailable" }]);
   store.code = false;
-  expect(await stage.until(() => stage.record().status === "cancelled", 5_000)).toBe(true);
+  expect(await cluster.until(() => cluster.runState().status === "cancelled", 5_000)).toBe(true);
 });
 
 test("retries a cancel-on-disconnect once a second per run, until the service closes", async () => {
-  const { service, triesIn } = await abandoned("wait", "join", "wait");
-  expect(await triesIn(10_500)).toBe(10);
+  const { service, attemptsIn } = await abandonRun("wait", "join", "wait");
+  expect(await attemptsIn(10_500)).toBe(10);
   service.close();
-  expect(await triesIn(10_000)).toBe(0);
+  expect(await attemptsIn(10_000)).toBe(0);
 });
 
 test("logs and abandons a cancel-on-disconnect after a permanent store error", async () => {
-  const { store, triesIn, logged } = await abandoned("wait");
+  const { store, attemptsIn, logged } = await abandonRun("wait");
   store.code = "DataLoss";
-  expect(await triesIn(10_000)).toBe(1);
+  expect(await attemptsIn(10_000)).toBe(1);
   expect(logged()).toMatchObject([{ code: "Unavailable" }, { code: "DataLoss" }]);
 });
 
 test.each(["admit", "claim"])("a worker reports rejected store credentials in %s as Unavailable", async (call) => {
-  const stage = staged(once(call, "Unauthenticated"));
-  const { worker } = await stage.worker("w");
-  await expect(stage.do(execute(worker, "r"))).rejects.toMatchObject({ code: "Unavailable", details: { runId: "r" } });
-  await stage.do(execute(worker, "r"));
-  expect(stage.record().status).toBe("succeeded");
+  const cluster = faultyCluster(failOnce(call, "Unauthenticated"));
+  const { addWorker } = await cluster.addWorker("w");
+  await expect(cluster.settle(execute(addWorker, "r"))).rejects.toMatchObject({
+    code: "Unavailable",
+    details: { runId: "r" },
+  });
+  await cluster.settle(execute(addWorker, "r"));
+  expect(cluster.runState().status).toBe("succeeded");
 });
 
 const callers: Record<string, (runs: RunsApi, ids: Ids) => RunsApi> = {
@@ -409,12 +420,12 @@ const callers: Record<string, (runs: RunsApi, ids: Ids) => RunsApi> = {
   "an out-of-region tenant": (runs, ids) => scopeRunsToTenant(redactedRuns(runs), "acme", ids),
 };
 
-describe.each(Object.entries(callers))("when %s retries with the ID from the error", (_, seenBy) => {
+describe.each(Object.entries(callers))("when %s retries with the ID from the error", (_, restrict) => {
   /** Starts a service with a thread "t". `loseReply` lets a call's admission succeed but drops the store's reply. */
-  async function served() {
-    const stage = staged(() => false);
-    await stage.worker("w");
-    const store = stage.world.saver(new SimProcess(stage.sim, "service"));
+  async function startService() {
+    const cluster = faultyCluster(() => false);
+    await cluster.addWorker("w");
+    const store = cluster.world.saver(new SimProcess(cluster.sim, "service"));
     let isLost = false;
     const saver = overrideMethods<Saver>(store, {
       async admit(admission) {
@@ -423,146 +434,157 @@ describe.each(Object.entries(callers))("when %s retries with the ID from the err
         return admitted;
       },
     });
-    const { coordinator } = stage.lead({ saver });
+    const { coordinator } = cluster.addCoordinator({ saver });
     const { api } = new RunsService(coordinator);
-    const runs = seenBy(api, coordinator.ports.ids);
+    const runs = restrict(api, coordinator.ports.ids);
     const run = (runId: string) =>
-      stage.do(runs.submit({ graph: "steps", runId, threadId: "t" }).then(() => runs.wait(runId)));
+      cluster.settle(runs.submit({ graph: "steps", runId, threadId: "t" }).then(() => runs.wait(runId)));
     await run("first");
-    const cutOff = async (call: () => Promise<unknown>) => {
+    const loseReply = async (call: () => Promise<unknown>) => {
       isLost = true;
-      const error = (await stage.do(call().catch((thrown: unknown) => thrown))) as AgentmaticError;
+      const error = (await cluster.settle(call().catch((thrown: unknown) => thrown))) as AgentmaticError;
       isLost = false;
       expect(JSON.stringify([error.message, error.details])).not.toContain("acme");
       return error;
     };
-    return { stage, api, runs, run, cutOff };
+    return { cluster, api, runs, run, loseReply };
   }
 
   test("a submit creates no second run", async () => {
-    const { stage, api, runs, cutOff } = await served();
+    const { cluster, api, runs, loseReply } = await startService();
     const request = { graph: "steps", threadId: "t" };
-    const runId = String((await cutOff(() => runs.submit(request))).details.runId);
-    await stage.do(runs.submit({ ...request, runId }));
-    expect((await stage.do(api.list())).runs).toHaveLength(2);
+    const runId = String((await loseReply(() => runs.submit(request))).details.runId);
+    await cluster.settle(runs.submit({ ...request, runId }));
+    expect((await cluster.settle(api.list())).runs).toHaveLength(2);
   });
 
   test("a fork creates no second thread, even if the source has advanced", async () => {
-    const { stage, api, runs, run, cutOff } = await served();
-    const { message, details } = await cutOff(() => runs.fork({ threadId: "t" }));
+    const { cluster, api, runs, run, loseReply } = await startService();
+    const { message, details } = await loseReply(() => runs.fork({ threadId: "t" }));
     const newThreadId = String(details.newThreadId);
     expect(message.split("; ").slice(1)).toEqual([
       `thread ${newThreadId} may have been made: call again with this newThreadId`,
     ]);
     expect(details.runId).toBeUndefined();
     await run("second");
-    expect(await stage.do(runs.fork({ threadId: "t", newThreadId }))).toMatchObject({ threadId: newThreadId });
-    expect(await stage.do(api.threads())).toHaveLength(2);
+    expect(await cluster.settle(runs.fork({ threadId: "t", newThreadId }))).toMatchObject({ threadId: newThreadId });
+    expect(await cluster.settle(api.threads())).toHaveLength(2);
   });
 });
 
 test("does not treat a fork with a different thread, checkpoint or residency rule as a retry", async () => {
-  const stage = staged(() => false);
-  await stage.worker("w");
-  const runs = new RunsService(stage.lead().coordinator);
-  for (const id of ["a", "b"]) await stage.do(runs.submit({ graph: "steps", runId: id }).then(() => runs.wait(id)));
-  await stage.do(runs.fork({ threadId: "a", newThreadId: "n" }));
-  const { checkpointId } = (await stage.do(runs.getHistory({ threadId: "a" })))[1]!;
+  const cluster = faultyCluster(() => false);
+  await cluster.addWorker("w");
+  const runs = new RunsService(cluster.addCoordinator().coordinator);
+  for (const id of ["a", "b"])
+    await cluster.settle(runs.submit({ graph: "steps", runId: id }).then(() => runs.wait(id)));
+  await cluster.settle(runs.fork({ threadId: "a", newThreadId: "n" }));
+  const { checkpointId } = (await cluster.settle(runs.getHistory({ threadId: "a" })))[1]!;
   for (const other of [{ threadId: "b" }, { threadId: "a", checkpointId }])
-    await expect(stage.do(runs.fork({ ...other, newThreadId: "n" }))).rejects.toMatchObject({ code: "AlreadyExists" });
+    await expect(cluster.settle(runs.fork({ ...other, newThreadId: "n" }))).rejects.toMatchObject({
+      code: "AlreadyExists",
+    });
   const bound = runs.api.under({ regions: ["eu"] }).fork({ threadId: "a", newThreadId: "n" });
-  await expect(stage.do(bound)).rejects.toMatchObject({ code: "ResidencyViolation" });
+  await expect(cluster.settle(bound)).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
 test("an accepted state update reports its run ID when its result cannot be read", async () => {
-  const stage = staged(() => false);
-  await stage.worker("w");
-  const { coordinator } = stage.lead();
+  const cluster = faultyCluster(() => false);
+  await cluster.addWorker("w");
+  const { coordinator } = cluster.addCoordinator();
   vi.spyOn(coordinator, "join").mockRejectedValue(new AgentmaticError("Unavailable", "not now"));
   const edit = new RunsService(coordinator).updateState({ runId: "e", threadId: "t", graph: "steps", values: {} });
-  await expect(stage.do(edit)).rejects.toMatchObject({ code: "Unavailable", details: { runId: "e" } });
+  await expect(cluster.settle(edit)).rejects.toMatchObject({ code: "Unavailable", details: { runId: "e" } });
 });
 
-test.each(["reducer", "router"])("does not report a state update that the graph's %s rejects as an outage", async (part) => {
-  const check = (where: string, role: string) => {
-    if (where === part && role === "admin") throw new AgentmaticError("PermissionDenied", "not that role");
-    return role;
-  };
-  const role = Annotation<string>({ reducer: (_, next) => check("reducer", next), default: () => "" });
-  const graph = new StateGraph({ role })
-    .addNode("one", () => ({}))
-    .addEdge(START, "one")
-    .addConditionalEdges("one", (state) => check("router", state.role) && END);
-  const stage = new TestCluster(graph.plan({ name: "roles" }));
-  await stage.worker("w");
-  const { api } = new RunsService(stage.lead().coordinator);
-  const edit = api.updateState({ threadId: "t", graph: "roles", asNode: "one", values: { role: "admin" } });
-  await expect(stage.do(edit)).rejects.toMatchObject({ code: "NodeFailed" });
-});
+test.each(["reducer", "router"])(
+  "does not report a state update that the graph's %s rejects as an outage",
+  async (part) => {
+    const check = (where: string, role: string) => {
+      if (where === part && role === "admin") throw new AgentmaticError("PermissionDenied", "not that role");
+      return role;
+    };
+    const role = Annotation<string>({ reducer: (_, next) => check("reducer", next), default: () => "" });
+    const graph = new StateGraph({ role })
+      .addNode("one", () => ({}))
+      .addEdge(START, "one")
+      .addConditionalEdges("one", (state) => check("router", state.role) && END);
+    const cluster = new TestCluster(graph.plan({ name: "roles" }));
+    await cluster.addWorker("w");
+    const { api } = new RunsService(cluster.addCoordinator().coordinator);
+    const edit = api.updateState({ threadId: "t", graph: "roles", asNode: "one", values: { role: "admin" } });
+    await expect(cluster.settle(edit)).rejects.toMatchObject({ code: "NodeFailed" });
+  },
+);
 
 test("a bootstrapping peer reports a store timeout and retries", async () => {
-  const stage = staged(once("getDocument", "DeadlineExceeded"));
-  const { saver: documents, ports } = stage.lead().coordinator;
+  const cluster = faultyCluster(failOnce("getDocument", "DeadlineExceeded"));
+  const { saver: documents, ports } = cluster.addCoordinator().coordinator;
   const problems: string[] = [];
   const options = { documents, ports, newCluster: false, signal: new AbortController().signal };
-  await stage.do(claimStore("a,b,c", { ...options, onProblem: (problem) => problems.push(problem) }));
+  await cluster.settle(claimStore("a,b,c", { ...options, onProblem: (problem) => problems.push(problem) }));
   expect(problems).toEqual([expect.stringMatching(/store.*DeadlineExceeded/)]);
 });
 
-test.each([false, true])("P4 does not mistake a slow store read for an expired lease (request-scoped: %s)", async (requestScoped) => {
-  const stage = new TestCluster(stepsGraph(() => stage.sim.sleep(20_000)));
-  await stage.worker("w");
-  const { coordinator } = stage.lead();
-  const runIds = ["r", "beside"];
-  for (const runId of runIds) await stage.do(coordinator.start(stage.request({ runId, threadId: runId })));
-  const { saver } = coordinator;
-  let leaseBefore: unknown;
-  const slow = overrideMethods<Saver>(saver, {
-    async getRun(runId) {
-      const record = await saver.getRun(runId);
-      if (runId !== "r") return record;
-      const isSame = record?.state.lease === leaseBefore;
-      leaseBefore = record?.state.lease;
-      if (isSame) await stage.sim.sleep(4_000);
-      return record;
-    },
-  });
-  // This coordinator has no link to the worker, so it judges the runs by their leases alone.
-  const other = stage.lead({ saver: slow, workers: ["other"], requestScoped }).coordinator;
-  for (const runId of runIds) await stage.do(other.join(runId, []));
-  await stage.until(() => false, 30_000);
-  expect(stage.record()).toMatchObject({ status: "running", attempt: 1 });
-});
+test.each([false, true])(
+  "P4 does not mistake a slow store read for an expired lease (request-scoped: %s)",
+  async (requestScoped) => {
+    const cluster = new TestCluster(stepsGraph(() => cluster.sim.sleep(20_000)));
+    await cluster.addWorker("w");
+    const { coordinator } = cluster.addCoordinator();
+    const runIds = ["r", "beside"];
+    for (const runId of runIds) await cluster.settle(coordinator.start(cluster.request({ runId, threadId: runId })));
+    const { saver } = coordinator;
+    let leaseBefore: unknown;
+    const slow = overrideMethods<Saver>(saver, {
+      async getRun(runId) {
+        const record = await saver.getRun(runId);
+        if (runId !== "r") return record;
+        const isSame = record?.state.lease === leaseBefore;
+        leaseBefore = record?.state.lease;
+        if (isSame) await cluster.sim.sleep(4_000);
+        return record;
+      },
+    });
+    // This coordinator has no link to the worker, so it judges the runs by their leases alone.
+    const other = cluster.addCoordinator({ saver: slow, workers: ["other"], requestScoped }).coordinator;
+    for (const runId of runIds) await cluster.settle(other.join(runId, []));
+    await cluster.advance(30_000);
+    expect(cluster.runState()).toMatchObject({ status: "running", attempt: 1 });
+  },
+);
 
 test("streams a finished run to its end even if the thread's other checkpoints are unreadable", async () => {
-  const stage = staged((_, call, [query]) => call === "list" && !(query as { runId?: string }).runId && "DataLoss");
-  await stage.worker("w");
-  const runs = new RunsService(stage.lead().coordinator);
-  await stage.do(runs.submit({ graph: "steps", runId: "r" }));
-  await stage.do(runs.wait("r"));
-  const told: string[] = [];
+  const cluster = faultyCluster(
+    (_, call, [query]) => call === "list" && !(query as { runId?: string }).runId && "DataLoss",
+  );
+  await cluster.addWorker("w");
+  const runs = new RunsService(cluster.addCoordinator().coordinator);
+  await cluster.settle(runs.submit({ graph: "steps", runId: "r" }));
+  await cluster.settle(runs.wait("r"));
+  const received: string[] = [];
   const follow = async () => {
     for await (const frame of runs.join("r", { events: ["updates"] }))
-      told.push(frame.type === "end" ? "end" : frame.node);
+      received.push(frame.type === "end" ? "end" : frame.node);
   };
-  await stage.do(follow());
-  expect(told).toEqual(["one", "two", "three", "end"]);
+  await cluster.settle(follow());
+  expect(received).toEqual(["one", "two", "three", "end"]);
 });
 
 test("a retry that fails in admission reports the original run ID", async () => {
   let fault: Fault = () => false;
-  const stage = staged(
+  const cluster = faultyCluster(
     (...call) => fault(...call),
     (_, { runId }) => runId === "r" && Promise.reject(new Error("no")),
   );
-  await stage.worker("w");
-  const runs = new RunsService(stage.lead().coordinator);
-  await stage.do(runs.submit({ graph: "steps", runId: "r" }));
-  await stage.do(runs.wait("r"));
-  fault = once("admit");
-  await expect(stage.do(runs.retry("r"))).rejects.toMatchObject({
+  await cluster.addWorker("w");
+  const runs = new RunsService(cluster.addCoordinator().coordinator);
+  await cluster.settle(runs.submit({ graph: "steps", runId: "r" }));
+  await cluster.settle(runs.wait("r"));
+  fault = failOnce("admit");
+  await expect(cluster.settle(runs.retry("r"))).rejects.toMatchObject({
     message: expect.not.stringContaining("~"),
     details: { runId: "r" },
   });
-  expect(await stage.do(runs.retry("r"))).toMatchObject({ runId: "r~retry" });
+  expect(await cluster.settle(runs.retry("r"))).toMatchObject({ runId: "r~retry" });
 });

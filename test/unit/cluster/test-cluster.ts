@@ -20,9 +20,9 @@ export function newRun(runId: string): NewRun {
 }
 
 /** Builds a chain of the nodes "one", "two" and "three", each of which awaits `onStep`. */
-export function stepsGraph(at: (name: string, ctx: NodeContext) => unknown): Plan {
+export function stepsGraph(onStep: (name: string, ctx: NodeContext) => unknown): Plan {
   const node = (name: string) => async (_s: unknown, ctx: NodeContext) => {
-    await at(name, ctx);
+    await onStep(name, ctx);
     return { log: [name] };
   };
   return new StateGraph({ log: listChannel() })
@@ -45,9 +45,12 @@ export class TestCluster {
     this.plan = plan;
   }
 
-  async worker(address: string, options: Partial<WorkerOptions> = {}): Promise<{ worker: Worker; proc: SimProcess }> {
+  async addWorker(
+    address: string,
+    options: Partial<WorkerOptions> = {},
+  ): Promise<{ addWorker: Worker; proc: SimProcess }> {
     const proc = new SimProcess(this.sim, address);
-    const worker = new Worker({
+    const addWorker = new Worker({
       graphs: [this.plan],
       saver: this.world.saver(proc),
       ports: proc.ports,
@@ -55,13 +58,13 @@ export class TestCluster {
       leaseMs: 2_250,
       ...options,
     });
-    await this.do(worker.start());
-    this.world.endpoints.set(address, { endpoint: worker.endpoint, proc });
+    await this.settle(addWorker.start());
+    this.world.endpoints.set(address, { endpoint: addWorker.endpoint, proc });
     if (!this.addresses.includes(address)) this.addresses.push(address);
-    return { worker, proc };
+    return { addWorker, proc };
   }
 
-  lead(options: Partial<CoordinatorOptions> = {}): { coordinator: CoordinatorCore; proc: SimProcess } {
+  addCoordinator(options: Partial<CoordinatorOptions> = {}): { coordinator: CoordinatorCore; proc: SimProcess } {
     const proc = new SimProcess(this.sim, "coordinator");
     const coordinator = new CoordinatorCore({
       saver: this.world.saver(proc),
@@ -89,18 +92,18 @@ export class TestCluster {
   }
 
   /** Advances virtual time until the promise settles, and throws if that takes longer than `limitMs`. */
-  async do<T>(promise: Promise<T>, limitMs = 60_000): Promise<T> {
-    let over = false;
-    const settled = () => {
-      over = true;
+  async settle<T>(promise: Promise<T>, limitMs = 60_000): Promise<T> {
+    let isSettled = false;
+    const markSettled = () => {
+      isSettled = true;
     };
-    promise.then(settled, settled);
+    promise.then(markSettled, markSettled);
     // Yield to the real event loop, so that work outside the simulator, such as hashing, can finish.
-    for (let i = 0; i < 200 && !over; i++) {
-      await this.sim.run(() => over, limitMs / 200);
+    for (let i = 0; i < 200 && !isSettled; i++) {
+      await this.sim.run(() => isSettled, limitMs / 200);
       await new Promise((resolve) => setTimeout(resolve, i < 20 ? 0 : 1));
     }
-    if (!over) throw new Error(`The promise did not settle within ${limitMs} ms of virtual time`);
+    if (!isSettled) throw new Error(`The promise did not settle within ${limitMs} ms of virtual time`);
     return await promise;
   }
 
@@ -108,11 +111,15 @@ export class TestCluster {
     return this.sim.run(condition, limitMs);
   }
 
-  record(runId = "r") {
+  async advance(ms: number): Promise<void> {
+    await this.sim.run(() => false, ms);
+  }
+
+  runState(runId = "r") {
     return this.world.store.runs.get(runId)!.state;
   }
 
-  cut(): void {
+  cutLinks(): void {
     for (const link of this.world.links) link.cut();
   }
 }

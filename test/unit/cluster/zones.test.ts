@@ -14,7 +14,7 @@ import { until } from "../../support/wait.ts";
 const regions = { eu: "eu-west-1", us: "us-east-1" };
 type Zone = keyof typeof regions;
 
-async function cluster(stack: AsyncDisposableStack) {
+async function setUp(stack: AsyncDisposableStack) {
   const folder = await mkdtemp(join(tmpdir(), "agentmatic-zones-"));
   stack.defer(() => rm(folder, { recursive: true }));
   const open = (zone: Zone) => {
@@ -57,21 +57,21 @@ async function cluster(stack: AsyncDisposableStack) {
     stack.defer(() => worker.drain(0));
     return worker;
   };
-  const lead = (workers: readonly string[], region = "") => {
+  const startApp = (workers: readonly string[], region = "") => {
     const saver = new RegionalSaver({ eu: open("eu"), us: open("us") });
     const coordinator = new CoordinatorCore({ saver, dialer, workers, region, ports: systemPorts, takeoverMs: 300 });
     stack.defer(() => coordinator.close());
     const graph = builder().compile({ name: "g", checkpointer: saver, cluster: { runner: () => coordinator } });
     return { saver, coordinator, graph };
   };
-  return { startWorker, lead, open, gate, ran, endpoints };
+  return { startWorker, startApp, open, gate, ran, endpoints };
 }
 
 test("sends each run only to the workers and store of its zone", async () => {
   await using stack = new AsyncDisposableStack();
-  const { startWorker, lead, open } = await cluster(stack);
+  const { startWorker, startApp, open } = await setUp(stack);
   const workers = { eu: await startWorker("a", "eu"), us: await startWorker("b", "us") };
-  const { graph, saver, coordinator } = lead(["a", "b"]);
+  const { graph, saver, coordinator } = startApp(["a", "b"]);
   const zones = ["eu", "us"] as const;
   const runs = zones.flatMap((zone) => Array.from({ length: 8 }, (_, n) => ({ zone, threadId: `${zone}::t${n}` })));
   const results = await Promise.all(runs.map(({ threadId }) => graph.invoke({ text: "hi" }, { threadId })));
@@ -89,27 +89,27 @@ test("sends each run only to the workers and store of its zone", async () => {
 
 test("stores a residency rule in its thread's zone and checks it against that store's region", async () => {
   await using stack = new AsyncDisposableStack();
-  const { startWorker, lead, open } = await cluster(stack);
+  const { startWorker, startApp, open } = await setUp(stack);
   await startWorker("a", "eu");
   await startWorker("b", "us");
-  const { graph } = lead(["a", "b"], regions.eu);
+  const { graph } = startApp(["a", "b"], regions.eu);
   const residency = { regions: [regions.eu] };
   expect(await graph.invoke({ text: "hi" }, { threadId: "eu::t", residency })).toEqual({ text: "hi!" });
   expect(await open("eu").getDocument("residency/eu::t")).toBeDefined();
   expect((await open("us").listDocuments({ prefix: "residency/", limit: 10 })).length).toBe(0);
-  const astray = graph.invoke({ text: "hi" }, { threadId: "us::t", residency });
-  await expect(astray).rejects.toThrow(/the store is in us-east-1/);
+  const wrongStore = graph.invoke({ text: "hi" }, { threadId: "us::t", residency });
+  await expect(wrongStore).rejects.toThrow(/the store is in us-east-1/);
   // The stored rule also applies to a caller that passes none.
-  const abroad = lead(["a", "b"], regions.us).graph.invoke({ text: "hi" }, { threadId: "eu::t" });
-  await expect(abroad).rejects.toThrow(/this application is in us-east-1/);
+  const wrongApp = startApp(["a", "b"], regions.us).graph.invoke({ text: "hi" }, { threadId: "eu::t" });
+  await expect(wrongApp).rejects.toThrow(/this application is in us-east-1/);
 });
 
 test("a zone without workers queues or rejects its runs without blocking other zones", async () => {
   await using stack = new AsyncDisposableStack();
-  const { startWorker, lead, endpoints } = await cluster(stack);
+  const { startWorker, startApp, endpoints } = await setUp(stack);
   await startWorker("a", "eu");
   // Address "b" has not responded yet and might serve the zone, so the run is queued.
-  const { graph, coordinator } = lead(["a", "b"]);
+  const { graph, coordinator } = startApp(["a", "b"]);
   const waiting = graph.invoke({ text: "late" }, { threadId: "us::t" });
   await until(() => coordinator.queueDepth === 1, { what: "the US run to be queued" });
   expect(await graph.invoke({ text: "hi" }, { threadId: "eu::t" })).toEqual({ text: "hi!" });
@@ -118,19 +118,19 @@ test("a zone without workers queues or rejects its runs without blocking other z
   expect(await waiting).toEqual({ text: "late!" });
 
   endpoints.delete("b");
-  const alone = lead(["a"]);
+  const alone = startApp(["a"]);
   await expect(alone.graph.invoke({ text: "no" }, { threadId: "us::t2" })).rejects.toThrow(/the store of zone "us"/);
 });
 
 test("recovers runs in one zone while another zone's store is unavailable", async () => {
   await using stack = new AsyncDisposableStack();
-  const { startWorker, lead, open, gate, ran } = await cluster(stack);
+  const { startWorker, startApp, open, gate, ran } = await setUp(stack);
   await startWorker("a", "eu");
-  const first = lead(["a"]);
+  const first = startApp(["a"]);
   const lost = first.graph.invoke({ text: "wait" }, { threadId: "eu::t", runId: "eu::r" });
   lost.catch(() => undefined);
   await until(() => ran.length === 1, { what: "the run to start its step" });
-  const second = lead(["a"]);
+  const second = startApp(["a"]);
   await second.coordinator.connect();
   // Closing the saver makes every later call to it fail.
   await second.saver.zones.get("us")!.close();

@@ -11,7 +11,7 @@ const takeoverMs = 6_000;
 const rounds = 5;
 const perRound = 300;
 
-function watching() {
+function setUp() {
   const ports = virtualPorts();
   const saver = new MemorySaver();
   const recovery = new RecoverySweeper({
@@ -35,11 +35,11 @@ function watching() {
 }
 
 test("orphans the runs of recently departed members immediately, and forgets old departures", async () => {
-  const { ports, saver, recovery } = watching();
+  const { ports, saver, recovery } = setUp();
   const record = await admitRun(saver);
   let revision = 100;
   // Each record gets a new revision, so that it cannot be orphaned for being stale.
-  const of = (state: Partial<RunRecord["state"]>): RunRecord => {
+  const recordWith = (state: Partial<RunRecord["state"]>): RunRecord => {
     return { ...record, state: { ...record.state, ...state, revision: revision++ } };
   };
   recovery.start();
@@ -54,23 +54,23 @@ test("orphans the runs of recently departed members immediately, and forgets old
     await ports.advance(takeoverMs / 6);
   }
   for (const kind of ["listed", "agreed"]) {
-    expect(recovery.isOrphaned(of({ coordinator: `${kind}-4-299` }))).toBe(true);
-    expect(recovery.isOrphaned(of({ coordinator: `${kind}-0-0` }))).toBe(false);
+    expect(recovery.isOrphaned(recordWith({ coordinator: `${kind}-4-299` }))).toBe(true);
+    expect(recovery.isOrphaned(recordWith({ coordinator: `${kind}-0-0` }))).toBe(false);
   }
-  expect(recovery.leaseExpired(of({ owner: "worker-4-299" }))).toBe(true);
-  expect(recovery.leaseExpired(of({ owner: "worker-0-0" }))).toBe(false);
+  expect(recovery.leaseExpired(recordWith({ owner: "worker-4-299" }))).toBe(true);
+  expect(recovery.leaseExpired(recordWith({ owner: "worker-0-0" }))).toBe(false);
   await recovery.close();
 });
 
 test("measures the staleness of an unregistered coordinator's run at the time of the query, not of the reply", async () => {
-  const { ports, saver, recovery } = watching();
+  const { ports, saver, recovery } = setUp();
   const found = await admitRun(saver);
   const record = { ...found, state: { ...found.state, coordinator: "unlisted" } };
   recovery.start();
-  const askedMs = ports.clock.monotonicMs();
+  const queriedMs = ports.clock.monotonicMs();
   // Poll often enough that the gaps are not mistaken for a process pause.
   for (let ms = 0; ms < 2 * takeoverMs; ms += takeoverMs / 6) {
-    expect(recovery.isOrphaned(record, askedMs)).toBe(false);
+    expect(recovery.isOrphaned(record, queriedMs)).toBe(false);
     await ports.advance(takeoverMs / 6);
   }
   expect(recovery.isOrphaned(record, ports.clock.monotonicMs())).toBe(true);

@@ -5,7 +5,7 @@ import { type OfferResult, type QueueEntryOptions, RunQueue } from "../../../src
 import type { Priority } from "../../../src/run/record.ts";
 import { replayable } from "../../support/seed.ts";
 
-const place: QueueEntryOptions = {
+const defaults: QueueEntryOptions = {
   key: "",
   priority: "normal",
   needs: "g",
@@ -27,7 +27,7 @@ function take(queue: RunQueue<string>, count: number, nowMs = 0): string[] {
 
 test("orders started runs first, then by priority, then by age", () => {
   const queue = new RunQueue<string>();
-  const add = (item: string, given: Partial<QueueEntryOptions>) => queue.add(item, { ...place, ...given });
+  const add = (item: string, overrides: Partial<QueueEntryOptions>) => queue.add(item, { ...defaults, ...overrides });
   add("low", { priority: "low" });
   add("late", { sinceMs: 9 });
   add("early", { sinceMs: 3 });
@@ -41,10 +41,10 @@ test("orders started runs first, then by priority, then by age", () => {
 test("does not starve a low-priority run", () => {
   const queue = new RunQueue<string>();
   let made = 0;
-  const flood = (priority: Priority) => queue.add(`${priority} ${made++}`, { ...place, priority, sinceMs: made });
+  const flood = (priority: Priority) => queue.add(`${priority} ${made++}`, { ...defaults, priority, sinceMs: made });
   for (let i = 0; i < 500; i++) flood("high");
   for (let i = 0; i < 500; i++) flood("normal");
-  queue.add("the low one", { ...place, priority: "low" });
+  queue.add("the low one", { ...defaults, priority: "low" });
   const before: Record<string, number> = { high: 0, normal: 0 };
   for (;;) {
     const [next] = take(queue, 1);
@@ -65,20 +65,20 @@ test("serves keys in proportion to their shares regardless of backlog, and serve
     });
     const counts: Record<string, number> = { a: 9_000, b: 700, c: 4_000, d: 2_000 };
     const all = keysOf(counts).flatMap((key) => Array.from({ length: counts[key]! }, (_, i) => `${key} ${i}`));
-    for (const item of all.sort(() => random() - 0.5)) queue.add(item, { ...place, key: item[0]! });
-    const got: Record<string, number> = { a: 0, b: 0, c: 0, d: 0 };
+    for (const item of all.sort(() => random() - 0.5)) queue.add(item, { ...defaults, key: item[0]! });
+    const served: Record<string, number> = { a: 0, b: 0, c: 0, d: 0 };
     for (let turn = 0; turn < 3_500; turn++) {
       const [next] = take(queue, 1);
-      got[next![0]!]!++;
-      for (const one of keysOf(got)) {
-        for (const other of keysOf(got)) {
+      served[next![0]!]!++;
+      for (const key of keysOf(served)) {
+        for (const other of keysOf(served)) {
           // Start-time fair queueing keeps two keys within the sum of their costs for one run.
-          const apart = Math.abs(got[one]! / shares[one]! - got[other]! / shares[other]!);
-          expect(apart).toBeLessThanOrEqual(1 / shares[one]! + 1 / shares[other]! + 1e-9);
+          const difference = Math.abs(served[key]! / shares[key]! - served[other]! / shares[other]!);
+          expect(difference).toBeLessThanOrEqual(1 / shares[key]! + 1 / shares[other]! + 1e-9);
         }
       }
     }
-    queue.add("e 0", { ...place, key: "e" });
+    queue.add("e 0", { ...defaults, key: "e" });
     expect(take(queue, 5)).toContain("e 0");
   });
 });
@@ -88,8 +88,8 @@ const keysOf = (record: object): string[] => Object.keys(record);
 test("a key earns no credit while its runs cannot be placed", () => {
   const queue = new RunQueue<string>();
   for (let i = 0; i < 200; i++) {
-    queue.add(`a ${i}`, { ...place, key: "a", needs: "away" });
-    queue.add(`b ${i}`, { ...place, key: "b", needs: "here" });
+    queue.add(`a ${i}`, { ...defaults, key: "a", needs: "away" });
+    queue.add(`b ${i}`, { ...defaults, key: "b", needs: "here" });
   }
   let left = 100;
   queue.drain(0, (item) => (item.startsWith("a") ? "keep" : left-- > 0 ? "done" : "stop"));
@@ -99,13 +99,13 @@ test("a key earns no credit while its runs cannot be placed", () => {
 
 test("enforces a key's concurrency limit and releases the next run when one ends", () => {
   const queue = new RunQueue<string>({ perKey: { concurrency: 2 } });
-  for (let i = 0; i < 5; i++) queue.add(`a${i}`, { ...place, key: "a" });
-  queue.add("unkeyed 1", place);
-  queue.add("unkeyed 2", place);
-  queue.add("unkeyed 3", place);
+  for (let i = 0; i < 5; i++) queue.add(`a${i}`, { ...defaults, key: "a" });
+  queue.add("unkeyed 1", defaults);
+  queue.add("unkeyed 2", defaults);
+  queue.add("unkeyed 3", defaults);
   expect(take(queue, 10).sort()).toEqual(["a0", "a1", "unkeyed 1", "unkeyed 2", "unkeyed 3"]);
   // A run that is requeued after a rejection or hand-off keeps its concurrency slot.
-  queue.add("a1", { ...place, key: "a" });
+  queue.add("a1", { ...defaults, key: "a" });
   expect(take(queue, 10)).toEqual(["a1"]);
   queue.remove("a0");
   expect(take(queue, 10)).toEqual(["a2"]);
@@ -113,9 +113,9 @@ test("enforces a key's concurrency limit and releases the next run when one ends
 
 test("a delayed run does not block others, and nextMs gives the next wake-up time", () => {
   const queue = new RunQueue<string>({ keys: { slow: { rate: { perMinute: 60, burst: 1 } } } });
-  queue.add("paused", { ...place, notBeforeMs: 700 });
-  queue.add("s1", { ...place, key: "slow" });
-  queue.add("s2", { ...place, key: "slow" });
+  queue.add("paused", { ...defaults, notBeforeMs: 700 });
+  queue.add("s1", { ...defaults, key: "slow" });
+  queue.add("s2", { ...defaults, key: "slow" });
   expect(take(queue, 10, 100)).toEqual(["s1"]);
   expect(queue.nextMs).toBe(700);
   expect(take(queue, 10, 700)).toEqual(["paused"]);
@@ -142,8 +142,8 @@ test("random operations never lose, duplicate or needlessly delay a run, or exce
         const key = pick(["", "a", "b", "c", "d"]);
         const pauses = random() < 0.1 ? nowMs + random() * 300 : 0;
         const needs = pick(["g", "h", "i"]);
-        const given = { key, needs, priority: pick(["high", "normal", "low"] as const), notBeforeMs: pauses };
-        waiting.set(`r${step}`, { ...place, ...given, sinceMs: nowMs });
+        const overrides = { key, needs, priority: pick(["high", "normal", "low"] as const), notBeforeMs: pauses };
+        waiting.set(`r${step}`, { ...defaults, ...overrides, sinceMs: nowMs });
         queue.add(`r${step}`, waiting.get(`r${step}`)!);
       } else if (chance < 0.8 && running.size > 0) {
         const item = pick([...running.keys()]);
@@ -152,7 +152,7 @@ test("random operations never lose, duplicate or needlessly delay a run, or exce
         if (random() < 0.8) queue.remove(item);
         else {
           // Simulates a hand-off.
-          waiting.set(item, { ...place, key, needs: "g", hasStarted: true });
+          waiting.set(item, { ...defaults, key, needs: "g", hasStarted: true });
           queue.add(item, waiting.get(item)!);
         }
       } else if (chance < 0.85 && waiting.size > 0) {
@@ -160,11 +160,11 @@ test("random operations never lose, duplicate or needlessly delay a run, or exce
         waiting.delete(item);
         queue.remove(item);
       }
-      const away = pick(["g", "h", "i", "none"]);
+      const unavailable = pick(["g", "h", "i", "none"]);
       queue.drain(nowMs, (item) => {
         const { key, needs, hasStarted, notBeforeMs } = waiting.get(item)!;
         expect(notBeforeMs).toBeLessThanOrEqual(nowMs);
-        if (needs === away) return "keep";
+        if (needs === unavailable) return "keep";
         waiting.delete(item);
         running.set(item, key);
         if (!hasStarted) starts.set(key, [...(starts.get(key) ?? []), nowMs]);
@@ -176,14 +176,15 @@ test("random operations never lose, duplicate or needlessly delay a run, or exce
         if (held > limits.concurrency) throw new Error(`${key} has ${held} runs on workers`);
         const begun = starts.get(key) ?? [];
         for (let first = Math.max(0, begun.length - 30); first < begun.length; first++) {
-          const most = limits.rate.burst + (nowMs - begun[first]!) * (limits.rate.perMinute / 60_000);
-          if (begun.length - first > most + 1e-6)
-            throw new Error(`${key} started ${begun.length - first} runs, but the limit is ${most}`);
+          const limit = limits.rate.burst + (nowMs - begun[first]!) * (limits.rate.perMinute / 60_000);
+          if (begun.length - first > limit + 1e-6)
+            throw new Error(`${key} started ${begun.length - first} runs, but the limit is ${limit}`);
         }
       }
       // A placeable run without limits may wait only for its own delay.
       for (const { key, needs, notBeforeMs } of waiting.values()) {
-        if (key === "" && needs !== away && notBeforeMs <= nowMs) throw new Error("A placeable run was left in the queue");
+        if (key === "" && needs !== unavailable && notBeforeMs <= nowMs)
+          throw new Error("A placeable run was left in the queue");
       }
     }
     for (; queue.size > 0 && nowMs < 1e9; nowMs += 1_000) {
@@ -199,27 +200,27 @@ test("random operations never lose, duplicate or needlessly delay a run, or exce
 });
 
 /** Fills a queue with runs of many keys, a tenth of them unplaceable, and measures a drain that places one run. */
-function cost(runs: number): { asked: number; lookMs: number } {
+function measureDrain(runs: number): { offers: number; drainMs: number } {
   const queue = new RunQueue<number>({ perKey: { concurrency: 50 } });
   const priorities: readonly Priority[] = ["high", "normal", "low"];
   for (let i = 0; i < runs; i++) {
     const needs = i % 10 === 0 ? "away" : "here";
     queue.add(i, {
-      ...place,
+      ...defaults,
       key: `key ${i % Math.ceil(runs / 100)}`,
       priority: priorities[i % 3]!,
       needs,
       sinceMs: i,
     });
   }
-  let asked = 0;
-  const looks = 2_001;
+  let offers = 0;
+  const drains = 2_001;
   const tookMs: number[] = [];
-  for (let look = 0; look < looks; look++) {
+  for (let round = 0; round < drains; round++) {
     let placed: number | undefined;
     const startMs = performance.now();
     queue.drain(0, (item) => {
-      asked++;
+      offers++;
       if (item % 10 === 0) return "keep";
       if (placed !== undefined) return "stop";
       placed = item;
@@ -227,20 +228,20 @@ function cost(runs: number): { asked: number; lookMs: number } {
     });
     queue.remove(placed!);
     tookMs.push(performance.now() - startMs);
-    queue.add(placed!, { ...place, key: `key ${look}`, needs: "here", sinceMs: runs + look });
+    queue.add(placed!, { ...defaults, key: `key ${round}`, needs: "here", sinceMs: runs + round });
   }
   // The median excludes garbage collection pauses.
-  return { asked: asked / looks, lookMs: tookMs.sort((a, b) => a - b)[looks >> 1]! };
+  return { offers: offers / drains, drainMs: tookMs.sort((a, b) => a - b)[drains >> 1]! };
 }
 
 test("a drain costs about the same with 100,000 queued runs as with 1,000", () => {
-  cost(1_000);
-  const few = cost(1_000);
-  const many = cost(100_000);
+  measureDrain(1_000);
+  const few = measureDrain(1_000);
+  const many = measureDrain(100_000);
   // A drain offers the placed run, the next run, and one unplaceable run.
-  expect(many.asked).toBeLessThanOrEqual(3);
-  const ratio = many.lookMs / few.lookMs;
-  console.log(`Drain of 100,000 runs: ${(many.lookMs * 1_000).toFixed(1)} µs, ${ratio.toFixed(1)} × that of 1,000`);
+  expect(many.offers).toBeLessThanOrEqual(3);
+  const ratio = many.drainMs / few.drainMs;
+  console.log(`Drain of 100,000 runs: ${(many.drainMs * 1_000).toFixed(1)} µs, ${ratio.toFixed(1)} × that of 1,000`);
   // A linear scan would give a ratio of 100.
   expect(ratio).toBeLessThan(20);
 });

@@ -12,12 +12,12 @@ function assign({ peer, ids }: Process, runId: string, attempt = 1) {
 describe("peers", () => {
   it("agree on a run's owner regardless of which peer proposes it", async () => {
     const cluster = new Cluster(3);
-    const [one, two] = await cluster.startAll();
-    const first = await cluster.settle(assign(two!, "run"));
-    const second = await cluster.settle(assign(one!, "run"));
-    expect(first).toMatchObject(two!.ids);
+    const [peer1, peer2] = await cluster.startAll();
+    const first = await cluster.settle(assign(peer2!, "run"));
+    const second = await cluster.settle(assign(peer1!, "run"));
+    expect(first).toMatchObject(peer2!.ids);
     expect(second).toEqual(first);
-    expect(one!.peer.status.runs).toBe(1);
+    expect(peer1!.peer.status.runs).toBe(1);
   });
 
   it("admit runs again within two seconds of the leader's death, and adopt its runs", async () => {
@@ -32,8 +32,8 @@ describe("peers", () => {
       await cluster.settle(Promise.all(cluster.living.map(({ peer }, at) => peer.ownership.admit(`next-${at}`))));
       gaps.push(cluster.ports.clock.monotonicMs() - killedMs);
       expect(await cluster.until(() => cluster.living.some(({ taken }) => taken.includes("run")), 5000)).toBe(true);
-      const wereTold = () => cluster.living.every(({ lost }) => lost.length > 0);
-      expect(await cluster.until(wereTold, 1000)).toBe(true);
+      const allNotified = () => cluster.living.every(({ lost }) => lost.length > 0);
+      expect(await cluster.until(allNotified, 1000)).toBe(true);
       for (const { lost } of cluster.living) expect(lost).toEqual([leader.ids]);
     }
     expect(Math.max(...gaps)).toBeLessThan(2000);
@@ -88,13 +88,13 @@ describe("peers", () => {
       const leader = cluster.leader!;
       // Vary where the fault falls between two of the leader's quorum checks.
       await cluster.ports.advance(seed * 190);
-      for (const { address } of cluster.followers) cluster.mute(address, leader.address);
+      for (const { address } of cluster.followers) cluster.dropPackets(address, leader.address);
       const mutedMs = cluster.ports.clock.monotonicMs();
       const others = cluster.followers;
       expect(await cluster.until(() => others.some(({ peer }) => peer.status.role === "leader"))).toBe(true);
       gaps.push(cluster.ports.clock.monotonicMs() - mutedMs);
       await cluster.settle(others[0]!.peer.ownership.admit("next"));
-      cluster.join();
+      cluster.heal();
       await cluster.settle(leader.peer.ownership.admit("another"));
     }
     expect(Math.max(...gaps)).toBeLessThan(2500);
@@ -106,7 +106,7 @@ describe("peers", () => {
       const cluster = new Cluster(5, seed);
       await cluster.startAll();
       const { timers, random } = cluster.ports;
-      for (const disk of cluster.disks.values()) disk.wait = () => sleep(timers, 1000 * (0.5 + random.next()));
+      for (const disk of cluster.disks.values()) disk.appendDelay = () => sleep(timers, 1000 * (0.5 + random.next()));
       cluster.kill(cluster.leader!);
       const killedMs = cluster.ports.clock.monotonicMs();
       expect(await cluster.until(() => cluster.leader !== undefined, 30_000)).toBe(true);
@@ -134,30 +134,30 @@ describe("peers", () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const leader = cluster.leader!;
-    const [gone, deaf] = cluster.followers;
-    cluster.kill(gone!);
-    cluster.mistaken.set(gone!.address, deaf!.address);
-    cluster.part(leader.address, deaf!.address);
+    const [dead, partitioned] = cluster.followers;
+    cluster.kill(dead!);
+    cluster.misrouted.set(dead!.address, partitioned!.address);
+    cluster.partition(leader.address, partitioned!.address);
     expect(await cluster.until(() => leader.peer.status.role !== "leader")).toBe(true);
     await cluster.ports.advance(5000);
-    expect(deaf!.peer.status.leader).toBeUndefined();
-    cluster.mistaken.clear();
-    await cluster.start(gone!.address);
+    expect(partitioned!.peer.status.leader).toBeUndefined();
+    cluster.misrouted.clear();
+    await cluster.start(dead!.address);
     expect(await cluster.until(() => cluster.leader !== undefined)).toBe(true);
   });
 
   it("report a lost quorum, and recover when it returns", async () => {
     const cluster = new Cluster(3);
-    const [one, two, three] = await cluster.startAll();
-    expect(one!.peer.ownership.problem).toBeUndefined();
-    cluster.kill(two!);
-    cluster.kill(three!);
-    await expect(cluster.settle(one!.peer.ownership.admit("run"))).rejects.toMatchObject({ code: "Unavailable" });
-    expect(await cluster.until(() => one!.peer.ownership.problem !== undefined, 5000)).toBe(true);
-    expect(one!.peer.ownership.problem).toMatch(/no leader/);
-    await cluster.start(two!.address);
-    await cluster.settle(one!.peer.ownership.admit("run"));
-    expect(one!.peer.ownership.problem).toBeUndefined();
+    const [peer1, peer2, peer3] = await cluster.startAll();
+    expect(peer1!.peer.ownership.problem).toBeUndefined();
+    cluster.kill(peer2!);
+    cluster.kill(peer3!);
+    await expect(cluster.settle(peer1!.peer.ownership.admit("run"))).rejects.toMatchObject({ code: "Unavailable" });
+    expect(await cluster.until(() => peer1!.peer.ownership.problem !== undefined, 5000)).toBe(true);
+    expect(peer1!.peer.ownership.problem).toMatch(/no leader/);
+    await cluster.start(peer2!.address);
+    await cluster.settle(peer1!.peer.ownership.admit("run"));
+    expect(peer1!.peer.ownership.problem).toBeUndefined();
   });
 
   it("report a leader that they receive from but cannot reach", async () => {
@@ -165,15 +165,15 @@ describe("peers", () => {
     await cluster.startAll();
     await cluster.ports.advance(1000);
     const leader = cluster.leader!;
-    const [one] = cluster.followers;
-    cluster.mute(one!.address, leader.address);
-    expect(await cluster.until(() => /leader.*cannot connect/.test(one!.peer.status.problem ?? ""))).toBe(true);
+    const [peer1] = cluster.followers;
+    cluster.dropPackets(peer1!.address, leader.address);
+    expect(await cluster.until(() => /leader.*cannot connect/.test(peer1!.peer.status.problem ?? ""))).toBe(true);
     await cluster.ports.advance(10_000);
-    expect(one!.peer.status.problem).toBeDefined();
+    expect(peer1!.peer.status.problem).toBeDefined();
     expect(cluster.leader).toBe(leader);
-    cluster.join();
-    await cluster.settle(one!.peer.ownership.admit("run"));
-    expect(one!.peer.status.problem).toBeUndefined();
+    cluster.heal();
+    await cluster.settle(peer1!.peer.ownership.admit("run"));
+    expect(peer1!.peer.status.problem).toBeUndefined();
   });
 
   it("keep every acknowledged run after a crash at any disk operation", async () => {
@@ -189,20 +189,20 @@ describe("peers", () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const leader = cluster.leader!;
-    const [follower, away] = cluster.followers;
-    for (const other of [leader, follower!]) cluster.part(other.address, away!.address);
+    const [follower, isolated] = cluster.followers;
+    for (const other of [leader, follower!]) cluster.partition(other.address, isolated!.address);
     const disk = cluster.disks.get(follower!.address)!;
-    disk.cut = { at: disk.operations.length + 1, part: 0 };
-    let isAgreed = false;
+    disk.crash = { at: disk.operations.length + 1, part: 0 };
+    let isCommitted = false;
     leader.peer.ownership.admit("run").then(
       () => {
-        isAgreed = true;
+        isCommitted = true;
       },
       () => {},
     );
     await cluster.ports.advance(1000);
     expect(disk.isOff).toBe(true);
-    expect(isAgreed).toBe(false);
+    expect(isCommitted).toBe(false);
   });
 
   it("stop a member whose disk is full, and continue without it", async () => {
@@ -210,15 +210,15 @@ describe("peers", () => {
     await cluster.startAll();
     const leader = cluster.leader!;
     const disk = cluster.disks.get(leader.address)!;
-    disk.broken = diskFull;
-    const asked = leader.peer.ownership.admit("lost");
-    await expect(cluster.settle(asked)).rejects.toThrow(/no space left/);
+    disk.writeError = diskFull;
+    const admission = leader.peer.ownership.admit("lost");
+    await expect(cluster.settle(admission)).rejects.toThrow(/no space left/);
     expect(await leader.peer.failure).toBe(diskFull);
     expect(leader.peer.ownership.problem).toMatch(/no space left/);
     await cluster.settle(
-      Promise.all(cluster.followers.filter((one) => one !== leader).map((one) => assign(one, "run"))),
+      Promise.all(cluster.followers.filter((other) => other !== leader).map((other) => assign(other, "run"))),
     );
-    disk.broken = undefined;
+    disk.writeError = undefined;
     cluster.kill(leader);
     const again = await cluster.start(leader.address);
     await cluster.settle(cluster.enter(again));
@@ -261,7 +261,7 @@ async function crashAt(at: number, part: number): Promise<Crashed> {
   const victim = cluster.leader!;
   const disk = cluster.disks.get(victim.address)!;
   const before = disk.operations.length;
-  disk.cut = { at: before + at, part };
+  disk.crash = { at: before + at, part };
   const acknowledged = new Set<string>();
   const admit = async (process: Process, runId: string) => {
     await process.peer.ownership.admit(runId);
@@ -278,8 +278,8 @@ async function crashAt(at: number, part: number): Promise<Crashed> {
   // Acknowledged runs are on at least two disks, so another peer may fail now.
   cluster.kill(others[0]!);
   await cluster.settle(cluster.enter(again));
-  const place = `operation ${at}, ${part}`;
-  const areKept = () => [...others.slice(1), again].every(({ peer }) => peer.status.runs >= acknowledged.size);
-  expect(await cluster.until(areKept, 1000), place).toBe(true);
+  const label = `operation ${at}, ${part}`;
+  const allRecovered = () => [...others.slice(1), again].every(({ peer }) => peer.status.runs >= acknowledged.size);
+  expect(await cluster.until(allRecovered, 1000), label).toBe(true);
   return { operations, acknowledged: acknowledged.size };
 }

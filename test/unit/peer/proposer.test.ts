@@ -17,11 +17,11 @@ test("batches concurrent commands, including a pending background command", asyn
       return undefined;
     },
   });
-  const ask = (runId: string) => proposer.submit({ type: "admit", runId });
-  await ports.settle(Promise.all(["a", "b", "c"].map(ask)));
+  const admit = (runId: string) => proposer.submit({ type: "admit", runId });
+  await ports.settle(Promise.all(["a", "b", "c"].map(admit)));
   proposer.submitInBackground({ type: "finish", runId: "a" });
-  await ports.settle(ask("d"));
+  await ports.settle(admit("d"));
   await ports.advance(1_000);
-  await ports.settle(ask("e"));
+  await ports.settle(admit("e"));
   expect(proposed).toEqual([3, 2, 1]);
 });

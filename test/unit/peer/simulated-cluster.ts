@@ -13,9 +13,9 @@ import { type VirtualPorts, virtualPorts } from "../../../src/testing/virtual-cl
 import { TestDisk } from "./simulated-disk.ts";
 
 /** The longest network delay of a frame. */
-const delayMaxMs = 10;
+const maxDelayMs = 10;
 
-interface Wire {
+interface Connection {
   readonly from: string;
   readonly to: string;
   readonly cut: AbortController;
@@ -49,7 +49,7 @@ export class Process implements OwnershipListener {
 class StoppableTimers implements Timers {
   readonly #timers: Timers;
   state: "running" | "frozen" | "ended" = "running";
-  #late: (() => void)[] = [];
+  #deferred: (() => void)[] = [];
 
   constructor(timers: Timers) {
     this.#timers = timers;
@@ -59,7 +59,7 @@ class StoppableTimers implements Timers {
     let isCancelled = false;
     const fire = () => {
       if (isCancelled || this.state === "ended") return;
-      if (this.state === "frozen") this.#late.push(fire);
+      if (this.state === "frozen") this.#deferred.push(fire);
       else run();
     };
     const cancel = this.#timers.after(delayMs, fire);
@@ -71,7 +71,7 @@ class StoppableTimers implements Timers {
 
   thaw(): void {
     this.state = "running";
-    for (const fire of this.#late.splice(0)) fire();
+    for (const fire of this.#deferred.splice(0)) fire();
   }
 }
 
@@ -82,9 +82,9 @@ export class Cluster {
   readonly disks: Map<string, TestDisk> = new Map();
   readonly processes: Map<string, Process> = new Map();
   /** Addresses that resolve to the wrong peer, as with a stale DNS record. */
-  readonly mistaken: Map<string, string> = new Map();
-  readonly #wires: Set<Wire> = new Set();
-  readonly #apart: Set<string> = new Set();
+  readonly misrouted: Map<string, string> = new Map();
+  readonly #connections: Set<Connection> = new Set();
+  readonly #partitions: Set<string> = new Set();
   readonly #sizes: LogSizes;
   #started = 0;
 
@@ -92,7 +92,7 @@ export class Cluster {
     this.#sizes = sizes;
     this.ports = virtualPorts({ seed });
     this.store = new MemorySaver();
-    this.addresses = Array.from({ length: size }, (_, at) => `peer-${at + 1}:9090`);
+    this.addresses = Array.from({ length: size }, (_, index) => `peer-${index + 1}:9090`);
   }
 
   async start(
@@ -143,12 +143,12 @@ export class Cluster {
   }
 
   /** Advances virtual time until the condition holds. Returns false if that takes longer than `limitMs`. */
-  async until(isSo: () => boolean, limitMs = 20_000): Promise<boolean> {
+  async until(condition: () => boolean, limitMs = 20_000): Promise<boolean> {
     for (let passedMs = 0; passedMs < limitMs; passedMs += 20) {
-      if (isSo()) return true;
+      if (condition()) return true;
       await this.ports.advance(20);
     }
-    return isSo();
+    return condition();
   }
 
   get leader(): Process | undefined {
@@ -168,36 +168,37 @@ export class Cluster {
     timers.state = "ended";
     this.processes.delete(address);
     this.disks.get(address)!.stop();
-    this.#break((wire) => wire.from === address || wire.to === address);
+    this.#disconnect((connection) => connection.from === address || connection.to === address);
   }
 
   /** Drops packets between two peers. Their connections fail after a simulated ping timeout. */
-  part(one: string, other: string): void {
-    this.mute(one, other);
-    this.mute(other, one);
+  partition(a: string, b: string): void {
+    this.dropPackets(a, b);
+    this.dropPackets(b, a);
   }
 
   /** Drops packets in one direction only. */
-  mute(from: string, to: string): void {
-    this.#apart.add(`${from} ${to}`);
-    this.ports.timers.after(3000, () => this.#break(({ from, to }) => this.#apart.has(`${from} ${to}`)));
+  dropPackets(from: string, to: string): void {
+    this.#partitions.add(`${from} ${to}`);
+    this.ports.timers.after(3000, () => this.#disconnect(({ from, to }) => this.#partitions.has(`${from} ${to}`)));
   }
 
-  join(): void {
-    this.#apart.clear();
+  heal(): void {
+    this.#partitions.clear();
   }
 
-  #break(isMeant: (wire: Wire) => boolean): void {
+  #disconnect(matches: (connection: Connection) => boolean): void {
     // Each connection notices the failure at a different time.
-    for (const wire of this.#wires) if (isMeant(wire)) this.ports.timers.after(this.#delayMs(), () => wire.cut.abort());
+    for (const connection of this.#connections)
+      if (matches(connection)) this.ports.timers.after(this.#delayMs(), () => connection.cut.abort());
   }
 
   #dialer(from: string): PeerDialer {
     return (to) => {
       if (!to.includes(":")) throw invalid("address", `"${to}" has no port`);
       const reach = () => {
-        const process = this.processes.get(this.mistaken.get(to) ?? to);
-        if (process?.timers.state === "running" && !this.#apart.has(`${from} ${to}`)) return process.peer;
+        const process = this.processes.get(this.misrouted.get(to) ?? to);
+        if (process?.timers.state === "running" && !this.#partitions.has(`${from} ${to}`)) return process.peer;
         throw new AgentmaticError("Unavailable", `${to} is unreachable`);
       };
       const cluster = this;
@@ -205,17 +206,17 @@ export class Cluster {
         meet: async (introduction, signal) => await raceAbort(signal!, reach().meet(introduction)),
         async *exchange(frames, signal) {
           const peer = reach();
-          const wire: Wire = { from, to, cut: new AbortController() };
-          cluster.#wires.add(wire);
-          const ends = AbortSignal.any([signal, wire.cut.signal]);
-          const arriving = cluster.#carried(frames, from, to);
+          const connection: Connection = { from, to, cut: new AbortController() };
+          cluster.#connections.add(connection);
+          const ends = AbortSignal.any([signal, connection.cut.signal]);
+          const arriving = cluster.#transmit(frames, from, to);
           try {
-            yield* untilCut(peer.exchange(untilCut(arriving, ends)), ends);
+            yield* untilAborted(peer.exchange(untilAborted(arriving, ends)), ends);
           } catch (thrown) {
             if (!signal.aborted) throw thrown;
           } finally {
-            wire.cut.abort();
-            cluster.#wires.delete(wire);
+            connection.cut.abort();
+            cluster.#connections.delete(connection);
           }
         },
         members: async () => await reach().members(),
@@ -228,25 +229,25 @@ export class Cluster {
   }
 
   /** Delays each frame, and drops it during a partition or pause. */
-  async *#carried(frames: AsyncIterable<PeerFrame>, from: string, to: string): AsyncGenerator<PeerFrame> {
+  async *#transmit(frames: AsyncIterable<PeerFrame>, from: string, to: string): AsyncGenerator<PeerFrame> {
     for await (const frame of frames) {
       await sleep(this.ports.timers, this.#delayMs());
-      if (!this.#isHeld(from, to)) yield frame;
+      if (!this.#isBlocked(from, to)) yield frame;
     }
   }
 
   #delayMs(): number {
-    return this.ports.random.next() * delayMaxMs;
+    return this.ports.random.next() * maxDelayMs;
   }
 
-  #isHeld(from: string, to: string): boolean {
+  #isBlocked(from: string, to: string): boolean {
     const states = [from, to].map((address) => this.processes.get(address)?.timers.state);
-    return this.#apart.has(`${from} ${to}`) || states.includes("frozen");
+    return this.#partitions.has(`${from} ${to}`) || states.includes("frozen");
   }
 }
 
 /** Fails the stream on abort like a dropped connection, without waiting for a pending read. */
-function untilCut<Value>(source: AsyncIterable<Value>, signal: AbortSignal): AsyncIterable<Value> {
+function untilAborted<Value>(source: AsyncIterable<Value>, signal: AbortSignal): AsyncIterable<Value> {
   return {
     [Symbol.asyncIterator]() {
       const iterator = source[Symbol.asyncIterator]();

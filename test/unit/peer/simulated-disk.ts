@@ -7,38 +7,38 @@ export class TestDisk {
   /** The names of the write operations so far. */
   readonly operations: string[] = [];
   /** Cuts the power during operation number `at`, after the fraction `part` (0 to 1) of it is written. */
-  cut: { readonly at: number; readonly part: number } | undefined;
+  crash: { readonly at: number; readonly part: number } | undefined;
   /** The error that every write throws while this is set, as on a full disk. */
-  broken: AgentmaticError | undefined;
+  writeError: AgentmaticError | undefined;
   /** Simulates the latency of an append. */
-  wait: () => Promise<void> = async () => {};
+  appendDelay: () => Promise<void> = async () => {};
   #isOff = false;
-  #life = 0;
+  #generation = 0;
 
   /** Opens the directory for a new process, invalidating the handles of the previous one. */
   open(): DataDirectory {
-    const life = ++this.#life;
+    const generation = ++this.#generation;
     this.#isOff = false;
-    this.cut = undefined;
+    this.crash = undefined;
     let isOpen = true;
     const change = async (name: string, write: (part: number) => void): Promise<void> => {
-      if (this.#isOff || life !== this.#life) return await never();
+      if (this.#isOff || generation !== this.#generation) return await never();
       if (!isOpen) throw new Error(`${name}: the folder was closed`);
-      if (this.broken) throw this.broken;
+      if (this.writeError) throw this.writeError;
       const number = this.operations.push(name);
-      const isCut = number === this.cut?.at;
-      write(isCut ? this.cut!.part : 1);
-      if (!isCut) return;
+      const crashes = number === this.crash?.at;
+      write(crashes ? this.crash!.part : 1);
+      if (!crashes) return;
       this.#isOff = true;
       isOpen = false;
       return await never();
     };
     const appendTo = (name: string): AppendFile => ({
       append: async (bytes) => {
-        await this.wait();
+        await this.appendDelay();
         await change(`append ${name}`, (part) => {
           const before = this.files.get(name) ?? new Uint8Array();
-          this.files.set(name, joined(before, bytes.subarray(0, Math.floor(bytes.length * part))));
+          this.files.set(name, concat(before, bytes.subarray(0, Math.floor(bytes.length * part))));
         });
       },
       close: async () => {},
@@ -82,7 +82,7 @@ function never(): Promise<never> {
   return new Promise(() => {});
 }
 
-function joined(first: Uint8Array, second: Uint8Array): Uint8Array {
+function concat(first: Uint8Array, second: Uint8Array): Uint8Array {
   const both = new Uint8Array(first.length + second.length);
   both.set(first);
   both.set(second, first.length);

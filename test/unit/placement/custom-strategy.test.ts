@@ -10,9 +10,9 @@ import { node } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Annotation, START, StateGraph, silentLogger } from "../../../src/mod.ts";
 
-const open: (() => Promise<unknown>)[] = [];
+const closers: (() => Promise<unknown>)[] = [];
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of closers.splice(0).reverse()) await close();
 });
 
 const ports = { ...node.ports, logger: silentLogger };
@@ -23,12 +23,12 @@ function graph(answer: string) {
 
 it("a custom strategy chooses each run's worker by its thread ID", async () => {
   const folder = await mkdtemp(join(tmpdir(), "agentmatic-strategy-"));
-  open.push(() => rm(folder, { recursive: true, force: true }));
+  closers.push(() => rm(folder, { recursive: true, force: true }));
   const addresses: string[] = [];
   for (const name of ["one", "two", "three"]) {
     const options = { listen: "127.0.0.1:0", graphs: { sign: graph(name).compile({ name: "sign" }) } };
     const server = await serveWorker({ ...node, ports }, { ...options, store: `sqlite:${join(folder, "store.db")}` });
-    open.push(() => server.close({ drainMs: 0 }));
+    closers.push(() => server.close({ drainMs: 0 }));
     addresses.push(formatAddress(server.address));
   }
   const byNumber: Strategy = {
@@ -42,9 +42,9 @@ it("a custom strategy chooses each run's worker by its thread ID", async () => {
     loadBalancing: byNumber,
     ports,
   });
-  open.push(() => cluster.close());
+  closers.push(() => cluster.close());
   const checkpointer = new SqliteSaver({ path: join(folder, "store.db") });
-  open.push(() => checkpointer.close());
+  closers.push(() => checkpointer.close());
   const compiled = graph("here").compile({ name: "sign", checkpointer, cluster });
   for (const threadId of ["2", "0", "1", "2", "2"]) {
     const { by } = await compiled.invoke({}, { threadId });

@@ -7,48 +7,49 @@ import { replayable } from "../../support/seed.ts";
 const graph = { name: "g", version: "1" };
 const store = { id: "s", kind: "postgres", zone: "", region: "", shared: true };
 
-interface Spot extends WorkerView {
+interface TestWorker extends WorkerView {
   permits: number;
   active: number;
 }
 
-function worker(workerId: string, slots = 1_000): Spot {
+function worker(workerId: string, slots = 1_000): TestWorker {
   const about = { name: "", region: "", labels: {}, packageVersion: "", heartbeatMs: 1_000 };
   const info = { ...about, workerId, slots, graphs: [graph], store };
   return { info, address: workerId, permits: slots, active: 0, draining: false, healthy: true, loopDelayMs: 0 };
 }
 
-const workers = (count: number, slots?: number) => Array.from({ length: count }, (_, at) => worker(`w-${at}`, slots));
+const workers = (count: number, slots?: number) =>
+  Array.from({ length: count }, (_, index) => worker(`w-${index}`, slots));
 const runOn = (threadId: string): Placeable => ({ runId: `run of ${threadId}`, threadId, graph });
 
 /** Chooses a worker in the same way as the coordinator. */
-function place(strategy: Strategy, all: readonly WorkerView[], threadId: string): Spot {
-  const { workers: fit, eligible } = findCandidates(all, runOn(threadId));
-  return strategy.choose(fit, runOn(threadId), eligible) as Spot;
+function place(strategy: Strategy, all: readonly WorkerView[], threadId: string): TestWorker {
+  const { workers: candidates, eligible } = findCandidates(all, runOn(threadId));
+  return strategy.choose(candidates, runOn(threadId), eligible) as TestWorker;
 }
 
-function homes(all: readonly WorkerView[], threads: readonly string[]): Map<string, string> {
+function placeAll(all: readonly WorkerView[], threads: readonly string[]): Map<string, string> {
   const strategy = resolveStrategy("consistent-hash");
   return new Map(threads.map((threadId) => [threadId, place(strategy, all, threadId).info.workerId]));
 }
 
-const threads = Array.from({ length: 2_000 }, (_, at) => `thread-${at}`);
+const threads = Array.from({ length: 2_000 }, (_, index) => `thread-${index}`);
 
 test("consistent-hash: removing a worker moves only its threads", () => {
   const all = workers(20);
-  const before = homes(all, threads);
-  for (const gone of all) {
-    const left = all.filter((one) => one !== gone);
-    const moved = [...homes(left, threads)].filter(([threadId, home]) => home !== before.get(threadId));
+  const before = placeAll(all, threads);
+  for (const removed of all) {
+    const remaining = all.filter((candidate) => candidate !== removed);
+    const moved = [...placeAll(remaining, threads)].filter(([threadId, home]) => home !== before.get(threadId));
     expect(moved.length).toBeGreaterThan(0);
-    expect(moved.filter(([threadId]) => before.get(threadId) !== gone.info.workerId)).toEqual([]);
+    expect(moved.filter(([threadId]) => before.get(threadId) !== removed.info.workerId)).toEqual([]);
   }
 });
 
 test("consistent-hash: adding a worker moves a fair share of threads to it and no others", () => {
   const all = workers(20);
-  const before = homes(all, threads);
-  const moved = [...homes([...all, worker("new")], threads)].filter(
+  const before = placeAll(all, threads);
+  const moved = [...placeAll([...all, worker("new")], threads)].filter(
     ([threadId, home]) => before.get(threadId) !== home,
   );
   expect(new Set(moved.map(([, home]) => home))).toEqual(new Set(["new"]));
@@ -58,23 +59,23 @@ test("consistent-hash: adding a worker moves a fair share of threads to it and n
 
 test("consistent-hash: placement does not depend on the order of workers", () => {
   const all = workers(50);
-  expect(homes([...all].reverse(), threads)).toEqual(homes(all, threads));
+  expect(placeAll([...all].reverse(), threads)).toEqual(placeAll(all, threads));
 });
 
 test("consistent-hash: none of 1,000 workers exceeds 1.25 times the mean load under skew", () =>
   replayable((random) => {
     const all = workers(1_000);
     const strategy = resolveStrategy("consistent-hash");
-    let over = 0;
+    let overloads = 0;
     for (let placed = 1; placed <= 5_000; placed++) {
       // Half of the runs belong to 100 hot threads.
-      const among = random() < 0.5 ? 100 : 1_000_000;
-      const chosen = place(strategy, all, `thread-${Math.floor(random() * among)}`);
+      const threadCount = random() < 0.5 ? 100 : 1_000_000;
+      const chosen = place(strategy, all, `thread-${Math.floor(random() * threadCount)}`);
       chosen.active++;
       chosen.permits--;
-      if (chosen.active > Math.ceil((1.25 * placed) / all.length)) over++;
+      if (chosen.active > Math.ceil((1.25 * placed) / all.length)) overloads++;
     }
-    expect(over).toBe(0);
+    expect(overloads).toBe(0);
   }));
 
 test("consistent-hash: a thread uses the next worker only while its own is full", () => {
@@ -90,7 +91,7 @@ test("consistent-hash: a thread uses the next worker only while its own is full"
 });
 
 test("consistent-hash: falls back to the least loaded worker when none under the load limit has permits", () => {
-  const [full, busy, busier] = workers(3) as [Spot, Spot, Spot];
+  const [full, busy, busier] = workers(3) as [TestWorker, TestWorker, TestWorker];
   full.permits = 0;
   busy.active = 50;
   busier.active = 60;
@@ -109,10 +110,10 @@ test("least-loaded picks the worker with the most permits, and round-robin cycle
 test("a peer prefers its local worker while that has permits and a responsive event loop", () => {
   const strategy = preferLocalWorker("w-1", resolveStrategy("least-loaded"));
   const all = workers(3);
-  const own = all[1]!;
-  own.permits = 1;
-  expect(place(strategy, all, "t")).toBe(own);
-  expect(place(strategy, [all[0]!, { ...own, loopDelayMs: 500 }, all[2]!], "t")).toBe(all[0]);
-  own.permits = 0;
+  const local = all[1]!;
+  local.permits = 1;
+  expect(place(strategy, all, "t")).toBe(local);
+  expect(place(strategy, [all[0]!, { ...local, loopDelayMs: 500 }, all[2]!], "t")).toBe(all[0]);
+  local.permits = 0;
   expect(place(strategy, all, "t")).toBe(all[0]);
 });

@@ -12,16 +12,16 @@ describe("a new leader", () => {
   it("commits an older term's entry only along with one from its own term (Raft paper, figure 8)", () => {
     const member = follower({ preVote: false });
     member.node.step(append(2, [1, 1], [2, 2]));
-    member.work();
+    member.processReady();
     member.restart();
     member.node.campaign();
-    const answer = { from: 2, to: 1, term: 3 } as const;
-    member.node.step({ ...answer, type: "vote-response", granted: true, commit: 1, commitTerm: 1 });
-    member.work();
+    const response = { from: 2, to: 1, term: 3 } as const;
+    member.node.step({ ...response, type: "vote-response", granted: true, commit: 1, commitTerm: 1 });
+    member.processReady();
     expect(termsOf(member)).toEqual([1, 2, 2, 3]);
-    member.node.step({ ...answer, type: "append-response", index: 3 });
+    member.node.step({ ...response, type: "append-response", index: 3 });
     expect(member.node.status().commit).toBe(1);
-    member.node.step({ ...answer, type: "append-response", index: 4 });
+    member.node.step({ ...response, type: "append-response", index: 4 });
     expect(member.node.status().commit).toBe(4);
   });
 });
@@ -30,10 +30,10 @@ describe("an entry", () => {
   it("is committed once a majority has it, and is then applied on all members", () => {
     const network = new Network([1, 2, 3, 4, 5]);
     network.elect(1);
-    network.passes = ({ from, type }) => type !== "append-response" || from === 2;
+    network.shouldDeliver = ({ from, type }) => type !== "append-response" || from === 2;
     network.propose(1, "a");
     expect(network.node(1).status().commit).toBe(2);
-    network.passes = ({ from, type }) => type !== "append-response" || from < 4;
+    network.shouldDeliver = ({ from, type }) => type !== "append-response" || from < 4;
     network.tick(1, 3);
     expect([...network.members.values()].map(({ applied }) => applied)).toEqual(Array(5).fill(["a"]));
   });
@@ -41,9 +41,9 @@ describe("an entry", () => {
   it("is not committed by duplicate acknowledgements from one follower", () => {
     const network = new Network([1, 2, 3, 4, 5]);
     network.elect(1);
-    network.passes = ({ type }) => type !== "append-response";
+    network.shouldDeliver = ({ type }) => type !== "append-response";
     network.propose(1, "a");
-    for (let at = 0; at < 3; at++) network.node(1).step({ type: "append-response", from: 2, to: 1, term: 1, index: 3 });
+    for (let i = 0; i < 3; i++) network.node(1).step({ type: "append-response", from: 2, to: 1, term: 1, index: 3 });
     expect(network.node(1).status().commit).toBe(2);
   });
 });

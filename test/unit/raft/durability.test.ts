@@ -16,7 +16,7 @@ describe("persisting before sending", () => {
   it("syncs a vote even if the term is unchanged", () => {
     const member = follower();
     member.node.step({ ...request, type: "vote", term: 4, lastTerm: 0 });
-    member.work();
+    member.processReady();
     member.node.step({ ...request, type: "vote", term: 4, from: 3 });
     expect(member.node.ready()).toMatchObject({ hardState: { term: 4, vote: 3 }, mustSync: true });
   });
@@ -24,10 +24,10 @@ describe("persisting before sending", () => {
   it("after a restart, a member does not vote a second time in the same term", () => {
     const member = follower();
     member.node.step({ ...request, type: "vote", term: 4 });
-    member.work();
+    member.processReady();
     member.restart();
     member.node.step({ ...request, type: "vote", term: 4, from: 3 });
-    expect(member.work()).toMatchObject([{ type: "vote-response", to: 3, granted: false }]);
+    expect(member.processReady()).toMatchObject([{ type: "vote-response", to: 3, granted: false }]);
   });
 
   it("emits entries together with their acknowledgement", () => {
@@ -55,7 +55,7 @@ describe("persisting before sending", () => {
     member.node.step(append(3, [2, 2], [3]));
     member.store(ready);
     member.node.advance();
-    member.work();
+    member.processReady();
     expect(termsOf(member)).toEqual([1, 2, 3]);
   });
 
@@ -72,7 +72,7 @@ describe("persisting before sending", () => {
     const member = follower();
     const { node } = member;
     node.step(append(2, [1, 1], [2]));
-    member.work();
+    member.processReady();
     node.step({ type: "heartbeat", from: 2, to: 1, term: 2, commit: 2 });
     const { hardState, mustSync } = node.ready();
     node.advance();
@@ -106,7 +106,7 @@ describe("a member whose disk is lost", () => {
     const network = new Network([1, 2, 3, 4], {}, conf([1, 2, 3]));
     network.elect(1);
     network.propose(1, "a");
-    network.cut(3);
+    network.isolate(3);
     const steps = [{ type: "remove", id: 3 } as const, { type: "add-learner", id: 4 } as const];
     network.node(1).proposeConfChange({ transition: "auto", steps });
     network.settle();

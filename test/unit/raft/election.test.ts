@@ -16,27 +16,35 @@ describe("a vote", () => {
   ])("for a log ending in term %i at index %i is granted: %s (%s)", (lastTerm, lastIndex, granted) => {
     const member = follower();
     member.node.step(append(3, [1, 1], [2, 3]));
-    member.work();
+    member.processReady();
     member.restart();
     member.node.step(request("vote", 5, lastTerm, lastIndex));
-    expect(member.work()).toMatchObject([{ granted }]);
+    expect(member.processReady()).toMatchObject([{ granted }]);
   });
 
   it("is granted to one candidate per term, including its repeated requests", () => {
     const member = follower();
     for (const from of [3, 2, 3]) member.node.step(request("vote", 5, 1, 1, from));
-    const answers = member.work().map((message) => "granted" in message && message.granted);
-    expect(answers).toEqual([true, false, true]);
+    const grants = member.processReady().map((message) => "granted" in message && message.granted);
+    expect(grants).toEqual([true, false, true]);
   });
 
   it("counts once even if its response is duplicated", () => {
     const network = new Network([1, 2, 3, 4, 5], { preVote: false });
-    network.passes = ({ type }) => type !== "vote";
+    network.shouldDeliver = ({ type }) => type !== "vote";
     network.elect(1);
-    const answer = { type: "vote-response", from: 2, to: 1, term: 1, granted: true, commit: 1, commitTerm: 1 } as const;
-    for (let at = 0; at < 3; at++) network.node(1).step(answer);
+    const response = {
+      type: "vote-response",
+      from: 2,
+      to: 1,
+      term: 1,
+      granted: true,
+      commit: 1,
+      commitTerm: 1,
+    } as const;
+    for (let i = 0; i < 3; i++) network.node(1).step(response);
     expect(network.leaders()).toEqual([]);
-    network.node(1).step({ ...answer, from: 3 });
+    network.node(1).step({ ...response, from: 3 });
     expect(network.leaders()).toEqual([1]);
   });
 });
@@ -44,8 +52,8 @@ describe("a vote", () => {
 describe("an election", () => {
   it("does not start while heartbeats arrive", () => {
     const { node } = follower();
-    for (let at = 0; at < 3 * electionTicks; at++) {
-      if (at % 5 === 0) node.step({ type: "heartbeat", from: 2, to: 1, term: 1, commit: 0 });
+    for (let i = 0; i < 3 * electionTicks; i++) {
+      if (i % 5 === 0) node.step({ type: "heartbeat", from: 2, to: 1, term: 1, commit: 0 });
       node.tick();
     }
     expect(node.status().role).toBe("follower");
@@ -66,7 +74,7 @@ describe("pre-vote with check-quorum", () => {
   it("a member does not depose the leader when it returns from a partition", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
-    network.cut(3);
+    network.isolate(3);
     network.tick(3, 5 * electionTicks);
     expect(network.node(3).status()).toMatchObject({ role: "pre-candidate", term: 1 });
     network.heal();
@@ -78,7 +86,7 @@ describe("pre-vote with check-quorum", () => {
   it("a member with a higher term rejoins even though its vote requests are ignored", () => {
     const network = new Network([1, 2, 3], { preVote: false });
     network.elect(1);
-    network.cut(3);
+    network.isolate(3);
     network.tick(3, 2 * electionTicks);
     network.heal();
     network.tick(1);
@@ -90,7 +98,7 @@ describe("pre-vote with check-quorum", () => {
   it("an isolated leader steps down", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
-    network.cut(1);
+    network.isolate(1);
     network.tick(1, 2 * electionTicks);
     expect(network.node(1).status()).toMatchObject({ role: "follower", leader: 0 });
   });
@@ -98,7 +106,7 @@ describe("pre-vote with check-quorum", () => {
   it("a follower with an active leader ignores vote requests", () => {
     const member = follower();
     member.node.step(append(2, [1, 1], []));
-    member.work();
+    member.processReady();
     member.node.step(request("vote", 9, 9, 9));
     member.node.step(request("pre-vote", 9, 9, 9));
     expect([member.node.hasReady(), member.node.status().term]).toEqual([false, 2]);
@@ -109,7 +117,7 @@ describe("when the leader's connections break", () => {
   it("followers stagger their campaigns to avoid a split vote", () => {
     const network = new Network([1, 2, 3, 4, 5]);
     network.elect(2);
-    network.cut(2);
+    network.isolate(2);
     for (const id of [1, 3, 4, 5]) network.node(id).leaderLost();
     network.settle();
     expect(network.leaders()).toEqual([1, 2]);
@@ -118,7 +126,7 @@ describe("when the leader's connections break", () => {
   it("a follower that notices later answers the earlier pre-vote request", () => {
     const network = new Network([1, 2, 3]);
     network.elect(2);
-    network.cut(2);
+    network.isolate(2);
     network.node(1).leaderLost();
     network.settle();
     expect(network.leaders()).toEqual([2]);
@@ -130,13 +138,13 @@ describe("when the leader's connections break", () => {
   it("the next follower campaigns if the first cannot win", () => {
     const network = new Network([1, 2, 3]);
     network.elect(2);
-    network.cut(1);
+    network.isolate(1);
     network.propose(2, "a");
-    network.cut(2);
+    network.isolate(2);
     for (const id of [1, 3]) network.node(id).leaderLost();
     network.settle();
     expect(network.leaders()).toEqual([2]);
-    for (let at = 0; at < 2; at++) for (const id of [1, 3]) network.tick(id);
+    for (let i = 0; i < 2; i++) for (const id of [1, 3]) network.tick(id);
     expect(network.leaders()).toEqual([2, 3]);
   });
 

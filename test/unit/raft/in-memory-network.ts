@@ -15,7 +15,7 @@ import {
 } from "../../../src/raft/mod.ts";
 
 export const electionTicks = 10;
-const deliveriesMax = 100_000;
+const maxDeliveries = 100_000;
 
 export function conf(voters: readonly MemberId[], rest: Partial<ConfState> = {}): ConfState {
   return { voters, outgoing: [], learners: [], learnersNext: [], autoLeave: false, ...rest };
@@ -25,31 +25,31 @@ export const text = (data: Uint8Array) => new TextDecoder().decode(data);
 export const bytes = (value: string) => new TextEncoder().encode(value);
 
 /** Builds options without jitter, so that an election starts after exactly `electionTicks`. */
-export function options(id: MemberId, storage: MemoryLog, more: Partial<RaftOptions> = {}): RaftOptions {
-  return { id, storage, electionTicks, heartbeatTicks: 1, random: () => 0, ...more };
+export function options(id: MemberId, storage: MemoryLog, overrides: Partial<RaftOptions> = {}): RaftOptions {
+  return { id, storage, electionTicks, heartbeatTicks: 1, random: () => 0, ...overrides };
 }
 
 /** A Raft node with a minimal driver. */
 export class Member {
   readonly id: MemberId;
   readonly log: MemoryLog;
-  readonly #more: Partial<RaftOptions>;
+  readonly #overrides: Partial<RaftOptions>;
   node: RaftNode;
   conf: ConfState;
   /** The applied values, and a marker with the index of each installed snapshot. */
   readonly applied: string[] = [];
   readonly reads: ReadState[] = [];
 
-  constructor(id: MemberId, log: MemoryLog, more: Partial<RaftOptions>) {
+  constructor(id: MemberId, log: MemoryLog, overrides: Partial<RaftOptions>) {
     this.id = id;
     this.log = log;
-    this.#more = more;
+    this.#overrides = overrides;
     this.conf = log.initialState().conf;
-    this.node = new RaftNode(options(id, log, more));
+    this.node = new RaftNode(options(id, log, overrides));
   }
 
   /** Processes the next `Ready` and returns the messages to send. */
-  work(): readonly Message[] {
+  processReady(): readonly Message[] {
     const ready = this.node.ready();
     this.store(ready);
     this.apply(ready);
@@ -81,7 +81,7 @@ export class Member {
   restart(): void {
     this.applied.length = 0;
     this.conf = this.log.initialState().conf;
-    this.node = new RaftNode(options(this.id, this.log, this.#more));
+    this.node = new RaftNode(options(this.id, this.log, this.#overrides));
   }
 
   snapshot(): void {
@@ -94,14 +94,14 @@ export class Member {
 export class Network {
   readonly members: ReadonlyMap<MemberId, Member>;
   /** Returns false to drop a message. */
-  passes: (message: Message) => boolean = () => true;
+  shouldDeliver: (message: Message) => boolean = () => true;
   readonly #queue: Message[] = [];
 
-  constructor(ids: readonly MemberId[], more: Partial<RaftOptions> = {}, start: ConfState = conf(ids)) {
+  constructor(ids: readonly MemberId[], overrides: Partial<RaftOptions> = {}, start: ConfState = conf(ids)) {
     // A member outside the initial configuration joins later, so it starts without one.
-    const isFounder = (id: MemberId) => start.voters.includes(id) || start.learners.includes(id);
+    const isInitialMember = (id: MemberId) => start.voters.includes(id) || start.learners.includes(id);
     this.members = new Map(
-      ids.map((id) => [id, new Member(id, new MemoryLog(isFounder(id) ? start : undefined), more)]),
+      ids.map((id) => [id, new Member(id, new MemoryLog(isInitialMember(id) ? start : undefined), overrides)]),
     );
   }
 
@@ -122,37 +122,37 @@ export class Network {
   }
 
   tick(id: MemberId, times = 1): void {
-    for (let at = 0; at < times; at++) {
+    for (let i = 0; i < times; i++) {
       this.node(id).tick();
       this.settle();
     }
   }
 
   propose(id: MemberId, value: string): void {
-    const refusal = this.node(id).propose(bytes(value));
-    if (refusal) throw new Error(refusal);
+    const rejection = this.node(id).propose(bytes(value));
+    if (rejection) throw new Error(rejection);
     this.settle();
   }
 
-  cut(...ids: readonly MemberId[]): void {
-    this.passes = ({ from, to }) => ids.includes(from) === ids.includes(to);
+  isolate(...ids: readonly MemberId[]): void {
+    this.shouldDeliver = ({ from, to }) => ids.includes(from) === ids.includes(to);
   }
 
   heal(): void {
-    this.passes = () => true;
+    this.shouldDeliver = () => true;
   }
 
   /** Delivers messages until none are left. */
   settle(): void {
-    for (let at = 0; at < deliveriesMax; at++) {
+    for (let i = 0; i < maxDeliveries; i++) {
       for (const member of this.members.values()) {
-        while (member.node.hasReady()) this.#queue.push(...member.work());
+        while (member.node.hasReady()) this.#queue.push(...member.processReady());
       }
       const message = this.#queue.shift();
       if (!message) return;
-      if (this.passes(message)) this.members.get(message.to)?.node.step(message);
+      if (this.shouldDeliver(message)) this.members.get(message.to)?.node.step(message);
     }
-    throw new Error(`The network did not settle within ${deliveriesMax} messages`);
+    throw new Error(`The network did not settle within ${maxDeliveries} messages`);
   }
 
   leaders(): readonly MemberId[] {
@@ -161,8 +161,8 @@ export class Network {
 }
 
 /** Creates a follower in a group of three. The test acts as its leader. */
-export function follower(more: Partial<RaftOptions> = {}): Member {
-  return new Member(1, new MemoryLog(conf([1, 2, 3])), more);
+export function follower(overrides: Partial<RaftOptions> = {}): Member {
+  return new Member(1, new MemoryLog(conf([1, 2, 3])), overrides);
 }
 
 export function entry(index: number, term: number, value = `${index}.${term}`): Entry {
@@ -176,12 +176,12 @@ export function append(
   terms: readonly number[],
   commit = 0,
 ): Message {
-  const entries = terms.map((own, at) => entry(prev[0] + 1 + at, own));
+  const entries = terms.map((entryTerm, i) => entry(prev[0] + 1 + i, entryTerm));
   return { type: "append", from: 2, to: 1, term, prevIndex: prev[0], prevTerm: prev[1], entries, commit };
 }
 
 /** Returns the term of the initial snapshot, followed by the terms of all entries. */
 export function termsOf({ log }: Member): readonly number[] {
   const first = log.firstIndex() - 1;
-  return Array.from({ length: log.lastIndex() - first + 1 }, (_, at) => log.term(first + at));
+  return Array.from({ length: log.lastIndex() - first + 1 }, (_, i) => log.term(first + i));
 }

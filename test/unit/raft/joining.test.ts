@@ -24,6 +24,6 @@ test("applying a membership change does not overwrite the membership of a pendin
   member.apply(ready);
   expect(member.conf).toEqual(conf([1, 2, 3], { learners: [4] }));
   node.advance();
-  member.work();
+  member.processReady();
   expect(node.status().conf).toEqual(snapshot.conf);
 });

@@ -22,7 +22,7 @@ describe("a leadership transfer", () => {
   it("catches the target up first, and rejects proposals meanwhile", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
-    network.passes = ({ to, type }) => to !== 3 || type !== "append";
+    network.shouldDeliver = ({ to, type }) => to !== 3 || type !== "append";
     network.propose(1, "a");
     network.node(1).transferLeadership(3);
     network.settle();
@@ -35,7 +35,7 @@ describe("a leadership transfer", () => {
   it("is aborted after an election timeout", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
-    network.cut(3);
+    network.isolate(3);
     network.tick(1, electionTicks / 2);
     network.node(1).transferLeadership(3);
     network.tick(1, electionTicks - 1);

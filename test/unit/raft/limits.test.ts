@@ -3,23 +3,23 @@ import { MemoryLog, type RaftOptions } from "../../../src/raft/mod.ts";
 import { append, bytes, conf, follower, Member, Network } from "./in-memory-network.ts";
 
 /** Creates a leader whose two followers' responses are dropped. */
-function unanswered(more: Partial<RaftOptions>) {
-  const network = new Network([1, 2, 3], more);
+function leaderWithoutResponses(overrides: Partial<RaftOptions>) {
+  const network = new Network([1, 2, 3], overrides);
   network.elect(1);
-  network.passes = ({ from }) => from === 1;
+  network.shouldDeliver = ({ from }) => from === 1;
   const { node } = network.member(1);
   return { network, node };
 }
 
 describe("limits", () => {
   it("the in-flight messages to an unresponsive follower", () => {
-    const { network, node } = unanswered({ inflightMax: 3 });
+    const { network, node } = leaderWithoutResponses({ inflightMax: 3 });
     let sent = 0;
-    network.passes = ({ from, to, type }) => {
+    network.shouldDeliver = ({ from, to, type }) => {
       if (to === 2 && type === "append") sent++;
       return from === 1;
     };
-    for (let at = 0; at < 10; at++) network.propose(1, "a");
+    for (let i = 0; i < 10; i++) network.propose(1, "a");
     expect(sent).toBe(3);
     network.heal();
     network.tick(1, 2);
@@ -27,17 +27,17 @@ describe("limits", () => {
   });
 
   it("the in-flight bytes to an unresponsive follower", () => {
-    const { network, node } = unanswered({ inflightBytesMax: 1000 });
-    for (let at = 0; at < 10; at++) network.propose(1, "a".repeat(400));
+    const { network, node } = leaderWithoutResponses({ inflightBytesMax: 1000 });
+    for (let i = 0; i < 10; i++) network.propose(1, "a".repeat(400));
     // Three messages of 424 bytes each reach the limit.
     expect(node.status().progress[1]?.next).toBe(6);
   });
 
   it("the size of a message, except for a single larger entry", () => {
-    const { network, node } = unanswered({ messageBytesMax: 100, inflightMax: 1 });
+    const { network, node } = leaderWithoutResponses({ messageBytesMax: 100, inflightMax: 1 });
     for (const size of [10, 10, 10, 500, 10]) network.propose(1, "a".repeat(size));
     const counts: number[] = [];
-    network.passes = (message) => {
+    network.shouldDeliver = (message) => {
       if (message.type === "append" && message.to === 2 && message.entries.length > 0)
         counts.push(message.entries.length);
       return true;
@@ -48,7 +48,7 @@ describe("limits", () => {
   });
 
   it("uncommitted proposals", () => {
-    const { network, node } = unanswered({ uncommittedBytesMax: 10 });
+    const { network, node } = leaderWithoutResponses({ uncommittedBytesMax: 10 });
     expect([6, 6, 4].map((size) => node.propose(bytes("a".repeat(size))))).toEqual([undefined, "too-much", undefined]);
     network.heal();
     network.tick(1, 2);
@@ -74,19 +74,19 @@ describe("limits", () => {
 
   it("outgoing messages that the driver has not collected", () => {
     const { node } = follower();
-    for (let at = 0; at < 70_000; at++) node.step({ type: "heartbeat", from: 2, to: 1, term: 2, commit: 0 });
+    for (let i = 0; i < 70_000; i++) node.step({ type: "heartbeat", from: 2, to: 1, term: 2, commit: 0 });
     expect(node.ready().messages).toHaveLength(65_536);
   });
 
   it("pending reads", () => {
-    const { node } = unanswered({});
-    const refusals = Array.from({ length: 65_537 }, (_, at) => node.readIndex(String(at)));
-    expect([refusals.indexOf("too-much"), refusals.at(-2)]).toEqual([65_536, undefined]);
+    const { node } = leaderWithoutResponses({});
+    const rejections = Array.from({ length: 65_537 }, (_, i) => node.readIndex(String(i)));
+    expect([rejections.indexOf("too-much"), rejections.at(-2)]).toEqual([65_536, undefined]);
   });
 });
 
-describe("settings", () => {
-  const start = (more: Partial<RaftOptions>) => () => new Member(1, new MemoryLog(conf([1])), more);
+describe("option validation", () => {
+  const start = (overrides: Partial<RaftOptions>) => () => new Member(1, new MemoryLog(conf([1])), overrides);
 
   it("rejects invalid values and names the field", () => {
     expect(start({ heartbeatTicks: 10 })).toThrow(/^electionTicks: .*heartbeatTicks/);
@@ -106,26 +106,24 @@ describe("settings", () => {
 
 describe("a step", () => {
   it("does not scan a long log to reject an append", () => {
-    const looked = [1_000, 100_000].map((length) => {
-      const log = new Counted(conf([1, 2, 3]));
-      log.append(
-        Array.from({ length }, (_, at) => ({ type: "normal", index: at + 2, term: 2, data: new Uint8Array() })),
-      );
+    const lookups = [1_000, 100_000].map((length) => {
+      const log = new CountingLog(conf([1, 2, 3]));
+      log.append(Array.from({ length }, (_, i) => ({ type: "normal", index: i + 2, term: 2, data: new Uint8Array() })));
       const { node } = new Member(1, log, {});
-      log.looks = 0;
+      log.termLookups = 0;
       node.step(append(9, [length + 50, 7], []));
       node.step(append(9, [length + 1, 1], []));
-      return log.looks;
+      return log.termLookups;
     });
-    expect(looked[1]).toBeLessThan(100);
+    expect(lookups[1]).toBeLessThan(100);
   });
 });
 
-class Counted extends MemoryLog {
-  looks = 0;
+class CountingLog extends MemoryLog {
+  termLookups = 0;
 
   override term(index: number): number {
-    this.looks++;
+    this.termLookups++;
     return super.term(index);
   }
 }

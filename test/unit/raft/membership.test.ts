@@ -3,11 +3,11 @@ import { applyChange } from "../../../src/raft/membership-change.ts";
 import type { ConfChange, ConfChangeStep, ConfState, Entry } from "../../../src/raft/mod.ts";
 import { bytes, conf, electionTicks, follower, Network } from "./in-memory-network.ts";
 
-type Short = `${"+" | "~" | "-"}${number}`;
+type StepShorthand = `${"+" | "~" | "-"}${number}`;
 const types = { "+": "add-voter", "~": "add-learner", "-": "remove" } as const;
 
 /** `+4` adds a voter, `~4` a learner, `-4` removes. */
-function change(transition: ConfChange["transition"], ...steps: readonly Short[]): ConfChange {
+function change(transition: ConfChange["transition"], ...steps: readonly StepShorthand[]): ConfChange {
   const full = steps.map((step): ConfChangeStep => ({ type: types[step[0] as "+"], id: Number(step.slice(1)) }));
   return { transition, steps: full };
 }
@@ -18,7 +18,7 @@ describe("a membership change", () => {
     ["adds a learner", conf([1, 2, 3]), change("auto", "~4"), conf([1, 2, 3], { learners: [4] })],
     ["promotes a learner", conf([1, 2, 3], { learners: [4] }), change("auto", "+4"), conf([1, 2, 3, 4])],
     ["demotes a voter", conf([1, 2, 3]), change("auto", "~3"), conf([1, 2], { learners: [3] })],
-    ["removes", conf([1, 2, 3]), change("auto", "-3"), conf([1, 2])],
+    ["removes a voter", conf([1, 2, 3]), change("auto", "-3"), conf([1, 2])],
     [
       "with several steps begins a joint configuration",
       conf([1, 2, 3]),
@@ -38,8 +38,8 @@ describe("a membership change", () => {
       conf([1, 2], { learners: [3] }),
     ],
     ["without steps does nothing outside a joint configuration", conf([1, 2]), change("auto"), conf([1, 2])],
-  ])("%s", (_, before, between, after) => {
-    expect(applyChange(before, between)).toEqual(after);
+  ])("%s", (_, before, confChange, after) => {
+    expect(applyChange(before, confChange)).toEqual(after);
   });
 
   it("that leaves no voter is rejected before it is appended", () => {
@@ -53,7 +53,7 @@ describe("a membership change", () => {
   it("preserves the replication progress of the remaining members", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
-    network.cut(2);
+    network.isolate(2);
     network.node(1).proposeConfChange(change("auto", "~4"));
     network.settle();
     expect(network.node(1).status().progress[1]).toMatchObject({ id: 2, match: 2, state: "replicate" });
@@ -72,7 +72,7 @@ describe("a membership change", () => {
   it("is rejected while a previous leader's change may be pending", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
-    network.passes = ({ type }) => type !== "append-response";
+    network.shouldDeliver = ({ type }) => type !== "append-response";
     network.node(1).proposeConfChange(change("auto", "~4"));
     network.settle();
     network.node(1).transferLeadership(2);
@@ -104,7 +104,7 @@ describe("a joint configuration", () => {
     const joint = conf([1, 3, 4, 5], { outgoing: [1, 2, 3] });
     expect(network.member(4).conf).toEqual(joint);
     // The new voters have a majority without 2 and 3, but the old voters do not.
-    network.cut(2, 3);
+    network.isolate(2, 3);
     network.propose(1, "a");
     expect(network.member(1).applied).toEqual([]);
     network.heal();
@@ -120,11 +120,11 @@ describe("a joint configuration", () => {
     const network = new Network([1, 2, 3, 4, 5]);
     network.elect(1);
     const leaves = (entry: Entry) => entry.type === "conf-change" && entry.change.steps.length === 0;
-    network.passes = (message) => message.type !== "append" || !message.entries.some(leaves);
+    network.shouldDeliver = (message) => message.type !== "append" || !message.entries.some(leaves);
     network.node(1).proposeConfChange(change("joint-implicit", "~5"));
     network.settle();
     expect(network.member(2).conf.outgoing).toEqual([1, 2, 3, 4, 5]);
-    network.cut(1);
+    network.isolate(1);
     for (const id of [2, 3, 4, 5]) network.node(id).leaderLost();
     network.settle();
     expect(network.member(2).conf).toEqual(conf([1, 2, 3, 4], { learners: [5] }));
@@ -137,7 +137,7 @@ describe("a learner", () => {
     network.elect(1);
     network.propose(1, "a");
     expect(network.member(4).applied).toEqual(["a"]);
-    network.cut(2, 3);
+    network.isolate(2, 3);
     network.propose(1, "b");
     expect(network.member(1).applied).toEqual(["a"]);
     network.tick(4, 3 * electionTicks);
@@ -175,10 +175,10 @@ describe("a member that was removed", () => {
     // Member 3 receives the entry but never learns that it is committed.
     network.node(1).proposeConfChange(change("auto"));
     for (const value of ["a", "b"]) network.node(1).propose(bytes(value));
-    const left = network.node(1).status().lastIndex - 2;
-    network.passes = (message) =>
+    const leaveIndex = network.node(1).status().lastIndex - 2;
+    network.shouldDeliver = (message) =>
       message.to !== 3 ||
-      (message.type === "append" && message.commit < left && (message.entries.at(-1)?.index ?? 0) <= left);
+      (message.type === "append" && message.commit < leaveIndex && (message.entries.at(-1)?.index ?? 0) <= leaveIndex);
     network.settle();
     network.heal();
     expect([1, 3].map((id) => network.member(id).conf.outgoing)).toEqual([[], [1, 2, 3]]);

@@ -3,13 +3,13 @@ import { describe, expect, it } from "vitest";
 import { quorumValue, tallyVotes } from "../../../src/raft/quorum.ts";
 import type { MemberId } from "../../../src/raft/types.ts";
 
-const halves = fc.record({
+const jointConfigs = fc.record({
   voters: fc.uniqueArray(fc.integer({ min: 1, max: 7 }), { minLength: 1 }),
   outgoing: fc.uniqueArray(fc.integer({ min: 1, max: 7 })),
 });
 const isMajority = (ids: readonly MemberId[], of: readonly MemberId[]) => ids.length * 2 > of.length;
 
-describe("majorities", () => {
+describe("a quorum", () => {
   it.each([
     [[1], 5],
     [[1, 2], 4],
@@ -22,38 +22,42 @@ describe("majorities", () => {
 
   it("commits the highest index that a majority of both configurations has", () => {
     fc.assert(
-      fc.property(halves, fc.array(fc.integer({ min: 0, max: 9 }), { minLength: 7, maxLength: 7 }), (conf, match) => {
-        const of = (id: MemberId) => match[id - 1] ?? 0;
-        const have = (index: number) =>
-          [conf.voters, conf.outgoing].every(
-            (ids) =>
-              ids.length === 0 ||
-              isMajority(
-                ids.filter((id) => of(id) >= index),
-                ids,
-              ),
-          );
-        const index = quorumValue(conf, of);
-        expect([have(index), have(index + 1)]).toEqual([true, false]);
-      }),
+      fc.property(
+        jointConfigs,
+        fc.array(fc.integer({ min: 0, max: 9 }), { minLength: 7, maxLength: 7 }),
+        (conf, match) => {
+          const of = (id: MemberId) => match[id - 1] ?? 0;
+          const hasQuorum = (index: number) =>
+            [conf.voters, conf.outgoing].every(
+              (ids) =>
+                ids.length === 0 ||
+                isMajority(
+                  ids.filter((id) => of(id) >= index),
+                  ids,
+                ),
+            );
+          const index = quorumValue(conf, of);
+          expect([hasQuorum(index), hasQuorum(index + 1)]).toEqual([true, false]);
+        },
+      ),
     );
   });
 
   it("wins a vote with both majorities, loses it once that is impossible, and is otherwise undecided", () => {
     const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 7, maxLength: 7 });
     fc.assert(
-      fc.property(halves, votes, (conf, given) => {
+      fc.property(jointConfigs, votes, (conf, cast) => {
         const wins = (open: boolean) =>
           [conf.voters, conf.outgoing].every(
             (ids) =>
               ids.length === 0 ||
               isMajority(
-                ids.filter((id) => given[id - 1] ?? open),
+                ids.filter((id) => cast[id - 1] ?? open),
                 ids,
               ),
           );
         const expected = wins(false) ? "won" : wins(true) ? "open" : "lost";
-        expect(tallyVotes(conf, (id) => given[id - 1])).toBe(expected);
+        expect(tallyVotes(conf, (id) => cast[id - 1])).toBe(expected);
       }),
     );
   });

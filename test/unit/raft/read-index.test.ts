@@ -15,7 +15,7 @@ describe("a read", () => {
   it("is not answered by a leader that may have been replaced", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
-    network.cut(1);
+    network.isolate(1);
     network.node(1).readIndex("a");
     network.settle();
     expect(network.member(1).reads).toEqual([]);
@@ -29,15 +29,15 @@ describe("a read", () => {
     const { node } = member;
     node.step(append(2, [1, 1], [2]));
     node.step({ type: "timeout-now", from: 2, to: 1, term: 2 });
-    const answer = { from: 3, to: 1, term: 3 } as const;
-    node.step({ ...answer, type: "vote-response", granted: true, commit: 1, commitTerm: 1 });
+    const response = { from: 3, to: 1, term: 3 } as const;
+    node.step({ ...response, type: "vote-response", granted: true, commit: 1, commitTerm: 1 });
     node.readIndex("a");
-    const heartbeats = () => member.work().filter(({ type }) => type === "heartbeat");
+    const heartbeats = () => member.processReady().filter(({ type }) => type === "heartbeat");
     expect(heartbeats()).toEqual([]);
-    node.step({ ...answer, type: "append-response", index: 3 });
+    node.step({ ...response, type: "append-response", index: 3 });
     expect(heartbeats()).toMatchObject([{ context: "1" }, { context: "1" }]);
-    node.step({ ...answer, type: "heartbeat-response", context: "1" });
-    member.work();
+    node.step({ ...response, type: "heartbeat-response", context: "1" });
+    member.processReady();
     expect(member.reads).toEqual([{ context: "a", index: 3 }]);
   });
 

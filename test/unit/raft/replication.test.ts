@@ -19,7 +19,7 @@ describe("replication", () => {
   it("resends from the match index after a delivery failure", () => {
     const network = new Network([1, 2, 3]);
     network.elect(1);
-    network.cut(3);
+    network.isolate(3);
     network.propose(1, "a");
     network.node(1).reportUnreachable(3);
     expect(network.node(1).status().progress[2]).toMatchObject({ state: "probe", match: 2, next: 3 });
@@ -31,7 +31,7 @@ describe("replication", () => {
   it("continues without a minority, and catches it up afterward", () => {
     const network = new Network([1, 2, 3, 4, 5]);
     network.elect(1);
-    network.cut(4, 5);
+    network.isolate(4, 5);
     network.propose(1, "a");
     expect([network.member(2).applied, network.member(4).applied]).toEqual([["a"], []]);
     network.heal();

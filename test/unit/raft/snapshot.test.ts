@@ -2,10 +2,10 @@ import { describe, expect, it } from "vitest";
 import { append, bytes, conf, electionTicks, follower, Network } from "./in-memory-network.ts";
 
 /** Creates three members, the third of which lacks entries that the others have compacted. */
-function behind() {
+function networkWithLaggingMember() {
   const network = new Network([1, 2, 3]);
   network.elect(1);
-  network.cut(3);
+  network.isolate(3);
   for (const value of ["a", "b"]) network.propose(1, value);
   for (const id of [1, 2]) network.member(id).snapshot();
   return network;
@@ -13,7 +13,7 @@ function behind() {
 
 describe("a snapshot", () => {
   it("is sent to a member that lacks compacted entries, followed by newer entries", () => {
-    const network = behind();
+    const network = networkWithLaggingMember();
     network.heal();
     network.tick(1, 2);
     network.propose(1, "c");
@@ -22,9 +22,9 @@ describe("a snapshot", () => {
   });
 
   it("is resent only after a delivery failure", () => {
-    const network = behind();
+    const network = networkWithLaggingMember();
     let snapshots = 0;
-    network.passes = ({ type }) => {
+    network.shouldDeliver = ({ type }) => {
       if (type === "snapshot") snapshots++;
       return type !== "snapshot";
     };
@@ -37,9 +37,9 @@ describe("a snapshot", () => {
   });
 
   it("is not sent to an unresponsive member", () => {
-    const network = behind();
+    const network = networkWithLaggingMember();
     let snapshots = 0;
-    network.passes = ({ from, to, type }) => {
+    network.shouldDeliver = ({ from, to, type }) => {
       if (type === "snapshot") snapshots++;
       return from !== 3 && to !== 3;
     };
@@ -55,7 +55,7 @@ describe("a snapshot", () => {
   it("carries the membership as of its index", () => {
     const network = new Network([1, 2, 3, 4], {}, conf([1, 2, 3]));
     network.elect(1);
-    network.cut(3);
+    network.isolate(3);
     network.node(1).proposeConfChange({ transition: "auto", steps: [{ type: "add-learner", id: 4 }] });
     network.settle();
     for (const id of [1, 2]) network.member(id).snapshot();
@@ -87,7 +87,7 @@ describe("a snapshot", () => {
     member.store(ready);
     member.apply(ready);
     member.node.advance();
-    member.work();
+    member.processReady();
     expect([member.applied, member.node.status().applied]).toEqual([["2.2", "3.2", "snapshot 9"], 9]);
   });
 
@@ -100,7 +100,7 @@ describe("a snapshot", () => {
     member.node.step({ ...sent, snapshot: { ...snapshot, index: 12 } });
     member.store(ready);
     member.node.advance();
-    member.work();
+    member.processReady();
     expect([member.log.snapshot()?.index, member.node.status().applied]).toEqual([12, 12]);
   });
 
@@ -118,15 +118,15 @@ describe("a snapshot", () => {
   it("is not installed if the log already covers it", () => {
     const member = follower();
     member.node.step(append(2, [1, 1], [2, 2, 2], 2));
-    member.work();
+    member.processReady();
     const snapshot = { index: 2, term: 2, conf: conf([1]), data: bytes("state") };
     const sent = { type: "snapshot", from: 2, to: 1, term: 2 } as const;
     member.node.step({ ...sent, snapshot });
     member.node.step({ ...sent, snapshot: { ...snapshot, index: 3 } });
-    expect(member.work()).toMatchObject([{ index: 2 }, { index: 3 }]);
+    expect(member.processReady()).toMatchObject([{ index: 2 }, { index: 3 }]);
     member.snapshot();
     member.node.step({ ...sent, snapshot });
-    expect(member.work()).toMatchObject([{ index: 3 }]);
+    expect(member.processReady()).toMatchObject([{ index: 3 }]);
     expect(member.node.status()).toMatchObject({ commit: 3, lastIndex: 4, conf: conf([1, 2, 3]) });
   });
 });

@@ -18,7 +18,7 @@ const key = new Uint8Array(32).fill(7);
 
 afterEach(() => installAuditKey(undefined));
 
-function setting() {
+function setUp() {
   const store = new MemoryStore();
   const saver = new MemorySaver({ store, region });
   const graph = new StateGraph({ n: Annotation<number>() })
@@ -28,7 +28,7 @@ function setting() {
     })
     .addEdge(START, "one")
     .compile({ name: "g", checkpointer: saver, region });
-  const witness = () => {
+  const auditWriter = () => {
     return new AuditWriter({
       store: saver,
       stores: new StoreLocator(saver),
@@ -37,52 +37,54 @@ function setting() {
       region,
     });
   };
-  return { store, saver, graph, witness };
+  return { store, saver, graph, auditWriter };
 }
 
-async function all(saver: MemorySaver, sinceMs = 0, own?: Uint8Array): Promise<readonly AuditFinding[]> {
+async function auditAll(saver: MemorySaver, sinceMs = 0, auditKey?: Uint8Array): Promise<readonly AuditFinding[]> {
   const findings: AuditFinding[] = [];
-  for await (const finding of auditRuns(saver, sinceMs, own)) findings.push(finding);
+  for await (const finding of auditRuns(saver, sinceMs, auditKey)) findings.push(finding);
   return findings;
 }
 
 /** Edits an audit record directly in the store. */
-function tamper({ documents }: MemoryStore, runId: string, change: (evidence: AuditRecord) => unknown): void {
+function tamper({ documents }: MemoryStore, runId: string, change: (auditRecord: AuditRecord) => unknown): void {
   const name = `evidence/${runId}`;
   const found = documents.get(name) as StoredDocument;
-  const evidence = JSON.parse(new TextDecoder().decode(found.value)) as AuditRecord;
-  const value = new TextEncoder().encode(JSON.stringify(change(evidence)));
+  const auditRecord = JSON.parse(new TextDecoder().decode(found.value)) as AuditRecord;
+  const value = new TextEncoder().encode(JSON.stringify(change(auditRecord)));
   documents.set(name, { ...found, value });
 }
 
 test("a local run has a complete audit record without state, whether it succeeds or fails", async () => {
-  const { saver, graph } = setting();
+  const { saver, graph } = setUp();
   await graph.invoke({ n: 1 }, { threadId: "anna 1", runId: "good", residency });
   await expect(graph.invoke({ n: -1 }, { threadId: "anna 2", runId: "bad", residency })).rejects.toThrow("a secret");
   await graph.invoke({ n: 1 }, { threadId: "t3", runId: "free" });
-  const [bad, good, ...others] = await all(saver);
+  const [bad, good, ...others] = await auditAll(saver);
   expect(others).toEqual([]);
   expect(bad).toMatchObject({ runId: "bad", status: "failed", regions: [region], problems: [] });
   expect(good).toMatchObject({ runId: "good", status: "succeeded", regions: [region], problems: [] });
   expect(good!.entries.map(({ event }) => event)).toEqual(["admitted", "claimed", "ended"]);
   expect(JSON.stringify([bad, good])).not.toMatch(/secret|anna/);
-  expect(await all(saver, Date.now() + 1_000)).toEqual([]);
+  expect(await auditAll(saver, Date.now() + 1_000)).toEqual([]);
 });
 
 test("writes no audit record for a run without a rule", async () => {
-  const { store, graph } = setting();
+  const { store, graph } = setUp();
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "free" });
   expect([...store.documents.keys()]).toEqual([]);
 });
 
 test("reports truncated, missing and corrupt records", async () => {
-  const { store, saver, graph } = setting();
+  const { store, saver, graph } = setUp();
   for (const runId of ["cut", "gone", "torn", "whole"])
     await graph.invoke({ n: 1 }, { threadId: runId, runId, residency });
-  tamper(store, "cut", (evidence) => ({ ...evidence, entries: evidence.entries.slice(0, 2) }));
+  tamper(store, "cut", (auditRecord) => ({ ...auditRecord, entries: auditRecord.entries.slice(0, 2) }));
   store.documents.delete("evidence/gone");
   tamper(store, "torn", () => "nothing");
-  const problems = Object.fromEntries((await all(saver)).map((finding) => [finding.runId, finding.problems.join()]));
+  const problems = Object.fromEntries(
+    (await auditAll(saver)).map((finding) => [finding.runId, finding.problems.join()]),
+  );
   expect(problems).toEqual({
     cut: expect.stringContaining("truncated"),
     gone: "has no residency record",
@@ -92,11 +94,11 @@ test("reports truncated, missing and corrupt records", async () => {
 });
 
 test("keeps and verifies a record after its thread is deleted", async () => {
-  const { store, saver, graph } = setting();
+  const { store, saver, graph } = setUp();
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
   await saver.deleteThread("t");
-  expect(await all(saver)).toMatchObject([{ runId: "r", status: "gone", regions: [region], problems: [] }]);
-  tamper(store, "r", (evidence) => ({ ...evidence, entries: evidence.entries.slice(0, 2) }));
+  expect(await auditAll(saver)).toMatchObject([{ runId: "r", status: "gone", regions: [region], problems: [] }]);
+  tamper(store, "r", (auditRecord) => ({ ...auditRecord, entries: auditRecord.entries.slice(0, 2) }));
   expect((await auditRun(saver, "r"))?.problems.join()).toContain("truncated");
   // A new run reuses the ID.
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
@@ -104,7 +106,7 @@ test("keeps and verifies a record after its thread is deleted", async () => {
 });
 
 test("prunes only old records whose threads are deleted", async () => {
-  const { store, saver, graph } = setting();
+  const { store, saver, graph } = setUp();
   for (const runId of ["gone", "there"]) await graph.invoke({ n: 1 }, { threadId: runId, runId, residency });
   await saver.deleteThread("gone");
   expect(await pruneAuditRecords(saver, Date.now() - 60_000)).toBe(0);
@@ -113,11 +115,11 @@ test("prunes only old records whose threads are deleted", async () => {
 });
 
 test("reports execution outside the rule, and a rule that was altered", async () => {
-  const { store, saver, graph, witness } = setting();
+  const { store, saver, graph, auditWriter } = setUp();
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
   const record = (await saver.getRun("r"))!;
-  await witness().record(record, { event: "claimed", worker: "w", region: "us-east-1" });
-  await witness().recordEnd(record, "succeeded");
+  await auditWriter().record(record, { event: "claimed", worker: "w", region: "us-east-1" });
+  await auditWriter().recordEnd(record, "succeeded");
   expect((await auditRun(saver, "r"))?.problems).toEqual([expect.stringContaining("it was in us-east-1, outside of")]);
   const run = store.runs.get("r")!;
   store.runs.set("r", { ...run, spec: { ...run.spec, residency: { regions: ["us-east-1"] } } });
@@ -125,34 +127,34 @@ test("reports execution outside the rule, and a rule that was altered", async ()
 });
 
 test("keeps the entries of all concurrent writers in one valid chain", async () => {
-  const { saver, graph, witness } = setting();
+  const { saver, graph, auditWriter } = setUp();
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
   const record = (await saver.getRun("r"))!;
   const names = Array.from({ length: 30 }, (_, index) => `w${index}`);
-  await Promise.all(names.map((worker) => witness().record(record, { event: "dispatched", worker })));
+  await Promise.all(names.map((worker) => auditWriter().record(record, { event: "dispatched", worker })));
   const { entries, problems } = (await auditRun(saver, "r"))!;
   expect(problems).toEqual([]);
-  const told = entries.filter(({ event }) => event === "dispatched").map(({ worker }) => worker);
-  expect(told.sort()).toEqual(names.sort());
+  const dispatchedTo = entries.filter(({ event }) => event === "dispatched").map(({ worker }) => worker);
+  expect(dispatchedTo.sort()).toEqual(names.sort());
 });
 
 test("with a key, detects a rewritten record, and a process without the key does not corrupt one", async () => {
   installAuditKey(key);
-  const { store, saver, graph, witness } = setting();
+  const { store, saver, graph, auditWriter } = setUp();
   for (const runId of ["forged", "real"]) await graph.invoke({ n: 1 }, { threadId: runId, runId, residency });
   const record = (await saver.getRun("real"))!;
   installAuditKey(undefined);
-  await witness().record(record, { event: "dispatched", worker: "w" });
+  await auditWriter().record(record, { event: "dispatched", worker: "w" });
   store.documents.delete("evidence/forged");
   const remade = (await saver.getRun("forged"))!;
-  await witness().recordEnd(remade, "succeeded");
-  const [forged, real] = await all(saver, 0, key);
+  await auditWriter().recordEnd(remade, "succeeded");
+  const [forged, real] = await auditAll(saver, 0, key);
   expect(forged!.problems[0]).toContain("was written without AGENTMATIC_AUDIT_KEY");
   expect(real!.problems).toEqual([]);
 });
 
 test("leaves no audit record for a rejected run", async () => {
-  const { store, graph } = setting();
+  const { store, graph } = setUp();
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
   await expect(graph.invoke({ n: 2 }, { threadId: "t", runId: "r", residency })).rejects.toMatchObject({
     code: "AlreadyExists",
@@ -175,11 +177,11 @@ test("counts a rejection by the store's region check in the caller's metrics", a
   const store = new MemorySaver({ region: "us-east-1" });
   const counts: unknown[] = [];
   const metrics = { ...noMetrics, add: (...counted: unknown[]) => void counts.push(counted) };
-  const witness = new AuditWriter({ store, stores: new StoreLocator(store), ports: systemPorts, metrics, region });
+  const auditWriter = new AuditWriter({ store, stores: new StoreLocator(store), ports: systemPorts, metrics, region });
   const graph = { name: "g", version: "1" };
-  const given = { threadId: "t", graph, kind: "input", input: new Uint8Array(), maxSteps: 5, events: [] } as const;
-  const spec = makeSpec({ ...given, context: { residency: { regions: [region] } } }, systemPorts);
-  const admitted = witness.admit(spec, () => store.admit({ spec, coordinator: null, whenBusy: "enqueue" }));
+  const request = { threadId: "t", graph, kind: "input", input: new Uint8Array(), maxSteps: 5, events: [] } as const;
+  const spec = makeSpec({ ...request, context: { residency: { regions: [region] } } }, systemPorts);
+  const admitted = auditWriter.admit(spec, () => store.admit({ spec, coordinator: null, whenBusy: "enqueue" }));
   await expect(admitted).rejects.toMatchObject({ code: "ResidencyViolation", details: { gate: "store" } });
   expect(counts).toEqual([["agentmatic_residency_refusals_total", 1, { gate: "store" }]]);
 });

@@ -18,7 +18,7 @@ test("allows a call only to a service in a known region within the rule", () => 
 
 test("a rejected outbound call fails the run without a retry, and is counted", async () => {
   const counted: unknown[] = [];
-  const metrics: Metrics = { add: (...one) => void counted.push(one), gauge() {}, observe() {} };
+  const metrics: Metrics = { add: (...args) => void counted.push(args), gauge() {}, observe() {} };
   const seen: NodeContext["residency"][] = [];
   const calls = new StateGraph({ log: listChannel() })
     .addNode("call", (_state, { checkRegion, residency }) => {
@@ -28,16 +28,16 @@ test("a rejected outbound call fails the run without a retry, and is counted", a
     })
     .addEdge(START, "call")
     .plan({ name: "calls" });
-  const stage = new TestCluster(calls);
-  stage.world.open = () => new MemorySaver({ store: stage.world.store, region: "eu" });
-  for (const name of ["a", "b"]) await stage.worker(name, { region: "eu", metrics });
-  const runs = new RunsService(stage.lead({ region: "eu" }).coordinator);
+  const cluster = new TestCluster(calls);
+  cluster.world.open = () => new MemorySaver({ store: cluster.world.store, region: "eu" });
+  for (const name of ["a", "b"]) await cluster.addWorker(name, { region: "eu", metrics });
+  const runs = new RunsService(cluster.addCoordinator({ region: "eu" }).coordinator);
   const context = { residency: { regions: ["eu"] } };
-  await stage.do(runs.submit({ graph: "calls", runId: "r", threadId: "t", context }));
-  const { run } = await stage.do(runs.wait("r"));
+  await cluster.settle(runs.submit({ graph: "calls", runId: "r", threadId: "t", context }));
+  const { run } = await cluster.settle(runs.wait("r"));
   expect(run).toMatchObject({ status: "failed", attempt: 1, error: { code: "ResidencyViolation" } });
   expect(seen.map((rule) => rule?.regions.includes("eu"))).toEqual([true]);
   expect(counted).toContainEqual(["agentmatic_residency_refusals_total", 1, { gate: "call" }]);
-  await stage.do(runs.submit({ graph: "calls", runId: "free", threadId: "free" }));
-  expect((await stage.do(runs.wait("free"))).output).toEqual({ log: ["called"] });
+  await cluster.settle(runs.submit({ graph: "calls", runId: "free", threadId: "free" }));
+  expect((await cluster.settle(runs.wait("free"))).output).toEqual({ log: ["called"] });
 });

@@ -14,8 +14,8 @@ test.each<[string, Saver | undefined, string | undefined]>([
   ["applies cross-zone redaction on a zoned store", new MemorySaver(eu), ""],
   ["applies cross-zone redaction on a multi-zone store", new RegionalSaver({ eu: new MemorySaver(eu) }), ""],
   ["applies cross-zone redaction on an unknown store", undefined, ""],
-])("for a caller in another region, %s", async (_, saver, place) => {
-  expect(await new RegionBoundary(saver, rules).resolveRegion("us-east-1")).toBe(place);
+])("for a caller in another region, %s", async (_, saver, region) => {
+  expect(await new RegionBoundary(saver, rules).resolveRegion("us-east-1")).toBe(region);
 });
 
 test("applies each run's rule for a caller with direct access to the zone's store", async () => {

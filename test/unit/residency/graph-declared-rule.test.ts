@@ -10,7 +10,7 @@ import { RunsService } from "../../../src/service/runs-service.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { until } from "../../support/wait.ts";
 
-async function setting(stack: AsyncDisposableStack) {
+async function setUp(stack: AsyncDisposableStack) {
   const saver = Object.assign(new MemorySaver({ region: "eu-west-1" }), { shared: true });
   const ran: string[] = [];
   const start = async (region: string) => {
@@ -53,7 +53,7 @@ async function setting(stack: AsyncDisposableStack) {
 
 test("applies a graph's rule to runs submitted by graph name, and to their threads", async () => {
   await using stack = new AsyncDisposableStack();
-  const { saver, ran, serve } = await setting(stack);
+  const { saver, ran, serve } = await setUp(stack);
   const runs = serve("eu-west-1");
   for (const graph of ["bound", "free", "free", "free"]) {
     const { runId } = await runs.submit({ graph, threadId: "t", input: { text: "kept in the EU" } });
@@ -61,14 +61,14 @@ test("applies a graph's rule to runs submitted by graph name, and to their threa
     expect((await saver.getRun(runId))?.spec.residency?.regions).toContain("eu-west-1");
   }
   expect(new Set(ran)).toEqual(new Set(["bound in eu-west-1", "free in eu-west-1"]));
-  const abroad = serve("us-east-1").submit({ graph: "bound", threadId: "u", input: {} });
-  await expect(abroad).rejects.toThrow(/this application is in us-east-1/);
+  const outside = serve("us-east-1").submit({ graph: "bound", threadId: "u", input: {} });
+  await expect(outside).rejects.toThrow(/this application is in us-east-1/);
   expect(await saver.listRuns({ threadId: "u", limit: 1 })).toEqual([]);
 });
 
 test("an out-of-region worker rejects a direct call before storing anything", async () => {
   await using stack = new AsyncDisposableStack();
-  const { saver, workers } = await setting(stack);
+  const { saver, workers } = await setUp(stack);
   const context = { correlationId: "" };
   const run: NewRun = {
     type: "new",
@@ -87,7 +87,7 @@ test("an out-of-region worker rejects a direct call before storing anything", as
 
 test("a worker binds the thread of a run that was admitted without the graph's rule", async () => {
   await using stack = new AsyncDisposableStack();
-  const { saver, workers, ran } = await setting(stack);
+  const { saver, workers, ran } = await setUp(stack);
   const graph = { name: "bound", version: "1" };
   const spec = makeSpec({ runId: "r", threadId: "t", graph, kind: "input", input: encodeValue({}) }, systemPorts);
   await saver.admit({ spec, coordinator: "older", whenBusy: "enqueue" });
@@ -102,7 +102,7 @@ test("a worker binds the thread of a run that was admitted without the graph's r
 
 test("an unplaceable run does not bind its thread, and a run that expires in the queue reports why", async () => {
   await using stack = new AsyncDisposableStack();
-  const { serve, workers } = await setting(stack);
+  const { serve, workers } = await setUp(stack);
   const alone = serve("eu-west-1", ["a"]);
   const run = { graph: "free", threadId: "t", input: {} };
   const only = (...regions: string[]) => ({ context: { residency: { regions } } });
@@ -119,28 +119,28 @@ test("an unplaceable run does not bind its thread, and a run that expires in the
   expect(workers.later).toBeUndefined();
 });
 
-const refused = { code: "ResidencyViolation", message: expect.stringMatching(/this application is in us-east-1/) };
+const violation = { code: "ResidencyViolation", message: expect.stringMatching(/this application is in us-east-1/) };
 
 test("fails a run accepted outside the region once a worker reports the graph's rule", async () => {
   await using stack = new AsyncDisposableStack();
-  const { saver, ran, serve, workers } = await setting(stack);
-  await expect(serve("us-east-1", ["later"]).submit({ graph: "bound" })).rejects.toMatchObject(refused);
+  const { saver, ran, serve, workers } = await setUp(stack);
+  await expect(serve("us-east-1", ["later"]).submit({ graph: "bound" })).rejects.toMatchObject(violation);
   // Without the catalog, as when no worker has started on the store yet, the rule is unknown at admission.
   for (const { key, version } of await saver.listDocuments({ prefix: "graph/", limit: 10 })) {
     await saver.deleteDocument(key, version);
   }
-  const abroad = serve("us-east-1", ["later"]);
-  const { runId } = await abroad.submit({ graph: "bound", version: "1", threadId: "t", input: { text: "a secret" } });
+  const outside = serve("us-east-1", ["later"]);
+  const { runId } = await outside.submit({ graph: "bound", version: "1", threadId: "t", input: { text: "a secret" } });
   workers.later = workers.b!;
-  const result = await abroad.wait(runId);
-  expect(result).toMatchObject({ run: { status: "failed", error: refused }, output: {} });
+  const result = await outside.wait(runId);
+  expect(result).toMatchObject({ run: { status: "failed", error: violation }, output: {} });
   expect(ran).toEqual([]);
   expect(await saver.getDocument("residency/t")).toBeUndefined();
 });
 
 test("an out-of-region coordinator releases an adopted run once it learns the graph's rule", async () => {
   await using stack = new AsyncDisposableStack();
-  const { saver, ran, serve, workers } = await setting(stack);
+  const { saver, ran, serve, workers } = await setUp(stack);
   const spec = {
     threadId: "t",
     graph: { name: "bound", version: "1" },
@@ -149,10 +149,10 @@ test("an out-of-region coordinator releases an adopted run once it learns the gr
   } as const;
   await saver.admit({ spec: makeSpec({ runId: "r", ...spec }, systemPorts), coordinator: "gone", whenBusy: "enqueue" });
   const stateOf = async () => (await saver.getRun("r"))!.state;
-  const abroad = serve("us-east-1", ["later"]);
-  await abroad.coordinator.connect();
-  const isTaken = async () => (await stateOf()).coordinator === abroad.coordinator.id;
-  await until(isTaken, { what: "the out-of-region coordinator to adopt the run" });
+  const outside = serve("us-east-1", ["later"]);
+  await outside.coordinator.connect();
+  const isAdopted = async () => (await stateOf()).coordinator === outside.coordinator.id;
+  await until(isAdopted, { what: "the out-of-region coordinator to adopt the run" });
   workers.later = workers.b!;
   await until(async () => (await stateOf()).coordinator === anyone, { what: "the run to be unassigned" });
   expect(ran).toEqual([]);
@@ -163,17 +163,17 @@ test("an out-of-region coordinator releases an adopted run once it learns the gr
 
 test("withholds a run's result from callers outside its thread's current rule", async () => {
   await using stack = new AsyncDisposableStack();
-  const { serve, workers } = await setting(stack);
-  const [inside, abroad] = [serve("eu-west-1"), serve("us-east-1", ["later"])];
+  const { serve, workers } = await setUp(stack);
+  const [inside, outside] = [serve("eu-west-1"), serve("us-east-1", ["later"])];
   const run = { graph: "free", version: "1", threadId: "t" };
-  const { runId } = await abroad.submit({ ...run, input: { text: "a secret" } });
+  const { runId } = await outside.submit({ ...run, input: { text: "a secret" } });
   await inside.submit({ ...run, context: { residency: { regions: ["eu"] } } });
-  const told = abroad.wait(runId);
-  told.catch(() => undefined);
+  const result = outside.wait(runId);
+  result.catch(() => undefined);
   workers.later = workers.b!;
-  await expect(told).rejects.toMatchObject(refused);
+  await expect(result).rejects.toMatchObject(violation);
   // Later callers are rejected too.
-  await expect(abroad.wait(runId)).rejects.toMatchObject(refused);
-  await expect(abroad.join(runId).next()).rejects.toMatchObject(refused);
+  await expect(outside.wait(runId)).rejects.toMatchObject(violation);
+  await expect(outside.join(runId).next()).rejects.toMatchObject(violation);
   expect((await inside.wait(runId)).output).toEqual({ text: "a secret!" });
 });

@@ -11,7 +11,7 @@ import { until } from "../../support/wait.ts";
 
 const secret = "kept in the EU";
 
-async function setting(stack: AsyncDisposableStack) {
+async function setUp(stack: AsyncDisposableStack) {
   const store = new MemoryStore();
   const open = () => Object.assign(new MemorySaver({ store, region: "eu-west-1" }), { shared: true });
   const gate = Promise.withResolvers<void>();
@@ -28,11 +28,11 @@ async function setting(stack: AsyncDisposableStack) {
   const worker = new Worker({ graphs: [plan], saver: open(), ports: systemPorts, region: "eu-west-1", leaseMs: 3_000 });
   await worker.start();
   stack.defer(() => worker.drain(0));
-  const lead = (region: string) => {
+  const addCoordinator = (region: string) => {
     const seen: ToCoordinator[] = [];
-    const said: string[] = [];
+    const logged: string[] = [];
     const reads: string[] = [];
-    const ports = { ...systemPorts, logger: { log: (_: string, text: string) => void said.push(text) } };
+    const ports = { ...systemPorts, logger: { log: (_: string, text: string) => void logged.push(text) } };
     const saver = open();
     const getRun = saver.getRun.bind(saver);
     saver.getRun = (runId) => {
@@ -54,7 +54,7 @@ async function setting(stack: AsyncDisposableStack) {
     };
     const coordinator = new CoordinatorCore({ saver, dialer, workers: ["a"], region, ports, takeoverMs: 300 });
     stack.defer(() => coordinator.close());
-    return { coordinator, seen, said, reads };
+    return { coordinator, seen, logged, reads };
   };
   const request = (runId: string) => ({
     runId,
@@ -66,51 +66,51 @@ async function setting(stack: AsyncDisposableStack) {
     events: [],
     context: { caller: "Ada", correlationId: "for Ada", residency: { regions: ["eu-west-1"] } },
   });
-  return { lead, request, gate, ran, store };
+  return { addCoordinator, request, gate, ran, store };
 }
 
 const decoder = new TextDecoder("latin1");
-const knows = (frames: readonly ToCoordinator[]) =>
+const containsSecret = (frames: readonly ToCoordinator[]) =>
   frames.some((frame) => frame.type === "end" && frame.values && decoder.decode(frame.values).includes(secret));
 
 test("only an in-region coordinator adopts an orphaned run", async () => {
   await using stack = new AsyncDisposableStack();
-  const { lead, request, gate, ran, store } = await setting(stack);
-  const inside = lead("eu-west-1");
-  const outside = lead("us-east-1");
+  const { addCoordinator, request, gate, ran, store } = await setUp(stack);
+  const inside = addCoordinator("eu-west-1");
+  const outside = addCoordinator("us-east-1");
   await outside.coordinator.connect();
   const lost = await inside.coordinator.start(request("r"));
   lost.end.catch(() => undefined);
   await until(() => ran.length === 1, { what: "the run to start its step" });
   await inside.coordinator.close();
   const left = "Run is outside this coordinator's region; it waits for a coordinator in its allowed regions";
-  await until(() => outside.said.includes(left), { what: "the out-of-region coordinator to find the run" });
-  const next = lead("eu-west-1");
+  await until(() => outside.logged.includes(left), { what: "the out-of-region coordinator to find the run" });
+  const next = addCoordinator("eu-west-1");
   await next.coordinator.connect();
-  const isTaken = () => store.runs.get("r")?.state.coordinator === next.coordinator.id;
-  await until(isTaken, { what: "an in-region coordinator to adopt the run" });
+  const isAdopted = () => store.runs.get("r")?.state.coordinator === next.coordinator.id;
+  await until(isAdopted, { what: "an in-region coordinator to adopt the run" });
   gate.resolve();
-  await until(() => knows(next.seen), { what: "the run to finish" });
-  expect(knows(outside.seen)).toBe(false);
-  expect(outside.said.filter((line) => line === left)).toHaveLength(1);
+  await until(() => containsSecret(next.seen), { what: "the run to finish" });
+  expect(containsSecret(outside.seen)).toBe(false);
+  expect(outside.logged.filter((line) => line === left)).toHaveLength(1);
 });
 
 test("a run's output and state can be read only in its allowed regions", async () => {
   await using stack = new AsyncDisposableStack();
-  const { lead, request, gate } = await setting(stack);
+  const { addCoordinator, request, gate } = await setUp(stack);
   gate.resolve();
-  const inside = lead("eu-west-1");
+  const inside = addCoordinator("eu-west-1");
   await (await inside.coordinator.start(request("r"))).end;
   expect((await new RunsService(inside.coordinator).wait("r")).output).toEqual({ text: `${secret}!` });
-  const runs = new RunsService(lead("us-east-1").coordinator);
-  const asked = [
+  const runs = new RunsService(addCoordinator("us-east-1").coordinator);
+  const calls = [
     () => runs.wait("r"),
     () => runs.join("r").next(),
     () => runs.getState({ threadId: "r" }),
     () => runs.getHistory({ threadId: "r" }),
     () => runs.fork({ threadId: "r", newThreadId: "other" }),
   ];
-  for (const ask of asked) await expect(ask()).rejects.toThrow(/this application is in us-east-1/);
+  for (const call of calls) await expect(call()).rejects.toThrow(/this application is in us-east-1/);
   // The caller and correlation ID may contain personal data.
   for (const run of [await runs.get("r"), ...(await runs.list()).runs]) {
     expect(run).toMatchObject({ runId: "r", status: "succeeded" });
@@ -120,36 +120,36 @@ test("a run's output and state can be read only in its allowed regions", async (
 
 test("a schedule that is due waits for a coordinator in its regions", async () => {
   await using stack = new AsyncDisposableStack();
-  const { lead, gate, store } = await setting(stack);
+  const { addCoordinator, gate, store } = await setUp(stack);
   gate.resolve();
   const serve = (region: string) => {
-    const runs = new RunsService(lead(region).coordinator);
+    const runs = new RunsService(addCoordinator(region).coordinator);
     stack.defer(() => runs.close());
     return runs;
   };
-  const abroad = serve("us-east-1");
+  const outside = serve("us-east-1");
   const run = { graph: "g", input: { text: secret }, context: { residency: { regions: ["eu"] } } };
-  await abroad.putSchedule({ scheduleId: "s", atMs: 1, run });
-  const problem = async () => (await abroad.schedules())[0]?.problem;
+  await outside.putSchedule({ scheduleId: "s", atMs: 1, run });
+  const problem = async () => (await outside.schedules())[0]?.problem;
   await until(problem, { what: "the schedule's problem" });
   expect(await problem()).toMatch(/this application is in us-east-1/);
-  expect(JSON.stringify(await abroad.schedules())).not.toContain(secret);
+  expect(JSON.stringify(await outside.schedules())).not.toContain(secret);
   serve("eu-west-1").startBackgroundJobs();
   const ended = () => [...store.runs.values()].some(({ state }) => state.status === "succeeded");
   await until(ended, { what: "the scheduled run" });
-  await until(async () => (await abroad.schedules()).length === 0, { what: "the schedule to be removed" });
+  await until(async () => (await outside.schedules()).length === 0, { what: "the schedule to be removed" });
 });
 
 test("sends a run's webhook only from its allowed regions", async () => {
   await using stack = new AsyncDisposableStack();
-  const { lead, request, gate } = await setting(stack);
+  const { addCoordinator, request, gate } = await setUp(stack);
   gate.resolve();
   const secretKey = `whsec_${Buffer.from("0123456789abcdef0123456789abcdef").toString("base64")}`;
-  const told: string[] = [];
+  const sentFrom: string[] = [];
   const serve = (region: string) => {
-    const { coordinator, reads } = lead(region);
+    const { coordinator, reads } = addCoordinator(region);
     const send = async () => {
-      told.push(region);
+      sentFrom.push(region);
       return new Response(null, { status: 204 });
     };
     const runs = new RunsService(coordinator, { webhooks: { secret: secretKey, fetch: send } });
@@ -161,10 +161,10 @@ test("sends a run's webhook only from its allowed regions", async () => {
   const value = new TextEncoder().encode(JSON.stringify({ format: 1, value: webhook }));
   await first.coordinator.saver.putDocument({ key: "webhook/r", version: "1", expected: null, value });
   await (await first.coordinator.start(request("r"))).end;
-  const abroad = serve("us-east-1");
-  abroad.runs.startBackgroundJobs();
-  await until(() => abroad.reads.length >= 3, { what: "the out-of-region coordinator to poll the webhook" });
+  const outside = serve("us-east-1");
+  outside.runs.startBackgroundJobs();
+  await until(() => outside.reads.length >= 3, { what: "the out-of-region coordinator to poll the webhook" });
   first.runs.startBackgroundJobs();
-  await until(() => told.length > 0, { what: "the webhook" });
-  expect(told).toEqual(["eu-west-1"]);
+  await until(() => sentFrom.length > 0, { what: "the webhook" });
+  expect(sentFrom).toEqual(["eu-west-1"]);
 });

@@ -11,21 +11,21 @@ import { noMetrics } from "../../../src/telemetry/metrics/metrics.ts";
 
 const [eu, us] = [{ regions: ["eu-west-1", "eu-north-1"] }, { regions: ["us-east-1"] }];
 
-function setting(region = "eu-west-1", own = region) {
+function setUp(region = "eu-west-1", processRegion = region) {
   const store = new MemorySaver({ store: new MemoryStore(), region });
-  const refusals: EnforcementPoint[] = [];
+  const rejections: EnforcementPoint[] = [];
   const regionChecker = createRegionChecker({
-    add: (_, __, labels) => void refusals.push(labels!.gate as EnforcementPoint),
+    add: (_, __, labels) => void rejections.push(labels!.gate as EnforcementPoint),
     gauge() {},
     observe() {},
   });
-  const binder = new ResidencyEnforcer({
+  const enforcer = new ResidencyEnforcer({
     store,
     ports: systemPorts,
     metrics: noMetrics,
     zones: new Zones(),
     regionChecker,
-    region: own,
+    region: processRegion,
     processLabel: "this application",
   });
   const spec = (residency?: ResidencyRule, threadId = "t", runId?: string): RunSpec =>
@@ -40,79 +40,81 @@ function setting(region = "eu-west-1", own = region) {
       },
       systemPorts,
     );
-  return { store, binder, refusals, spec };
+  return { store, enforcer, rejections, spec };
 }
 
 test("a thread keeps the rule of its first run, and later runs may narrow it", async () => {
-  const { binder, spec } = setting();
-  expect((await binder.bind(spec())).residency).toBeUndefined();
-  expect((await binder.bind(spec(eu))).residency).toEqual(eu);
-  expect((await binder.bind(spec())).residency).toEqual(eu);
+  const { enforcer, spec } = setUp();
+  expect((await enforcer.bind(spec())).residency).toBeUndefined();
+  expect((await enforcer.bind(spec(eu))).residency).toEqual(eu);
+  expect((await enforcer.bind(spec())).residency).toEqual(eu);
   const narrow = { regions: ["eu-west-1"] };
-  expect((await binder.bind(spec(narrow))).residency).toEqual(narrow);
-  expect((await binder.bind(spec())).residency).toEqual(narrow);
-  await expect(binder.bind(spec(eu))).rejects.toMatchObject({ code: "ResidencyViolation" });
-  expect((await binder.bind(spec(undefined, "other"))).residency).toBeUndefined();
+  expect((await enforcer.bind(spec(narrow))).residency).toEqual(narrow);
+  expect((await enforcer.bind(spec())).residency).toEqual(narrow);
+  await expect(enforcer.bind(spec(eu))).rejects.toMatchObject({ code: "ResidencyViolation" });
+  expect((await enforcer.bind(spec(undefined, "other"))).residency).toBeUndefined();
 });
 
 test("concurrent binds never widen a thread's rule", async () => {
-  const { binder, spec } = setting();
+  const { enforcer, spec } = setUp();
   const rules = [eu, { regions: ["eu-west-1"] }, { regions: ["eu-west-1", "eu-central-1"] }, undefined];
-  await Promise.allSettled(Array.from({ length: 40 }, (_, index) => binder.bind(spec(rules[index % rules.length]))));
-  const { residency } = await binder.bind(spec());
+  await Promise.allSettled(Array.from({ length: 40 }, (_, index) => enforcer.bind(spec(rules[index % rules.length]))));
+  const { residency } = await enforcer.bind(spec());
   for (const rule of rules) {
     if (rule && rule.regions.length > residency!.regions.length) {
-      await expect(binder.bind(spec(rule))).rejects.toMatchObject({ code: "ResidencyViolation" });
+      await expect(enforcer.bind(spec(rule))).rejects.toMatchObject({ code: "ResidencyViolation" });
     }
   }
 });
 
 test("rejects and counts an admission when the store or process is outside the rule", async () => {
-  const outside = setting("us-east-1", "eu-west-1");
-  await expect(outside.binder.bind(outside.spec(eu))).rejects.toThrow(/the store is in us-east-1/);
-  const nowhere = setting("", "eu-west-1");
-  await expect(nowhere.binder.bind(nowhere.spec(eu))).rejects.toThrow(/the store is in no known region/);
-  const stranger = setting("eu-west-1", "");
-  await expect(stranger.binder.bind(stranger.spec(eu))).rejects.toThrow(/this application is in no known region/);
-  for (const { refusals } of [outside, nowhere, stranger]) expect(refusals).toEqual(["admission"]);
+  const outside = setUp("us-east-1", "eu-west-1");
+  await expect(outside.enforcer.bind(outside.spec(eu))).rejects.toThrow(/the store is in us-east-1/);
+  const unknownStore = setUp("", "eu-west-1");
+  await expect(unknownStore.enforcer.bind(unknownStore.spec(eu))).rejects.toThrow(/the store is in no known region/);
+  const unknownProcess = setUp("eu-west-1", "");
+  await expect(unknownProcess.enforcer.bind(unknownProcess.spec(eu))).rejects.toThrow(
+    /this application is in no known region/,
+  );
+  for (const { rejections } of [outside, unknownStore, unknownProcess]) expect(rejections).toEqual(["admission"]);
 });
 
 test("a repeated run stays idempotent after its thread's rule is narrowed", async () => {
-  const { binder, spec, store } = setting();
-  const first = await binder.bind(spec(eu, "t", "r"));
+  const { enforcer, spec, store } = setUp();
+  const first = await enforcer.bind(spec(eu, "t", "r"));
   await store.admit({ spec: first, coordinator: null, whenBusy: "enqueue" });
-  await binder.bind(spec({ regions: ["eu-west-1"] }));
-  const again = await binder.bind(spec(eu, "t", "r"));
+  await enforcer.bind(spec({ regions: ["eu-west-1"] }));
+  const again = await enforcer.bind(spec(eu, "t", "r"));
   const admitted = await store.admit({ spec: again, coordinator: null, whenBusy: "enqueue" });
   expect(admitted.created).toBe(false);
 });
 
 test("checks a claim against the thread's current rule and the graph's rule", async () => {
-  const { binder, spec, refusals, store } = setting();
-  const before = await binder.bind(spec());
-  await binder.checkThread("t");
-  binder.checkClaim(before);
+  const { enforcer, spec, rejections, store } = setUp();
+  const before = await enforcer.bind(spec());
+  await enforcer.checkThread("t");
+  enforcer.checkClaim(before);
   const narrow = { regions: ["eu-west-1"] };
-  await binder.bind(spec(narrow));
-  const threads = await binder.checkThread("t");
+  await enforcer.bind(spec(narrow));
+  const threads = await enforcer.checkThread("t");
   // The returned rule also restricts the run's outbound calls.
-  expect(binder.checkClaim({ ...before, residency: eu }, { regions: ["eu"] }, threads)).toEqual(narrow);
-  const refused = expect.objectContaining({ details: { filter: "residency", gate: "claim" } });
-  expect(() => binder.checkClaim(before, { regions: ["us"] })).toThrow(refused);
-  expect(() => binder.checkClaim({ ...before, residency: us })).toThrow(refused);
-  const outside = setting("us-east-1");
+  expect(enforcer.checkClaim({ ...before, residency: eu }, { regions: ["eu"] }, threads)).toEqual(narrow);
+  const violation = expect.objectContaining({ details: { filter: "residency", gate: "claim" } });
+  expect(() => enforcer.checkClaim(before, { regions: ["us"] })).toThrow(violation);
+  expect(() => enforcer.checkClaim({ ...before, residency: us })).toThrow(violation);
+  const outside = setUp("us-east-1");
   outside.store.getDocument = (key) => store.getDocument(key);
-  await expect(outside.binder.checkThread("t")).rejects.toThrow(refused);
-  expect(refusals).toEqual(["claim", "claim"]);
+  await expect(outside.enforcer.checkThread("t")).rejects.toThrow(violation);
+  expect(rejections).toEqual(["claim", "claim"]);
 });
 
 test("reads no rules from a store without a region", async () => {
-  const { binder, spec, store } = setting("");
-  let asked = 0;
-  store.getDocument = async () => void asked++ as undefined;
-  await binder.bind(spec());
-  expect(binder.mayHaveRule(spec())).toBe(false);
-  await binder.checkThread("t");
-  binder.checkClaim(spec());
-  expect(asked).toBe(0);
+  const { enforcer, spec, store } = setUp("");
+  let reads = 0;
+  store.getDocument = async () => void reads++ as undefined;
+  await enforcer.bind(spec());
+  expect(enforcer.mayHaveRule(spec())).toBe(false);
+  await enforcer.checkThread("t");
+  enforcer.checkClaim(spec());
+  expect(reads).toBe(0);
 });

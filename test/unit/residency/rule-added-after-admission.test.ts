@@ -59,8 +59,8 @@ test("a thread's state can be read only in its allowed regions", async () => {
   const [inside, outside] = [open("eu-north-1"), open("us-east-1")];
   await inside.invoke({ text: "Ada" }, { threadId: "t", residency: "eu" });
   expect((await inside.getState({ threadId: "t" }))?.values).toEqual({ text: "hello Ada" });
-  const refused = /this process is in us-east-1/;
-  await expect(outside.getState({ threadId: "t" })).rejects.toThrow(refused);
-  await expect(outside.getStateHistory({ threadId: "t" }).next()).rejects.toThrow(refused);
-  await expect(outside.branch({ threadId: "t" }, "u")).rejects.toThrow(refused);
+  const violation = /this process is in us-east-1/;
+  await expect(outside.getState({ threadId: "t" })).rejects.toThrow(violation);
+  await expect(outside.getStateHistory({ threadId: "t" }).next()).rejects.toThrow(violation);
+  await expect(outside.branch({ threadId: "t" }, "u")).rejects.toThrow(violation);
 });

@@ -2,17 +2,17 @@ import { expect, test } from "vitest";
 import { StoreLocator } from "../../../src/residency/store-locator.ts";
 
 test("concurrent lookups share one store query, and a failure is not cached", async () => {
-  let asked = 0;
+  let queries = 0;
   const stores = new StoreLocator({
     async identity() {
-      if (++asked === 1) throw new Error("away");
+      if (++queries === 1) throw new Error("away");
       return { id: "store", region: "eu-west-1" };
     },
   });
   const all = () => Promise.allSettled(["a", "b", "c"].map((id) => stores.locate(id)));
   expect((await all()).map(({ status }) => status)).toEqual(["rejected", "rejected", "rejected"]);
   expect(await all()).toEqual(new Array(3).fill({ status: "fulfilled", value: { id: "store", region: "eu-west-1" } }));
-  expect(asked).toBe(2);
+  expect(queries).toBe(2);
 });
 
 test("concurrent lookups in an unknown zone each get an error with their own ID", async () => {
@@ -21,6 +21,6 @@ test("concurrent lookups in an unknown zone each get an error with their own ID"
     identity: (id) => Promise.reject(new Error(`no store for ${id}`)),
   });
   const ids = ["us::a", "us::b"];
-  const refusals = await Promise.all(ids.map((id) => stores.locate(id).catch((error: Error) => error.message)));
-  expect(refusals).toEqual(ids.map((id) => `no store for ${id}`));
+  const messages = await Promise.all(ids.map((id) => stores.locate(id).catch((error: Error) => error.message)));
+  expect(messages).toEqual(ids.map((id) => `no store for ${id}`));
 });

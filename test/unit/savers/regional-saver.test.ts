@@ -8,34 +8,34 @@ import { copyThread } from "../../../src/transfer/mod.ts";
 const regions = { eu: "eu-west-1", "eu-x": "eu-north-1", us: "us-east-1" };
 
 /** Creates a store for each zone, and records every call to them. */
-function setting(own: Readonly<Record<string, string>> = regions) {
-  const asked: string[] = [];
+function setUp(zoneRegions: Readonly<Record<string, string>> = regions) {
+  const calls: string[] = [];
   const spied = (zone: string, saver: Saver): Saver =>
     new Proxy(saver, {
       get: (target, name) => {
         const value: unknown = Reflect.get(target, name, target);
         if (typeof value !== "function") return value;
-        return (...given: unknown[]) => {
-          asked.push(`${zone}.${String(name)}`);
-          return Reflect.apply(value, target, given) as unknown;
+        return (...args: unknown[]) => {
+          calls.push(`${zone}.${String(name)}`);
+          return Reflect.apply(value, target, args) as unknown;
         };
       },
     });
   const savers = Object.fromEntries(
-    Object.entries(own).map(([zone, region]) => [
+    Object.entries(zoneRegions).map(([zone, region]) => [
       zone,
       spied(zone, new MemorySaver({ store: new MemoryStore(), zone, region })),
     ]),
   );
-  return { savers, saver: new RegionalSaver(savers), asked };
+  return { savers, saver: new RegionalSaver(savers), calls };
 }
 
 test("stores each thread only in its zone's store", async () => {
-  const { saver, savers } = setting();
+  const { saver, savers } = setUp();
   await saver.setup();
   for (const zone of Object.keys(regions)) {
     const { spec } = await admitRun(saver, { runId: `${zone}::r`, threadId: `${zone}::t` });
-    const found = await Promise.all(Object.values(savers).map((one) => one.listRuns({ limit: 10 })));
+    const found = await Promise.all(Object.values(savers).map((zoneSaver) => zoneSaver.listRuns({ limit: 10 })));
     expect(found.flat().filter(({ spec: { runId } }) => runId === spec.runId)).toHaveLength(1);
     expect(await savers[zone]!.getRun(spec.runId)).toBeDefined();
     expect((await saver.identity(`${zone}::t`)).region).toBe(regions[zone as keyof typeof regions]);
@@ -43,10 +43,10 @@ test("stores each thread only in its zone's store", async () => {
 });
 
 test("rejects an ID with a missing or unknown zone without calling any store", async () => {
-  const { saver, asked } = setting();
+  const { saver, calls } = setUp();
   const fence = (threadId: string) => ({ threadId, epoch: 1, nonce: "n" });
   for (const id of ["t", "ap::t", "eu"]) {
-    const refused: (() => Promise<unknown>)[] = [
+    const rejected: (() => Promise<unknown>)[] = [
       () => saver.admit({ spec: newSpec({ runId: id, threadId: id }), coordinator: null, whenBusy: "enqueue" }),
       () => saver.getRun(id),
       () => saver.listRuns({ threadId: id, limit: 1 }),
@@ -56,46 +56,49 @@ test("rejects an ID with a missing or unknown zone without calling any store", a
       () => saver.getDocument(`residency/${id}`),
       () => saver.putDocument({ key: `residency/${id}`, version: "v", expected: null, value: new Uint8Array() }),
     ];
-    for (const call of refused) await expect(call()).rejects.toMatchObject({ code: "ResidencyViolation" });
+    for (const call of rejected) await expect(call()).rejects.toMatchObject({ code: "ResidencyViolation" });
     expect(await saver.renew([{ fence: fence(id), runId: id }])).toMatchObject([
       { ok: false, error: { code: "ResidencyViolation" } },
     ]);
     const commit = { fence: fence(id), expectedHead: null, commitId: "c", seq: 1 };
     expect(await saver.commit([commit])).toMatchObject([{ ok: false, error: { code: "ResidencyViolation" } }]);
   }
-  expect(asked).toEqual([]);
+  expect(calls).toEqual([]);
 });
 
 test("rejects a run whose zone differs from its thread's", async () => {
-  const { saver } = setting();
+  const { saver } = setUp();
   const spec = newSpec({ runId: "us::r", threadId: "eu::t" });
-  const refused = saver.admit({ spec, coordinator: null, whenBusy: "enqueue" });
-  await expect(refused).rejects.toMatchObject({ code: "ResidencyViolation" });
+  const rejected = saver.admit({ spec, coordinator: null, whenBusy: "enqueue" });
+  await expect(rejected).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
 test("returns a result for each batch entry when one zone's store is unavailable", async () => {
-  const { savers } = setting();
+  const { savers } = setUp();
   const saver = new RegionalSaver({
     ...savers,
     us: Object.assign(Object.create(savers.us!) as Saver, {
       renew: () => Promise.reject(new Error("connection refused")),
     }),
   });
-  const held = [];
+  const leases = [];
   for (const zone of ["us", "eu", "eu-x", "eu"]) {
-    const record = await admitRun(saver, { threadId: `${zone}::${held.length}`, runId: `${zone}::r${held.length}` });
+    const record = await admitRun(saver, {
+      threadId: `${zone}::${leases.length}`,
+      runId: `${zone}::r${leases.length}`,
+    });
     const { fence } = await saver.claim(claimRequest(record));
-    held.push({ fence, runId: record.spec.runId });
+    leases.push({ fence, runId: record.spec.runId });
   }
-  const lost = { fence: { ...held[1]!.fence, nonce: "another" }, runId: held[1]!.runId };
-  const answers = await saver.renew([...held, lost]);
-  expect(answers.map(({ ok }) => ok)).toEqual([false, true, true, true, false]);
-  expect(answers[0]).toMatchObject({ error: { message: "connection refused" } });
-  expect(answers[4]).toMatchObject({ error: { code: "FencedOut" } });
+  const lost = { fence: { ...leases[1]!.fence, nonce: "another" }, runId: leases[1]!.runId };
+  const results = await saver.renew([...leases, lost]);
+  expect(results.map(({ ok }) => ok)).toEqual([false, true, true, true, false]);
+  expect(results[0]).toMatchObject({ error: { message: "connection refused" } });
+  expect(results[4]).toMatchObject({ error: { code: "FencedOut" } });
 });
 
 test("paginates runs and documents across zones in order and without duplicates", async () => {
-  const { saver } = setting();
+  const { saver } = setUp();
   const ids = Object.keys(regions).flatMap((zone) => ["a", "b", "c", "~"].map((name) => `${zone}::${name}`));
   for (const id of ids) {
     await admitRun(saver, { runId: id, threadId: id });
@@ -128,7 +131,7 @@ test("paginates runs and documents across zones in order and without duplicates"
 });
 
 test("rejects mismatched, missing and nested zone stores before use", async () => {
-  const { savers } = setting();
+  const { savers } = setUp();
   const swapped = new RegionalSaver({ eu: savers.us!, us: savers.eu! });
   await expect(swapped.setup()).rejects.toThrow(/savers\.eu: .*zone "us"/);
   const untagged = new RegionalSaver({ eu: new MemorySaver() });
@@ -150,8 +153,8 @@ test("branches and copies a thread only within its zone", async () => {
     .compile({ name: "greet", checkpointer: saver, region: "eu-west-1" });
   await graph.invoke({ text: "Ada" }, { threadId: "eu::a", residency: "eu" });
   await graph.invoke({ text: "Bob" }, { threadId: "eu::b" });
-  const refused = { code: "ResidencyViolation" };
-  await expect(graph.branch({ threadId: "eu::b" }, "us::b")).rejects.toMatchObject(refused);
+  const rejected = { code: "ResidencyViolation" };
+  await expect(graph.branch({ threadId: "eu::b" }, "us::b")).rejects.toMatchObject(rejected);
   await expect(copyThread(saver, "eu::a", { threadId: "us::a" })).rejects.toThrow(/eu::a to us::a/);
   expect(await saver.threads({ limit: 10 })).toEqual(["eu::a", "eu::b"]);
   await copyThread(saver, "eu::a", { threadId: "eu::copy" });

@@ -16,7 +16,7 @@ test("rejects only the oversized entries of a batch, and keeps the order of resu
     return nextCommit(holding, { values });
   });
   const results = await saver.commit(batch);
-  expect(results.map((one) => (one.ok ? "ok" : one.error.message))).toEqual([
+  expect(results.map((result) => (result.ok ? "ok" : result.error.message))).toEqual([
     "ok",
     expect.stringMatching(/^x: .*1001 bytes.*1000/),
     expect.stringMatching(/commit.*17\d\d bytes.*1500.*900.* y\b/),
@@ -52,8 +52,8 @@ test("counts a checkpoint's body and deltas", () => {
     changes: { list: bytes(40) },
     body: bytes(60),
   };
-  const bounds = { maxValueBytes: 50, maxCommitBytes: 1_000 };
-  expect(checkSizes({ checkpoint }, bounds)?.message).toContain("checkpoint body: is 60 bytes");
+  const limits = { maxValueBytes: 50, maxCommitBytes: 1_000 };
+  expect(checkSizes({ checkpoint }, limits)?.message).toContain("checkpoint body: is 60 bytes");
   expect(checkSizes({ checkpoint }, { maxValueBytes: 60, maxCommitBytes: 99 })?.message).toContain("100 bytes");
   expect(checkSizes({ checkpoint }, { maxValueBytes: 60, maxCommitBytes: 100 })).toBeUndefined();
 });

@@ -13,19 +13,21 @@ import { RunsService } from "../../../src/service/runs-service.ts";
 import { generator } from "../../support/seed.ts";
 import { listChannel, stepsGraph, TestCluster } from "../cluster/test-cluster.ts";
 
-const log = async (stage: TestCluster, runId: string) => {
-  const runs = new RunsService(stage.lead().coordinator);
-  const { run, output } = await stage.do(runs.wait(runId));
+const outcomeOf = async (cluster: TestCluster, runId: string) => {
+  const runs = new RunsService(cluster.addCoordinator().coordinator);
+  const { run, output } = await cluster.settle(runs.wait(runId));
   return { status: run.status, log: (output as { log?: string[] } | null)?.log ?? [] };
 };
 
 /** Creates a cluster whose steps take 100 ms each. */
-const slow = () => {
-  const stage: TestCluster = new TestCluster(stepsGraph((_name: string, _ctx: NodeContext) => stage.sim.sleep(100)));
-  return stage;
+const slowCluster = () => {
+  const cluster: TestCluster = new TestCluster(
+    stepsGraph((_name: string, _ctx: NodeContext) => cluster.sim.sleep(100)),
+  );
+  return cluster;
 };
 
-const asked = (runId: string, whenBusy?: WhenBusy) => ({
+const requestFor = (runId: string, whenBusy?: WhenBusy) => ({
   graph: "steps",
   threadId: "t",
   runId,
@@ -39,27 +41,29 @@ describe("submitting a run while its thread's active run is in step two", () => 
     ["enqueue", "succeeded", ["a", ...all, "b", ...all]],
     ["interrupt", "cancelled", ["a", "one", "b", ...all]],
     ["rollback", "cancelled", ["before", "b", ...all]],
-  ] as const)("%s", async (whenBusy, first, expected) => {
-    const stage = slow();
-    await stage.worker("w0");
-    const runs = new RunsService(stage.lead().coordinator);
+  ] as const)("applies whenBusy: %s", async (whenBusy, first, expected) => {
+    const cluster = slowCluster();
+    await cluster.addWorker("w0");
+    const runs = new RunsService(cluster.addCoordinator().coordinator);
     const before = whenBusy === "rollback" ? ["before"] : [];
     if (before.length > 0) {
-      await stage.do(runs.submit({ graph: "steps", threadId: "t", runId: "0" }));
-      await stage.do(runs.wait("0"));
-      await stage.do(runs.updateState({ threadId: "t", values: { log: { __overwrite__: before } }, asNode: "three" }));
+      await cluster.settle(runs.submit({ graph: "steps", threadId: "t", runId: "0" }));
+      await cluster.settle(runs.wait("0"));
+      await cluster.settle(
+        runs.updateState({ threadId: "t", values: { log: { __overwrite__: before } }, asNode: "three" }),
+      );
     }
-    await stage.do(runs.submit(asked("a")));
-    await stage.do(stage.sim.sleep(140));
-    await stage.do(runs.submit(asked("b", whenBusy)));
-    expect(await log(stage, "b")).toEqual({ status: "succeeded", log: expected });
-    expect(stage.record("a").status).toBe(first);
+    await cluster.settle(runs.submit(requestFor("a")));
+    await cluster.settle(cluster.sim.sleep(140));
+    await cluster.settle(runs.submit(requestFor("b", whenBusy)));
+    expect(await outcomeOf(cluster, "b")).toEqual({ status: "succeeded", log: expected });
+    expect(cluster.runState("a").status).toBe(first);
   });
 });
 
 test("keeps the writes of an interrupted superstep's finished tasks", async () => {
   const ran: string[] = [];
-  const stage: TestCluster = new TestCluster(
+  const cluster: TestCluster = new TestCluster(
     new StateGraph({ log: listChannel() })
       .addNode("quick", () => {
         ran.push("quick");
@@ -67,91 +71,91 @@ test("keeps the writes of an interrupted superstep's finished tasks", async () =
       })
       .addNode("slow", async () => {
         ran.push("slow");
-        await stage.sim.sleep(ran.length < 3 ? 60_000 : 1);
+        await cluster.sim.sleep(ran.length < 3 ? 60_000 : 1);
         return { log: ["slow"] };
       })
       .addEdge(START, "quick")
       .addEdge(START, "slow")
       .plan({ name: "steps" }),
   );
-  await stage.worker("w0");
-  const runs = new RunsService(stage.lead().coordinator);
-  await stage.do(runs.submit(asked("a")));
-  await stage.do(stage.sim.sleep(100));
-  await stage.do(runs.submit(asked("b", "interrupt")));
-  expect(await log(stage, "b")).toEqual({ status: "succeeded", log: ["a", "quick", "b", "quick", "slow"] });
+  await cluster.addWorker("w0");
+  const runs = new RunsService(cluster.addCoordinator().coordinator);
+  await cluster.settle(runs.submit(requestFor("a")));
+  await cluster.settle(cluster.sim.sleep(100));
+  await cluster.settle(runs.submit(requestFor("b", "interrupt")));
+  expect(await outcomeOf(cluster, "b")).toEqual({ status: "succeeded", log: ["a", "quick", "b", "quick", "slow"] });
   expect(ran).toEqual(["quick", "slow", "quick", "slow"]);
 });
 
 test("a resume with rollback replaces the previous resume value and undoes its effects", async () => {
-  const stage: TestCluster = new TestCluster(
+  const cluster: TestCluster = new TestCluster(
     new StateGraph({ log: listChannel() })
       .addNode("ask", (_state, ctx) => ({ log: [`ask ${ctx.interrupt("first?")} ${ctx.interrupt("second?")}`] }))
       .addNode("work", async () => {
-        await stage.sim.sleep(500);
+        await cluster.sim.sleep(500);
         return { log: ["work"] };
       })
       .addEdge(START, "ask")
       .addEdge("ask", "work")
       .plan({ name: "steps" }),
   );
-  await stage.worker("w0");
-  const runs = new RunsService(stage.lead().coordinator);
+  await cluster.addWorker("w0");
+  const runs = new RunsService(cluster.addCoordinator().coordinator);
   const answer = async (runId: string, text: string, whenBusy?: WhenBusy) =>
-    await stage.do(runs.resume({ threadId: "t", runId, answer: text, ...(whenBusy ? { whenBusy } : {}) }));
-  await stage.do(runs.submit(asked("a")));
-  await stage.do(runs.wait("a"));
+    await cluster.settle(runs.resume({ threadId: "t", runId, answer: text, ...(whenBusy ? { whenBusy } : {}) }));
+  await cluster.settle(runs.submit(requestFor("a")));
+  await cluster.settle(runs.wait("a"));
   await answer("b", "1");
-  await stage.do(runs.wait("b"));
+  await cluster.settle(runs.wait("b"));
   await answer("c", "2");
-  await stage.do(stage.sim.sleep(60));
+  await cluster.settle(cluster.sim.sleep(60));
   await answer("d", "zwei", "rollback");
-  expect(await log(stage, "d")).toEqual({ status: "succeeded", log: ["a", "ask 1 zwei", "work"] });
+  expect(await outcomeOf(cluster, "d")).toEqual({ status: "succeeded", log: ["a", "ask 1 zwei", "work"] });
 });
 
 /** Submits to each coordinator in turn until one responds, like a client with failover. */
-async function submit(stage: TestCluster, services: readonly RunsService[], request: SubmitRequest): Promise<void> {
+async function submit(cluster: TestCluster, services: readonly RunsService[], request: SubmitRequest): Promise<void> {
   for (let turn = 0; ; turn++) {
-    const patience = stage.sim.sleep(5_000).then(() => undefined);
+    const timeout = cluster.sim.sleep(5_000).then(() => undefined);
     const answer = services[turn % services.length]!.submit(request).catch(() => undefined);
-    if (await Promise.race([answer, patience])) return;
-    await stage.sim.sleep(10);
+    if (await Promise.race([answer, timeout])) return;
+    await cluster.sim.sleep(10);
   }
 }
 
 test("a coordinator that adopts a rollback run cancels the run ahead of it", async () => {
-  const stage: TestCluster = new TestCluster(
-    stepsGraph((_name, ctx) => stage.sim.sleep(ctx.runId === "a" ? 1_000_000 : 10)),
+  const cluster: TestCluster = new TestCluster(
+    stepsGraph((_name, ctx) => cluster.sim.sleep(ctx.runId === "a" ? 1_000_000 : 10)),
   );
-  await stage.worker("w0");
-  const [first, second] = [stage.lead(), stage.lead()];
-  await stage.do(new RunsService(second.coordinator).submit(asked("a")));
-  await stage.do(stage.sim.sleep(100));
+  await cluster.addWorker("w0");
+  const [first, second] = [cluster.addCoordinator(), cluster.addCoordinator()];
+  await cluster.settle(new RunsService(second.coordinator).submit(requestFor("a")));
+  await cluster.settle(cluster.sim.sleep(100));
   let admitted = false;
-  stage.world.onCall = (proc, key) => {
+  cluster.world.onCall = (proc, key) => {
     if (proc !== first.proc) return;
     // The coordinator dies at its first store call after the admission.
     if (admitted) proc.kill();
     admitted ||= key === "admit";
   };
-  void new RunsService(first.coordinator).submit(asked("b", "rollback"));
-  await stage.until(() => stage.world.store.runs.has("b"));
-  expect(await log(stage, "b")).toEqual({ status: "succeeded", log: ["b", "one", "two", "three"] });
+  void new RunsService(first.coordinator).submit(requestFor("b", "rollback"));
+  await cluster.until(() => cluster.world.store.runs.has("b"));
+  expect(await outcomeOf(cluster, "b")).toEqual({ status: "succeeded", log: ["b", "one", "two", "three"] });
   expect(first.proc.alive).toBe(false);
 });
 
 const folder = mkdtempSync(join(tmpdir(), "multitask-"));
-const open: Saver[] = [];
+const openSavers: Saver[] = [];
 afterEach(async () => {
-  for (const saver of open.splice(0)) await saver.close();
+  for (const saver of openSavers.splice(0)) await saver.close();
 });
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 /** Switches the cluster's store to a SQLite file. */
-function onDisk(stage: TestCluster, name: string): void {
-  stage.world.open = () => {
+function useSqlite(cluster: TestCluster, name: string): void {
+  cluster.world.open = () => {
     const saver = new SqliteSaver({ path: join(folder, `${name}.db`), synchronous: "normal" });
-    open.push(saver);
+    openSavers.push(saver);
     return saver;
   };
 }
@@ -165,32 +169,32 @@ test.each([
   const seen = { cancelled: 0, succeeded: 0 };
   for (let seed = 1; seed <= seeds; seed++) {
     const random = generator(seed);
-    const stage = slow();
-    if (store === "sqlite") onDisk(stage, `${whenBusy}-${seed}`);
-    const workers = [await stage.worker("w0"), await stage.worker("w1"), await stage.worker("w2")];
-    const leads = [stage.lead(), stage.lead()];
-    const services = leads.map(({ coordinator }) => new RunsService(coordinator));
-    await stage.do(submit(stage, services, asked("a")));
+    const cluster = slowCluster();
+    if (store === "sqlite") useSqlite(cluster, `${whenBusy}-${seed}`);
+    const workers = [await cluster.addWorker("w0"), await cluster.addWorker("w1"), await cluster.addWorker("w2")];
+    const coordinators = [cluster.addCoordinator(), cluster.addCoordinator()];
+    const services = coordinators.map(({ coordinator }) => new RunsService(coordinator));
+    await cluster.settle(submit(cluster, services, requestFor("a")));
     // The coordinator and a worker die at random times shortly after the second submit.
     const atMs = random() * 300;
-    stage.sim.after(atMs + random() * 40, () => leads[0]!.proc.kill());
-    stage.sim.after(atMs + random() * 60, () => {
-      workers.find(({ worker }) => worker.active > 0)?.proc.kill();
-      stage.cut();
+    cluster.sim.after(atMs + random() * 40, () => coordinators[0]!.proc.kill());
+    cluster.sim.after(atMs + random() * 60, () => {
+      workers.find(({ addWorker }) => addWorker.active > 0)?.proc.kill();
+      cluster.cutLinks();
     });
-    await stage.do(stage.sim.sleep(atMs));
-    await stage.do(submit(stage, services, asked("b", whenBusy)));
-    const end = await log(stage, "b");
-    const { status: first } = await stage.do(services[1]!.get("a"));
+    await cluster.settle(cluster.sim.sleep(atMs));
+    await cluster.settle(submit(cluster, services, requestFor("b", whenBusy)));
+    const end = await outcomeOf(cluster, "b");
+    const { status: first } = await cluster.settle(services[1]!.get("a"));
     expect(end.status, `seed ${seed}`).toBe("succeeded");
-    const own = ["b", "one", "two", "three"];
-    const before = end.log.slice(0, -own.length);
-    expect(end.log.slice(-own.length), `seed ${seed}`).toEqual(own);
-    const whole = ["a", "one", "two", "three"];
-    if (first === "succeeded") expect(before, `seed ${seed}`).toEqual(whole);
+    const secondLog = ["b", "one", "two", "three"];
+    const before = end.log.slice(0, -secondLog.length);
+    expect(end.log.slice(-secondLog.length), `seed ${seed}`).toEqual(secondLog);
+    const firstLog = ["a", "one", "two", "three"];
+    if (first === "succeeded") expect(before, `seed ${seed}`).toEqual(firstLog);
     else if (whenBusy === "rollback") expect(before, `seed ${seed}`).toEqual([]);
-    else expect(before, `seed ${seed}`).toEqual(whole.slice(0, before.length));
-    expect(stage.sim.problems, `seed ${seed}`).toEqual([]);
+    else expect(before, `seed ${seed}`).toEqual(firstLog.slice(0, before.length));
+    expect(cluster.sim.problems, `seed ${seed}`).toEqual([]);
     seen[first as keyof typeof seen]++;
   }
   expect(seen.cancelled).toBeGreaterThan(seeds / 3);

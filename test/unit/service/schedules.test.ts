@@ -8,95 +8,99 @@ import { stepsGraph, TestCluster } from "../cluster/test-cluster.ts";
 
 const minuteMs = 60_000;
 
-interface Keeper {
+interface Scheduler {
   readonly proc: SimProcess;
   readonly schedules: Schedules;
 }
 
-async function open(coordinators: number): Promise<{ stage: TestCluster; keepers: Keeper[] }> {
-  const stage = new TestCluster(stepsGraph(() => undefined));
-  await stage.worker("w0");
-  const keepers = Array.from({ length: coordinators }, () => {
-    const { coordinator, proc } = stage.lead();
-    const documents = stage.world.saver(proc);
+async function setUp(coordinators: number): Promise<{ cluster: TestCluster; schedulers: Scheduler[] }> {
+  const cluster = new TestCluster(stepsGraph(() => undefined));
+  await cluster.addWorker("w0");
+  const schedulers = Array.from({ length: coordinators }, () => {
+    const { coordinator, proc } = cluster.addCoordinator();
+    const documents = cluster.world.saver(proc);
     const schedules = new Schedules({ documents, runs: new RunsService(coordinator), ports: proc.ports });
     schedules.start();
     return { proc, schedules };
   });
-  return { stage, keepers };
+  return { cluster, schedulers };
 }
 
 const idsOf = ({ world }: TestCluster) => [...world.store.runs.keys()].sort();
 const minute = (n: number) => `clock@1970-01-01T00:${String(n).padStart(2, "0")}:00.000Z`;
 
 test("several coordinators start one run at each tick", async () => {
-  const { stage, keepers } = await open(3);
-  await stage.do(keepers[0]!.schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "steps" } }));
-  await stage.until(() => false, 5.5 * minuteMs);
-  expect(idsOf(stage)).toEqual([1, 2, 3, 4, 5].map(minute));
-  for (const { state } of stage.world.store.runs.values()) expect(state.status).toBe("succeeded");
-  await stage.do(keepers[1]!.schedules.remove("clock"));
-  await stage.until(() => false, 3 * minuteMs);
-  expect(idsOf(stage).length).toBe(5);
+  const { cluster, schedulers } = await setUp(3);
+  await cluster.settle(
+    schedulers[0]!.schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "steps" } }),
+  );
+  await cluster.advance(5.5 * minuteMs);
+  expect(idsOf(cluster)).toEqual([1, 2, 3, 4, 5].map(minute));
+  for (const { state } of cluster.world.store.runs.values()) expect(state.status).toBe("succeeded");
+  await cluster.settle(schedulers[1]!.schedules.remove("clock"));
+  await cluster.advance(3 * minuteMs);
+  expect(idsOf(cluster).length).toBe(5);
 });
 
 test("a crash between starting a run and recording it creates no duplicate", async () => {
-  const { stage, keepers } = await open(2);
-  await stage.do(keepers[0]!.schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "steps" } }));
-  stage.world.onCall = (proc, key) => {
-    if (key === "putDocument" && proc === keepers[0]!.proc) proc.kill();
+  const { cluster, schedulers } = await setUp(2);
+  await cluster.settle(
+    schedulers[0]!.schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "steps" } }),
+  );
+  cluster.world.onCall = (proc, key) => {
+    if (key === "putDocument" && proc === schedulers[0]!.proc) proc.kill();
   };
-  await stage.until(() => false, 4.5 * minuteMs);
-  expect(idsOf(stage)).toEqual([1, 2, 3, 4].map(minute));
+  await cluster.advance(4.5 * minuteMs);
+  expect(idsOf(cluster)).toEqual([1, 2, 3, 4].map(minute));
 });
 
 test("catches up on missed ticks with a single run", async () => {
-  const { stage, keepers } = await open(1);
-  const { proc, schedules } = keepers[0]!;
-  await stage.do(schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "steps" } }));
-  await stage.until(() => false, 1.5 * minuteMs);
+  const { cluster, schedulers } = await setUp(1);
+  const { proc, schedules } = schedulers[0]!;
+  await cluster.settle(schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "steps" } }));
+  await cluster.advance(1.5 * minuteMs);
   proc.pause();
-  await stage.until(() => false, 10 * minuteMs);
+  await cluster.advance(10 * minuteMs);
   proc.resume();
-  await stage.until(() => false, minuteMs);
-  expect(idsOf(stage)).toEqual([1, 2, 12].map(minute));
+  await cluster.advance(minuteMs);
+  expect(idsOf(cluster)).toEqual([1, 2, 12].map(minute));
 });
 
 test("starts a one-time schedule once, then deletes it", async () => {
-  const { stage, keepers } = await open(2);
-  const [{ schedules }] = keepers as [Keeper];
-  await stage.do(schedules.put({ scheduleId: "later", atMs: 90_000, run: { graph: "steps", threadId: "t" } }));
-  await stage.until(() => false, 80_000);
-  expect(idsOf(stage)).toEqual([]);
-  await stage.until(() => false, minuteMs);
-  expect(idsOf(stage)).toEqual(["later@1970-01-01T00:01:30.000Z"]);
-  expect(await stage.do(schedules.list())).toEqual([]);
+  const { cluster, schedulers } = await setUp(2);
+  const [{ schedules }] = schedulers as [Scheduler];
+  await cluster.settle(schedules.put({ scheduleId: "later", atMs: 90_000, run: { graph: "steps", threadId: "t" } }));
+  await cluster.advance(80_000);
+  expect(idsOf(cluster)).toEqual([]);
+  await cluster.advance(minuteMs);
+  expect(idsOf(cluster)).toEqual(["later@1970-01-01T00:01:30.000Z"]);
+  expect(await cluster.settle(schedules.list())).toEqual([]);
 });
 
 test("evaluates a cron expression in its time zone", async () => {
-  const { stage, keepers } = await open(1);
-  const [{ schedules }] = keepers as [Keeper];
-  const made = await stage.do(
+  const { cluster, schedulers } = await setUp(1);
+  const [{ schedules }] = schedulers as [Scheduler];
+  const created = await cluster.settle(
     schedules.put({ scheduleId: "a", cron: "0 7 * * *", timeZone: "Europe/Berlin", run: { graph: "steps" } }),
   );
-  expect(new Date(made.nextMs).toISOString()).toBe("1970-01-01T06:00:00.000Z");
+  expect(new Date(created.nextMs).toISOString()).toBe("1970-01-01T06:00:00.000Z");
 });
 
 test("records an unknown graph as the schedule's problem, and keeps the schedule", async () => {
-  const { stage, keepers } = await open(1);
-  const [{ schedules }] = keepers as [Keeper];
-  await stage.do(schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "other" } }));
-  await stage.until(() => false, 1.5 * minuteMs);
-  const [told] = await stage.do(schedules.list());
-  expect(told).toMatchObject({ nextMs: 2 * minuteMs, problem: expect.stringContaining("other") });
+  const { cluster, schedulers } = await setUp(1);
+  const [{ schedules }] = schedulers as [Scheduler];
+  await cluster.settle(schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "other" } }));
+  await cluster.advance(1.5 * minuteMs);
+  const [schedule] = await cluster.settle(schedules.list());
+  expect(schedule).toMatchObject({ nextMs: 2 * minuteMs, problem: expect.stringContaining("other") });
 });
 
 test("an unreadable schedule does not block the others", async () => {
-  const { stage, keepers } = await open(1);
-  const [{ schedules }] = keepers as [Keeper];
+  const { cluster, schedulers } = await setUp(1);
+  const [{ schedules }] = schedulers as [Scheduler];
   const put = async (name: string, stored: object) => {
     const value = new TextEncoder().encode(JSON.stringify(stored));
-    await new MemorySaver({ store: stage.world.store }).putDocument({
+    await new MemorySaver({ store: cluster.world.store }).putDocument({
       key: `schedule/${name}`,
       version: name,
       expected: null,
@@ -105,9 +109,9 @@ test("an unreadable schedule does not block the others", async () => {
   };
   await put("a-newer", { format: 9, what: "a later version knows" });
   await put("b-broken", { format: 1, value: { scheduleId: "b-broken", nextMs: -9e15, run: { graph: "steps" } } });
-  await stage.do(schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "steps" } }));
-  await stage.until(() => false, 2.5 * minuteMs);
-  expect(idsOf(stage)).toEqual([1, 2].map(minute));
+  await cluster.settle(schedules.put({ scheduleId: "clock", cron: "* * * * *", run: { graph: "steps" } }));
+  await cluster.advance(2.5 * minuteMs);
+  expect(idsOf(cluster)).toEqual([1, 2].map(minute));
 });
 
 test.each([
@@ -123,9 +127,9 @@ test.each([
   [{ atMs: 5, run: {} }, "run.graph"],
   [{ atMs: 5, scheduleId: "" }, "scheduleId"],
 ])("rejects %j", async (fields, field) => {
-  const { stage, keepers } = await open(1);
+  const { cluster, schedulers } = await setUp(1);
   const request = { scheduleId: "a", run: { graph: "steps" }, ...fields } as unknown as Parameters<Schedules["put"]>[0];
-  await expect(stage.do(keepers[0]!.schedules.put(request))).rejects.toMatchObject({
+  await expect(cluster.settle(schedulers[0]!.schedules.put(request))).rejects.toMatchObject({
     code: "InvalidArgument",
     details: { field },
   });

@@ -29,7 +29,7 @@ async function linesOf(saver: Saver, threadId: string): Promise<string[]> {
 }
 
 /** Wraps a saver so that its commit call number `at` is replaced by `instead`. */
-function breaking(saver: MemorySaver, at: number, instead: () => Promise<never>): MemorySaver {
+function failCommit(saver: MemorySaver, at: number, instead: () => Promise<never>): MemorySaver {
   let batches = 0;
   return new Proxy(saver, {
     get: (target, name) => {
@@ -43,7 +43,7 @@ function breaking(saver: MemorySaver, at: number, instead: () => Promise<never>)
 const tooBig = () => Promise.reject(new AgentmaticError("StateNotSerializable", "log: takes too much"));
 
 describe("the residency rule of a copy's destination", () => {
-  async function stage() {
+  async function setUp() {
     const store = new MemoryStore();
     const saver = new MemorySaver({ store, region: eu });
     const here = counter(saver, eu);
@@ -54,17 +54,17 @@ describe("the residency rule of a copy's destination", () => {
   }
 
   test("is unchanged when the copy is rejected", async () => {
-    const { saver, there } = await stage();
+    const { saver, there } = await setUp();
     await there.invoke({ n: 0 }, { threadId: "free" });
     await expect(copyThread(saver, "strict", { threadId: "free" })).rejects.toMatchObject({ code: "AlreadyExists" });
     expect((await there.invoke({ n: 120 }, { threadId: "free" })).n).toBe(240);
   });
 
   test("is rolled back after a truncated import or a store failure", async () => {
-    const { saver, there, rules } = await stage();
+    const { saver, there, rules } = await setUp();
     const lines = await linesOf(saver, "strict");
     await expect(importThread(saver, lines.slice(0, -1), { threadId: "free" })).rejects.toThrow(/truncated/);
-    const broken = breaking(saver, 2, async () => {
+    const broken = failCommit(saver, 2, async () => {
       expect(await rules.get("free")).toEqual({ regions: [eu] });
       return await tooBig();
     });
@@ -74,11 +74,11 @@ describe("the residency rule of a copy's destination", () => {
   });
 
   test("returns to its previous value, unless another writer has relied on it meanwhile", async () => {
-    const { saver, rules } = await stage();
+    const { saver, rules } = await setUp();
     await rules.narrow("a", { regions: [eu, us] });
-    await expect(copyThread(saver, "strict", { threadId: "a", to: breaking(saver, 2, tooBig) })).rejects.toThrow();
+    await expect(copyThread(saver, "strict", { threadId: "a", to: failCommit(saver, 2, tooBig) })).rejects.toThrow();
     expect(await rules.get("a")).toEqual({ regions: [eu, us] });
-    const relied = breaking(saver, 2, async () => {
+    const relied = failCommit(saver, 2, async () => {
       await rules.narrow("b", { regions: [eu] });
       return await tooBig();
     });
@@ -87,7 +87,7 @@ describe("the residency rule of a copy's destination", () => {
   });
 
   test("is inherited from the source when the copy succeeds", async () => {
-    const { saver, there } = await stage();
+    const { saver, there } = await setUp();
     await copyThread(saver, "strict", { threadId: "copy" });
     await expect(there.invoke({ n: 0 }, { threadId: "copy" })).rejects.toMatchObject({ code: "ResidencyViolation" });
   });
@@ -99,11 +99,11 @@ describe("a run on the destination of a failing import", () => {
     const graph = counter(saver);
     await graph.invoke({ n: 0 }, { threadId: "a" });
     const lines = await linesOf(saver, "a");
-    const cutOff = async function* () {
+    const truncated = async function* () {
       yield* lines.slice(0, 100);
       expect((await graph.invoke({ n: 0 }, { threadId: "b" })).n).toBe(120);
     };
-    await expect(importThread(saver, cutOff(), { threadId: "b" })).rejects.toThrow(/truncated/);
+    await expect(importThread(saver, truncated(), { threadId: "b" })).rejects.toThrow(/truncated/);
     const late = async function* () {
       yield* lines;
       await graph.invoke({ n: 0 }, { threadId: "c" });
@@ -117,7 +117,7 @@ describe("a run on the destination of a failing import", () => {
     const saver = new MemorySaver();
     await counter(saver).invoke({ n: 0 }, { threadId: "a" });
     let isActive: boolean | undefined;
-    const to = overrideMethods<Saver>(breaking(saver, 2, tooBig), {
+    const to = overrideMethods<Saver>(failCommit(saver, 2, tooBig), {
       async deleteThread(threadId, withRunId) {
         isActive ??= (await admitRun(saver, { threadId })).active;
         await saver.deleteThread(threadId, withRunId);
@@ -133,7 +133,7 @@ describe("a run on the destination of a failing import", () => {
     await counter(saver).invoke({ n: 0 }, { threadId: "a" });
     const copy = (to: Saver) => copyThread(saver, "a", { threadId: "b", runId: "copy", to });
     let second: unknown;
-    const to = overrideMethods<Saver>(breaking(saver, 2, tooBig), {
+    const to = overrideMethods<Saver>(failCommit(saver, 2, tooBig), {
       async deleteThread(threadId, withRunId) {
         if (second) return await saver.deleteThread(threadId, withRunId);
         second = await copy(saver).catch((thrown: unknown) => thrown);
@@ -150,7 +150,7 @@ describe("a run on the destination of a failing import", () => {
     const saver = new MemorySaver();
     await counter(saver).invoke({ n: 0 }, { threadId: "a" });
     const copy = (to: Saver) => copyThread(saver, "a", { threadId: "b", runId: "copy", to });
-    const to = overrideMethods<Saver>(breaking(saver, 2, tooBig), {
+    const to = overrideMethods<Saver>(failCommit(saver, 2, tooBig), {
       updateRun: (runId, next) => copy(saver).then(() => saver.updateRun(runId, next)),
     });
     await expect(copy(to)).rejects.toThrow(/takes too much/);
@@ -162,7 +162,7 @@ describe("a run on the destination of a failing import", () => {
     const graph = counter(saver);
     await graph.invoke({ n: 0 }, { threadId: "a" });
     let waiting: Promise<unknown> | undefined;
-    const broken = breaking(saver, 2, async () => {
+    const broken = failCommit(saver, 2, async () => {
       waiting = graph.invoke({ n: 0 }, { threadId: "b" }).catch((thrown: unknown) => thrown);
       const waits = async () => (await saver.listRuns({ threadId: "b", limit: 10 })).length === 2;
       await until(waits, { what: "the run to be queued" });
@@ -178,25 +178,25 @@ describe("a run on the destination of a failing import", () => {
     const saver = new MemorySaver();
     await counter(saver).invoke({ n: 0 }, { threadId: "a" });
     const updateRun = saver.updateRun.bind(saver);
-    const hadTurn: string[] = [];
+    const activated: string[] = [];
     saver.updateRun = async (runId, next) => {
-      if ((await saver.getRun(runId))?.active) hadTurn.push(runId);
+      if ((await saver.getRun(runId))?.active) activated.push(runId);
       return await updateRun(runId, next);
     };
-    const broken = breaking(saver, 2, async () => {
+    const broken = failCommit(saver, 2, async () => {
       await queueManyRuns(saver, "b");
       return await tooBig();
     });
     await expect(copyThread(saver, "a", { threadId: "b", to: broken, runId: "copy" })).rejects.toThrow(
       /takes too much/,
     );
-    expect(hadTurn).toEqual(["copy"]);
+    expect(activated).toEqual(["copy"]);
     expect(await saver.head("b")).toBeUndefined();
   });
 });
 
 describe("a thread whose only run was cancelled before its first step", () => {
-  async function stage() {
+  async function setUp() {
     const saver = new MemorySaver();
     const graph = counter(saver);
     await expect(graph.invoke({ n: 0 }, { threadId: "b", signal: AbortSignal.abort() })).rejects.toThrow();
@@ -205,7 +205,7 @@ describe("a thread whose only run was cancelled before its first step", () => {
   }
 
   test("can be copied, so a migration of all threads completes and can be repeated", async () => {
-    const { saver, threads } = await stage();
+    const { saver, threads } = await setUp();
     expect(threads).toEqual(["a", "b", "c"]);
     const to = new MemorySaver();
     for (let round = 0; round < 2; round++) {
@@ -218,7 +218,7 @@ describe("a thread whose only run was cancelled before its first step", () => {
   });
 
   test("can be the destination of a copy, and continues from the copied state", async () => {
-    const { saver, graph } = await stage();
+    const { saver, graph } = await setUp();
     await copyThread(saver, "a", { threadId: "b" });
     expect((await graph.invoke({ n: 120 }, { threadId: "b" })).n).toBe(240);
     await copyThread(saver, "b", { threadId: "d" });
@@ -228,7 +228,7 @@ describe("a thread whose only run was cancelled before its first step", () => {
 
 describe("a copy with a companion LangGraph thread", () => {
   /** Creates threads with the marker channel that indicates a companion thread. */
-  async function stage(threadIds: readonly string[]) {
+  async function setUp(threadIds: readonly string[]) {
     const saver = new MemorySaver();
     const graph = new StateGraph({ [langgraphFeed]: Annotation<number>() })
       .addNode("n", () => ({}))
@@ -242,7 +242,7 @@ describe("a copy with a companion LangGraph thread", () => {
   }
 
   test("does not delete newer data when it is retried after copying only the companion", async () => {
-    const { saver, graph, use } = await stage(["t", langgraphThread("t")]);
+    const { saver, graph, use } = await setUp(["t", langgraphThread("t")]);
     const state = { threadId: langgraphThread("copy"), runId: langgraphThread("own") };
     await copyThread(saver, langgraphThread("t"), state);
     for (const threadId of ["copy", state.threadId]) await use(threadId, 2);
@@ -253,7 +253,7 @@ describe("a copy with a companion LangGraph thread", () => {
   });
 
   test("keeps the companion when it is repeated after the source has advanced", async () => {
-    const { saver, use } = await stage(["t", langgraphThread("t")]);
+    const { saver, use } = await setUp(["t", langgraphThread("t")]);
     const copy = () => copyThread(saver, "t", { threadId: "copy", runId: "own" });
     await copy();
     await use("t", 2);
@@ -262,7 +262,7 @@ describe("a copy with a companion LangGraph thread", () => {
   });
 
   test("keeps the companion when the reply to its last commit is lost", async () => {
-    const { saver } = await stage(["t", langgraphThread("t")]);
+    const { saver } = await setUp(["t", langgraphThread("t")]);
     const commit = saver.commit.bind(saver);
     saver.commit = async (batch) => {
       const results = await commit(batch);
@@ -275,15 +275,15 @@ describe("a copy with a companion LangGraph thread", () => {
 
   test("without a runId leaves nothing behind after an outage in either thread", async () => {
     for (const at of [1, 2]) {
-      const { saver } = await stage(["t", langgraphThread("t")]);
-      const away = breaking(saver, at, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
-      await expect(copyThread(away, "t", { threadId: "copy" })).rejects.toThrow("away");
+      const { saver } = await setUp(["t", langgraphThread("t")]);
+      const unavailable = failCommit(saver, at, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
+      await expect(copyThread(unavailable, "t", { threadId: "copy" })).rejects.toThrow("away");
       await copyThread(saver, "t", { threadId: "copy" });
     }
   });
 
   test("rolls back the companion when the main thread cannot be copied", async () => {
-    const { saver } = await stage(["t", langgraphThread("t"), "copy"]);
+    const { saver } = await setUp(["t", langgraphThread("t"), "copy"]);
     await expect(copyThread(saver, "t", { threadId: "copy" })).rejects.toMatchObject({ code: "AlreadyExists" });
     expect(await saver.threads({ limit: 100 })).toEqual(["copy", langgraphThread("t"), "t"].sort());
   });
@@ -292,8 +292,8 @@ describe("a copy with a companion LangGraph thread", () => {
 test("does not export a partially imported thread", async () => {
   const [from, to] = [new MemorySaver(), new MemorySaver()];
   await counter(from).invoke({ n: 0 }, { threadId: "t" });
-  const away = breaking(to, 2, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
-  await expect(copyThread(from, "t", { to: away, runId: "own" })).rejects.toThrow("away");
+  const unavailable = failCommit(to, 2, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
+  await expect(copyThread(from, "t", { to: unavailable, runId: "own" })).rejects.toThrow("away");
   await expect(linesOf(to, "t")).rejects.toMatchObject({ code: "ThreadBusy" });
   // The export also fails if the import completes between its reads of the head and of the runs.
   const listRuns = to.listRuns.bind(to);
@@ -309,8 +309,8 @@ test("does not export a partially imported thread", async () => {
 test("resumes a copy after the source gained a run without a checkpoint", async () => {
   const [from, to] = [new MemorySaver(), new MemorySaver()];
   await counter(from).invoke({ n: 0 }, { threadId: "t", caller: "ann" });
-  const away = breaking(to, 2, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
-  await expect(copyThread(from, "t", { to: away, runId: "own" })).rejects.toThrow("away");
+  const unavailable = failCommit(to, 2, () => Promise.reject(new AgentmaticError("Unavailable", "away")));
+  await expect(copyThread(from, "t", { to: unavailable, runId: "own" })).rejects.toThrow("away");
   await admitRun(from, { threadId: "t", caller: "bob" });
   await copyThread(from, "t", { to, runId: "own" });
   expect((await counter(to).getState({ threadId: "t" }))?.values).toEqual({ n: 120 });

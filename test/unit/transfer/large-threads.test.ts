@@ -12,7 +12,7 @@ const mebibyte = 1024 * 1024;
 const list = () => Annotation<string[], string[]>({ reducer: (all, more) => [...all, ...more], default: () => [] });
 
 /** Builds a graph that appends 1 MiB per step, and writes 12 MiB once to each channel in `names`. */
-function grows(checkpointer: Saver, steps: number, names: readonly string[] = []) {
+function growingGraph(checkpointer: Saver, steps: number, names: readonly string[] = []) {
   const single = Object.fromEntries(names.map((name) => [name, Annotation<string>()]));
   return new StateGraph({ ...single, log: list(), n: Annotation<number>() })
     .addNode("add", ({ n }) => {
@@ -25,28 +25,28 @@ function grows(checkpointer: Saver, steps: number, names: readonly string[] = []
 }
 
 async function stateOf(saver: Saver, threadId: string): Promise<unknown> {
-  return (await grows(saver, 0).getState({ threadId }))?.values;
+  return (await growingGraph(saver, 0).getState({ threadId }))?.values;
 }
 
 describe("a list larger than the value size limit", { timeout: 60_000 }, () => {
   test("can be pruned, exported and imported, then extended, pruned and copied again", async () => {
     const saver = new MemorySaver();
-    await grows(saver, 24).invoke({ n: 0 }, { threadId: "t" });
-    const whole = await stateOf(saver, "t");
+    await growingGraph(saver, 24).invoke({ n: 0 }, { threadId: "t" });
+    const original = await stateOf(saver, "t");
     await saver.prune({ threadId: "t" });
     const lines: string[] = [];
     for await (const line of exportThread(saver, "t")) lines.push(line);
     const to = new MemorySaver();
     expect((await importThread(to, lines, { runId: "import" })).checkpoints).toBe(1);
     expect((await importThread(to, lines, { runId: "import" })).checkpoints).toBe(1);
-    expect(await stateOf(to, "t")).toEqual(whole);
-    const graph = grows(to, 0);
+    expect(await stateOf(to, "t")).toEqual(original);
+    const graph = growingGraph(to, 0);
     expect((await to.list({ threadId: "t", limit: 100 })).length).toBe(1);
     const { log } = await graph.invoke({ n: 24 }, { threadId: "t" });
     expect(log.length).toBe(25);
     await to.prune({ threadId: "t" });
-    const left = await to.commits({ threadId: "t", afterSeq: 0, limit: 100 });
-    expect(left.filter(({ hollow }) => !hollow).length).toBe(1);
+    const remaining = await to.commits({ threadId: "t", afterSeq: 0, limit: 100 });
+    expect(remaining.filter(({ hollow }) => !hollow).length).toBe(1);
     await copyThread(to, "t", { threadId: "again" });
     expect(await stateOf(to, "again")).toEqual(await stateOf(to, "t"));
   });
@@ -54,7 +54,7 @@ describe("a list larger than the value size limit", { timeout: 60_000 }, () => {
   test("is copied to SQLite along with values that together exceed the commit size limit", async () => {
     const names = ["a", "b", "c", "d", "e", "f"];
     const saver = new MemorySaver();
-    const graph = grows(saver, 8, names);
+    const graph = growingGraph(saver, 8, names);
     await graph.invoke({ n: 0 }, { threadId: "t" });
     await saver.prune({ threadId: "t", keepLast: 2 });
     await copyThread(saver, "t", { threadId: "copy" });
@@ -66,7 +66,7 @@ describe("a list larger than the value size limit", { timeout: 60_000 }, () => {
     await copyThread(saver, "t", { to });
     const { values } = (await graph.getState({ threadId: "t" }))!;
     expect((await graph.getState({ threadId: "copy" }))?.values).toEqual(values);
-    expect((await grows(to, 8, names).getState({ threadId: "t" }))?.values).toEqual(values);
+    expect((await growingGraph(to, 8, names).getState({ threadId: "t" }))?.values).toEqual(values);
     await to.close();
   });
 });

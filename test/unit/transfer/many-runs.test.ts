@@ -4,11 +4,11 @@ import { admitAndClaim, commitFinalStep } from "../../../src/testing/conformance
 import { readThread } from "../../../src/transfer/export/read-thread.ts";
 
 /** Reads a thread whose runs have inputs of these sizes, and returns the size of each page of runs. */
-async function pagesOf(inputBytes: readonly number[]): Promise<number[]> {
+async function pageSizes(inputBytes: readonly number[]): Promise<number[]> {
   const saver = new MemorySaver();
-  const callers = inputBytes.map((_, at) => String(at).padStart(5, "0"));
-  for (const [at, caller] of callers.entries()) {
-    const input = new Uint8Array(inputBytes[at]!);
+  const callers = inputBytes.map((_, index) => String(index).padStart(5, "0"));
+  for (const [index, caller] of callers.entries()) {
+    const input = new Uint8Array(inputBytes[index]!);
     await commitFinalStep(saver, await admitAndClaim(saver, { threadId: "t", runId: caller, caller, input }));
   }
   const listRuns = vi.spyOn(saver, "listRuns");
@@ -17,9 +17,9 @@ async function pagesOf(inputBytes: readonly number[]): Promise<number[]> {
 }
 
 test("an export finds every caller of thousands of runs in few pages", async () => {
-  expect((await pagesOf(Array(3_000).fill(10))).length).toBeLessThan(10);
+  expect((await pageSizes(Array(3_000).fill(10))).length).toBeLessThan(10);
 });
 
 test("an export does not grow its pages after it sees a large input", async () => {
-  expect(Math.max(...(await pagesOf([1024 * 1024, ...Array(300).fill(10)])))).toBe(50);
+  expect(Math.max(...(await pageSizes([1024 * 1024, ...Array(300).fill(10)])))).toBe(50);
 });

@@ -19,7 +19,7 @@ const replay = { ...(seed === undefined ? {} : { seed }), ...(path === undefined
 const list = () => Annotation<string[], string[]>({ reducer: (all, more) => [...all, ...more], default: () => [] });
 
 /** Builds a graph that appends enough per step to be stored as deltas, then interrupts in a subgraph. */
-function talk(checkpointer: MemorySaver, steps: number) {
+function chatGraph(checkpointer: MemorySaver, steps: number) {
   const inner = new StateGraph({ answer: Annotation<string>() })
     .addNode("ask", (_state, { interrupt }) => ({ answer: interrupt<string>("go on?") }))
     .addEdge(START, "ask")
@@ -33,7 +33,7 @@ function talk(checkpointer: MemorySaver, steps: number) {
     .compile({ name: "talk", checkpointer });
 }
 
-async function historyOf(graph: ReturnType<typeof talk>, threadId: string) {
+async function historyOf(graph: ReturnType<typeof chatGraph>, threadId: string) {
   const all = [];
   for await (const { values, next, config, tasks } of graph.getStateHistory({ threadId })) {
     const interrupts = tasks.flatMap((task) => task.interrupts.map(({ value }) => value));
@@ -51,13 +51,13 @@ async function linesOf(saver: MemorySaver, threadId: string): Promise<string[]> 
 describe("a thread that is exported and imported", () => {
   test("keeps its history, and its pending interrupt can be resumed in the new store", async () => {
     const [from, to] = [new MemorySaver(), new MemorySaver()];
-    const graph = talk(from, 60);
+    const graph = chatGraph(from, 60);
     await graph.invoke({ log: ["first"] }, { threadId: "t", maxSteps: 100 });
     const lines = await linesOf(from, "t");
     expect(JSON.parse(lines[0]!)).toMatchObject({ agentmatic: "thread", format: 1, threadId: "t" });
     const done = await importThread(to, lines, { threadId: "copy" });
     expect(done.checkpoints).toBe(lines.length - 2);
-    const copy = talk(to, 60);
+    const copy = chatGraph(to, 60);
     expect(await historyOf(copy, "copy")).toEqual(await historyOf(graph, "t"));
     const end = await copy.invoke(new Command({ resume: "yes" }), { threadId: "copy" });
     expect([end.log.length, end.answer]).toEqual([61, "yes"]);
@@ -68,13 +68,13 @@ describe("a thread that is exported and imported", () => {
     await fc.assert(
       fc.asyncProperty(fc.integer({ min: 1, max: 90 }), fc.integer({ min: 1, max: 40 }), async (steps, keepLast) => {
         const saver = new MemorySaver();
-        const graph = talk(saver, steps);
+        const graph = chatGraph(saver, steps);
         await graph.invoke({ log: ["first"] }, { threadId: "t", maxSteps: 100 });
         await saver.prune({ threadId: "t", keepLast });
         await copyThread(saver, "t", { threadId: "copy" });
         expect(await historyOf(graph, "copy")).toEqual(await historyOf(graph, "t"));
-        const left = await saver.commits({ threadId: "copy", afterSeq: 0, limit: 1_000 });
-        expect(left.some(({ hollow }) => hollow)).toBe(false);
+        const remaining = await saver.commits({ threadId: "copy", afterSeq: 0, limit: 1_000 });
+        expect(remaining.some(({ hollow }) => hollow)).toBe(false);
         for (const threadId of ["t", "copy"]) {
           const end = await graph.invoke(new Command({ resume: "yes" }), { threadId });
           expect([end.log.length, end.answer]).toEqual([steps + 1, "yes"]);
@@ -86,7 +86,7 @@ describe("a thread that is exported and imported", () => {
 
   test("does not grow excessively when many checkpoints remain after a prune", async () => {
     const saver = new MemorySaver();
-    await talk(saver, 600).invoke({ log: [] }, { threadId: "t", maxSteps: 1_000 });
+    await chatGraph(saver, 600).invoke({ log: [] }, { threadId: "t", maxSteps: 1_000 });
     await saver.prune({ threadId: "t", keepLast: 300 });
     const to = new MemorySaver();
     await copyThread(saver, "t", { to });
@@ -96,7 +96,7 @@ describe("a thread that is exported and imported", () => {
       return parts.flatMap((part) => Object.values(part)).reduce((sum, { length }) => sum + length, 0);
     };
     expect(await bytes(to)).toBeLessThan(3 * (await bytes(saver)));
-    expect(await historyOf(talk(to, 600), "t")).toEqual(await historyOf(talk(saver, 600), "t"));
+    expect(await historyOf(chatGraph(to, 600), "t")).toEqual(await historyOf(chatGraph(saver, 600), "t"));
   });
 
   test("keeps its residency rule, and is rejected by a store outside it", async () => {
@@ -118,7 +118,7 @@ describe("a thread that is exported and imported", () => {
 describe("an import", () => {
   async function exported() {
     const saver = new MemorySaver();
-    await talk(saver, 3).invoke({ log: [] }, { threadId: "t" });
+    await chatGraph(saver, 3).invoke({ log: [] }, { threadId: "t" });
     return { saver, lines: await linesOf(saver, "t") };
   }
 
@@ -169,10 +169,10 @@ describe("an import", () => {
       /checkpoint .+ twice/,
     ],
     ["that is empty", () => [], /begin with a header/],
-  ])("rejects an export %s and stores nothing", async (_what, spoil, message) => {
+  ])("rejects an export %s and stores nothing", async (_what, corrupt, message) => {
     const { lines } = await exported();
     const to = new MemorySaver();
-    await expect(importThread(to, spoil(lines))).rejects.toThrow(message);
+    await expect(importThread(to, corrupt(lines))).rejects.toThrow(message);
     expect(await to.head("t")).toBeUndefined();
     expect(await to.threads({ limit: 1 })).toEqual([]);
     await importThread(to, lines);
@@ -181,11 +181,11 @@ describe("an import", () => {
 
   test("resumes after a crash, and is idempotent once complete", async () => {
     const saver = new MemorySaver();
-    await talk(saver, 120).invoke({ log: [] }, { threadId: "t", maxSteps: 200 });
+    await chatGraph(saver, 120).invoke({ log: [] }, { threadId: "t", maxSteps: 200 });
     const lines = await linesOf(saver, "t");
     const to = new MemorySaver();
     let batches = 0;
-    const dies = new Proxy(to, {
+    const crashing = new Proxy(to, {
       get: (target, name) => {
         if (name === "commit") batches++;
         if (batches > 1) return () => Promise.reject(new Error("the process is gone"));
@@ -193,17 +193,17 @@ describe("an import", () => {
         return typeof value === "function" ? value.bind(target) : value;
       },
     });
-    await expect(importThread(dies, lines, { runId: "import-1" })).rejects.toThrow("the process is gone");
+    await expect(importThread(crashing, lines, { runId: "import-1" })).rejects.toThrow("the process is gone");
     const half = (await to.head("t"))!;
     expect(half.seq).toBeGreaterThan(0);
     await expect(importThread(to, lines, { runId: "import-2" })).rejects.toMatchObject({ code: "AlreadyExists" });
     const done = await importThread(to, lines, { runId: "import-1" });
-    await talk(to, 120).invoke(new Command({ resume: "yes" }), { threadId: "t" });
+    await chatGraph(to, 120).invoke(new Command({ resume: "yes" }), { threadId: "t" });
     expect(await importThread(to, lines, { runId: "import-1" })).toEqual(done);
     await to.deleteThread("t");
     await importThread(to, lines, { runId: "import-1" });
     expect((await to.commits({ threadId: "t", afterSeq: 0, limit: 1_000 })).length).toBe(done.checkpoints);
-    expect(await historyOf(talk(to, 120), "t")).toEqual(await historyOf(talk(saver, 120), "t"));
+    expect(await historyOf(chatGraph(to, 120), "t")).toEqual(await historyOf(chatGraph(saver, 120), "t"));
   });
 
   test("limits the bytes per commit batch, counting both values and deltas", async () => {
@@ -215,7 +215,7 @@ describe("an import", () => {
       .compile({ checkpointer: saver, maxSteps: 100 });
     await graph.invoke({ n: 0 }, { threadId: "t" });
     const sizes: number[] = [];
-    const to = watched(new MemorySaver(), "commit", (batch: readonly Commit[]) => {
+    const to = beforeCall(new MemorySaver(), "commit", (batch: readonly Commit[]) => {
       // A single commit may exceed the batch limit.
       if (batch.length === 1) return;
       const parts = batch.flatMap(({ checkpoint }) => [checkpoint?.values ?? {}, checkpoint?.changes ?? {}]);
@@ -228,7 +228,7 @@ describe("an import", () => {
 
   test("rejects a checkpoint that references a delta as a full value, and stores nothing", async () => {
     const saver = new MemorySaver();
-    await talk(saver, 12).invoke({ log: [] }, { threadId: "t" });
+    await chatGraph(saver, 12).invoke({ log: [] }, { threadId: "t" });
     const lines = await linesOf(saver, "t");
     const at = lines.findLastIndex((line) => JSON.parse(line).checkpoint?.deltas?.log);
     const commit = JSON.parse(lines[at]!);
@@ -240,43 +240,46 @@ describe("an import", () => {
 });
 
 /** Wraps a saver so that `before` runs ahead of each call to `method`. */
-function watched(saver: MemorySaver, method: "commits" | "commit", before: (given: never) => unknown): MemorySaver {
+function beforeCall(saver: MemorySaver, method: "commits" | "commit", before: (args: never) => unknown): MemorySaver {
   return new Proxy(saver, {
     get: (target, name) => {
       const value: unknown = Reflect.get(target, name, target);
       if (typeof value !== "function") return value;
       if (name !== method) return value.bind(target);
-      return async (...given: unknown[]) => {
-        await before(given[0] as never);
-        return await value.apply(target, given);
+      return async (...args: unknown[]) => {
+        await before(args[0] as never);
+        return await value.apply(target, args);
       };
     },
   });
 }
 
 describe("a copy that is disrupted", () => {
-  async function long() {
+  async function setUpLongThread() {
     const saver = new MemorySaver();
-    await talk(saver, 120).invoke({ log: [] }, { threadId: "t", maxSteps: 200 });
-    await talk(saver, 120).invoke(new Command({ resume: "yes" }), { threadId: "t" });
+    await chatGraph(saver, 120).invoke({ log: [] }, { threadId: "t", maxSteps: 200 });
+    await chatGraph(saver, 120).invoke(new Command({ resume: "yes" }), { threadId: "t" });
     return { saver, to: new MemorySaver() };
   }
 
-  test.each([undefined, "copy-1"])("fails with Conflict and leaves nothing when the source is deleted (runId %s)", async (runId) => {
-    const { saver, to } = await long();
-    let pages = 0;
-    const gone = watched(saver, "commits", () => (++pages === 3 ? saver.deleteThread("t") : undefined));
-    const copied = copyThread(gone, "t", { to, ...(runId === undefined ? {} : { runId }) });
-    await expect(copied).rejects.toMatchObject({ code: "Conflict" });
-    expect(pages).toBe(3);
-    expect([await to.head("t"), await to.listRuns({ limit: 10 })]).toEqual([undefined, []]);
-  });
+  test.each([undefined, "copy-1"])(
+    "fails with Conflict and leaves nothing when the source is deleted (runId %s)",
+    async (runId) => {
+      const { saver, to } = await setUpLongThread();
+      let pages = 0;
+      const deleted = beforeCall(saver, "commits", () => (++pages === 3 ? saver.deleteThread("t") : undefined));
+      const copied = copyThread(deleted, "t", { to, ...(runId === undefined ? {} : { runId }) });
+      await expect(copied).rejects.toMatchObject({ code: "Conflict" });
+      expect(pages).toBe(3);
+      expect([await to.head("t"), await to.listRuns({ limit: 10 })]).toEqual([undefined, []]);
+    },
+  );
 
   test("fails with Conflict when the checkpoint being copied is pruned", async () => {
     const saver = new MemorySaver();
     const holding = await admitAndClaim(saver, { threadId: "t" });
     await commitStep(saver, holding, { values: { kept: bytes("kept") }, finish: finishOf(holding) });
-    const pruned = watched(saver, "commits", async () => {
+    const pruned = beforeCall(saver, "commits", async () => {
       await commitFinalStep(saver, { ...(await admitAndClaim(saver, { threadId: "t" })), versions: holding.versions });
       await saver.prune({ threadId: "t" });
     });
@@ -284,22 +287,22 @@ describe("a copy that is disrupted", () => {
   });
 
   test("is rolled back after a store failure if it has no runId to resume with", async () => {
-    const { saver, to } = await long();
+    const { saver, to } = await setUpLongThread();
     let batches = 0;
-    const fails = watched(to, "commit", () => {
+    const failing = beforeCall(to, "commit", () => {
       if (++batches === 2) throw new AgentmaticError("Unavailable", "out of reach");
     });
-    await expect(copyThread(saver, "t", { to: fails })).rejects.toMatchObject({ code: "Unavailable" });
+    await expect(copyThread(saver, "t", { to: failing })).rejects.toMatchObject({ code: "Unavailable" });
     expect([await to.head("t"), await to.listRuns({ limit: 10 })]).toEqual([undefined, []]);
   });
 
   test.each([100, 3])("does not resume after the source was pruned to %i checkpoints", async (keepLast) => {
-    const { saver, to } = await long();
+    const { saver, to } = await setUpLongThread();
     let batches = 0;
-    const fails = watched(to, "commit", () => {
+    const failing = beforeCall(to, "commit", () => {
       if (++batches === 2) throw new AgentmaticError("Unavailable", "out of reach");
     });
-    const copied = copyThread(saver, "t", { to: fails, runId: "copy-1" });
+    const copied = copyThread(saver, "t", { to: failing, runId: "copy-1" });
     await expect(copied).rejects.toMatchObject({ code: "Unavailable" });
     expect((await to.head("t"))?.seq).toBeGreaterThan(0);
     await saver.prune({ threadId: "t", keepLast });
@@ -307,6 +310,6 @@ describe("a copy that is disrupted", () => {
     await expect(again).rejects.toMatchObject({ code: "FailedPrecondition" });
     expect(await to.head("t")).toBeUndefined();
     await copyThread(saver, "t", { to, runId: "copy-2" });
-    expect(await historyOf(talk(to, 120), "t")).toEqual(await historyOf(talk(saver, 120), "t"));
+    expect(await historyOf(chatGraph(to, 120), "t")).toEqual(await historyOf(chatGraph(saver, 120), "t"));
   });
 });

@@ -19,49 +19,49 @@ import { Worker } from "../../../src/worker/worker.ts";
 import { replayable } from "../../support/seed.ts";
 
 /** Routes claimed threads through a checkpoint cache as a worker does, and checks each claim against the store. */
-class Box {
-  readonly hot: CheckpointCache;
+class CachingProcess {
+  readonly cache: CheckpointCache;
   readonly saver: Saver;
   readonly #plain: Saver;
   readonly #claims: Map<string, Saver> = new Map();
   reads = 0;
   hits = 0;
-  lose: () => boolean = () => false;
+  shouldFail: () => boolean = () => false;
 
   constructor(store: MemoryStore, limits = defaultCacheLimits) {
-    this.hot = new CheckpointCache(limits);
+    this.cache = new CheckpointCache(limits);
     this.#plain = new MemorySaver({ store });
-    const own: Partial<Saver> = {
+    const overrides: Partial<Saver> = {
       // Drop `claimer`, so that every claim goes through `claim` below.
       admit: ({ claimer: _, ...admission }) => this.#plain.admit(admission),
       claim: async (request) => await this.#claim(await this.#plain.claim(request)),
-      get: (threadId, ns, checkpointId) => this.#of(threadId).get(threadId, ns, checkpointId),
-      putWrites: (batch) => this.#of(batch[0]!.fence.threadId).putWrites(batch),
+      get: (threadId, ns, checkpointId) => this.#saverFor(threadId).get(threadId, ns, checkpointId),
+      putWrites: (batch) => this.#saverFor(batch[0]!.fence.threadId).putWrites(batch),
       commit: async (batch) => {
         const { fence, finish } = batch[0]!;
-        const results = await this.#of(fence.threadId).commit(batch);
+        const results = await this.#saverFor(fence.threadId).commit(batch);
         if (finish) this.#claims.delete(fence.threadId);
         return results;
       },
     };
-    this.saver = overlaid(this.#plain, own);
+    this.saver = withOverrides(this.#plain, overrides);
   }
 
-  #of(threadId: string): Saver {
+  #saverFor(threadId: string): Saver {
     return this.#claims.get(threadId) ?? this.#plain;
   }
 
   async #claim(claim: Claim): Promise<Claim> {
     const { threadId } = claim.fence;
-    const counted: Saver["get"] = (...which) => {
+    const counted: Saver["get"] = (...args) => {
       this.reads++;
-      return this.#plain.get(...which);
+      return this.#plain.get(...args);
     };
     const lossy = <Batch, Result>(write: (batch: Batch) => Promise<Result>) => {
       return async (batch: Batch): Promise<Result> => {
-        if (this.lose()) throw new AgentmaticError("Unavailable", "the store was not reached");
+        if (this.shouldFail()) throw new AgentmaticError("Unavailable", "the store was not reached");
         const result = await write(batch);
-        if (this.lose()) throw new AgentmaticError("Unavailable", "the answer was lost");
+        if (this.shouldFail()) throw new AgentmaticError("Unavailable", "the answer was lost");
         return result;
       };
     };
@@ -69,22 +69,22 @@ class Box {
       this.#plain.putWrites(batch),
     );
     const commit = lossy<readonly Commit[], readonly WriteResult[]>(async (batch) => this.#plain.commit(batch));
-    const through = this.hot.wrap(overlaid(this.#plain, { get: counted, putWrites, commit }), claim);
-    this.#claims.set(threadId, through);
+    const cached = this.cache.wrap(withOverrides(this.#plain, { get: counted, putWrites, commit }), claim);
+    this.#claims.set(threadId, cached);
     const before = this.reads;
     const checkpointId = claim.head.checkpointId;
     if (checkpointId !== null) {
-      expect(await through.get(threadId, "", checkpointId)).toEqual(await this.#plain.get(threadId, "", checkpointId));
+      expect(await cached.get(threadId, "", checkpointId)).toEqual(await this.#plain.get(threadId, "", checkpointId));
       if (this.reads === before) this.hits++;
     }
     return claim;
   }
 }
 
-function overlaid(saver: Saver, own: Partial<Saver>): Saver {
+function withOverrides(saver: Saver, overrides: Partial<Saver>): Saver {
   return new Proxy(saver, {
     get: (target, name) => {
-      if (Object.hasOwn(own, name)) return Reflect.get(own, name);
+      if (Object.hasOwn(overrides, name)) return Reflect.get(overrides, name);
       const value: unknown = Reflect.get(target, name, target);
       return typeof value === "function" ? value.bind(target) : value;
     },
@@ -119,9 +119,9 @@ function graphOver(checkpointer: Saver) {
 test("cached checkpoints match the store after random runs, updates, prunes and lost writes", () =>
   replayable(async (random) => {
     const store = new MemoryStore();
-    const boxes = [new Box(store), new Box(store)];
-    for (const box of boxes) box.lose = () => random() < 0.02;
-    const graphs = boxes.map(({ saver }) => graphOver(saver));
+    const procs = [new CachingProcess(store), new CachingProcess(store)];
+    for (const proc of procs) proc.shouldFail = () => random() < 0.02;
+    const graphs = procs.map(({ saver }) => graphOver(saver));
     for (let n = 0; n < 150; n++) {
       const at = random() < 0.15 ? 1 : 0;
       const graph = graphs[at]!;
@@ -130,8 +130,8 @@ test("cached checkpoints match the store after random runs, updates, prunes and 
       const state = await graph.getState({ threadId });
       const waits = (state?.interrupts.length ?? 0) > 0;
       const dice = random();
-      if (dice < 0.05) await boxes[at]!.saver.deleteThread(threadId);
-      else if (dice < 0.1) await boxes[at]!.saver.prune({ threadId });
+      if (dice < 0.05) await procs[at]!.saver.deleteThread(threadId);
+      else if (dice < 0.1) await procs[at]!.saver.prune({ threadId });
       else if (state && dice < 0.2) await graph.updateState({ threadId }, { last: `edited ${n}` }, "left");
       else {
         const input = waits && random() < 0.7 ? new Command({ resume: `well ${n}` }) : { n };
@@ -140,7 +140,7 @@ test("cached checkpoints match the store after random runs, updates, prunes and 
         });
       }
     }
-    expect(boxes[0]!.hits).toBeGreaterThan(50);
+    expect(procs[0]!.hits).toBeGreaterThan(50);
   }));
 
 function counter(checkpointer: Saver) {
@@ -153,12 +153,12 @@ function counter(checkpointer: Saver) {
 
 test("reads from the store only after another process has written to the thread", async () => {
   const store = new MemoryStore();
-  const [here, there] = [new Box(store), new Box(store)];
+  const [here, there] = [new CachingProcess(store), new CachingProcess(store)];
   const thread = { threadId: "t" };
-  const run = async (box: Box) => {
-    const before = box.reads;
-    const { n } = await counter(box.saver).invoke({}, thread);
-    return { n, reads: box.reads - before };
+  const run = async (proc: CachingProcess) => {
+    const before = proc.reads;
+    const { n } = await counter(proc.saver).invoke({}, thread);
+    return { n, reads: proc.reads - before };
   };
   expect(await run(here)).toEqual({ n: 1, reads: 0 });
   expect(await run(here)).toEqual({ n: 2, reads: 0 });
@@ -174,26 +174,26 @@ test("reads from the store only after another process has written to the thread"
 });
 
 test("evicts the least recently used threads at the count and size limits", async () => {
-  const threads = new Box(new MemoryStore(), { ...defaultCacheLimits, maxThreads: 3 });
+  const threads = new CachingProcess(new MemoryStore(), { ...defaultCacheLimits, maxThreads: 3 });
   for (const threadId of ["a", "b", "c", "a", "d"]) await counter(threads.saver).invoke({}, { threadId });
-  expect(threads.hot.size).toBe(3);
+  expect(threads.cache.size).toBe(3);
   const before = threads.reads;
   await counter(threads.saver).invoke({}, { threadId: "a" });
   expect(threads.reads).toBe(before);
   await counter(threads.saver).invoke({}, { threadId: "b" });
   expect(threads.reads).toBe(before + 1);
 
-  const bytes = new Box(new MemoryStore(), { maxThreads: 100, maxBytes: 10_000, maxStateBytes: 5_000 });
+  const bytes = new CachingProcess(new MemoryStore(), { maxThreads: 100, maxBytes: 10_000, maxStateBytes: 5_000 });
   for (let n = 0; n < 20; n++) await counter(bytes.saver).invoke({ text: "x".repeat(2_000) }, { threadId: `t${n}` });
-  expect(bytes.hot.bytes).toBeLessThanOrEqual(10_000);
-  expect(bytes.hot.size).toBe(4);
+  expect(bytes.cache.bytes).toBeLessThanOrEqual(10_000);
+  expect(bytes.cache.size).toBe(4);
   await counter(bytes.saver).invoke({ text: "x".repeat(6_000) }, { threadId: "large" });
-  expect(bytes.hot.size).toBe(4);
+  expect(bytes.cache.size).toBe(4);
 });
 
 test("reads a lost worker's pending writes from the store even though the head is unchanged", async () => {
   const store = new MemoryStore();
-  const [here, lost] = [new Box(store), new Box(store)];
+  const [here, lost] = [new CachingProcess(store), new CachingProcess(store)];
   await counter(here.saver).invoke({}, { threadId: "t" });
   const graph = { name: "counter", version: "1" };
   const fields = { threadId: "t", graph, kind: "input" as const, input: encodeValue({}), maxSteps: 9 };
@@ -210,25 +210,25 @@ test("reads a lost worker's pending writes from the store even though the head i
 });
 
 test("bypasses the cache after the store is restored from a backup, even with a consecutive epoch", async () => {
-  const box = new Box(new MemoryStore());
-  await counter(box.saver).invoke({}, { threadId: "t" });
-  const head = (await box.saver.head("t"))!;
+  const proc = new CachingProcess(new MemoryStore());
+  await counter(proc.saver).invoke({}, { threadId: "t" });
+  const head = (await proc.saver.head("t"))!;
   const claim = (commitId: string) => ({ fence: { threadId: "t", epoch: 2 }, head: { ...head, commitId } }) as Claim;
   const read: string[] = [];
   const get: Saver["get"] = async (threadId) => void read.push(threadId);
-  const saver = overlaid(box.saver, { get });
-  expect(await box.hot.wrap(saver, claim("another")).get("t", "")).toBeUndefined();
+  const saver = withOverrides(proc.saver, { get });
+  expect(await proc.cache.wrap(saver, claim("another")).get("t", "")).toBeUndefined();
   expect(read).toEqual(["t"]);
 });
 
 test("a worker's second run of a thread reads no checkpoint from a shared store", async () => {
   let reads = 0;
   const memory = new MemorySaver();
-  const get: Saver["get"] = (...which) => {
+  const get: Saver["get"] = (...args) => {
     reads++;
-    return memory.get(...which);
+    return memory.get(...args);
   };
-  const saver = overlaid(memory, { get, shared: true });
+  const saver = withOverrides(memory, { get, shared: true });
   const worker = new Worker({ graphs: [counter(memory).plan], saver, ports: systemPorts });
   await worker.start();
   const run = { type: "new", runId: "", threadId: "t", graph: "counter", input: {}, maxSteps: 0, events: [] } as const;

@@ -18,17 +18,17 @@ test("divides free slots evenly and rotates the remainder", () => {
 });
 
 test("rarely updates the permits of idle coordinators, and grants no slot twice", () => {
-  let told = 0;
+  let updates = 0;
   let before: readonly number[] = [];
   for (let free = 48; free >= 0; free--) {
     const parts = allocatePermits(free, [true, false, false], 0);
     expect(parts.reduce((sum, part) => sum + part, 0)).toBe(free);
     expect(parts[0]).toBeGreaterThanOrEqual(Math.floor(free / 3));
-    told += parts.filter((part, index) => index > 0 && part !== before[index]).length;
+    updates += parts.filter((part, index) => index > 0 && part !== before[index]).length;
     before = parts;
   }
   // Each of the two idle coordinators sees 16, 8, 4, 2, 1 and 0.
-  expect(told).toBe(2 * 6);
+  expect(updates).toBe(2 * 6);
   expect(allocatePermits(10, [false], 0)).toEqual([10]);
   expect(allocatePermits(48, [false, false, false], 0)).toEqual([16, 16, 16]);
   for (let index = 0; index < 4; index++) {

@@ -59,23 +59,25 @@ test("a coordinator that does not ask for packed tokens gets ordinary events", a
   const cluster = new TestCluster(
     stepsGraph((name, ctx) => [...name].map((delta) => ctx.streamMessage({ delta }, {}))),
   );
-  const { worker, proc } = await cluster.worker("w0");
+  const { addWorker, proc } = await cluster.addWorker("w0");
   const received: RunEvent[] = [];
   async function* asReleased(frames: AsyncIterable<ToWorker>): AsyncIterable<ToWorker> {
     for await (const frame of frames) yield frame.type === "hello" ? { ...frame, takesPackedTokens: false } : frame;
   }
   const endpoint: WorkerEndpoint = {
-    describe: () => worker.endpoint.describe(),
-    execute: (run, signal) => worker.endpoint.execute(run, signal),
+    describe: () => addWorker.endpoint.describe(),
+    execute: (run, signal) => addWorker.endpoint.execute(run, signal),
     async *link(inbound, signal) {
-      for await (const frame of worker.endpoint.link(asReleased(inbound), signal)) {
+      for await (const frame of addWorker.endpoint.link(asReleased(inbound), signal)) {
         if (frame.type === "events") received.push(...frame.events);
         yield frame;
       }
     },
   };
   cluster.world.endpoints.set("w0", { endpoint, proc });
-  const { end } = await cluster.do(cluster.lead().coordinator.start(cluster.request({ events: ["messages"] })));
-  await cluster.do(end);
+  const { end } = await cluster.settle(
+    cluster.addCoordinator().coordinator.start(cluster.request({ events: ["messages"] })),
+  );
+  await cluster.settle(end);
   expect(received.map(deltaOf)).toEqual([..."onetwothree"]);
 });

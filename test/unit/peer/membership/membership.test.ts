@@ -12,7 +12,9 @@ describe("bootstrap", () => {
     expect(() => parseInitialCluster(["a:1", "b:1"])).toThrow(/^peers: two/);
     expect(() => parseInitialCluster([])).toThrow(/peers/);
     expect(() => parseInitialCluster(["a:1", "b:1", "a:1"])).toThrow(/twice/);
-    expect(() => parseInitialCluster(Array.from({ length: 10 }, (_, at) => `peer-${at}:1`))).toThrow(/^peers: .*9.*10/);
+    expect(() => parseInitialCluster(Array.from({ length: 10 }, (_, index) => `peer-${index}:1`))).toThrow(
+      /^peers: .*9.*10/,
+    );
     expect(parseInitialCluster(["b:1", "c:1", "a:1"])).toEqual(parseInitialCluster(["a:1", "b:1", "c:1"]));
   });
 
@@ -31,21 +33,21 @@ describe("bootstrap", () => {
 
   it("a peer that lost its data cannot vote under its old ID, and rejoins with a new one", async () => {
     const cluster = new Cluster(3);
-    const [one, two, three] = await cluster.startAll();
-    for (const lost of [one!, two!]) cluster.kill(lost);
-    cluster.disks.delete(one!.address);
-    const wiped = await cluster.start(one!.address);
+    const [peer1, peer2, peer3] = await cluster.startAll();
+    for (const lost of [peer1!, peer2!]) cluster.kill(lost);
+    cluster.disks.delete(peer1!.address);
+    const wiped = await cluster.start(peer1!.address);
     await cluster.ports.advance(10_000);
     expect(wiped.peer.status.problem).toMatch(/lost its data.*agentmatic peers remove peer-1:9090/);
     expect(cluster.leader).toBeUndefined();
-    const again = await cluster.start(two!.address);
+    const again = await cluster.start(peer2!.address);
     expect((await cluster.settle(wiped.peer.failure)).code).toBe("FailedPrecondition");
 
     cluster.kill(wiped);
     await cluster.settle(cluster.enter(again));
-    await cluster.settle(three!.peer.remove(one!.address));
-    await cluster.settle(three!.peer.add(one!.address));
-    const restarted = await cluster.start(one!.address);
+    await cluster.settle(peer3!.peer.remove(peer1!.address));
+    await cluster.settle(peer3!.peer.add(peer1!.address));
+    const restarted = await cluster.start(peer1!.address);
     await cluster.settle(cluster.enter(restarted));
     expect(restarted.peer.status.id).toBe(4);
   });
@@ -55,13 +57,13 @@ describe("bootstrap", () => {
     await cluster.startAll();
     const foreign = await cluster.start("peer-4:9090", [...cluster.addresses.slice(1), "peer-4:9090"], { zone: "eu" });
     expect(await cluster.settle(foreign.peer.failure)).toMatchObject({ code: "ResidencyViolation" });
-    const stranger = await cluster.start("peer-5:9090", [...cluster.addresses, "peer-5:9090"]);
-    expect((await cluster.settle(stranger.peer.failure)).message).toMatch(/agentmatic peers add peer-5:9090/);
+    const nonMember = await cluster.start("peer-5:9090", [...cluster.addresses, "peer-5:9090"]);
+    expect((await cluster.settle(nonMember.peer.failure)).message).toMatch(/agentmatic peers add peer-5:9090/);
 
-    const unsure = new Cluster(3);
-    const one = await unsure.start(unsure.addresses[0]!);
-    await unsure.start(unsure.addresses[1]!, ["peer-1:9090", "peer-2:9090", "peer-7:9090"]);
-    expect(await unsure.until(() => /same --peers/.test(one.peer.status.problem ?? ""))).toBe(true);
+    const mismatched = new Cluster(3);
+    const peer1 = await mismatched.start(mismatched.addresses[0]!);
+    await mismatched.start(mismatched.addresses[1]!, ["peer-1:9090", "peer-2:9090", "peer-7:9090"]);
+    expect(await mismatched.until(() => /same --peers/.test(peer1.peer.status.problem ?? ""))).toBe(true);
   });
 
   it("does not bootstrap a second cluster on a claimed store unless newCluster is set", async () => {
@@ -93,13 +95,13 @@ describe("bootstrap", () => {
   });
 });
 
-describe("members", () => {
+describe("membership", () => {
   it("grows from one peer to three without ever having two voters", async () => {
     const cluster = new Cluster(1);
-    const [one] = await cluster.startAll();
+    const [peer1] = await cluster.startAll();
     const join = async (address: string): Promise<Process> => {
-      await cluster.settle(one!.peer.add(address));
-      const process = await cluster.start(address, [one!.address, "peer-2:9090", "peer-3:9090"]);
+      await cluster.settle(peer1!.peer.add(address));
+      const process = await cluster.start(address, [peer1!.address, "peer-2:9090", "peer-3:9090"]);
       await cluster.settle(cluster.enter(process));
       return process;
     };
@@ -109,8 +111,8 @@ describe("members", () => {
     await join("peer-3:9090");
     await cluster.ports.advance(3000);
     expect(await roles(cluster)).toEqual({ "peer-1": "leader", "peer-2": "voter", "peer-3": "voter" });
-    expect((await one!.peer.members()).map(({ load }) => load !== undefined)).toEqual([true, true, true]);
-    cluster.kill(one!);
+    expect((await peer1!.peer.members()).map(({ load }) => load !== undefined)).toEqual([true, true, true]);
+    cluster.kill(peer1!);
     await cluster.settle(cluster.living[0]!.peer.ownership.admit("run"));
   });
 
@@ -121,7 +123,7 @@ describe("members", () => {
     const learner = await cluster.start("peer-2:9090", [voter!.address, "peer-2:9090", "peer-3:9090"]);
     await cluster.settle(cluster.enter(learner));
     const disk = cluster.disks.get(voter!.address)!;
-    disk.cut = { at: disk.operations.length + 1, part: 0 };
+    disk.crash = { at: disk.operations.length + 1, part: 0 };
     voter!.peer.ownership.admit("lost").catch(() => {});
     await cluster.ports.advance(100);
     expect(learner.peer.status.runs).toBe(0);
@@ -152,14 +154,14 @@ describe("members", () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     await cluster.ports.advance(1000);
-    const [one, two] = cluster.followers;
-    const removal = cluster.leader!.peer.remove(one!.address);
+    const [peer1, peer2] = cluster.followers;
+    const removal = cluster.leader!.peer.remove(peer1!.address);
     await expect(cluster.settle(removal)).rejects.toThrow(/--force/);
-    cluster.kill(one!);
+    cluster.kill(peer1!);
     await cluster.ports.advance(1000);
-    await cluster.settle(cluster.leader!.peer.remove(one!.address));
+    await cluster.settle(cluster.leader!.peer.remove(peer1!.address));
     // Two voters tolerate no more failures than one, so this needs no force.
-    await cluster.settle(cluster.leader!.peer.remove(two!.address));
+    await cluster.settle(cluster.leader!.peer.remove(peer2!.address));
     expect(await roles(cluster)).toEqual({ [cluster.leader!.address.slice(0, 6)]: "leader" });
 
     const other = new Cluster(3);
@@ -192,17 +194,17 @@ describe("members", () => {
     const cluster = new Cluster(3);
     await cluster.startAll();
     const leader = cluster.leader!;
-    const [one, two] = cluster.followers;
+    const [peer1, peer2] = cluster.followers;
     await cluster.ports.advance(1000);
-    cluster.kill(one!);
+    cluster.kill(peer1!);
     await cluster.ports.advance(100);
-    for (const { peer } of [leader, two!]) {
-      const other = peer === leader.peer ? two! : leader;
-      await expect(cluster.settle(peer.remove(other.address))).rejects.toThrow(`unreachable: ${one!.address})`);
+    for (const { peer } of [leader, peer2!]) {
+      const other = peer === leader.peer ? peer2! : leader;
+      await expect(cluster.settle(peer.remove(other.address))).rejects.toThrow(`unreachable: ${peer1!.address})`);
     }
     await expect(cluster.settle(leader.peer.remove(leader.address))).rejects.toThrow(/remove itself/);
-    await cluster.settle(two!.peer.remove(one!.address));
-    await cluster.settle(two!.peer.ownership.admit("run"));
+    await cluster.settle(peer2!.peer.remove(peer1!.address));
+    await cluster.settle(peer2!.peer.ownership.admit("run"));
   });
 
   it("transfers leadership to a live member when the leader is removed", async () => {
@@ -218,58 +220,58 @@ describe("members", () => {
 
   it("stays available after a member with an invalid address is added", async () => {
     const cluster = new Cluster(3);
-    const [one] = await cluster.startAll();
-    await cluster.settle(one!.peer.add("nowhere"));
-    await cluster.settle(one!.peer.ownership.admit("run"));
-    await cluster.settle(one!.peer.remove("nowhere"));
+    const [peer1] = await cluster.startAll();
+    await cluster.settle(peer1!.peer.add("nowhere"));
+    await cluster.settle(peer1!.peer.ownership.admit("run"));
+    await cluster.settle(peer1!.peer.remove("nowhere"));
     expect(Object.keys(await roles(cluster))).toHaveLength(3);
   });
 
   it("does not promote a member that has never connected", async () => {
     const cluster = new Cluster(3);
-    const [one] = await cluster.startAll();
-    await cluster.settle(one!.peer.add("peer-4:9090"));
+    const [peer1] = await cluster.startAll();
+    await cluster.settle(peer1!.peer.add("peer-4:9090"));
     await cluster.ports.advance(10_000);
     expect((await roles(cluster))["peer-4"]).toBe("learner");
   });
 
   it("a returning member follows a leader that joined while it was down", async () => {
     const cluster = new Cluster(5);
-    const [away, asked, , , lost] = await cluster.startAll();
-    cluster.kill(away!);
+    const [offline, survivor, , , lost] = await cluster.startAll();
+    cluster.kill(offline!);
     cluster.kill(lost!);
     cluster.disks.delete(lost!.address);
-    await cluster.settle(asked!.peer.remove(lost!.address));
-    await cluster.settle(asked!.peer.add(lost!.address));
+    await cluster.settle(survivor!.peer.remove(lost!.address));
+    await cluster.settle(survivor!.peer.add(lost!.address));
     const restarted = await cluster.start(lost!.address);
     await cluster.settle(cluster.enter(restarted));
     expect(await cluster.until(() => restarted.peer.status.id === 6)).toBe(true);
     await cluster.ports.advance(1000);
-    await cluster.settle(asked!.peer.transfer(lost!.address));
-    await cluster.settle(cluster.enter(await cluster.start(away!.address)));
+    await cluster.settle(survivor!.peer.transfer(lost!.address));
+    await cluster.settle(cluster.enter(await cluster.start(offline!.address)));
   });
 
   it("a member that fell far behind catches up from a chunked snapshot", async () => {
     const cluster = new Cluster(3, 1, { segmentBytes: 100_000, snapshotBytes: 100_000 });
     await cluster.startAll();
-    const [away, ...others] = cluster.followers;
-    cluster.kill(away!);
+    const [offline, ...others] = cluster.followers;
+    cluster.kill(offline!);
     const long = "x".repeat(230);
     for (let round = 0; round < 3; round++) {
-      const runIds = Array.from({ length: 3000 }, (_, at) => `${long}-${round}-${at}`);
+      const runIds = Array.from({ length: 3000 }, (_, index) => `${long}-${round}-${index}`);
       await cluster.settle(Promise.all(runIds.map((runId) => others[0]!.peer.ownership.admit(runId))));
     }
-    const again = await cluster.start(away!.address);
+    const again = await cluster.start(offline!.address);
     await cluster.settle(cluster.enter(again));
     expect(again.peer.status.runs).toBe(9_000);
-    const names = [...cluster.disks.get(away!.address)!.files.keys()];
+    const names = [...cluster.disks.get(offline!.address)!.files.keys()];
     expect(names.some((name) => name.startsWith("snapshot-") && Number(name.slice("snapshot-".length)) > 1)).toBe(true);
   });
 });
 
 describe("closing the leader", () => {
   /** Waits for the first load reports, because the leader only picks a successor that has sent one. */
-  async function acquainted(size: number): Promise<Cluster> {
+  async function startWithLoadReports(size: number): Promise<Cluster> {
     const cluster = new Cluster(size);
     await cluster.startAll();
     await cluster.ports.advance(2000);
@@ -277,7 +279,7 @@ describe("closing the leader", () => {
   }
 
   it("transfers leadership to a live member first", async () => {
-    const cluster = await acquainted(5);
+    const cluster = await startWithLoadReports(5);
     const leader = cluster.leader!;
     // With equal logs, the first follower would otherwise be chosen.
     cluster.kill(cluster.followers[0]!);
@@ -289,7 +291,7 @@ describe("closing the leader", () => {
   });
 
   it("waits at most one second for an unresponsive successor", async () => {
-    const cluster = await acquainted(3);
+    const cluster = await startWithLoadReports(3);
     const leader = cluster.leader!;
     for (const { timers } of cluster.followers) timers.state = "frozen";
 

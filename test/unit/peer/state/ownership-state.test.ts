@@ -13,7 +13,7 @@ class Group {
     for (let id = 1; id <= members; id++) this.state.addMember(id, `peer-${id}:9090`);
   }
 
-  do(member: number, commands: readonly OwnershipCommand[], boot = 1): BatchOutcome | undefined {
+  apply(member: number, commands: readonly OwnershipCommand[], boot = 1): BatchOutcome | undefined {
     const seq = (this.#seqs.get(`${member} ${boot}`) ?? 0) + 1;
     this.#seqs.set(`${member} ${boot}`, seq);
     return this.state.apply(decodeBatch(encodeBatch({ member, boot, seq, commands })));
@@ -21,7 +21,7 @@ class Group {
 
   enter(member: number, name = `${member}`, boot = 1): BatchOutcome | undefined {
     const owner = { coordinatorId: `c${name}`, workerId: `w${name}`, region: "here" };
-    return this.do(member, [{ type: "enter", owner }], boot);
+    return this.apply(member, [{ type: "enter", owner }], boot);
   }
 }
 
@@ -37,16 +37,16 @@ describe("OwnershipState", () => {
     const group = new Group();
     for (const id of [1, 2]) group.enter(id);
     const assignment = { runId: "r", attempt: 1, workerId: "w2", coordinatorId: "c1", epoch: 1 };
-    expect(group.do(1, [assign("r", 1, "w2")])?.answers).toEqual([{ type: "assigned", assignment }]);
-    expect(group.do(2, [assign("r", 1, "w1")])?.answers).toEqual([{ type: "assigned", assignment }]);
+    expect(group.apply(1, [assign("r", 1, "w2")])?.answers).toEqual([{ type: "assigned", assignment }]);
+    expect(group.apply(2, [assign("r", 1, "w1")])?.answers).toEqual([{ type: "assigned", assignment }]);
     // The owning coordinator may reassign the same attempt, and any coordinator may assign the next one.
-    expect(group.do(1, [assign("r", 1, "w3")])?.answers).toEqual([
+    expect(group.apply(1, [assign("r", 1, "w3")])?.answers).toEqual([
       { type: "assigned", assignment: { ...assignment, workerId: "w3", epoch: 2 } },
     ]);
-    expect(group.do(2, [assign("r", 2, "w1")])?.answers).toMatchObject([
+    expect(group.apply(2, [assign("r", 2, "w1")])?.answers).toMatchObject([
       { type: "assigned", assignment: { coordinatorId: "c2", epoch: 3 } },
     ]);
-    expect(group.do(1, [assign("r", 1, "w3")])?.answers).toEqual([{ type: "refused", reason: "stale" }]);
+    expect(group.apply(1, [assign("r", 1, "w3")])?.answers).toEqual([{ type: "refused", reason: "stale" }]);
   });
 
   it("ignores duplicate batches", () => {
@@ -65,12 +65,12 @@ describe("OwnershipState", () => {
   it("spreads a dead process's runs evenly over the others, including its replacement", () => {
     const group = new Group();
     for (const id of [1, 2, 3]) group.enter(id);
-    group.do(
+    group.apply(
       1,
       ["a", "b", "c", "d", "e"].map((runId) => ({ type: "admit", runId })),
     );
-    group.do(2, [{ type: "admit", runId: "f" }]);
-    const gone = group.do(3, [{ type: "gone", coordinatorId: "c1" }]);
+    group.apply(2, [{ type: "admit", runId: "f" }]);
+    const gone = group.apply(3, [{ type: "gone", coordinatorId: "c1" }]);
     expect(gone?.departed).toEqual([{ coordinatorId: "c1", workerId: "w1" }]);
     expect(gone?.taken).toEqual(
       new Map([
@@ -79,7 +79,7 @@ describe("OwnershipState", () => {
       ]),
     );
     // A process that was declared dead while paused may not admit runs, which would have no owner.
-    expect(group.do(1, [{ type: "admit", runId: "g" }])?.answers).toEqual([{ type: "refused", reason: "gone" }]);
+    expect(group.apply(1, [{ type: "admit", runId: "g" }])?.answers).toEqual([{ type: "refused", reason: "gone" }]);
     const again = group.enter(2, "2b", 2);
     expect(again?.departed).toEqual([{ coordinatorId: "c2", workerId: "w2" }]);
     expect(again?.taken).toEqual(new Map([["c2b", ["b", "d", "f"]]]));
@@ -88,7 +88,7 @@ describe("OwnershipState", () => {
   it("gives ownerless runs to the next process that registers", () => {
     const group = new Group();
     group.enter(1);
-    group.do(1, [{ type: "admit", runId: "a" }, { type: "leave" }]);
+    group.apply(1, [{ type: "admit", runId: "a" }, { type: "leave" }]);
     expect(group.state.runs.size).toBe(1);
     expect(group.enter(2)?.taken).toEqual(new Map([["c2", ["a"]]]));
     expect(group.state.removeMember(2).departed).toEqual([{ coordinatorId: "c2", workerId: "w2" }]);
@@ -119,7 +119,7 @@ describe("OwnershipState", () => {
           copy = new Group(0);
           copy.state = decodeState(encodeState(group.state));
         }
-        const outcome = group.do(member, commands, boots[member]);
+        const outcome = group.apply(member, commands, boots[member]);
         if (copy) {
           const batch = { member, boot: boots[member]!, seq: group.state.members.get(member)!.seq, commands };
           expect(copy.state.apply(batch)).toEqual(outcome);

@@ -18,15 +18,15 @@ test("rejects the connection of a member that is removed during its handshake", 
   const state = new OwnershipState();
   for (const [index, address] of peers.entries()) state.addMember(index + 1, address);
   // A slow disk write keeps the handshake open.
-  const remembered = Promise.withResolvers<boolean>();
-  const asked = Promise.withResolvers<void>();
+  const verified = Promise.withResolvers<boolean>();
+  const verifying = Promise.withResolvers<void>();
   const verifyDisk = () => {
-    asked.resolve();
-    return remembered.promise;
+    verifying.resolve();
+    return verified.promise;
   };
   const identity = { hello: helloOf(1), isActive: true, verifyDisk };
   const ports = virtualPorts();
-  const none = () => undefined;
+  const noop = () => undefined;
   const network = new PeerNetwork({
     joinGuard: new JoinGuard(identity as unknown as MemberIdentity, parseInitialCluster(peers), () => state),
     failureDetector: new FailureDetector(ports),
@@ -36,22 +36,22 @@ test("rejects the connection of a member that is removed during its handshake", 
     ports,
     hello: () => identity.hello,
     loads: () => new Map(),
-    onMessage: none,
-    onDisconnect: none,
-    onUnreachable: none,
-    onConnectivityChange: none,
-    onSnapshot: none,
-    onRejected: none,
+    onMessage: noop,
+    onDisconnect: noop,
+    onUnreachable: noop,
+    onConnectivityChange: noop,
+    onSnapshot: noop,
+    onRejected: noop,
   });
   async function* frames(): AsyncGenerator<PeerFrame> {
     yield { type: "hello", hello: helloOf(3) };
     await new Promise(() => undefined);
   }
   const admitted = network.accept(frames()).next();
-  await asked.promise;
+  await verifying.promise;
   state.removeMember(3);
   network.setMembers(new Map([[1, peers[0]!]]), state.lastMemberId);
-  remembered.resolve(true);
+  verified.resolve(true);
   await expect(admitted).rejects.toMatchObject({
     code: "FailedPrecondition",
     message: expect.stringContaining("peer-3:9090 was removed"),

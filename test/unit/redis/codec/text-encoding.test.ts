@@ -32,12 +32,12 @@ test("round-trips bytes through well-formed text", () => {
 
 test("round-trips values and deltas with any name and content", () => {
   fc.assert(
-    fc.property(values, values, (full, pieces) => {
-      const stored = packText(full, pieces);
+    fc.property(values, values, (full, deltas) => {
+      const stored = packText(full, deltas);
       const again = new TextDecoder().decode(new TextEncoder().encode(stored));
       const read = unpackText(again);
       expect(Object.entries(read.values)).toEqual(Object.entries(full));
-      expect(Object.entries(read.changes)).toEqual(Object.entries(pieces));
+      expect(Object.entries(read.changes)).toEqual(Object.entries(deltas));
     }),
     settings,
   );

@@ -26,10 +26,10 @@ test.each([
   ["ERR max concurrent connections exceeded", "Unavailable", true],
   ["ERR unknown command 'EVALSHA', with args beginning with: 'abc'", "FailedPrecondition", false],
   ["ERR user_script:3: Script attempted to access nonexistent global", "Internal", false],
-])("maps %s to %s (retried: %s)", (text, code, lost) => {
-  const refusal = new ReplyError(text);
-  expect(isTransient(refusal)).toBe(lost);
-  expect(toSaverError("Redis", refusal)).toMatchObject({ code, details: { redis: refusal.prefix } });
+])("maps %s to %s (retried: %s)", (text, code, transient) => {
+  const reply = new ReplyError(text);
+  expect(isTransient(reply)).toBe(transient);
+  expect(toSaverError("Redis", reply)).toMatchObject({ code, details: { redis: reply.prefix } });
 });
 
 test("treats a connection error as transient, and keeps command arguments out of errors", () => {
@@ -39,6 +39,6 @@ test("treats a connection error as transient, and keeps command arguments out of
     code: "Unavailable",
     message: expect.stringContaining("ECONNRESET"),
   });
-  const told = toSaverError("Redis", new ReplyError('ERR unknown command, with args beginning with: "secret"'));
-  expect([told.message, String((told.cause as Error).message)].join(" ")).not.toContain("secret");
+  const error = toSaverError("Redis", new ReplyError('ERR unknown command, with args beginning with: "secret"'));
+  expect([error.message, String((error.cause as Error).message)].join(" ")).not.toContain("secret");
 });

@@ -8,8 +8,11 @@ import { RestTransport } from "../../../../adapters/redis/connection/rest-transp
 import { ReplyError } from "../../../../adapters/redis/connection/transport.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
 
-async function behind(answer: (body: string, to: ServerResponse) => void) {
-  const server = createServer(async (from, to) => answer(await text(from), to)).listen(0, "127.0.0.1");
+async function startGateway(respond: (body: string, response: ServerResponse) => void) {
+  const server = createServer(async (request, response) => respond(await text(request), response)).listen(
+    0,
+    "127.0.0.1",
+  );
   onTestFinished(() => void server.close().closeAllConnections());
   await once(server, "listening");
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
@@ -20,9 +23,9 @@ async function behind(answer: (body: string, to: ServerResponse) => void) {
 }
 
 test("does not batch calls beyond the request size limit", async () => {
-  const { call } = await behind((body, to) => {
-    if (Buffer.byteLength(body) > 2 ** 20) to.writeHead(413).end();
-    else to.end('[{"result":1}]');
+  const { call } = await startGateway((body, response) => {
+    if (Buffer.byteLength(body) > 2 ** 20) response.writeHead(413).end();
+    else response.end('[{"result":1}]');
   });
   expect(await Promise.all([call(400_000), call(700_000)])).toEqual([1, 1]);
   expect(await Promise.all([call(190_000, "語"), call(190_000, "語")])).toEqual([1, 1]);
@@ -33,16 +36,16 @@ test.each([
   [413, "<html><title>413 Request Entity Too Large</title></html>"],
   [400, '{"error":"ERR max request size exceeded"}'],
 ])("treats %s %s as a rejection, not an outage", async (status, body) => {
-  const { call } = await behind((_, to) => to.writeHead(status).end(body));
+  const { call } = await startGateway((_, response) => response.writeHead(status).end(body));
   await expect(call()).rejects.toBeInstanceOf(ReplyError);
 });
 
 test("does not treat a 502 as a rejection, since the command may have run", async () => {
-  const { call } = await behind((_, to) => to.writeHead(502).end("upstream response too large"));
+  const { call } = await startGateway((_, response) => response.writeHead(502).end("upstream response too large"));
   await expect(call()).rejects.not.toBeInstanceOf(ReplyError);
 });
 
 test("close() aborts an in-flight request", async () => {
-  const { transport, call } = await behind(() => void transport.close());
+  const { transport, call } = await startGateway(() => void transport.close());
   await expect(call()).rejects.toMatchObject({ code: "FailedPrecondition" });
 });

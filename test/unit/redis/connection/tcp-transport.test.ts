@@ -9,11 +9,11 @@ import { systemPorts } from "../../../../src/ports.ts";
 import { VirtualClock } from "../../../../src/testing/virtual-clock.ts";
 import { until } from "../../../support/wait.ts";
 
-const tries = 10;
+const attempts = 10;
 /** Nothing listens on port 1. Each attempt uses a different database, to simulate separate stores. */
 const urlOf = (index: number) => `redis://127.0.0.1:1/${index}`;
 
-async function ours(index: number): Promise<void> {
+async function connectWithTransport(index: number): Promise<void> {
   const options = { url: urlOf(index), timeoutMs: 1_000, ports: systemPorts };
   const transport = new TcpTransport(options);
   await expect(transport.command(["PING"])).rejects.toMatchObject({ code: "ECONNREFUSED" });
@@ -21,28 +21,28 @@ async function ours(index: number): Promise<void> {
 }
 
 /** `createClient()` rebuilds a class with every command for each URL, which is expensive. */
-async function driversOwn(index: number): Promise<void> {
+async function connectWithCreateClient(index: number): Promise<void> {
   const client = createClient({ url: urlOf(index), socket: { reconnectStrategy: false } });
   client.on("error", () => {});
   await expect(client.connect()).rejects.toMatchObject({ code: "ECONNREFUSED" });
 }
 
 test("a connection attempt uses less than half the CPU of createClient(), to keep mass reconnects cheap", async () => {
-  const [few, many] = [await timeOf(ours), await timeOf(driversOwn)];
-  expect(few / many).toBeLessThan(0.5);
+  const [transportCpu, driverCpu] = [await cpuTimeOf(connectWithTransport), await cpuTimeOf(connectWithCreateClient)];
+  expect(transportCpu / driverCpu).toBeLessThan(0.5);
 });
 
 /** Measures the CPU time of all attempts except the first, which loads the driver. */
-async function timeOf(attempt: (index: number) => Promise<void>): Promise<number> {
+async function cpuTimeOf(attempt: (index: number) => Promise<void>): Promise<number> {
   await attempt(0);
   const before = process.cpuUsage();
-  for (let index = 1; index <= tries; index++) await attempt(index);
+  for (let index = 1; index <= attempts; index++) await attempt(index);
   const { user, system } = process.cpuUsage(before);
   return user + system;
 }
 
 /** Creates a saver with a stopped clock, so that no timeout fires. */
-function timelessSaver(url: string, cluster = false): RedisSaver {
+function saverWithoutTimeouts(url: string, cluster = false): RedisSaver {
   return new RedisSaver({ url, cluster, ports: { ...systemPorts, timers: new VirtualClock() } });
 }
 
@@ -63,16 +63,16 @@ test.for([
   stack.defer(() => {
     for (const socket of sockets) socket.destroy();
   });
-  const saver = timelessSaver(`${scheme}://127.0.0.1:${await portOf(silent)}`, cluster);
-  const refused = expect(saver.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
+  const saver = saverWithoutTimeouts(`${scheme}://127.0.0.1:${await portOf(silent)}`, cluster);
+  const rejected = expect(saver.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
   await until(() => sockets.some(({ bytesRead }) => bytesRead > 0), { what: "the handshake to start" });
   await saver.close();
-  await refused;
+  await rejected;
   await until(() => sockets.every(({ closed }) => closed), { what: "the connection to close", timeoutMs: 2_000 });
 });
 
 test("sends the host name in TLS SNI, even after another transport connected without TLS", async () => {
-  await ours(0);
+  await connectWithTransport(0);
   const names: string[] = [];
   await using server = createTlsServer({
     SNICallback(name, done) {
@@ -80,10 +80,10 @@ test("sends the host name in TLS SNI, even after another transport connected wit
       done(new Error("no certificate"));
     },
   });
-  const saver = timelessSaver(`rediss://localhost:${await portOf(server)}`);
-  const refused = expect(saver.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
+  const saver = saverWithoutTimeouts(`rediss://localhost:${await portOf(server)}`);
+  const rejected = expect(saver.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
   await until(() => names.length > 0, { what: "the SNI name" });
   await saver.close();
-  await refused;
+  await rejected;
   expect(names).toEqual(["localhost"]);
 });

@@ -14,12 +14,12 @@ const codeOf = (call: Promise<unknown>) =>
   );
 
 /** Creates a client with two connections, and preloads the SDK because that takes real time. */
-async function staged() {
+async function setUp() {
   const ports = virtualPorts();
-  const stage = { requests: 0, answer: async (): Promise<unknown> => ({ ETag: "tag" }) };
+  const fixture = { requests: 0, respond: async (): Promise<unknown> => ({ ETag: "tag" }) };
   const send = () => {
-    stage.requests += 1;
-    return stage.answer();
+    fixture.requests += 1;
+    return fixture.respond();
   };
   const client = new BucketClient({
     bucket: "runs",
@@ -29,71 +29,71 @@ async function staged() {
     ports,
   });
   await client.get("key");
-  stage.requests = 0;
-  const many = (count: number) => Promise.all(Array.from({ length: count }, () => codeOf(client.get("key"))));
-  return Object.assign(stage, { ports, clock: ports.clock, client, many });
+  fixture.requests = 0;
+  const getMany = (count: number) => Promise.all(Array.from({ length: count }, () => codeOf(client.get("key"))));
+  return Object.assign(fixture, { ports, clock: ports.clock, client, getMany });
 }
 
 test("all queued calls time out when the endpoint hangs and ignores abort signals", async () => {
-  const stage = await staged();
-  stage.answer = () => new Promise(() => {});
-  expect(new Set(await stage.clock.settle(stage.many(100)))).toEqual(new Set(["Unavailable"]));
-  expect(stage.clock.monotonicMs()).toBeLessThan(10 * timeoutMs);
+  const fixture = await setUp();
+  fixture.respond = () => new Promise(() => {});
+  expect(new Set(await fixture.clock.settle(fixture.getMany(100)))).toEqual(new Set(["Unavailable"]));
+  expect(fixture.clock.monotonicMs()).toBeLessThan(10 * timeoutMs);
 });
 
 test("retries a connection reset immediately once, then backs off", async () => {
-  const stage = await staged();
+  const fixture = await setUp();
   const times: number[] = [];
-  stage.answer = () => {
-    times.push(stage.clock.monotonicMs());
+  fixture.respond = () => {
+    times.push(fixture.clock.monotonicMs());
     return Promise.reject(Object.assign(new Error("socket hang up"), { code: "ECONNRESET" }));
   };
-  expect(await stage.clock.settle(stage.many(1))).toEqual(["Unavailable"]);
+  expect(await fixture.clock.settle(fixture.getMany(1))).toEqual(["Unavailable"]);
   expect(times.slice(1).map((ms, before) => ms > times[before]!)).toEqual([false, true, true]);
 });
 
 test("does not time out calls in a queue that makes progress, even after an earlier timeout", async () => {
-  const stage = await staged();
-  stage.answer = () => new Promise(() => {});
-  await stage.clock.settle(stage.many(1));
-  stage.requests = 0;
-  stage.answer = () => sleep(stage.ports.timers, timeoutMs / 2).then(() => ({ ETag: "tag" }));
-  expect(new Set(await stage.clock.settle(stage.many(100)))).toEqual(new Set(["answered"]));
-  expect(stage.requests).toBe(100);
+  const fixture = await setUp();
+  fixture.respond = () => new Promise(() => {});
+  await fixture.clock.settle(fixture.getMany(1));
+  fixture.requests = 0;
+  fixture.respond = () => sleep(fixture.ports.timers, timeoutMs / 2).then(() => ({ ETag: "tag" }));
+  expect(new Set(await fixture.clock.settle(fixture.getMany(100)))).toEqual(new Set(["answered"]));
+  expect(fixture.requests).toBe(100);
 });
 
 test("a few hung requests do not fail the calls queued behind them", async () => {
-  const stage = await staged();
-  stage.answer = () =>
-    stage.requests % 20 === 0
+  const fixture = await setUp();
+  fixture.respond = () =>
+    fixture.requests % 20 === 0
       ? new Promise(() => {})
-      : sleep(stage.ports.timers, timeoutMs / 10).then(() => ({ ETag: "tag" }));
-  expect(new Set(await stage.clock.settle(stage.many(200)))).toEqual(new Set(["answered"]));
-  expect(stage.requests).toBeLessThan(220);
+      : sleep(fixture.ports.timers, timeoutMs / 10).then(() => ({ ETag: "tag" }));
+  expect(new Set(await fixture.clock.settle(fixture.getMany(200)))).toEqual(new Set(["answered"]));
+  expect(fixture.requests).toBeLessThan(220);
 });
 
 test("fails a delete that S3 does not confirm", async () => {
-  const stage = await staged();
-  stage.answer = async () => ({ $metadata: { httpStatusCode: 200 } });
+  const fixture = await setUp();
+  fixture.respond = async () => ({ $metadata: { httpStatusCode: 200 } });
   for (const keys of [["a"], ["a", "b"]])
-    expect(await stage.clock.settle(codeOf(stage.client.delete(keys)))).toBe("Unavailable");
+    expect(await fixture.clock.settle(codeOf(fixture.client.delete(keys)))).toBe("Unavailable");
 });
 
 test("close() aborts in-flight calls and does not send queued ones", async () => {
-  const stage = await staged();
-  stage.answer = () => new Promise(() => {});
-  const calls = stage.many(10);
-  await stage.clock.advance(1);
-  await stage.client.close();
+  const fixture = await setUp();
+  fixture.respond = () => new Promise(() => {});
+  const calls = fixture.getMany(10);
+  await fixture.clock.advance(1);
+  await fixture.client.close();
   expect(new Set(await calls)).toEqual(new Set(["FailedPrecondition"]));
-  expect([stage.requests, stage.clock.pending]).toEqual([2, 0]);
+  expect([fixture.requests, fixture.clock.pending]).toEqual([2, 0]);
 });
 
 test("extends the download timeout for a large object", async () => {
-  const stage = await staged();
-  const transformToByteArray = () => sleep(stage.ports.timers, 3 * timeoutMs).then(() => new Uint8Array(0));
-  stage.answer = async () => ({ ETag: "tag", ContentLength: 3 * 2 ** 20, Body: { transformToByteArray } });
-  expect(await stage.clock.settle(stage.many(1))).toEqual(["answered"]);
+  const fixture = await setUp();
+  const transformToByteArray = () => sleep(fixture.ports.timers, 3 * timeoutMs).then(() => new Uint8Array(0));
+  fixture.respond = async () => ({ ETag: "tag", ContentLength: 3 * 2 ** 20, Body: { transformToByteArray } });
+  expect(await fixture.clock.settle(fixture.getMany(1))).toEqual(["answered"]);
 });
 
 test("continues listing after a short page", async () => {

@@ -22,17 +22,17 @@ const connectMs = 60;
 const failure = (httpStatusCode: number) => Object.assign(new Error(), { $metadata: { httpStatusCode } });
 
 /** Returns the probe's verdict and the leftover objects. Like MinIO, the endpoint disconnects after a rejection. */
-async function tried({ racy, loser = 412, busy = 0 }: Endpoint): Promise<[verdict: string, left: string[]]> {
+async function runProbe({ racy, loser = 412, busy = 0 }: Endpoint): Promise<[verdict: string, left: string[]]> {
   const ports = virtualPorts();
   const bucket = new MemoryBucket();
   const direct = bucket.client();
   const writtenMs = new Map<unknown, number>();
-  let [open, unanswered] = [0, busy];
-  const answer = async (command: PutObjectCommand) => {
+  let [idleConnections, busyLeft] = [0, busy];
+  const respond = async (command: PutObjectCommand) => {
     const { Key, Body } = command.input;
     const isRacer = Body !== undefined && new TextDecoder().decode(Body as Uint8Array).includes("racer");
     if (!isRacer) return await direct.send(command);
-    if (unanswered-- > 0) throw failure(503);
+    if (busyLeft-- > 0) throw failure(503);
     const nowMs = ports.clock.monotonicMs();
     if (racy && nowMs - (writtenMs.get(Key) ?? 0) < requestMs) delete command.input[racy];
     const written = await direct.send(command).catch(() => Promise.reject(failure(loser)));
@@ -40,13 +40,13 @@ async function tried({ racy, loser = 412, busy = 0 }: Endpoint): Promise<[verdic
     return written;
   };
   const send = async (command: PutObjectCommand) => {
-    if (open > 0) open--;
+    if (idleConnections > 0) idleConnections--;
     else await sleep(ports.timers, connectMs);
     await sleep(ports.timers, requestMs);
     try {
-      return await answer(command).finally(() => open++);
+      return await respond(command).finally(() => idleConnections++);
     } catch (thrown) {
-      if (command.input.Body !== undefined) open--;
+      if (command.input.Body !== undefined) idleConnections--;
       throw thrown;
     }
   };
@@ -69,21 +69,18 @@ test.each<[string, Endpoint]>([
   ["If-Match", { racy: "IfMatch" }],
   ["If-None-Match: *", { racy: "IfNoneMatch", busy: 2 }],
   ["If-None-Match: *", { racy: "IfNoneMatch", busy: 6 }],
-])(
-  "P22: detects a non-atomic %s even when connecting takes longer than a write: %o",
-  async (name, endpoint) => {
-    const [verdict, left] = await tried(endpoint);
-    expect(verdict).toMatch(/^FailedPrecondition/);
-    expect(verdict).toContain(`concurrent writes with ${name}`);
-    expect(left).toEqual([]);
-  },
-);
+])("P22: detects a non-atomic %s even when connecting takes longer than a write: %o", async (name, endpoint) => {
+  const [verdict, leftovers] = await runProbe(endpoint);
+  expect(verdict).toMatch(/^FailedPrecondition/);
+  expect(verdict).toContain(`concurrent writes with ${name}`);
+  expect(leftovers).toEqual([]);
+});
 
 test.each<Endpoint>([{}, { loser: 409 }, { loser: 429 }, { loser: 500 }, { busy: 5 }])(
   "P22: accepts an endpoint with exactly one winner: %o",
-  async (endpoint) => expect(await tried(endpoint)).toEqual(["taken", []]),
+  async (endpoint) => expect(await runProbe(endpoint)).toEqual(["taken", []]),
 );
 
 test("P22: fails with Unavailable if the racing writes never get through", async () => {
-  expect(await tried({ racy: "IfMatch", busy: 1_000 })).toEqual([expect.stringMatching(/^Unavailable/), []]);
+  expect(await runProbe({ racy: "IfMatch", busy: 1_000 })).toEqual([expect.stringMatching(/^Unavailable/), []]);
 });

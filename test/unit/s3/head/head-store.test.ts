@@ -8,7 +8,7 @@ import { newSpec } from "../../../../src/testing/conformance/fixtures.ts";
 import { clientOf } from "../../../support/s3.ts";
 import { FakeS3Server } from "../../../support/s3-fake-server.ts";
 
-function headsOn({ endpoint }: FakeS3Server): HeadStore {
+function openHeadStore({ endpoint }: FakeS3Server): HeadStore {
   const url = new URL(endpoint);
   [url.username, url.password] = ["key", "secret"];
   const network = { bucket: "b", client: clientOf(url), connections: 8, timeoutMs: 1_000, ports: systemPorts };
@@ -26,10 +26,10 @@ function admission(threadId: string) {
 }
 
 test("applies concurrent changes in order with a single write", async () => {
-  await using double = await FakeS3Server.open();
-  const heads = headsOn(double);
+  await using server = await FakeS3Server.open();
+  const heads = openHeadStore(server);
   let writes = 0;
-  double.onRequest = ({ method }) => {
+  server.onRequest = ({ method }) => {
     if (method === "PUT") writes += 1;
   };
   const views = await Promise.all(Array.from({ length: 50 }, () => heads.change("t", admission("t"))));
@@ -38,8 +38,8 @@ test("applies concurrent changes in order with a single write", async () => {
 });
 
 test("P23: replaceHead fails if the head changed after it was read, even within the same write", async () => {
-  await using double = await FakeS3Server.open();
-  const heads = headsOn(double);
+  await using server = await FakeS3Server.open();
+  const heads = openHeadStore(server);
   await heads.change("t", admission("t"));
   const read = (await heads.read("t"))!;
   const emptied = { ...read, touchedMs: 7 };
@@ -60,29 +60,29 @@ test("P23: replaceHead fails if the head changed after it was read, even within 
 });
 
 test("P22: every head body is unique, so an ETag never repeats", async () => {
-  await using double = await FakeS3Server.open();
-  const [a, b] = [headsOn(double), headsOn(double)];
+  await using server = await FakeS3Server.open();
+  const [a, b] = [openHeadStore(server), openHeadStore(server)];
   await a.change("t", admission("t"));
   const bodies = new Set<string>();
   for (let round = 0; round < 40; round++) {
     const read = (await b.read("t"))!;
     await (round % 2 === 0 ? a : b).change("t", replaceHead(read, { ...read, touchedMs: round % 3 }));
-    bodies.add(double.objects.get("/b/heads/t")!.toString("latin1"));
+    bodies.add(server.objects.get("/b/heads/t")!.toString("latin1"));
   }
   expect(bodies.size).toBe(40);
 });
 
 test("retries a change against the stored head when it fails on the cached one", async () => {
-  await using double = await FakeS3Server.open();
-  const [a, b] = [headsOn(double), headsOn(double)];
+  await using server = await FakeS3Server.open();
+  const [a, b] = [openHeadStore(server), openHeadStore(server)];
   await a.change("t", admission("t"));
   const seen = (await a.read("t"))!;
   await b.change("t", touchThread(Number.MAX_SAFE_INTEGER));
   // The cache of `a` still has the head from before that change.
-  const refuses = a.change("t", (thread) => {
+  const change = a.change("t", (thread) => {
     if (thread!.touchedMs !== Number.MAX_SAFE_INTEGER) throw new Error("old");
     return { thread, result: "seen" };
   });
-  expect(await refuses).toBe("seen");
+  expect(await change).toBe("seen");
   await expect(a.change("t", replaceHead(seen, seen))).rejects.toBeInstanceOf(StaleReadError);
 });

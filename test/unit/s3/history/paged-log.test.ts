@@ -27,23 +27,27 @@ function commit(seq: number, bytes = 10): Omit<CommitEntry, "pos"> {
 }
 
 /** Returns a thread with that many commits, the objects that it spilled, and the largest size of its head. */
-function grownTo(commits: number): { thread: Thread; objects: Map<string, NewObject["body"]>; most: number } {
+function growThread(commits: number): {
+  thread: Thread;
+  objects: Map<string, NewObject["body"]>;
+  maxHeadBytes: number;
+} {
   const objects = new Map<string, Uint8Array>();
   let thread = newThread("t");
-  let most = 0;
+  let maxHeadBytes = 0;
   for (let seq = 1; seq <= commits; seq++) {
     thread = append(thread, [commit(seq)]);
     if (isFull(thread)) {
-      const spilt = spill(thread, () => `k${objects.size}-${Math.floor(seq)}-${spiltKeys++}`);
-      for (const { key, body } of spilt.objects) objects.set(key, body);
-      thread = spilt.thread;
+      const spilled = spill(thread, () => `k${objects.size}-${Math.floor(seq)}-${nextKey++}`);
+      for (const { key, body } of spilled.objects) objects.set(key, body);
+      thread = spilled.thread;
     }
-    most = Math.max(most, packThread(thread).length);
+    maxHeadBytes = Math.max(maxHeadBytes, packThread(thread).length);
   }
-  return { thread, objects, most };
+  return { thread, objects, maxHeadBytes };
 }
 
-let spiltKeys = 0;
+let nextKey = 0;
 
 function seqsBelow(ref: TreeRef, level: number, objects: ReadonlyMap<string, Uint8Array>): number[] {
   const body = objects.get(ref.key)!;
@@ -53,7 +57,7 @@ function seqsBelow(ref: TreeRef, level: number, objects: ReadonlyMap<string, Uin
 
 test("stores every commit once and in order, with accurate sequence ranges", () => {
   const commits = (maxTailEntries + 1) * fanout * 2 + 100;
-  const { thread, objects } = grownTo(commits);
+  const { thread, objects } = growThread(commits);
   expect(thread.tree.length).toBeGreaterThan(1);
   const seqs = thread.tree.toReversed().flatMap((refs, fromTop) =>
     refs.flatMap((ref) => {
@@ -67,19 +71,19 @@ test("stores every commit once and in order, with accurate sequence ranges", () 
 });
 
 test("the head stays small however long the thread gets", () => {
-  const small = grownTo(3_000).most;
-  const big = grownTo(40_000).most;
+  const small = growThread(3_000).maxHeadBytes;
+  const big = growThread(40_000).maxHeadBytes;
   expect(big).toBeLessThan(small + 8_000);
   expect(big).toBeLessThan(maxTailBytes);
 });
 
 test("round-trips a head, and rejects one that is misplaced, truncated or in a newer format", () => {
-  const { thread } = grownTo(200);
-  const whole: Thread = { ...thread, stamps: ["s1", "s0"], nonce: "n", activeRun: "r", touchedMs: 5 };
-  expect(unpackThread(packThread(whole), "key", "t")).toEqual(whole);
-  expect(() => unpackThread(packThread(whole), "key", "other")).toThrow("different thread");
-  expect(() => unpackThread(packThread(whole).slice(0, 40), "key")).toThrow(/key .*truncated/);
-  const newer = packThread(whole);
+  const { thread } = growThread(200);
+  const head: Thread = { ...thread, stamps: ["s1", "s0"], nonce: "n", activeRun: "r", touchedMs: 5 };
+  expect(unpackThread(packThread(head), "key", "t")).toEqual(head);
+  expect(() => unpackThread(packThread(head), "key", "other")).toThrow("different thread");
+  expect(() => unpackThread(packThread(head).slice(0, 40), "key")).toThrow(/key .*truncated/);
+  const newer = packThread(head);
   newer[3] = 9;
   expect(() => unpackThread(newer, "key")).toThrow(/format 9\D+1/);
 });

@@ -10,24 +10,24 @@ const mebibyte = 1024 * 1024;
 const text = new TextEncoder().encode("hello, hello, hello! ".repeat(500));
 
 /** Commits a value, and returns it both as read back and as stored. */
-async function through(value: Uint8Array, minBytes?: number): Promise<{ read: Uint8Array; stored: Uint8Array }> {
+async function roundTrip(value: Uint8Array, minBytes?: number): Promise<{ read: Uint8Array; stored: Uint8Array }> {
   const inner = new MemorySaver();
   const saver = compressed(inner, minBytes === undefined ? {} : { minBytes });
   const holding = await admitAndClaim(saver);
   await commitStep(saver, holding, { values: { value } });
-  return { read: await storedIn(saver, holding.threadId), stored: await storedIn(inner, holding.threadId) };
+  return { read: await readValue(saver, holding.threadId), stored: await readValue(inner, holding.threadId) };
 }
 
-async function storedIn(saver: Saver, threadId: string): Promise<Uint8Array> {
+async function readValue(saver: Saver, threadId: string): Promise<Uint8Array> {
   return (await saver.get(threadId, ""))!.checkpoint.values.value!;
 }
 
 /** Stores raw bytes, then reads them through a compressed saver. */
-async function reading(stored: Uint8Array): Promise<Uint8Array> {
+async function readRaw(stored: Uint8Array): Promise<Uint8Array> {
   const inner = new MemorySaver();
   const holding = await admitAndClaim(inner);
   await commitStep(inner, holding, { values: { value: stored } });
-  return await storedIn(compressed(inner), holding.threadId);
+  return await readValue(compressed(inner), holding.threadId);
 }
 
 function framed(length: number, body: Uint8Array, first = 0xd1): Uint8Array {
@@ -39,34 +39,34 @@ function framed(length: number, body: Uint8Array, first = 0xd1): Uint8Array {
 
 describe("compressed()", () => {
   it("compresses large values with standard deflate", async () => {
-    const { read, stored } = await through(text);
+    const { read, stored } = await roundTrip(text);
     expect(read).toEqual(text);
     expect(stored.length).toBeLessThan(text.length / 20);
-    expect(await reading(framed(text.length, deflateRawSync(text)))).toEqual(text);
+    expect(await readRaw(framed(text.length, deflateRawSync(text)))).toEqual(text);
   });
 
   it("stores small and incompressible values unchanged", async () => {
     const short = text.subarray(0, 4095);
-    expect((await through(short)).stored).toEqual(short);
-    expect((await through(text.subarray(0, 4096))).stored.length).toBeLessThan(4096);
-    expect((await through(short, 100)).stored.length).toBeLessThan(1000);
+    expect((await roundTrip(short)).stored).toEqual(short);
+    expect((await roundTrip(text.subarray(0, 4096))).stored.length).toBeLessThan(4096);
+    expect((await roundTrip(short, 100)).stored.length).toBeLessThan(1000);
     const noise = crypto.getRandomValues(new Uint8Array(20_000));
     noise[0] = 1;
-    expect((await through(noise)).stored).toEqual(noise);
+    expect((await roundTrip(noise)).stored).toEqual(noise);
   });
 
   it("reads uncompressed data and round-trips arbitrary bytes", async () => {
-    expect(await reading(text)).toEqual(text);
+    expect(await readRaw(text)).toEqual(text);
     for (let first = 0; first < 256; first++) {
       for (const value of [Uint8Array.of(first), Uint8Array.of(first, ...text)]) {
-        expect((await through(value)).read).toEqual(value);
+        expect((await roundTrip(value)).read).toEqual(value);
       }
     }
     await replayable(async (random) => {
       for (let round = 0; round < 50; round++) {
         const letters = 1 + Math.floor(random() * 256);
         const value = Uint8Array.from({ length: random() * 20_000 }, () => random() * letters);
-        expect((await through(value, 0)).read).toEqual(value);
+        expect((await roundTrip(value, 0)).read).toEqual(value);
       }
     });
   });
@@ -82,11 +82,11 @@ describe("compressed()", () => {
     ["has an incomplete header", Uint8Array.of(0xd1, 1)],
   ])("rejects a value that %s, and reports its location", async (_, stored) => {
     const message = expect.stringMatching(/decompress channel value of commit 1/);
-    await expect(reading(stored)).rejects.toMatchObject({ code: "DataLoss", message });
+    await expect(readRaw(stored)).rejects.toMatchObject({ code: "DataLoss", message });
   });
 
   it("reports a newer compression format as FailedPrecondition", async () => {
-    await expect(reading(framed(4, text, 0xd2))).rejects.toMatchObject({ code: "FailedPrecondition" });
+    await expect(readRaw(framed(4, text, 0xd2))).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
 
   it("can wrap an encrypted saver, but cannot be nested or wrapped by encryption", async () => {
@@ -98,8 +98,8 @@ describe("compressed()", () => {
     const saver = compressed(encrypted(inner, { keys }));
     const holding = await admitAndClaim(saver);
     await commitStep(saver, holding, { values: { value: text } });
-    expect(await storedIn(saver, holding.threadId)).toEqual(text);
-    const stored = await storedIn(inner, holding.threadId);
+    expect(await readValue(saver, holding.threadId)).toEqual(text);
+    const stored = await readValue(inner, holding.threadId);
     expect(stored[0]).toBe(0xe1);
     expect(stored.length).toBeLessThan(text.length / 10);
   });

@@ -12,23 +12,23 @@ import { replayable } from "../../../support/seed.ts";
 
 const key = (first: number) => Uint8Array.from({ length: 32 }, (_, index) => (index + first) & 255);
 const ring = (id = "k1", first = 1) => new KeyRing([{ id, key: key(first) }]);
-const place = channelValueLocation("t1", 3, "messages");
+const location = channelValueLocation("t1", 3, "messages");
 const plain = new TextEncoder().encode("a secret");
 
 describe("a ciphertext", () => {
   it("decrypts at its original location with another Cipher instance", async () => {
-    const sealed = await new Cipher(ring()).seal(plain, place);
-    expect(await new Cipher(ring()).open(sealed, place)).toEqual(plain);
+    const sealed = await new Cipher(ring()).seal(plain, location);
+    expect(await new Cipher(ring()).open(sealed, location)).toEqual(plain);
     expect(Buffer.from(sealed).includes("a secret")).toBe(false);
     expect(sealed.length).toBe(plain.length + 2 + "k1".length + 16 + 12 + 16);
-    expect(await new Cipher(ring()).open(await new Cipher(ring()).seal(new Uint8Array(), place), place)).toHaveLength(
-      0,
-    );
+    expect(
+      await new Cipher(ring()).open(await new Cipher(ring()).seal(new Uint8Array(), location), location),
+    ).toHaveLength(0);
   });
 
   it("has a unique nonce", async () => {
     const cipher = new Cipher(ring());
-    const all = await Promise.all(Array.from({ length: 200 }, () => cipher.seal(plain, place)));
+    const all = await Promise.all(Array.from({ length: 200 }, () => cipher.seal(plain, location)));
     const nonces = all.map((sealed) => Buffer.from(sealed.subarray(20, 32)).toString("hex"));
     expect(new Set(nonces).size).toBe(200);
   });
@@ -36,19 +36,19 @@ describe("a ciphertext", () => {
   it("is rejected after a bit flip, truncation or an appended byte", async () => {
     const cipher = new Cipher(ring());
     await replayable(async (random) => {
-      const sealed = await cipher.seal(plain, place);
+      const sealed = await cipher.seal(plain, location);
       for (let at = 0; at < sealed.length; at++) {
         const changed = sealed.slice();
         changed[at]! ^= 1 << Math.floor(random() * 8);
-        const error = await cipher.open(changed, place).catch((thrown: unknown) => thrown);
+        const error = await cipher.open(changed, location).catch((thrown: unknown) => thrown);
         // A change in the first bytes may look like a different format or key ID.
         const codes = at < 4 ? ["DataLoss", "FailedPrecondition"] : ["DataLoss"];
         expect(codes, `byte ${at}`).toContain((error as { code?: string }).code);
       }
       for (let length = 0; length < sealed.length; length++) {
-        await expect(cipher.open(sealed.subarray(0, length), place)).rejects.toMatchObject({ code: "DataLoss" });
+        await expect(cipher.open(sealed.subarray(0, length), location)).rejects.toMatchObject({ code: "DataLoss" });
       }
-      await expect(cipher.open(Uint8Array.of(...sealed, 0), place)).rejects.toMatchObject({ code: "DataLoss" });
+      await expect(cipher.open(Uint8Array.of(...sealed, 0), location)).rejects.toMatchObject({ code: "DataLoss" });
     });
   });
 
@@ -59,7 +59,11 @@ describe("a ciphertext", () => {
     ["commit", channelValueLocation("t1", 3, "a"), channelValueLocation("t1", 4, "a")],
     ["channel", channelValueLocation("t1", 3, "a"), channelValueLocation("t1", 3, "b")],
     ["kind", channelValueLocation("t1", 3, "a"), deltaLocation("t1", 3, "a")],
-    ["pair of names with the same concatenation", channelValueLocation("t1", 3, 'a","b'), channelValueLocation('t1",3,"a', 3, "b")],
+    [
+      "pair of names with the same concatenation",
+      channelValueLocation("t1", 3, 'a","b'),
+      channelValueLocation('t1",3,"a', 3, "b"),
+    ],
     ["task", taskWriteLocation("t", write), taskWriteLocation("t", { ...write, taskId: "u" })],
     ["path", taskWriteLocation("t", write), taskWriteLocation("t", { ...write, path: "q" })],
     ["write kind", taskWriteLocation("t", write), taskWriteLocation("t", { ...write, kind: "resume" })],
@@ -91,9 +95,9 @@ describe("a ciphertext", () => {
   });
 
   it("does not decrypt with a wrong or missing key", async () => {
-    const sealed = await new Cipher(ring("k1", 1)).seal(plain, place);
-    await expect(new Cipher(ring("k1", 2)).open(sealed, place)).rejects.toMatchObject({ code: "DataLoss" });
-    await expect(new Cipher(ring("k2", 1)).open(sealed, place)).rejects.toMatchObject({
+    const sealed = await new Cipher(ring("k1", 1)).seal(plain, location);
+    await expect(new Cipher(ring("k1", 2)).open(sealed, location)).rejects.toMatchObject({ code: "DataLoss" });
+    await expect(new Cipher(ring("k2", 1)).open(sealed, location)).rejects.toMatchObject({
       code: "FailedPrecondition",
       message: expect.stringMatching(/k1.*k2/),
     });
@@ -103,17 +107,17 @@ describe("a ciphertext", () => {
     const cipher = new Cipher(ring());
     const loss = { code: "DataLoss", message: expect.stringMatching(/messages.*commit 3.*t1.*not encrypted/) };
     for (const bytes of [plain, new Uint8Array(), Uint8Array.of(1, ...plain)]) {
-      await expect(cipher.open(bytes, place)).rejects.toMatchObject(loss);
+      await expect(cipher.open(bytes, location)).rejects.toMatchObject(loss);
     }
-    const later = Uint8Array.of(0xe2, ...(await cipher.seal(plain, place)).subarray(1));
-    await expect(cipher.open(later, place)).rejects.toMatchObject({ code: "FailedPrecondition" });
+    const later = Uint8Array.of(0xe2, ...(await cipher.seal(plain, location)).subarray(1));
+    await expect(cipher.open(later, location)).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
 
   it("can be made from bytes in a SharedArrayBuffer", async () => {
     const shared = new Uint8Array(new SharedArrayBuffer(8));
     shared.set(plain.subarray(0, 8));
     const cipher = new Cipher(ring());
-    expect(await cipher.open(await cipher.seal(shared, place), place)).toEqual(plain);
+    expect(await cipher.open(await cipher.seal(shared, location), location)).toEqual(plain);
   });
 });
 
@@ -124,9 +128,9 @@ describe("a writer's derived key", () => {
     const salts: string[] = [];
     for (const cipher of [new Cipher(ring(), 3), new Cipher(ring(), 3)]) {
       for (let count = 0; count < 7; count++) {
-        const sealed = await cipher.seal(plain, place);
+        const sealed = await cipher.seal(plain, location);
         salts.push(saltOf(sealed));
-        expect(await cipher.open(sealed, place)).toEqual(plain);
+        expect(await cipher.open(sealed, location)).toEqual(plain);
       }
     }
     const used = new Map<string, number>();
@@ -136,25 +140,25 @@ describe("a writer's derived key", () => {
 
   it("is derived once per reader and kept in a bounded cache", async () => {
     let derived = 0;
-    class Counting extends KeyRing {
+    class CountingKeyRing extends KeyRing {
       override derive(...args: Parameters<KeyRing["derive"]>) {
         derived++;
         return super.derive(...args);
       }
     }
     const writer = new Cipher(ring());
-    const sealed = await Promise.all(Array.from({ length: 50 }, () => writer.seal(plain, place)));
-    const reader = new Cipher(new Counting([{ id: "k1", key: key(1) }]));
-    await Promise.all(sealed.map((one) => reader.open(one, place)));
+    const sealed = await Promise.all(Array.from({ length: 50 }, () => writer.seal(plain, location)));
+    const reader = new Cipher(new CountingKeyRing([{ id: "k1", key: key(1) }]));
+    await Promise.all(sealed.map((ciphertext) => reader.open(ciphertext, location)));
     expect(derived).toBe(1);
     // Fill the cache with other writers' keys to evict the first one.
     for (let count = 0; count < 1024; count++) {
-      await reader.open(await new Cipher(ring()).seal(plain, place), place);
+      await reader.open(await new Cipher(ring()).seal(plain, location), location);
     }
     expect(derived).toBe(1025);
-    await reader.open(sealed[0]!, place);
+    await reader.open(sealed[0]!, location);
     expect(derived).toBe(1026);
-    await reader.open(sealed[1]!, place);
+    await reader.open(sealed[1]!, location);
     expect(derived).toBe(1026);
   });
 });

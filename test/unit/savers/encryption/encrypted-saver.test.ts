@@ -26,55 +26,59 @@ const k1 = { id: "k1", key: key(1) };
 const k2 = { id: "k2", key: key(2) };
 
 /** Opens one store both with and without encryption. */
-function opened(...keys: { readonly id: string; readonly key: Uint8Array }[]) {
+function openStore(...keys: { readonly id: string; readonly key: Uint8Array }[]) {
   const store = new MemoryStore();
   const plain = new MemorySaver({ store, region: "eu" });
   const saver = encrypted(plain, { keys: new KeyRing(keys.length > 0 ? keys : [k1]) });
   return { store, plain, saver };
 }
 
-type Store = ReturnType<typeof opened>["store"];
+type Store = ReturnType<typeof openStore>["store"];
 type Loose = Record<string, unknown>;
 
 /** Callbacks that restore the rows that `editableRow` handed out. */
-const taken = new Map<string, () => void>();
+const restorers = new Map<string, () => void>();
 
 /** Returns a stored row for the test to tamper with. */
-function rowOf(store: Store, threadId: string, seq: number): Loose & { checkpoint: Loose & Record<string, Loose> } {
+function editableRow(
+  store: Store,
+  threadId: string,
+  seq: number,
+): Loose & { checkpoint: Loose & Record<string, Loose> } {
   const { rows } = store.threads.get(threadId)!;
   const row = rows.get(seq)!;
   // The row is marked as pruned while it is being edited, until `restoreRows` is called.
   rows.set(seq, { ...row, hollow: true });
   const held = rows.get(seq)!;
-  taken.set(`${threadId} ${seq}`, () => rows.set(seq, { ...held, hollow: false }));
+  restorers.set(`${threadId} ${seq}`, () => rows.set(seq, { ...held, hollow: false }));
   return held as never;
 }
 
-function putBack(): void {
-  for (const put of taken.values()) put();
-  taken.clear();
+function restoreRows(): void {
+  for (const write of restorers.values()) write();
+  restorers.clear();
 }
 
 function runOf(store: Store, runId: string): { spec: Loose; state: Loose } {
   return store.runs.get(runId) as never;
 }
 
-async function expectDataLoss(work: Promise<unknown>, place: string | RegExp): Promise<void> {
+async function expectDataLoss(work: Promise<unknown>, location: string | RegExp): Promise<void> {
   const error = await work.then(
     () => undefined,
     (thrown: unknown) => thrown as AgentmaticError,
   );
   expect(error?.code).toBe("DataLoss");
-  expect(error?.message).toMatch(place);
+  expect(error?.message).toMatch(location);
 }
 
 /** Writes two commits. The second has a channel delta and pending task writes. */
-async function thread(saver: Saver, threadId: string): Promise<HeldClaim> {
+async function writeThread(saver: Saver, threadId: string): Promise<HeldClaim> {
   const holding = await admitAndClaim(saver, { threadId, runId: `run of ${threadId}` });
   await commitStep(saver, holding, { values: { a: bytes("a1"), b: bytes("b1") } });
   const commit = nextCommit(holding, { values: { b: bytes("b2") } });
-  const pieces = { deltas: { a: [2] }, changes: { a: bytes("piece of a") } };
-  const whole = { ...commit, checkpoint: { ...commit.checkpoint!, ...pieces } };
+  const deltaFields = { deltas: { a: [2] }, changes: { a: bytes("piece of a") } };
+  const whole = { ...commit, checkpoint: { ...commit.checkpoint!, ...deltaFields } };
   expect(await saver.commit([whole])).toEqual([{ ok: true }]);
   advanceHead(holding, whole);
   const writes = [taskWrites(holding, "one"), taskWrites(holding, "two")];
@@ -88,7 +92,7 @@ describe("tampering with the store", () => {
     [
       "moving a value to another channel",
       (store) => {
-        const { values } = rowOf(store, "t", 1).checkpoint;
+        const { values } = editableRow(store, "t", 1).checkpoint;
         values!.a = values!.b;
       },
       /decrypt.* channel a of commit 1 in thread t\b/,
@@ -96,29 +100,29 @@ describe("tampering with the store", () => {
     [
       "moving a value to another commit",
       (store) => {
-        rowOf(store, "t", 2).checkpoint.values!.b = rowOf(store, "t", 1).checkpoint.values!.b;
+        editableRow(store, "t", 2).checkpoint.values!.b = editableRow(store, "t", 1).checkpoint.values!.b;
       },
       /decrypt.* channel b of commit 2 in thread t\b/,
     ],
     [
       "moving a value to another thread",
       (store) => {
-        rowOf(store, "t", 2).checkpoint.values!.b = rowOf(store, "u", 2).checkpoint.values!.b;
+        editableRow(store, "t", 2).checkpoint.values!.b = editableRow(store, "u", 2).checkpoint.values!.b;
       },
       /decrypt.* channel b of commit 2 in thread t\b/,
     ],
     [
       "replacing a delta with a value",
       (store) => {
-        rowOf(store, "t", 2).checkpoint.changes!.a = rowOf(store, "t", 1).checkpoint.values!.a;
+        editableRow(store, "t", 2).checkpoint.changes!.a = editableRow(store, "t", 1).checkpoint.values!.a;
       },
       /decrypt.* delta for channel a of commit 2 in thread t\b/,
     ],
     [
       "moving a row within its thread",
       (store) => {
-        const { checkpointId } = rowOf(store, "t", 2).checkpoint;
-        rowOf(store, "t", 2).checkpoint = { ...rowOf(store, "t", 1).checkpoint, checkpointId } as never;
+        const { checkpointId } = editableRow(store, "t", 2).checkpoint;
+        editableRow(store, "t", 2).checkpoint = { ...editableRow(store, "t", 1).checkpoint, checkpointId } as never;
       },
       /thread t\b/i,
     ],
@@ -132,7 +136,7 @@ describe("tampering with the store", () => {
     [
       "pointing a checkpoint at an older value",
       (store) => {
-        const { versions } = rowOf(store, "t", 2).checkpoint;
+        const { versions } = editableRow(store, "t", 2).checkpoint;
         versions!.b = 1;
       },
       /decrypt.* checkpoint .* of commit 2 in thread t\b/,
@@ -140,7 +144,7 @@ describe("tampering with the store", () => {
     [
       "removing a delta from a checkpoint",
       (store) => {
-        const row = rowOf(store, "t", 2);
+        const row = editableRow(store, "t", 2);
         for (const part of [row, row.checkpoint]) Object.assign(part, { deltas: undefined });
       },
       /decrypt.* checkpoint .* of commit 2 in thread t\b/,
@@ -148,7 +152,7 @@ describe("tampering with the store", () => {
     [
       "changing a checkpoint's parent",
       (store) => {
-        Object.assign(rowOf(store, "t", 2).checkpoint, { parentId: null });
+        Object.assign(editableRow(store, "t", 2).checkpoint, { parentId: null });
       },
       /decrypt.* checkpoint .* of commit 2 in thread t\b/,
     ],
@@ -163,15 +167,15 @@ describe("tampering with the store", () => {
     ],
   ];
 
-  it.each(moved)("%s causes DataLoss with the location", async (_, tamper, place) => {
-    const { store, saver } = opened();
-    await thread(saver, "t");
-    await thread(saver, "u");
+  it.each(moved)("%s causes DataLoss with the location", async (_, tamper, location) => {
+    const { store, saver } = openStore();
+    await writeThread(saver, "t");
+    await writeThread(saver, "u");
     const before = await saver.get("t", "");
     expect(text(before!.checkpoint.values.b)).toBe("b2");
     tamper(store);
-    putBack();
-    await expectDataLoss(saver.get("t", ""), place);
+    restoreRows();
+    await expectDataLoss(saver.get("t", ""), location);
     await expectDataLoss(saver.list({ threadId: "t", limit: 10 }), "");
     await expectDataLoss(saver.commits({ threadId: "t", afterSeq: 0, limit: 10 }), "");
   });
@@ -190,7 +194,7 @@ describe("tampering with the store", () => {
   ];
 
   it.each(records)("a run record with %s causes DataLoss", async (_, tamper) => {
-    const { store, saver } = opened();
+    const { store, saver } = openStore();
     const rule = { residency: { regions: ["eu"] } };
     const { spec } = await admitRun(saver, { threadId: "t", runId: "one", ...rule });
     await admitRun(saver, { threadId: "u", runId: "two", ...rule });
@@ -200,7 +204,7 @@ describe("tampering with the store", () => {
   });
 
   it("a run's error is bound to its run ID, status and code", async () => {
-    const { store, saver } = opened();
+    const { store, saver } = openStore();
     for (const runId of ["one", "two"]) {
       const record = await admitRun(saver, { runId });
       await saver.updateRun(runId, endState(record, "failed"));
@@ -208,42 +212,42 @@ describe("tampering with the store", () => {
     const error = { code: "Cancelled", message: "stopped" };
     expect((await saver.getRun("one"))?.state.outcome).toEqual({ checkpointId: null, error });
     const one = runOf(store, "one");
-    const own = one.state;
-    const sealed = (own.outcome as { error: Loose }).error;
+    const original = one.state;
+    const sealed = (original.outcome as { error: Loose }).error;
     for (const state of [
       runOf(store, "two").state,
-      { ...own, status: "cancelled" },
-      { ...own, outcome: { checkpointId: null, error: { ...sealed, code: "Internal" } } },
-      { ...own, outcome: { checkpointId: "c", error: sealed } },
-      { ...own, outcome: { checkpointId: null, error } },
-      { ...own, outcome: { checkpointId: null, error: { ...error, message: "encrypted:%%%" } } },
+      { ...original, status: "cancelled" },
+      { ...original, outcome: { checkpointId: null, error: { ...sealed, code: "Internal" } } },
+      { ...original, outcome: { checkpointId: "c", error: sealed } },
+      { ...original, outcome: { checkpointId: null, error } },
+      { ...original, outcome: { checkpointId: null, error: { ...error, message: "encrypted:%%%" } } },
     ]) {
       one.state = state;
       await expectDataLoss(saver.getRun("one"), /error of run one/);
     }
-    one.state = own;
+    one.state = original;
     expect((await saver.getRun("one"))?.state.outcome).toEqual({ checkpointId: null, error });
   });
 
   it("a successful outcome is authenticated, so a failure cannot be turned into a success", async () => {
-    const { store, saver } = opened();
+    const { store, saver } = openStore();
     for (const runId of ["one", "two"]) {
       const holding = await admitAndClaim(saver, { threadId: "t", runId });
       await commitStep(saver, holding, { finish: finishOf(holding) });
     }
     await saver.updateRun("failed", endState(await admitRun(saver, { runId: "failed" }), "failed"));
-    const own = runOf(store, "one").state;
-    const outcome = own.outcome as Loose;
+    const original = runOf(store, "one").state;
+    const outcome = original.outcome as Loose;
     const { checkpointId } = outcome;
     expect((await saver.getRun("one"))?.state.outcome).toEqual({ checkpointId });
     for (const [runId, state] of [
-      ["two", own],
-      ["failed", own],
-      ["failed", { ...own, outcome: { checkpointId } }],
-      ["failed", { ...own, outcome: null }],
-      ["one", { ...own, status: "interrupted" }],
-      ["one", { ...own, outcome: { ...outcome, checkpointId: "another" } }],
-      ["one", { ...own, outcome: { ...outcome, seal: 7 } }],
+      ["two", original],
+      ["failed", original],
+      ["failed", { ...original, outcome: { checkpointId } }],
+      ["failed", { ...original, outcome: null }],
+      ["one", { ...original, status: "interrupted" }],
+      ["one", { ...original, outcome: { ...outcome, checkpointId: "another" } }],
+      ["one", { ...original, outcome: { ...outcome, seal: 7 } }],
     ] as const) {
       runOf(store, runId).state = state;
       await expectDataLoss(saver.getRun(runId), `outcome of run ${runId}`);
@@ -253,8 +257,8 @@ describe("tampering with the store", () => {
 
 describe("an encrypted saver", () => {
   it("rejects plaintext values, deltas, bodies, pending writes and run records", async () => {
-    const { store, plain, saver } = opened();
-    const holding = await thread(plain, "plain");
+    const { store, plain, saver } = openStore();
+    const holding = await writeThread(plain, "plain");
     for (const work of [
       saver.get("plain", ""),
       saver.list({ threadId: "plain", limit: 1 }),
@@ -265,8 +269,8 @@ describe("an encrypted saver", () => {
     ]) {
       await expectDataLoss(work, "not encrypted");
     }
-    await thread(saver, "t");
-    const { checkpoint } = rowOf(store, "t", 2);
+    await writeThread(saver, "t");
+    const { checkpoint } = editableRow(store, "t", 2);
     for (const [fields, name] of [
       [checkpoint, "body"],
       [checkpoint.values!, "b"],
@@ -281,9 +285,9 @@ describe("an encrypted saver", () => {
   });
 
   it("skips and logs corrupt records in a recovery listing", async () => {
-    const { plain } = opened();
-    const told: unknown[] = [];
-    const logger = { log: (...line: unknown[]) => void told.push(line) };
+    const { plain } = openStore();
+    const logLines: unknown[] = [];
+    const logger = { log: (...line: unknown[]) => void logLines.push(line) };
     const saver = encrypted(plain, { keys: new KeyRing([k1]), logger });
     const names = ["a", "b", "c", "d", "e", "f", "g"];
     // Some of the runs are admitted without encryption.
@@ -297,8 +301,8 @@ describe("an encrypted saver", () => {
       after = all.at(-1);
     }
     expect(all).toEqual(["a", "d", "e"]);
-    expect(new Set(told.map((line) => JSON.stringify(line)))).toHaveLength(4);
-    expect(told[0]).toEqual([
+    expect(new Set(logLines.map((line) => JSON.stringify(line)))).toHaveLength(4);
+    expect(logLines[0]).toEqual([
       "error",
       expect.any(String),
       { runId: "b", error: expect.stringMatching(/run b: .* not encrypted/) },
@@ -318,7 +322,7 @@ describe("an encrypted saver", () => {
   });
 
   it("skips a record with an unknown key unless the listing is strict", async () => {
-    const { plain, saver } = opened();
+    const { plain, saver } = openStore();
     await admitRun(encrypted(plain, { keys: new KeyRing([k2]) }), { runId: "a", threadId: "of a" });
     await admitRun(saver, { runId: "b", threadId: "of b" });
     expect((await saver.listRuns({ limit: 1 })).map(({ spec }) => spec.runId)).toEqual(["b"]);
@@ -327,14 +331,14 @@ describe("an encrypted saver", () => {
   });
 
   it("has a distinct store identity and cannot be encrypted twice", async () => {
-    const { plain, saver } = opened();
+    const { plain, saver } = openStore();
     const { id, ...others } = await plain.identity();
     expect(await saver.identity()).toEqual({ id: `${id}+encrypted`, ...others });
     expect([saver.kind, saver.shared]).toEqual(["memory", false]);
-    const wish = (piecesPerRead?: number) =>
+    const piecesPerReadOf = (piecesPerRead?: number) =>
       compressed(encrypted(Object.assign(new MemorySaver(), { piecesPerRead }), { keys: new KeyRing([k1]) }))
         .piecesPerRead;
-    expect([wish(), wish(20)]).toEqual([undefined, 20]);
+    expect([piecesPerReadOf(), piecesPerReadOf(20)]).toEqual([undefined, 20]);
     expect(() => encrypted(saver, { keys: new KeyRing([k1]) })).toThrow("already encrypted");
     expect(() => encrypted(plain, { keys: { current: "k1" } as never })).toThrow("keys: must be a KeyRing");
   });
@@ -346,8 +350,8 @@ describe("an encrypted saver", () => {
   });
 
   it("encrypts the caller, key and trace baggage, but not the fields that the store needs", async () => {
-    const { plain, saver } = opened();
-    const given: Partial<RunSpec> = {
+    const { plain, saver } = openStore();
+    const overrides: Partial<RunSpec> = {
       runId: "r",
       settings: bytes("settings"),
       caller: "ada@example.org",
@@ -356,18 +360,18 @@ describe("an encrypted saver", () => {
       residency: { regions: ["eu"] },
       deadlineMs: 5,
     };
-    const { spec } = await admitRun(saver, given);
-    expect(spec).toEqual(newSpec({ ...given, threadId: spec.threadId }));
+    const { spec } = await admitRun(saver, overrides);
+    expect(spec).toEqual(newSpec({ ...overrides, threadId: spec.threadId }));
     const raw = (await requireRun(plain, "r")).spec;
     expect(JSON.stringify(raw)).not.toMatch(/ada|secret/);
-    expect(raw).toMatchObject({ residency: given.residency, deadlineMs: 5, trace: { traceparent: "00-1-2-01" } });
+    expect(raw).toMatchObject({ residency: overrides.residency, deadlineMs: 5, trace: { traceparent: "00-1-2-01" } });
     expect((await saver.getRun("r"))?.spec).toEqual(spec);
   });
 });
 
 describe("the stored input hash", () => {
   it("is keyed, and differs between runs with the same input", async () => {
-    const { plain, saver } = opened();
+    const { plain, saver } = openStore();
     for (const runId of ["one", "two"]) await admitRun(saver, { runId, inputHash: "the hash of yes" });
     const hashes = await Promise.all(
       ["one", "two"].map(async (runId) => (await requireRun(plain, runId)).spec.inputHash),
@@ -378,7 +382,7 @@ describe("the stored input hash", () => {
   });
 
   it("still identifies a repeated run after key rotation", async () => {
-    const { plain, saver } = opened(k1);
+    const { plain, saver } = openStore(k1);
     const spec = newSpec({ runId: "r", inputHash: "a" });
     const admission = { spec, coordinator: null, whenBusy: "enqueue" } as const;
     const { record } = await saver.admit(admission);
@@ -395,16 +399,16 @@ describe("the stored input hash", () => {
 
 describe("key rotation", () => {
   it("old data is read with the old key, new data is written with the new one", async () => {
-    const { plain, saver, store } = opened(k1);
-    const holding = await thread(saver, "t");
+    const { plain, saver, store } = openStore(k1);
+    const holding = await writeThread(saver, "t");
     const rotated = encrypted(plain, { keys: new KeyRing([k2, k1]) });
     expect(text((await rotated.get("t", ""))?.checkpoint.values.a)).toBe("a1");
     await commitStep(rotated, holding, { values: { b: bytes("b3") } });
     const read = (await rotated.get("t", ""))!.checkpoint;
     expect([text(read.values.a), text(read.values.b)]).toEqual(["a1", "b3"]);
     const idIn = (sealed: unknown) => String.fromCharCode(...(sealed as Uint8Array).subarray(2, 4));
-    expect(idIn(rowOf(store, "t", 3).checkpoint.values!.b)).toBe("k2");
-    expect(idIn(rowOf(store, "t", 2).checkpoint.values!.b)).toBe("k1");
+    expect(idIn(editableRow(store, "t", 3).checkpoint.values!.b)).toBe("k2");
+    expect(idIn(editableRow(store, "t", 2).checkpoint.values!.b)).toBe("k1");
     for (const [keys, missing] of [
       [[k2], "k1"],
       [[k1], "k2"],
@@ -428,9 +432,9 @@ describe("a thread copy", () => {
     await commitStep(from, holding, { values: { b: bytes("b3") }, finish: finishOf(holding) });
     // The value of `a` remains in a commit whose checkpoint is pruned.
     expect(await from.prune({ threadId: "t" })).toBe(2);
-    const first = opened(k1);
+    const first = openStore(k1);
     await copyThread(from, "t", { to: first.saver });
-    const second = opened(k2);
+    const second = openStore(k2);
     await copyThread(first.saver, "t", { to: second.saver, threadId: "u" });
     await copyThread(second.saver, "u", { threadId: "v" });
     for (const [saver, threadId] of [
@@ -447,7 +451,7 @@ describe("a thread copy", () => {
 
 describe("the order of writes", () => {
   /** Records the order of writes, and fails the write of the task named "refused". */
-  class Noting extends MemorySaver {
+  class RecordingSaver extends MemorySaver {
     readonly seen: string[] = [];
     override async putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
       this.seen.push(...batch.flatMap(({ writes }) => writes.map(({ taskId }) => taskId)));
@@ -457,19 +461,19 @@ describe("the order of writes", () => {
   }
 
   it("is preserved regardless of encryption time, and one failure does not affect the others", async () => {
-    const inner = new Noting();
+    const inner = new RecordingSaver();
     const saver = encrypted(inner, { keys: new KeyRing([k1]) });
     const holding = await admitAndClaim(saver);
     await commitStep(saver, holding);
-    const put = (taskId: string, size: number) =>
+    const write = (taskId: string, size: number) =>
       saver.putWrites([
         { fence: holding.fence, writes: [taskWrites(holding, taskId, { data: new Uint8Array(size) })] },
       ]);
     const names = ["big", "small", "refused", "big again", "last"];
     const sizes = [16_000_000, 1, 1, 12_000_000, 1];
-    const answers = await Promise.allSettled(names.map((name, index) => put(name, sizes[index]!)));
+    const results = await Promise.allSettled(names.map((name, index) => write(name, sizes[index]!)));
     expect(inner.seen).toEqual(names);
-    expect(answers.map(({ status }) => status)).toEqual([
+    expect(results.map(({ status }) => status)).toEqual([
       "fulfilled",
       "fulfilled",
       "rejected",

@@ -18,7 +18,7 @@ describe("a key ring", () => {
   it("accepts unpadded base64url", async () => {
     const key = new Uint8Array(32).fill(0xfb);
     const url = KeyRing.parse(`k1:${Buffer.from(key).toString("base64url")}`);
-    expect(await sample(url)).toEqual(await sample(new KeyRing([{ id: "k1", key }])));
+    expect(await fingerprint(url)).toEqual(await fingerprint(new KeyRing([{ id: "k1", key }])));
   });
 
   it.each([
@@ -45,8 +45,8 @@ describe("a key ring", () => {
 
   it("accepts a non-extractable HKDF CryptoKey, and rejects keys that cannot derive others", async () => {
     const hkdf = await crypto.subtle.importKey("raw", raw(1), "HKDF", false, ["deriveKey"]);
-    expect(await sample(new KeyRing([{ id: "k1", key: hkdf }]))).toEqual(
-      await sample(new KeyRing([{ id: "k1", key: raw(1) }])),
+    expect(await fingerprint(new KeyRing([{ id: "k1", key: hkdf }]))).toEqual(
+      await fingerprint(new KeyRing([{ id: "k1", key: raw(1) }])),
     );
     const aes = await crypto.subtle.importKey("raw", raw(1), "AES-GCM", false, ["encrypt"]);
     const bits = await crypto.subtle.importKey("raw", raw(1), "HKDF", false, ["deriveBits"]);
@@ -62,8 +62,8 @@ describe("a key ring", () => {
       { id: "k2", key: raw(2) },
     ]);
     const other = Uint8Array.of(...salt.subarray(1), 1);
-    const all = [await sample(ring), await sample(ring, "k2"), await sample(ring, "k1", other)];
-    expect(new Set(all.map((one) => one.join())).size).toBe(3);
+    const all = [await fingerprint(ring), await fingerprint(ring, "k2"), await fingerprint(ring, "k1", other)];
+    expect(new Set(all.map((bytes) => bytes.join())).size).toBe(3);
     await expect(ring.derive("k3", "encrypt", salt)).rejects.toMatchObject({
       code: "FailedPrecondition",
       message: expect.stringMatching(/k3.*k1, k2/),
@@ -80,19 +80,19 @@ describe("the worker's environment", () => {
     [{ AGENTMATIC_ENCRYPTION_KEYS: keys }, ["encrypted"]],
     [{ AGENTMATIC_COMPRESS_MIN_BYTES: "4096" }, ["compressed"]],
     [{ AGENTMATIC_ENCRYPTION_KEYS: keys, AGENTMATIC_COMPRESS_MIN_BYTES: "0" }, ["compressed", "encrypted"]],
-  ])("%j", async (env, expected) => {
+  ])("%j enables %j", async (env, expected) => {
     expect(transformsOf((await loadSaverWrapper(env))(new MemorySaver()))).toEqual(expected);
   });
 
   it("adds only the wrappers that a saver lacks", async () => {
-    const around = await loadSaverWrapper({ AGENTMATIC_ENCRYPTION_KEYS: keys, AGENTMATIC_COMPRESS_MIN_BYTES: "9" });
-    const own = compressed(encrypted(new MemorySaver(), { keys: KeyRing.parse(keys) }));
-    expect(around(own)).toBe(own);
-    expect(transformsOf(around(encrypted(new MemorySaver(), { keys: KeyRing.parse(keys) })))).toEqual([
+    const wrap = await loadSaverWrapper({ AGENTMATIC_ENCRYPTION_KEYS: keys, AGENTMATIC_COMPRESS_MIN_BYTES: "9" });
+    const wrapped = compressed(encrypted(new MemorySaver(), { keys: KeyRing.parse(keys) }));
+    expect(wrap(wrapped)).toBe(wrapped);
+    expect(transformsOf(wrap(encrypted(new MemorySaver(), { keys: KeyRing.parse(keys) })))).toEqual([
       "compressed",
       "encrypted",
     ]);
-    expect(() => around(compressed(new MemorySaver()))).toThrow("compressed(encrypted(");
+    expect(() => wrap(compressed(new MemorySaver()))).toThrow("compressed(encrypted(");
   });
 
   it.each([
@@ -107,7 +107,7 @@ describe("the worker's environment", () => {
 });
 
 /** Encrypts zeros with a derived key, so that non-extractable keys can be compared. */
-async function sample(ring: KeyRing, id = "k1", from = salt): Promise<readonly number[]> {
+async function fingerprint(ring: KeyRing, id = "k1", from = salt): Promise<readonly number[]> {
   const key = await ring.derive(id, "encrypt", from);
   const sealed = await crypto.subtle.encrypt({ name: "AES-GCM", iv: new Uint8Array(12) }, key, new Uint8Array(4));
   return [...new Uint8Array(sealed)];

@@ -14,24 +14,24 @@ import { samples, writeSamples } from "../../../fixtures/savers/samples.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/savers");
 let folder = "";
-const open: Saver[] = [];
+const openSavers: Saver[] = [];
 
 beforeEach(async () => {
   folder = await mkdtemp(join(tmpdir(), "agentmatic-at-rest-"));
 });
 afterEach(async () => {
-  for (const saver of open.splice(0)) await saver.close();
+  for (const saver of openSavers.splice(0)) await saver.close();
   await rm(folder, { recursive: true, force: true });
 });
 
 function sqlite(): SqliteSaver {
   const saver = new SqliteSaver({ path: join(folder, "store.db") });
-  open.push(saver);
+  openSavers.push(saver);
   return saver;
 }
 
 /** Returns the secrets that appear in any store file as text, hex or base64. */
-function readable(): string[] {
+function leakedSecrets(): string[] {
   const all = readdirSync(folder).map((name) => readFileSync(join(folder, name)));
   return secrets.filter((name) => {
     const marker = `${name} marker`;
@@ -54,7 +54,7 @@ describe("the files of a store", () => {
     const saver = sqlite();
     await saver.setup();
     await fill(saver);
-    expect(readable()).toEqual([...secrets]);
+    expect(leakedSecrets()).toEqual([...secrets]);
   });
 
   it.each([
@@ -65,8 +65,8 @@ describe("the files of a store", () => {
     const saver = wrap(inner);
     await saver.setup();
     await fill(saver);
-    expect(readable()).toEqual([]);
-    await told(saver, 1);
+    expect(leakedSecrets()).toEqual([]);
+    await expectStoredData(saver, 1);
   });
 });
 
@@ -95,7 +95,7 @@ it("an encrypted list that grows by 1 KiB per step uses less than 2 KiB per step
 });
 
 /** Asserts that the store has what `fill` wrote, after `edits` state updates. */
-async function told(saver: Saver, edits: number): Promise<void> {
+async function expectStoredData(saver: Saver, edits: number): Promise<void> {
   const graph = build(saver);
   const pieces = Array.from({ length: 80 }, () => secret("pieces"));
   const log = [
@@ -117,38 +117,35 @@ async function told(saver: Saver, edits: number): Promise<void> {
     message: `graph "secrets", node "fail": ${secret("thrown")}`,
     details: { node: "fail" },
   });
-  const history = await all(graph.getStateHistory({ threadId: "done" }));
+  const history = await collect(graph.getStateHistory({ threadId: "done" }));
   expect(history).toHaveLength(6 + edits);
-  const asked = (await saver.get("done", "", "done-1.0"))!.writes.map(({ data }) => JSON.stringify(decodeValue(data)));
-  expect(asked.some((text) => text.includes(secret("question")))).toBe(true);
-  expect(asked.some((text) => text.includes(secret("answer")))).toBe(true);
+  const writes = (await saver.get("done", "", "done-1.0"))!.writes.map(({ data }) => JSON.stringify(decodeValue(data)));
+  expect(writes.some((text) => text.includes(secret("question")))).toBe(true);
+  expect(writes.some((text) => text.includes(secret("answer")))).toBe(true);
 }
 
 describe("data stored by earlier versions", () => {
-  it.each(["encrypted-1.db", "encrypted-2.db"])(
-    "%s can be read and updated, and stays encrypted",
-    async (file) => {
-      cpSync(join(fixtures, file), join(folder, "store.db"));
-      expect(readable()).toEqual([]);
-      const inner = sqlite();
-      const saver = compressed(encrypted(inner, { keys: ring(newKey, oldKey) }));
-      await saver.setup();
-      await told(saver, 2);
-      // This run's input hash was made with the old key.
-      const { spec } = (await saver.getRun("failed-2"))!;
-      const again = { coordinator: null, whenBusy: "reject" } as const;
-      expect(await saver.admit({ spec, ...again })).toMatchObject({ created: false, record: { spec } });
-      const other = saver.admit({ spec: { ...spec, inputHash: "of another input" }, ...again });
-      await expect(other).rejects.toMatchObject({ code: "AlreadyExists" });
-      const commits = await saver.commits({ threadId: "done", afterSeq: 0, limit: 100 });
-      expect(commits).toHaveLength(8);
-      await build(saver).updateState({ threadId: "done" }, { log: [secret("edited")] }, "fail");
-      await told(saver, 3);
-      expect(readable()).toEqual([]);
-      const without = encrypted(inner, { keys: ring(newKey) }).get("done", "");
-      await expect(without).rejects.toMatchObject({ code: "FailedPrecondition" });
-    },
-  );
+  it.each(["encrypted-1.db", "encrypted-2.db"])("%s can be read and updated, and stays encrypted", async (file) => {
+    cpSync(join(fixtures, file), join(folder, "store.db"));
+    expect(leakedSecrets()).toEqual([]);
+    const inner = sqlite();
+    const saver = compressed(encrypted(inner, { keys: ring(newKey, oldKey) }));
+    await saver.setup();
+    await expectStoredData(saver, 2);
+    // This run's input hash was made with the old key.
+    const { spec } = (await saver.getRun("failed-2"))!;
+    const again = { coordinator: null, whenBusy: "reject" } as const;
+    expect(await saver.admit({ spec, ...again })).toMatchObject({ created: false, record: { spec } });
+    const other = saver.admit({ spec: { ...spec, inputHash: "of another input" }, ...again });
+    await expect(other).rejects.toMatchObject({ code: "AlreadyExists" });
+    const commits = await saver.commits({ threadId: "done", afterSeq: 0, limit: 100 });
+    expect(commits).toHaveLength(8);
+    await build(saver).updateState({ threadId: "done" }, { log: [secret("edited")] }, "fail");
+    await expectStoredData(saver, 3);
+    expect(leakedSecrets()).toEqual([]);
+    const without = encrypted(inner, { keys: ring(newKey) }).get("done", "");
+    await expect(without).rejects.toMatchObject({ code: "FailedPrecondition" });
+  });
 
   const stored = JSON.parse(readFileSync(join(fixtures, "samples-1.json"), "utf8")) as Record<string, Sample>;
 
@@ -161,13 +158,13 @@ describe("data stored by earlier versions", () => {
     await writeSamples(saver);
     // Replace the bytes just written with those from the fixture.
     const { values, piece, body, write } = stored[name]!;
-    const { rows, writes: left } = store.threads.get("t")!;
+    const { rows, writes: pendingWrites } = store.threads.get("t")!;
     const [first, second] = [rows.get(1)!, rows.get(2)!];
     rows.set(1, { ...first, checkpoint: { ...first.checkpoint, values: bytesOf(values) } });
     const others = { changes: bytesOf({ value: piece }), body: bytesOf({ body }).body! };
     rows.set(2, { ...second, checkpoint: { ...second.checkpoint, ...others } });
-    const [tasks] = left!.values();
-    for (const [key, one] of tasks!) tasks!.set(key, { ...one, data: bytesOf({ write }).write! });
+    const [tasks] = pendingWrites!.values();
+    for (const [key, stale] of tasks!) tasks!.set(key, { ...stale, data: bytesOf({ write }).write! });
     const read = (await saver.get("t", ""))!;
     expect(read.checkpoint.values).toEqual(samples.values);
     expect(read.checkpoint.pieces).toEqual({ value: [samples.piece] });
@@ -176,7 +173,7 @@ describe("data stored by earlier versions", () => {
   });
 });
 
-async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
+async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
   const found: T[] = [];
   for await (const item of items) found.push(item);
   return found;

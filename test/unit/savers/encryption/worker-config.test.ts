@@ -16,14 +16,14 @@ import { until } from "../../../support/wait.ts";
 
 const marker = "a customer's secret";
 const keys = `k1:${Buffer.alloc(32, 7).toString("base64")}`;
-const open: (() => Promise<unknown>)[] = [];
+const closers: (() => Promise<unknown>)[] = [];
 let folder = "";
 
 beforeEach(async () => {
   folder = await mkdtemp(join(tmpdir(), "agentmatic-encrypted-worker-"));
 });
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of closers.splice(0).reverse()) await close();
   await rm(folder, { recursive: true, force: true });
 });
 
@@ -33,12 +33,12 @@ function graph() {
     .addEdge(START, "answer");
 }
 
-async function worker(env: Record<string, string>): Promise<string> {
+async function startWorker(env: Record<string, string>): Promise<string> {
   const runtime = { ...node, env, ports: { ...node.ports, logger: silentLogger } };
   const graphs = { graph: graph().compile({ name: "answers" }) };
   const store = `sqlite:${join(folder, "store.db")}`;
   const server = await serveWorker(runtime, { listen: "127.0.0.1:0", graphs, store });
-  open.push(() => server.close({ drainMs: 0 }));
+  closers.push(() => server.close({ drainMs: 0 }));
   return formatAddress(server.address);
 }
 
@@ -50,16 +50,16 @@ function application(address: string, wrap: (saver: Saver) => Saver) {
     ports: { ...node.ports, logger: silentLogger },
   });
   const saver = new SqliteSaver({ path: join(folder, "store.db") });
-  open.push(() => saver.close());
+  closers.push(() => saver.close());
   const checkpointer = wrap(saver);
   const compiled = graph().compile({ name: "answers", checkpointer, cluster });
   const coordinator = cluster.coordinator(checkpointer);
-  open.push(() => coordinator.close());
+  closers.push(() => coordinator.close());
   return { compiled, coordinator };
 }
 
 it("executes runs for an application with the same keys, and stores no plaintext", async () => {
-  const address = await worker({ AGENTMATIC_ENCRYPTION_KEYS: keys });
+  const address = await startWorker({ AGENTMATIC_ENCRYPTION_KEYS: keys });
   const { compiled } = application(address, (saver) => encrypted(saver, { keys: KeyRing.parse(keys) }));
   const answer = await compiled.invoke({ text: marker }, { threadId: "t" });
   expect(answer).toEqual({ text: marker, answer: `${marker}, answered` });
@@ -68,7 +68,7 @@ it("executes runs for an application with the same keys, and stores no plaintext
 });
 
 it("reports a store mismatch to an application that does not encrypt", async () => {
-  const address = await worker({ AGENTMATIC_ENCRYPTION_KEYS: keys });
+  const address = await startWorker({ AGENTMATIC_ENCRYPTION_KEYS: keys });
   const { compiled, coordinator } = application(address, (saver) => saver);
   const controller = new AbortController();
   const call = compiled.invoke({ text: "nothing" }, { threadId: "t", signal: controller.signal }).catch(() => {});
@@ -93,6 +93,9 @@ it("the CLI reports an invalid key in one line that has the variable's name but 
 it("does not start with an empty or invalid key variable", async () => {
   const message = expect.stringContaining("AGENTMATIC_ENCRYPTION_KEYS");
   for (const AGENTMATIC_ENCRYPTION_KEYS of ["", "k1:short"]) {
-    await expect(worker({ AGENTMATIC_ENCRYPTION_KEYS })).rejects.toMatchObject({ code: "InvalidArgument", message });
+    await expect(startWorker({ AGENTMATIC_ENCRYPTION_KEYS })).rejects.toMatchObject({
+      code: "InvalidArgument",
+      message,
+    });
   }
 });

@@ -20,36 +20,36 @@ import { integrationOnly } from "../../../support/tier.ts";
 
 const region = "eu-west-1";
 const marker = "MARKER-7f3a";
-const open: (() => Promise<unknown>)[] = [];
+const closers: (() => Promise<unknown>)[] = [];
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of closers.splice(0).reverse()) await close();
 });
 
 /** A store, and a way to read its raw files or tables. */
-interface Opened {
+interface InspectableStore {
   readonly saver: Saver;
   readonly raw: () => Promise<string>;
 }
 
-async function inMemory(): Promise<Opened> {
+async function inMemory(): Promise<InspectableStore> {
   return { saver: new MemorySaver({ store: new MemoryStore(), region }), raw: async () => "" };
 }
 
-async function inSqlite(): Promise<Opened> {
+async function inSqlite(): Promise<InspectableStore> {
   const context = await sqlite.create();
-  open.push(() => context.dispose());
+  closers.push(() => context.dispose());
   const saver = (await context.open({ region })) as SqliteSaver;
   const files = () => [saver.path, `${saver.path}-wal`].map((path) => readFileSync(path, "latin1"));
   return { saver, raw: async () => files().join("") };
 }
 
-async function inPostgres(): Promise<Opened> {
+async function inPostgres(): Promise<InspectableStore> {
   const url = await createDatabase();
   const saver = PostgresSaver.fromUrl(url, { region });
   await saver.setup();
   const sql = postgres(url, { max: 1, onnotice: () => {} });
-  open.push(
+  closers.push(
     () => sql.end(),
     () => saver.close(),
   );
@@ -86,12 +86,12 @@ async function fill(saver: Saver): Promise<void> {
 }
 
 async function documentsOf(saver: Saver): Promise<readonly string[]> {
-  const words = ["schedule/", "webhook/", "evidence/", "residency/", "erasure/"];
-  const pages = await Promise.all(words.map((prefix) => saver.listDocuments({ prefix, limit: 100 })));
+  const prefixes = ["schedule/", "webhook/", "evidence/", "residency/", "erasure/"];
+  const pages = await Promise.all(prefixes.map((prefix) => saver.listDocuments({ prefix, limit: 100 })));
   return pages.flat().map(({ key }) => key);
 }
 
-async function begin(saver: Saver, threadId: string): Promise<void> {
+async function queueRun(saver: Saver, threadId: string): Promise<void> {
   const graph = { name: "echo", version: "1" };
   const what = { runId: "waiting", threadId, graph, kind: "input", input: new Uint8Array([1]) } as const;
   const spec = makeSpec({ ...what, context: { caller: "user-42" } }, systemPorts);
@@ -105,17 +105,17 @@ describe.each([["SQLite", inSqlite], ...integrationOnly([["Postgres", inPostgres
       const { saver, raw } = await make();
       await fill(saver);
       expect(await raw()).toContain(marker);
-      const whose = { caller: "user-42" };
+      const subject = { caller: "user-42" };
       const all = { threads: 1, runs: 1, documents: 4, mentions: [] };
-      expect(await erase(saver, whose, { dryRun: true })).toEqual(all);
+      expect(await erase(saver, subject, { dryRun: true })).toEqual(all);
       expect(await raw()).toContain(marker);
-      expect(await erase(saver, whose)).toEqual(all);
+      expect(await erase(saver, subject)).toEqual(all);
       expect(await raw()).not.toContain(marker);
       expect(await raw()).not.toContain("user-42");
       expect(await raw()).toContain("user-7");
       expect(await saver.threads({ limit: 10 })).toEqual(["acme/t-of-two"]);
       expect(await documentsOf(saver)).toHaveLength(4);
-      expect(await erase(saver, whose)).toEqual({ ...all, threads: 0, runs: 0, documents: 0 });
+      expect(await erase(saver, subject)).toEqual({ ...all, threads: 0, runs: 0, documents: 0 });
     });
   },
 );
@@ -123,7 +123,7 @@ describe.each([["SQLite", inSqlite], ...integrationOnly([["Postgres", inPostgres
 it("removes nothing while a run is unfinished, unless cancel is set", async () => {
   const { saver } = await inMemory();
   await fill(saver);
-  await begin(saver, "acme/t-of-one");
+  await queueRun(saver, "acme/t-of-one");
   const before = await documentsOf(saver);
   await expect(erase(saver, { caller: "user-42" })).rejects.toMatchObject({
     code: "ThreadBusy",
@@ -137,7 +137,7 @@ it("removes nothing while a run is unfinished, unless cancel is set", async () =
 it("erases everything under a tenant's prefix, for all callers", async () => {
   const { saver } = await inMemory();
   await fill(saver);
-  await begin(saver, "acme-labs/t");
+  await queueRun(saver, "acme-labs/t");
   expect(await erase(saver, { tenant: "acme" })).toMatchObject({ threads: 2, runs: 2, documents: 8 });
   expect(await documentsOf(saver)).toEqual([]);
   expect((await saver.listRuns({ limit: 10 })).map(({ spec }) => spec.runId)).toEqual(["waiting"]);
@@ -146,7 +146,7 @@ it("erases everything under a tenant's prefix, for all callers", async () => {
 it("erases a thread whose ID has the maximum length", async () => {
   const { saver } = await inMemory();
   const threadId = `acme/${"t".repeat(251)}`;
-  await begin(saver, threadId);
+  await queueRun(saver, threadId);
   expect(await erase(saver, { tenant: "acme" }, { cancel: true })).toMatchObject({ threads: 1, runs: 1 });
 });
 
@@ -155,17 +155,17 @@ it("reports other callers' runs that mention the erased caller", async () => {
   await fill(saver);
   const { mentions } = await erase(saver, { caller: "user-7" });
   expect(mentions).toEqual([]);
-  await begin(saver, "about-user-7");
+  await queueRun(saver, "about-user-7");
   expect((await erase(saver, { caller: "user-7" })).mentions).toEqual(["run waiting"]);
 });
 
 it("a retry completes an erasure interrupted at any write, and no thread outlives its residency rule", async () => {
-  let cuts = 0;
-  for (let whole = false; !whole; cuts++) {
+  let crashPoint = 0;
+  for (let completed = false; !completed; crashPoint++) {
     const { saver } = await inMemory();
     await fill(saver);
-    let left = cuts;
-    const cut = new Proxy(saver, {
+    let left = crashPoint;
+    const crashing = new Proxy(saver, {
       get(target, name) {
         const value: unknown = Reflect.get(target, name, target);
         if (typeof value !== "function") return value;
@@ -176,7 +176,7 @@ it("a retry completes an erasure interrupted at any write, and no thread outlive
         };
       },
     });
-    whole = await erase(cut, { caller: "user-42" }).then(
+    completed = await erase(crashing, { caller: "user-42" }).then(
       () => true,
       () => false,
     );
@@ -186,14 +186,14 @@ it("a retry completes an erasure interrupted at any write, and no thread outlive
     expect((await documentsOf(saver)).filter((key) => !key.endsWith("-of-two"))).toEqual([]);
     expect(await saver.threads({ limit: 10 })).toEqual(["acme/t-of-two"]);
   }
-  expect(cuts).toBeGreaterThan(6);
+  expect(crashPoint).toBeGreaterThan(6);
 });
 
 describe("erasure never reports success while data may remain", () => {
   const mia = { caller: "mia" };
-  const under = (saver: Saver, byte: number) =>
+  const withKey = (saver: Saver, byte: number) =>
     encrypted(saver, { keys: new KeyRing([{ id: "k", key: new Uint8Array(32).fill(byte) }]) });
-  const say = (checkpointer: Saver, threadId: string, caller: string) =>
+  const runAs = (checkpointer: Saver, threadId: string, caller: string) =>
     new StateGraph({ text: Annotation<string>() })
       .addNode("echo", () => ({}))
       .addEdge(START, "echo")
@@ -202,10 +202,10 @@ describe("erasure never reports success while data may remain", () => {
 
   it("fails on a run that cannot be decrypted, after erasing the others", async () => {
     const store = new MemorySaver();
-    await say(under(store, 1), "read", "mia");
-    await say(under(store, 2), "unread", "mia");
-    await expect(erase(under(store, 1), mia, { dryRun: true })).rejects.toMatchObject({ code: "DataLoss" });
-    await expect(erase(under(store, 1), mia)).rejects.toMatchObject({ code: "DataLoss" });
+    await runAs(withKey(store, 1), "read", "mia");
+    await runAs(withKey(store, 2), "unread", "mia");
+    await expect(erase(withKey(store, 1), mia, { dryRun: true })).rejects.toMatchObject({ code: "DataLoss" });
+    await expect(erase(withKey(store, 1), mia)).rejects.toMatchObject({ code: "DataLoss" });
     expect(await store.threads({ limit: 10 })).toEqual(["unread"]);
   });
 
@@ -213,22 +213,22 @@ describe("erasure never reports success while data may remain", () => {
     const store = new MemorySaver();
     const retired = encrypted(store, { keys: new KeyRing([{ id: "old", key: new Uint8Array(32) }]) });
     await admitRun(retired, { runId: "!first", threadId: "old" });
-    await say(under(store, 1), "t", "mia");
-    await expect(erase(under(store, 1), mia)).rejects.toMatchObject({ code: "FailedPrecondition" });
+    await runAs(withKey(store, 1), "t", "mia");
+    await expect(erase(withKey(store, 1), mia)).rejects.toMatchObject({ code: "FailedPrecondition" });
     expect(await store.threads({ limit: 10 })).toEqual([]);
   });
 
   it("fails on an encrypted store that was opened without keys", async () => {
     const store = new MemorySaver();
-    await say(under(store, 1), "t", "mia");
+    await runAs(withKey(store, 1), "t", "mia");
     await expect(erase(store, mia)).rejects.toThrow("the store is encrypted");
   });
 
   it("erases copied and imported threads too", async () => {
     const [first, second, third] = [new MemorySaver(), new MemorySaver(), new MemorySaver()];
-    await say(first, "both", "mia");
+    await runAs(first, "both", "mia");
     for (const threadId of ["both", "other"]) {
-      await say(first, threadId, "bob");
+      await runAs(first, threadId, "bob");
       await copyThread(first, threadId, { to: second });
       await importThread(third, exportThread(second, threadId));
     }

@@ -11,8 +11,8 @@ function setUp() {
   const ports = virtualPorts();
   const { clock } = ports;
   const saver = new MemorySaver();
-  const graph = new StateGraph({ said: Annotation<string>() })
-    .addNode("say", () => ({ said: "hello" }))
+  const graph = new StateGraph({ greeting: Annotation<string>() })
+    .addNode("say", () => ({ greeting: "hello" }))
     .addEdge(START, "say")
     .compile({ name: "talk", checkpointer: saver, ports });
   return { ports, clock, saver, graph };
@@ -44,15 +44,15 @@ describe("ThreadExpiry", () => {
 
   test("keeps a single timer when it is restarted during a sweep", async () => {
     const { ports, clock, saver } = setUp();
-    const answer = Promise.withResolvers<readonly string[]>();
+    const firstSweep = Promise.withResolvers<readonly string[]>();
     let sweeps = 0;
-    const slow = Object.assign(saver, { expire: () => (sweeps++ === 0 ? answer.promise : Promise.resolve([])) });
+    const slow = Object.assign(saver, { expire: () => (sweeps++ === 0 ? firstSweep.promise : Promise.resolve([])) });
     const expiry = new ThreadExpiry(slow, { ttlMs: dayMs, everyMs: dayMs, ports });
     expiry.start();
     await clock.advance(dayMs);
     expiry.stop();
     expiry.start();
-    answer.resolve([]);
+    firstSweep.resolve([]);
     await clock.advance(3 * dayMs);
     expect(sweeps).toBe(4);
     expiry.stop();
@@ -62,10 +62,10 @@ describe("ThreadExpiry", () => {
   test("deletes more than one page of threads, and retries after a store outage", async () => {
     const { ports, clock, saver, graph } = setUp();
     for (let index = 0; index < 250; index++) await graph.invoke({}, { threadId: `t-${index}` });
-    let away = true;
+    let isDown = true;
     const flaky = new Proxy(saver, {
       get: (target, name) => {
-        if (name === "expire" && away) return () => Promise.reject(new Error("away"));
+        if (name === "expire" && isDown) return () => Promise.reject(new Error("away"));
         const value: unknown = Reflect.get(target, name, target);
         return typeof value === "function" ? value.bind(target) : value;
       },
@@ -74,7 +74,7 @@ describe("ThreadExpiry", () => {
     expiry.start();
     await clock.advance(2 * dayMs);
     expect(await saver.threads({ limit: 1 })).toHaveLength(1);
-    away = false;
+    isDown = false;
     await clock.advance(dayMs / 10);
     expect(await saver.threads({ limit: 1 })).toEqual([]);
     expiry.stop();
@@ -127,7 +127,7 @@ describe("ThreadExpiry", () => {
 });
 
 describe("a companion LangGraph thread does not expire", () => {
-  async function old() {
+  async function setUpExpired() {
     const { ports, clock, saver } = setUp();
     const graph = new StateGraph({ [langgraphFeed]: Annotation<number>() })
       .addNode("n", () => ({}))
@@ -135,23 +135,23 @@ describe("a companion LangGraph thread does not expire", () => {
       .compile({ checkpointer: saver, ports });
     for (const threadId of ["t", "lg/t", "u", "lg/u"]) await graph.invoke({ [langgraphFeed]: 1 }, { threadId });
     await clock.advance(2 * dayMs);
-    const left = async () => {
+    const sweepAndList = async () => {
       await new ThreadExpiry(saver, { ttlMs: dayMs, ports }).sweep();
       return await saver.threads({ limit: 10 });
     };
-    return { ports, saver, left };
+    return { ports, saver, sweepAndList };
   }
 
   test("while its main thread has a queued run", async () => {
-    const { saver, left } = await old();
+    const { saver, sweepAndList } = await setUpExpired();
     await admitRun(saver, { threadId: "t" });
     await admitRun(saver, { threadId: "too long to have a companion".padEnd(256, ".") });
-    expect(await left()).toEqual(["lg/t", "t"]);
+    expect(await sweepAndList()).toEqual(["lg/t", "t"]);
   });
 
   test("when a read refreshes its main thread", async () => {
-    const { ports, saver, left } = await old();
+    const { ports, saver, sweepAndList } = await setUpExpired();
     await refreshed(saver, { ports }).get("t", "");
-    expect(await left()).toEqual(["lg/t", "t"]);
+    expect(await sweepAndList()).toEqual(["lg/t", "t"]);
   });
 });
