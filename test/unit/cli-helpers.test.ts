@@ -25,7 +25,7 @@ function minute(own: Partial<MetricsSample>, busy: number, grownBytes = 0): read
 
 describe("host diagnosis", () => {
   test.each([
-    ["few runs that wait for models", minute({}, 0.05), 4, "one process is enough", "more workers"],
+    ["few runs that wait for models", minute({}, 0.05), 4, "one process is enough", "workers"],
     [
       "one busy event loop with idle cores",
       minute({ activeRuns: 300, loopDelaySeconds: 0.4 }, 1),
@@ -33,13 +33,7 @@ describe("host diagnosis", () => {
       "use the other cores first",
       "--processes auto",
     ],
-    [
-      "all cores busy",
-      minute({ activeRuns: 300, loopDelaySeconds: 0.4 }, 3.9),
-      4,
-      "a cluster would help",
-      "400 ms",
-    ],
+    ["all cores busy", minute({ activeRuns: 300, loopDelaySeconds: 0.4 }, 3.9), 4, "a cluster would help", "400 ms"],
     [
       "full slots with an idle CPU",
       minute({ activeRuns: 16, slots: 16, queueDepth: 90 }, 0.1),

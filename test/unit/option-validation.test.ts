@@ -38,57 +38,53 @@ const cluster = { topology: "coordinator-worker", workers: ["localhost:1"] } as 
 /** Bypasses type checking, as JavaScript callers and object spreads do. */
 const any = (value: object) => value as never;
 
+/** Each key is the option that the error must name, optionally followed by " -> " and the names that it must suggest. */
 const refused: Readonly<Record<string, () => unknown>> = {
-  'tool "t": needsApproval: is called approval here': () => tool(any({ ...made, needsApproval: true })),
-  'tool "t": retryPolicy.retries: is not one of': () => tool(any({ ...made, retryPolicy: { retries: 3 } })),
-  "needsApproval: is called approval here": () =>
+  'tool "t": needsApproval -> approval': () => tool(any({ ...made, needsApproval: true })),
+  'tool "t": retryPolicy.retries': () => tool(any({ ...made, retryPolicy: { retries: 3 } })),
+  "needsApproval -> approval": () =>
     mcpTools(any({ listTools: () => [], callTool: () => "" }), any({ needsApproval: true })),
-  "prompt: is called system here": () => createReactAgent(any({ ...agent, prompt: "be kind" })),
-  "model: is called llm here": () => createReactAgent(any({ name: "a", model: llm })),
-  "checkpointSaver: is called checkpointer here": () =>
-    createReactAgent(any({ ...agent, checkpointSaver: new MemorySaver() })),
-  "responseFormat: is called output here": () => createReactAgent(any({ ...agent, responseFormat: z.object({}) })),
-  "budget.maxTokens: is not one of the supported options: tokens, cost": () =>
-    Agent.builder("a").budget(any({ maxTokens: 5 })),
-  "budget.token: is not one of the supported options: tokens, cost": () =>
+  "prompt -> system": () => createReactAgent(any({ ...agent, prompt: "be kind" })),
+  "model -> llm": () => createReactAgent(any({ name: "a", model: llm })),
+  "checkpointSaver -> checkpointer": () => createReactAgent(any({ ...agent, checkpointSaver: new MemorySaver() })),
+  "responseFormat -> output": () => createReactAgent(any({ ...agent, responseFormat: z.object({}) })),
+  "budget.maxTokens -> tokens, cost": () => Agent.builder("a").budget(any({ maxTokens: 5 })),
+  "budget.token -> tokens, cost": () =>
     inner.invoke({ messages: { role: "user", content: "hi" } }, { budget: any({ token: 5 }) }),
-  "price.cachedInput: is not one of": () =>
+  "price.cachedInput": () =>
     createReactAgent({ ...agent, price: any({ inputPerMillion: 1, outputPerMillion: 1, cachedInput: 0 }) }),
-  "rateLimit.maxRetries: is not one of": () => createReactAgent({ ...agent, rateLimit: any({ maxRetries: 1 }) }),
-  "sharedLimit.requests.perSecond: is not one of": () =>
+  "rateLimit.maxRetries": () => createReactAgent({ ...agent, rateLimit: any({ maxRetries: 1 }) }),
+  "sharedLimit.requests.perSecond": () =>
     createReactAgent({ ...agent, sharedLimit: { name: "l", requests: any({ perMinute: 1, perSecond: 1 }) } }),
-  "stateModifier: is called system here": () =>
-    createSupervisor(any({ ...agent, agents: [inner], stateModifier: "be kind" })),
-  "rounds: is not one of": () => createSupervisor(any({ ...agent, agents: [inner], rounds: 1 })),
-  "top: is not one of": () => createRetrievalAgent(any({ ...searching, top: 1 })),
-  "retrieval.regions: is not one of": () => createRetrievalAgent({ ...searching, retrieval: any({ regions: "eu" }) }),
-  "maxStep: is not one of": () => node({}).compile(any({ maxStep: 3 })),
-  "interruptbefore: is not one of": () => compiled.invoke({ a: "" }, any({ interruptbefore: ["n"] })),
-  "checkpointDuring: is called durability here": () =>
-    kept.invoke({ a: "" }, any({ threadId: "t", checkpointDuring: false })),
-  "streammode: is not one of": () => compiled.stream({ a: "" }, any({ streammode: "values" })).next(),
-  'node "n": retry: is not one of': () => node({ retry: { maxAttempts: 3 } }),
-  'node "n": timeout.timeoutMs: is not one of': () => node({ timeout: { timeoutMs: 5 } }),
-  'node "n": circuitBreaker.threshold: is not one of': () => node({ circuitBreaker: { service: "s", threshold: 2 } }),
-  'node "n": cachePolicy.ttlMs: is not one of': () => node({ cachePolicy: { ttlMs: 2 } }),
-  'node "*": retries: is not one of': () => graph().setNodeDefaults(any({ retries: 2 })),
-  'node "e": checkpointSaver: is not one of': () => entrypoint(any({ name: "e", checkpointSaver: 1 }), () => 1),
-  'task "t": retries: is not one of': () => task(any({ name: "t", retries: 2 }), () => 1),
-  "regoin: is not one of": () => new PostgresSaver(any({ url: "postgres://localhost/a", regoin: "eu-west-1" })),
-  "filename: is called path here": () => new SqliteSaver(any({ filename: "a.db" })),
-  "Bucket: is called bucket here": () => new S3Saver(any({ Bucket: "a" })),
-  "password: is not one of": () => new RedisSaver(any({ url: "redis://localhost", password: "secret" })),
-  "tokens: is not one of": () => new ClusterConfig(any({ ...cluster, tokens: "secret" })),
-  "queue.perKey.concurrent: is not one of": () =>
-    new ClusterConfig({ ...cluster, queue: { perKey: any({ concurrent: 1 }) } }),
-  "tls.CA: is not one of": () => new ClusterConfig({ ...cluster, tls: any({ CA: "ca.pem" }) }),
-  "acces: is not one of": () => serveRuns(any({ listen: "127.0.0.1:0", acces: () => ({}) })),
-  "auth: is not one of": () => runsFetch(any({}), any({ auth: () => ({}) })),
-  "tenant: is not one of": () => jwtAccess(any({ keys: "http://a/", issuer: "i", audience: "a", tenant: "org" })),
-  "authorize: is not one of": () => serveWorker(any({ listen: "127.0.0.1:0", authorize: () => ({}) })),
+  "stateModifier -> system": () => createSupervisor(any({ ...agent, agents: [inner], stateModifier: "be kind" })),
+  rounds: () => createSupervisor(any({ ...agent, agents: [inner], rounds: 1 })),
+  top: () => createRetrievalAgent(any({ ...searching, top: 1 })),
+  "retrieval.regions": () => createRetrievalAgent({ ...searching, retrieval: any({ regions: "eu" }) }),
+  maxStep: () => node({}).compile(any({ maxStep: 3 })),
+  interruptbefore: () => compiled.invoke({ a: "" }, any({ interruptbefore: ["n"] })),
+  "checkpointDuring -> durability": () => kept.invoke({ a: "" }, any({ threadId: "t", checkpointDuring: false })),
+  streammode: () => compiled.stream({ a: "" }, any({ streammode: "values" })).next(),
+  'node "n": retry': () => node({ retry: { maxAttempts: 3 } }),
+  'node "n": timeout.timeoutMs': () => node({ timeout: { timeoutMs: 5 } }),
+  'node "n": circuitBreaker.threshold': () => node({ circuitBreaker: { service: "s", threshold: 2 } }),
+  'node "n": cachePolicy.ttlMs': () => node({ cachePolicy: { ttlMs: 2 } }),
+  'node "*": retries': () => graph().setNodeDefaults(any({ retries: 2 })),
+  'node "e": checkpointSaver': () => entrypoint(any({ name: "e", checkpointSaver: 1 }), () => 1),
+  'task "t": retries': () => task(any({ name: "t", retries: 2 }), () => 1),
+  regoin: () => new PostgresSaver(any({ url: "postgres://localhost/a", regoin: "eu-west-1" })),
+  "filename -> path": () => new SqliteSaver(any({ filename: "a.db" })),
+  "Bucket -> bucket": () => new S3Saver(any({ Bucket: "a" })),
+  password: () => new RedisSaver(any({ url: "redis://localhost", password: "secret" })),
+  tokens: () => new ClusterConfig(any({ ...cluster, tokens: "secret" })),
+  "queue.perKey.concurrent": () => new ClusterConfig({ ...cluster, queue: { perKey: any({ concurrent: 1 }) } }),
+  "tls.CA": () => new ClusterConfig({ ...cluster, tls: any({ CA: "ca.pem" }) }),
+  acces: () => serveRuns(any({ listen: "127.0.0.1:0", acces: () => ({}) })),
+  auth: () => runsFetch(any({}), any({ auth: () => ({}) })),
+  tenant: () => jwtAccess(any({ keys: "http://a/", issuer: "i", audience: "a", tenant: "org" })),
+  authorize: () => serveWorker(any({ listen: "127.0.0.1:0", authorize: () => ({}) })),
 };
 
-test.for(Object.entries(refused))("%s", async ([message, attempt]) => {
+test.for(Object.entries(refused))("rejects %s", async ([label, attempt]) => {
   const thrown = await Promise.resolve()
     .then(attempt)
     .then(
@@ -96,7 +92,13 @@ test.for(Object.entries(refused))("%s", async ([message, attempt]) => {
       (error: unknown) => error,
     );
   expect(thrown).toMatchObject({ code: expect.stringMatching(/^Invalid(Argument|Graph)$/) });
-  expect((thrown as Error).message).toContain(message);
+  const [option, suggestion] = label.split(" -> ");
+  const { message } = thrown as Error;
+  expect(message).toContain(`${option}: `);
+  if (!suggestion) return;
+  expect(message).toContain(suggestion);
+  // The list of all supported options would also contain a single suggested name.
+  if (!suggestion.includes(",")) expect(message).not.toMatch(/\w+, \w+, \w+/);
 });
 
 test("ignores an unknown option that is undefined", () => {

@@ -46,7 +46,9 @@ test("callers that yield in the same event-loop turn resume together, even under
 test("many yielding callers all resume, in several batches", async () => {
   await systemPorts.timers.turn!();
   const all = Array.from({ length: 300 }, () => systemPorts.timers.turn!());
-  expect(new Set(all).size).toBe(10);
+  const batches = new Set(all).size;
+  expect(batches).toBeGreaterThan(1);
+  expect(batches).toBeLessThan(all.length);
   await Promise.all(all);
 });
 

@@ -3,6 +3,7 @@ import { z } from "zod";
 import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
 import { Agent, Command, MemorySaver, removeMessage, tool } from "../../../src/mod.ts";
 import type { RunRequest } from "../../../src/run/runner.ts";
+import { invalidField, type Mention } from "../../support/error-matchers.ts";
 import { callOf, scripted } from "./model-helpers.ts";
 
 const add = tool({
@@ -139,7 +140,7 @@ test("accepts a system prompt that is a function of the state and context", asyn
     .llm(llm)
     .system((() => undefined) as never)
     .build();
-  await expect(none.invoke("hello")).rejects.toThrow(/system: .*undefined/);
+  await expect(none.invoke("hello")).rejects.toMatchObject({ cause: invalidField("system", "undefined") });
 });
 
 test("keeps structured output in the thread until the next run starts", async () => {
@@ -164,53 +165,50 @@ test("keeps structured output in the thread until the next run starts", async ()
 
 test("rejects invalid builder arguments and names the method", () => {
   const llm = scripted([]);
-  const refused = (call: () => unknown, message: RegExp) =>
-    expect(call).toThrow(expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) }));
-  refused(() => Agent.builder(""), /^builder: /);
-  refused(() => Agent.builder("a").build(), /^llm: .*required/);
-  refused(() => Agent.builder("a").llm("gpt-5" as never), /^llm: "gpt-5" is only a name/);
-  refused(() => Agent.builder("a").llm({} as never), /^llm: must be a language model/);
-  refused(() => Agent.builder("a").llm({ ...llm, specificationVersion: "v2" } as never), /^llm: .*v2.*v3 and v4/);
-  refused(() => Agent.builder("a").tools(add as never), /^tools: must be a list/);
-  refused(() => Agent.builder("a").tools([add, {} as never]), /^tools\[1\]: must be made by tool/);
-  refused(() => Agent.builder("a").tools([add, add]), /^tools\[1\]\.name: another tool is named "add"/);
-  refused(() => Agent.builder("a").system(1 as never), /^system: /);
-  refused(() => Agent.builder("a").checkpoint({} as never), /^checkpoint: must be a saver/);
-  refused(() => Agent.builder("a").cluster({} as never), /^cluster: must be a ClusterConfig/);
-  refused(() => Agent.builder("a").maxSteps(0), /^maxSteps: /);
-  refused(() => Agent.builder("a").version(""), /^version: /);
-  refused(() => Agent.builder("a").interruptBefore("tools" as never), /^interruptBefore: must be a list/);
-  refused(() => Agent.builder("a").interruptBefore(["tool"]), /^interruptBefore: .*"tool".*agent and tools/);
-  refused(() => Agent.builder("a").interruptAfter([]), /^interruptAfter: /);
-  refused(() => Agent.builder("a").interruptBeforeWhen(true as never), /^interruptBeforeWhen: /);
-  refused(() => Agent.builder("a").circuitBreaker({} as never), /^circuitBreaker\.service: /);
-  refused(() => Agent.builder("a").circuitBreaker({ service: "s", failures: 0 }), /^circuitBreaker\.failures: /);
-  refused(() => Agent.builder("a").budget(5 as never), /^budget: must be an object/);
-  refused(() => Agent.builder("a").budget({ tokens: -1 }), /^budget\.tokens: /);
-  refused(() => Agent.builder("a").price({ inputPerMillion: 1 } as never), /^price\.outputPerMillion: /);
-  refused(() => Agent.builder("a").rateLimit({ maxTries: 0 }), /^rateLimit\.maxTries: /);
-  refused(() => Agent.builder("a").rateLimit(true as never), /^rateLimit: /);
-  refused(() => Agent.builder("a").output({} as never), /^output: must be a Standard Schema/);
-  refused(() => Agent.builder("a").output(z.object({ at: z.date() })), /^outputJsonSchema: .*zod/);
+  const expectInvalid = (call: () => unknown, field: string, ...mentions: Mention[]) =>
+    expect(call).toThrow(invalidField(field, ...mentions));
+  expectInvalid(() => Agent.builder(""), "builder");
+  expectInvalid(() => Agent.builder("a").build(), "llm", "build()");
+  expectInvalid(() => Agent.builder("a").llm("gpt-5" as never), "llm", '"gpt-5"');
+  expectInvalid(() => Agent.builder("a").llm({} as never), "llm");
+  expectInvalid(() => Agent.builder("a").llm({ ...llm, specificationVersion: "v2" } as never), "llm", "v2", "v3", "v4");
+  expectInvalid(() => Agent.builder("a").tools(add as never), "tools");
+  expectInvalid(() => Agent.builder("a").tools([add, {} as never]), "tools[1]");
+  expectInvalid(() => Agent.builder("a").tools([add, add]), "tools[1].name", '"add"');
+  expectInvalid(() => Agent.builder("a").system(1 as never), "system");
+  expectInvalid(() => Agent.builder("a").checkpoint({} as never), "checkpoint");
+  expectInvalid(() => Agent.builder("a").cluster({} as never), "cluster");
+  expectInvalid(() => Agent.builder("a").maxSteps(0), "maxSteps");
+  expectInvalid(() => Agent.builder("a").version(""), "version");
+  expectInvalid(() => Agent.builder("a").interruptBefore("tools" as never), "interruptBefore");
+  expectInvalid(() => Agent.builder("a").interruptBefore(["tool"]), "interruptBefore", '"tool"', "agent", "tools");
+  expectInvalid(() => Agent.builder("a").interruptAfter([]), "interruptAfter");
+  expectInvalid(() => Agent.builder("a").interruptBeforeWhen(true as never), "interruptBeforeWhen");
+  expectInvalid(() => Agent.builder("a").circuitBreaker({} as never), "circuitBreaker.service");
+  expectInvalid(() => Agent.builder("a").circuitBreaker({ service: "s", failures: 0 }), "circuitBreaker.failures");
+  expectInvalid(() => Agent.builder("a").budget(5 as never), "budget");
+  expectInvalid(() => Agent.builder("a").budget({ tokens: -1 }), "budget.tokens");
+  expectInvalid(() => Agent.builder("a").price({ inputPerMillion: 1 } as never), "price.outputPerMillion");
+  expectInvalid(() => Agent.builder("a").rateLimit({ maxTries: 0 }), "rateLimit.maxTries");
+  expectInvalid(() => Agent.builder("a").rateLimit(true as never), "rateLimit");
+  expectInvalid(() => Agent.builder("a").output({} as never), "output");
+  expectInvalid(() => Agent.builder("a").output(z.object({ at: z.date() })), "outputJsonSchema", "zod");
   const cluster = { runner: () => Promise.reject() as never };
-  refused(() => Agent.builder("a").llm(llm).cluster(cluster).build(), /^checkpoint: .*cluster/);
+  expectInvalid(() => Agent.builder("a").llm(llm).cluster(cluster).build(), "checkpoint", "cluster");
 });
 
 test("rejects invalid input before storing a run", async () => {
   const saver = new MemorySaver();
   const agent = Agent.builder("a").llm(scripted([])).checkpoint(saver).build();
   const at = { threadId: "t", runId: "r" };
-  const refused = async (input: unknown, message: RegExp) => {
-    await expect(agent.invoke(input as never, at)).rejects.toMatchObject({
-      code: "InvalidArgument",
-      message: expect.stringMatching(message),
-    });
+  const expectInvalid = async (input: unknown, field: string, ...mentions: Mention[]) => {
+    await expect(agent.invoke(input as never, at)).rejects.toThrow(invalidField(field, ...mentions));
     expect(await saver.getRun("r")).toBeUndefined();
   };
-  await refused("", /^input: is empty/);
-  await refused(7, /^input: .*string/);
-  await refused({ messages: [{ role: "user", content: "x" }, { role: "boss" }] }, /^messages\[1\]\.role: /);
-  await refused({ messages: [], other: 1 }, /^input\.other: .* no such channel/);
+  await expectInvalid("", "input", "empty");
+  await expectInvalid(7, "input", "Command");
+  await expectInvalid({ messages: [{ role: "user", content: "x" }, { role: "boss" }] }, "messages[1].role");
+  await expectInvalid({ messages: [], other: 1 }, "input.other");
 });
 
 test("keeps the key order of call options stable, because caches use their JSON as a key", async () => {

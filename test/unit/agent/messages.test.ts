@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { addMessages, readMessages, textOf } from "../../../src/agent/messages.ts";
 import { buildPrompt } from "../../../src/agent/model/build-prompt.ts";
 import { type AgentMessage, createReactAgent, decodeValue, encodeValue } from "../../../src/mod.ts";
+import { errorWith, invalidField, type Mention } from "../../support/error-matchers.ts";
 import { resultOf } from "./model-helpers.ts";
 
 const said = (text: string, id?: string): AgentMessage => ({
@@ -24,34 +25,29 @@ test("addMessages appends, replaces by ID and does not mutate its arguments", ()
 });
 
 test("rejects invalid messages with their path", () => {
-  const cases: [unknown, string][] = [
-    ["hi", "messages: must be a message"],
-    [[{ role: "system", content: "x" }], "messages[0].role: must be user, assistant or tool; the system prompt"],
-    [[{ role: "constructor", content: "x" }], "messages[0].role: "],
-    [[{ role: "user" }], "messages[0].content: must be text or"],
-    [[{ role: "tool", content: "x" }], "messages[0].content: must be a list"],
-    [[{ role: "user", content: "x", id: 1 }], "messages[0].id: "],
-    [[{ role: "user", content: ["x"] }], "messages[0].content[0].type: must be one of text, file"],
-    [[{ role: "user", content: [{ type: "tool-call" }] }], "messages[0].content[0].type: "],
-    [[{ role: "user", content: [{ type: "text", text: 1 }] }], "messages[0].content[0].text: "],
-    [
-      [{ role: "user", content: [{ type: "file", mediaType: "image/png", data: "x" }] }],
-      "messages[0].content[0].data: ",
-    ],
+  const cases: [value: unknown, field: string, ...mentions: Mention[]][] = [
+    ["hi", "messages"],
+    [[{ role: "system", content: "x" }], "messages[0].role", "system"],
+    [[{ role: "constructor", content: "x" }], "messages[0].role"],
+    [[{ role: "user" }], "messages[0].content"],
+    [[{ role: "tool", content: "x" }], "messages[0].content"],
+    [[{ role: "user", content: "x", id: 1 }], "messages[0].id"],
+    [[{ role: "user", content: ["x"] }], "messages[0].content[0].type", "text", "file"],
+    [[{ role: "user", content: [{ type: "tool-call" }] }], "messages[0].content[0].type"],
+    [[{ role: "user", content: [{ type: "text", text: 1 }] }], "messages[0].content[0].text"],
+    [[{ role: "user", content: [{ type: "file", mediaType: "image/png", data: "x" }] }], "messages[0].content[0].data"],
     [
       [{ role: "user", content: [{ type: "file", mediaType: "image/png", data: { type: "url", url: "x" } }] }],
-      "messages[0].content[0].data.url: ",
+      "messages[0].content[0].data.url",
     ],
-    [[{ role: "tool", content: [{ type: "tool-result", toolCallId: "1" }] }], "messages[0].content[0].toolName: "],
+    [[{ role: "tool", content: [{ type: "tool-result", toolCallId: "1" }] }], "messages[0].content[0].toolName"],
     [
       [{ role: "tool", content: [{ type: "tool-result", toolCallId: "1", toolName: "t", output: "x" }] }],
-      "messages[0].content[0].output: ",
+      "messages[0].content[0].output",
     ],
   ];
-  for (const [value, problem] of cases) {
-    expect(() => readMessages(value), problem).toThrow(
-      expect.objectContaining({ code: "InvalidArgument", message: expect.stringContaining(problem) }),
-    );
+  for (const [value, field, ...mentions] of cases) {
+    expect(() => readMessages(value), field).toThrow(invalidField(field, ...mentions));
   }
 });
 
@@ -106,11 +102,11 @@ test("adds a placeholder result only for tool calls that have none", () => {
   ]);
   expect(prompt.map(({ role }) => role)).toEqual(["assistant", "tool", "user", "assistant", "tool"]);
   const shown = (at: number) =>
-    (prompt[at]!.content as { toolCallId: string; output: { value: string } }[]).map(
-      ({ toolCallId, output }) => `${toolCallId} ${output.value}`,
+    (prompt[at]!.content as { toolCallId: string; output: { type: string; value: string } }[]).map(
+      ({ toolCallId, output }) => `${toolCallId} ${output.type === "text" ? output.value : output.type}`,
     );
-  expect(shown(1)).toEqual(["1 ok", "3 ok", "2 no result is known: this call may or may not have had its effect"]);
-  expect(shown(4)).toEqual(["4 no result is known: this call may or may not have had its effect"]);
+  expect(shown(1)).toEqual(["1 ok", "3 ok", "2 error-text"]);
+  expect(shown(4)).toEqual(["4 error-text"]);
 });
 
 test("omits a tool result whose call was removed from the conversation", () => {
@@ -156,6 +152,6 @@ test("converts files to and from the v3 model format", async () => {
   expect(asked[1]!.prompt[0]).toMatchObject({ content: [{ data: new URL("https://example.org/a.png") }] });
   await expect(ask({ type: "text", text: "x" })).rejects.toMatchObject({
     code: "NodeFailed",
-    message: expect.stringMatching(/v3 .* a file given as text/),
+    cause: errorWith("Unsupported", {}, "v3", "text"),
   });
 });

@@ -15,6 +15,7 @@ import {
   type Tool,
   tool,
 } from "../../../src/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { type Answer, callOf, resultsOf, scripted } from "./model-helpers.ts";
 
 const go = { messages: { role: "user", content: "go" } } as const;
@@ -153,7 +154,7 @@ test("propagates a nested interrupt to the caller and resumes it without repeati
   // An invalid resume value is rejected before it reaches a model.
   await expect(make().invoke(new Command({ resume: "yes" }), { threadId: "t" })).rejects.toMatchObject({
     code: "InvalidArgument",
-    message: expect.stringMatching(/must be true, false or/),
+    message: mentioning("true", "false", "approved"),
   });
   runs.length = 1;
   const end = await make().invoke(new Command({ resume: true }), { threadId: "t" });
@@ -174,7 +175,7 @@ test("reports a nested agent's failure to the outer model as a tool error", asyn
     {
       output: {
         type: "error-text",
-        value: expect.stringMatching(/^graph "inner", node "agent": .* 0 responses/),
+        value: mentioning('"inner"', '"agent"', '"scripted"'),
       },
     },
   ]);

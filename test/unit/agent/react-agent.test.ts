@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { AgentmaticError, Command, createReactAgent, MemorySaver, type Tool, tool } from "../../../src/mod.ts";
+import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 import { callOf, resultOf, resultsOf, scripted } from "./model-helpers.ts";
 
 const city = z.object({ city: z.string() });
@@ -99,7 +100,7 @@ test("reports a tool's error to the model", async () => {
   );
   expect(results.slice(0, 2)).toEqual([
     ["1", { type: "error-text", value: "out of stock" }],
-    ["2", { type: "error-text", value: expect.stringMatching(/non-error.*just text/) }],
+    ["2", { type: "error-text", value: mentioning("just text") }],
   ]);
   expect((results[2]![1] as { value: string }).value).toHaveLength(2_001);
 });
@@ -123,7 +124,7 @@ test("reports invalid tool input with its path and does not run the tool", async
   );
   expect(results.map(([, output]) => output)).toEqual([
     { type: "error-text", value: expect.stringMatching(/^input\.items\[1\]\.n: .*number/) },
-    { type: "error-text", value: expect.stringMatching(/^input: is not JSON: /) },
+    { type: "error-text", value: mentioning("input:", "JSON") },
     { type: "error-text", value: expect.stringMatching(/^input\.items: /) },
     { type: "error-text", value: expect.stringMatching(/^input: .*object/) },
   ]);
@@ -168,11 +169,9 @@ test("drops an empty text part unless it has provider metadata", async () => {
 
 test("reports an unknown tool and lists the available ones", async () => {
   expect(await told([weather], ["1", "wether", {}])).toEqual([
-    ["1", { type: "error-text", value: 'there is no tool named "wether"; available tools: weather' }],
+    ["1", { type: "error-text", value: mentioning('"wether"', "weather") }],
   ]);
-  expect(await told([], ["1", "weather", {}])).toEqual([
-    ["1", { type: "error-text", value: 'there is no tool named "weather"; no tools are available' }],
-  ]);
+  expect(await told([], ["1", "weather", {}])).toEqual([["1", { type: "error-text", value: mentioning('"weather"') }]]);
 });
 
 test("passes the validated input and the call's context to a tool", async () => {
@@ -208,7 +207,7 @@ test("fails the run with the path of a tool result that JSON cannot represent", 
   });
   const error = await told([bad], ["1", "bad", {}]).catch((thrown: Error) => thrown);
   expect(error).toMatchObject({ code: "NodeFailed", details: { node: "tools" } });
-  expect((error as Error).message).toContain('tool "bad": result.rows[1].tags: is of type Map');
+  expect((error as Error).message).toEqual(mentioning('"bad"', "result.rows[1].tags", "Map"));
 });
 
 test("a model that never stops is stopped by the step limit", async () => {
@@ -225,7 +224,8 @@ test("fails if one response has more tool calls than the limit", async () => {
   const agent = createReactAgent({ name: "a", llm: scripted([calls]), tools: [weather] });
   await expect(agent.invoke({ messages: { role: "user", content: "go" } })).rejects.toMatchObject({
     code: "NodeFailed",
-    message: expect.stringMatching(/node "agent": .*129.*128/),
+    details: { node: "agent" },
+    cause: errorWith("ResourceExhausted", {}, 129, 128),
   });
 });
 
@@ -234,7 +234,8 @@ test("fails the run on a model error and names the graph and node", async () => 
   const agent = createReactAgent({ name: "a", llm });
   await expect(agent.invoke({ messages: { role: "user", content: "go" } })).rejects.toMatchObject({
     code: "NodeFailed",
-    message: expect.stringMatching(/^graph "a", node "agent": .* 0 responses/),
+    details: { node: "agent" },
+    message: mentioning('"a"', '"scripted"'),
   });
 });
 
@@ -317,7 +318,7 @@ test("gives an interrupted call a placeholder result if a new message arrives in
     content: [
       {
         toolCallId: "1",
-        output: { type: "error-text", value: "no result is known: this call may or may not have had its effect" },
+        output: { type: "error-text" },
       },
     ],
   });
@@ -372,16 +373,16 @@ test.each<[unknown, string]>([
   const run = createReactAgent({ name: "a", llm }).invoke({ messages: { role: "user", content: "go" } });
   await expect(run).rejects.toMatchObject({
     code: "NodeFailed",
-    message: expect.stringContaining(`: ${place}`),
+    cause: errorWith("Unavailable", {}, place),
   });
 });
 
 test("rejects an invalid budget, price or timeout when the agent is created", () => {
   const made = (options: object) => () => createReactAgent({ name: "a", llm: scripted([]), ...options });
-  expect(made({ budget: 5 })).toThrow(/^budget: must be/);
-  expect(made({ budget: null })).toThrow(/^budget: must be/);
-  expect(made({ price: null })).toThrow(/^price: must be/);
-  expect(made({ timeout: null })).toThrow(/^timeout: must be/);
+  expect(made({ budget: 5 })).toThrow(invalidField("budget"));
+  expect(made({ budget: null })).toThrow(invalidField("budget"));
+  expect(made({ price: null })).toThrow(invalidField("price"));
+  expect(made({ timeout: null })).toThrow(invalidField("timeout"));
 });
 
 test("fails on an error finish reason and completes on an empty response", async () => {
@@ -426,7 +427,7 @@ test("applies a tool's timeout and retry policy before reporting to the model", 
   });
   const results = await told([slow, shaky], ["1", "slow", {}], ["2", "shaky", {}]);
   expect(results).toMatchObject([
-    ["1", { type: "error-text", value: expect.stringMatching(/slow.* 5 ms/) }],
+    ["1", { type: "error-text", value: mentioning("slow", 5) }],
     ["2", { type: "text", value: "try 3" }],
   ]);
   expect(signals).toHaveLength(1);

@@ -22,6 +22,7 @@ import {
   type Tool,
   tool,
 } from "../../../src/mod.ts";
+import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { type Answer, callOf, scripted } from "./model-helpers.ts";
 
 const mark = "4111-1111";
@@ -39,11 +40,11 @@ function paying(
   return { llm, agent: createReactAgent({ name: "a", llm, ...here, ...more }) };
 }
 
-function payment(place: { readonly region?: string }): { readonly heard: unknown[]; readonly pay: Tool } {
-  const heard: unknown[] = [];
+function payment(place: { readonly region?: string }): { readonly received: unknown[]; readonly pay: Tool } {
+  const received: unknown[] = [];
   const input = z.object({ mark: z.string() });
-  const execute = (given: unknown) => heard.push(given);
-  return { heard, pay: tool({ name: "pay", description: "Pays", input, execute, ...place }) };
+  const execute = (given: unknown) => received.push(given);
+  return { received, pay: tool({ name: "pay", description: "Pays", input, execute, ...place }) };
 }
 
 test.each([
@@ -78,18 +79,18 @@ test("calls a model in an allowed region and validates the region options", asyn
 });
 
 test("fails the run instead of calling a tool in another region", async () => {
-  const { heard, pay } = payment({ region: "us-east-1" });
+  const { received, pay } = payment({ region: "us-east-1" });
   const { llm, agent } = paying({ llmRegion: "eu-west-1", tools: [pay] });
   await expect(agent.invoke(question, { residency })).rejects.toMatchObject(refused);
-  expect([heard.length, llm.calls.length]).toEqual([0, 1]);
+  expect([received.length, llm.calls.length]).toEqual([0, 1]);
   await agent.invoke(question);
-  expect(heard).toEqual([{ mark }]);
+  expect(received).toEqual([{ mark }]);
 });
 
 test("runs a tool without a region locally and lets it check the regions that it calls", async () => {
-  const { heard, pay } = payment({});
+  const { received, pay } = payment({});
   await paying({ llmRegion: "eu-west-1", tools: [pay] }).agent.invoke(question, { residency });
-  expect(heard).toEqual([{ mark }]);
+  expect(received).toEqual([{ mark }]);
   const sent: string[] = [];
   const careful = tool({
     name: "pay",
@@ -103,16 +104,16 @@ test("runs a tool without a region locally and lets it check the regions that it
     },
   });
   const end = paying({ llmRegion: "eu-west-1", tools: [careful] }).agent.invoke(question, { residency });
-  await expect(end).rejects.toMatchObject({ ...refused, message: expect.stringContaining("the bank is in us-east-1") });
+  await expect(end).rejects.toMatchObject({ ...refused, message: mentioning("the bank", "us-east-1") });
   expect(sent).toEqual([]);
 });
 
 test("calls an MCP server only if its region is known and allowed", async () => {
-  const heard: unknown[] = [];
+  const received: unknown[] = [];
   const client: McpClient = {
     listTools: async () => ({ tools: [{ name: "pay", inputSchema: { type: "object" } }] }),
     callTool: async (call) => {
-      heard.push(call);
+      received.push(call);
       return { content: [{ type: "text", text: "paid" }] };
     },
   };
@@ -120,11 +121,11 @@ test("calls an MCP server only if its region is known and allowed", async () => 
     const { agent } = paying({ llmRegion: "eu-west-1", tools: await mcpTools(client, place) });
     return await agent.invoke(question, { residency });
   };
-  await expect(ask({})).rejects.toThrow("mcpTools was given no region");
+  await expect(ask({})).rejects.toThrow(errorWith("ResidencyViolation", {}, "mcpTools"));
   await expect(ask({ region: "us-east-1" })).rejects.toMatchObject(refused);
-  expect(heard).toEqual([]);
+  expect(received).toEqual([]);
   await ask({ region: "eu-north-1" });
-  expect(JSON.stringify(heard)).toContain(mark);
+  expect(JSON.stringify(received)).toContain(mark);
 });
 
 test("applies the run's rule to supervised and nested agents", async () => {

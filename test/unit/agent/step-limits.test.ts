@@ -11,6 +11,7 @@ import {
   StateGraph,
   tool,
 } from "../../../src/mod.ts";
+import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { callOf, resultsOf, scripted } from "./model-helpers.ts";
 
 beforeAll(() => install());
@@ -37,7 +38,9 @@ test("applies an agent's maxSteps both standalone and under a supervisor", async
     const [report] = resultsOf(lead.calls[1]!.prompt);
     if (ends === "found") expect(alone).toMatchObject([{ text: ends }]);
     else expect(alone).toBe(ends);
-    expect(JSON.stringify(report!.output)).toContain(ends === "found" ? ends : ` ${maxSteps} supersteps`);
+    expect(JSON.stringify(report!.output)).toEqual(
+      ends === "found" ? mentioning(ends) : mentioning("maxSteps", maxSteps),
+    );
   }
 });
 
@@ -70,12 +73,16 @@ test("a subgraph without a limit inherits the run's limit, not its parent graph'
   const between = around(() => counter({}).invoke({ left: 20 }), { maxSteps: 2 });
   const graph = around(() => between.invoke({}));
   expect(await graph.invoke({})).toEqual({ left: 0 });
-  await expect(graph.invoke({}, { maxSteps: 19 })).rejects.toThrow(/"counter": .* 19 supersteps/);
+  await expect(graph.invoke({}, { maxSteps: 19 })).rejects.toThrow(errorWith("StepLimit", { graph: "counter" }, 19));
 });
 
 test("a call's maxSteps overrides the graph's", async () => {
   const own = counter({ maxSteps: 5 });
   expect(await around(() => own.invoke({ left: 9 }, { maxSteps: 9 })).invoke({})).toEqual({ left: 0 });
-  await expect(around(() => own.invoke({ left: 9 })).invoke({})).rejects.toThrow(/ 5 supersteps/);
-  await expect(around(() => own.invoke({ left: 5 }, { maxSteps: 4 })).invoke({})).rejects.toThrow(/ 4 supersteps/);
+  await expect(around(() => own.invoke({ left: 9 })).invoke({})).rejects.toThrow(
+    errorWith("StepLimit", { graph: "counter" }, 5),
+  );
+  await expect(around(() => own.invoke({ left: 5 }, { maxSteps: 4 })).invoke({})).rejects.toThrow(
+    errorWith("StepLimit", { graph: "counter" }, 4),
+  );
 });

@@ -4,6 +4,7 @@ import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, Command, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import { Worker } from "../../../src/worker/worker.ts";
+import { collect } from "../../support/collect.ts";
 
 const builder = () => new StateGraph({ n: Annotation<number>() }).addNode("a", () => ({ n: 1 })).addEdge(START, "a");
 
@@ -40,7 +41,7 @@ function expectInvalid(thrown: unknown, field: string): void {
 }
 
 describe("invoke", () => {
-  test.each(configs)("%s: %o", async (field, config) => {
+  test.each(configs)("rejects %s: %o", async (field, config) => {
     const saver = new MemorySaver();
     const graph = builder().compile({ checkpointer: saver });
     expectInvalid(await caught(() => graph.invoke({ n: 0 }, { threadId: "t", ...config } as never)), field);
@@ -49,7 +50,7 @@ describe("invoke", () => {
 });
 
 describe("stream", () => {
-  test.each([["bogus"], [null], [["values", "bogus"]]])("streamMode: %o", async (streamMode) => {
+  test.each([["bogus"], [null], [["values", "bogus"]]])("rejects streamMode: %o", async (streamMode) => {
     const graph = builder().compile({ checkpointer: new MemorySaver() });
     const all = async () => {
       for await (const _part of graph.stream({ n: 0 }, { threadId: "t", streamMode } as never));
@@ -60,21 +61,19 @@ describe("stream", () => {
 
 describe("arguments of the wrong type", () => {
   const kept = () => builder().compile({ checkpointer: new MemorySaver() });
-  const all = async (items: AsyncIterable<unknown>) => {
-    for await (const _item of items);
-  };
+
   const t = { threadId: "t" };
-  test.each([[null], [5], ["t"], [true]])("%o", async (given) => {
+  test.each([[null], [5], ["t"], [true]])("rejects %o", async (given) => {
     const none = given as never;
     const inputs = [
       ["config", () => kept().invoke({ n: 0 }, none)],
       ["config", () => builder().compile().invoke({ n: 0 }, none)],
-      ["config", () => all(kept().stream({ n: 0 }, none))],
+      ["config", () => collect(kept().stream({ n: 0 }, none))],
       ["config", () => kept().getState(none)],
       ["options", () => kept().getState(t, none)],
-      ["config", () => all(kept().getStateHistory(none))],
-      ["options", () => all(kept().getStateHistory(t, none))],
-      ["filter", () => all(kept().getStateHistory(t, { filter: none }))],
+      ["config", () => collect(kept().getStateHistory(none))],
+      ["options", () => collect(kept().getStateHistory(t, none))],
+      ["filter", () => collect(kept().getStateHistory(t, { filter: none }))],
       ["config", () => kept().updateState(none, { n: 1 })],
       ["config", () => kept().branch(none, "u")],
     ] as const;
@@ -86,7 +85,7 @@ describe("arguments of the wrong type", () => {
     const nameless = new Command({ goto: Symbol("s") as never });
     expectInvalid(await caught(() => kept().invoke(nameless, t)), "input.goto");
     const history = kept().getStateHistory(t, { before: null as never });
-    expectInvalid(await caught(() => all(history)), "before");
+    expectInvalid(await caught(() => collect(history)), "before");
   });
 });
 
@@ -102,7 +101,7 @@ test("does not mistake JSON input with a constructor key for a Command", async (
 });
 
 describe("history", () => {
-  test.each([[-1], ["x"], [Number.NaN], [1.5]])("limit: %o", async (limit) => {
+  test.each([[-1], ["x"], [Number.NaN], [1.5]])("rejects limit: %o", async (limit) => {
     const graph = builder().compile({ checkpointer: new MemorySaver() });
     const all = async () => {
       for await (const _state of graph.getStateHistory({ threadId: "t" }, { limit } as never));
@@ -159,13 +158,13 @@ describe("building", () => {
     ["cluster", "cluster: {}", () => builder().compile({ cluster: {} } as never)],
     ["Command", "new Command()", () => new (Command as unknown as new () => unknown)()],
   ];
-  test.each(cases)("%s: %s", async (field, _what, build) => {
+  test.each(cases)("rejects an invalid %s in %s", async (field, _what, build) => {
     expectInvalid(await caught(build), field);
   });
 });
 
 describe("invalid node results", () => {
-  test.each([[new Date(0)], [new Map([["n", 5]])], [new Set([1])]])("%o", async (value) => {
+  test.each([[new Date(0)], [new Map([["n", 5]])], [new Set([1])]])("rejects %o", async (value) => {
     const graph = new StateGraph({ n: Annotation<number>() })
       .addNode("a", (() => value) as never)
       .addEdge(START, "a")
@@ -188,7 +187,7 @@ describe("Worker", () => {
     ["leaseMs", -5],
     ["graphs", [plan, builder().plan({ name: "g", version: "v2" })]],
   ];
-  test.each(cases)("%s: %o", async (field, value) => {
+  test.each(cases)("rejects %s: %o", async (field, value) => {
     expectInvalid(await caught(() => new Worker({ ...base, [field]: value } as never)), field);
   });
 });
@@ -208,7 +207,7 @@ describe("Coordinator", () => {
     ["queue", { max: 0 }],
     ["queue", { perKey: { concurrency: Number.NaN } }],
   ];
-  test.each(cases)("%s: %o", async (field, value) => {
+  test.each(cases)("rejects %s: %o", async (field, value) => {
     expectInvalid(await caught(() => new CoordinatorCore({ ...base, [field]: value } as never)), field);
   });
 });

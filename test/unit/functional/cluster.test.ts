@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import { Command, entrypoint, isInterrupted, MemorySaver } from "../../../src/mod.ts";
 import { InProcessCluster } from "../../integration/features/in-process-cluster.ts";
+import { collect } from "../../support/collect.ts";
 
 const runs: string[] = [];
 let onTask = async () => {};
@@ -21,20 +22,14 @@ const review = (options: object) =>
     return entrypoint.final({ value: [essay, verdict, ctx.previous], save: verdict });
   });
 
-async function collect(items: AsyncIterable<unknown>): Promise<unknown[]> {
-  const all: unknown[] = [];
-  for await (const item of items) all.push(item);
-  return all;
-}
-
-async function cluster() {
-  const wired = await InProcessCluster.start([review({ checkpointer: new MemorySaver() }).plan]);
-  return { wired, graph: review({ checkpointer: wired.saver, cluster: { runner: () => wired.coordinator } }) };
+async function setUp() {
+  const cluster = await InProcessCluster.start([review({ checkpointer: new MemorySaver() }).plan]);
+  return { cluster, graph: review({ checkpointer: cluster.saver, cluster: { runner: () => cluster.coordinator } }) };
 }
 
 test("runs, interrupts and saves state on a worker", async () => {
-  const { wired, graph } = await cluster();
-  await using _ = wired;
+  const { cluster, graph } = await setUp();
+  await using _ = cluster;
   runs.length = 0;
   const at = { threadId: "t" };
   expect(isInterrupted(await graph.invoke("cats", at))).toBe(true);
@@ -56,8 +51,8 @@ test("runs, interrupts and saves state on a worker", async () => {
 });
 
 test("streams task results and survives a dropped connection", async () => {
-  const { wired, graph } = await cluster();
-  await using _ = wired;
+  const { cluster, graph } = await setUp();
+  await using _ = cluster;
   const at = { threadId: "t" };
   expect(await collect(graph.stream("cats", at))).toEqual([
     { write: "about cats" },
@@ -69,7 +64,7 @@ test("streams task results and survives a dropped connection", async () => {
     ["updates", { review: ["about cats", "good", undefined] }],
     ["values", ["about cats", "good", undefined]],
   ]);
-  onTask = async () => wired.disconnect();
+  onTask = async () => cluster.disconnect();
   const seen = (await collect(graph.stream("dogs", { threadId: "u" }))) as Record<string, unknown>[];
   onTask = async () => {};
   expect(seen.at(-1)).toMatchObject({ __interrupt__: [{ value: { essay: "about dogs" } }] });

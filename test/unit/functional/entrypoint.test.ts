@@ -13,6 +13,7 @@ import {
   START,
   StateGraph,
 } from "../../../src/mod.ts";
+import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 
 beforeAll(() => install());
 
@@ -59,7 +60,8 @@ describe("input and output", () => {
     });
     await expect(fails.invoke(1)).rejects.toMatchObject({
       code: "NodeFailed",
-      message: 'graph "pay", node "pay": no money',
+      details: { node: "pay" },
+      message: mentioning('"pay"', "no money"),
       cause: expect.any(TypeError),
     });
   });
@@ -124,7 +126,7 @@ describe("saved state", () => {
   });
 });
 
-describe("questions", () => {
+describe("interrupts", () => {
   const review = (checkpointer: MemorySaver, runs: string[]) =>
     entrypoint({ name: "review", checkpointer }, async (topic: string, ctx) => {
       const essay = await ctx.task("write", async () => {
@@ -236,15 +238,15 @@ describe("context and options", () => {
 
   test("rejects invalid options", () => {
     const make = (options: unknown, run: unknown = async () => 1) => entrypoint(options as never, run as never);
-    expect(() => make({})).toThrow("name: must be a non-empty string");
-    expect(() => make(undefined)).toThrow(/^entrypoint: .*name/);
-    expect(() => make("a|b")).toThrow('node "a|b"');
-    expect(() => make("g", 5)).toThrow('entrypoint "g": needs a function');
-    expect(() => make("g", function* () {})).toThrow('entrypoint "g": cannot be a generator');
-    expect(() => make("g", async function* () {})).toThrow("cannot be a generator");
+    expect(() => make({})).toThrow(invalidField("name"));
+    expect(() => make(undefined)).toThrow(invalidField("entrypoint"));
+    expect(() => make("a|b")).toThrow(errorWith("InvalidGraph", { node: "a|b" }));
+    expect(() => make("g", 5)).toThrow(invalidField('entrypoint "g"', "function"));
+    expect(() => make("g", function* () {})).toThrow(invalidField('entrypoint "g"', "generator"));
+    expect(() => make("g", async function* () {})).toThrow(invalidField('entrypoint "g"', "generator"));
     expect(() => make({ name: "g", version: "" })).toThrow("version");
     expect(() => make({ name: "g", timeout: -1 })).toThrow("timeout");
-    expect(() => make({ name: "g", checkpointer: {} })).toThrow("checkpointer: must be a saver");
+    expect(() => make({ name: "g", checkpointer: {} })).toThrow(invalidField("checkpointer"));
   });
 
   test("derives the version from the name and salt unless one is given", () => {

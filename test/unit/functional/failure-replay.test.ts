@@ -8,43 +8,43 @@ const retryPolicy = { maxAttempts: 2, initialInterval: 1, logWarning: false };
 
 /** Creates a fake model that fails on the first call for each prompt in `failing`. */
 function flaky(...failing: string[]) {
-  const asked: string[] = [];
+  const prompts: string[] = [];
   const ask = (ctx: NodeContext, prompt: string) =>
     ctx.task("ask", () => {
-      const isFirst = !asked.includes(prompt);
-      asked.push(prompt);
+      const isFirst = !prompts.includes(prompt);
+      prompts.push(prompt);
       if (isFirst && failing.includes(prompt)) throw new Error(`no answer to ${prompt}`);
       return prompt.toUpperCase();
     });
-  return { asked, ask };
+  return { prompts, ask };
 }
 
 describe.each(["sync", "async", "exit"] as const)("%s", (durability) => {
   const at = { ...thread, durability };
 
   test("replays a caught failure after an interrupt and gives later calls their own results", async () => {
-    const { asked, ask } = flaky("a");
+    const { prompts, ask } = flaky("a");
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
       const results = [await ask(ctx, "a").catch(() => ask(ctx, "a")), await ask(ctx, "b")];
       return [...results, ctx.interrupt("well?")];
     });
     await graph.invoke(1, at);
     expect(await graph.invoke(new Command({ resume: "yes" }), at)).toEqual(["A", "B", "yes"]);
-    expect(asked).toEqual(["a", "a", "b"]);
+    expect(prompts).toEqual(["a", "a", "b"]);
   });
 
   test("reruns only the uncaught failure when a failed run resumes", async () => {
-    const { asked, ask } = flaky("a", "c");
+    const { prompts, ask } = flaky("a", "c");
     const all = async (ctx: NodeContext) => [await ask(ctx, "a").catch(() => ask(ctx, "b")), await ask(ctx, "c")];
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, (_: number, ctx) => all(ctx));
     await expect(graph.invoke(1, at)).rejects.toThrow("no answer to c");
     expect(await graph.invoke(null, at)).toEqual(["B", "C"]);
-    expect(asked).toEqual(["a", "b", "c", "c"]);
+    expect(prompts).toEqual(["a", "b", "c", "c"]);
   });
 });
 
 test("replays a subgraph's failure so that the resume value reaches the same interrupt", async () => {
-  const { asked, ask } = flaky("a");
+  const { prompts, ask } = flaky("a");
   const inner = entrypoint("inner", (prompt: string, ctx) => ask(ctx, prompt));
   const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
     const code = await ctx.invoke(inner, "a").then(
@@ -55,7 +55,7 @@ test("replays a subgraph's failure so that the resume value reaches the same int
   });
   await graph.invoke(1, thread);
   expect(await graph.invoke(new Command({ resume: "yes" }), thread)).toEqual({ code: "NodeFailed", giveUp: "yes" });
-  expect(asked).toEqual(["a"]);
+  expect(prompts).toEqual(["a"]);
 });
 
 test("does not store an uncaught failure that happens in parallel with an interrupt", async () => {
@@ -83,27 +83,30 @@ test("prefers a recorded failure over a late result from an earlier attempt", as
 });
 
 describe.each(checkpointerModes)("a retry $mode", ({ compileOptions }) => {
-  test.each(["report", "mail"])("does not reuse the result of the cleanup task %s for the call that takes its position", async (name) => {
-    const { ask } = flaky("a");
-    const sent: string[] = [];
-    const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, async (_: number, ctx) => {
-      const send = (text: string) => sent.push(text);
-      await ask(ctx, "a").catch(async (error: unknown) => {
-        await ctx.task(name, send, "sorry");
-        throw error;
+  test.each(["report", "mail"])(
+    "does not reuse the result of the cleanup task %s for the call that takes its position",
+    async (name) => {
+      const { ask } = flaky("a");
+      const sent: string[] = [];
+      const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, async (_: number, ctx) => {
+        const send = (text: string) => sent.push(text);
+        await ask(ctx, "a").catch(async (error: unknown) => {
+          await ctx.task(name, send, "sorry");
+          throw error;
+        });
+        await ctx.task("mail", send, "receipt");
       });
-      await ctx.task("mail", send, "receipt");
-    });
-    await graph.invoke(1, thread);
-    expect(sent).toEqual(["sorry", "receipt"]);
-  });
+      await graph.invoke(1, thread);
+      expect(sent).toEqual(["sorry", "receipt"]);
+    },
+  );
 
   test.each([
     { how: "directly", wrap: (error: unknown) => error },
     { how: "as a cause", wrap: (cause: unknown) => new Error("gave up", { cause }) },
     { how: "in an AggregateError", wrap: (error: unknown) => new AggregateError([error]) },
   ])("reruns a call whose error was rethrown $how, even if other calls followed it", async ({ wrap }) => {
-    const { asked, ask } = flaky("a", "b");
+    const { prompts, ask } = flaky("a", "b");
     const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, async (_: number, ctx) => {
       const a = await ask(ctx, "a").catch(() => "none");
       const [b] = await Promise.allSettled([ask(ctx, "b")]);
@@ -112,7 +115,7 @@ describe.each(checkpointerModes)("a retry $mode", ({ compileOptions }) => {
       return [a, b.value, c];
     });
     expect(await graph.invoke(1, thread)).toEqual(["none", "B", "C"]);
-    expect(asked).toEqual(["a", "b", "c", "b"]);
+    expect(prompts).toEqual(["a", "b", "c", "b"]);
   });
 
   test("does not replay the failures or results of cleanup calls for different calls", async () => {
@@ -156,7 +159,7 @@ test("stores an error's name, message, code and primitive fields, but no nested 
   expect(api).toMatchObject({ name: "ApiError", message: "gone", status: 404 });
   expect(AgentmaticError.is(ours, "Timeout")).toBe(true);
   expect(text).toBe("text");
-  expect(String(odd)).toContain("serialized");
+  expect(String(odd)).toContain('"fail"');
   expect(recordedText()).not.toContain("SECRET");
 });
 

@@ -132,7 +132,7 @@ describe("matches LangGraph.js", () => {
       try {
         library.task("g", async function* () {} as never);
       } catch (thrown) {
-        refused = (thrown as Error).message.includes("enerator") ? "refused" : "";
+        refused = (thrown as Error).message.includes("enerator") ? "rejected" : "";
       }
       return [streamed, refused];
     });

@@ -14,17 +14,13 @@ import {
   task,
 } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { collect } from "../../support/collect.ts";
+import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 import { replayable } from "../../support/seed.ts";
 
 beforeAll(() => install());
 
 const at = { threadId: "t" };
-
-async function collect(items: AsyncIterable<unknown>): Promise<unknown[]> {
-  const all: unknown[] = [];
-  for await (const item of items) all.push(item);
-  return all;
-}
 
 describe("a task", () => {
   test("does not run again when its node is retried, with or without a saver", async () => {
@@ -105,7 +101,8 @@ describe("a task", () => {
     const caught = entrypoint("g", async () => await fails().catch((thrown: unknown) => thrown instanceof Broken));
     expect(await caught.invoke(1)).toBe(true);
     await expect(entrypoint("g", () => fails()).invoke(1)).rejects.toMatchObject({
-      message: 'graph "g", node "g", task "fails": no',
+      message: mentioning('"g"', '"fails"'),
+      cause: expect.any(Broken),
       code: "NodeFailed",
       details: { node: "g", task: "fails" },
     });
@@ -114,7 +111,7 @@ describe("a task", () => {
   test("rejects an unserializable result with its path", async () => {
     const bad = task("bad", async () => ({ deep: [{ go: () => 1 }] }));
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, () => bad());
-    await expect(graph.invoke(1, at)).rejects.toThrow(/task "bad".*deep\[0\]\.go/);
+    await expect(graph.invoke(1, at)).rejects.toThrow(/"bad".*deep\[0\]\.go/);
   });
 
   test("fails and names both tasks if the call order changes on replay", async () => {
@@ -125,20 +122,23 @@ describe("a task", () => {
       });
     const saver = new MemorySaver();
     await graph(["a", "b"]).invoke(1, at);
-    await expect(graph(["a", "c"]).invoke(new Command({ resume: 1 }), at)).rejects.toThrow(/"c".*"b".*same order/);
+    await expect(graph(["a", "c"]).invoke(new Command({ resume: 1 }), at)).rejects.toMatchObject({
+      cause: errorWith("FailedPrecondition", {}, '"b"', '"c"'),
+    });
   });
 
   test("fails outside a run or without an async context", async () => {
     const work = task("work", async () => 1);
     await expect(work()).rejects.toMatchObject({
       code: "Unsupported",
-      message: 'task "work": task() was called outside of a node',
+      details: { task: "work" },
+      message: expect.not.stringContaining("install()"),
     });
     installAsyncContext(undefined as never);
     try {
-      await expect(entrypoint("g", () => work()).invoke(1)).rejects.toThrow(
-        'task "work": task() needs an async context to find the current node: use ctx.task(), or call install() from agentmatic/node',
-      );
+      await expect(entrypoint("g", () => work()).invoke(1)).rejects.toMatchObject({
+        cause: errorWith("Unsupported", { task: "work" }, "ctx.task()", "install()"),
+      });
       const withContext = entrypoint("g", (n: number, ctx) => ctx.task("work", (m: number) => m + 1, n));
       expect(await withContext.invoke(1)).toBe(2);
     } finally {
@@ -161,12 +161,16 @@ describe("a task", () => {
 
   test("rejects invalid options with its name", () => {
     const make = (options: unknown, run: unknown = () => 1) => task(options as never, run as never);
-    expect(() => make({})).toThrow("task: needs a name");
-    expect(() => make("t", 5)).toThrow('task "t": needs a function');
-    expect(() => make("t", async function* () {})).toThrow('task "t": cannot be a generator');
-    expect(() => make({ name: "t", retry: { maxAttempts: 0 } })).toThrow('task "t": retryPolicy.maxAttempts');
-    expect(() => make({ name: "t", timeout: 0 })).toThrow('task "t": timeout');
-    expect(() => make({ name: "t", cachePolicy: { ttl: -1 } })).toThrow('task "t": cachePolicy.ttl');
+    expect(() => make({})).toThrow(invalidField("task"));
+    expect(() => make("t", 5)).toThrow(invalidField('task "t"', "function"));
+    expect(() => make("t", async function* () {})).toThrow(invalidField('task "t"', "generator"));
+    expect(() => make({ name: "t", retry: { maxAttempts: 0 } })).toThrow(
+      errorWith("InvalidArgument", { task: "t" }, "retryPolicy.maxAttempts"),
+    );
+    expect(() => make({ name: "t", timeout: 0 })).toThrow(errorWith("InvalidArgument", { task: "t" }, "timeout"));
+    expect(() => make({ name: "t", cachePolicy: { ttl: -1 } })).toThrow(
+      errorWith("InvalidArgument", { task: "t" }, "cachePolicy.ttl"),
+    );
   });
 });
 
@@ -225,7 +229,7 @@ describe("task policies", () => {
   });
 });
 
-describe("followers", () => {
+describe("streaming", () => {
   const say = task("say", async (word: string) => word.toUpperCase());
   const graph = () =>
     entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (word: string, ctx) => {

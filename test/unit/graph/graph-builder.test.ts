@@ -4,9 +4,11 @@ import type { GraphBuilder } from "../../../src/graph/graph-builder.ts";
 import type { NodeOptions } from "../../../src/graph/nodes/node-options.ts";
 import { Annotation } from "../../../src/graph/state/channels.ts";
 import { END, InMemoryCache, type Migrate, type Plan, START, StateGraph } from "../../../src/mod.ts";
+import { errorWith, invalidField, type Mention } from "../../support/error-matchers.ts";
 
 const state = { log: Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] }) };
 const say = (text: string) => () => ({ log: [text] });
+const invalidNode = (node: string, ...mentions: Mention[]) => errorWith("InvalidGraph", { node }, ...mentions);
 const builder = () => new StateGraph(state);
 
 const chain = (plan: Plan) => Object.fromEntries([...plan.nodes].map(([name, { edges }]) => [name, edges]));
@@ -37,25 +39,37 @@ describe("addNode", () => {
     expect(await outer.compile().invoke({})).toEqual({ log: ["x"] });
   });
 
-  const wrong: readonly [RegExp, (graph: GraphBuilder<typeof state>) => unknown][] = [
-    [/a node needs a name/, (graph) => graph.addNode("", say("a"))],
-    [/node "5": a node needs a name/, (graph) => graph.addNode(5 as never, say("a"))],
-    [/node "__start__": this name is reserved/, (graph) => graph.addNode(START, say("a"))],
-    [/node "__end__": this name is reserved/, (graph) => graph.addNode(END, say("a"))],
-    [/node "a\|b": a name may not contain/, (graph) => graph.addNode("a|b", say("a"))],
-    [/node "a:b": a name may not contain/, (graph) => graph.addNode("a:b", say("a"))],
-    [/node "a": .*already/, (graph) => graph.addNode("a", say("a")).addNode("a", say("a"))],
-    [/node "a": a node must be a function or a compiled graph$/, (graph) => graph.addNode("a", {} as never)],
-    [/node "a": .*compile\(\) this one first/, (graph) => graph.addNode("a", builder() as never)],
-    [/node "a": .*function/, (graph) => graph.addNode("a", { plan: {}, subgraphState: "call" } as never)],
-    [/node "a": its options must be an object/, (graph) => graph.addNode("a", say("a"), 5 as never)],
-    [/addNode: .*at least one/, (graph) => graph.addNode({})],
-    [/addNode: takes nodes as/, (graph) => graph.addNode([say("a")] as never)],
-    [/node "a": input: must be a list/, (graph) => graph.addNode("a", say("a"), { input: [1] as never })],
-    [/node "a": input: must be an object of channels/, (graph) => graph.addNode("a", say("a"), { input: 5 as never })],
+  const wrong: readonly [string, Error, (graph: GraphBuilder<typeof state>) => unknown][] = [
+    ["an empty name", invalidNode(""), (graph) => graph.addNode("", say("a"))],
+    ["a numeric name", invalidNode("5"), (graph) => graph.addNode(5 as never, say("a"))],
+    ["the name START", invalidNode(START), (graph) => graph.addNode(START, say("a"))],
+    ["the name END", invalidNode(END), (graph) => graph.addNode(END, say("a"))],
+    ["a name with a pipe", invalidNode("a|b"), (graph) => graph.addNode("a|b", say("a"))],
+    ["a name with a colon", invalidNode("a:b"), (graph) => graph.addNode("a:b", say("a"))],
+    ["a duplicate name", invalidNode("a", "already"), (graph) => graph.addNode("a", say("a")).addNode("a", say("a"))],
+    ["an object as a node", invalidNode("a", "function"), (graph) => graph.addNode("a", {} as never)],
+    ["an uncompiled graph", invalidNode("a", "compile()"), (graph) => graph.addNode("a", builder() as never)],
+    [
+      "a malformed plan",
+      invalidNode("a", "function"),
+      (graph) => graph.addNode("a", { plan: {}, subgraphState: "call" } as never),
+    ],
+    ["non-object options", invalidNode("a", "options"), (graph) => graph.addNode("a", say("a"), 5 as never)],
+    ["an empty record", invalidField("addNode"), (graph) => graph.addNode({})],
+    ["a list of bare functions", invalidField("addNode", "function"), (graph) => graph.addNode([say("a")] as never)],
+    [
+      "a numeric input channel",
+      invalidNode("a", "input:", "list"),
+      (graph) => graph.addNode("a", say("a"), { input: [1] as never }),
+    ],
+    [
+      "a number as input",
+      invalidNode("a", "input:", "StateSchema"),
+      (graph) => graph.addNode("a", say("a"), { input: 5 as never }),
+    ],
   ];
-  test.each(wrong)("%s", (message, build) => {
-    expect(() => build(builder())).toThrow(message);
+  test.each(wrong)("rejects %s", (_name, error, build) => {
+    expect(() => build(builder())).toThrow(error);
   });
 });
 
@@ -82,13 +96,7 @@ describe("rejects invalid node options and names the node and field", () => {
     ["errorHandler", { errorHandler: "later" }],
   ];
   test.each(wrong)("%s: %j", (field, options) => {
-    expect(() => builder().addNode("mine", say("a"), options as never)).toThrow(
-      expect.objectContaining({
-        code: "InvalidGraph",
-        message: expect.stringContaining(`node "mine": ${field}`),
-        details: { node: "mine" },
-      }),
-    );
+    expect(() => builder().addNode("mine", say("a"), options as never)).toThrow(invalidNode("mine", field));
   });
 });
 
@@ -197,19 +205,27 @@ describe("edges", () => {
     expect(await graph.invoke({})).toEqual({ log: ["a", "b", "c", "d"] });
   });
 
-  const wrong: readonly [RegExp, (graph: GraphBuilder<typeof state>) => unknown][] = [
-    [/^from: /, (graph) => graph.addEdge(5 as never, "a")],
-    [/^from: /, (graph) => graph.addEdge(["a", 5] as never, "a")],
-    [/^to: /, (graph) => graph.addEdge("a", undefined as never)],
-    [/^source: /, (graph) => graph.addConditionalEdges(undefined as never, () => "a")],
-    [/node "a": a conditional edge needs a function/, (graph) => graph.addConditionalEdges("a", "b" as never)],
-    [/node "a": targets must be/, (graph) => graph.addConditionalEdges("a", () => "b", [5] as never)],
-    [/node "a": targets must be/, (graph) => graph.addConditionalEdges("a", () => "b", "b" as never)],
-    [/addSequence: .*at least one/, (graph) => graph.addSequence([])],
-    [/addSequence: takes/, (graph) => graph.addSequence(undefined as never)],
+  const wrong: readonly [string, Error, (graph: GraphBuilder<typeof state>) => unknown][] = [
+    ["a numeric source", invalidField("from"), (graph) => graph.addEdge(5 as never, "a")],
+    ["a numeric join source", invalidField("from"), (graph) => graph.addEdge(["a", 5] as never, "a")],
+    ["a missing target", invalidField("to"), (graph) => graph.addEdge("a", undefined as never)],
+    ["a missing source", invalidField("source"), (graph) => graph.addConditionalEdges(undefined as never, () => "a")],
+    ["a string as a router", invalidNode("a", "function"), (graph) => graph.addConditionalEdges("a", "b" as never)],
+    [
+      "a numeric target",
+      invalidNode("a", "targets"),
+      (graph) => graph.addConditionalEdges("a", () => "b", [5] as never),
+    ],
+    [
+      "a string as targets",
+      invalidNode("a", "targets"),
+      (graph) => graph.addConditionalEdges("a", () => "b", "b" as never),
+    ],
+    ["an empty sequence", invalidField("addSequence"), (graph) => graph.addSequence([])],
+    ["a missing sequence", invalidField("addSequence", "list"), (graph) => graph.addSequence(undefined as never)],
   ];
-  test.each(wrong)("%s", (message, build) => {
-    expect(() => build(builder())).toThrow(message);
+  test.each(wrong)("rejects %s", (_name, error, build) => {
+    expect(() => build(builder())).toThrow(error);
   });
 });
 

@@ -45,7 +45,7 @@ function ours({ fold, rest, initial }: AnyChannel, writes: readonly (readonly un
       else if (value !== absent && rest) value = rest(value);
       return value === absent ? "absent" : value;
     } catch {
-      return "refused";
+      return "rejected";
     }
   });
 }
@@ -56,7 +56,7 @@ function peers(channel: Peer, writes: readonly (readonly unknown[])[]): unknown[
       channel.update(updates);
       return channel.isAvailable() ? structuredClone(channel.get()) : "absent";
     } catch {
-      return "refused";
+      return "rejected";
     }
   });
 }
@@ -84,7 +84,7 @@ describe("channels", () => {
       oneOrMore,
     ],
   ];
-  test.each(cases)("%s", (_name, mine, theirsOf, value) => {
+  test.each(cases)("%s matches LangGraph.js", (_name, mine, theirsOf, value) => {
     fc.assert(
       fc.property(supersteps(value), (writes) => {
         expect(ours(mine(), writes)).toEqual(peers(theirsOf(), writes));

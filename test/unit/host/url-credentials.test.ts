@@ -4,6 +4,7 @@ import { expect, test } from "vitest";
 import { openStore } from "../../../adapters/host/config/store-url.ts";
 import { checkCredentials } from "../../../adapters/host/config/url-credentials.ts";
 import { parseUrl } from "../../../adapters/postgres/connection/url.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 
 test.each([
   "postgres://user:a@secret/b@host:1/db",
@@ -24,7 +25,7 @@ test.each(["postgres://me@corp:a@b@host/db", "postgres://host/db?user=me@corp&pa
 );
 
 test("requires an @ in a database name to be percent-encoded", () => {
-  expect(() => checkCredentials("postgres://host/db@corp", "url")).toThrow("database name");
+  expect(() => checkCredentials("postgres://host/db@corp", "url")).toThrow(invalidField("url", "%40", "database"));
   const { options } = postgres(parseUrl("postgres://me:a%40b@host/db%40corp").url!);
   expect(options).toMatchObject({ host: ["host"], pass: "a@b", database: "db@corp" });
 });

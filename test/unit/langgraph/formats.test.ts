@@ -22,6 +22,7 @@ import {
   unpackValue,
 } from "../../../src/checkpoint/langgraph/channel-values.ts";
 import { piecesMax } from "../../../src/checkpoint/saver.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 import { givenSeed } from "../../support/seed.ts";
 
 const seed = givenSeed();
@@ -29,7 +30,7 @@ const parameters = seed === undefined ? {} : { seed };
 const encoder = new TextEncoder();
 const fixture = join(import.meta.dirname, "..", "..", "fixtures", "langgraph", "format-1.json");
 
-describe("parts", () => {
+describe("envelopes", () => {
   const typed = fc.tuple(fc.string(), fc.uint8Array()) as fc.Arbitrary<SerializedValue>;
 
   it("round-trip", () => {
@@ -109,8 +110,8 @@ describe("names", () => {
     expect(toStoredThreadId("eu::user-1")).toBe("eu::lg/user-1");
     expect(threadOf("eu::lg/user-1")).toBe("eu::user-1");
     expect(threadOf("user-1")).toBeUndefined();
-    expect(() => toStoredThreadId("x".repeat(255))).toThrow(/thread_id: is longer/);
-    expect(() => toStoredThreadId(7)).toThrow(/thread_id/);
+    expect(() => toStoredThreadId("x".repeat(255))).toThrow(invalidField("thread_id", 256));
+    expect(() => toStoredThreadId(7)).toThrow(invalidField("thread_id"));
   });
 });
 

@@ -1,5 +1,5 @@
 /** Regression tests for in-process runs. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
@@ -7,8 +7,10 @@ import { systemPorts } from "../../../src/ports.ts";
 import { end as endState } from "../../../src/run/lifecycle/state-transitions.ts";
 import { makeSpec } from "../../../src/run/request/run-spec.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { queueManyRuns } from "../../support/queue-many-runs.ts";
 import { retainedMemory } from "../../support/retained-memory.ts";
+import { until } from "../../support/wait.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
@@ -69,10 +71,7 @@ test("fails instead of hanging if a run of another graph version holds the threa
     systemPorts,
   );
   await saver.admit({ spec: left, coordinator: null, whenBusy: "reject" });
-  const late = new Promise<"late">((resolve) => setTimeout(resolve, 500, "late"));
-  const result = await Promise.race([step(saver).invoke({}, { threadId: "t" }), late]).catch((thrown: Error) => thrown);
-  expect(result).not.toBe("late");
-  expect((result as Error).message).toMatch(/v1/);
+  await expect(step(saver).invoke({}, { threadId: "t" })).rejects.toThrow(errorWith("FailedPrecondition", {}, "v1"));
   expect(plan.version).not.toBe("v1");
 });
 
@@ -174,10 +173,11 @@ test("waits for a run of any graph that a live coordinator has queued", async ()
     systemPorts,
   );
   const { record } = await saver.admit({ spec: before, coordinator: "alive", whenBusy: "reject" });
+  const polls = vi.spyOn(saver, "listRuns");
   const beats = setInterval(() => void saver.beat("alive"), 20);
   const running = step(saver).invoke({}, { threadId: "t" });
   running.catch(() => undefined);
-  await new Promise((resolve) => setTimeout(resolve, 600));
+  await until(() => polls.mock.calls.length >= 5, { what: "the call to poll the thread several times" });
   await saver.updateRun(before.runId, endState(record, "cancelled", { checkpointId: null }));
   clearInterval(beats);
   expect((await running).log).toEqual(["a"]);
@@ -231,7 +231,7 @@ test("fails a queued run at its deadline while another process holds the thread"
   const late = graph().invoke({}, { threadId: "t", timeout: 100 });
   await expect(late).rejects.toMatchObject({
     code: "DeadlineExceeded",
-    message: expect.stringContaining("another run"),
+    message: expect.stringContaining("queued"),
   });
   release();
   expect(await first).toEqual({ log: ["held"] });
@@ -243,7 +243,7 @@ test("validates IDs even without a checkpointer", async () => {
     .addEdge(START, "a")
     .compile({ name: "g" });
   for (const id of [5, "", {}]) {
-    await expect(graph.invoke({}, { runId: id as string })).rejects.toThrow(/^runId: must be a non-empty string/);
-    await expect(graph.invoke({}, { threadId: id as string })).rejects.toThrow(/^threadId: must be a non-empty string/);
+    await expect(graph.invoke({}, { runId: id as string })).rejects.toThrow(invalidField("runId"));
+    await expect(graph.invoke({}, { threadId: id as string })).rejects.toThrow(invalidField("threadId"));
   }
 });

@@ -6,7 +6,7 @@ const calls = 100;
 
 function talk(saver: MemorySaver, ports: Ports = systemPorts) {
   return new StateGraph({
-    said: Annotation<number[]>({ reducer: (all, more) => [...all, ...more], default: () => [] }),
+    log: Annotation<number[]>({ reducer: (all, more) => [...all, ...more], default: () => [] }),
   })
     .addNode("listen", () => new Promise<object>((resolve) => setImmediate(() => resolve({}))))
     .addEdge(START, "listen")
@@ -19,8 +19,8 @@ test("calls that wait for one thread run in order and share their polls", async 
   const saver = new MemorySaver();
   const lists = vi.spyOn(saver, "listRuns");
   const graph = talk(saver);
-  const ends = await Promise.all(numbers.map((at) => graph.invoke({ said: [at] }, { threadId: "t" })));
-  expect(ends.at(-1)).toEqual({ said: numbers });
+  const ends = await Promise.all(numbers.map((at) => graph.invoke({ log: [at] }, { threadId: "t" })));
+  expect(ends.at(-1)).toEqual({ log: numbers });
   // Polling separately would take thousands of queries.
   expect(lists.mock.calls.length).toBeLessThan(5 * calls);
 });
@@ -28,6 +28,6 @@ test("calls that wait for one thread run in order and share their polls", async 
 test("a finished run wakes the next one without a timer or a store notification", async () => {
   const saver = Object.defineProperty(new MemorySaver(), "releases", { value: undefined });
   const graph = talk(saver, { ...systemPorts, timers: { after: () => () => {} } });
-  const ends = await Promise.all([0, 1, 2].map((at) => graph.invoke({ said: [at] }, { threadId: "t" })));
-  expect(ends.at(-1)).toEqual({ said: [0, 1, 2] });
+  const ends = await Promise.all([0, 1, 2].map((at) => graph.invoke({ log: [at] }, { threadId: "t" })));
+  expect(ends.at(-1)).toEqual({ log: [0, 1, 2] });
 });

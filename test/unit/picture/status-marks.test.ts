@@ -6,6 +6,7 @@ import { END, START } from "../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../src/graph/state/channels.ts";
 import { drawMermaid, drawSvg } from "../../../src/picture/mod.ts";
 import { collectMarks, type PictureState } from "../../../src/picture/status-marks.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 import { graphOf, nestedGraph } from "./chart-fixtures.ts";
 
 const state = { x: Annotation<unknown> };
@@ -80,21 +81,19 @@ describe("marks", () => {
   });
 
   it.each([
-    [{ next: ["nowhere"] }, 'state.next: graph "team" has no node "nowhere"'],
-    [{ next: ["research:nowhere"] }, 'state.next: graph "team" has no node "research:nowhere"'],
-    [{ next: ["math:x"] }, "state.next"],
-    [{ next: "math" }, "state: must be an object with `next`"],
-    [{ next: [1] }, "state.next: must be a list of nodes"],
-    [{ next: [], failed: "math" }, "state.failed: must be a list of nodes"],
-    [{ next: [], tasks: [{ name: "nowhere", error: 1 }] }, "state.tasks"],
-    [{ next: [], tasks: [null] }, "state.tasks: must be a list of tasks"],
-    [{ next: [], tasks: "math" }, "state.tasks: must be a list of tasks"],
-    [null, "state: must be an object"],
-    ["math", "state: must be an object"],
-  ])("reject %j", (given, message) => {
-    expect(() => marks(given as unknown as PictureState)).toThrow(
-      expect.objectContaining({ code: "InvalidArgument", message: expect.stringContaining(message) }),
-    );
+    [{ next: ["nowhere"] }, invalidField("state.next", '"team"', '"nowhere"')],
+    [{ next: ["research:nowhere"] }, invalidField("state.next", '"team"', '"research:nowhere"')],
+    [{ next: ["math:x"] }, invalidField("state.next")],
+    [{ next: "math" }, invalidField("state")],
+    [{ next: [1] }, invalidField("state.next")],
+    [{ next: [], failed: "math" }, invalidField("state.failed")],
+    [{ next: [], tasks: [{ name: "nowhere", error: 1 }] }, invalidField("state.tasks")],
+    [{ next: [], tasks: [null] }, invalidField("state.tasks")],
+    [{ next: [], tasks: "math" }, invalidField("state.tasks")],
+    [null, invalidField("state")],
+    ["math", invalidField("state")],
+  ])("reject %j", (given, error) => {
+    expect(() => marks(given as unknown as PictureState)).toThrow(error);
   });
 });
 
@@ -106,13 +105,13 @@ describe("options", () => {
     [{ xray: "yes" }, "xray"],
     [{ xray: 1.5 }, "xray"],
   ])("reject %j", (options, field) => {
-    const wrong = expect.objectContaining({ code: "InvalidArgument", message: expect.stringContaining(field) });
+    const wrong = invalidField(field);
     expect(() => drawSvg(nestedGraph(), options as never)).toThrow(wrong);
     expect(() => drawMermaid(nestedGraph(), options as never)).toThrow(wrong);
   });
 
   it.each([undefined, null, "graph", {}, { plan: 1 }])("reject %j as a graph", (graph) => {
-    expect(() => drawSvg(graph as never)).toThrow("graph: must be a compiled graph");
+    expect(() => drawSvg(graph as never)).toThrow(invalidField("graph"));
   });
 });
 

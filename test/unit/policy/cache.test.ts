@@ -99,7 +99,7 @@ describe("InMemoryCache", () => {
 function setUp(cache?: Cache) {
   const { clock, ports, lines } = virtualPorts();
   const own = cache ?? new InMemoryCache({ clock });
-  const place: CacheScope = {
+  const scope: CacheScope = {
     graph: "orders",
     version: "v1",
     node: "price",
@@ -108,38 +108,38 @@ function setUp(cache?: Cache) {
     encode: (input) => bytes(JSON.stringify(input)),
   };
   let computed = 0;
-  const ask = async (input: unknown, policy: CachePolicy = {}, where: Partial<CacheScope> = {}) =>
+  const lookUp = async (input: unknown, policy: CachePolicy = {}, where: Partial<CacheScope> = {}) =>
     text(
-      await getOrCompute(policy, input, { ...place, ...where }, async () => {
+      await getOrCompute(policy, input, { ...scope, ...where }, async () => {
         computed++;
         return bytes(`result ${computed}`);
       }),
     );
-  return { clock, lines, place, ask, computed: () => computed };
+  return { clock, lines, scope, lookUp, computed: () => computed };
 }
 
-describe("throughCache", () => {
+describe("getOrCompute", () => {
   test("computes once for equal inputs until the TTL expires", async () => {
-    const { clock, ask } = setUp();
+    const { clock, lookUp } = setUp();
     const policy = { ttl: 60 };
-    expect(await ask({ id: 1 }, policy)).toBe("result 1");
+    expect(await lookUp({ id: 1 }, policy)).toBe("result 1");
     await clock.advance(59_999);
-    expect(await ask({ id: 1 }, policy)).toBe("result 1");
+    expect(await lookUp({ id: 1 }, policy)).toBe("result 1");
     await clock.advance(1);
-    expect(await ask({ id: 1 }, policy)).toBe("result 2");
+    expect(await lookUp({ id: 1 }, policy)).toBe("result 2");
   });
 
   test("never expires an entry without a TTL", async () => {
     for (const policy of [{}, { ttl: Number.POSITIVE_INFINITY }]) {
-      const { clock, ask } = setUp();
-      await ask(1, policy);
+      const { clock, lookUp } = setUp();
+      await lookUp(1, policy);
       await clock.advance(1e12);
-      expect(await ask(1, policy)).toBe("result 1");
+      expect(await lookUp(1, policy)).toBe("result 1");
     }
   });
 
   test("has no key collisions between inputs, nodes, versions and graphs", async () => {
-    const { ask } = setUp();
+    const { lookUp } = setUp();
     const names = ["a", "b", 'a","b', "[", ""];
     const seen = new Set<string | undefined>();
     let asked = 0;
@@ -148,62 +148,62 @@ describe("throughCache", () => {
         for (const node of names)
           for (const input of [1, "1", "a", [["a"]], '"a"']) {
             asked++;
-            seen.add(await ask(input, {}, { graph, version, node }));
+            seen.add(await lookUp(input, {}, { graph, version, node }));
           }
     expect(seen.size).toBe(asked);
   });
 
   test("separates result forms and regions, whatever keyFunc returns", async () => {
-    const { ask } = setUp();
+    const { lookUp } = setUp();
     const forms = [{}, { form: "a" }, { form: "b" }, { regions: ["a"] }, { form: "a", regions: ["a"] }];
     const keys = ["k", "@k", '@"a"k', '@["a"]k', '@"a"@["a"]k'];
     const seen = new Set<string | undefined>();
-    for (const form of forms) for (const key of keys) seen.add(await ask(1, { keyFunc: () => key }, form));
+    for (const form of forms) for (const key of keys) seen.add(await lookUp(1, { keyFunc: () => key }, form));
     expect(seen.size).toBe(forms.length * keys.length);
   });
 
   test("calls keyFunc with [input], as LangGraph.js does, and keys by its result", async () => {
-    const { ask } = setUp();
+    const { lookUp } = setUp();
     const seen: unknown[] = [];
     const keyFunc = (args: readonly unknown[]) => {
       seen.push(args);
       return (args[0] as { id: string }).id;
     };
-    expect(await ask({ id: "x", at: 1 }, { keyFunc })).toBe("result 1");
-    expect(await ask({ id: "x", at: 2 }, { keyFunc })).toBe("result 1");
-    expect(await ask({ id: "y", at: 2 }, { keyFunc })).toBe("result 2");
+    expect(await lookUp({ id: "x", at: 1 }, { keyFunc })).toBe("result 1");
+    expect(await lookUp({ id: "x", at: 2 }, { keyFunc })).toBe("result 1");
+    expect(await lookUp({ id: "y", at: 2 }, { keyFunc })).toBe("result 2");
     expect(seen[0]).toEqual([{ id: "x", at: 1 }]);
   });
 
   test("rejects a non-string key and rethrows a keyFunc error", async () => {
-    const { ask, computed } = setUp();
+    const { lookUp, computed } = setUp();
     const none = { keyFunc: () => undefined as unknown as string };
-    await expect(ask(1, none)).rejects.toMatchObject({
+    await expect(lookUp(1, none)).rejects.toMatchObject({
       code: "InvalidArgument",
       details: { field: "cachePolicy.keyFunc" },
     });
     const late = { keyFunc: (async () => Promise.reject(new Error("too late"))) as unknown as () => string };
-    await expect(ask("x", late)).rejects.toMatchObject({ code: "InvalidArgument" });
+    await expect(lookUp("x", late)).rejects.toMatchObject({ code: "InvalidArgument" });
     const own = new Error("a mistake in keyFunc");
     const throws = {
       keyFunc: () => {
         throw own;
       },
     };
-    await expect(ask(1, throws)).rejects.toBe(own);
+    await expect(lookUp(1, throws)).rejects.toBe(own);
     expect(computed()).toBe(0);
   });
 
   test("does not cache failures", async () => {
-    const { ask, place } = setUp();
+    const { lookUp, scope } = setUp();
     const own = new Error("failed");
-    await expect(getOrCompute({}, 1, place, () => Promise.reject(own))).rejects.toBe(own);
-    expect(await ask(1)).toBe("result 1");
+    await expect(getOrCompute({}, 1, scope, () => Promise.reject(own))).rejects.toBe(own);
+    expect(await lookUp(1)).toBe("result 1");
   });
 
   test("cachePrefix clears exactly one node, version or graph", async () => {
     const cache = new InMemoryCache();
-    const { ask } = setUp(cache);
+    const { lookUp } = setUp(cache);
     const places = [
       { graph: "a", version: "1", node: "x" },
       { graph: "a", version: "1", node: "xy" },
@@ -211,7 +211,7 @@ describe("throughCache", () => {
       { graph: "ab", version: "1", node: "x" },
     ];
     const kept = async () => {
-      const before = await Promise.all(places.map((where) => ask(1, {}, where)));
+      const before = await Promise.all(places.map((where) => lookUp(1, {}, where)));
       return before.map((result) => Number(result?.slice(7)));
     };
     expect(await kept()).toEqual([1, 2, 3, 4]);
@@ -240,9 +240,9 @@ describe("a failing cache", () => {
   }
 
   test.each(broken)("that %s counts as a miss and is logged without the error message", async (_how, cache) => {
-    const { ask, lines, clock } = setUp(cache);
-    expect(await ask(1)).toBe("result 1");
-    expect(await ask(1)).toBe("result 2");
+    const { lookUp, lines, clock } = setUp(cache);
+    expect(await lookUp(1)).toBe("result 1");
+    expect(await lookUp(1)).toBe("result 2");
     expect(lines.map(({ level }) => level)).toEqual(["warn", "warn", "warn", "warn"]);
     expect(JSON.stringify(lines)).not.toContain("secret");
     expect(clock.pending).toBe(0);
@@ -250,8 +250,8 @@ describe("a failing cache", () => {
 
   test("that hangs times out", async () => {
     const hanging = () => new Promise<never>(() => {});
-    const { ask, clock, computed } = setUp({ get: hanging, set: hanging, clear: hanging });
-    const seen = watched(ask(1));
+    const { lookUp, clock, computed } = setUp({ get: hanging, set: hanging, clear: hanging });
+    const seen = watched(lookUp(1));
     await clock.advance(2_000);
     expect(computed()).toBe(1);
     await clock.advance(2_000);
@@ -262,107 +262,108 @@ describe("a failing cache", () => {
 
 describe("concurrent calls with equal inputs", () => {
   function race() {
-    const { place, clock } = setUp();
-    const works: ReturnType<typeof deferred<Uint8Array>>[] = [];
+    const { scope, clock } = setUp();
+    const computations: ReturnType<typeof deferred<Uint8Array>>[] = [];
     const compute = () => {
       const work = deferred<Uint8Array>();
-      works.push(work);
+      computations.push(work);
       return work.promise;
     };
-    const ask = (signal?: AbortSignal) => watched(getOrCompute({}, 1, signal ? { ...place, signal } : place, compute));
-    return { works, ask, clock };
+    const lookUp = (signal?: AbortSignal) =>
+      watched(getOrCompute({}, 1, signal ? { ...scope, signal } : scope, compute));
+    return { computations, lookUp, clock };
   }
 
   test("share one computation", async () => {
-    const { works, ask } = race();
-    const callers = Array.from({ length: 50 }, () => ask());
+    const { computations, lookUp } = race();
+    const callers = Array.from({ length: 50 }, () => lookUp());
     await settle();
-    expect(works.length).toBe(1);
-    works[0]?.resolve(bytes("shared"));
+    expect(computations.length).toBe(1);
+    computations[0]?.resolve(bytes("shared"));
     await settle();
     expect(new Set(callers.map(({ state, value }) => `${state} ${text(value)}`))).toEqual(new Set(["resolved shared"]));
-    expect(works.length).toBe(1);
+    expect(computations.length).toBe(1);
   });
 
   test("hand the computation to a waiter if its owner is cancelled", async () => {
-    const { works, ask } = race();
+    const { computations, lookUp } = race();
     const stops = Array.from({ length: 4 }, () => new AbortController());
-    const callers = stops.map(({ signal }) => ask(signal));
+    const callers = stops.map(({ signal }) => lookUp(signal));
     await settle();
     for (let leader = 0; leader < 3; leader++) {
       // The cancelled computation never settles.
       stops[leader]?.abort(new Error(`stop ${leader}`));
       await settle();
       expect(callers[leader]).toMatchObject({ state: "rejected", reason: { message: `stop ${leader}` } });
-      expect(works.length).toBe(leader + 2);
+      expect(computations.length).toBe(leader + 2);
     }
-    works[3]?.resolve(bytes("of the last"));
+    computations[3]?.resolve(bytes("of the last"));
     await settle();
     expect(text(callers[3]?.value)).toBe("of the last");
   });
 
   test("are unaffected if a waiter is cancelled", async () => {
-    const { works, ask } = race();
+    const { computations, lookUp } = race();
     const stop = new AbortController();
-    const [first, second, third] = [ask(), ask(stop.signal), ask()];
+    const [first, second, third] = [lookUp(), lookUp(stop.signal), lookUp()];
     await settle();
     stop.abort(new Error("stop"));
     await settle();
     expect([first?.state, second?.state, third?.state]).toEqual(["pending", "rejected", "pending"]);
-    works[0]?.resolve(bytes("shared"));
+    computations[0]?.resolve(bytes("shared"));
     await settle();
-    expect([text(first?.value), text(third?.value), works.length]).toEqual(["shared", "shared", 1]);
+    expect([text(first?.value), text(third?.value), computations.length]).toEqual(["shared", "shared", 1]);
   });
 
   test("do not share errors, which may contain another run's data", async () => {
-    const { works, ask } = race();
-    const callers = [ask(), ask(), ask()];
+    const { computations, lookUp } = race();
+    const callers = [lookUp(), lookUp(), lookUp()];
     await settle();
-    works[0]?.reject(new Error("of the first run"));
+    computations[0]?.reject(new Error("of the first run"));
     await settle();
     expect(callers.map(({ state }) => state)).toEqual(["rejected", "pending", "pending"]);
-    expect(works.length).toBe(3);
-    works[1]?.resolve(bytes("second"));
-    works[2]?.resolve(bytes("third"));
+    expect(computations.length).toBe(3);
+    computations[1]?.resolve(bytes("second"));
+    computations[2]?.resolve(bytes("third"));
     await settle();
     expect(callers.slice(1).map(({ value }) => text(value))).toEqual(["second", "third"]);
   });
 
   test("start nothing for an already aborted signal", async () => {
-    const { works, ask } = race();
+    const { computations, lookUp } = race();
     const stop = new AbortController();
     stop.abort(new Error("stop"));
-    const seen = ask(stop.signal);
+    const seen = lookUp(stop.signal);
     await settle();
-    expect([seen.state, works.length]).toEqual(["rejected", 0]);
+    expect([seen.state, computations.length]).toEqual(["rejected", 0]);
   });
 
   test("all settle under any order of calls, results and cancellations", async () => {
-    type Move = { readonly kind: "ask" | "stop" | "resolve" | "reject"; readonly which: number };
+    type Move = { readonly kind: "lookUp" | "stop" | "resolve" | "reject"; readonly which: number };
     const move: fc.Arbitrary<Move> = fc.record({
-      kind: fc.constantFrom("ask", "ask", "stop", "resolve", "reject"),
+      kind: fc.constantFrom("lookUp", "lookUp", "stop", "resolve", "reject"),
       which: fc.nat(),
     });
     await fc.assert(
       fc.asyncProperty(fc.array(move, { maxLength: 25, size: "max" }), async (moves) => {
-        const { works, ask, clock } = race();
+        const { computations, lookUp, clock } = race();
         const stops: AbortController[] = [];
-        const callers: ReturnType<typeof ask>[] = [];
+        const callers: ReturnType<typeof lookUp>[] = [];
         for (const { kind, which } of moves) {
-          if (kind === "ask") {
+          if (kind === "lookUp") {
             const stop = new AbortController();
             stops.push(stop);
-            callers.push(ask(stop.signal));
+            callers.push(lookUp(stop.signal));
           } else if (kind === "stop") stops[which % stops.length]?.abort(new Error("stop"));
-          else if (works.length > 0) {
-            const work = works[which % works.length]!;
+          else if (computations.length > 0) {
+            const work = computations[which % computations.length]!;
             if (kind === "resolve") work.resolve(bytes("done"));
             else work.reject(new Error("failed"));
           }
           await settle();
         }
-        for (let end = 0; end < works.length; end++) {
-          works[end]?.resolve(bytes("done"));
+        for (let end = 0; end < computations.length; end++) {
+          computations[end]?.resolve(bytes("done"));
           await settle();
         }
         expect(callers.filter(({ state }) => state === "pending")).toEqual([]);

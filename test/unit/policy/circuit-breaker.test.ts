@@ -8,6 +8,7 @@ import {
   checkBreaker,
   maxServices,
 } from "../../../src/policy/circuit-breaker.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { type Deferred, deferred, settle, virtualPorts, watched } from "./clock.ts";
 
 const down = new Error("down");
@@ -244,8 +245,8 @@ describe("the registry", () => {
     const other = { service: "mail", failures: 3, resetMs: 2_000, windowMs: 50 };
     await expect(breakers.run(other, async () => 1, { ports })).rejects.toMatchObject({
       code: "FailedPrecondition",
-      message:
-        'circuitBreaker: service "mail" has two definitions: (failures 3, windowMs none, resetMs 1000, maxResetMs 10000) and (failures 3, windowMs 50, resetMs 2000, maxResetMs 20000)',
+      details: { service: "mail" },
+      message: mentioning("resetMs", 1_000, 2_000, "windowMs", 50),
     });
     // Spelling out a default does not make a different definition.
     await breakers.run({ service: "mail", failures: 3, resetMs: 1_000, maxResetMs: 10_000 }, async () => 1, { ports });

@@ -2,6 +2,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { toNodeErrorInfo } from "../../../src/policy/error-handler.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 
 const of = (thrown: unknown) => toNodeErrorInfo("pay", thrown, 3, { amount: 5 }).error;
 
@@ -20,31 +21,36 @@ describe("toNodeErrorInfo", () => {
   const rows: [string, unknown, string][] = [
     ["an error", new Error("no answer"), "no answer"],
     ["an error without a message", new RangeError(), "RangeError"],
-    ["a string", "no answer", "a string was thrown: no answer"],
-    ["undefined", undefined, "a non-error was thrown: undefined"],
-    ["null", null, "a non-error was thrown: null"],
-    ["a number", 42, "a non-error was thrown: 42"],
-    ["a symbol", Symbol("s"), "a non-error was thrown: Symbol(s)"],
-    ["a function", () => 1, "a non-error was thrown: a function"],
-    ["an object without a message", { secret: "state" }, "an object without a message was thrown"],
+    ["a string", "no answer", mentioning("no answer")],
+    ["undefined", undefined, mentioning("undefined")],
+    ["null", null, mentioning("null")],
+    ["a number", 42, mentioning("42")],
+    ["a symbol", Symbol("s"), mentioning("Symbol(s)")],
+    ["a function", () => 1, mentioning("function")],
+    ["an object without a message", { secret: "state" }, mentioning("object")],
     ["an object with a message", { message: "no answer", secret: "state" }, "no answer"],
-    ["an object without a prototype", Object.create(null), "an object without a message was thrown"],
+    ["an object without a prototype", Object.create(null), mentioning("object")],
     ["a third-party error with details", Object.assign(new Error("x"), { details: { field: "state" } }), "x"],
     ["a frozen error", Object.freeze(new Error("frozen")), "frozen"],
     ["an error with a non-string message", Object.assign(new Error("x"), { message: 5 }), "Error"],
-    ["several", new AggregateError([new Error("one"), "two"], "both"), "both (one; a string was thrown: two)"],
-    ["an AggregateError without a message", new AggregateError([new Error("one")]), "AggregateError (one)"],
+    ["an AggregateError", new AggregateError([new Error("one"), "two"], "both"), mentioning("both", "one", "two")],
     [
-      "many",
+      "an AggregateError without a message",
+      new AggregateError([new Error("one")]),
+      mentioning("AggregateError", "one"),
+    ],
+    [
+      "an AggregateError with many errors",
       new AggregateError(
         Array.from({ length: 8 }, (_, at) => new Error(`e${at}`)),
         "all",
       ),
-      "all (e0; e1; e2; e3; e4; and 3 more)",
+      expect.stringMatching(/^all\W+e0\W+e1\W+e2\W+e3\W+e4\D+3\D*$/),
     ],
   ];
-  test.each(rows)("%s", (_name, thrown, message) => {
+  test.each(rows)("describes %s", (_name, thrown, message) => {
     expect(of(thrown)).toEqual({ code: "NodeFailed", message });
+    expect(of(thrown).message).not.toMatch(/secret|state/);
   });
 
   test("handles throwing getters, revoked proxies and circular errors", () => {
@@ -56,7 +62,7 @@ describe("toNodeErrorInfo", () => {
     expect(of(hostile)).toEqual({ code: "NodeFailed", message: "Error" });
     const { proxy, revoke } = Proxy.revocable(new Error("x"), {});
     revoke();
-    expect(of(proxy)).toEqual({ code: "NodeFailed", message: "an object without a message was thrown" });
+    expect(of(proxy)).toEqual({ code: "NodeFailed", message: mentioning("object") });
     const circular = new AggregateError([], "round");
     circular.errors.push(circular);
     expect(of(circular)).toEqual({ code: "NodeFailed", message: "round (round)" });

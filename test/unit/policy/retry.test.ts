@@ -91,9 +91,8 @@ describe("checkRetry", () => {
   });
 
   test("accepts valid policies", () => {
-    checkRetry("p", {});
-    checkRetry("p", { maxAttempts: 5, retryOn: [Error, "Timeout", "ECONNRESET"], jitter: false, logWarning: false });
-    checkRetry("p", { retryOn: () => true });
+    const full = { maxAttempts: 5, retryOn: [Error, "Timeout", "ECONNRESET"], jitter: false, logWarning: false };
+    for (const policy of [{}, full, { retryOn: () => true }]) expect(() => checkRetry("p", policy)).not.toThrow();
   });
 });
 

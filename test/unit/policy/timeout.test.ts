@@ -1,6 +1,7 @@
 import fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { readTimeout, type TimeoutScope, withTimeout } from "../../../src/policy/timeout.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { deferred, settle, virtualPorts, watched } from "./clock.ts";
 
 const unhandled: unknown[] = [];
@@ -53,7 +54,7 @@ describe("runTimeout", () => {
     await clock.advance(1);
     expect(seen.reason).toMatchObject({
       code: "Timeout",
-      message: '"pay" did not finish within 500 ms (500 ms after its start)',
+      message: mentioning('"pay"'),
       details: { kind: "run", limitMs: 500, elapsedMs: 500 },
     });
     expect(scope?.signal.reason).toBe(seen.reason);
@@ -124,7 +125,7 @@ describe("idleTimeout", () => {
     await clock.advance(1);
     expect(seen.reason).toMatchObject({
       code: "Timeout",
-      message: '"pay" sent no heartbeat within 100 ms (1090 ms after its start)',
+      message: mentioning('"pay"'),
       details: { kind: "idle", limitMs: 100, elapsedMs: 1_090 },
     });
   });

@@ -1,6 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { Annotation, entrypoint, type NodeContext, Send, START, StateGraph } from "../../../src/mod.ts";
 import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
+import { errorWith, invalidField, type Mention } from "../../support/error-matchers.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
@@ -121,6 +122,7 @@ describe("checkCrashes passes", () => {
   });
 });
 
+const checkFailure = (graph: string, ...mentions: Mention[]) => errorWith("FailedPrecondition", { graph }, ...mentions);
 const failure = async (work: Promise<unknown>) => (await work.catch((thrown: unknown) => thrown)) as Error;
 
 describe("checkCrashes detects", () => {
@@ -147,7 +149,7 @@ describe("checkCrashes detects", () => {
         effects: () => ({ charges }),
       }),
     );
-    expect(error.message).toMatch(/"shop".*before write 3 .*run-1\.2.*succeeded.*effects\(\)\.charges is 2, but was 1/);
+    expect(error).toEqual(checkFailure("shop", "before", 3, "run-1.2", "succeeded", "effects().charges"));
   });
 
   test("a node that depends on process-local state", async () => {
@@ -160,7 +162,7 @@ describe("checkCrashes detects", () => {
       runs = 0;
     };
     const error = await failure(checkCrashes({ graph, input: {}, reset }));
-    expect(error.message).toMatch(/^graph "counts": killed before write 2 .*state\.n is 2, but was 1/);
+    expect(error).toEqual(checkFailure("counts", "before", 2, "state.n"));
   });
 
   test("a graph that is nondeterministic even without a crash", async () => {
@@ -169,7 +171,7 @@ describe("checkCrashes detects", () => {
       .addEdge(START, "now")
       .compile({ name: "luck" });
     const error = await failure(checkCrashes({ graph, input: {} }));
-    expect(error.message).toMatch(/^graph "luck": .*state\.at is .*ctx\.ports/);
+    expect(error).toEqual(checkFailure("luck", "state.at", "ctx.ports"));
     const select = (values: unknown) => (values as { n: number }).n;
     expect(await checkCrashes({ graph, input: {}, select })).toMatchObject({ status: "succeeded", values: 1 });
   });
@@ -186,7 +188,7 @@ describe("checkCrashes detects", () => {
       runs = 0;
     };
     const error = await failure(checkCrashes({ graph, input: 1, reset }));
-    expect(error.message).toMatch(/killed before write 3 .*"failed NodeFailed".*"succeeded "/);
+    expect(error).toEqual(checkFailure("order", "before", 3, "NodeFailed", "succeeded"));
   });
 
   test("a store that loses acknowledged writes", async () => {
@@ -204,12 +206,12 @@ describe("checkCrashes detects", () => {
         });
     };
     const error = await failure(checkCrashes({ graph, input: {}, store: forgetful, ports: () => virtualPorts() }));
-    expect(error.message).toMatch(/killed (before|after) write \d+ \("done" .*\), task ".*" \(.*\) ran again/);
+    expect(error).toEqual(checkFailure("fan", '"done"', "again"));
   });
 
   test("invalid options", async () => {
     const graph = effectful(() => {});
-    await expect(checkCrashes({ graph: {} as never, input: {} })).rejects.toThrow("graph: must be a compiled graph");
+    await expect(checkCrashes({ graph: {} as never, input: {} })).rejects.toThrow(invalidField("graph"));
     await expect(checkCrashes({ graph, input: {}, writesMax: 0 })).rejects.toThrow("writesMax");
     let ran = 0;
     const few = { graph, input: {}, writesMax: 2, reset: () => void ran++ };

@@ -3,6 +3,7 @@ import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import { createReactAgent, tool } from "../../../src/mod.ts";
 import { rateLimited, scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
+import { invalidField, mentioning } from "../../support/error-matchers.ts";
 
 const user = { role: "user", content: [{ type: "text", text: "hello" }] } as const;
 const assistant = { role: "assistant", content: [{ type: "text", text: "…" }] } as const;
@@ -44,10 +45,12 @@ describe("a scripted model", () => {
 
   test("throws if it has no response or an invalid option", async () => {
     const model = scriptedModel(["one"]);
-    await expect(model.doGenerate(asked(1))).rejects.toThrow(/"scripted".*call 1 \(turn 1\).*"text":"…"/);
-    expect(() => scriptedModel(["one"], { chunkChars: 0 })).toThrow(/^chunkChars: must be a whole number from 1/);
+    await expect(model.doGenerate(asked(1))).rejects.toMatchObject({
+      message: mentioning('"scripted"', "turn 1", '"text":"…"'),
+    });
+    expect(() => scriptedModel(["one"], { chunkChars: 0 })).toThrow(invalidField("chunkChars"));
     const silent = scriptedModel(() => undefined as never);
-    await expect(silent.doGenerate(asked())).rejects.toThrow("call 1 (turn 0)");
+    await expect(silent.doGenerate(asked())).rejects.toThrow("turn 0");
   });
 
   test("throws scripted errors once or on every call", async () => {

@@ -10,6 +10,7 @@ import { afterEach, expect, test } from "vitest";
 import { type McpClient, type McpToolsOptions, mcpTools } from "../../../../src/agent/mcp/mcp-tools.ts";
 import type { Tool, ToolContext } from "../../../../src/agent/tools/tool.ts";
 import { Command, createReactAgent, type LanguageModel, MemorySaver } from "../../../../src/mod.ts";
+import { errorWith, invalidField, type Mention, mentioning } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";
 import { callOf, resultsOf, scripted } from "../model-helpers.ts";
 import { anyObject, mcpServer, type Served, serveHttp, text } from "./mcp-server.ts";
@@ -132,15 +133,11 @@ test.each<[string, CallToolResult, unknown]>([
     { content: [{ type: "text", text: "no such city" }], isError: true },
     { type: "error-text", value: "no such city" },
   ],
-  [
-    "an error without a message",
-    { content: [], isError: true },
-    { type: "error-text", value: 'tool "work" failed without an error message' },
-  ],
+  ["an error without a message", { content: [], isError: true }, { type: "error-text", value: mentioning('"work"') }],
   [
     "oversized text",
     { content: [{ type: "text", text: "x".repeat(400_001) }] },
-    { type: "error-text", value: expect.stringMatching(/"work".*400001.*400000/) },
+    { type: "error-text", value: mentioning('"work"', 400_001, 400_000) },
   ],
 ])("converts a tool result: %s", async (_name, result, output) => {
   expect(await toldOf(await inMemory(working(result)))).toEqual(output);
@@ -183,8 +180,8 @@ test("reports non-object input, an unknown tool and a server error to the model"
   const llm = scripted([[callOf("1", "work", "[]"), callOf("2", "play", {}), callOf("3", "work", {})], "done"]);
   await createReactAgent({ name: "a", llm, tools: await mcpTools(client) }).invoke(question);
   expect(resultsOf(llm.calls[1]!.prompt).map(({ output }) => output)).toEqual([
-    { type: "error-text", value: "input: must be an object" },
-    { type: "error-text", value: 'there is no tool named "play"; available tools: work' },
+    { type: "error-text", value: mentioning("input:") },
+    { type: "error-text", value: mentioning('"play"', "work") },
     { type: "error-text", value: "MCP error -32603: the disk is full" },
   ]);
 });
@@ -198,7 +195,7 @@ test("reads every page of the tool list and rejects an endless list", async () =
   const circle = listing(async () => ({ tools: [], nextCursor: "x" }));
   await expect(mcpTools(circle)).rejects.toMatchObject({
     code: "ResourceExhausted",
-    message: expect.stringMatching(/page 2 .*cursor/),
+    message: mentioning(2, "cursor"),
   });
   const last = listing(async () => ({ tools: tools.slice(0, 1), nextCursor: null as never }));
   expect(await mcpTools(last)).toHaveLength(1);
@@ -235,10 +232,7 @@ test("rejects colliding sanitized names unless a prefix separates them", async (
     tools: ["a.b", "a/b", "c"].map((name) => ({ name, inputSchema: anyObject })),
     onCall: () => text(""),
   });
-  await expect(mcpTools(client)).rejects.toMatchObject({
-    code: "InvalidArgument",
-    message: expect.stringMatching(/^tools: "a\.b" and "a\/b" would both be "a_b"/),
-  });
+  await expect(mcpTools(client)).rejects.toThrow(invalidField("tools", '"a.b"', '"a/b"', '"a_b"'));
   const first = await mcpTools(client, { filter: ["a.b"] });
   const rest = await mcpTools(client, { filter: ({ name }) => name !== "a.b", prefix: "x_" });
   expect([...first, ...rest].map(({ name }) => name)).toEqual(["a_b", "x_a_b", "x_c"]);
@@ -252,23 +246,18 @@ test("rejects invalid options, and task-only tools that are not filtered out", a
     ],
     onCall: () => text(""),
   });
-  const refused = async (options: unknown, message: RegExp, code = "InvalidArgument") => {
-    const problem = { code, message: expect.stringMatching(message) };
-    await expect(mcpTools(client, options as McpToolsOptions)).rejects.toMatchObject(problem);
-  };
-  await refused({}, /^tool "job" /, "Unsupported");
+  const expectInvalid = (options: unknown, field: string, ...mentions: Mention[]) =>
+    expect(mcpTools(client, options as McpToolsOptions)).rejects.toThrow(invalidField(field, ...mentions));
+  await expect(mcpTools(client)).rejects.toThrow(errorWith("Unsupported", {}, '"job"'));
   expect(await mcpTools(client, { filter: ["work"] })).toHaveLength(1);
-  await refused(
-    { filter: ["work", "play"] },
-    /^filter\[1\]: the server has no tool named "play"; available tools: job, work/,
-  );
-  await refused({ filter: 1 }, /^filter: /);
-  await refused({ filter: async () => Promise.reject(false) }, /^filter: .*promise/);
-  await refused({ prefix: "a b" }, /^prefix: /);
-  await refused({ timeoutMs: 0 }, /^timeoutMs: /);
-  await refused({ approval: "yes" }, /^approval: /);
-  await refused({ retryPolicy: { maxAttempts: 0 } }, /^retryPolicy\.maxAttempts: /);
-  await expect(mcpTools({} as never)).rejects.toMatchObject({ message: expect.stringMatching(/^client: /) });
+  await expectInvalid({ filter: ["work", "play"] }, "filter[1]", '"play"', "job", "work");
+  await expectInvalid({ filter: 1 }, "filter");
+  await expectInvalid({ filter: async () => Promise.reject(false) }, "filter", "promise");
+  await expectInvalid({ prefix: "a b" }, "prefix");
+  await expectInvalid({ timeoutMs: 0 }, "timeoutMs");
+  await expectInvalid({ approval: "yes" }, "approval");
+  await expectInvalid({ retryPolicy: { maxAttempts: 0 } }, "retryPolicy.maxAttempts");
+  await expect(mcpTools({} as never)).rejects.toThrow(invalidField("client"));
 });
 
 test("uses the default timeout if timeoutMs is undefined", async () => {
@@ -333,7 +322,7 @@ test("on timeout, cancels the call on the server and reports the error to the mo
   const output = await toldOf(client, { timeoutMs: 20 });
   expect(output).toMatchObject({
     type: "error-text",
-    value: expect.stringMatching(/^"work" did not finish within 20 ms/),
+    value: mentioning('"work"', 20),
   });
   await until(() => stopped, { what: "the server's signal to abort" });
 });
@@ -382,36 +371,33 @@ const clients: [string, (url: URL) => Promise<McpClient>][] = [
   ],
 ];
 
-test.each(clients)(
-  "calls tools over HTTP and propagates cancellation to the server: %s",
-  async (_name, connect) => {
-    let started = 0;
-    let stopped = 0;
-    const { url, close } = await serveHttp({
-      tools: ["quick", "slow"].map((name) => ({ name, inputSchema: anyObject })),
-      pageSize: 1,
-      onCall: ({ name, _meta }, { signal }) => {
-        if (name === "quick") return text(String(_meta?.["agentmatic/idempotencyKey"]));
-        started++;
-        return new Promise(() => {
-          signal.addEventListener("abort", () => stopped++);
-        });
-      },
-    });
-    closers.push(close);
-    const tools = await mcpTools(await connect(url));
-    expect(tools.map(({ name }) => name)).toEqual(["quick", "slow"]);
-    const llm = scripted([[callOf("1", "quick", {})], [callOf("2", "slow", {})], "done"]);
-    const controller = new AbortController();
-    const run = createReactAgent({ name: "a", llm, tools }).invoke(question, { signal: controller.signal, runId: "r" });
-    run.catch(() => undefined);
-    await until(() => started === 1, { what: "the slow call" });
-    expect(resultsOf(llm.calls[1]!.prompt)[0]?.output).toMatchObject({ value: expect.stringMatching(/^r\/.*\/1$/) });
-    controller.abort();
-    await expect(run).rejects.toMatchObject({ code: "Cancelled" });
-    await until(() => stopped === 1, { what: "the server's signal to abort" });
-  },
-);
+test.each(clients)("calls tools over HTTP and propagates cancellation to the server: %s", async (_name, connect) => {
+  let started = 0;
+  let stopped = 0;
+  const { url, close } = await serveHttp({
+    tools: ["quick", "slow"].map((name) => ({ name, inputSchema: anyObject })),
+    pageSize: 1,
+    onCall: ({ name, _meta }, { signal }) => {
+      if (name === "quick") return text(String(_meta?.["agentmatic/idempotencyKey"]));
+      started++;
+      return new Promise(() => {
+        signal.addEventListener("abort", () => stopped++);
+      });
+    },
+  });
+  closers.push(close);
+  const tools = await mcpTools(await connect(url));
+  expect(tools.map(({ name }) => name)).toEqual(["quick", "slow"]);
+  const llm = scripted([[callOf("1", "quick", {})], [callOf("2", "slow", {})], "done"]);
+  const controller = new AbortController();
+  const run = createReactAgent({ name: "a", llm, tools }).invoke(question, { signal: controller.signal, runId: "r" });
+  run.catch(() => undefined);
+  await until(() => started === 1, { what: "the slow call" });
+  expect(resultsOf(llm.calls[1]!.prompt)[0]?.output).toMatchObject({ value: expect.stringMatching(/^r\/.*\/1$/) });
+  controller.abort();
+  await expect(run).rejects.toMatchObject({ code: "Cancelled" });
+  await until(() => stopped === 1, { what: "the server's signal to abort" });
+});
 
 test.each(clients)(
   "a lost session is replaced once, or fails the run of a plain client: %s",

@@ -3,6 +3,8 @@ import { createOpenAICompatible } from "@ai-sdk/openai-compatible";
 import { afterEach, expect, test } from "vitest";
 import { z } from "zod";
 import { Agent, type AgentBuilder, createReactAgent, MemorySaver, tool } from "../../../../src/mod.ts";
+import { collect } from "../../../support/collect.ts";
+import { errorWith, invalidField, mentioning } from "../../../support/error-matchers.ts";
 import { byTurn, ModelServer, type Script } from "../../../support/model-server.ts";
 import { until } from "../../../support/wait.ts";
 
@@ -112,7 +114,8 @@ test("fails immediately with retryAfterMs if Retry-After exceeds the run's deadl
   const failed = agent.build().invoke("go", { timeout: 20_000 });
   await expect(failed).rejects.toMatchObject({
     code: "NodeFailed",
-    message: expect.stringMatching(/^graph "agent", node "agent": .* 429 .* 60000 ms.* \d+ ms/),
+    details: { node: "agent" },
+    message: mentioning(429, 60_000),
     cause: { code: "ResourceExhausted", retryAfterMs: 60_000 },
   });
   expect(server.requests).toHaveLength(1);
@@ -146,7 +149,7 @@ test("enforces a cost budget and rejects one without a price", async () => {
   const saver = new MemorySaver();
   const built = agent.tools([weather, clock]).checkpoint(saver).build();
   const call = (threadId: string) => built.invoke("Oslo?", { threadId, budget: { cost: 0.002 } });
-  await expect(call("t")).rejects.toMatchObject({ message: expect.stringMatching(/budget\.cost: .*price/) });
+  await expect(call("t")).rejects.toMatchObject({ cause: errorWith("FailedPrecondition", {}, "budget.cost", "price") });
   const priced = await serve(twoTools);
   const other = priced.agent.tools([weather, clock]).price({ inputPerMillion: 10, outputPerMillion: 50 }).build();
   await expect(other.invoke("Oslo?", { budget: { cost: 0.002 } })).rejects.toMatchObject({
@@ -166,7 +169,7 @@ test("opens the circuit breaker for all runs after repeated failures", async () 
   }
   await expect(built.invoke("go")).rejects.toMatchObject({
     code: "CircuitOpen",
-    message: expect.stringMatching(/failed 2 times in a row/),
+    details: { state: "open" },
     retryAfterMs: expect.any(Number),
   });
   expect(server.requests).toHaveLength(2);
@@ -178,7 +181,7 @@ for (const streamed of [false, true]) {
     const script: Script = (_request, index) => (index === 0 ? { text, breakAfter: 2 } : { text });
     const { server, agent } = await serve(script);
     const plain = agent.retryPolicy({ maxAttempts: 1 }).build();
-    const once = streamed ? drain(plain.stream("go", { streamMode: "messages" })) : plain.invoke("go");
+    const once = streamed ? collect(plain.stream("go", { streamMode: "messages" })) : plain.invoke("go");
     await expect(once).rejects.toMatchObject({ code: "NodeFailed" });
     expect(server.requests.splice(0)).toHaveLength(1);
     const llm = createOpenAICompatible({ name: "test", baseURL: server.url })("small");
@@ -213,7 +216,7 @@ for (const streamed of [false, true]) {
     const built = agent.build();
     const config = { signal: cancel.signal };
     const run = streamed
-      ? drain(built.stream("go", { ...config, streamMode: "messages" }))
+      ? collect(built.stream("go", { ...config, streamMode: "messages" }))
       : built.invoke("go", config);
     run.catch(() => undefined);
     await until(() => server.requests.length === 1, { what: "the request" });
@@ -252,11 +255,7 @@ test("fails after three responses that do not match the output schema", async ()
   const built = agent.output(z.object({ degrees: z.number() })).build();
   await expect(built.invoke("Oslo?")).rejects.toMatchObject({
     code: "NodeFailed",
-    message: expect.stringMatching(/3 attempts: output: is not JSON: /),
+    cause: invalidField("output", 3, "JSON"),
   });
   expect(server.requests).toHaveLength(3);
 });
-
-async function drain(stream: AsyncIterable<unknown>): Promise<void> {
-  for await (const _ of stream);
-}

@@ -5,6 +5,7 @@ import { requestModel } from "../../../../src/agent/model/request-model.ts";
 import { type NodeContext, systemPorts } from "../../../../src/mod.ts";
 import { noSpan } from "../../../../src/telemetry/tracing/spans.ts";
 import { scriptedModel } from "../../../../src/testing/model/scripted-model.ts";
+import { invalidField, type Mention, mentioning } from "../../../support/error-matchers.ts";
 
 /** Creates a context whose timers fire immediately and advance a virtual clock. */
 function virtual(options: { deadlineMs?: number; random?: number } = {}) {
@@ -58,22 +59,22 @@ const busy = (headers: Record<string, string> = {}, statusCode = 429, responseBo
 
 /** Throws one of `errors` per attempt and then succeeds. Records the time of each attempt. */
 function failing(time: { ms: number }, errors: readonly unknown[]) {
-  const at: number[] = [];
+  const timesMs: number[] = [];
   const run = async (attempt: number): Promise<string> => {
-    at.push(time.ms);
+    timesMs.push(time.ms);
     if (attempt <= errors.length) throw errors[attempt - 1];
     return `try ${attempt}`;
   };
-  return { at, run };
+  return { timesMs, run };
 }
 
 test("honours Retry-After as seconds, a date or milliseconds", async () => {
   const { time, context } = virtual();
   const date = new Date(1_000_000 + 1_000 + 4_000).toUTCString();
   const errors = [busy({ "Retry-After": "1" }), busy({ "retry-after": date }, 503), busy({ "retry-after-ms": "250" })];
-  const { at, run } = failing(time, errors);
+  const { timesMs, run } = failing(time, errors);
   expect(await asked(context, {}, run)).toEqual([{ type: "text", text: "try 4" }]);
-  expect(at).toEqual([0, 1_000, 5_000, 5_250]);
+  expect(timesMs).toEqual([0, 1_000, 5_000, 5_250]);
   // Heartbeats during the wait keep an idle timeout from firing.
   expect(time.beats).toBeGreaterThan(10);
 });
@@ -84,30 +85,30 @@ test("uses capped exponential backoff with jitter if there is no valid Retry-Aft
     [1, [0, 100, 300, 700, 1_200]],
   ] as const) {
     const { time, context } = virtual({ random });
-    const { at, run } = failing(time, [busy(), busy({ "retry-after": "soon" }), busy(), busy()]);
+    const { timesMs, run } = failing(time, [busy(), busy({ "retry-after": "soon" }), busy(), busy()]);
     await asked(context, { initialMs: 100, maxDelayMs: 500 }, run);
-    expect(at).toEqual(expected);
+    expect(timesMs).toEqual(expected);
   }
 });
 
 test("fails immediately if a retry would exceed the deadline, maxWaitMs or maxTries", async () => {
-  const cases: [RateLimitPolicy, number | undefined, number, RegExp][] = [
-    [{}, 4_000, 1, /429 .* 5000 ms.* 4000 ms/],
-    [{ maxWaitMs: 12_000 }, undefined, 3, / 2000 ms/],
-    [{ maxTries: 2 }, undefined, 2, /2 attempts/],
+  const cases: [RateLimitPolicy, number | undefined, number, Mention[]][] = [
+    [{}, 4_000, 1, [429, 5_000, 4_000]],
+    [{ maxWaitMs: 12_000 }, undefined, 3, [2_000]],
+    [{ maxTries: 2 }, undefined, 2, [2]],
   ];
-  for (const [policy, deadlineMs, tries, message] of cases) {
+  for (const [policy, deadlineMs, tries, mentions] of cases) {
     const { time, context } = virtual(deadlineMs === undefined ? {} : { deadlineMs });
     const error = busy({ "retry-after": "5" });
-    const { at, run } = failing(time, Array(9).fill(error));
+    const { timesMs, run } = failing(time, Array(9).fill(error));
     await expect(asked(context, policy, run)).rejects.toMatchObject({
       code: "ResourceExhausted",
       retryAfterMs: 5_000,
-      message: expect.stringMatching(message),
+      message: mentioning(...mentions),
       details: { status: 429 },
       cause: error,
     });
-    expect(at).toHaveLength(tries);
+    expect(timesMs).toHaveLength(tries);
   }
 });
 
@@ -133,8 +134,8 @@ test("stops retrying when aborted", async () => {
 });
 
 test("rejects an invalid policy and names the field", () => {
-  expect(() => checkRateLimit({ maxTries: 1.5 }, "rateLimit")).toThrow(/^rateLimit\.maxTries: .* 1 to 100/);
-  expect(() => checkRateLimit({ maxWaitMs: 0 }, "rateLimit")).toThrow(/^rateLimit\.maxWaitMs: /);
-  expect(() => checkRateLimit("fast" as never, "rateLimit")).toThrow(/^rateLimit: /);
+  expect(() => checkRateLimit({ maxTries: 1.5 }, "rateLimit")).toThrow(invalidField("rateLimit.maxTries"));
+  expect(() => checkRateLimit({ maxWaitMs: 0 }, "rateLimit")).toThrow(invalidField("rateLimit.maxWaitMs"));
+  expect(() => checkRateLimit("fast" as never, "rateLimit")).toThrow(invalidField("rateLimit"));
   expect(() => checkRateLimit(false, "rateLimit")).not.toThrow();
 });

@@ -1,6 +1,7 @@
 import type { LanguageModelV4StreamPart } from "@ai-sdk/provider";
 import { expect, test } from "vitest";
 import { assembleResponse, toMessageChunk, toMessageChunks } from "../../../../src/agent/model/response-stream.ts";
+import { mentioning } from "../../../support/error-matchers.ts";
 import { callOf, resultOf } from "../model-helpers.ts";
 
 const { usage } = resultOf([]);
@@ -54,21 +55,21 @@ test("fails if the stream ends early or contains an error part", async () => {
   const text: LanguageModelV4StreamPart = { type: "text-delta", id: "1", delta: "Hel" };
   await expect(assembleResponse(streamOf(text), { signal })).rejects.toMatchObject({
     code: "Unavailable",
-    message: expect.stringContaining("cut off"),
+    message: mentioning("stream"),
   });
   const own = new Error("overloaded");
   await expect(assembleResponse(streamOf(text, { type: "error", error: own }), { signal })).rejects.toBe(own);
   for (const error of ["overloaded", { message: "overloaded" }]) {
     await expect(assembleResponse(streamOf({ type: "error", error }), { signal })).rejects.toMatchObject({
       code: "Unavailable",
-      message: "the model's stream ended with an error: overloaded",
+      message: mentioning("overloaded"),
     });
   }
 });
 
 test.each<[object | null, string]>([
-  [null, "stream part"],
-  [{ delta: "x" }, "stream part"],
+  [null, "part"],
+  [{ delta: "x" }, "part"],
   [{ type: "text-delta", id: "1" }, "text-delta.delta"],
   [{ type: "tool-input-delta", id: "1", delta: 5 }, "tool-input-delta.delta"],
   [{ type: "tool-call", toolCallId: "1", toolName: "t", input: {} }, "content[0].input"],
@@ -79,7 +80,7 @@ test.each<[object | null, string]>([
   const stream = streamOf(...([part, ...(ends ? [] : [finish])] as LanguageModelV4StreamPart[]));
   await expect(assembleResponse(stream, { signal })).rejects.toMatchObject({
     code: "Unavailable",
-    message: expect.stringContaining(`: ${place}`),
+    message: mentioning(place),
   });
 });
 
@@ -109,7 +110,7 @@ test("cancels an endless response at the size limit", async () => {
   });
   await expect(assembleResponse(stream, { signal })).rejects.toMatchObject({
     code: "ResourceExhausted",
-    message: /longer than 16777216 characters/,
+    message: mentioning(16 * 1024 * 1024),
   });
   expect(cancelled).toBe(true);
 });

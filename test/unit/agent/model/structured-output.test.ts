@@ -10,13 +10,14 @@ import {
   START,
   StateGraph,
 } from "../../../../src/mod.ts";
+import { mentioning } from "../../../support/error-matchers.ts";
 import { scripted } from "../model-helpers.ts";
 
 test("parses plain or fenced JSON and reports invalid output", async () => {
   const { read } = createStructuredOutput(z.object({ n: z.coerce.number() }));
   expect(await read(' {"n":"5"}\n')).toEqual({ value: { n: 5 } });
   expect(await read('```json\n{"n":5}\n```')).toEqual({ value: { n: 5 } });
-  expect(await read("five")).toEqual({ problem: expect.stringMatching(/^output: is not JSON: /) });
+  expect(await read("five")).toEqual({ problem: mentioning("output:", "JSON") });
   expect(await read('{"n":"five"}')).toEqual({ problem: expect.stringMatching(/^output\.n: /) });
   const later = createStructuredOutput(z.object({ n: z.number() }).refine(async ({ n }) => n > 5, "too small"));
   expect(await later.read('{"n":5}')).toEqual({ problem: "output: too small" });

@@ -3,6 +3,7 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { keywordRetriever } from "../../../../src/agent/retrieval/keyword-retriever.ts";
 import type { RetrievedDocument } from "../../../../src/agent/retrieval/retriever.ts";
+import { invalidField, type Mention } from "../../../support/error-matchers.ts";
 
 const { signal } = new AbortController();
 const word = fc.constantFrom("a", "b", "c", "d", "e", "f", "g", "h");
@@ -110,19 +111,20 @@ test("keeps document metadata and accepts a custom tokenizer", () => {
 });
 
 test("rejects invalid documents and options and names the field", () => {
-  const refused = (make: () => unknown, message: RegExp) =>
-    expect(make).toThrow(expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) }));
-  refused(
+  const expectInvalid = (make: () => unknown, field: string, ...mentions: Mention[]) =>
+    expect(make).toThrow(invalidField(field, ...mentions));
+  expectInvalid(
     () =>
       keywordRetriever([
         { id: "1", text: "" },
         { id: "1", text: "" },
       ]),
-    /^documents\[1\]\.id: another .* "1"/,
+    "documents[1].id",
+    '"1"',
   );
-  refused(() => keywordRetriever([{ id: "", text: "" }]), /documents\[0\]\.id: .*string/);
-  refused(() => keywordRetriever([{ id: "1" } as never]), /documents\[0\]\.text: .*string/);
-  refused(() => keywordRetriever([], { k1: -1 }), /^k1: /);
-  refused(() => keywordRetriever([], { b: 2 }), /^b: /);
-  refused(() => keywordRetriever([], { words: 1 as never }), /^words: /);
+  expectInvalid(() => keywordRetriever([{ id: "", text: "" }]), "retriever: documents[0].id");
+  expectInvalid(() => keywordRetriever([{ id: "1" } as never]), "retriever: documents[0].text");
+  expectInvalid(() => keywordRetriever([], { k1: -1 }), "k1");
+  expectInvalid(() => keywordRetriever([], { b: 2 }), "b");
+  expectInvalid(() => keywordRetriever([], { words: 1 as never }), "words");
 });

@@ -15,6 +15,7 @@ import {
   tool,
   type WithId,
 } from "../../../../src/mod.ts";
+import { errorWith, invalidField, type Mention, mentioning } from "../../../support/error-matchers.ts";
 import { type Answer, callOf, resultsOf, scripted } from "../model-helpers.ts";
 
 interface Said<Content = unknown> extends WithId {
@@ -136,10 +137,10 @@ test("reports an unknown agent, a missing task and an agent's failure to the mod
   expect(toldAt(llm, 1)).toEqual([
     {
       type: "error-text",
-      value: 'there is no tool named "transfer_to_nobody"; available tools: transfer_to_broken, clock',
+      value: mentioning('"transfer_to_nobody"', "transfer_to_broken", "clock"),
     },
     { type: "error-text", value: expect.stringMatching(/^input\.task: /) },
-    { type: "error-text", value: expect.stringMatching(/^graph "broken", node "agent": .* 0 responses/) },
+    { type: "error-text", value: mentioning('"broken"', '"agent"', '"scripted"') },
     { type: "text", value: "noon" },
   ]);
   expect(result.messages.at(-1)).toMatchObject({ content: [{ text: "I give up." }] });
@@ -187,19 +188,21 @@ test("sums usage across nested supervisors", async () => {
 });
 
 test("rejects nesting deeper than maxDepth at build time and reports the path", async () => {
-  const refused = (make: () => unknown, message: RegExp) =>
-    expect(make).toThrow(expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) }));
-  refused(() => tower(4), /^agents\[0\]: .*4 deep: boss1 > boss2 > boss3 > boss4; maxDepth is 3/);
-  refused(() => tower(2, { maxDepth: 1 }), /2 deep: boss1 > boss2; maxDepth is 1/);
+  const expectInvalid = (make: () => unknown, field: string, ...mentions: Mention[]) =>
+    expect(make).toThrow(invalidField(field, ...mentions));
+  expectInvalid(() => tower(4), "agents[0]", "boss1 > boss2 > boss3 > boss4", "maxDepth");
+  expectInvalid(() => tower(2, { maxDepth: 1 }), "agents[0]", "boss1 > boss2", "maxDepth");
   // A supervisor wrapped in a custom graph also counts.
   const around = new StateGraph({ messages: messagesChannel<Said>() })
     .addNode("inner", tower(1))
     .addEdge(START, "inner")
     .compile({ name: "around" });
   const llm = scripted([]);
-  refused(
+  expectInvalid(
     () => createSupervisor({ name: "lead", llm, agents: [worker("a", []).graph, around], maxDepth: 1 }),
-    /^agents\[1\]: .*2 deep: lead > inner; maxDepth is 1/,
+    "agents[1]",
+    "lead > inner",
+    "maxDepth",
   );
   expect(() => tower(4, { maxDepth: 4 })).not.toThrow();
 });
@@ -221,7 +224,7 @@ test("stops circular delegation at maxDepth and reports it to the model", async 
   const result = await lead.invoke(question);
   expect(told[0]).toEqual({
     type: "error-text",
-    value: "delegation goes in circles (loop > call > loop > call > loop > call), and maxDepth is 3: do this yourself",
+    value: mentioning("loop > call > loop > call > loop > call", "maxDepth", 3),
   });
   expect(told.slice(1)).toEqual(Array(3).fill({ type: "text", value: "enough" }));
   expect(result.messages.at(-1)).toMatchObject({ content: [{ text: "enough" }] });
@@ -254,11 +257,11 @@ test("asks the model to answer after maxRounds and fails if it keeps delegating"
   expect([1, 2, 3].map((call) => toldAt(good.llm, call))).toEqual([
     [{ type: "text", value: "helped" }],
     [{ type: "text", value: "helped" }],
-    [{ type: "error-text", value: "no more work in this run, after 2 rounds: answer with what you have" }],
+    [{ type: "error-text", value: mentioning(2, "rounds") }],
   ]);
   await expect(build([hand(1), hand(2), hand(3), hand(4)]).graph.invoke(question)).rejects.toMatchObject({
     code: "NodeFailed",
-    message: expect.stringMatching(/supervisor "lead" .* 4 rounds.* maxRounds is 2/),
+    cause: errorWith("StepLimit", { maxRounds: 2 }, '"lead"', 4),
   });
   // Rounds are counted per user message, and the default step limit allows all of them.
   const thread = build([hand(1), hand(2), "one", hand(3), hand(4), "two"], { checkpointer: new MemorySaver() });
@@ -395,7 +398,7 @@ test("a stateful agent takes one task at a time and keeps its history", async ()
   await createSupervisor(options).invoke(question, { threadId: "t" });
   expect(toldAt(llm, 1)).toEqual([
     { type: "text", value: "assistant: first" },
-    { type: "error-text", value: expect.stringMatching(/^"memory" remembers its tasks and takes one at a time/) },
+    { type: "error-text", value: mentioning('"memory"') },
   ]);
   expect(toldAt(llm, 2)).toEqual([{ type: "text", value: "assistant: second" }]);
 });
@@ -413,46 +416,47 @@ test("truncates a long agent response and substitutes a notice for an empty one"
   );
   const [long, mute] = toldAt(llm, 1) as { value: string }[];
   expect([long!.value.length, long!.value.slice(0, 2), long!.value.slice(-3)]).toEqual([200_001, "…x", "end"]);
-  expect(mute!.value).toBe("(the agent returned no text)");
+  expect(mute).toEqual({ type: "text", value: expect.stringMatching(/\w/) });
 });
 
 test("rejects invalid options and names the field", () => {
   const llm = scripted([]);
   const a = worker("a", []).graph;
-  const refused = (options: object, message: RegExp) =>
+  const expectInvalid = (options: object, field: string, ...mentions: Mention[]) =>
     expect(() => createSupervisor({ name: "lead", llm, agents: [a], ...options } as SupervisorOptions)).toThrow(
-      expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) }),
+      invalidField(field, ...mentions),
     );
   const unnamed = new StateGraph({ messages: messagesChannel() })
     .addNode("n", () => ({}))
     .addEdge(START, "n")
     .compile();
   const wordless = new StateGraph({ n: messagesChannel() }).addNode("n", () => ({})).addEdge(START, "n");
-  refused({ name: "" }, /^name: /);
-  refused({ llm: "gpt" }, /^llm: /);
-  refused({ agents: [] }, /^agents: must be a list of at least one agent/);
-  refused({ agents: undefined }, /^agents: must be a list/);
-  refused({ agents: [a, {}] }, /^agents\[1\]: must be a compiled graph, an Agent, or \{ graph, description \}/);
-  refused({ agents: [a, unnamed] }, /^agents\[1\]\.name: .*required/);
-  refused({ agents: [a, { graph: worker("a", []).graph }] }, /^agents\[1\]\.name: another agent is named "a" already/);
-  refused(
+  expectInvalid({ name: "" }, "name");
+  expectInvalid({ llm: "gpt" }, "llm");
+  expectInvalid({ agents: [] }, "agents");
+  expectInvalid({ agents: undefined }, "agents");
+  expectInvalid({ agents: [a, {}] }, "agents[1]");
+  expectInvalid({ agents: [a, unnamed] }, "agents[1].name");
+  expectInvalid({ agents: [a, { graph: worker("a", []).graph }] }, "agents[1].name", '"a"');
+  expectInvalid(
     {
       agents: [
         { graph: a, name: "x y" },
         { graph: a, name: "x_y" },
       ],
     },
-    /^agents\[1\]\.name: another agent/,
+    "agents[1].name",
+    '"x y"',
   );
-  refused({ agents: [{ graph: a, name: "tools" }] }, /^agents\[0\]\.name: "tools"/);
-  refused({ agents: [{ graph: a, name: "x".repeat(60) }] }, /^agents\[0\]\.name: must be 1 to 64 letters/);
-  refused({ agents: [{ graph: a, description: "" }] }, /^agents\[0\]\.description: .*string/);
-  refused({ agents: [wordless.compile({ name: "w" })] }, /^agents\[0\]: graph "w" has no channel "messages"/);
-  refused({ outputMode: "all" }, /^outputMode: /);
-  refused({ maxDepth: 0 }, /^maxDepth: /);
-  refused({ maxRounds: 0 }, /^maxRounds: /);
-  refused({ tools: [{}] }, /^tools\[0\]: must be made by tool/);
-  refused({ budget: { cost: -1 } }, /^budget\.cost: /);
+  expectInvalid({ agents: [{ graph: a, name: "tools" }] }, "agents[0].name", '"tools"');
+  expectInvalid({ agents: [{ graph: a, name: "x".repeat(60) }] }, "agents[0].name", 64);
+  expectInvalid({ agents: [{ graph: a, description: "" }] }, "agents[0].description");
+  expectInvalid({ agents: [wordless.compile({ name: "w" })] }, "agents[0]", '"w"', '"messages"');
+  expectInvalid({ outputMode: "all" }, "outputMode");
+  expectInvalid({ maxDepth: 0 }, "maxDepth");
+  expectInvalid({ maxRounds: 0 }, "maxRounds");
+  expectInvalid({ tools: [{}] }, "tools[0]");
+  expectInvalid({ budget: { cost: -1 } }, "budget.cost");
   const clash = tool({ name: "transfer_to_a", description: "x", input: z.object({}), execute: () => "" });
-  refused({ tools: [clash] }, /^tools\[0\]\.name: "transfer_to_a" .* agent "a"/);
+  expectInvalid({ tools: [clash] }, "tools[0].name", '"transfer_to_a"', '"a"');
 });

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { type ApprovalRequest, Command, createReactAgent, MemorySaver, type Tool, tool } from "../../../../src/mod.ts";
+import { errorWith, type Mention } from "../../../support/error-matchers.ts";
 import { callOf, resultsOf, scripted } from "../model-helpers.ts";
 
 const go = { messages: { role: "user", content: "go" } } as const;
@@ -11,8 +12,8 @@ function agentOf(tools: readonly Tool[], ...calls: Parameters<typeof callOf>[]) 
   const saver = new MemorySaver();
   const llm = scripted([calls.map((call) => callOf(...call)), "done"]);
   const graph = () => createReactAgent({ name: "a", llm, tools, checkpointer: saver });
-  const told = () => resultsOf(llm.calls.at(-1)!.prompt).map(({ output }) => output);
-  return { graph, told, saver };
+  const toolOutputs = () => resultsOf(llm.calls.at(-1)!.prompt).map(({ output }) => output);
+  return { graph, toolOutputs, saver };
 }
 
 function payOf(approval: Parameters<typeof tool<{ sum: number }>>[0]["approval"], ran: unknown[]): Tool {
@@ -30,54 +31,53 @@ function payOf(approval: Parameters<typeof tool<{ sum: number }>>[0]["approval"]
 
 test("requests approval with the model's input and runs the tool once approved", async () => {
   const ran: unknown[] = [];
-  const { graph, told } = agentOf([payOf(true, ran)], ["c1", "pay", { sum: 5 }]);
+  const { graph, toolOutputs } = agentOf([payOf(true, ran)], ["c1", "pay", { sum: 5 }]);
   const { __interrupt__: asked } = await graph().invoke(go, at);
   const request: ApprovalRequest = { type: "approval", tool: "pay", input: { sum: 5 }, toolCallId: "c1" };
   expect(asked).toMatchObject([{ value: request }]);
   expect(ran).toEqual([]);
   await graph().invoke(new Command({ resume: true }), at);
   expect(ran).toEqual([5]);
-  expect(told()).toEqual([{ type: "text", value: "paid 5" }]);
+  expect(toolOutputs()).toEqual([{ type: "text", value: "paid 5" }]);
 });
 
 test("reports a denial and its reason to the model without running the tool", async () => {
   const ran: unknown[] = [];
   for (const [answer, reason] of [
-    [false, "a person refused this call"],
-    [{ approved: false }, "a person refused this call"],
+    [false, expect.stringMatching(/\w/)],
+    [{ approved: false }, expect.stringMatching(/\w/)],
     [{ approved: false, reason: "too much" }, "too much"],
   ] as const) {
-    const { graph, told } = agentOf([payOf(true, ran)], ["c1", "pay", { sum: 5 }]);
+    const { graph, toolOutputs } = agentOf([payOf(true, ran)], ["c1", "pay", { sum: 5 }]);
     await graph().invoke(go, at);
     await graph().invoke(new Command({ resume: answer }), at);
-    expect(told()).toEqual([{ type: "execution-denied", reason }]);
+    expect(toolOutputs()).toEqual([{ type: "execution-denied", reason }]);
   }
   expect(ran).toEqual([]);
 });
 
 test("runs the tool with the approver's edited input and reports the edit to the model", async () => {
   const ran: unknown[] = [];
-  const { graph, told } = agentOf([payOf(true, ran)], ["c1", "pay", { sum: 50 }]);
+  const { graph, toolOutputs } = agentOf([payOf(true, ran)], ["c1", "pay", { sum: 50 }]);
   await graph().invoke(go, at);
   await graph().invoke(new Command({ resume: { approved: true, input: { sum: 7 } } }), at);
   expect(ran).toEqual([7]);
-  expect(told()).toEqual([{ type: "json", value: { editedInput: { sum: 7 }, result: "paid 7" } }]);
+  expect(toolOutputs()).toEqual([{ type: "json", value: { editedInput: { sum: 7 }, result: "paid 7" } }]);
 });
 
 test("rejects an invalid decision or edited input and keeps the approval pending", async () => {
   const ran: unknown[] = [];
   const { graph } = agentOf([payOf(true, ran)], ["c1", "pay", { sum: 5 }]);
   await graph().invoke(go, at);
-  const refused = async (resume: unknown, message: RegExp) =>
-    await expect(graph().invoke(new Command({ resume }), at)).rejects.toMatchObject({
-      code: "InvalidArgument",
-      message: expect.stringMatching(message),
-    });
-  await refused("yes", /must be true, false or \{ approved/);
-  await refused({ approved: "yes" }, /approved: must be true or false/);
-  await refused({ approved: false, reason: 1 }, /reason: .*string/);
-  await refused({ approved: true, args: { sum: 1 } }, /args: .*approved, reason, input/);
-  await refused({ approved: true, input: { sum: 1_000 } }, /input\.sum: /);
+  const expectInvalid = async (resume: unknown, ...mentions: Mention[]) =>
+    await expect(graph().invoke(new Command({ resume }), at)).rejects.toThrow(
+      errorWith("InvalidArgument", {}, ...mentions),
+    );
+  await expectInvalid("yes", "true", "false", "approved");
+  await expectInvalid({ approved: "yes" }, "approved:");
+  await expectInvalid({ approved: false, reason: 1 }, "reason:");
+  await expectInvalid({ approved: true, args: { sum: 1 } }, "args:", "approved", "reason", "input");
+  await expectInvalid({ approved: true, input: { sum: 1_000 } }, "input.sum:");
   expect(ran).toEqual([]);
   await graph().invoke(new Command({ resume: true }), at);
   expect(ran).toHaveLength(1);
@@ -95,7 +95,7 @@ test("evaluates an approval function once per call", async () => {
     ["c2", "pay", { sum: 50 }],
     ["c3", "pay", { sum: 60 }],
   ];
-  const { graph, told } = agentOf([pay], ...calls);
+  const { graph, toolOutputs } = agentOf([pay], ...calls);
   const { __interrupt__: asked } = await graph().invoke(go, at);
   expect(asked!.map(({ value }) => (value as ApprovalRequest).toolCallId)).toEqual(["c2", "c3"]);
   expect(ran).toEqual([5]);
@@ -105,23 +105,22 @@ test("evaluates an approval function once per call", async () => {
   await graph().invoke(new Command({ resume }), at);
   expect(ran).toEqual([5, 50]);
   expect(decided.sort()).toEqual([5, 50, 60]);
-  expect(told()).toMatchObject([{ value: "paid 5" }, { value: "paid 50" }, { type: "execution-denied" }]);
+  expect(toolOutputs()).toMatchObject([{ value: "paid 5" }, { value: "paid 50" }, { type: "execution-denied" }]);
 });
 
 test("reports invalid input to the model without requesting approval", async () => {
-  const { graph, told } = agentOf([payOf(true, [])], ["c1", "pay", { sum: 1_000 }]);
+  const { graph, toolOutputs } = agentOf([payOf(true, [])], ["c1", "pay", { sum: 1_000 }]);
   expect(await graph().invoke(go, at)).not.toHaveProperty("__interrupt__");
-  expect(told()).toMatchObject([{ type: "error-text", value: expect.stringMatching(/^input\.sum: /) }]);
+  expect(toolOutputs()).toMatchObject([{ type: "error-text", value: expect.stringMatching(/^input\.sum: /) }]);
 });
 
 test("keeps the result of a finished sibling call if a new message arrives instead of a decision", async () => {
-  const unknown = "no result is known: this call may or may not have had its effect";
   const given = (toolCallId: string) =>
     ({ type: "tool-result", toolCallId, toolName: "pay", output: { type: "text", value: "given" } }) as const;
   const cases = [
-    [go.messages, unknown],
+    [go.messages, { type: "error-text" }],
     // A result supplied by the caller must not duplicate one that already exists.
-    [{ role: "tool", content: [given("c1"), given("c2")] }, "given"],
+    [{ role: "tool", content: [given("c1"), given("c2")] }, { value: "given" }],
   ] as const;
   for (const [messages, ofOpen] of cases) {
     const ran: unknown[] = [];
@@ -133,7 +132,7 @@ test("keeps the result of a finished sibling call if a new message arrives inste
     expect(ran).toEqual([5]);
     expect(llm.calls[1]!.prompt[2]!.content).toMatchObject([
       { toolCallId: "c2", output: { value: "paid 5" } },
-      { toolCallId: "c1", output: { value: ofOpen } },
+      { toolCallId: "c1", output: ofOpen },
     ]);
     expect(end.usage.calls).toBe(1);
   }

@@ -5,6 +5,7 @@ import { install } from "../../../../adapters/node/mod.ts";
 import { Command, createReactAgent, interrupt, MemorySaver, type ToolContext, tool } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
+import { mentioning } from "../../../support/error-matchers.ts";
 import { callOf, resultsOf, scripted } from "../model-helpers.ts";
 
 const go = { messages: { role: "user", content: "go" } } as const;
@@ -18,8 +19,11 @@ function agentWith(execute: (context: ToolContext) => unknown) {
   const retryPolicy = { maxAttempts: 3, initialInterval: 0 };
   const order = tool({ name: "order", description: "Orders", input, retryPolicy, execute: (_, ctx) => execute(ctx) });
   const llm = scripted([[callOf("1", "order", {})], "done"]);
-  const told = () => resultsOf(llm.calls[1]!.prompt)[0]?.output;
-  return { agent: createReactAgent({ name: "shop", llm, tools: [order], checkpointer: new MemorySaver() }), told };
+  const toolOutput = () => resultsOf(llm.calls[1]!.prompt)[0]?.output;
+  return {
+    agent: createReactAgent({ name: "shop", llm, tools: [order], checkpointer: new MemorySaver() }),
+    toolOutput,
+  };
 }
 
 /** Creates an agent that charges once per run and records the idempotency key. */
@@ -37,7 +41,7 @@ function charging(keys: string[]) {
 test("does not repeat finished tasks or answered interrupts on retry", async () => {
   const done: string[] = [];
   let mails = 0;
-  const { agent, told } = agentWith(async (ctx) => {
+  const { agent, toolOutput } = agentWith(async (ctx) => {
     await ctx.task("charge", () => done.push("charged"));
     const to = ctx.interrupt<string>("to whom?");
     await ctx.task("mail", () => {
@@ -50,33 +54,33 @@ test("does not repeat finished tasks or answered interrupts on retry", async () 
   const asked = await agent.invoke(new Command({ resume: "Ann" }), thread);
   expect(asked.__interrupt__).toMatchObject([{ value: "all well?" }]);
   await agent.invoke(new Command({ resume: "yes" }), thread);
-  expect(told()).toEqual({ type: "text", value: "yes" });
+  expect(toolOutput()).toEqual({ type: "text", value: "yes" });
   expect(done).toEqual(["charged", "mailed Ann"]);
 });
 
 test("does not repeat an answered global interrupt() on retry", async () => {
   let tries = 0;
-  const { agent, told } = agentWith(() => {
+  const { agent, toolOutput } = agentWith(() => {
     const answer = interrupt("sure?");
     if (++tries < 3) throw new Error("not yet");
     return answer;
   });
   await agent.invoke(go, thread);
   await agent.invoke(new Command({ resume: "yes" }), thread);
-  expect([tries, told()]).toEqual([3, { type: "text", value: "yes" }]);
+  expect([tries, toolOutput()]).toEqual([3, { type: "text", value: "yes" }]);
 });
 
 test("gives a nested agent the same idempotency keys on each attempt", async () => {
   const keys: string[] = [];
   const bank = charging(keys);
   let tries = 0;
-  const { agent, told } = agentWith(async (ctx) => {
+  const { agent, toolOutput } = agentWith(async (ctx) => {
     await ctx.invoke(bank, go);
     if (++tries < 3) throw new Error("not yet");
     return "paid";
   });
   await agent.invoke(go, thread);
-  expect(told()).toEqual({ type: "text", value: "paid" });
+  expect(toolOutput()).toEqual({ type: "text", value: "paid" });
   // As in a retried node, a subgraph that finished in an earlier attempt runs again.
   expect([keys.length, new Set(keys).size]).toEqual([3, 1]);
 });
@@ -85,14 +89,14 @@ test("on resume, does not rerun a nested agent that finished in the interrupted 
   const keys: string[] = [];
   const bank = charging(keys);
   let tries = 0;
-  const { agent, told } = agentWith(async (ctx) => {
+  const { agent, toolOutput } = agentWith(async (ctx) => {
     await ctx.invoke(bank, go);
     if (++tries === 1) throw new Error("not yet");
     return ctx.interrupt("is that all?");
   });
   await agent.invoke(go, thread);
   await agent.invoke(new Command({ resume: "yes" }), thread);
-  expect(told()).toEqual({ type: "text", value: "yes" });
+  expect(toolOutput()).toEqual({ type: "text", value: "yes" });
   expect([keys.length, new Set(keys).size]).toEqual([2, 1]);
 });
 
@@ -143,7 +147,7 @@ test("stops a nested agent when the tool times out", async () => {
     await sleep(ports.timers, 1_000);
   });
   await ports.settle(createReactAgent({ name: "outer", llm, tools: [ask], ports }).invoke(go));
-  expect(resultsOf(llm.calls[1]!.prompt)).toMatchObject([{ output: { value: expect.stringMatching(/ask.* 220 ms/) } }]);
+  expect(resultsOf(llm.calls[1]!.prompt)).toMatchObject([{ output: { value: mentioning("ask", 220) } }]);
   expect(effects).toHaveLength(4);
   expect(busy.calls).toHaveLength(5);
   expect(Math.max(...effects)).toBeLessThan(toldMs);

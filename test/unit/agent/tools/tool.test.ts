@@ -3,6 +3,7 @@ import { z } from "zod";
 import { toJson } from "../../../../src/agent/tools/result-to-json.ts";
 import { Command } from "../../../../src/graph/command.ts";
 import { type StandardSchema, tool } from "../../../../src/mod.ts";
+import { errorWith, invalidField, type Mention, mentioning } from "../../../support/error-matchers.ts";
 
 /** A Standard Schema that validates but cannot be converted to JSON Schema. */
 const plain: StandardSchema<unknown, { n: number }> = {
@@ -20,19 +21,15 @@ const plain: StandardSchema<unknown, { n: number }> = {
 
 test("requires jsonSchema for a schema without JSON Schema support", async () => {
   const options = { name: "t", description: "d", input: plain, execute: ({ n }: { n: number }) => n };
-  expect(() => tool(options)).toThrow(
-    expect.objectContaining({
-      code: "InvalidArgument",
-      message: expect.stringMatching(/^tool "t": jsonSchema: .*hand/),
-    }),
-  );
+  expect(() => tool(options)).toThrow(invalidField('tool "t": jsonSchema', "hand"));
   const made = tool({ ...options, jsonSchema: { type: "object", properties: { n: { type: "number" } } } });
   expect(made.jsonSchema).toEqual({ type: "object", properties: { n: { type: "number" } } });
   expect(await made.read({ n: 1 })).toEqual({ n: 2 });
   const issue = "input.n[0]: must be a number";
   await expect(made.read({})).rejects.toMatchObject({
     code: "InvalidArgument",
-    message: [...Array.from({ length: 10 }, () => issue), "and 2 more"].join("; "),
+    // Ten of the twelve issues are listed, and the other two are counted.
+    message: mentioning(Array(10).fill(issue).join("; "), 2),
   });
 });
 
@@ -48,7 +45,7 @@ test("derives JSON Schema from zod and requires jsonSchema if the conversion fai
   expect(made.jsonSchema).not.toHaveProperty("required");
   expect(made.read({})).toEqual({ n: 3 });
   expect(() => tool({ name: "t", description: "d", input: z.object({ at: z.date() }), execute: () => 0 })).toThrow(
-    /^tool "t": jsonSchema: .*zod/,
+    invalidField('tool "t": jsonSchema', "zod"),
   );
   const given = tool({
     name: "t",
@@ -63,17 +60,17 @@ test("derives JSON Schema from zod and requires jsonSchema if the conversion fai
 test("rejects an invalid definition and names the tool and field", () => {
   const input = z.object({});
   const good = { name: "t", description: "d", input, execute: () => 0 };
-  expect(() => tool({ ...good, name: "two words" })).toThrow(/^name: /);
-  expect(() => tool({ ...good, name: "x".repeat(65) })).toThrow(/^name: /);
-  expect(() => tool({ ...good, description: "" })).toThrow(/^tool "t": description: /);
-  expect(() => tool({ ...good, input: { type: "object" } as never })).toThrow(
-    /^tool "t": input: must be a Standard Schema/,
+  expect(() => tool({ ...good, name: "two words" })).toThrow(invalidField("name"));
+  expect(() => tool({ ...good, name: "x".repeat(65) })).toThrow(invalidField("name"));
+  expect(() => tool({ ...good, description: "" })).toThrow(invalidField('tool "t": description'));
+  expect(() => tool({ ...good, input: { type: "object" } as never })).toThrow(invalidField('tool "t": input'));
+  expect(() => tool({ ...good, execute: undefined as never })).toThrow(invalidField('tool "t": execute'));
+  expect(() => tool({ ...good, jsonSchema: "object" as never })).toThrow(invalidField('tool "t": jsonSchema'));
+  expect(() => tool({ ...good, approval: "yes" as never })).toThrow(invalidField('tool "t": approval'));
+  expect(() => tool({ ...good, timeoutMs: 0 })).toThrow(invalidField('tool "t": timeoutMs'));
+  expect(() => tool({ ...good, retryPolicy: { maxAttempts: 0 } })).toThrow(
+    invalidField('tool "t": retryPolicy.maxAttempts'),
   );
-  expect(() => tool({ ...good, execute: undefined as never })).toThrow(/^tool "t": execute: /);
-  expect(() => tool({ ...good, jsonSchema: "object" as never })).toThrow(/^tool "t": jsonSchema: /);
-  expect(() => tool({ ...good, approval: "yes" as never })).toThrow(/^tool "t": approval: /);
-  expect(() => tool({ ...good, timeoutMs: 0 })).toThrow(/^tool "t": timeoutMs: /);
-  expect(() => tool({ ...good, retryPolicy: { maxAttempts: 0 } })).toThrow(/^tool "t": retryPolicy.maxAttempts: /);
 });
 
 test("converts results like JSON.stringify and rejects lossy values with their path", () => {
@@ -85,19 +82,17 @@ test("converts results like JSON.stringify and rejects lossy values with their p
   cycle.self = cycle;
   let shared: object = {};
   for (let level = 0; level < 30; level++) shared = { a: shared, b: shared };
-  const refused: [unknown, string][] = [
-    [shared, "exceeds the limit of 1000000 values"],
-    [{ a: [1n] }, "r.a[0]: is a bigint"],
-    [{ n: Number.NaN }, "r.n: is NaN"],
-    [{ s: new Set() }, "r.s: is of type Set"],
-    [new Uint8Array(2), "r: is of type Uint8Array"],
-    [{ f: () => 0 }, "r.f: is a function"],
-    [cycle, "contains itself"],
-    [[new Command({ goto: "next" })], "r[0]: is a Command"],
+  const cases: [value: unknown, path: string, mention: Mention][] = [
+    [shared, expect.any(String), 1_000_000],
+    [{ a: [1n] }, "r.a[0]", "bigint"],
+    [{ n: Number.NaN }, "r.n", "NaN"],
+    [{ s: new Set() }, "r.s", "Set"],
+    [new Uint8Array(2), "r", "Uint8Array"],
+    [{ f: () => 0 }, "r.f", "function"],
+    [cycle, expect.any(String), "r.self.self"],
+    [[new Command({ goto: "next" })], "r[0]", "Command"],
   ];
-  for (const [value, problem] of refused) {
-    expect(() => toJson(value, "r")).toThrow(
-      expect.objectContaining({ code: "StateNotSerializable", message: expect.stringContaining(problem) }),
-    );
+  for (const [value, path, mention] of cases) {
+    expect(() => toJson(value, "r")).toThrow(errorWith("StateNotSerializable", { path }, mention));
   }
 });

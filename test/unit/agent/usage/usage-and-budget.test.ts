@@ -10,6 +10,7 @@ import {
   usageOfCall,
   usageSince,
 } from "../../../../src/agent/usage/usage-and-budget.ts";
+import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 
 const told = (input: number | undefined, output: number | undefined, cached?: number) => ({
   inputTokens: { total: input, noCache: undefined, cacheRead: cached, cacheWrite: undefined },
@@ -42,7 +43,7 @@ test("sums usage within a run and resets it for a new run", () => {
     inputTokens: 1,
   });
   expect(usageSince(two, one)).toMatchObject({ calls: 1, inputTokens: 20, outputTokens: 1, lastInputTokens: 0 });
-  expect(() => addUsage(two, { runId: "r" } as never)).toThrow(/^usage: /);
+  expect(() => addUsage(two, { runId: "r" } as never)).toThrow(invalidField("usage"));
 });
 
 test("keeps the later run's usage regardless of the order of updates", () => {
@@ -65,24 +66,15 @@ test("combines the outer budget with a nested agent's budget, offset by prior us
 
 test("includes the next prompt's minimum size in the budget check", () => {
   const used = { ...noUsage("r"), inputTokens: 60, outputTokens: 20, cost: 0.5, lastInputTokens: 20 };
-  const refused = (budget: object) => {
-    try {
-      checkBudget(budget, used, price);
-      return "";
-    } catch (thrown) {
-      return (thrown as Error).message;
-    }
-  };
-  expect(refused({})).toBe("");
-  expect(refused({ tokens: 100 })).toBe("");
-  expect(refused({ tokens: 99 })).toBe(
-    "the run has used 80 of the 99 tokens of its budget, and the next call takes at least 20",
+  const check = (budget: object) => () => checkBudget(budget, used, price);
+  for (const budget of [{}, { tokens: 100 }, { cost: 0.6 }]) expect(check(budget)).not.toThrow();
+  expect(check({ tokens: 99 })).toThrow(errorWith("BudgetExceeded", { kind: "tokens", used: 80, allowed: 99 }, 20));
+  expect(check({ tokens: 80 })).toThrow(errorWith("BudgetExceeded", { kind: "tokens", used: 80, allowed: 80 }));
+  expect(check({ tokens: 0 })).toThrow(errorWith("BudgetExceeded", { kind: "tokens", used: 80, allowed: 0 }));
+  expect(check({ cost: 0.5 })).toThrow(errorWith("BudgetExceeded", { kind: "cost", used: 0.5, allowed: 0.5 }));
+  expect(() => checkBudget({ cost: 1 }, used, undefined)).toThrow(
+    errorWith("FailedPrecondition", {}, "budget.cost", "price"),
   );
-  expect(refused({ tokens: 80 })).toBe("the run has used 80 of the 80 tokens of its budget");
-  expect(refused({ cost: 0.5 })).toBe("the run has used 0.5 of the 0.5 cost of its budget");
-  expect(refused({ cost: 0.6 })).toBe("");
-  expect(refused({ tokens: 0 })).toMatch(/80 of the 0 tokens/);
-  expect(() => checkBudget({ cost: 1 }, used, undefined)).toThrow(/^budget\.cost: .*price/);
 });
 
 test("a run's budget overrides the agent's field by field", () => {
@@ -96,15 +88,15 @@ test("a run's budget overrides the agent's field by field", () => {
 test("rejects a budget if the model does not report usage", () => {
   expect(() => checkUsageReported(told(1, 1))).not.toThrow();
   for (const silent of [told(undefined, 1), told(1, undefined)]) {
-    expect(() => checkUsageReported(silent)).toThrow(/^budget: .*includeUsage/);
+    expect(() => checkUsageReported(silent)).toThrow(errorWith("FailedPrecondition", {}, "includeUsage"));
   }
 });
 
 test("rejects an invalid budget or price", () => {
   for (const given of [null, 5, "5", [5], true]) {
-    expect(() => checkBudgetOption(given as never, "budget")).toThrow(/^budget: must be an object with tokens or cost/);
-    expect(() => checkPrice(given as never, "price")).toThrow(/^price: must be an object with inputPerMillion/);
+    expect(() => checkBudgetOption(given as never, "budget")).toThrow(invalidField("budget"));
+    expect(() => checkPrice(given as never, "price")).toThrow(invalidField("price"));
   }
   const endless = { inputPerMillion: Number.POSITIVE_INFINITY, outputPerMillion: 1 };
-  expect(() => checkPrice(endless, "price")).toThrow(/^price\.inputPerMillion: /);
+  expect(() => checkPrice(endless, "price")).toThrow(invalidField("price.inputPerMillion"));
 });

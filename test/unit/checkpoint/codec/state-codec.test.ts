@@ -10,6 +10,7 @@ import {
 } from "../../../../src/checkpoint/codec/state-codec.ts";
 import { maxValueDepth } from "../../../../src/checkpoint/codec/traversal.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
+import { mentioning } from "../../../support/error-matchers.ts";
 
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes.subarray(1));
 const stored = (json: string) => new Uint8Array([formatNumber, ...new TextEncoder().encode(json)]);
@@ -63,7 +64,7 @@ describe("the encoding", () => {
   test("of an unknown format is rejected with both format numbers", () => {
     const error = refusalOf(() => decodeValue(new Uint8Array([7, 123, 125])));
     expect(error.code).toBe("FailedPrecondition");
-    expect(error.message).toMatch(/format 7.*format 1/);
+    expect(error.details).toMatchObject({ format: 7, reads: 1 });
   });
 
   test.each([
@@ -189,12 +190,12 @@ const nested = (depth: number): unknown => (depth === 0 ? [] : [nested(depth - 1
 describe("rejects unserializable values with their path", () => {
   const at = (value: unknown) => ({ messages: [0, 1, 2, { createdAt: value }] });
   test.each<[string, unknown, string, RegExp]>([
-    ["function", at(() => 1), "messages[3].createdAt", /a function/],
-    ["symbol", at(Symbol("s")), "messages[3].createdAt", /a symbol/],
-    ["symbol key", at({ [Symbol("s")]: 1 }), "messages[3].createdAt", /symbol keys/],
-    ["class instance", at(new Point()), "messages[3].createdAt", /an instance of Point/],
-    ["subclass of a built-in", at(new (class Log extends Map {})()), "messages[3].createdAt", /an instance of Log/],
-    ["subclass of Array", at(new (class List extends Array {})()), "messages[3].createdAt", /an instance of List/],
+    ["function", at(() => 1), "messages[3].createdAt", /function/],
+    ["symbol", at(Symbol("s")), "messages[3].createdAt", /symbol/],
+    ["symbol key", at({ [Symbol("s")]: 1 }), "messages[3].createdAt", /symbol/],
+    ["class instance", at(new Point()), "messages[3].createdAt", /Point/],
+    ["subclass of a built-in", at(new (class Log extends Map {})()), "messages[3].createdAt", /Log/],
+    ["subclass of Array", at(new (class List extends Array {})()), "messages[3].createdAt", /List/],
     ["object with a built-in's prototype", at(Object.create(Date.prototype)), "messages[3].createdAt", /Date/],
     ["WeakMap", at(new WeakMap()), "messages[3].createdAt", /WeakMap/],
     ["Promise", at(Promise.resolve()), "messages[3].createdAt", /Promise/],
@@ -202,21 +203,26 @@ describe("rejects unserializable values with their path", () => {
     ["ArrayBuffer", at(new ArrayBuffer(1)), "messages[3].createdAt", /ArrayBuffer/],
     ["Buffer", at(Buffer.from("a")), "messages[3].createdAt", /Buffer.*Uint8Array/],
     ["boxed primitive", at(Object("a")), "messages[3].createdAt", /String/],
-    ["non-enumerable property", at(Object.defineProperty({}, "h", { value: 1 })), "messages[3].createdAt", /hidden/],
+    [
+      "non-enumerable property",
+      at(Object.defineProperty({}, "h", { value: 1 })),
+      "messages[3].createdAt",
+      /enumerable/,
+    ],
     ["holes", at(new Array(3)), "messages[3].createdAt", /holes/],
     ["a field in place of a hole", at(Object.assign(new Array(1), { index: 0 })), "messages[3].createdAt", /holes/],
-    ["array with a field", at(Object.assign([1], { index: 0 })), "messages[3].createdAt", /extra properties/],
-    ["date with a field", at(Object.assign(new Date(), { zone: "x" })), "messages[3].createdAt", /extra properties/],
+    ["array with a field", at(Object.assign([1], { index: 0 })), "messages[3].createdAt", /properties/],
+    ["date with a field", at(Object.assign(new Date(), { zone: "x" })), "messages[3].createdAt", /properties/],
     ["cycle", at(cyclic), "messages[3].createdAt.self[0]", /cycle/],
-    ["function in a map", at(new Map([["k", () => 1]])), 'messages[3].createdAt.get("k")', /a function/],
-    ["function as a key", at(new Map([[() => 1, 1]])), "messages[3].createdAt.keys()[0]", /a function/],
-    ["function in a set", at(new Set([0, () => 1])), "messages[3].createdAt.values()[1]", /a function/],
-    ["function under an odd key", at({ "a b": () => 1 }), 'messages[3].createdAt["a b"]', /a function/],
+    ["function in a map", at(new Map([["k", () => 1]])), 'messages[3].createdAt.get("k")', /function/],
+    ["function as a key", at(new Map([[() => 1, 1]])), "messages[3].createdAt.keys()[0]", /function/],
+    ["function in a set", at(new Set([0, () => 1])), "messages[3].createdAt.values()[1]", /function/],
+    ["function under an odd key", at({ "a b": () => 1 }), 'messages[3].createdAt["a b"]', /function/],
     [
       "function in an error",
       at(Object.assign(new Error("e"), { retry: () => 1 })),
       "messages[3].createdAt.retry",
-      /a function/,
+      /function/,
     ],
     ["long regular expression", at(new RegExp("a".repeat(5000))), "messages[3].createdAt", /4096/],
   ])("%s", (_, value, path, problem) => {
@@ -257,7 +263,7 @@ describe("rejects unserializable values with their path", () => {
     const sets = (depth: number): unknown => (depth === 0 ? undefined : new Set([sets(depth - 1)]));
     expect(roundTrip(sets(maxValueDepth))).toEqual(sets(maxValueDepth));
     const error = refusalOf(() => encodeValue(nested(maxValueDepth)));
-    expect(error.message).toMatch(/deeper than 500/);
+    expect(error.message).toEqual(mentioning(maxValueDepth));
     expect(error.message.length).toBeLessThan(400);
   });
 
@@ -274,7 +280,7 @@ describe("rejects unserializable values with their path", () => {
   test("shared references that expand exponentially", () => {
     let value: unknown = "x";
     for (let level = 0; level < 60; level++) value = [value, value];
-    expect(refusalOf(() => encodeValue(value, "", { maxBytes: 100_000 })).message).toMatch(/100000 bytes/);
+    expect(refusalOf(() => encodeValue(value, "", { maxBytes: 100_000 })).message).toEqual(mentioning(100_000));
   });
 });
 

@@ -3,6 +3,8 @@ import { expect, test } from "vitest";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { Annotation, Command, END, MemorySaver, Send, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
+import { errorWith, mentioning } from "../../../support/error-matchers.ts";
+import { until } from "../../../support/wait.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
@@ -17,10 +19,6 @@ function changed<K extends keyof Saver>(saver: MemorySaver, key: K, method: Save
   });
 }
 
-function within<T>(promise: Promise<T>, ms = 1_000): Promise<T | "late"> {
-  return Promise.race([promise, new Promise<"late">((resolve) => setTimeout(resolve, ms, "late"))]);
-}
-
 test("fails the run without retrying if a superstep has too many tasks", async () => {
   const saver = new MemorySaver();
   const graph = new StateGraph({ n: Annotation<number>() })
@@ -29,7 +27,9 @@ test("fails the run without retrying if a superstep has too many tasks", async (
     .addEdge(START, "split")
     .addConditionalEdges("split", () => Array.from({ length: 10_001 }, () => new Send("work", 1)), ["work"])
     .compile({ checkpointer: saver });
-  await expect(graph.invoke({ n: 0 }, { threadId: "t", runId: "r" })).rejects.toThrow(/10001 tasks/);
+  await expect(graph.invoke({ n: 0 }, { threadId: "t", runId: "r" })).rejects.toThrow(
+    errorWith("ResourceExhausted", {}, 10_001),
+  );
   expect((await saver.getRun("r"))?.state.status).toBe("failed");
 });
 
@@ -77,7 +77,8 @@ test("rejects an interrupt in the root graph's START edge and stores nothing", a
   const graph = asksWhere(START).compile({ name: "lost", checkpointer: new MemorySaver() });
   const refused = {
     code: "Unsupported",
-    message: expect.stringMatching(/graph "lost", node "__start__": .*interrupt/),
+    details: { node: START },
+    message: mentioning('"lost"', "interrupt"),
   };
   await expect(graph.invoke({ log: ["in"] }, { threadId: "t" })).rejects.toMatchObject(refused);
   await expect(graph.updateState({ threadId: "t" }, { log: ["in"] }, START)).rejects.toMatchObject(refused);
@@ -91,7 +92,8 @@ test("rejects updateState as a node whose conditional edge interrupts, and keeps
   await graph.invoke({}, thread);
   const refused = {
     code: "Unsupported",
-    message: expect.stringMatching(/graph "lost", node "a": .*asNode/),
+    details: { node: "a" },
+    message: mentioning('"lost"', "asNode"),
   };
   await expect(graph.updateState(thread, { log: ["edit"] }, "a")).rejects.toMatchObject(refused);
   expect((await graph.invoke(new Command({ resume: "b" }), thread)).log).toEqual(["a", "b"]);
@@ -126,7 +128,7 @@ test("cancels a run whose conditional START edge hangs", async () => {
   const running = graph.invoke({}, { threadId: "t", signal: abort.signal }).catch((thrown) => thrown);
   await begun.promise;
   abort.abort();
-  expect(await within(running)).toMatchObject({ code: "Cancelled" });
+  expect(await running).toMatchObject({ code: "Cancelled" });
 });
 
 test("cancels a run that is blocked by stream backpressure", async () => {
@@ -144,9 +146,11 @@ test("cancels a run that is blocked by stream backpressure", async () => {
     .compile({ checkpointer: new MemorySaver() });
   const handle = await graph.start({}, { threadId: "t", signal: abort.signal }, ["custom"]);
   await spoken.promise;
-  await new Promise((resolve) => setTimeout(resolve, 20));
+  await until(async () => (await graph.getState({ threadId: "t" }))?.next[0] === "next", {
+    what: "the first superstep to be committed",
+  });
   abort.abort();
-  expect(await within(handle.end)).toMatchObject({ status: "cancelled" });
+  expect(await handle.end).toMatchObject({ status: "cancelled" });
 });
 
 test("streaming updates does not change the outcome of a run with unserializable updates", async () => {
@@ -179,7 +183,9 @@ test("fails the run and names the channel if a default throws", async () => {
     .addNode("a", () => ({ log: ["a"] }))
     .addEdge(START, "a")
     .compile({ checkpointer: saver });
-  await expect(graph.invoke({}, { threadId: "t", runId: "r" })).rejects.toThrow(/log.*no default/);
+  await expect(graph.invoke({}, { threadId: "t", runId: "r" })).rejects.toThrow(
+    errorWith("InvalidGraph", { channel: "log" }, "no default"),
+  );
   expect((await saver.getRun("r"))?.state.status).toBe("failed");
 });
 
@@ -196,7 +202,9 @@ test("fails the run and names the channel if a reducer throws, even a retryable 
     .addNode("a", () => ({ log: "a" }))
     .addEdge(START, "a")
     .compile({ checkpointer: saver });
-  await expect(graph.invoke({}, { threadId: "t", runId: "r" })).rejects.toThrow(/"log"/);
+  await expect(graph.invoke({}, { threadId: "t", runId: "r" })).rejects.toThrow(
+    errorWith("NodeFailed", { channel: "log" }),
+  );
   expect((await saver.getRun("r"))?.state.status).toBe("failed");
 });
 
@@ -241,9 +249,7 @@ test("applies an update that is sent with a resume value", async () => {
   const graph = asking();
   await graph.invoke({}, { threadId: "t" });
   const answer = new Command({ resume: "yes", update: { log: ["noted"] } });
-  const result = await graph.invoke(answer, { threadId: "t" }).catch((thrown: AgentmaticError) => thrown);
-  if (result instanceof AgentmaticError) expect(result.message).toMatch(/update/);
-  else expect(result.log).toContain("noted");
+  expect((await graph.invoke(answer, { threadId: "t" })).log).toEqual(["noted", "yes"]);
 });
 
 test("fires a duplicated join once per cycle", async () => {
@@ -355,34 +361,31 @@ test("keeps the order of more than 10,000 Send tasks", async () => {
   ).toThrow("fanOutMax");
 });
 
-test.each(["sync", "async"] as const)(
-  "lets a node catch a subgraph's serialization error: %s",
-  async (durability) => {
-    const inner = new StateGraph({ value: Annotation<unknown>() })
-      .addNode("keep", ({ value }) => ({ value: value === "bad" ? new WeakMap() : value }))
-      .addEdge(START, "keep")
-      .compile({ name: "inner" });
-    const graph = new StateGraph({ log: list(), n: Annotation<number>() })
-      .addNode("call", async (_state, context) => {
-        const log: string[] = [];
-        for (const value of ["good", "bad", "good", "bad"]) {
-          const result = inner.invoke({ value }, context);
-          log.push(
-            await result.then(
-              ({ value: kept }) => String(kept),
-              (thrown: AgentmaticError) => thrown.code,
-            ),
-          );
-        }
-        return { log, n: 1 };
-      })
-      .addNode("after", () => ({ log: ["after"] }))
-      .addEdge(START, "call")
-      .addEdge("call", "after")
-      .addEdge("after", END)
-      .compile({ checkpointer: new MemorySaver() });
-    const log = ["good", "StateNotSerializable", "good", "StateNotSerializable", "after"];
-    expect(await graph.invoke({}, { threadId: "t", durability })).toEqual({ log, n: 1 });
-    expect((await graph.getState({ threadId: "t" }))?.values).toEqual({ log, n: 1 });
-  },
-);
+test.each(["sync", "async"] as const)("lets a node catch a subgraph's serialization error: %s", async (durability) => {
+  const inner = new StateGraph({ value: Annotation<unknown>() })
+    .addNode("keep", ({ value }) => ({ value: value === "bad" ? new WeakMap() : value }))
+    .addEdge(START, "keep")
+    .compile({ name: "inner" });
+  const graph = new StateGraph({ log: list(), n: Annotation<number>() })
+    .addNode("call", async (_state, context) => {
+      const log: string[] = [];
+      for (const value of ["good", "bad", "good", "bad"]) {
+        const result = inner.invoke({ value }, context);
+        log.push(
+          await result.then(
+            ({ value: kept }) => String(kept),
+            (thrown: AgentmaticError) => thrown.code,
+          ),
+        );
+      }
+      return { log, n: 1 };
+    })
+    .addNode("after", () => ({ log: ["after"] }))
+    .addEdge(START, "call")
+    .addEdge("call", "after")
+    .addEdge("after", END)
+    .compile({ checkpointer: new MemorySaver() });
+  const log = ["good", "StateNotSerializable", "good", "StateNotSerializable", "after"];
+  expect(await graph.invoke({}, { threadId: "t", durability })).toEqual({ log, n: 1 });
+  expect((await graph.getState({ threadId: "t" }))?.values).toEqual({ log, n: 1 });
+});

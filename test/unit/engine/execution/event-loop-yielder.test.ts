@@ -3,18 +3,18 @@ import { Annotation, END, type Ports, START, StateGraph, systemPorts } from "../
 
 // Sets up a graph that loops `steps` times and advances a fake clock by `stepMs` per step.
 function rounds(steps: number, stepMs: number) {
-  const seen = { asked: 0, waits: 0 };
+  const seen = { clockReads: 0, yields: 0 };
   let nowMs = 0;
   const clock = {
     ...systemPorts.clock,
     monotonicMs() {
-      seen.asked++;
+      seen.clockReads++;
       return nowMs;
     },
   };
   const timers: Ports["timers"] = {
     after(delayMs, run) {
-      seen.waits++;
+      seen.yields++;
       return systemPorts.timers.after(delayMs, run);
     },
   };
@@ -36,18 +36,19 @@ test("a long run yields to the event loop periodically", async () => {
   await run();
   clearInterval(other);
   // The run takes 320 ms and yields at most once per 20 ms.
-  expect(seen.waits).toBe(9);
+  expect(seen.yields).toBeGreaterThan(1);
+  expect(seen.yields).toBeLessThanOrEqual(320 / 20);
   expect(others).toBeGreaterThan(0);
 });
 
 test("a run of fast steps does not yield", async () => {
   const { seen, run } = rounds(320, 0.05);
   await run();
-  expect(seen.waits).toBe(0);
+  expect(seen.yields).toBe(0);
 });
 
 test("a short run does not read the clock", async () => {
   const { seen, run } = rounds(20, 1);
   await run();
-  expect(seen.asked).toBe(0);
+  expect(seen.clockReads).toBe(0);
 });

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 import { Annotation, Command, END, MemorySaver, Send, START, StateGraph } from "../../../../src/mod.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
@@ -92,7 +93,7 @@ test("two last-value writes in one superstep name both nodes and the channel", a
     .addEdge(START, "a")
     .addEdge(START, "b")
     .compile();
-  await expect(graph.invoke({})).rejects.toThrow(/"a" and "b" both wrote "x"/);
+  await expect(graph.invoke({})).rejects.toThrow(errorWith("InvalidGraph", { channel: "x" }, '"a"', '"b"'));
 });
 
 test("interleaves the values and updates stream modes", async () => {

@@ -56,7 +56,7 @@ async function compareWithStore(steps: number, random: () => number, before = 80
       default: () => Array.from({ length: 80 }, (_, id) => ({ id, text: long })),
     }),
     whole: Annotation<Item[]>,
-    said: messagesChannel<Said>(),
+    messages: messagesChannel<Said>(),
     byId: Annotation<Item[], Item | Item[]>({
       reducer: (list, update) => {
         const next = [...list];
@@ -71,18 +71,18 @@ async function compareWithStore(steps: number, random: () => number, before = 80
     }),
   })
     .addNode("change", (state) => {
-      seen.push(structuredClone({ ...state, said: state.said.slice() }));
+      seen.push(structuredClone({ ...state, messages: state.messages.slice() }));
       const { whole, byId, n } = state;
       // The node mutates items of its state and returns them as updates.
       const some = byId[Math.floor(random() * byId.length)]!;
       some.text = `${n} ${random()}`;
       whole[Math.floor(random() * whole.length)]!.text = `${random()}`;
       const change = names[Math.floor(random() * names.length)]!;
-      const said = say(state.said, n, random);
+      const messages = say(state.messages, n, random);
       return {
         n: n + 1,
         list: { change },
-        said,
+        messages,
         whole,
         byId: random() < 0.5 ? some : [some, { id: 1_000 + n, text: long }],
       };
@@ -91,8 +91,8 @@ async function compareWithStore(steps: number, random: () => number, before = 80
     .addConditionalEdges("change", ({ n }) => (n < steps ? "change" : END), ["change", END])
     .compile({ checkpointer: new MemorySaver(), maxSteps: steps + 5 });
   const whole = Array.from({ length: 80 }, (_, id) => ({ id, text: long }));
-  const said = Array.from({ length: before }, (_, id) => ({ id: `${id}`, text: long }));
-  const result = await graph.invoke({ n: 0, whole, said }, { threadId: "t" });
+  const messages = Array.from({ length: before }, (_, id) => ({ id: `${id}`, text: long }));
+  const result = await graph.invoke({ n: 0, whole, messages }, { threadId: "t" });
   const stored: unknown[] = [];
   for await (const { values } of graph.getStateHistory({ threadId: "t" })) stored.unshift(values);
   expect(stored).toHaveLength(seen.length + 1);
@@ -112,21 +112,21 @@ test("lists stored as deltas match the state that nodes saw, including in-place 
 });
 
 test("each node gets its own snapshot of a long conversation", async () => {
-  const states: { said: readonly Said[] }[] = [];
-  const graph = new StateGraph({ said: messagesChannel<Said>() })
+  const states: { messages: readonly Said[] }[] = [];
+  const graph = new StateGraph({ messages: messagesChannel<Said>() })
     .addNode("say", (state) => {
       states.push(state);
-      if (states.length === 3) expect(state.said).toHaveLength(5_002);
-      if (states.length === 5) (state as { said: readonly Said[] }).said = [];
-      return { said: { id: `new-${states.length}`, text: long } };
+      if (states.length === 3) expect(state.messages).toHaveLength(5_002);
+      if (states.length === 5) (state as { messages: readonly Said[] }).messages = [];
+      return { messages: { id: `new-${states.length}`, text: long } };
     })
     .addEdge(START, "say")
     .addConditionalEdges("say", () => (states.length < 6 ? "say" : END), ["say", END])
     .compile({ checkpointer: new MemorySaver() });
-  const said = Array.from({ length: 5_000 }, (_, id) => ({ id: `${id}`, text: long }));
-  const result = await graph.invoke({ said }, { threadId: "t" });
-  expect(states.map((state) => state.said.length)).toEqual([5_000, 5_001, 5_002, 5_003, 0, 5_005]);
-  expect(Object.getOwnPropertyDescriptor(result, "said")?.value).toHaveLength(5_006);
+  const messages = Array.from({ length: 5_000 }, (_, id) => ({ id: `${id}`, text: long }));
+  const result = await graph.invoke({ messages }, { threadId: "t" });
+  expect(states.map((state) => state.messages.length)).toEqual([5_000, 5_001, 5_002, 5_003, 0, 5_005]);
+  expect(Object.getOwnPropertyDescriptor(result, "messages")?.value).toHaveLength(5_006);
   expect((await graph.getState({ threadId: "t" }))?.values).toEqual(result);
 });
 
@@ -148,21 +148,21 @@ test.each([
 });
 
 test("stores a message that a node replaced in place before an interrupt", async () => {
-  const graph = new StateGraph({ said: messagesChannel<Said>() })
-    .addNode("add", () => ({ said: { id: "first", text: long } }))
-    .addNode("redact", ({ said }) => {
-      (said as Said[])[0] = { id: "0", text: "redacted" };
-      return { said: { id: "second", text: long } };
+  const graph = new StateGraph({ messages: messagesChannel<Said>() })
+    .addNode("add", () => ({ messages: { id: "first", text: long } }))
+    .addNode("redact", ({ messages }) => {
+      (messages as Said[])[0] = { id: "0", text: "redacted" };
+      return { messages: { id: "second", text: long } };
     })
     .addNode("ask", (_, { interrupt }) => interrupt("goes on?"))
     .addEdge(START, "add")
     .addEdge("add", "redact")
     .addEdge("redact", "ask")
     .compile({ checkpointer: new MemorySaver() });
-  const said = Array.from({ length: 5_000 }, (_, id) => ({ id: `${id}`, text: long }));
-  await graph.invoke({ said }, { threadId: "t" });
+  const messages = Array.from({ length: 5_000 }, (_, id) => ({ id: `${id}`, text: long }));
+  await graph.invoke({ messages }, { threadId: "t" });
   const state = await graph.getState({ threadId: "t" });
-  expect(state?.values.said[0]?.text).toBe("redacted");
+  expect(state?.values.messages[0]?.text).toBe("redacted");
 });
 
 test("supports channels named after Object.prototype members", async () => {

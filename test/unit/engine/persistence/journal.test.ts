@@ -15,25 +15,25 @@ const entry = { ns: "", build: () => ({ writes: [] }) };
  */
 function laterStore(refuses: (seq: number) => boolean = () => false) {
   let head: string | null = null;
-  const taken: number[] = [];
+  const committed: number[] = [];
   const judge = ({ expectedHead, commitId, seq }: Commit): WriteResult => {
     if (refuses(seq)) return { ok: false, error: new AgentmaticError("InvalidArgument", "too big") };
     if (expectedHead !== head) return { ok: false, error: new AgentmaticError("Conflict", "unexpected head") };
     head = commitId;
-    taken.push(seq);
+    committed.push(seq);
     return { ok: true };
   };
   const commit = async (batch: readonly Commit[]) => {
     await new Promise((resolve) => setImmediate(resolve));
     return batch.map(judge);
   };
-  return { taken, saver: { kind: "later", commit } as unknown as Saver };
+  return { committed, saver: { kind: "later", commit } as unknown as Saver };
 }
 
 const journalOn = (saver: Saver) => new StoreJournal({ saver, claim, ports: systemPorts });
 
 it("sends concurrent commits in sequence, each based on the previous one", async () => {
-  const { taken, saver } = laterStore();
+  const { committed, saver } = laterStore();
   const journal = journalOn(saver);
   const first = [journal.commit(entry), journal.commit(entry), journal.commit(entry)];
   expect(await first[0]).toBe(1);
@@ -41,15 +41,15 @@ it("sends concurrent commits in sequence, each based on the previous one", async
   first.push(journal.commit(entry));
   expect(await Promise.all(first)).toEqual([1, 2, 3, 4]);
   expect(await journal.finish(entry)).toBe(5);
-  expect(taken).toEqual([1, 2, 3, 4, 5]);
+  expect(committed).toEqual([1, 2, 3, 4, 5]);
 });
 
 it("can finish the run after the store rejects a commit", async () => {
   let isBig = true;
-  const { taken, saver } = laterStore(() => isBig);
+  const { committed, saver } = laterStore(() => isBig);
   const journal = journalOn(saver);
   await expect(journal.commit(entry)).rejects.toThrow();
   isBig = false;
   expect(await journal.finish(entry)).toBe(1);
-  expect(taken).toEqual([1]);
+  expect(committed).toEqual([1]);
 });

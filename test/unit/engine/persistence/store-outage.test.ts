@@ -8,6 +8,7 @@ import { sleep } from "../../../../src/ports.ts";
 import { limited } from "../../../../src/savers/mod.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 
 const calls = ["admit", "claim", "renew", "commit", "putWrites", "get", "getRun", "listRuns", "getDocument"] as const;
 type Call = (typeof calls)[number];
@@ -35,7 +36,7 @@ function stage(region = "") {
     store,
     ran,
     options: { checkpointer: overrideMethods<Saver>(store, Object.fromEntries(failing)), ports, region },
-    away(ms: number, only: readonly Call[] = calls, code: ErrorCode = "Unavailable") {
+    startOutage(ms: number, only: readonly Call[] = calls, code: ErrorCode = "Unavailable") {
       outage = { untilMs: ports.clock.monotonicMs() + ms, only, code };
     },
     node:
@@ -56,9 +57,9 @@ describe.each(durabilities)("with durability %s", (durability) => {
   const config = { ...at, runId: "r", durability };
 
   it.each([14_000, 60_000])("a node cannot catch a %i ms outage as a task failure", async (outageMs) => {
-    const { ports, options, away, node, ran } = stage();
+    const { ports, options, startOutage, node, ran } = stage();
     const graph = single(async (_, context) => {
-      if (ran.push("a") === 1) away(outageMs);
+      if (ran.push("a") === 1) startOutage(outageMs);
       await sleep(ports.timers, 8_000);
       return await context.task("charge", node("paid")).catch(async () => {
         await sleep(ports.timers, outageMs);
@@ -73,14 +74,14 @@ describe.each(durabilities)("with durability %s", (durability) => {
   });
 
   it.each(["Unavailable", "PermissionDenied"] as const)("no node runs twice during 14 s of %s errors", async (code) => {
-    const { ports, options, away, node, ran } = stage();
+    const { ports, options, startOutage, node, ran } = stage();
     const inner = single(node("inner")).compile({ checkpointer: true });
     const graph = single(() => {
-      away(14_000, calls, code);
+      startOutage(14_000, calls, code);
       return node("a", 8_000)();
     })
       .addNode("b", () => {
-        away(1_000, ["get"], code);
+        startOutage(1_000, ["get"], code);
         return {};
       })
       .addNode("c", inner)
@@ -119,7 +120,7 @@ describe.each(durabilities)("with durability %s", (durability) => {
           .addEdge(START, "b"),
       /bytes/,
     ],
-    ["an error", () => single(() => Promise.reject(new Error(big))), /node "a": xxx/],
+    ["an error", () => single(() => Promise.reject(new Error(big))), /"a".*xxx/],
   ])("a run fails and releases its thread if %s is too large for the store", async (_, make, message) => {
     const { ports, store, node } = stage();
     const graph = make(node).compile({ checkpointer: limited(store, { maxValueBytes: 1_000 }), ports });
@@ -135,7 +136,8 @@ it("a rollback retries a failed read", async () => {
   let failures = 1;
   const checkpointer = overrideMethods<Saver>(store, {
     async listRuns(query) {
-      if (query.statuses?.[0] === "cancelled" && failures-- > 0) throw new AgentmaticError("Unavailable", "away");
+      if (query.statuses?.[0] === "cancelled" && failures-- > 0)
+        throw new AgentmaticError("Unavailable", "simulated outage");
       return await store.listRuns(query);
     },
   });
@@ -147,10 +149,10 @@ it("a rollback retries a failed read", async () => {
 });
 
 it("a thread copy retries a failed read", async () => {
-  const { ports, options, away, node } = stage();
+  const { ports, options, startOutage, node } = stage();
   const graph = single(node("a")).compile(options);
   await ports.settle(graph.invoke({}, { ...at, runId: "r" }));
-  away(1_000, ["get"]);
+  startOutage(1_000, ["get"]);
   const { plan } = graph;
   const input = encodeValue({ kind: "copy", threadId: "t", checkpointId: "r.1" });
   const request = { threadId: "u", graph: { name: plan.name, version: plan.version }, events: [], input };
@@ -159,47 +161,50 @@ it("a thread copy retries a failed read", async () => {
   expect(await ports.settle(end)).toMatchObject({ status: "succeeded" });
 });
 
-it.each([1_000, 40_000])("an accepted run survives %i ms of failed reads of the thread's residency rule", async (outageMs) => {
-  const { ports, store, options, away, node } = stage("eu");
-  let isNext = false;
-  const checkpointer = overrideMethods<Saver>(options.checkpointer, {
-    admit(admission) {
-      if (isNext) away(outageMs, ["getDocument"]);
-      isNext = false;
-      return store.admit(admission);
-    },
-  });
-  const graph = single(node("a")).compile({ ...options, checkpointer });
-  await ports.settle(graph.invoke({}, at));
-  isNext = true;
-  const again = () => ports.settle(graph.invoke({}, { ...at, runId: "r" }));
-  if (outageMs > 30_000) {
-    await expect(again()).rejects.toMatchObject({ code: "Unavailable", details: { runId: "r" } });
-    await ports.advance(outageMs);
-  }
-  expect(await again()).toEqual({ log: ["a", "a"] });
-});
+it.each([1_000, 40_000])(
+  "an accepted run survives %i ms of failed reads of the thread's residency rule",
+  async (outageMs) => {
+    const { ports, store, options, startOutage, node } = stage("eu");
+    let isNext = false;
+    const checkpointer = overrideMethods<Saver>(options.checkpointer, {
+      admit(admission) {
+        if (isNext) startOutage(outageMs, ["getDocument"]);
+        isNext = false;
+        return store.admit(admission);
+      },
+    });
+    const graph = single(node("a")).compile({ ...options, checkpointer });
+    await ports.settle(graph.invoke({}, at));
+    isNext = true;
+    const again = () => ports.settle(graph.invoke({}, { ...at, runId: "r" }));
+    if (outageMs > 30_000) {
+      await expect(again()).rejects.toMatchObject({ code: "Unavailable", details: { runId: "r" } });
+      await ports.advance(outageMs);
+    }
+    expect(await again()).toEqual({ log: ["a", "a"] });
+  },
+);
 
 it("a brief store authentication error does not fail a node with a shared limit", async () => {
-  const { ports, options, away, node } = stage();
+  const { ports, options, startOutage, node } = stage();
   const graph = new StateGraph(state)
     .addNode("a", node("a"), { sharedLimit: { name: "outage", requests: { perMinute: 6_000 } } })
     .addEdge(START, "a")
     .compile(options);
-  away(1_000, ["getDocument"], "Unauthenticated");
+  startOutage(1_000, ["getDocument"], "Unauthenticated");
   expect(await ports.settle(graph.invoke({}, at))).toEqual({ log: ["a"] });
 });
 
 it("a persistent store permission error fails the call but leaves the run recoverable", async () => {
-  const { ports, options, away, node } = stage();
+  const { ports, options, startOutage, node } = stage();
   const graph = new StateGraph(state)
     .addNode("a", node("a"), { sharedLimit: { name: "refused", requests: { perMinute: 6_000 } } })
     .addEdge(START, "a")
     .compile(options);
-  away(3_600_000, ["getDocument"], "PermissionDenied");
+  startOutage(3_600_000, ["getDocument"], "PermissionDenied");
   const call = () => ports.settle(graph.invoke({}, { ...at, runId: "r" }), { limitMs: 60_000 });
   await expect(call()).rejects.toMatchObject({ code: "PermissionDenied" });
-  away(0);
+  startOutage(0);
   expect(await call()).toEqual({ log: ["a"] });
 });
 
@@ -221,29 +226,29 @@ it("an abort reason during a shared-limit wait is not mistaken for a store error
 });
 
 it("a queued call survives an outage without taking over the active run", async () => {
-  const { ports, options, away, node, ran } = stage();
+  const { ports, options, startOutage, node, ran } = stage();
   const graph = single(node("a", 8_000)).compile(options);
   const both = Promise.all([graph.invoke({ log: ["1"] }, at), graph.invoke({ log: ["2"] }, at)]);
   await ports.advance(200);
-  away(20_000);
+  startOutage(20_000);
   expect((await ports.settle(both))[1]).toEqual({ log: ["1", "a", "2", "a"] });
   expect(ran).toHaveLength(2);
 });
 
 it.each(["listRuns", "claim"] as const)("a queued call survives an outage of only %s", async (call) => {
-  const { ports, options, away, node } = stage();
+  const { ports, options, startOutage, node } = stage();
   const graph = single(node("a", 1_000)).compile(options);
   const both = Promise.all([graph.invoke({ log: ["1"] }, at), graph.invoke({ log: ["2"] }, at)]);
   await ports.advance(200);
-  away(2_000, [call]);
+  startOutage(2_000, [call]);
   expect((await ports.settle(both))[1]).toEqual({ log: ["1", "a", "2", "a"] });
 });
 
 it("cancelling a run stops the retries of its lease renewal", async () => {
-  const { ports, options, away, node } = stage();
+  const { ports, options, startOutage, node } = stage();
   const cancel = new AbortController();
   const graph = single(node("a", 8_000)).addNode("b", node("b")).addEdge("a", "b").compile(options);
-  away(60_000, ["renew"]);
+  startOutage(60_000, ["renew"]);
   ports.timers.after(9_000, () => cancel.abort());
   const call = graph.invoke({}, { ...at, signal: cancel.signal });
   await expect(ports.settle(call)).rejects.toMatchObject({ code: "Cancelled" });
@@ -251,13 +256,13 @@ it("cancelling a run stops the retries of its lease renewal", async () => {
 });
 
 it("a call that gives up reports its runId, so that a retry does not create a second run", async () => {
-  const { ports, options, away, node, ran } = stage();
+  const { ports, options, startOutage, node, ran } = stage();
   const graph = single(() => {
-    if (ran.length === 0) away(40_000);
+    if (ran.length === 0) startOutage(40_000);
     return node("a")();
   }).compile(options);
   const error = await ports.settle(graph.invoke({ log: ["in"] }, at)).catch((thrown: unknown) => thrown);
-  expect(error).toMatchObject({ code: "Unavailable", message: expect.stringMatching(/away; run .* is accepted/) });
+  expect(error).toEqual(errorWith("Unavailable", { runId: expect.any(String) }, "simulated outage"));
   await ports.advance(40_000);
   const runId = String((error as AgentmaticError).details.runId);
   expect(await ports.settle(graph.invoke({ log: ["in"] }, { ...at, runId }))).toEqual({ log: ["in", "a"] });

@@ -1,6 +1,7 @@
 /** The `subgraphs` node option declares the graphs that a node's function calls, so that they can be inspected. */
 import { expect, test } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 
 const inner = (name: string, node = "ask") =>
   new StateGraph({ given: Annotation<string> })
@@ -36,11 +37,7 @@ test("includes a declared subgraph in the version", () => {
 });
 
 test("rejects anything but a list of at most one graph", () => {
-  const refused = (called: unknown, message: RegExp) =>
-    expect(() => outer(called)).toThrow(
-      expect.objectContaining({ code: "InvalidGraph", message: expect.stringMatching(message) }),
-    );
-  refused({}, /^node "call": subgraphs must be a list of graphs/);
-  refused([() => 1], /^node "call": subgraphs must be a list of graphs/);
-  refused([inner("a"), inner("b")], /^node "call": subgraphs .*one graph/);
+  for (const called of [{}, [() => 1], [inner("a"), inner("b")]]) {
+    expect(() => outer(called)).toThrow(errorWith("InvalidGraph", { node: "call" }, "subgraphs"));
+  }
 });

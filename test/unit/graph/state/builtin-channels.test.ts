@@ -3,6 +3,7 @@ import { Overwrite } from "../../../../src/graph/command.ts";
 import { anyValue, barrier, ephemeral, topic, untracked } from "../../../../src/graph/state/builtin-channels.ts";
 import { Annotation, absent, type Channel, type ChannelSpec } from "../../../../src/graph/state/channels.ts";
 import { AgentmaticError, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { errorWith, mentioning } from "../../../support/error-matchers.ts";
 
 type Update = Readonly<Record<string, unknown>>;
 
@@ -56,7 +57,8 @@ describe("ephemeral", () => {
   test("rejects concurrent writes, or keeps the last one with guard: false", async () => {
     await expect(both({ x: ephemeral<number>() }, { x: 1 }, { x: 2 })).rejects.toMatchObject({
       code: "InvalidGraph",
-      message: expect.stringMatching(/graph "graph".*"x".*2 writes/),
+      details: { channel: "x" },
+      message: mentioning('"graph"', 2, "guard"),
     });
     expect(await both({ x: ephemeral<number>({ guard: false }) }, { x: 1 }, { x: 2 })).toEqual({ x: 2 });
   });
@@ -95,7 +97,9 @@ describe("untracked", () => {
   });
 
   test("rejects concurrent writes unless guard is false", async () => {
-    await expect(both({ x: untracked<number>() }, { x: 1 }, { x: 2 })).rejects.toThrow(/2 writes/);
+    await expect(both({ x: untracked<number>() }, { x: 1 }, { x: 2 })).rejects.toThrow(
+      errorWith("InvalidGraph", { channel: "x" }, 2, "guard"),
+    );
     expect(await both({ x: untracked<number>({ guard: false }) }, { x: 1 }, { x: 2 })).toEqual({ x: 2 });
   });
 });
@@ -160,7 +164,9 @@ describe("barrier", () => {
   test("accepts two names in one superstep and rejects unknown names", async () => {
     const spec = { done: barrier(["a", "b"]) };
     expect(await both(spec, { done: "a" }, { done: "b" })).toEqual({ done: ["a", "b"] });
-    await expect(both(spec, { done: "a" }, { done: "c" })).rejects.toThrow(/"done".*"c".*a, b/);
+    await expect(both(spec, { done: "a" }, { done: "c" })).rejects.toThrow(
+      errorWith("InvalidGraph", { channel: "done" }, '"c"', "a, b"),
+    );
   });
 });
 
@@ -213,7 +219,8 @@ test("a default that throws names graph and channel", async () => {
   });
   await expect(line({ n: failing }, {}, {})).rejects.toMatchObject({
     code: "InvalidGraph",
-    message: expect.stringMatching(/graph "graph".*"n".*no default today/),
+    details: { channel: "n" },
+    message: mentioning('"graph"', "no default today"),
   });
 });
 

@@ -1,4 +1,5 @@
 import fc from "fast-check";
+import { invalidField, mentioning } from "../../../support/error-matchers.ts";
 import { describe, expect, test } from "vitest";
 import {
   addMessages,
@@ -65,7 +66,7 @@ describe("messagesReducer", () => {
   test("rejects the removal of an unknown ID", () => {
     const list = reduce([], line("a", "1"));
     expect(() => reduce(list, [line("b"), new RemoveMessage({ id: "nope" })])).toThrow(
-      expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(/messages\[1\].*"nope"/) }),
+      invalidField("messages[1]", '"nope"'),
     );
   });
 
@@ -183,6 +184,9 @@ describe("in a graph", () => {
       .addNode("n", () => ({ messages: new RemoveMessage({ id: "gone" }) }))
       .addEdge(START, "n")
       .compile({ name: "chat" });
-    await expect(graph.invoke({})).rejects.toThrow(/graph "chat", node "n", channel "messages".*"gone"/);
+    await expect(graph.invoke({})).rejects.toMatchObject({
+      details: { channel: "messages" },
+      message: mentioning('"chat"', '"n"', '"gone"'),
+    });
   });
 });

@@ -1,5 +1,6 @@
 /** Checks the ways to define a graph's state, input, output and context. */
 import { describe, expect, test } from "vitest";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { z } from "zod";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
 import { StateSchema } from "../../../../src/graph/state/state-schema.ts";
@@ -28,7 +29,7 @@ describe("the StateGraph constructor", () => {
     ["{ state } with Annotation.Root", ["n", "log"], { state: Annotation.Root({ n, log }) }],
     ["{ state } with a schema", ["n"], { state: zod, input: ["n"], output: ["n"], context: zod }],
   ];
-  test.each(forms)("%s", (_name, names, init) => {
+  test.each(forms)("accepts %s", (_name, names, init) => {
     expect([...planOf(init).channels.keys()]).toEqual(names);
   });
 
@@ -127,10 +128,7 @@ describe("channels declared only in an input or output", () => {
   test("must have the same kind in every declaration", () => {
     const clash = new StateGraph({ n }).addNode("a", () => ({}), { input: { n: log } }).addEdge(START, "a");
     expect(() => clash.compile({ name: "g" })).toThrow(
-      expect.objectContaining({
-        code: "InvalidGraph",
-        message: expect.stringMatching(/graph "g", node "a": input\.n: .*reduce channel.*last channel/),
-      }),
+      errorWith("InvalidGraph", { graph: "g", node: "a" }, "input.n", "reduce", "last"),
     );
   });
 });
@@ -141,5 +139,5 @@ test("a node's input schema validates its input", async () => {
     .addEdge(START, "a")
     .compile({ name: "g" });
   expect(await graph.invoke({})).toEqual({ log: ["2"] });
-  await expect(graph.invoke({ n: 5 })).rejects.toThrow(/graph "g", node "a".*n: /);
+  await expect(graph.invoke({ n: 5 })).rejects.toThrow(errorWith("InvalidArgument", {}, '"g"', '"a"', "input.n"));
 });

@@ -12,6 +12,7 @@ import { ephemeral } from "../../../../src/graph/state/builtin-channels.ts";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
 import { MessagesValue, ReducedValue, StateSchema, UntrackedValue } from "../../../../src/graph/state/state-schema.ts";
 import { MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { errorWith, invalidField, mentioning } from "../../../support/error-matchers.ts";
 
 const Turn = z.object({ role: z.string(), content: z.string() });
 
@@ -126,13 +127,16 @@ describe("graph input", () => {
     await expect(graph.invoke({} as never)).rejects.toThrow(/^input\.a: /);
   });
 
-  test.each(["state", "output"])("is the only place for object refinements, so a refined %s schema is rejected", (field) => {
-    const plain = z.object({ a: z.number(), b: z.number().refine((b) => b > 0) });
-    expect(() => one({ state: plain, [field]: plain } as never, {})).not.toThrow();
-    expect(() => one({ state: plain, [field]: plain.refine(({ a, b }) => a < b) } as never, {})).toThrow(
-      expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(`^${field}: .*refine`) }),
-    );
-  });
+  test.each(["state", "output"])(
+    "is the only place for object refinements, so a refined %s schema is rejected",
+    (field) => {
+      const plain = z.object({ a: z.number(), b: z.number().refine((b) => b > 0) });
+      expect(() => one({ state: plain, [field]: plain } as never, {})).not.toThrow();
+      expect(() => one({ state: plain, [field]: plain.refine(({ a, b }) => a < b) } as never, {})).toThrow(
+        expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(`^${field}: .*refine`) }),
+      );
+    },
+  );
 });
 
 describe("a node's update", () => {
@@ -151,7 +155,7 @@ describe("a node's update", () => {
     const bad = { messages: [{ role: "a", content: "b" }, {}, {}, { role: "a", content: 1 }].slice(3) };
     await expect(one(State, bad).invoke({})).rejects.toMatchObject({
       code: "NodeFailed",
-      message: expect.stringMatching(/^graph "g", node "n": messages\[0\]\.content: .*expected string/),
+      message: mentioning('"g"', "messages[0].content", "expected string"),
       details: { node: "n", channel: "messages", path: "messages[0].content" },
     });
   });
@@ -159,7 +163,9 @@ describe("a node's update", () => {
   test("is converted, and checked before the state is touched", async () => {
     const graph = one(new StateSchema({ n: z.coerce.number() }), { n: "7" });
     expect(await graph.invoke({})).toEqual({ n: 7 });
-    await expect(one(State, { n: "7" }).invoke({ n: 1 })).rejects.toThrow(/node "n": n: /);
+    await expect(one(State, { n: "7" }).invoke({ n: 1 })).rejects.toThrow(
+      errorWith("NodeFailed", { node: "n", path: "n" }),
+    );
   });
 
   test("replaces the reduced value if it is an Overwrite", async () => {
@@ -172,7 +178,7 @@ describe("a node's update", () => {
     const slow = z.string().refine(async (text) => text === "good", "is not good");
     expect(await one(new StateSchema({ s: slow }), { s: "good" }).invoke({})).toEqual({ s: "good" });
     await expect(one(new StateSchema({ s: slow }), { s: "bad" }).invoke({})).rejects.toThrow(
-      /node "n": s: is not good/,
+      errorWith("NodeFailed", { node: "n", path: "s" }, "is not good"),
     );
   });
 });
@@ -208,7 +214,9 @@ describe("an object schema as state", () => {
     const graph = one(schema, { a: "b" });
     expect(await graph.invoke({})).toEqual({ a: "b", n: 2 });
     await expect(graph.invoke({ n: "x" })).rejects.toThrow(/^input\.n: expected a number$/);
-    await expect(one(schema, { a: 5 }).invoke({})).rejects.toThrow(/node "n": a: expected text$/);
+    await expect(one(schema, { a: 5 }).invoke({})).rejects.toThrow(
+      errorWith("NodeFailed", { node: "n", path: "a" }, "expected text"),
+    );
   });
 
   test("without discoverable fields is rejected with a hint to use StateSchema", () => {
@@ -226,20 +234,19 @@ describe("a schema that misbehaves", () => {
       () => {
         throw new Error("boom");
       },
-      /^place\.x: its schema threw: boom/,
+      errorWith("InvalidArgument", {}, "place.x", "boom"),
     ],
-    ["returns nothing", () => undefined as never, /^place\.x: its schema threw/],
-    ["returns an empty issue list", () => ({ issues: [] }), /^place\.x: .*schema/],
-  ] as const)("%s", (_what, check, message) => {
-    expect(() => checkUpdate(fake(check), 1, "place.x")).toThrow(expect.objectContaining({ code: "InvalidArgument" }));
-    expect(() => checkUpdate(fake(check), 1, "place.x")).toThrow(message);
+    ["returns nothing", () => undefined as never, errorWith("InvalidArgument", {}, "place.x", "validate()")],
+    ["returns an empty issue list", () => ({ issues: [] }), invalidField("place.x")],
+  ] as const)("causes an InvalidArgument error if it %s", (_what, check, error) => {
+    expect(() => checkUpdate(fake(check), 1, "place.x")).toThrow(error);
   });
 
-  test("rejects", async () => {
+  test("causes an InvalidArgument error if it rejects", async () => {
     const schema = fake(async () => {
       throw new Error("late");
     });
-    await expect(checkUpdate(schema, 1, "x")).rejects.toThrow(/^x: its schema threw: late$/);
+    await expect(checkUpdate(schema, 1, "x")).rejects.toThrow(errorWith("InvalidArgument", {}, "x:", "late"));
   });
 
   test("has only its first ten issues reported, with a count of the rest", () => {
@@ -250,7 +257,7 @@ describe("a schema that misbehaves", () => {
         1,
         "x",
       ),
-    ).toThrow(/^x\[0\]: no; .*x\[9\]: no; and 3 more$/);
+    ).toThrow(/^x\[0\]: no; .*x\[9\]: no\D+3\D*$/);
   });
 });
 

@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { LimitRegistry } from "../../../../src/policy/rate-limit/limit-registry.ts";
 import type { Documents, LimitPorts } from "../../../../src/policy/rate-limit/shared-limit.ts";
 import { SimCluster, SimProcess, Simulator } from "../../../simulation/cluster/simulated-cluster.ts";
+import { invalidField } from "../../../support/error-matchers.ts";
 import { rateLimitExcess } from "../../../support/rate-limit-excess.ts";
 import { replayable } from "../../../support/seed.ts";
 
@@ -30,75 +31,78 @@ const cases = [
   { perMinute: 20, burst: 1 },
 ];
 
-test.each(cases)("uses most of a limit of $perMinute per minute and never exceeds it as processes join, pause and crash", async (rate) => {
-  await replayable(async (random) => {
-    const sim = new Simulator(random);
-    const world = new SimCluster(sim);
-    // A tenth of the store's responses are delayed or lost.
-    world.faults = 0.1;
-    let writes = 0;
-    world.onCall = (_proc, key) => {
-      if (key === "putDocument") writes++;
-    };
-    const timesMs: number[] = [];
-    const policy = { name: "model", requests: rate, maxWaitMs: 3_600_000 };
-    const call = async ({ proc, limits, documents, ports }: Member): Promise<void> => {
-      while (proc.alive) {
-        await limits.take(policy, documents, ports, { signal: never });
-        if (proc.alive) timesMs.push(sim.nowMs);
-        await proc.turn();
-        if (sim.chance(0.05)) await sim.sleep(sim.between(0, 20_000));
-      }
-    };
-    const members: Member[] = [];
-    const enter = () => {
-      const member = join(world, `p${members.length}`);
-      members.push(member);
-      for (let i = 0; i < 30; i++) void call(member);
-    };
-    for (let i = 0; i < 4; i++) enter();
-    const endMs = 300_000;
-    for (let atMs = 5_000; atMs < endMs; atMs += sim.between(1_000, 12_000)) {
-      sim.after(atMs, () => {
-        const alive = members.filter(({ proc }) => proc.alive);
-        const { proc } = sim.pick(alive);
-        if (sim.chance(0.5)) {
-          proc.pause();
-          sim.after(sim.between(10, 8_000), () => proc.resume());
-          return;
+test.each(cases)(
+  "uses most of a limit of $perMinute per minute and never exceeds it as processes join, pause and crash",
+  async (rate) => {
+    await replayable(async (random) => {
+      const sim = new Simulator(random);
+      const world = new SimCluster(sim);
+      // A tenth of the store's responses are delayed or lost.
+      world.faults = 0.1;
+      let writes = 0;
+      world.onCall = (_proc, key) => {
+        if (key === "putDocument") writes++;
+      };
+      const timesMs: number[] = [];
+      const policy = { name: "model", requests: rate, maxWaitMs: 3_600_000 };
+      const call = async ({ proc, limits, documents, ports }: Member): Promise<void> => {
+        while (proc.alive) {
+          await limits.take(policy, documents, ports, { signal: never });
+          if (proc.alive) timesMs.push(sim.nowMs);
+          await proc.turn();
+          if (sim.chance(0.05)) await sim.sleep(sim.between(0, 20_000));
         }
-        proc.kill();
-        enter();
-      });
-    }
-    await sim.run(() => false, endMs);
-    expect(sim.problems).toEqual([]);
-    expect(rateLimitExcess(timesMs, rate.perMinute, rate.burst)).toBeLessThanOrEqual(1e-6);
-    const share = timesMs.length / ((rate.perMinute * endMs) / 60_000);
-    const perSecond = writes / (endMs / 1_000);
-    console.log(
-      `${rate.perMinute} per minute: ${(share * 100).toFixed(0)}% granted, ${perSecond.toFixed(1)} writes per second`,
-    );
-    expect(share).toBeGreaterThan(0.6);
-    // The limit allows for four processes and their conflicting writes.
-    expect(perSecond).toBeLessThan(10);
-  });
-});
+      };
+      const members: Member[] = [];
+      const enter = () => {
+        const member = join(world, `p${members.length}`);
+        members.push(member);
+        for (let i = 0; i < 30; i++) void call(member);
+      };
+      for (let i = 0; i < 4; i++) enter();
+      const endMs = 300_000;
+      for (let atMs = 5_000; atMs < endMs; atMs += sim.between(1_000, 12_000)) {
+        sim.after(atMs, () => {
+          const alive = members.filter(({ proc }) => proc.alive);
+          const { proc } = sim.pick(alive);
+          if (sim.chance(0.5)) {
+            proc.pause();
+            sim.after(sim.between(10, 8_000), () => proc.resume());
+            return;
+          }
+          proc.kill();
+          enter();
+        });
+      }
+      await sim.run(() => false, endMs);
+      expect(sim.problems).toEqual([]);
+      expect(rateLimitExcess(timesMs, rate.perMinute, rate.burst)).toBeLessThanOrEqual(1e-6);
+      const share = timesMs.length / ((rate.perMinute * endMs) / 60_000);
+      const perSecond = writes / (endMs / 1_000);
+      console.log(
+        `${rate.perMinute} per minute: ${(share * 100).toFixed(0)}% granted, ${perSecond.toFixed(1)} writes per second`,
+      );
+      expect(share).toBeGreaterThan(0.6);
+      // The limit allows for four processes and their conflicting writes.
+      expect(perSecond).toBeLessThan(10);
+    });
+  },
+);
 
 /** Sets up a simulation without faults. */
-function quiet(): { sim: Simulator; world: SimCluster; ask: (member: Member, more?: object) => Promise<number> } {
+function quiet(): { sim: Simulator; world: SimCluster; acquire: (member: Member, more?: object) => Promise<number> } {
   const sim = new Simulator(() => 0.5);
   const world = new SimCluster(sim);
   const policy = { name: "crm", requests: { perMinute: 60, burst: 6 } };
-  const ask = async ({ limits, documents, ports }: Member, more = {}) => {
+  const acquire = async ({ limits, documents, ports }: Member, more = {}) => {
     await limits.take(policy, documents, ports, { signal: never, ...more });
     return sim.nowMs;
   };
-  return { sim, world, ask };
+  return { sim, world, acquire };
 }
 
 test("does not spend a delayed reservation on top of what other processes took meanwhile", async () => {
-  const { sim, world, ask } = quiet();
+  const { sim, world, acquire } = quiet();
   const [slow, other] = [join(world, "slow"), join(world, "other")];
   const timesMs: number[] = [];
   const count = (asked: Promise<number>) => void asked.then((atMs) => timesMs.push(atMs));
@@ -108,12 +112,12 @@ test("does not spend a delayed reservation on top of what other processes took m
     sim.after(1, () => proc.pause());
     world.onCall = () => {};
   };
-  for (let i = 0; i < 4; i++) count(ask(slow));
+  for (let i = 0; i < 4; i++) count(acquire(slow));
   // The other process sees that reservation, and the bucket refills before the slow one resumes.
-  sim.after(1_000, () => count(ask(other)));
+  sim.after(1_000, () => count(acquire(other)));
   sim.after(8_000, () => {
     slow.proc.resume();
-    for (let i = 0; i < 5; i++) count(ask(other));
+    for (let i = 0; i < 5; i++) count(acquire(other));
   });
   await sim.run(() => timesMs.length === 10, 60_000);
   expect(timesMs.length).toBe(10);
@@ -121,20 +125,20 @@ test("does not spend a delayed reservation on top of what other processes took m
 });
 
 test("rejects a call immediately with retryAfterMs if it cannot be admitted before its deadline", async () => {
-  const { sim, world, ask } = quiet();
+  const { sim, world, acquire } = quiet();
   const member = join(world, "p");
   const nowMs = () => member.ports.clock.monotonicMs();
   let done = 0;
-  for (let i = 0; i < 20; i++) void ask(member).then(() => done++);
+  for (let i = 0; i < 20; i++) void acquire(member).then(() => done++);
   await sim.run(() => done === 5, 10_000);
   const started = sim.nowMs;
   let told: unknown;
-  ask(member, { deadlineMs: nowMs() + 5_000 }).catch((thrown: unknown) => {
+  acquire(member, { deadlineMs: nowMs() + 5_000 }).catch((thrown: unknown) => {
     told = thrown;
   });
   const abort = new AbortController();
   let aborted: unknown;
-  ask(member, { signal: abort.signal }).catch((thrown: unknown) => {
+  acquire(member, { signal: abort.signal }).catch((thrown: unknown) => {
     aborted = thrown;
   });
   abort.abort(new Error("enough"));
@@ -173,11 +177,15 @@ test("charges actual token usage to later calls, across processes", async () => 
 test("rejects conflicting and invalid limit definitions", async () => {
   const { world } = quiet();
   const { limits, documents, ports } = join(world, "p");
-  const ask = (policy: object) => limits.take(policy as never, documents, ports, { signal: never });
-  const first = ask({ name: "x", requests: { perMinute: 5 } });
-  await expect(ask({ name: "x", requests: { perMinute: 6 } })).rejects.toMatchObject({ code: "FailedPrecondition" });
-  await expect(ask({ name: "y" })).rejects.toThrow(/`requests` or `tokens`/);
-  await expect(ask({ name: "y", requests: { perMinute: 0 } })).rejects.toThrow(/^limit\.requests\.perMinute: /);
+  const acquire = (policy: object) => limits.take(policy as never, documents, ports, { signal: never });
+  const first = acquire({ name: "x", requests: { perMinute: 5 } });
+  await expect(acquire({ name: "x", requests: { perMinute: 6 } })).rejects.toMatchObject({
+    code: "FailedPrecondition",
+  });
+  await expect(acquire({ name: "y" })).rejects.toThrow(invalidField("limit", "requests", "tokens"));
+  await expect(acquire({ name: "y", requests: { perMinute: 0 } })).rejects.toThrow(
+    invalidField("limit.requests.perMinute"),
+  );
   await world.sim.run(() => false, 100);
   await first;
 });
