@@ -1,4 +1,4 @@
-/** The manifests' autoscaling rules over what real workers say at /metrics, with the controller's time running faster. */
+/** Applies the manifests' autoscaling rules to the metrics of real workers, with an accelerated controller clock. */
 import { expect, test } from "vitest";
 import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
 import { Autoscaler, syncMs } from "../../simulation/cluster/autoscaling/autoscaler.ts";
@@ -13,7 +13,7 @@ const input = { rounds: 8, width: 2, ms: 40 };
 const testMsMax = 300_000;
 
 test(
-  "workers come under load and go when it is over, by their own metrics: no run is lost, no step begins again",
+  "scales up under load and back down without losing a run or repeating a step",
   async () => {
     await using cluster = await Cluster.open("postgres");
     const { workers } = cluster;
@@ -39,7 +39,7 @@ test(
     const start = async (runId: string) => (await startRelay(cluster, coordinator, runId, input)).end;
     const busy = new LoadGenerator(busyLanes, (runId) => start(`busy-${runId}`));
     const options = { everyMs: 500, timeoutMs: testMsMax / 2 };
-    await until(async () => (await decide()) === maxReplicas, { what: "the most workers", ...options });
+    await until(async () => (await decide()) === maxReplicas, { what: "the maximum number of workers", ...options });
     await busy.stop();
     const calm = new LoadGenerator(1, (runId) => start(`calm-${runId}`));
     await until(async () => (await decide()) === 1, { what: "one worker to be left", ...options });

@@ -1,4 +1,4 @@
-/** Nodes that compute for long in real workers: busy, not dead (docs/internals/protocol.md, P5, P14). */
+/** A worker whose event loop is blocked by a node is busy, not dead (docs/internals/protocol.md, P5, P14). */
 import { expect, test } from "vitest";
 import { sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
@@ -10,7 +10,7 @@ import { LoadGenerator, startRelay } from "./support/load-generator.ts";
 
 const small: RelayInput = { rounds: 3, width: 2, ms: 20 };
 
-/** One run computes for `ms` in its first attempt while others come and go. */
+/** Blocks a worker's event loop for `ms` in one run's first attempt, under background load. */
 async function compute(cluster: Cluster, ms: number, { busyMs, ...limits }: { busyMs?: number; silentMs?: number }) {
   const workers = await cluster.startWorkers(2, busyMs === undefined ? {} : { busyMs });
   const coordinator = cluster.coordinator(
@@ -21,32 +21,32 @@ async function compute(cluster: Cluster, ms: number, { busyMs, ...limits }: { bu
   coordinator.observe((event) => void (event.type === "handoff" && handedOff.push(event.runId)));
   await cluster.ready(coordinator, 2);
   const load = new LoadGenerator(4, async (runId) => (await startRelay(cluster, coordinator, runId, small)).end);
-  await until(() => cluster.starts().length > 20, { what: "the others to be at work", timeoutMs: 30_000 });
+  await until(() => cluster.starts().length > 20, { what: "the background load to start", timeoutMs: 30_000 });
   const graph = bindGraph(hog, coordinator, cluster.saver);
   const handle = await graph.start({ ms, attempts: 1 }, { threadId: "t-hog", runId: "hog" }, []);
   cluster.accepted.push("hog");
-  const start = await until(() => cluster.starts("hog")[0], { what: "it to compute", timeoutMs: 30_000 });
+  const start = await until(() => cluster.starts("hog")[0], { what: "the blocking node to start", timeoutMs: 30_000 });
   const worker = workers.find(({ pid }) => pid === start.pid)!;
   const seenMs = await until(
     () => coordinator.workers().find(({ info, loopDelayMs }) => info.workerId === worker.id && loopDelayMs > ms / 10),
-    { what: "the coordinator to see the loop held", timeoutMs: ms },
+    { what: "the coordinator to detect the blocked event loop", timeoutMs: ms },
   );
-  expect(seenMs.permits, "new runs for a worker that computes").toBe(0);
+  expect(seenMs.permits, "permits of the blocked worker").toBe(0);
   expect(await handle.end).toMatchObject({ status: "succeeded" });
   await load.stop();
   return { worker, handedOff };
 }
 
-// The default, and one that outlasts the pings of two connections.
+// The first timeout is the default. The second outlasts the ping timeouts of two successive connections.
 test.each(sampled([3_000, 30_000]))(
-  "a node that computes for ten seconds costs no hand-off, and no task runs twice (silentMs %i)",
+  "does not hand off or repeat tasks when a node blocks for ten seconds (silentMs %i)",
   async (silentMs) => {
     await using cluster = await Cluster.open("sqlite");
     const { worker, handedOff } = await compute(cluster, 10_000, { silentMs });
     const verdict = await cluster.verdict();
     const delay = await readMetric(worker, "agentmatic_event_loop_delay_seconds");
     console.info(
-      `${verdict.accepted} runs beside it, hand-offs ${handedOff.length}, tasks twice ${verdict.repeatedInFlight}`,
+      `${verdict.accepted} runs, ${handedOff.length} hand-offs, ${verdict.repeatedInFlight} repeated tasks`,
     );
     expect(handedOff).toEqual([]);
     expect(verdict).toMatchObject({ ...cleanVerdict(cluster.accepted.length), repeatedInFlight: 0, staleStarts: 0 });
@@ -54,7 +54,7 @@ test.each(sampled([3_000, 30_000]))(
   },
 );
 
-test("beyond --busy-ms it counts as silent, and its run goes on elsewhere", async () => {
+test("hands off the run when a node blocks for longer than --busy-ms", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { handedOff } = await compute(cluster, 10_000, { busyMs: 2_000 });
   expect(handedOff).toContain("hog");

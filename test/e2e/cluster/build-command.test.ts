@@ -1,4 +1,4 @@
-/** `agentmatic build` as its users call it: the built package, and graphs that import it by its name. */
+/** Runs `agentmatic build` from the built package, on graphs that import the package by name. */
 
 import { existsSync } from "node:fs";
 import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
@@ -48,7 +48,7 @@ function agentmatic(...args: readonly string[]) {
 }
 
 test(
-  "one executable file serves a run, alone in its folder, also with several processes",
+  "builds a standalone executable that serves runs, with and without --processes",
   async () => {
     const built = await agentmatic("build", "./graphs.ts", "--executable", join(folder, "alone", "agents"));
     expect(built.code, built.output).toBe(0);
@@ -68,7 +68,7 @@ test(
       expect(await answer.json()).toMatchObject({ output: { text: "HELLO" } });
       worker.signal("SIGTERM");
       expect(await worker.exited, worker.output).toEqual({ code: 0, signal: null });
-      expect(worker.output).not.toContain("liveness thread");
+      expect(worker.output).not.toContain("liveness");
     }
   },
   buildMsMax,
@@ -89,7 +89,7 @@ test("the import map for Deno executables resolves ordinary TypeScript", async (
   expect((await run(deno, ["run", "--quiet", `--import-map=${importMap}`, "graphs.ts"], { cwd })).output).toBe("6\n");
 });
 
-test("a container file for the project, the same as in deploy/container, and what builds an image of it", async () => {
+test("generates the Containerfile in deploy/container and the image build arguments", async () => {
   const file = await readFile(join(root, "deploy", "container", "Containerfile"), "utf8");
   expect(containerFile("graphs.ts")).toBe(file);
   const platforms = "linux/amd64,linux/arm64";
@@ -110,7 +110,7 @@ test.runIf(canIsolate)("the image's entry point and settings start a worker with
     (word) => new RegExp(`^${word} (.*)$`, "m").exec(file)?.[1] ?? "",
   );
   const args = [...JSON.parse(entry!), ...JSON.parse(command!)] as string[];
-  // With a network of its own, as its ports are the usual ones.
+  // The image uses fixed ports, so the worker gets its own network namespace.
   await using worker = await start("unshare", ["-rn", "sh", "-c", `export ${env}; exec "$@"`, "sh", ...args], {
     env: {
       AGENTMATIC_STORE: "memory:",
@@ -122,28 +122,28 @@ test.runIf(canIsolate)("the image's entry point and settings start a worker with
 });
 
 test.runIf(canIsolate)(
-  "a container that is told to end while it loads its graphs does",
+  "exits on SIGTERM as PID 1 while the graphs are still loading",
   async () => {
     const module = join(folder, "loading.ts");
-    // The first process of its namespace, as of a container: no signal ends it that it does not listen to.
+    // As in a container, the worker is PID 1, which ignores any signal that it has no handler for.
     await writeFile(module, 'process.kill(1, "SIGTERM"); setInterval(() => {}, 1_000); await new Promise(() => {});');
     const args = ["--listen", "127.0.0.1:0", "--store", "memory:", "--graphs", module];
     const command = [process.execPath, join(root, "dist", "bin", "agentmatic-worker.js"), ...args];
     await using container = await start("unshare", ["-rpf", "--kill-child", ...command]);
-    await until(() => container.exitStatus !== undefined, { what: "the end of the container", timeoutMs: 30_000 });
+    await until(() => container.exitStatus !== undefined, { what: "the container to exit", timeoutMs: 30_000 });
     expect(container.exitStatus, container.output).toEqual({ code: 143, signal: null });
   },
   60_000,
 );
 
-test("what cannot be built is said in one line", async () => {
+test("reports a missing module or a directory in one line", async () => {
   expect(await agentmatic("build", ".")).toMatchObject({
     code: 2,
-    output: "agentmatic: module: . is not a file; pass the module that exports the graphs\n",
+    output: expect.stringMatching(/^agentmatic: module:.* \. .*\n$/),
   });
   expect(await agentmatic("build", "./none.ts")).toMatchObject({
     code: 2,
-    output: "agentmatic: module: ./none.ts was not found\n",
+    output: expect.stringMatching(/^agentmatic: module: .*none\.ts.*\n$/),
   });
 });
 

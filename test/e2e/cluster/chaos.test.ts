@@ -1,6 +1,6 @@
 /**
- * Every fault there is, in an order of chance, under load; then everything must come to its end, and the books must
- * balance. AGENTMATIC_CHAOS_FAULTS says how many faults: some thousands take hours.
+ * Injects every kind of fault in random order under load, then checks the durability guarantee. AGENTMATIC_CHAOS_FAULTS
+ * sets the number of faults; a few thousand take hours.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
@@ -26,15 +26,14 @@ const workersUp = 3;
 const lanes = 4;
 const runsPerThread = 3;
 const input = { rounds: 5, width: 2, ms: 40 };
-/** Two thirds of the lease, the credit for starting tasks, are over when a worker counts as silent. */
+/** A worker may start tasks for two thirds of its lease, so that window has closed when its heartbeat times out. */
 const limits = { silentMs: 2_000, leaseMs: 3_000, takeoverMs: 3_000 };
-/** After the last fault everything must come to its end within this time, also on a busy machine. */
+/** All runs must finish within this time after the last fault, even on a loaded machine. */
 const settleMsMax = 180_000;
 
 describe.runIf(process.platform === "linux").concurrent("chaos", () => {
-  // Two of the stores each time; all of them in a long run.
   test.each(sampled(everyStore, 1, 1))(
-    `%s: ${faults} faults at random, then every accepted run ends, each step and each effect once`,
+    `%s: finishes every accepted run with no repeated step or effect after ${faults} random faults`,
     (kind) =>
       replayable(async (random, seed) => {
         await using store = await openStoreOutage(kind);
@@ -48,7 +47,7 @@ describe.runIf(process.platform === "linux").concurrent("chaos", () => {
           wires.set(address, await TcpProxy.open(address));
           if (way) ways.set(address, way);
         }
-        const scene: ChaosContext = { store, wires, ways, random, limits, input, losses: [], thawed: [] };
+        const context: ChaosContext = { store, wires, ways, random, limits, input, losses: [], thawed: [] };
         const coordinator = cluster.coordinator(
           [...wires.values()].map(({ address }) => address),
           { silentMs: limits.silentMs, takeoverMs: limits.takeoverMs },
@@ -56,16 +55,16 @@ describe.runIf(process.platform === "linux").concurrent("chaos", () => {
         await cluster.ready(coordinator, workersUp);
 
         const load = new Lanes(cluster, coordinator);
-        const next = shuffleFaults(scene);
+        const next = shuffleFaults(context);
         const struck: Record<string, number> = {};
         for (let n = 0; n < faults; n++) {
           const fault = next.next().value;
           struck[fault] = (struck[fault] ?? 0) + 1;
-          await Promise.race([load.done, injectFault(scene, fault, n)]);
+          await Promise.race([load.done, injectFault(context, fault, n)]);
           await sleep(random() * 300);
         }
         await inTime(load.stop());
-        await inTime(Promise.all(scene.thawed));
+        await inTime(Promise.all(context.thawed));
         await until(
           async () => (await cluster.saver.listRuns({ statuses: ["queued", "running"], limit: 1 })).length === 0,
           { what: "the runs of dead coordinators to end", timeoutMs: settleMsMax, everyMs: 50 },
@@ -73,16 +72,16 @@ describe.runIf(process.platform === "linux").concurrent("chaos", () => {
         await Promise.all([...wires.values(), ...ways.values()].map((wire) => wire.close()));
 
         const verdict = await cluster.verdict();
-        report(`${kind}, seed ${seed}`, struck, verdict, scene);
+        report(`${kind}, seed ${seed}`, struck, verdict, context);
         expect(verdict).toMatchObject(cleanVerdict(cluster.accepted.length));
       }),
     settleMsMax + faults * 20_000,
   );
 });
 
-/** Threads with several runs each, accepted at once: those of a thread wait for one another. */
+/** Generates load with several runs per thread, submitted together so that they queue behind each other. */
 class Lanes {
-  /** Settles when all have stopped, or one has failed. */
+  /** Settles when all lanes have stopped or one has failed. */
   readonly done: Promise<unknown>;
   #stop = false;
 
@@ -107,7 +106,7 @@ class Lanes {
   }
 }
 
-/** Asks again, under the same id, while the store is away: what was accepted without an answer is the same run. */
+/** Retries during a store outage. Reusing the run ID deduplicates an admission whose response was lost. */
 async function insist(cluster: Cluster, coordinator: Coordinator, runId: string, place: ThreadPosition) {
   return await until(
     () =>
@@ -122,7 +121,7 @@ async function insist(cluster: Cluster, coordinator: Coordinator, runId: string,
 async function inTime(work: Promise<unknown>): Promise<void> {
   const late = new AbortController();
   const timer = sleep(settleMsMax, undefined, { signal: late.signal }).then(
-    () => Promise.reject(new Error(`not at an end ${settleMsMax} ms after the last fault`)),
+    () => Promise.reject(new Error(`Runs were still unfinished ${settleMsMax} ms after the last fault.`)),
     () => undefined,
   );
   await Promise.race([work, timer]).finally(() => late.abort());
@@ -141,8 +140,8 @@ function report(title: string, struck: object, verdict: Verdict, { store, losses
     [
       `${title}: ${faults} faults ${JSON.stringify(struck)}`,
       `${accepted} runs accepted: lost ${lost}, supersteps committed twice ${committedTwice}, finished tasks run again ${finishedTasksRerun}, effects twice ${effectsTwice}`,
-      `tasks in flight begun again ${rest.repeatedInFlight}, effects refused by their key ${rest.effectsRefused}, stale starts ${rest.staleStarts}`,
-      `next superstep elsewhere after a kill: ${spans("worker killed", "clock off")}; after SIGTERM: ${spans("worker stopped")}`,
+      `in-flight tasks repeated ${rest.repeatedInFlight}, effects deduplicated ${rest.effectsDeduplicated}, stale starts ${rest.staleStarts}`,
+      `hand-off latency after SIGKILL: ${spans("worker killed", "clock skewed")}; after SIGTERM: ${spans("worker stopped")}`,
     ].join("\n"),
   );
 }

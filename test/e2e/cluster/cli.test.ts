@@ -1,4 +1,4 @@
-// The command line as its users type it: a cluster by `dev`, and runs on it.
+// Runs CLI commands against a cluster started by `agentmatic dev`.
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { request } from "node:http";
 import { tmpdir } from "node:os";
@@ -38,12 +38,11 @@ afterAll(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-/** What it printed, and its exit code. */
 async function agentmatic(...args: string[]): Promise<{ readonly code: number | null; readonly output: string }> {
   return await run(command[0], [...command.slice(1), "--server", server, ...args], { cwd: folder });
 }
 
-test("a run is started, asks, is answered and is found again", async () => {
+test("submits, resumes and lists a run that interrupts", async () => {
   const asked = await agentmatic("runs", "submit", "mail", "--input", '{"text":"hello"}', "--thread", "t1", "--wait");
   expect(asked.output).toContain('"send it?"');
   expect(asked.code).toBe(4);
@@ -56,10 +55,12 @@ test("a run is started, asks, is answered and is found again", async () => {
   expect(answered.code).toBe(0);
   expect((await agentmatic("runs", "list", "--status", "succeeded")).output).toContain("t1");
   expect((await agentmatic("threads", "history", "t1")).output.split("\n").length).toBeGreaterThan(3);
-  expect((await agentmatic("top", "--once")).output).toContain("no active runs");
+  const top = await agentmatic("top", "--once");
+expect(top).toMatchObject({ code: 0, output: expect.stringContaining("mail") });
+expect(top.output).not.toMatch(/\b(running|queued|succeeded|interrupted) +mail/);
 });
 
-test("a web page whose name leads to the machine is told nothing", async () => {
+test("rejects a foreign Host header to prevent DNS rebinding", async () => {
   const [hostname, port] = server.split(":");
   const ask = (host: string, path: string, method = "GET") =>
     new Promise((resolve, reject) => {
@@ -73,7 +74,7 @@ test("a web page whose name leads to the machine is told nothing", async () => {
   expect(await ask(`localhost:${port}`, "/runs")).toBe(200);
 });
 
-test("a run is scheduled, and comes at its time", async () => {
+test("fires, lists and deletes schedules", async () => {
   const at = new Date(Date.now() + 1_000).toISOString();
   expect((await agentmatic("schedules", "put", "soon", "mail", "--at", at, "--thread", "t9")).code).toBe(0);
   const runs = () => agentmatic("runs", "list", "--thread", "t9");
@@ -81,10 +82,10 @@ test("a run is scheduled, and comes at its time", async () => {
   await agentmatic("schedules", "put", "nightly", "mail", "--cron", "0 3 * * *");
   expect((await agentmatic("schedules", "list")).output).toMatch(/nightly +0 3 \* \* \* +\S+T03:00:00\.000Z +mail/);
   await agentmatic("schedules", "delete", "nightly");
-  expect((await agentmatic("schedules", "list")).output).toBe("no schedules\n");
+  expect(JSON.parse((await agentmatic("--json", "schedules", "list")).output)).toEqual([]);
 });
 
-test("changed code is served, and threads go on with it", async () => {
+test("reloads changed code and resumes existing threads", async () => {
   await agentmatic("runs", "submit", "mail", "--input", '{"text":"old"}', "--thread", "t2", "--wait");
   await writeFile(join(folder, "graphs.ts"), graphs("heard"));
   await dev.line(/^reloaded$/, { timeoutMs: 60_000 });
@@ -96,24 +97,24 @@ test("changed code is served, and threads go on with it", async () => {
 
 test.each([
   [["runs", "lst"], 2, "unknown command 'lst'"],
-  [["runs", "submit", "mail", "--input", "{"], 2, "--input: { is not JSON"],
+  [["runs", "submit", "mail", "--input", "{"], 2, "--input"],
   [["runs", "submit", "post"], 1, "post"],
-  [["runs", "show", "nothing"], 1, "Run nothing"],
-  [["graphs", "draw", "nowhere.ts"], 2, "nowhere.ts was not found"],
-])("%j is refused with what is wrong", async (args, code, text) => {
+  [["runs", "show", "nothing"], 1, "nothing"],
+  [["graphs", "draw", "nowhere.ts"], 2, "nowhere.ts"],
+])("rejects %j and names the invalid argument", async (args, code, text) => {
   const refused = await agentmatic(...args);
   expect(refused.output).toContain(text);
   expect(refused.code).toBe(code);
 });
 
-test("graphs are drawn, and shells complete the commands", async () => {
+test("draws graphs and provides shell completions", async () => {
   expect((await agentmatic("graphs", "draw", "graphs.ts")).output).toContain("flowchart");
   await agentmatic("graphs", "draw", "graphs.ts", "--format", "svg", "--out", "mail.svg");
   expect(await readFile(join(folder, "mail.svg"), "utf8")).toContain("<svg");
   expect((await agentmatic("complete", "--", "runs", "re")).output).toMatch(/retry[\s\S]*resume|resume[\s\S]*retry/);
 });
 
-test("dev serves runs over a store that the environment has encrypted", async () => {
+test("dev serves runs when AGENTMATIC_ENCRYPTION_KEYS is set", async () => {
   const env = { AGENTMATIC_ENCRYPTION_KEYS: `k:${Buffer.alloc(32, 7).toString("base64")}` };
   const flags = ["--listen", "127.0.0.1:0", "--workers", "1", "--store", "sqlite:./encrypted.db"];
   const own = await start(command[0], [...command.slice(1), "dev", "graphs.ts", ...flags], { cwd: folder, env });

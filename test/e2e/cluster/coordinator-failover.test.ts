@@ -1,4 +1,4 @@
-/** Coordinators that die, come back, freeze, or are two (docs/internals/protocol.md, P3, P4, P11, P12). */
+/** Tests killed, frozen and concurrent coordinators (docs/internals/protocol.md, P3, P4, P11, P12). */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
@@ -15,7 +15,7 @@ const takeoverMs = 2_000;
 
 describe.concurrent("coordinators", () => {
   test.each(storeKinds)(
-    "%s: P4: workers outlive their coordinator; the next one re-attaches to them and takes over the queue",
+    "%s: P4: a new coordinator reattaches to surviving workers and takes over the queue",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
       const [a, b] = await cluster.startWorkers(2, { slots: 2, leaseMs: 1_500 });
@@ -27,7 +27,7 @@ describe.concurrent("coordinators", () => {
       });
       await child.kill();
 
-      // Nobody but the workers is left, and the leases grow.
+      // The workers keep renewing their leases without a coordinator.
       const leases = async () => (await states(cluster)).filter(({ owner }) => owner).map(({ lease }) => lease);
       const before = await leases();
       await until(async () => (await leases()).every((lease, n) => lease >= before[n]! + 2), { what: "two renewals" });
@@ -35,11 +35,11 @@ describe.concurrent("coordinators", () => {
       const coordinator = cluster.coordinator([a!.address, b!.address], { takeoverMs });
       await coordinator.connect();
       await until(async () => (await states(cluster)).every((state) => state.coordinator === coordinator.id), {
-        what: "the new coordinator to look after every run",
+        what: "the new coordinator to own every run",
         timeoutMs: 20_000,
       });
-      // Not one of them was begun again: re-attached where it was, or still waiting for a slot. What the dead coordinator
-      // may have sent for those that wait is stale.
+      // Running runs are reattached without restarting. Queued runs get a new attempt, which invalidates any dispatch
+      // that the dead coordinator sent.
       const found = (await states(cluster)).map(({ status, attempt, history }) => [status, attempt, history.length]);
       expect(found.sort()).toEqual([
         ...Array.from({ length: 2 }, () => ["queued", 2, 1]),
@@ -53,7 +53,7 @@ describe.concurrent("coordinators", () => {
   );
 
   test.each(storeKinds)(
-    "%s: P4, P11: without a coordinator only a lease that stands still is handed off, by one of two replicas",
+    "%s: P4, P11: two new coordinators hand off only the runs with expired leases, once each",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
       const [a, b, c, d] = await cluster.startWorkers(4, { slots: 2, leaseMs: 1_500 });
@@ -67,17 +67,17 @@ describe.concurrent("coordinators", () => {
       await child.kill();
       await a!.child.kill();
 
-      // They come up at the same moment, and neither knows b: that it lives they can only see by its leases.
+      // Both start together. Neither is connected to b, so only its lease renewals show that it is alive.
       const t = nowMs();
       const replicas = [c!, d!].map(({ address }) => cluster.coordinator([a!.address, address], { takeoverMs }));
       await Promise.all(replicas.map((replica) => replica.connect()));
       await until(() => onA.every((runId) => cluster.starts(runId).some(({ attempt }) => attempt === 2)), {
-        what: "the dead worker's runs to begin elsewhere",
+        what: "the dead worker's runs to resume elsewhere",
         timeoutMs: 20_000,
       });
-      // Seen to stand still for a whole limit, by clocks that began when the replicas did.
+      // A replica must observe an unchanged lease for the whole timeout, measured from its own start.
       expect(nowMs() - t).toBeGreaterThanOrEqual(takeoverMs);
-      await until(() => nowMs() - t > 3 * takeoverMs, { what: "the time in which a live worker might lose its runs" });
+      await until(() => nowMs() - t > 3 * takeoverMs, { what: "three takeover timeouts to pass" });
       writeFileSync(gate, "");
       const ends = runs.map(async ({ runId }, n) => (await replicas[n % 2]!.join(runId)).end);
       for (const end of await Promise.all(ends)) expect(end).toMatchObject({ status: "succeeded" });
@@ -92,14 +92,14 @@ describe.concurrent("coordinators", () => {
   );
 
   test.each(storeKinds)(
-    "%s: P11: of two coordinators on one store one is frozen and thawed: each run is executed once",
+    "%s: P11: executes each run once when one of two coordinators is frozen and resumed",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
       const workers = await cluster.startWorkers(2, { slots: 4 });
       const addresses = workers.map(({ address }) => address);
       const coordinator = cluster.coordinator(addresses, { takeoverMs });
       await cluster.ready(coordinator, 2);
-      // More than the slots: some of the frozen one's are queued. Their ends come while it stands still.
+      // There are more runs than slots, so some are still queued when their coordinator is frozen.
       const input = { rounds: 8, width: 2, ms: 40 };
       const runs = Array.from({ length: 12 }, (_, n) => ({ runId: `c${n}`, graph: "relay", input }) as const);
       const [child, ...mine] = await Promise.all([
@@ -107,9 +107,8 @@ describe.concurrent("coordinators", () => {
         ...Array.from({ length: 12 }, (_, n) => startRelay(cluster, coordinator, `m${n}`, input)),
       ]);
       const begun = () => new Set(cluster.starts().map(({ runId }) => runId[0]));
-      await until(() => begun().size === 2, { what: "runs of both coordinators to be at work" });
+      await until(() => begun().size === 2, { what: "runs of both coordinators to start" });
       await freezeBetweenWrites(cluster, child);
-      // While it stands still a worker dies that has runs of it.
       const victim = await until(
         () => workers.find(({ pid }) => [...runsInFlight(cluster, pid)].some((id) => id[0] === "c")),
         {
@@ -123,16 +122,16 @@ describe.concurrent("coordinators", () => {
         expectResult(taken[n]!, runId, input);
       });
       child.signal("SIGCONT");
-      // It finds out what became of its runs, and says so to those who wait there.
+      // The resumed coordinator must still report each outcome to its callers.
       for (const { runId } of runs) await child.line(new RegExp(`^ended ${runId} succeeded$`), { timeoutMs: 20_000 });
       expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(24), staleStarts: 0 });
       const records = await Promise.all(cluster.accepted.map((runId) => cluster.saver.getRun(runId)));
       for (const record of records) {
         const { spec, state } = record!;
         expect(state.history, spec.runId).toHaveLength(state.attempt - 1);
-        // "" is a dispatch that was under way to it and not claimed yet.
+        // An empty worker ID marks a dispatch that had not been claimed yet.
         const others = state.history.filter(({ worker }) => worker !== "" && worker !== victim.id);
-        expect(others, `${spec.runId}: hand-offs from workers that live`).toEqual([]);
+        expect(others, `${spec.runId}: hand-offs from live workers`).toEqual([]);
       }
       const theirs = records.filter((record) => record!.spec.runId.startsWith("c"));
       expect(theirs.filter((record) => record!.state.coordinator === coordinator.id).length).toBeGreaterThan(0);
@@ -140,7 +139,7 @@ describe.concurrent("coordinators", () => {
   );
 
   test.each(storeKinds)(
-    "%s: P12: a coordinator killed while it admits: what is stored is executed once, also where it is asked for again",
+    "%s: P12: executes stored runs once after a coordinator is killed during admission, even if they are resubmitted",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
       const workers = await cluster.startWorkers(2);
@@ -175,7 +174,7 @@ describe.concurrent("coordinators", () => {
   );
 
   test.each(storeKinds)(
-    "%s: P12: one runId from two coordinators at once is one run; with another input it is refused",
+    "%s: P12: deduplicates a runId across two coordinators and rejects it with a different input",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
       const workers = await cluster.startWorkers(2, { slots: 4 });
@@ -203,7 +202,7 @@ describe.concurrent("coordinators", () => {
     },
   );
 
-  test("every worker tells the queue of the whole cluster, also when one of two coordinators has died", async () => {
+  test("every worker reports the cluster-wide queue depth, even after one of two coordinators dies", async () => {
     await using cluster = await Cluster.open("sqlite");
     const workers = await cluster.startWorkers(2, { slots: 1 });
     const addresses = workers.map(({ address }) => address);
@@ -220,7 +219,7 @@ describe.concurrent("coordinators", () => {
     const handles = await Promise.all(mine);
     const told = () => Promise.all(workers.map((worker) => readMetric(worker, "agentmatic_queue_depth")));
     const all = async () => (await told()).every((depth) => depth === 7);
-    await until(all, { what: "both workers to tell of seven runs", timeoutMs: 30_000, everyMs: 100 });
+    await until(all, { what: "both workers to report seven runs", timeoutMs: 30_000, everyMs: 100 });
     await child.kill();
     const least: number[] = [];
     await until(
@@ -231,10 +230,10 @@ describe.concurrent("coordinators", () => {
           (await cluster.saver.listDocuments({ prefix: "queue/", limit: 9 })).length === 1
         );
       },
-      { what: "the dead one's runs to be taken over", timeoutMs: 30_000, everyMs: 100 },
+      { what: "the dead coordinator's runs to be taken over", timeoutMs: 30_000, everyMs: 100 },
     );
     expect(Math.min(...least)).toBe(7);
-    await until(all, { what: "both workers to tell of seven runs again", timeoutMs: 30_000, everyMs: 100 });
+    await until(all, { what: "both workers to report seven runs again", timeoutMs: 30_000, everyMs: 100 });
     writeFileSync(gate, "");
     for (const { end } of handles) expect((await end).status).toBe("succeeded");
     const none = async () => (await told()).every((depth) => depth === 0);

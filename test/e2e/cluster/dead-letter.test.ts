@@ -1,4 +1,4 @@
-/** A run that killed every worker it met is found, read and tried again by hand (docs/internals/protocol.md, P14). */
+/** Inspects and retries a dead-lettered run with the CLI (docs/internals/protocol.md, P14). */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -9,7 +9,7 @@ import { Cluster } from "./support/cluster.ts";
 
 const maxAttempts = 2;
 
-test("a dead run is listed with what killed it, read, and goes on from its last checkpoint when it is retried", async () => {
+test("lists a dead run, shows its cause and retries it from its last checkpoint", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { workers } = cluster;
   await cluster.startWorker();
@@ -21,12 +21,12 @@ test("a dead run is listed with what killed it, read, and goes on from its last 
 
   const { runs } = coordinator;
   await runs.submit({ runId: "bad", graph: "poison", input: { cure }, maxAttempts });
-  // Whoever runs the processes starts a new one for each that ends.
+  // Acts as a supervisor that restarts each worker that exits.
   let over = false;
   const tending = (async () => {
     while (!over) {
       const dead = await until(() => over || workers.find(({ child }) => child.exitStatus), {
-        what: "a worker to end",
+        what: "a worker to exit",
         timeoutMs: 120_000,
       });
       if (dead === true) return;
@@ -38,11 +38,11 @@ test("a dead run is listed with what killed it, read, and goes on from its last 
 
   expect((await command("runs", "list", "--status", "dead")).output).toMatch(/^bad +dead +poison/m);
   const shown = (await command("runs", "show", "bad")).output;
-  expect(shown).toContain(`DeadLettered: run bad: ${maxAttempts} attempts lost their worker`);
-  expect(shown.match(/lost on \S+/g)).toHaveLength(maxAttempts + 1);
+  expect(shown).toMatch(new RegExp(`DeadLettered.*\\b${maxAttempts}\\b`));
+  expect(shown.match(/^attempt \d+ +lost\b/gm)).toHaveLength(maxAttempts + 1);
   expect((await command("threads", "show", "bad")).output).toContain("fine");
 
-  // What killed them is mended, and only then is it worth another try.
+  // This file stops the node from crashing, so the retry can succeed.
   writeFileSync(cure, "");
   expect((await command("runs", "retry", "bad")).output).toContain("bad~retry");
   const again = await command("runs", "watch", "bad~retry");

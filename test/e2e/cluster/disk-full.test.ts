@@ -1,4 +1,4 @@
-/** Disks that are full: the store's, and the one that a worker writes its log to. */
+/** Fills the disk that holds the store or a worker's log. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
@@ -14,7 +14,7 @@ const small = { rounds: 1, width: 1, ms: 5 };
 const runs = 8;
 
 describe.runIf(hasSmallDisks).concurrent("full disks", () => {
-  test("the store's: new runs are refused with the reason, accepted ones wait, and all end once there is room", async () => {
+  test("rejects new runs while the store's disk is full and finishes accepted runs once space is freed", async () => {
     using disk = new SmallDisk(64 << 20);
     await using cluster = await Cluster.open("sqlite", { url: `sqlite://${disk.path}/store.db` });
     const workers = await cluster.startWorkers(2);
@@ -23,7 +23,7 @@ describe.runIf(hasSmallDisks).concurrent("full disks", () => {
     const ends = await Promise.all(
       Array.from({ length: runs }, (_, n) => startRelay(cluster, coordinator, `r${n}`, input)),
     );
-    await until(() => cluster.latest().length === runs, { what: "all runs to be at work", timeoutMs: 60_000 });
+    await until(() => cluster.latest().length === runs, { what: "all runs to start", timeoutMs: 60_000 });
 
     disk.fill();
     let more = 0;
@@ -36,11 +36,11 @@ describe.runIf(hasSmallDisks).concurrent("full disks", () => {
           },
           (thrown: unknown) => AgentmaticError.from(thrown),
         ),
-      { what: "a run to be refused", timeoutMs: 60_000 },
+      { what: "a run to be rejected", timeoutMs: 60_000 },
     );
     expect(refusal).toMatchObject({ code: "Unavailable", message: expect.stringMatching(/disk is full/) });
     const open = await cluster.saver.listRuns({ statuses: ["queued", "running"], limit: 100 });
-    expect(open.length, "runs that wait for room").toBeGreaterThan(0);
+    expect(open.length, "runs waiting for disk space").toBeGreaterThan(0);
 
     disk.free();
     await Promise.all(ends.map(({ end }) => end));
@@ -50,7 +50,7 @@ describe.runIf(hasSmallDisks).concurrent("full disks", () => {
     for (const { child } of workers) expect(child.exitStatus).toBeUndefined();
   });
 
-  test("the log's: the worker goes on, and says later how many lines are missing", async () => {
+  test("keeps working while the log's disk is full and later reports the number of lost lines", async () => {
     using disk = new SmallDisk(1 << 20);
     disk.fill();
     await using cluster = await Cluster.open("sqlite");

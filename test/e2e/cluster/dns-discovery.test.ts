@@ -1,4 +1,4 @@
-/** Workers found through a real name server: they come and go under load, and the name server goes too. */
+/** Discovers workers through a real DNS server, under load and during DNS outages. */
 import { describe, expect, test } from "vitest";
 import { ClusterConfig, type Coordinator } from "../../../adapters/cluster/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
@@ -19,9 +19,9 @@ function hostsOf(coordinator: Coordinator): string[] {
   return up.map(({ address }) => address.slice(0, address.lastIndexOf(":"))).sort();
 }
 
-// Further addresses of the loopback, one for each worker, as pods have them: only Linux has them by itself.
+// Each worker gets its own loopback address, like a pod. Only Linux provides those by default.
 describe.runIf(process.platform === "linux")("discovery", () => {
-  test("workers come and go by DNS under load: no run is lost or delayed", async () => {
+  test("loses no run as workers join and leave through DNS", async () => {
     await using cluster = await Cluster.open("postgres");
     const port = await freePort();
     const begin = (host: string) => cluster.startWorker({ listen: `${host}:${port}` });
@@ -37,22 +37,21 @@ describe.runIf(process.platform === "linux")("discovery", () => {
     const told = async (hosts: readonly string[]) => {
       await dns.setHosts({ [name]: hosts });
       await until(() => hostsOf(coordinator).join() === [...hosts].sort().join(), {
-        what: `the workers to be ${hosts.join()}; they are ${hostsOf(coordinator).join()}`,
+        what: `the coordinator to discover ${hosts.join()}`,
       });
     };
     const runsMore = async (count: number, what: string) => {
       const before = cluster.accepted.length;
       await until(() => cluster.accepted.length >= before + count, {
-        what: `runs to go on ${what}`,
+        what: `runs to continue ${what}`,
         timeoutMs: 30_000,
       });
     };
 
-    // One joins.
     await begin("127.0.0.4");
     await told(["127.0.0.2", "127.0.0.3", "127.0.0.4"]);
 
-    // The name has no addresses, and then nobody answers: who is there stays.
+    // Known workers must be kept when DNS returns no records or is down.
     const three = hostsOf(coordinator);
     await dns.setHosts({});
     await runsMore(5 * lanes, "while the name has no addresses");
@@ -62,13 +61,13 @@ describe.runIf(process.platform === "linux")("discovery", () => {
     expect(hostsOf(coordinator)).toEqual(three);
     await dns.start();
 
-    // One is stopped as a pod is: it leaves the name first, and drains.
+    // Like a terminating pod, the worker leaves DNS first and then drains.
     await dns.setHosts({ [name]: ["127.0.0.3", "127.0.0.4"] });
     a.child.signal("SIGTERM");
     expect(await a.child.exited).toEqual({ code: 0, signal: null });
     await until(() => coordinator.workers().length === 2, { what: "the stopped worker to be forgotten" });
 
-    // One dies; another has come up at a new address.
+    // A worker crashes and is replaced at a new address.
     await begin("127.0.0.5");
     await cluster.recordStoredTasks(b.pid);
     await b.child.kill();
@@ -86,12 +85,12 @@ describe.runIf(process.platform === "linux")("discovery", () => {
     expect(pids).toEqual(new Set(cluster.workers.map(({ pid }) => pid)));
   });
 
-  test("a name without a port stands for its SRV records", async () => {
+  test("resolves SRV records for a name without a port", async () => {
     await using cluster = await Cluster.open("sqlite");
     const workers = await cluster.startWorkers(2);
     const ports = workers.map(({ address }) => address.split(":")[1]);
     const services = ports.map((port) => `_grpc._tcp.${name},one.test,${port},1`);
-    // Second choice, and nobody there.
+    // This lower-priority record has no worker and must be ignored.
     services.push(`_grpc._tcp.${name},one.test,1,2`);
     await using dns = await DnsServer.start({ hosts: { "one.test": ["127.0.0.1"] }, services });
     const config = ClusterConfig.fromDns(`_grpc._tcp.${name}`, { dns: { servers: [dns.address] } });

@@ -1,5 +1,8 @@
 // @tier both
-/** Workers stopped with SIGTERM (docs/internals/protocol.md, P14): runs are handed over at a checkpoint, or in the middle when time is up. */
+/**
+ * On SIGTERM, a worker hands off its runs at the next checkpoint, or mid-step once the drain timeout expires
+ * (docs/internals/protocol.md, P14).
+ */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
@@ -12,27 +15,27 @@ import { runsInFlight, startGated, startRelay } from "./support/load-generator.t
 
 const input: RelayInput = { rounds: 12, width: 3, ms: 50 };
 
-/** The process in which the held run's long step began: the one before it is at work for a moment only. */
+/** Returns the PID of the worker that started the gated run's blocking step. */
 function holder(cluster: Cluster): number | undefined {
   return cluster.starts("held").find(({ node }) => node === "long")?.pid;
 }
 
 describe.concurrent("drain", () => {
   test.each(storeKinds)(
-    "%s: a stopped worker is not ready at once, hands its runs over at the next boundary and ends with 0",
+    "%s: on SIGTERM a worker fails readiness, hands off its runs at the next checkpoint and exits with 0",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
       const [a, b] = await cluster.startWorkers(2);
       const coordinator = cluster.coordinator([a!.address]);
       await cluster.ready(coordinator, 1);
-      // One run that holds the drain open, and some that do not.
+      // The gated run keeps the worker draining while the other runs move.
       const gate = join(cluster.folder, "gate");
       const held = await startGated(cluster, coordinator, "held", gate);
       const ends = await Promise.all(
         Array.from({ length: 6 }, (_, n) => startRelay(cluster, coordinator, `r${n}`, input)),
       );
       await until(() => holder(cluster) === a!.pid && runsInFlight(cluster, a!.pid).size === 7, {
-        what: "all runs to be at work",
+        what: "all runs to start",
       });
       coordinator.addWorker(b!.address);
       await cluster.ready(coordinator, 2);
@@ -41,7 +44,7 @@ describe.concurrent("drain", () => {
       a!.child.signal("SIGTERM");
       await until(async () => (await readyz(a!)) === 503, { what: "503", everyMs: 5 });
       await until(() => cluster.latest().filter(([, { pid }]) => pid === b!.pid).length === 6, {
-        what: "the relays to go on at the second worker",
+        what: "the relay runs to move to the second worker",
       });
       expect(await readyz(a!)).toBe(503);
       expect(a!.child.exitStatus).toBeUndefined();
@@ -49,7 +52,7 @@ describe.concurrent("drain", () => {
       expect(await a!.child.exited).toEqual({ code: 0, signal: null });
       await Promise.all([held, ...ends].map(({ end }) => end));
 
-      // Boundaries only: no task was broken off, so none ran twice.
+      // Runs moved only between supersteps, so no task was repeated.
       expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(7), repeatedInFlight: 0, staleStarts: 0 });
       for (const runId of cluster.accepted) {
         const { state } = (await cluster.saver.getRun(runId))!;
@@ -65,7 +68,7 @@ describe.concurrent("drain", () => {
   );
 
   test.each(storeKinds)(
-    "%s: a step that outlasts the grace is handed over all the same, without being poison",
+    "%s: hands off a step that outlasts the drain timeout without counting it as poison",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
       const drainMs = 600;
@@ -98,7 +101,7 @@ describe.concurrent("drain", () => {
       expect(state).toMatchObject({ attempt: 2, poison: 0, owner: other.id });
       expect(state.history).toMatchObject([{ attempt: 1, worker: first.id, reason: "drained" }]);
       expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(1), repeatedInFlight: 1 });
-      // What the broken-off step had sent is taken back before it is sent again (P16).
+      // The aborted step's events are retracted before they are emitted again (P16).
       const told: string[] = [];
       for await (const { kind: what, attempt } of events) told.push(`${what} ${attempt}`);
       expect(told).toEqual(["custom 1", "retract 1", "custom 2"]);

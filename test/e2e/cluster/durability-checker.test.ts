@@ -1,4 +1,4 @@
-/** The checker can fail: each count rises by evidence made for it, and stays at zero without. */
+/** Feeds the durability checker fabricated violations to prove that it detects each kind. */
 import { expect, test } from "vitest";
 import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
@@ -19,7 +19,7 @@ function ran(...args: Parameters<typeof start>): ExecutionLogEntry[] {
   return [line, { at: "end", t: ++clock, exec: line.exec }];
 }
 
-/** A chain of checkpoints whose trails are made of `execs`, the n-th under the n-th epoch. */
+/** Builds a checkpoint chain in which the nth execution is committed under the nth epoch. */
 function chain(execs: readonly string[], epochs: readonly number[] = execs.map(() => 1)): StoredTrail[] {
   const input = { checkpointId: "r.0", parentId: null, step: 0, seq: 1, epoch: 1, trail: [] };
   const steps = execs.map((_, n) => ({
@@ -44,7 +44,7 @@ function evidence(
 
 const good = [...ran("a", 0, 1), ...ran("b", 1, 1, ["a"])];
 
-test("a run without faults is clean, and so is one whose task was in flight at a fault", () => {
+test("accepts a fault-free run and a repeated in-flight task", () => {
   expect(checkDurability(evidence(good, chain(["a", "b"])))).toMatchObject({
     ...cleanVerdict(1),
     repeatedInFlight: 0,
@@ -58,12 +58,12 @@ test("a run without faults is clean, and so is one whose task was in flight at a
 });
 
 test.each([
-  ["lost", { lost: 1, finished: 0 }, evidence(good, chain(["a", "b"]), "running")],
-  ["lost", { lost: 1, finished: 0 }, { ...evidence(good, []), stored: [] }],
-  ["a finished task begun again", { finishedTasksRerun: 1 }, evidence([...good, start("x", 0, 2)], chain(["a", "b"]))],
-  ["the same in one attempt", { finishedTasksRerun: 1 }, evidence([...good, start("x", 0, 1)], chain(["a", "b"]))],
+  ["an unfinished run", { lost: 1, finished: 0 }, evidence(good, chain(["a", "b"]), "running")],
+  ["a run missing from the store", { lost: 1, finished: 0 }, { ...evidence(good, []), stored: [] }],
+  ["a finished task rerun in a later attempt", { finishedTasksRerun: 1 }, evidence([...good, start("x", 0, 2)], chain(["a", "b"]))],
+  ["a finished task rerun in the same attempt", { finishedTasksRerun: 1 }, evidence([...good, start("x", 0, 1)], chain(["a", "b"]))],
   [
-    "a superstep that two owners went on from",
+    "a superstep committed by two owners",
     { committedTwice: 1, vanished: 1 },
     evidence([...good, ...ran("x", 0, 2), start("y", 1, 2, ["x"])], chain(["a", "b"])),
   ],
@@ -79,28 +79,28 @@ test.each([
   ],
   ["a task twice in the state", { committedTwice: 1 }, evidence(good, [twice()])],
   [
-    "a stored task begun again beside others",
+    "a task rerun after its pending writes were stored",
     { finishedTasksRerun: 1 },
     {
       ...evidence([...ran("x", 0, 1), ...ran("a", 0, 2), ...ran("b", 1, 2, ["a"])], chain(["a", "b"], [2, 2])),
-      found: [{ taskId: "r.0|n", exec: "x" }],
+      storedTasks: [{ taskId: "r.0|n", exec: "x" }],
     },
   ],
   [
     "an attempt with two owners",
-    { complaints: ["run r, attempt 1: process 1 under epoch 1 and process 2 under epoch 1"] },
+    { violations: ["run r, attempt 1: process 1 under epoch 1 and process 2 under epoch 1"] },
     evidence([...ran("a", 0, 1), ...ran("b", 1, 1, ["a"]).map((line) => ({ ...line, pid: 2 }))], chain(["a", "b"])),
   ],
   ["a missing step", { committedTwice: 1 }, evidence(good, chain(["a", "b"]).toSpliced(1, 1))],
-  ["an execution nobody saw", { unwitnessed: 1 }, evidence(ran("a", 0, 1), chain(["a", "b"]))],
+  ["an execution missing from the log", { unlogged: 1 }, evidence(ran("a", 0, 1), chain(["a", "b"]))],
   ["an old owner's late start", { staleStarts: 1 }, evidence([...ran("b", 1, 2), start("x", 1, 1)], chain(["a", "b"]))],
   [
-    "an effect that its key did not keep from happening twice",
-    { effectsTwice: 1, effectsRefused: 1 },
+    "an effect repeated with a different idempotency key",
+    { effectsTwice: 1, effectsDeduplicated: 1 },
     paid("k", "k", "l"),
   ],
-  ["an execution without a record", { complaints: ["run q was executed and not stored"] }, stray()],
-])("%s is found", (_what, found, from) => {
+  ["an execution without a record", { violations: ["run q was executed and not stored"] }, stray()],
+])("detects %s", (_what, found, from) => {
   expect(checkDurability(from)).toMatchObject(found);
 });
 
@@ -118,14 +118,14 @@ function stray(): Evidence {
   return evidence([...good, { ...start("x", 0, 1), runId: "q" }], chain(["a", "b"]));
 }
 
-test("what a lost attempt has sent is to be taken back, unless its step was committed", () => {
+test("requires a lost attempt's events to be retracted unless their step was committed", () => {
   const place = { runId: "r", ns: "", node: "", taskId: "" };
   const event = (kind: RunEvent["kind"], attempt: number, seq: number, value: unknown): RunEvent => {
     return { ...place, kind, attempt, epoch: attempt, seq, data: encodeValue(value) };
   };
   const [begun, committed] = [event("custom", 1, 0, { begin: 1 }), event("values", 1, 2, {})];
   const [again, next] = [event("custom", 2, 0, { begin: 1 }), event("custom", 2, 0, { begin: 2 })];
-  expect(() => expectRetractions("r", [begun, again])).toThrow(/attempt 2 sends before 1 is taken back/);
+  expect(() => expectRetractions("r", [begun, again])).toThrow(/attempt 2.*attempt 1/);
   expectRetractions("r", [begun, event("retract", 1, 0, { attempt: 1 }), again]);
   expectRetractions("r", [begun, committed, next]);
 });

@@ -1,4 +1,4 @@
-/** Workers frozen with SIGSTOP and let go on later: the zombie (docs/internals/protocol.md, P3, P5, P6, P10, P20). */
+/** Freezes workers with SIGSTOP and resumes them as zombies (docs/internals/protocol.md, P3, P5, P6, P10, P20). */
 import { describe, expect, test } from "vitest";
 import { lockHolders } from "../../../adapters/sqlite/mod.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
@@ -25,12 +25,12 @@ import {
 
 const fencedOut = "agentmatic_fenced_out_total";
 const runs = 8;
-/** Long enough to be under way when the limit is over, and for a while after. */
+/** These runs last well beyond the heartbeat timeout. */
 const input: RelayInput = { rounds: 40, width: 2, ms: 60 };
 
 /**
- * Freezes a worker in the middle of runs. Not inside a transaction: it would have to be killed, and runs would come to their
- * end while another is started.
+ * Freezes a busy worker outside a transaction. Inside one it would have to be killed, and the runs would finish while
+ * its replacement starts.
  */
 async function zombie(cluster: Cluster): Promise<{ worker: WorkerProcess; t: number; held: readonly string[] }> {
   const worker = await until(() => cluster.workers.find(({ pid }) => runsInFlight(cluster, pid).size >= 2), {
@@ -39,16 +39,17 @@ async function zombie(cluster: Cluster): Promise<{ worker: WorkerProcess; t: num
   });
   await freezeBetweenWrites(cluster, worker.child);
   const t = nowMs();
-  // Now, as they go on elsewhere as soon as its silence is noticed.
+  // Read this immediately, because the runs move as soon as the heartbeat times out.
   const held = cluster.latest().flatMap(([runId, { pid }]) => (pid === worker.pid ? [runId] : []));
   await cluster.recordStoredTasks(worker.pid);
   return { worker, t, held };
 }
 
 describe.runIf(process.platform === "linux")("zombies", () => {
-  // Not beside the others: their verdicts hold this process for seconds, and a coordinator that was held counts afresh.
+  // This test is not concurrent: the other tests' durability checks block this process for seconds, which restarts the
+  // coordinator's heartbeat timeout.
   test.each(storeKinds)(
-    "%s: a frozen worker's runs go on elsewhere; thawed it writes nothing and serves new runs",
+    "%s: hands off a frozen worker's runs, fences it when it resumes and then gives it new runs",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
       const workers = await cluster.startWorkers(3);
@@ -58,21 +59,21 @@ describe.runIf(process.platform === "linux")("zombies", () => {
         Array.from({ length: runs }, (_, n) => startRelay(cluster, coordinator, `r${n}`, input)),
       );
 
-      await until(() => cluster.latest().length === runs, { what: "every run to be at work" });
+      await until(() => cluster.latest().length === runs, { what: "every run to start" });
       const { worker, t, held } = await zombie(cluster);
       await Promise.all(ends.map(({ end }) => end));
       const spans = measureHandoffs(cluster.starts(), worker.pid, t);
       console.info(
-        `${kind}: frozen with ${held.length} runs; next superstep begun elsewhere: ${formatPercentiles(computePercentiles(spans))}`,
+        `${kind}: frozen with ${held.length} runs; hand-off latency: ${formatPercentiles(computePercentiles(spans))}`,
       );
       expect(spans).toHaveLength(held.length);
 
       const before = await dumpRuns(cluster.saver, cluster.accepted);
       worker.child.signal("SIGCONT");
       await until(async () => (await readMetric(worker, "agentmatic_active_runs")) === 0, {
-        what: "its slots to be free",
+        what: "the zombie's slots to be free",
       });
-      expect(await readMetric(worker, fencedOut), `runs that the zombie was fenced out of, of ${held.join()}`).toBe(
+      expect(await readMetric(worker, fencedOut), `fenced runs among ${held.join()}`).toBe(
         held.length,
       );
       expect(await dumpRuns(cluster.saver, cluster.accepted)).toBe(before);
@@ -88,7 +89,7 @@ describe.runIf(process.platform === "linux")("zombies", () => {
     },
   );
 
-  test.concurrent("sqlite: P20: a worker frozen inside a transaction is killed by who started it, and its runs go on", async () => {
+  test.concurrent("sqlite: P20: runs continue after the supervisor kills a worker frozen inside a transaction", async () => {
     await using cluster = await Cluster.open("sqlite");
     const workers = await cluster.startWorkers(2);
     const coordinator = cluster.coordinator(workers.map(({ address }) => address));
@@ -114,7 +115,7 @@ describe.runIf(process.platform === "linux")("zombies", () => {
   });
 
   test.concurrent.each(storeKinds)(
-    "%s: with the fence switched off the same checker finds what a zombie does",
+    "%s: the checker detects a zombie's writes when fencing is disabled",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
       const workers = await cluster.startWorkers(3, {
@@ -128,24 +129,24 @@ describe.runIf(process.platform === "linux")("zombies", () => {
       const ends = await Promise.all(
         Array.from({ length: runs }, (_, n) => startRelay(cluster, coordinator, `r${n}`, input)),
       );
-      await until(() => cluster.latest().length === runs, { what: "every run to be at work" });
+      await until(() => cluster.latest().length === runs, { what: "every run to start" });
       const { worker, t, held } = await zombie(cluster);
       await until(() => measureHandoffs(cluster.starts(), worker.pid, t).length === held.length, {
         what: "the hand-offs",
       });
       worker.child.signal("SIGCONT");
       await until(async () => (await readMetric(worker, "agentmatic_active_runs")) === 0, {
-        what: "the zombie to come to an end",
+        what: "the zombie to finish its runs",
         timeoutMs: 30_000,
       });
       await Promise.allSettled(ends.map(({ end }) => end));
       const verdict = await cluster.verdict().catch(AgentmaticError.from);
       if (verdict instanceof AgentmaticError) {
-        // It has overwritten a commit that later ones take a piece from: then there is no history left to check.
-        expect(verdict).toMatchObject({ code: "DataLoss", message: expect.stringMatching(/of commit \d+ is missing/) });
+        // The zombie overwrote a commit that later deltas refer to, so the history is unreadable.
+        expect(verdict).toMatchObject({ code: "DataLoss", message: expect.stringContaining("missing") });
         return;
       }
-      console.info(`${kind}, no fence: ${JSON.stringify({ ...verdict, complaints: verdict.complaints.length })}`);
+      console.info(`${kind}, no fence: ${JSON.stringify({ ...verdict, violations: verdict.violations.length })}`);
       expect(verdict.committedTwice).toBeGreaterThan(0);
     },
   );

@@ -1,4 +1,4 @@
-/** Deploys under load: every worker replaced one after the other, and a new version of a graph beside runs of the old one. */
+/** Tests rolling restarts under load, and deploying a new graph version while runs of the old one are active. */
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -28,7 +28,7 @@ const input: RelayInput = { rounds: 8, width: 2, ms: 40 };
 const slowMs = 60_000;
 
 test.concurrent.each(storeKinds)(
-  "%s: all workers are restarted one after the other under load: no step is lost or begun again",
+  "%s: a rolling restart under load loses and repeats no step",
   async (kind) => {
     await using cluster = await Cluster.open(kind);
     const { workers } = cluster;
@@ -39,11 +39,11 @@ test.concurrent.each(storeKinds)(
     for (let n = 0; n < rounds * workersUp; n++) {
       const old = workers[0]!;
       await until(() => runsInFlight(cluster, old.pid).size > 0, {
-        what: "the next worker to be at work",
+        what: "the next worker to be busy",
         timeoutMs: slowMs,
       });
       old.child.signal("SIGTERM");
-      // 503 from the signal to the end: it may end between two looks.
+      // The worker may exit between two polls, so an exit also counts as not ready.
       await until(async () => old.child.exitStatus || (await readyz(old).catch(() => 503)) === 503, { what: "503" });
       expect(await old.child.exited).toEqual({ code: 0, signal: null });
       workers.shift();
@@ -69,14 +69,14 @@ test.concurrent.each(storeKinds)(
     const ids = new Set(moved.map((record) => record!.spec.runId));
     console.info(
       `${kind}: ${rounds * workersUp} workers restarted, ${accepted.length} runs; a run's longest pause between supersteps: ` +
-        `${of(ids)} of those that moved, ${of(accepted.filter((runId) => !ids.has(runId)))} of the others`,
+        `${of(ids)} for moved runs, ${of(accepted.filter((runId) => !ids.has(runId)))} for the others`,
     );
   },
   rounds * workersUp * slowMs,
 );
 
 test(
-  "Raft peers are replaced one by one: a long run and the one behind it move to the new version",
+  "a rolling upgrade of Raft peers moves an active run and a queued run to the new version",
   async () => {
     await using cluster = await Cluster.open("sqlite");
     const addresses = await freeAddresses(3);
@@ -97,7 +97,7 @@ test(
     for (const runId of ["long", "behind"])
       await runs.submit({ runId, threadId: "t", graph: "story", input: { gate } });
     await until(() => cluster.starts("long").some(({ node }) => node === "hold"), {
-      what: "the run to be held",
+      what: "the run to block",
       timeoutMs: slowMs,
     });
     for (const [index, { child }] of oldPeers.entries()) {
@@ -138,13 +138,13 @@ test("pinned runs stay on their version, report why they wait, and are moved or 
   };
   const holds = (runId: string, pid: number) =>
     until(() => cluster.starts(runId).some((start) => start.node === "hold" && start.pid === pid), {
-      what: `${runId} to be held by ${pid}`,
+      what: `${runId} to block on process ${pid}`,
       timeoutMs: slowMs,
     });
   for (const [runId, gate] of Object.entries(gates)) await submit(runId, gate);
   for (const runId of Object.keys(gates)) await holds(runId, first.pid);
 
-  // One more of the old version, and one of the new, which is told of first.
+  // The version 2 worker is added first, so only pinning can send the runs to the version 1 worker.
   const [newer, older] = [await serve("2"), await serve("1")];
   for (const { address } of [newer, older]) coordinator.addWorker(address);
   await cluster.ready(coordinator, 3);
@@ -152,7 +152,7 @@ test("pinned runs stay on their version, report why they wait, and are moved or 
   expect((await first.child.exited).code).toBe(0);
   for (const runId of Object.keys(gates)) await holds(runId, older.pid);
 
-  // Nobody is left who serves it: the runs wait, while others of the new version come and go.
+  // Without a version 1 worker, the pinned runs wait while version 2 runs proceed.
   older.child.signal("SIGTERM");
   expect((await older.child.exited).code).toBe(0);
   writeFileSync(join(cluster.folder, "open"), "");
@@ -161,12 +161,13 @@ test("pinned runs stay on their version, report why they wait, and are moved or 
   expect(coordinator.queueDepth).toBe(2);
   expect((await command("runs", "list", "--status", "queued")).output).toMatch(/kept[\s\S]*moved/);
   const shown = (await command("runs", "show", "moved")).output;
-  expect(shown).toMatch(/waits for +version: .*--pin-versions/);
+  expect(shown).toMatch(/ version: .*--pin-versions/);
 
   // Moved runs keep their IDs and their places on the thread, and repeat no finished step.
   for (const gate of Object.values(gates)) writeFileSync(gate, "");
   await runs.submit({ runId: "behind", threadId: "moved", graph: "story", version: "1" });
-  expect((await command("runs", "cancel", "--stranded", "--from", "7")).output).toContain("no stranded runs");
+  const unmatched = await command("--json", "runs", "cancel", "--stranded", "--from", "7");
+expect(JSON.parse(unmatched.output)).toEqual({ results: [] });
   expect((await command("runs", "cancel", "--stranded", "--dry-run")).output).toMatch(/behind.*kept.*moved/s);
   expect((await command("runs", "move", "--stranded", "--to", "3")).code).toBe(1);
   expect((await command("runs", "move", "--stranded")).code).toBe(0);

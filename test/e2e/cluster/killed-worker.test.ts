@@ -34,7 +34,7 @@ interface Kill {
 }
 
 test.each(storeKinds)(
-  `%s: ${kills} workers killed with SIGKILL in the middle of runs: nothing lost, nothing twice`,
+  `%s: loses no run and repeats no finished step when ${kills} busy workers get SIGKILL`,
   (kind) =>
     replayable(async (random) => {
       cluster = await Cluster.open(kind);
@@ -53,7 +53,7 @@ test.each(storeKinds)(
       let replacing: Promise<unknown> = Promise.resolve();
       while (done.length < kills || (!showsEnough(done) && done.length < 5 * kills)) {
         const victim = await until(() => workers.length > workersMin && pick(random), {
-          what: "a worker in the middle of runs, and others beside it",
+          what: "a busy worker and enough spare workers",
           timeoutMs: 90_000,
           everyMs: 5,
         });
@@ -61,7 +61,7 @@ test.each(storeKinds)(
         await victim.child.kill();
         await cluster.recordStoredTasks(victim.pid);
         workers.splice(workers.indexOf(victim), 1);
-        // At the same address: the coordinator finds the new process by itself.
+        // The replacement uses the same address, so the coordinator reconnects to it.
         replacing = replacing.then(() => cluster.startWorker({ listen: victim.address }));
       }
       await load.stop();
@@ -80,27 +80,27 @@ test.each(storeKinds)(
 );
 
 /**
- * A kill finds supersteps half done, sooner or later: else nothing was shown of finished tasks that are not begun again. And
- * not each one has a hand-off to be timed.
+ * At least one kill must hit a half-finished superstep, or the test proves nothing about finished tasks. A long run
+ * also needs enough kills that caused a hand-off.
  */
 function showsEnough(done: readonly Kill[]): boolean {
   return cluster.found.length > 0 && (!long || handoffsOf(done).length >= timedKillsMin);
 }
 
-/** Milliseconds of each run's hand-off, for each kill that had any. */
+/** Returns the hand-off latencies in milliseconds, grouped by kill. */
 function handoffsOf(done: readonly Kill[]): number[][] {
   const starts = cluster.starts();
   return done.map(({ t, victim }) => measureHandoffs(starts, victim.pid, t)).filter((spans) => spans.length > 0);
 }
 
-/** A worker that is executing nodes of several runs right now. */
+/** Picks a random worker and returns it if it is executing several runs. */
 function pick(random: () => number): WorkerProcess | undefined {
   const { workers } = cluster;
   const victim = workers[Math.floor(random() * workers.length)]!;
   return runsInFlight(cluster, victim.pid).size >= 2 ? victim : undefined;
 }
 
-/** A run has one attempt more for each of its workers that was killed, and none for any other reason. */
+/** Asserts that every additional attempt was caused by a killed worker. */
 async function expectAttempts(done: readonly Kill[]): Promise<void> {
   const killed = new Map(done.map(({ victim }) => [victim.id, victim.pid]));
   const starts = Map.groupBy(cluster.starts(), ({ runId }) => runId);
@@ -110,13 +110,13 @@ async function expectAttempts(done: readonly Kill[]): Promise<void> {
     const lost = history.map(({ worker }) => worker).filter((worker) => worker !== "");
     expect(
       lost.filter((worker) => !killed.has(worker)),
-      `${runId}: workers that lost it and were not killed`,
+      `${runId}: hand-offs from live workers`,
     ).toEqual([]);
     expect(
       history.filter(({ reason }) => reason !== "lost"),
       runId,
     ).toEqual([]);
-    // By the witness: every process but the last was killed.
+    // The execution log must agree: every attempt but the last ran in a killed process.
     for (const start of starts.get(runId) ?? []) {
       expect(start.attempt, runId).toBeLessThanOrEqual(attempt);
       if (start.attempt < attempt) expect([...killed.values()], runId).toContain(start.pid);
@@ -129,7 +129,7 @@ function report(kind: string, done: readonly Kill[]): void {
   const runs = computePercentiles(byKill.flat());
   const slowest = computePercentiles(byKill.map((spans) => Math.max(...spans)));
   console.info(
-    `${kind}: ${done.length} kills among ${cluster.accepted.length} runs, ${cluster.found.length} tasks were stored beside unfinished ones; from a kill to the next superstep begun elsewhere: ` +
+    `${kind}: ${done.length} kills, ${cluster.accepted.length} runs, ${cluster.found.length} tasks with pending writes; hand-off latency: ` +
       `${formatPercentiles(runs)}; the slowest of each kill: ${formatPercentiles(slowest)}`,
   );
   if (!long) return;

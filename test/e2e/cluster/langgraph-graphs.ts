@@ -12,16 +12,16 @@ const State = Annotation.Root({
   holdAt: Annotation<number>(),
   gate: Annotation<string>(),
   /** The file that logs the start and end of each step. */
-  witness: Annotation<string>(),
+  logFile: Annotation<string>(),
 });
 
 /** Counts up to `to`, emitting a custom event at each step. */
 const counter = new StateGraph(State)
-  .addNode("step", async ({ n = 0, holdAt, gate, witness }, config: LangGraphRunnableConfig) => {
-    appendFileSync(witness, `start ${n + 1} ${process.pid}\n`);
+  .addNode("step", async ({ n = 0, holdAt, gate, logFile }, config: LangGraphRunnableConfig) => {
+    appendFileSync(logFile, `start ${n + 1} ${process.pid}\n`);
     config.writer?.({ step: n + 1 });
     while (n + 1 === holdAt && !existsSync(gate)) await sleep(10, undefined, { signal: config.signal ?? undefined });
-    appendFileSync(witness, `end ${n + 1} ${process.pid}\n`);
+    appendFileSync(logFile, `end ${n + 1} ${process.pid}\n`);
     return { n: n + 1, log: [`${n + 1}`] };
   })
   .addEdge(START, "step")

@@ -1,4 +1,4 @@
-/** LangGraph.js graphs on real workers: streamed, asked, killed in the middle, drained. */
+/** Runs LangGraph.js graphs on real worker processes. */
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Command } from "@langchain/langgraph";
@@ -18,7 +18,6 @@ function bound(cluster: Cluster, coordinator: Coordinator, name: keyof typeof co
   return fromLangGraph(compiled[name], { name, checkpointer: cluster.saver, cluster: { runner: () => coordinator } });
 }
 
-/** What the nodes said that they did. */
 function witnessed(file: string): { what: string; step: number; pid: number }[] {
   if (!existsSync(file)) return [];
   const lines = readFileSync(file, "utf8").trim().split("\n");
@@ -29,13 +28,13 @@ function witnessed(file: string): { what: string; step: number; pid: number }[] 
 }
 
 describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
-  test("streams, asks in two places and is answered by id", async () => {
+  test("streams events and resumes parallel interrupts by ID", async () => {
     await using cluster = await Cluster.open(kind);
     const { address } = await cluster.startWorker({ graphs });
     const coordinator = cluster.coordinator([address]);
     await cluster.ready(coordinator, 1);
     const counter = bound(cluster, coordinator, "counter");
-    const input = { n: 0, to: 3, witness: join(cluster.folder, "w") };
+    const input = { n: 0, to: 3, logFile: join(cluster.folder, "w") };
     const streamMode = ["values", "updates", "custom"];
     const parts: [string, Record<string, unknown>][] = [];
     for await (const part of counter.stream(input, { threadId: "s", streamMode })) parts.push(part as never);
@@ -57,46 +56,46 @@ describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
     expect((await compiled.asker.getState(config)).values.log).toEqual(told.log);
   });
 
-  test("a worker that is killed in the middle is followed by one that goes on from LangGraph's last checkpoint", async () => {
+  test("resumes from LangGraph's last checkpoint after a worker is killed", async () => {
     await using cluster = await Cluster.open(kind);
     const [a, b] = await cluster.startWorkers(2, { graphs });
     const coordinator = cluster.coordinator([a!.address, b!.address]);
     await cluster.ready(coordinator, 2);
-    const [gate, witness] = [join(cluster.folder, "gate"), join(cluster.folder, "w")];
+    const [gate, logFile] = [join(cluster.folder, "gate"), join(cluster.folder, "w")];
     const running = bound(cluster, coordinator, "counter").invoke(
-      { n: 0, to, holdAt, gate, witness },
+      { n: 0, to, holdAt, gate, logFile },
       { threadId: "k" },
     );
     const { pid } = await until(
-      () => witnessed(witness).find(({ what, step }) => what === "start" && step === holdAt),
+      () => witnessed(logFile).find(({ what, step }) => what === "start" && step === holdAt),
       {
-        what: "the step to hold in",
+        what: "the blocking step",
         timeoutMs: 60_000,
       },
     );
     await cluster.workers.find((worker) => worker.pid === pid)!.child.kill();
     writeFileSync(gate, "");
     expect(await running).toMatchObject({ n: to, log: numbers });
-    const seen = witnessed(witness);
-    // No step that had ended began again; the one in the middle did, elsewhere.
+    const seen = witnessed(logFile);
+    // Only the step that was in flight is repeated, on the other worker.
     expect(seen.filter(({ what }) => what === "end").map(({ step }) => `${step}`)).toEqual(numbers);
     const starts = seen.filter(({ what }) => what === "start");
     expect(starts.filter(({ step }) => step === holdAt).map((start) => start.pid === pid)).toEqual([true, false]);
     expect(starts).toHaveLength(to + 1);
   });
 
-  test("a worker that was frozen in the middle changes nothing when it thaws", async () => {
+  test("ignores the writes of a frozen worker after it resumes", async () => {
     await using cluster = await Cluster.open(kind);
     const [a, b] = await cluster.startWorkers(2, { graphs, leaseMs: 1_500 });
     const coordinator = cluster.coordinator([a!.address, b!.address]);
     await cluster.ready(coordinator, 2);
-    const [gate, witness] = [join(cluster.folder, "gate"), join(cluster.folder, "w")];
+    const [gate, logFile] = [join(cluster.folder, "gate"), join(cluster.folder, "w")];
     const graph = bound(cluster, coordinator, "counter");
-    const running = graph.invoke({ n: 0, to, holdAt, gate, witness }, { threadId: "f" });
+    const running = graph.invoke({ n: 0, to, holdAt, gate, logFile }, { threadId: "f" });
     const { pid } = await until(
-      () => witnessed(witness).find(({ what, step }) => what === "start" && step === holdAt),
+      () => witnessed(logFile).find(({ what, step }) => what === "start" && step === holdAt),
       {
-        what: "the step to hold in",
+        what: "the blocking step",
         timeoutMs: 60_000,
       },
     );
@@ -109,26 +108,26 @@ describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
       what: "the frozen worker to be back",
       timeoutMs: 60_000,
     });
-    // Whatever it still did there, the thread is what the other has made of it.
-    expect(await graph.invoke({ n: 0, to: 2, witness }, { threadId: "f" })).toMatchObject({
+    // The thread must contain only the new owner's writes.
+    expect(await graph.invoke({ n: 0, to: 2, logFile }, { threadId: "f" })).toMatchObject({
       log: [...numbers, "1", "2"],
     });
-    const others = witnessed(witness).filter((line) => line.what === "end" && line.step > holdAt);
+    const others = witnessed(logFile).filter((line) => line.what === "end" && line.step > holdAt);
     expect(others.map((line) => line.pid)).not.toContain(pid);
   });
 
-  test("a worker that is stopped hands the run over at LangGraph's next superstep, and no step runs twice", async () => {
+  test("hands off at the next superstep on SIGTERM without repeating a step", async () => {
     await using cluster = await Cluster.open(kind);
     const [a, b] = await cluster.startWorkers(2, { graphs });
     const coordinator = cluster.coordinator([a!.address]);
     await cluster.ready(coordinator, 1);
-    const [gate, witness] = [join(cluster.folder, "gate"), join(cluster.folder, "w")];
+    const [gate, logFile] = [join(cluster.folder, "gate"), join(cluster.folder, "w")];
     const running = bound(cluster, coordinator, "counter").invoke(
-      { n: 0, to, holdAt, gate, witness },
+      { n: 0, to, holdAt, gate, logFile },
       { threadId: "d", runId: "run-d" },
     );
-    await until(() => witnessed(witness).some(({ what, step }) => what === "start" && step === holdAt), {
-      what: "the step to hold in",
+    await until(() => witnessed(logFile).some(({ what, step }) => what === "start" && step === holdAt), {
+      what: "the blocking step",
       timeoutMs: 60_000,
     });
     coordinator.addWorker(b!.address);
@@ -138,7 +137,7 @@ describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
     writeFileSync(gate, "");
     expect(await running).toMatchObject({ n: to, log: numbers });
     expect(await a!.child.exited).toEqual({ code: 0, signal: null });
-    const starts = witnessed(witness).filter(({ what }) => what === "start");
+    const starts = witnessed(logFile).filter(({ what }) => what === "start");
     expect(starts.map(({ step }) => `${step}`)).toEqual(numbers);
     expect(starts.map(({ pid }) => (pid === a!.pid ? "a" : "b")).join("")).toMatch(/^a{6,}b+$/);
     const { state } = (await cluster.saver.getRun("run-d"))!;

@@ -1,6 +1,6 @@
 /**
- * What a coordinator and a worker hold does not grow with the runs and supersteps that they have seen. Both are in this
- * process, where the heap can be measured, and speak over a real connection.
+ * Checks the coordinator and worker for memory leaks. Both run in this process so that the heap can be measured, and
+ * they communicate over a real connection.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -26,10 +26,10 @@ import { bindGraph } from "./support/bind-graph.ts";
 const long = process.env.AGENTMATIC_TEST_LONG === "1";
 const runs = long ? 1_000_000 : 4_000;
 const supersteps = long ? 198_000 : 3_000;
-/** Runs at once, each lane on a thread of its own that is deleted from time to time: the store is not to grow either. */
+/** The number of concurrent runs. Each lane deletes its thread regularly so that the store does not grow. */
 const lanes = 16;
 const runsPerThread = 50;
-/** A record or an event that is kept of each is more; few runs and supersteps have all that is compiled late on their account. */
+/** Leaking one record or event per iteration exceeds this. Short runs need slack for late JIT compilation. */
 const bytesMax = long ? 4 : 250;
 
 const heapBytes = async () => (await retainedMemory()).heapUsed;
@@ -62,7 +62,7 @@ async function cluster(saver: Saver) {
   return { coordinator: config.coordinator(saver), close };
 }
 
-/** Bytes for each of `count` between the second measurement and the last: the first is from before all is warm. */
+/** Returns the heap growth in bytes per iteration. The first measurement is skipped as warm-up. */
 function slope(bytes: readonly number[], count: number): number {
   const growth = (bytes.at(-1)! - bytes[1]!) / ((count * (bytes.length - 2)) / (bytes.length - 1));
   const shown = bytes.map((each) => (each / 1_000_000).toFixed(2)).join(", ");
@@ -70,7 +70,7 @@ function slope(bytes: readonly number[], count: number): number {
   return growth;
 }
 
-test(`over ${runs} runs`, { timeout: long ? 7_200_000 : 120_000 }, async () => {
+test(`the heap does not grow over ${runs} runs`, { timeout: long ? 7_200_000 : 120_000 }, async () => {
   const saver = new MemorySaver();
   const { coordinator, close } = await cluster(saver);
   const graph = bindGraph(trivial, coordinator, saver);
@@ -92,7 +92,7 @@ test(`over ${runs} runs`, { timeout: long ? 7_200_000 : 120_000 }, async () => {
   await close();
 });
 
-test(`over ${supersteps} supersteps of a run`, { timeout: long ? 7_200_000 : 120_000 }, async () => {
+test(`the heap does not grow over ${supersteps} supersteps of one run`, { timeout: long ? 7_200_000 : 120_000 }, async () => {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-memory-"));
   const saver = SqliteSaver.fromUrl(`sqlite://${folder}/store.db`);
   const { coordinator, close } = await cluster(saver);

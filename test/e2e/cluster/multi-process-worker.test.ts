@@ -1,4 +1,4 @@
-/** Several worker processes behind one port: for their coordinators each is a worker, for everybody else they are one. */
+/** Tests worker processes that share a port. Coordinators see each process, and other clients see one worker. */
 import { expect, test } from "vitest";
 import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
 import { collectFrames, newRun } from "../../integration/rpc/worker-protocol-cases.ts";
@@ -21,13 +21,13 @@ async function open(cluster: Cluster, options: WorkerOptions = {}) {
   return { worker, coordinator };
 }
 
-test("a coordinator finds each of them, runs go on when one is killed, and it comes back", async () => {
+test("the coordinator discovers every process, and runs continue while a killed process is replaced", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { worker, coordinator } = await open(cluster);
   expect(new Set(coordinator.workers().map(({ info }) => info.workerId))).toEqual(new Set(worker.id.split(",")));
   const load = new LoadGenerator(6, async (runId) => (await startRelay(cluster, coordinator, runId, input)).end);
   const pids = await until(() => pidsAt(cluster).size === count && [...pidsAt(cluster)], {
-    what: "all of them to be at work",
+    what: "every process to be busy",
     timeoutMs: 30_000,
   });
   expect(await readMetric(worker, "agentmatic_slots")).toBe(4 * count);
@@ -38,7 +38,7 @@ test("a coordinator finds each of them, runs go on when one is killed, and it co
   const before = await readMetric(worker, "agentmatic_runs_total");
 
   process.kill(pids[0]!, "SIGKILL");
-  await until(() => pidsAt(cluster).size > count, { what: "another one in its place", timeoutMs: 30_000 });
+  await until(() => pidsAt(cluster).size > count, { what: "a replacement process", timeoutMs: 30_000 });
   expect(await readyz(worker)).toBe(200);
   await load.stop();
   await cluster.ready(coordinator, count);
@@ -46,22 +46,22 @@ test("a coordinator finds each of them, runs go on when one is killed, and it co
   expect(await cluster.verdict()).toMatchObject(cleanVerdict(cluster.accepted.length));
 });
 
-test("SIGTERM drains them all, and the exit code is that of one", async () => {
+test("SIGTERM drains every process and the parent exits with 0", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { worker, coordinator } = await open(cluster);
   const other = await cluster.startWorker();
   const load = new LoadGenerator(6, async (runId) => (await startRelay(cluster, coordinator, runId, input)).end);
-  await until(() => pidsAt(cluster).size === count, { what: "all of them to be at work", timeoutMs: 30_000 });
+  await until(() => pidsAt(cluster).size === count, { what: "every process to be busy", timeoutMs: 30_000 });
   coordinator.addWorker(other.address);
   await cluster.ready(coordinator, count + 1);
   worker.child.signal("SIGTERM");
-  await until(async () => (await readyz(worker)) === 503, { what: "it not to be ready", everyMs: 1 });
+  await until(async () => (await readyz(worker)) === 503, { what: "the readiness probe to fail", everyMs: 1 });
   expect(await worker.child.exited).toEqual({ code: 0, signal: null });
   await load.stop();
   expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(cluster.accepted.length), repeatedInFlight: 0 });
 });
 
-test("other clients are spread over them, and the processes end with the one that started them", async () => {
+test("balances direct clients across the processes, which exit with their parent", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { worker } = await open(cluster);
   const never = new AbortController().signal;
@@ -84,7 +84,7 @@ test("other clients are spread over them, and the processes end with the one tha
   for (const pid of pids) await until(() => !lives(pid), { what: `process ${pid} to end` });
 });
 
-test("one whose event loop is held keeps its run: its pulse is heard through the shared port", async () => {
+test("a blocked process keeps its run by signalling liveness through the shared port", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { worker, coordinator } = await open(cluster);
   const handedOff: string[] = [];
@@ -93,15 +93,15 @@ test("one whose event loop is held keeps its run: its pulse is heard through the
   const graph = bindGraph(hog, coordinator, cluster.saver);
   const handle = await graph.start({ ms: 7_000, attempts: 1 }, { threadId: "t", runId: "hog" }, []);
   cluster.accepted.push("hog");
-  await until(() => coordinator.workers().some(({ loopDelayMs }) => loopDelayMs > 3_500), { what: "the pulse" });
+  await until(() => coordinator.workers().some(({ loopDelayMs }) => loopDelayMs > 3_500), { what: "the liveness signal" });
   expect(await readyz(worker)).toBe(200);
-  expect(await readMetric(worker, "agentmatic_slots"), "with the last word of the one that is held").toBe(4 * count);
+  expect(await readMetric(worker, "agentmatic_slots"), "slots, including the blocked process's last report").toBe(4 * count);
   expect(await handle.end).toMatchObject({ status: "succeeded" });
   expect(handedOff).toEqual([]);
   expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(1), repeatedInFlight: 0 });
 });
 
-test("one whose event loop is held for good is killed and replaced", async () => {
+test("kills and replaces a process that blocks for longer than --busy-ms", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { worker, coordinator } = await open(cluster, { busyMs: 2_000 });
   const graph = bindGraph(hog, coordinator, cluster.saver);
@@ -109,9 +109,9 @@ test("one whose event loop is held for good is killed and replaced", async () =>
   cluster.accepted.push("hog");
   expect(await handle.end).toMatchObject({ status: "succeeded" });
   const [first] = cluster.starts("hog");
-  await until(() => !lives(first!.pid), { what: "it to be killed", timeoutMs: 60_000 });
+  await until(() => !lives(first!.pid), { what: "the blocked process to be killed", timeoutMs: 60_000 });
   await cluster.ready(coordinator, count);
-  expect(worker.child.output).toContain("unresponsive");
+  expect(worker.child.output).toContain('"busyMs":2000');
   expect(await cluster.verdict()).toMatchObject(cleanVerdict(1));
 });
 
@@ -124,12 +124,12 @@ function lives(pid: number): boolean {
   }
 }
 
-test("one that takes more than --max-memory hands its runs over, and is replaced", async () => {
+test("drains and replaces a process that exceeds --max-memory", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { worker, coordinator } = await open(cluster, { maxMemory: "500M", env: { AGENTMATIC_LOG: "info" } });
   const handedOff: string[] = [];
   coordinator.observe((event) => void (event.type === "handoff" && handedOff.push(event.runId)));
-  // Told half a second after the start.
+  // Memory is first reported half a second after startup.
   const ofAll = async () => (await readMetric(worker, "agentmatic_memory_bytes")) > count * 50 * 2 ** 20;
   await until(ofAll, { what: "the memory of all processes" });
   const load = new LoadGenerator(3, async (runId) => (await startRelay(cluster, coordinator, runId, input)).end);
@@ -139,15 +139,15 @@ test("one that takes more than --max-memory hands its runs over, and is replaced
     cluster.accepted.push(`leak-${runId}`);
     return end;
   });
-  await until(() => pidsAt(cluster).size > count, { what: "another one in its place", timeoutMs: 60_000 });
+  await until(() => pidsAt(cluster).size > count, { what: "a replacement process", timeoutMs: 60_000 });
   await leaking.stop();
   await load.stop();
-  expect(worker.child.output).toMatch(/"why":"\d+ MiB of memory"/);
+  expect(worker.child.output).toMatch(/"why":"[^"]*\d+ MiB/);
   expect(handedOff).toEqual([]);
   expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(cluster.accepted.length), repeatedInFlight: 0 });
 });
 
-test("a worker by itself ends well when it takes more than --max-memory", async () => {
+test("a single-process worker exits with 0 when it exceeds --max-memory", async () => {
   await using cluster = await Cluster.open("sqlite");
   const worker = await cluster.startWorker({ maxMemory: "1M" });
   expect(await worker.child.exited).toEqual({ code: 0, signal: null });

@@ -1,4 +1,6 @@
-/** Links between coordinator and workers that break, stall and come back (docs/internals/protocol.md, P3, P14, P16). */
+/**
+ * Breaks and stalls the connections between a coordinator and its workers (docs/internals/protocol.md, P3, P14, P16).
+ */
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
 import { replayable } from "../../support/seed.ts";
@@ -12,17 +14,17 @@ import { TcpProxy } from "./support/tcp-proxy.ts";
 const troubles = ["cut", "reset", "stall", "refuse"] as const;
 const long = process.env.AGENTMATIC_TEST_LONG === "1";
 const strikes = long ? 200 : 24;
-/** Now shorter, now longer than the silence limit. */
+/** A fault may be shorter or longer than the heartbeat timeout. */
 const troubleMsMax = 2_000;
 const calmMsMax = 400;
 const silentMs = 1_000;
 const lanes = 8;
-/** Longer than the silence limit: a run whose link stalls is not over when that is noticed. */
+/** Runs outlast the heartbeat timeout, so they are still active when a stall is detected. */
 const input = { rounds: 16, width: 2, ms: 40 };
 
 describe.concurrent("network", () => {
   test.each(storeKinds)(
-    "%s: no run is lost and no step committed twice over links that break at random",
+    "%s: loses no run and commits no step twice under random connection faults",
     (kind) =>
       replayable(async (random, seed) => {
         console.info(`${kind}: seed ${seed}`);
@@ -41,8 +43,8 @@ describe.concurrent("network", () => {
           streams.push(stream);
           await stream.done;
         });
-        // One that is sure to last too long for a worker with runs; the others are up to chance.
-        await until(() => runsInFlight(cluster, workers[0]!.pid).size > 0, { what: "the first worker to be at work" });
+        // The first stall always exceeds the timeout, which guarantees a hand-off. The other faults are random.
+        await until(() => runsInFlight(cluster, workers[0]!.pid).size > 0, { what: "the first worker to be busy" });
         wires[0]!.stall(true);
         await sleep(1.5 * silentMs);
         wires[0]!.stall(false);

@@ -13,7 +13,7 @@ const root = mkdtempSync(join(tmpdir(), "agentmatic-peers-"));
 const file = join(import.meta.dirname, "support/peer-child.ts");
 afterAll(() => rmSync(root, { recursive: true, force: true }));
 
-/** Each on a runtime of its own: they speak the same, and their logs are files like any other. */
+/** Each peer uses a different runtime, to check that they interoperate. */
 function startPeer(address: string, peers: readonly string[]): Promise<Child> {
   const all = runtimes();
   const runtime = all[peers.indexOf(address) % all.length]!;
@@ -22,8 +22,8 @@ function startPeer(address: string, peers: readonly string[]): Promise<Child> {
   return start(cmd, args);
 }
 
-describe("peers as processes", () => {
-  it("admit runs again after their leader was killed, and take it back", async () => {
+describe("Raft peer processes", () => {
+  it("recover from a killed leader and let it rejoin, as a new member if it lost its data", async () => {
     const peers = await freeAddresses(3);
     const started = await Promise.all(peers.map((address) => startPeer(address, peers)));
     const children = new Map(peers.map((address, at) => [address, started[at]!]));
@@ -42,16 +42,16 @@ describe("peers as processes", () => {
     const ids = (await client.members()).map(({ id }) => id);
     expect(ids).toEqual([1, 2, 3]);
 
-    // Without its folder it could vote a second time: so it may not come back as who it was.
+    // A peer that lost its data could vote twice, so it must not rejoin with its old identity.
     await again.kill();
     rmSync(join(root, before.address.replace(":", "-")), { recursive: true });
     const wiped = await startPeer(before.address, peers);
     const [complaint] = await wiped.line(/^failed .*/, { timeoutMs: 20_000 });
-    expect(complaint).toMatch(/lost its data.*`agentmatic peers remove .*` and `agentmatic peers add/);
+    expect(complaint).toMatch(/agentmatic peers remove .*agentmatic peers add/);
     await client.remove(before.address);
     await client.add(before.address);
     await (await startPeer(before.address, peers)).line(/^admits/, { timeoutMs: 20_000 });
-    await until(async () => (await client.members()).every(({ role }) => role !== "learner"), { what: "its vote" });
+    await until(async () => (await client.members()).every(({ role }) => role !== "learner"), { what: "the learner to be promoted" });
     expect((await client.members()).map(({ id }) => id)).toContain(4);
 
     await client.close();

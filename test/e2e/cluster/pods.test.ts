@@ -1,4 +1,7 @@
-/** The pods of deploy/kubernetes as processes: with exactly their commands, ports, probes, variables and read-only disks. */
+/**
+ * Runs the pods of deploy/kubernetes as processes, with their exact commands, ports, probes, variables and read-only
+ * filesystems.
+ */
 import { mkdir, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -14,14 +17,14 @@ import { canIsolate } from "./support/virtual-network.ts";
 
 const root = join(import.meta.dirname, "../../..");
 const readyMsMax = 90_000;
-/** Three pods are six processes one after the other, and one of them comes twice. */
+/** Three pods start six processes, and one pod is then restarted. */
 const podsMsMax = 300_000;
 const input = { rounds: 2, width: 2, ms: 5 };
 const { sum } = relayResult(input);
 const token = "as-long-as-a-token-has-to-be";
 const region = "eu-west-1";
 
-/** Makes everything read-only but the folders that follow, knows the names of the other pods, and becomes the command. */
+/** Mounts the pods' hosts file, makes everything except the listed folders read-only, and runs the command. */
 const confined = `
 mount --bind "$1" /etc/hosts; shift
 while [ "$1" != -- ]; do mount --bind "$1" "$1"; shift; done; shift
@@ -50,7 +53,7 @@ class Pods implements AsyncDisposable {
     return new Pods(cluster, ground, spec, names);
   }
 
-  /** Its first containers to their ends, then the worker, until all of its probes are content. */
+  /** Runs the init containers, starts the worker and waits until all of its probes pass. */
   async start(name: string): Promise<Child> {
     for (const container of this.#spec.initContainers) {
       const child = await this.#run(name, container);
@@ -59,13 +62,13 @@ class Pods implements AsyncDisposable {
     const worker = this.#spec.containers[0]!;
     const child = await this.#run(name, worker);
     for (const probe of [worker.startupProbe!, worker.livenessProbe!, worker.readinessProbe!]) {
-      const what = `${name} to answer ${probe.httpGet.path}; it wrote: ${child.output}`;
+      const what = () => `${name} to pass ${probe.httpGet.path}. Output: ${child.output}`;
       await until(async () => (await this.probe(name, probe)) === 200, { what, timeoutMs: readyMsMax, everyMs: 100 });
     }
     return child;
   }
 
-  /** Where this process reaches the port of a pod. */
+  /** Returns the local address that forwards to a pod's port. */
   reach(name: string, port: number): string {
     const { machines } = this.ground;
     return machines!.wire(`${machines!.hosts[this.#names.indexOf(name)]}:${port}`).address;
@@ -77,7 +80,7 @@ class Pods implements AsyncDisposable {
 
   async #run(name: string, { args, env, volumeMounts = [] }: Container): Promise<Child> {
     const { folder, url } = this.cluster;
-    // As docs/operations/kubernetes.md has them made.
+    // These match the secrets created in docs/operations/kubernetes.md.
     const secrets: Readonly<Record<string, string>> = {
       "agentmatic-store/url": this.ground.inside(url),
       "agentmatic-tokens/token": token,
@@ -87,7 +90,7 @@ class Pods implements AsyncDisposable {
       "metadata.name": name,
       "metadata.labels['topology.kubernetes.io/region']": region,
     };
-    // A volume is a folder of the test's; elsewhere nothing can be written.
+    // Each volume is a temporary folder, and nothing else is writable.
     const volumes = new Map(volumeMounts.map(({ mountPath }) => [mountPath, join(folder, name, mountPath)]));
     for (const volume of volumes.values()) await mkdir(volume, { recursive: true });
     for (const { name: mounted, mountPath } of volumeMounts) {
@@ -99,7 +102,7 @@ class Pods implements AsyncDisposable {
     const values = env.map(({ name: variable, value, valueFrom }) => {
       const { secretKeyRef: { name: secret, key } = {}, fieldRef } = valueFrom ?? {};
       const given = value ?? fields[fieldRef?.fieldPath ?? ""] ?? secrets[`${secret}/${key}`];
-      if (given === undefined) throw new Error(`nothing gives ${variable} its value`);
+      if (given === undefined) throw new Error(`No value, field or secret is defined for ${variable}.`);
       const [volume, own] = [...volumes].find(([mountPath]) => given.startsWith(`${mountPath}/`)) ?? ["", ""];
       return [variable, own + given.slice(volume.length)] as const;
     });
@@ -114,7 +117,7 @@ class Pods implements AsyncDisposable {
     const command = [process.execPath, join(root, "bin", "agentmatic-worker.ts"), ...given];
     const child = await start(program, [...by, join(folder, "hosts"), ...volumes.values(), "--", ...command], {
       env: {
-        // As the image sets it.
+        // The image sets this variable.
         AGENTMATIC_GRAPHS: join(import.meta.dirname, "graphs.ts"),
         NODE_NO_WARNINGS: "1",
         NODE_COMPILE_CACHE: join(tmpdir(), "agentmatic-compile-cache"),
@@ -134,7 +137,7 @@ class Pods implements AsyncDisposable {
 
 describe.runIf(canIsolate)("pods", () => {
   test(
-    "workers: one starts as its manifest says, executes a run, and ends within its grace period",
+    "a worker pod starts from its manifest, executes a run and exits cleanly on SIGTERM",
     async () => {
       const spec = podOf(kustomize("overlays/workers"));
       await using pods = await Pods.open(spec, ["agentmatic-worker-a"]);
@@ -152,7 +155,7 @@ describe.runIf(canIsolate)("pods", () => {
   );
 
   test(
-    "peers: three find each other by their names and execute a run; one is replaced and has its folder again",
+    "three peer pods discover each other by name and keep executing runs while one restarts on its volume",
     async () => {
       const manifests = kustomize("overlays/peers");
       const names = [0, 1, 2].map((index) => `agentmatic-worker-${index}`);

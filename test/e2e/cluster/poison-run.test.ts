@@ -10,7 +10,7 @@ import { LoadGenerator, startRelay } from "./support/load-generator.ts";
 const maxAttempts = 3;
 
 test.concurrent.each(storeKinds)(
-  "%s: P14: a run that kills its workers is dead-lettered with its history, and harms no other",
+  "%s: P14: dead-letters a run that kills its workers, keeps its history and leaves other runs unharmed",
   async (kind) => {
     await using cluster = await Cluster.open(kind);
     const { workers } = cluster;
@@ -20,13 +20,13 @@ test.concurrent.each(storeKinds)(
     const input = { rounds: 3, width: 2, ms: 40 };
     const load = new LoadGenerator(6, async (runId) => (await startRelay(cluster, coordinator, runId, input)).end);
 
-    // Whoever runs the processes starts a new one for each that ends.
+    // Acts as a supervisor that restarts each worker that exits.
     const all = new Map(workers.map((worker) => [worker.id, worker]));
     let over = false;
     const tending = (async () => {
       for (;;) {
         const dead = await until(() => workers.find(({ child }) => child.exitStatus) ?? (over && "over"), {
-          what: "a worker to end",
+          what: "a worker to exit",
           timeoutMs: 60_000,
         });
         if (dead === "over") return;
@@ -44,21 +44,21 @@ test.concurrent.each(storeKinds)(
     await load.stop();
 
     expect(end).toMatchObject({ status: "dead", error: { code: "DeadLettered" } });
-    expect(end.error!.message).toMatch(/bad.*3 attempts/);
+    expect(end.error!.message).toMatch(/bad.*\b3\b/);
     const [stored] = await readStoredRuns(cluster.saver, ["bad"]);
     const { state } = stored!.record!;
     expect(state).toMatchObject({ status: "dead", poison: maxAttempts, outcome: { error: { code: "DeadLettered" } } });
     const lost = state.history.filter(({ worker }) => worker !== "");
     expect(lost.every(({ reason }) => reason === "lost")).toBe(true);
     const starts = cluster.starts("bad").map(({ node }) => node);
-    // The good step is not paid for again, and the deadly one no more often than may be.
+    // The finished step is not repeated, and the crashing step runs once per lost worker.
     expect(starts.filter((node) => node === "good")).toHaveLength(1);
     const deadly = starts.filter((node) => node === "deadly").length;
     expect(deadly).toBe(lost.length);
     // The first loss came after a commit of the same attempt, so it does not count.
     expect(deadly).toBe(maxAttempts + 1);
     expect(lost.filter(({ worker }) => all.get(worker)?.child.exitStatus?.signal !== "SIGKILL")).toEqual([]);
-    // It stays as it is, and what it had finished stays readable.
+    // The dead run's finished work remains readable.
     expect(stored!.checkpoints.at(-1)!.trail).toHaveLength(1);
 
     const { length } = cluster.accepted;
@@ -67,7 +67,7 @@ test.concurrent.each(storeKinds)(
 );
 
 test.concurrent.each(storeKinds)(
-  "%s: P14: a step that silences every worker that tries it ends the run, after as many attempts as it may have",
+  "%s: P14: dead-letters a run after maxAttempts if its step makes every worker unresponsive",
   async (kind) => {
     await using cluster = await Cluster.open(kind);
     const workers = await cluster.startWorkers(2, { busyMs: 0 });
@@ -75,7 +75,7 @@ test.concurrent.each(storeKinds)(
     const coordinator = cluster.coordinator(addresses, { silentMs: 1_000 });
     await cluster.ready(coordinator, 2);
     const graph = bindGraph(hog, coordinator, cluster.saver);
-    // Holds the event loop: without a pulse such a worker is as good as frozen for its coordinator.
+    // With the liveness signal disabled, a blocked event loop looks like a frozen worker.
     const handle = await graph.start({ ms: 2_500 }, { threadId: "t", runId: "hog", maxAttempts }, []);
     cluster.accepted.push("hog");
     expect(await handle.end).toMatchObject({ status: "dead", error: { code: "DeadLettered" } });

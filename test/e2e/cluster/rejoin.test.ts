@@ -1,4 +1,4 @@
-/** Clients over gRPC that are cut off again and again, while workers are killed and a coordinator goes away. */
+/** gRPC clients reconnect repeatedly while workers are killed and a coordinator shuts down. */
 import { expect, test } from "vitest";
 import { connectRuns, type JoinedEvent, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
@@ -9,7 +9,7 @@ import { Cluster, storeKinds } from "./support/cluster.ts";
 const kinds = ["updates", "values", "custom"] as const;
 const runIds = ["r0", "r1", "r2", "r3"];
 
-/** Reads a few events on a connection of its own, breaks it off, and goes on at the next address. */
+/** Reads a run's events, reconnecting to the next address after every few events. */
 async function persist(addresses: readonly string[], runId: string, few: number): Promise<JoinedEvent[]> {
   const events: JoinedEvent[] = [];
   for (let turn = 0; ; turn++) {
@@ -43,7 +43,7 @@ function durableEvents(events: readonly JoinedEvent[]) {
   return [...ordered, ...updates].map(({ seq, kind, node, data }) => [kind, kind === "values" ? seq : node, data]);
 }
 
-test.each(storeKinds)("%s: each committed event comes once, whatever is killed or cut", async (kind) => {
+test.each(storeKinds)("%s: delivers each committed event once across reconnects, worker kills and coordinator failover", async (kind) => {
   await using cluster = await Cluster.open(kind);
   const workers = await cluster.startWorkers(3, { leaseMs: 1_000 });
   const addresses = workers.map(({ address }) => address);
@@ -58,7 +58,7 @@ test.each(storeKinds)("%s: each committed event comes once, whatever is killed o
   await using runs = connectRuns(at[0]!);
   for (const runId of runIds) await runs.submit({ graph: "relay", runId, input });
   cluster.accepted.push(...runIds);
-  // One that does all that by itself.
+  // This client relies on automatic reconnection instead.
   const steady = connectRuns(at);
   const followed0 = (async () => {
     const events: JoinedEvent[] = [];
@@ -66,11 +66,11 @@ test.each(storeKinds)("%s: each committed event comes once, whatever is killed o
     return events;
   })();
   const reading = Promise.all(runIds.map((runId, index) => persist(at, runId, 1 + index * 2)));
-  await until(() => cluster.starts().length > 15, { what: "the runs to be under way" });
+  await until(() => cluster.starts().length > 15, { what: "the runs to start" });
   await workers[0]!.child.kill();
-  await until(() => cluster.starts().length > 40, { what: "the runs to go on" });
+  await until(() => cluster.starts().length > 40, { what: "the runs to continue" });
   await workers[1]!.child.kill();
-  // Its clients go on at the other one, which takes its runs over.
+  // Clients fail over to the second coordinator, which takes over the runs.
   await servers[0]!.close();
   await coordinators[0]!.close();
 
@@ -84,7 +84,7 @@ test.each(storeKinds)("%s: each committed event comes once, whatever is killed o
     const whole: JoinedEvent[] = [];
     for await (const frame of other.join(runId, { events: kinds })) if (frame.type === "event") whole.push(frame);
     expect(durableEvents(followed[index]!)).toEqual(durableEvents(whole));
-    // The input, and three supersteps a round: of one, three and one tasks.
+    // One event is for the input. Each round has three `values` events and five `updates` events.
     expect(durableEvents(whole)).toHaveLength(1 + 6 * (3 + 5));
   }
   expect(await cluster.verdict()).toMatchObject({ lost: 0, committedTwice: 0, finishedTasksRerun: 0 });

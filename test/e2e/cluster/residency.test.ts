@@ -1,4 +1,4 @@
-/** Residency through real processes: what runs where, and what waits rather than run elsewhere. */
+/** Tests residency-aware placement with real worker processes. */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -13,7 +13,7 @@ const residency = { regions: [eu] };
 const input = { rounds: 1, width: 2, ms: 10 };
 
 test.concurrent.each(storeKinds)(
-  "%s: a run with a rule is executed in its regions only, and waits where there is none",
+  "%s: executes a run only in its allowed regions and queues it while they have no worker",
   async (kind) => {
     await using cluster = await Cluster.open(kind, { region: eu });
     const [inside, outside, unknown] = await Promise.all([
@@ -38,7 +38,7 @@ test.concurrent.each(storeKinds)(
     expect(pidsOf("eu")).toEqual(new Set([inside.pid]));
     for (const { pid } of [outside, unknown]) expect(pidsOf("any")).toContain(pid);
 
-    // Nobody here is in that region: refused before it is accepted, saying by what.
+    // A rule that this cluster cannot satisfy is rejected at admission.
     const nowhere = { threadId: "t", runId: "nowhere", residency: { regions: ["ap-south-1"] } };
     await expect(graph.start(input, nowhere, [])).rejects.toMatchObject({
       code: "ResidencyViolation",
@@ -46,12 +46,12 @@ test.concurrent.each(storeKinds)(
     });
     expect(await cluster.saver.getRun("nowhere")).toBeUndefined();
 
-    // In the middle of a run its region loses its only worker: it waits, beside workers with free slots.
+    // When the region loses its only worker, the run must wait although other regions have free slots.
     const gate = join(cluster.folder, "gate");
     const slow = bindGraph(gated, coordinator, cluster.saver);
     const handle = await slow.start({ gate }, { threadId: "t-slow", runId: "slow", residency }, []);
     cluster.accepted.push("slow");
-    await until(() => cluster.starts("slow").some(({ node }) => node === "long"), { what: "its long step" });
+    await until(() => cluster.starts("slow").some(({ node }) => node === "long"), { what: "the blocking step" });
     await inside.child.kill();
     await until(async () => (await cluster.saver.getRun("slow"))!.state.attempt === 2, { what: "the hand-off" });
     writeFileSync(gate, "");
@@ -65,7 +65,7 @@ test.concurrent.each(storeKinds)(
   },
 );
 
-test.concurrent.each(storeKinds)("%s: a store of no known region takes no run with a rule", async (kind) => {
+test.concurrent.each(storeKinds)("%s: rejects a run with a residency rule if the store has no region", async (kind) => {
   await using cluster = await Cluster.open(kind);
   const worker = await cluster.startWorker({ region: eu });
   const coordinator = cluster.coordinator([worker.address], { region: eu });

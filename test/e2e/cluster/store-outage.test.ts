@@ -1,4 +1,4 @@
-/** The store goes away for some seconds, for everybody at once (docs/internals/protocol.md, P5, P7, P14). */
+/** Takes the store down for all processes for several seconds (docs/internals/protocol.md, P5, P7, P14). */
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
 import { writeRetryMs } from "../../../src/engine/persistence/store-retry.ts";
@@ -9,7 +9,7 @@ import { cleanVerdict } from "./support/durability-checker.ts";
 import { startRelay } from "./support/load-generator.ts";
 import { openStoreOutage } from "./support/store-outage.ts";
 
-/** Longer than a lease (4,500); in the long form also than a write is issued again, after which its run is given back. */
+/** Exceeds the 4,500 ms lease. In a long run it also exhausts the write retries, so workers release their runs. */
 const outageMs = isLong ? writeRetryMs : 5_000;
 const givenBack = isLong ? "refused" : "";
 const input = { rounds: 20, width: 3, ms: 40 };
@@ -17,7 +17,7 @@ const runs = 12;
 
 describe.concurrent("outages", () => {
   test.each(sampled(everyStore, 2, 1))(
-    "%s: the store is away, a worker dies meanwhile, and every run ends well",
+    "%s: every run succeeds when a worker dies during a store outage",
     async (kind) => {
       await using store = await openStoreOutage(kind);
       const { cluster } = store;
@@ -27,11 +27,11 @@ describe.concurrent("outages", () => {
       const ends = await Promise.all(
         Array.from({ length: runs }, (_, n) => startRelay(cluster, coordinator, `r${n}`, input)),
       );
-      await until(() => cluster.latest().length === runs, { what: "all runs to be at work", timeoutMs: 60_000 });
+      await until(() => cluster.latest().length === runs, { what: "all runs to start", timeoutMs: 60_000 });
       const [victim] = workers.splice(0, 1);
       await store.takeDown();
       await victim!.child.kill();
-      // The outage's own length: there is nothing to wait for while nothing can happen.
+      // This sleep is the duration of the outage.
       await sleep(outageMs);
       // SQLite can still be read.
       const status = kind === "sqlite" ? 200 : 503;
@@ -46,11 +46,11 @@ describe.concurrent("outages", () => {
       expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(runs + 1), staleStarts: 0 });
       for (const runId of cluster.accepted) {
         const { state } = (await cluster.saver.getRun(runId))!;
-        // An outage by itself takes a run from nobody.
+        // The outage alone must not cause a hand-off.
         const others = state.history.filter(({ worker }) => worker !== "" && worker !== victim!.id);
         expect(
           others.filter(({ reason }) => reason !== givenBack),
-          `${runId}: hand-offs from a worker that lives`,
+          `${runId}: hand-offs from live workers`,
         ).toEqual([]);
       }
       await until(async () => (await readyz(workers[0]!)) === 200, { what: "the other worker to be ready again" });

@@ -18,7 +18,7 @@ async function read(graph: CompiledGraph, input: unknown, config: object): Promi
   return JSON.parse(JSON.stringify(parts, (key, value) => (key === "timestamp" ? "" : value)));
 }
 
-test("every mode at once, with subgraphs: the same sequence as in one process", async () => {
+test("streams the same events as a local run in every mode, including subgraphs", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { address } = await cluster.startWorker({ graphs });
   const coordinator = cluster.coordinator([address]);
@@ -41,7 +41,7 @@ test("every mode at once, with subgraphs: the same sequence as in one process", 
 });
 
 test.each(["sync", "async"] as const)(
-  "%s: a worker is killed: committed steps are neither lost nor doubled once what is void was taken back",
+  "%s: streams each committed step once, net of retractions, when a worker is killed",
   async (durability) => {
     await using cluster = await Cluster.open("sqlite");
     const [first, second] = [await cluster.startWorker({ graphs }), await cluster.startWorker({ graphs })];
@@ -81,7 +81,7 @@ test.each(["sync", "async"] as const)(
   },
 );
 
-test("a reader that does not read makes the run wait, however far away its worker is", async () => {
+test("a stalled reader applies backpressure to a remote worker", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { address } = await cluster.startWorker({ graphs });
   const coordinator = cluster.coordinator([address]);
@@ -98,7 +98,7 @@ test("a reader that does not read makes the run wait, however far away its worke
   const before = await held();
   const { metrics } = cluster.workers[0]!;
   const busy = async () => (await fetch(`http://${metrics}/metrics`)).ok;
-  // A hundred megabytes of words, of which only some may be under way.
+  // The run emits 100 MB, and only part of that may be buffered.
   let lease = -1;
   for (let renewals = 0; renewals < 2; ) {
     const record = await cluster.saver.getRun("r");

@@ -1,4 +1,4 @@
-/** Spans and metrics of a running cluster, as a real Prometheus and a collector get them. */
+/** Collects a cluster's spans and metrics with a real Prometheus server and an OTLP collector. */
 import { expect, test } from "vitest";
 import { metricDefinitions } from "../../../src/telemetry/metrics/metric-definitions.ts";
 import { type CollectedSpan, OtlpCollector } from "../../support/otlp-collector.ts";
@@ -10,7 +10,7 @@ import { traceHandoff } from "./support/trace-handoff.ts";
 const traceId = "0af7651916cd43dd8448eb211c80319c";
 const callerId = "b7ad6b7169203331";
 
-test("a run that was handed off is one trace below its caller's span, and Prometheus has the figures of its workers", async () => {
+test("traces a handed-off run under its caller's span and exposes worker metrics to Prometheus", async () => {
   await using collector = await OtlpCollector.start();
   await using cluster = await Cluster.open("sqlite");
   const headers = { traceparent: `00-${traceId}-${callerId}-01`, baggage: "tenant=acme" };
@@ -48,12 +48,12 @@ test("a run that was handed off is one trace below its caller's span, and Promet
   ]);
   expect(named("agentmatic.checkpoint.write").length).toBeGreaterThan(3);
   for (const { name, attributes } of spans) expect(attributes["agentmatic.correlation.id"], name).toBeTruthy();
-  // Workers and the coordinator sent theirs by OTLP as well.
+  // The workers and the coordinator also export their metrics over OTLP.
   const sent = ["slots", "runs", "step_seconds", "dispatch_seconds", "handoff_seconds", "handoffs"];
   for (const name of sent.map((each) => `agentmatic_${each}`)) expect(collector.metrics).toContain(name);
 });
 
-test("every metric that there is passes Prometheus' own checker", async () => {
+test("every metric passes promtool's checks", async () => {
   const { prometheusMetrics } = await import("../../../adapters/host/telemetry/prometheus-metrics.ts");
   const { metrics, render } = prometheusMetrics();
   for (const [name, { kind, labels }] of Object.entries(metricDefinitions)) {

@@ -1,4 +1,4 @@
-/** Clusters whose every connection is encrypted and whose every member is known by its certificate. */
+/** Tests clusters in which every connection uses mutual TLS. */
 import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -16,23 +16,23 @@ const { authority, worker, client } = certificate;
 const flags = ["--tls-cert", worker.cert, "--tls-key", worker.key, "--tls-ca", authority];
 const tls = { ...client, ca: authority };
 
-test.each([1, 2])("runs go by mTLS to a port of %i processes, whose pulse is heard by it, too", async (processes) => {
+test.each([1, 2])("carries runs and liveness signals over mTLS with %i worker processes", async (processes) => {
   await using cluster = await Cluster.open("sqlite");
   const { address, child } = await cluster.startWorker({ flags, ...(processes > 1 ? { processes } : {}) });
-  expect(child.output).not.toContain("without TLS");
+  expect(child.output).not.toMatch(/\bTLS\b/);
   const coordinator = cluster.coordinator([address], { tls });
   await cluster.ready(coordinator, processes);
   const graph = bindGraph(hog, coordinator, cluster.saver);
   const handle = await graph.start({ ms: 6_000, attempts: 1 }, { threadId: "t", runId: "hog" }, []);
   cluster.accepted.push("hog");
-  // Beyond the 3 s after which a worker unheard has its runs handed off.
+  // This exceeds the 3 s heartbeat timeout, after which the run would otherwise be handed off.
   const held = () => coordinator.workers().some(({ loopDelayMs }) => loopDelayMs > 3_500);
-  await until(held, { what: "the pulse", timeoutMs: 30_000 });
+  await until(held, { what: "the liveness signal", timeoutMs: 30_000 });
   expect(await handle.end).toMatchObject({ status: "succeeded", attempt: 1 });
   expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(1), repeatedInFlight: 0 });
 });
 
-test("peers know each other by their certificates and tokens, and an application by its own", async () => {
+test("authenticates peers and applications with certificates and tokens", async () => {
   await using cluster = await Cluster.open("sqlite");
   const tokens = join(cluster.folder, "tokens");
   const peerToken = "0123456789abcdef-peer";

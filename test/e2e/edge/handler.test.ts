@@ -1,4 +1,4 @@
-/** The handler itself, called in this process. */
+/** Calls the edge handler in-process. */
 import { describe, expect, test } from "vitest";
 import {
   connectRuns,
@@ -35,16 +35,16 @@ test("runs a graph", async () => {
   expect((await runs.list()).runs).toHaveLength(1);
 });
 
-test("tells no caller that he was refused, where the store has refused the worker", async () => {
+test("returns 503 instead of 401 when the store rejects the worker's credentials", async () => {
   const { fetch, store } = handler({ access: () => ({ subject: "app", actions: ["work"] }) });
-  store.setup = () => Promise.reject(new AgentmaticError("Unauthenticated", "no"));
+  store.setup = () => Promise.reject(new AgentmaticError("Unauthenticated", "bad store password"));
   const body = JSON.stringify({ newRun: { graph: "echo" } });
   const post = { method: "POST", headers: { "content-type": "application/json" }, body };
   const answer = await fetch(new Request("https://edge.test/agentmatic.v1.WorkerService/Execute", post));
-  expect([answer.status, await answer.text()]).toEqual([503, expect.stringContaining("own credentials")]);
+  expect([answer.status, await answer.text()]).toEqual([503, expect.stringContaining("bad store password")]);
 });
 
-test("mints a tenant's ids in the zone of the thread", async () => {
+test("generates a tenant's IDs in the thread's zone", async () => {
   const store = new MemorySaver({ zone: "eu", region: "eu-west-1" });
   const { runs: all } = handler({ store, region: "eu-west-1" });
   const runs = scopeRunsToTenant(all, "acme", systemPorts.ids);
@@ -54,7 +54,7 @@ test("mints a tenant's ids in the zone of the thread", async () => {
   expect([runId, threadId].map(zoneOf)).toEqual(["eu", "eu"]);
 });
 
-describe("browsers", () => {
+describe("CORS", () => {
   const ask = (from: string, method: string) =>
     new Request("https://edge.test/runs", {
       method,
@@ -62,7 +62,7 @@ describe("browsers", () => {
     });
   const origins = ["https://app.test"];
 
-  test("of the origins that are named may ask", async () => {
+  test("allows listed origins", async () => {
     const { fetch } = handler({ origins });
     const preflight = await fetch(ask("https://app.test", "OPTIONS"));
     expect(preflight.headers.get("access-control-allow-origin")).toBe("https://app.test");
@@ -71,7 +71,7 @@ describe("browsers", () => {
     expect(answer.headers.get("access-control-expose-headers")).toContain("grpc-status");
   });
 
-  test.each([[origins], [undefined]])("of others may not, where %j may", async (allowed) => {
+  test.each([[origins], [undefined]])("does not allow other origins when origins is %j", async (allowed) => {
     const { fetch } = handler(allowed ? { origins: allowed } : {});
     for (const method of ["OPTIONS", "GET"]) {
       const { headers } = await fetch(ask("https://other.test", method));
@@ -80,7 +80,7 @@ describe("browsers", () => {
   });
 });
 
-test("who is asking is known by the headers", async () => {
+test("identifies the caller from the headers with contextOf", async () => {
   const { runs, fetch } = handler({
     contextOf(headers) {
       const caller = headers.get("x-user");
@@ -99,7 +99,7 @@ test("who is asking is known by the headers", async () => {
   expect(await known.get(runId)).toMatchObject({ caller: "ann" });
 });
 
-test("a tenant sees its own runs alone", async () => {
+test("a tenant sees only its own runs", async () => {
   const tokens = "a aaaaaaaaaaaaaaaa read,run acme\ng gggggggggggggggg read,run globex";
   const { fetch } = handler({ access: tokenAccess(parseTokens(tokens)) });
   const [acme, globex] = ["a", "g"].map((letter) =>
@@ -112,7 +112,7 @@ test("a tenant sees its own runs alone", async () => {
   expect((await fetch(new Request("https://edge.test/metrics", { headers }))).status).toBe(403);
 });
 
-test("what goes wrong within an access function is not told to strangers", async () => {
+test("hides errors thrown by the access function from callers", async () => {
   const { fetch } = handler({ access: () => Promise.reject(new Error("connect postgres://owner:secret@db")) });
   for (const path of ["/runs", "/agentmatic.v1.RunService/List"]) {
     const asked = { method: "POST", headers: { "content-type": "application/json" }, body: "{}" };
@@ -122,7 +122,7 @@ test("what goes wrong within an access function is not told to strangers", async
   }
 });
 
-test("a store that is down is said to be, and metrics go on", async () => {
+test("fails readiness but still serves metrics when the store is down", async () => {
   class Down extends MemorySaver {
     override async identity(): Promise<never> {
       throw new AgentmaticError("Unavailable", "the store is down");
@@ -139,25 +139,26 @@ test("a store that is down is said to be, and metrics go on", async () => {
   await expect(runs.submit({ graph: "echo", input: { text: "hi" } })).rejects.toMatchObject({ code: "Unavailable" });
 });
 
-test("no coordinator has runs executed where nobody is known", async () => {
+test("rejects coordinators when no authentication is configured", async () => {
   const { fetch } = handler();
   await expect(overFetch({ fetch }).dial("https://edge.test").describe()).rejects.toMatchObject({
     code: "PermissionDenied",
   });
 });
 
-test("over several zones' stores a thread's rule holds", async () => {
+test("enforces a thread's residency rule with a RegionalSaver", async () => {
   const zone = (name: string, region: string) =>
     Object.assign(new MemorySaver({ zone: name, region }), { shared: true });
   const store = new RegionalSaver({ eu: zone("eu", "eu-west-1"), us: zone("us", "us-east-1") });
   const graph = shouting.compile({ name: "echo", checkpointer: store, region: "eu-west-1" });
   await graph.invoke({ text: "kept in the EU" }, { threadId: "eu::t", residency: "eu" });
   const { runs } = handler({ store, region: "us-east-1" });
-  await expect(runs.getState({ threadId: "eu::t" })).rejects.toThrow(/this application is in us-east-1/);
-  await expect(runs.submit({ graph: "echo", threadId: "eu::t", input: {} })).rejects.toThrow(/is in us-east-1/);
+  const violation = { code: "ResidencyViolation", message: expect.stringContaining("us-east-1") };
+await expect(runs.getState({ threadId: "eu::t" })).rejects.toMatchObject(violation);
+  await expect(runs.submit({ graph: "echo", threadId: "eu::t", input: {} })).rejects.toMatchObject(violation);
 });
 
-test("an application elsewhere hears what may cross the border", async () => {
+test("returns the status but no state to a caller outside the allowed regions", async () => {
   const { fetch } = handler({ store: new MemorySaver({ region: "eu-west-1" }), region: "eu-west-1" });
   const from = (region: string) =>
     connectRuns("https://edge.test", {
@@ -177,7 +178,7 @@ test("an application elsewhere hears what may cross the border", async () => {
   await expect(abroad.getState({ threadId: runId })).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
-test("what a rule means by a zone is the application's to say", async () => {
+test("applies custom zone definitions to residency rules", async () => {
   const store = new MemorySaver({ region: "eu-west-1" });
   const run = { graph: "echo", input: { text: "hi" }, context: { residency: { regions: ["eu"] } } };
   await handler({ store, region: "eu-west-1" }).runs.submit(run);
@@ -185,7 +186,7 @@ test("what a rule means by a zone is the application's to say", async () => {
   await expect(runs.submit(run)).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
-test("a memory for each request is refused: it would lose every run", async () => {
+test("rejects a MemorySaver created per request, which would lose every run", async () => {
   const worker = edgeWorker(() => ({ graphs: [echo], store: new MemorySaver() }));
   await worker.fetch(new Request("https://edge.test/healthz"));
   await expect(worker.fetch(new Request("https://edge.test/healthz"))).rejects.toMatchObject({
@@ -194,9 +195,9 @@ test("a memory for each request is refused: it would lose every run", async () =
   });
 });
 
-test("a cron trigger finishes what nobody came back for", async () => {
+test("a cron trigger finishes abandoned runs", async () => {
   const store = new MemorySaver();
-  // Each request has timers of its own, which stand still once the platform has stopped it.
+  // Each request gets its own virtual timers, which stop when the platform ends the request.
   let ports = virtualPorts();
   const worker = edgeWorker(() => ({ graphs: [echo], store, ports }));
   const runs = connectRuns("https://edge.test", { fetch: (request) => worker.fetch(request) });
@@ -208,7 +209,7 @@ test("a cron trigger finishes what nobody came back for", async () => {
   expect(await runs.get(runId)).toMatchObject({ status: "succeeded", attempt: 1 });
 });
 
-test("what is not over when the platform stops a request goes on with the next reader, from its last step", async () => {
+test("resumes an unfinished run from its last checkpoint when the next reader joins", async () => {
   const store = new MemorySaver();
   const ports = virtualPorts();
   const ran: string[] = [];
@@ -233,7 +234,7 @@ test("what is not over when the platform stops a request goes on with the next r
   const { runId } = await ports.settle(runs.submit({ graph: "long", input: {} }));
   const events = runs.join(runId, { events: ["updates"] })[Symbol.asyncIterator]();
   await ports.settle(events.next());
-  // The reader leaves in the second step. The request has half a minute from then on.
+  // The reader disconnects during the second step, and the platform allows the request 30 more seconds.
   const leftMs = ports.clock.monotonicMs();
   await events.return?.();
   await ports.settle(Promise.all(under));
@@ -246,6 +247,6 @@ test("what is not over when the platform stops a request goes on with the next r
     output: { text: "three" },
   });
   expect(ports.clock.monotonicMs() - againMs).toBeLessThan(16_000);
-  // The third was under way.
+  // The third step was in flight when the request ended.
   expect(ran).toEqual(["one", "two", "three", "three"]);
 });

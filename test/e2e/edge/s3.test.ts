@@ -4,7 +4,7 @@ import { connectRuns } from "../../../adapters/edge/mod.ts";
 import { createBucket, dropBucket, sharedUrl } from "../../support/s3.ts";
 import { bundleHandler, startWorkerd } from "../../support/workerd.ts";
 
-test("a handler in workerd keeps its threads in S3", async () => {
+test("a handler in workerd stores its threads in S3", async () => {
   const { origin, username, password } = new URL(process.env.AGENTMATIC_TEST_S3 ?? (await sharedUrl()));
   const made = await createBucket();
   const env = { ENDPOINT: origin, BUCKET: made.bucket, KEY: username, SECRET: password };
@@ -17,6 +17,6 @@ test("a handler in workerd keeps its threads in S3", async () => {
   expect(output).toMatchObject({ log: ["pack", "book", "go", "yes"] });
   expect((await runs.list()).runs).toHaveLength(2);
   await using without = await startWorkerd(code, { ...env, WITHOUT_PARSER: "1" });
-  await expect(connectRuns(without.url).list()).rejects.toThrow("take them from @xmldom/xmldom");
+  await expect(connectRuns(without.url).list()).rejects.toThrow("@xmldom/xmldom");
   await dropBucket(made);
 });

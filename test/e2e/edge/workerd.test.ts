@@ -12,7 +12,7 @@ import { until } from "../../support/wait.ts";
 import { bundleHandler, startWorkerd, type Workerd } from "../../support/workerd.ts";
 import { trip } from "./app.ts";
 
-/** Of the coordinators; whoever follows runs has another one. */
+/** Coordinators use this token. */
 const token = "work-work-work-work";
 const readers = "read-and-run-and-read";
 let code: string;
@@ -45,14 +45,14 @@ afterAll(async () => {
 const input = { place: "Rome", stepMs: 200 };
 const question = "Shall we go to Rome?";
 
-/** The events until the run ends or waits for an answer, and how it stood then. */
+/** Returns the run's events and its final frame. */
 async function follow(runs: RunsApi, runId: string) {
   const events: JoinedEvent[] = [];
   for await (const frame of runs.join(runId, { events: ["updates", "custom"] })) {
     if (frame.type === "end") return { events, ...frame };
     events.push(frame);
   }
-  throw new Error("no end");
+  throw new Error("The stream closed without an end frame.");
 }
 
 const nodes = (events: readonly JoinedEvent[]) =>
@@ -65,7 +65,7 @@ describe("a handler in workerd", () => {
   });
 
   test.each(["connect", "grpc-web"] as const)(
-    "runs a graph, streams it and takes an answer, over %s",
+    "runs, streams and resumes a graph over %s",
     async (protocol) => {
       const runs = connectRuns(url, { protocol, token: readers });
       const { runId, threadId } = await runs.submit({ graph: "trip", input });
@@ -79,7 +79,7 @@ describe("a handler in workerd", () => {
     },
   );
 
-  test("speaks JSON and server-sent events, with tokens as they are made", async () => {
+  test("accepts JSON and streams server-sent events in emission order", async () => {
     const headers = { accept: "text/event-stream", authorization: `Bearer ${readers}` };
     const response = await fetch(`${url}/runs`, {
       method: "POST",
@@ -93,27 +93,27 @@ describe("a handler in workerd", () => {
     ]);
   });
 
-  test("begins a run by itself that nobody joins", async () => {
+  test("executes a run that no reader joins", async () => {
     const runs = connectRuns(url, { token: readers });
     const { runId } = await runs.submit({ graph: "trip", input });
     await until(async () => (await runs.get(runId)).status === "interrupted", {
-      what: "the run to wait",
+      what: "the run to interrupt",
       everyMs: 100,
     });
   });
 
-  test("goes on when the reader leaves", async () => {
+  test("continues a run after its reader disconnects", async () => {
     const runs = connectRuns(url, { token: readers });
     const { runId } = await runs.submit({ graph: "trip", input });
     for await (const _first of runs.join(runId)) break;
     await until(async () => (await runs.get(runId)).status === "interrupted", {
-      what: "the run to wait",
+      what: "the run to interrupt",
       everyMs: 100,
     });
     expect(await runs.get(runId)).toMatchObject({ attempt: 1 });
   });
 
-  test("answers probes and scrapers", async () => {
+  test("serves health probes and authenticated metrics", async () => {
     expect(await (await fetch(`${url}/healthz`)).json()).toEqual({ ok: true });
     expect(await (await fetch(`${url}/readyz`)).json()).toEqual({ ok: true });
     expect((await fetch(`${url}/metrics`)).status).toBe(401);
@@ -121,7 +121,7 @@ describe("a handler in workerd", () => {
     expect(await metrics.text()).toMatch(/^agentmatic_runs_total\{status="interrupted"\} \d+$/m);
   });
 
-  test("executes runs for coordinators that have its token, and for no others", async () => {
+  test("accepts only coordinators whose token has the work permission", async () => {
     const stranger = overFetch().dial(url);
     await expect(stranger.describe()).rejects.toMatchObject({ code: "Unauthenticated" });
     const reader = overFetch({ token: readers }).dial(url);
@@ -134,19 +134,19 @@ describe("a handler in workerd", () => {
 });
 
 test.each([
-  ["works where the runtime has Node's async context", "2026-11-01", { status: "interrupted" }],
+  ["works if the runtime has AsyncLocalStorage", "2026-11-01", { status: "interrupted" }],
   [
-    "says what it needs elsewhere",
+    "fails with an explanation otherwise",
     undefined,
     { status: "failed", error: { message: expect.stringContaining("async") } },
   ],
-])("the free interrupt() %s", async (_, date, outcome) => {
+])("the standalone interrupt() %s", async (_, date, outcome) => {
   const runs = connectRuns((await worker(code, {}, date)).url, { token: readers });
   const { runId } = await runs.submit({ graph: "free" });
   expect((await runs.wait(runId)).run).toMatchObject(outcome);
 });
 
-test("a killed process costs no step: the next one goes on, and so does the reader", async () => {
+test("the run and its reader fail over to another process after a kill", async () => {
   const [first, second] = [await worker(), await worker()];
   const runs = connectRuns([first.url, second.url], { token: readers });
   const { runId } = await runs.submit({ graph: "trip", input: { ...input, stepMs: 500 } });
@@ -159,7 +159,7 @@ test("a killed process costs no step: the next one goes on, and so does the read
   expect(nodes(events)).toEqual(["pack", "book", "go"]);
 });
 
-test("an application on Node has its graph run by edge workers, and loses nothing with one of them", async () => {
+test("a Node application runs its graph on edge workers and survives the loss of one", async () => {
   const workers = [await worker(), await worker()];
   const store = new UpstashSaver({ url: redis.url, token: redis.token });
   await using config = new ClusterConfig({
@@ -183,7 +183,7 @@ test("an application on Node has its graph run by edge workers, and loses nothin
   for (const state of await Promise.all(runs)) expect(state.log).toEqual(["pack", "book", "go"]);
 });
 
-test("a handler without graphs has them executed elsewhere: on Node by HTTP/1.1, and on the edge", async () => {
+test("a handler without graphs dispatches to Node workers over HTTP/1.1 and to edge workers", async () => {
   const graphs = [trip];
   const store = new UpstashSaver({ url: redis.url, token: redis.token });
   const node = await serveWorker({ listen: "127.0.0.1:0", graphs, store });

@@ -11,7 +11,7 @@ const jsr = readJson("deno.json") as Manifest & { exports: Record<string, string
 const surface = readJson("test/e2e/package/exports.json") as Record<string, string[]>;
 const entries = Object.keys(npm.exports).filter((key) => key !== "./package.json");
 
-// The worker's command does its work when it is imported; its surface is its flags.
+// Importing this entry starts a worker, so its exports cannot be listed.
 const commands = ["./worker"];
 
 describe("package.json and deno.json", () => {
@@ -20,7 +20,7 @@ describe("package.json and deno.json", () => {
     expect(Object.keys(jsr.exports)).toEqual(entries);
   });
 
-  it.each(entries)("%s is the same module in both, built and as source", (entry) => {
+  it.each(entries)("map %s to the same module", (entry) => {
     const source = jsr.exports[entry] ?? "";
     const built = source.replace(/^\.\/(.*)\.ts$/, "./dist/$1");
     expect(npm.exports[entry]).toEqual({ types: `${built}.d.ts`, default: `${built}.js` });
@@ -28,12 +28,12 @@ describe("package.json and deno.json", () => {
   });
 });
 
-describe("what each entry exports", () => {
-  it("is written down for every entry", () => {
+describe("the export snapshot", () => {
+  it("covers every entry point", () => {
     expect(Object.keys(surface)).toEqual(entries.filter((entry) => !commands.includes(entry)));
   });
 
-  it.each(Object.keys(surface))("%s exports just what test/e2e/package/exports.json says", async (entry) => {
+  it.each(Object.keys(surface))("matches the exports of %s", async (entry) => {
     const module = (await import(pathToFileURL(join(root, jsr.exports[entry] ?? "")).href)) as object;
     expect(Object.keys(module).sort()).toEqual(surface[entry]);
   });

@@ -10,7 +10,7 @@ import { expectRefundToSurviveKill, shell } from "./starter-project.ts";
 
 const pnpm = "npx --yes pnpm@10";
 
-describe.runIf(isLong)("an empty folder becomes a cluster", { timeout: 900_000 }, () => {
+describe.runIf(isLong)("installs and runs a cluster from an empty folder", { timeout: 900_000 }, () => {
   beforeAll(async () => expect((await buildIfNeeded()).ok).toBe(true), 240_000);
 
   it.each<[string, RuntimeName, string]>([

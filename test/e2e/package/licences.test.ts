@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
 import { checkLicences, fits, shipped } from "../../../scripts/licences.ts";
 
-it("lists what is installed with the package, and nothing that only developing takes", () => {
+it("lists production dependencies and omits development dependencies", () => {
   const packages = {
     "": { version: "1.0.0", license: "Apache-2.0" },
     "node_modules/b": { version: "2.0.0", license: "(MIT OR GPL-3.0-only)" },
@@ -22,10 +22,10 @@ it.each([
   ["GPL-2.0-only", false],
   ["SEE LICENSE IN LICENSE.md", false],
   ["", false],
-])("takes %j: %s", (licence, taken) => {
+])("licence %j is allowed: %s", (licence, taken) => {
   expect(fits(licence)).toBe(taken);
 });
 
-it("has a list that is up to date", async () => {
+it("the licence list is up to date", async () => {
   expect(await checkLicences()).toEqual({ ok: true, output: "" });
 });

@@ -43,7 +43,7 @@ const compilers = [
 let project: string;
 let installed: string;
 
-// A project that has installed the packed package and, like any user's, none of its development dependencies.
+// Like a user's project, this one has the packed package but none of its development dependencies.
 beforeAll(async () => {
   const built = await buildIfNeeded();
   expect(built.ok, built.output).toBe(true);
@@ -67,7 +67,7 @@ beforeAll(async () => {
 afterAll(() => rmSync(project, { recursive: true, force: true }));
 
 describe("the packed package", () => {
-  it("holds what is built and nothing else", () => {
+  it("contains only the files meant for publication", () => {
     expect(readdirSync(installed).sort()).toEqual([
       "CHANGELOG.md",
       "LICENSE",
@@ -83,28 +83,28 @@ describe("the packed package", () => {
     expect(readdirSync(join(installed, "dist")).sort()).toEqual(["adapters", "bin", "src"]);
   });
 
-  it.each(Object.entries(manifest.bin))("has the command %s, executable by itself", (_, path) => {
+  it.each(Object.entries(manifest.bin))("ships %s as an executable script", (_, path) => {
     const file = join(installed, path);
     expect(readFileSync(file, "utf8")).toMatch(/^#!\/usr\/bin\/env node\n/);
     expect(statSync(file).mode & 0o111).toBe(0o111);
   });
 
-  it.each(compilers)("has types that TypeScript %s takes as a user writes, each of them checked", async (_, bin) => {
+  it.each(compilers)("type-checks in a consumer project with TypeScript %s", async (_, bin) => {
     for (const name of ["app.ts", "tsconfig.json"]) copyFileSync(join(consumer, name), join(project, name));
     const { code, output } = await run(process.execPath, [bin, "-p", project]);
     expect(output.split("\n").slice(0, 10).join("\n")).toBe("");
     expect(code).toBe(0);
   });
 
-  // Opening files is most of what it takes to import the package.
-  it("loads at most three files for the main entry, all of them its own", () => {
+  // Opening files dominates the package's import time.
+  it("loads at most three files and no dependencies for the main entry", () => {
     const files = loadedBy(join(installed, "dist", "src", "mod.js"));
     expect(files.filter((file) => !file.startsWith(installed))).toEqual([]);
     expect(files.length, files.join("\n")).toBeLessThanOrEqual(3);
   });
 
   it.each<[string, number, string]>([
-    ["a name", 15_000, 'export { START } from "agentmatic";'],
+    ["one constant", 15_000, 'export { START } from "agentmatic";'],
     [
       "a graph",
       80_000,
@@ -125,16 +125,16 @@ describe("the packed package", () => {
     ],
     ["all of agentmatic", 110_000, 'export * from "agentmatic";'],
   ])(
-    "weighs little in a bundle: %s, at most %i bytes minified and gzipped, and nothing of Node",
+    "bundles %s into at most %i bytes, minified and gzipped, without Node built-ins",
     async (what, bytesMax, text) => {
       const { bytes, builtins } = await measureBundle(project, text);
       console.info(`${what}: ${(bytes / 1_000).toFixed(1)} kB`);
       expect(builtins).toEqual([]);
-      expect(bytes, "load what few graphs need by import()").toBeLessThanOrEqual(bytesMax);
+      expect(bytes, "bundle size; load rarely used code with import()").toBeLessThanOrEqual(bytesMax);
     },
   );
 
-  it("has the licence of what became part of it", () => {
+  it("includes the licence of the bundled @noble/hashes", () => {
     const texts = globSync("dist/**/*.js", { cwd: installed }).map((file) =>
       readFileSync(join(installed, file), "utf8"),
     );
@@ -144,14 +144,14 @@ describe("the packed package", () => {
   });
 
   it.each<[RuntimeName, (bin: string) => [cmd: string, ...args: string[]]]>([
-    // What npx starts, too, with a shell between that keeps signals to itself.
+    // npx runs the same file, but through a shell that does not forward signals.
     ["node", () => [join("node_modules", ".bin", "agentmatic-worker")]],
     ["deno", (bin) => [bin, "run", "--quiet", "--allow-all", "npm:agentmatic/worker"]],
     ["bun", (bin) => [bin, "x", "--bun", "--no-install", "agentmatic-worker"]],
-  ])("has a worker that %s starts by its name", async (runtime, command) => {
+  ])("provides a worker that %s can start by name", async (runtime, command) => {
     const bin = join(project, "node_modules", ".bin", "agentmatic-worker");
     mkdirSync(dirname(bin), { recursive: true });
-    // As every installer makes it.
+    // Package managers create this link.
     if (!existsSync(bin)) symlinkSync(join(installed, manifest.bin["agentmatic-worker"]!), bin);
     writeFileSync(
       join(project, "graphs.js"),
@@ -174,7 +174,7 @@ describe("the packed package", () => {
       body: JSON.stringify({ newRun: { graph: "echo", threadId: "t", input: { text: runtime } } }),
     });
     expect(await answer.json()).toMatchObject({ output: { text: `${runtime}!` } });
-    // bunx hands the signal on.
+    // bunx forwards the signal.
     worker.signal("SIGTERM");
     await worker.exited;
   });
@@ -223,7 +223,7 @@ describe("the packed package", () => {
     expect(output).toMatch(/node_modules\/agentmatic\/adapters\/postgres\/options\.ts:\d+/);
   });
 
-  it.each(runtimes())("gives $name every entry by its name", async ({ name: runtime, command }) => {
+  it.each(runtimes())("lets $name import every entry point by name", async ({ name: runtime, command }) => {
     const entries = Object.keys(surface).filter((entry) => !isOfAnother(runtime, entry));
     const named = (entry: string): string => entry.replace(/^\./, "agentmatic");
     const imports = entries
@@ -240,7 +240,7 @@ process.exit(0);`;
   });
 });
 
-/** The file and all that is loaded with it; packages by their name. */
+/** Lists the file and its transitive static imports. Packages appear by name. */
 function loadedBy(file: string, found: Set<string> = new Set()): string[] {
   if (found.has(file)) return [...found];
   found.add(file);

@@ -13,7 +13,7 @@ import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
 const patience = { timeoutMs: 90_000 };
 const workerFile = "node_modules/agentmatic/dist/bin/agentmatic-worker.js";
 
-/** A user's shell: the runtimes are in PATH, and nothing is left of `npm test` or of the test store. */
+/** Imitates a user's shell: the runtimes are on PATH, and variables from npm and the test store are removed. */
 function userEnv(): Record<string, string | undefined> {
   const names = Object.keys(process.env).filter((name) =>
     /^(npm_(config_(local_prefix|user_agent)|command)|INIT_CWD|DATABASE_URL|MODEL|OPENAI_\w+)$/.test(name),

@@ -97,7 +97,7 @@ it("a worker with --origins answers preflight requests", async () => {
 });
 
 it.each(runtimes().filter(({ name }) => name !== "node"))(
-  "$name keeps serving its own routes next to ours",
+  "a $name server keeps its own routes when the agent routes are mounted",
   async ({ name, command }) => {
     const { cmd, args } = command([`${name}.js`]);
     await using app = await start(cmd, args, { cwd, env: { ...env, DENO_NO_UPDATE_CHECK: "1" } });

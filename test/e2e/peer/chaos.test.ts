@@ -1,6 +1,5 @@
 /**
- * Peers are killed, frozen and stopped under load, whoever leads them among them; their applications notice nothing: every
- * run that was accepted ends, no step is done twice, and no event is missing. AGENTMATIC_CHAOS_FAULTS says how many faults.
+ * Kills, freezes and stops peers under load, including the leader. AGENTMATIC_CHAOS_FAULTS sets the number of faults.
  */
 import { describe, test } from "vitest";
 import { isLong, replayable } from "../../support/seed.ts";
@@ -27,7 +26,7 @@ const whole = (["sqlite", "postgres", "redis", "s3"] as const).flatMap((kind) =>
 
 describe.runIf(process.platform === "linux")("peers under faults", () => {
   test.each(isLong ? whole : short)(
-    "$size peers that agree by $consensus on $kind: every accepted run ends, each step once, and no event is missing",
+    "$size peers with $consensus consensus on $kind lose no run or event and repeat no finished step",
     ({ faults: count, ...options }) =>
       replayable((random, seed) => runChaos({ ...options, kinds, faults: faults ?? count }, random, seed)),
     settleTimeoutMs + (faults ?? 5) * faultTimeoutMs,

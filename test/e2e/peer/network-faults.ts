@@ -1,89 +1,89 @@
 /**
- * What can happen to the network between machines, in silence: nothing is refused or reset, packets do not arrive. Peers keep
- * the way to their applications, so that those meet peers which are cut off, too.
+ * Network faults that drop packets silently. Applications can still reach every peer, so they also contact partitioned
+ * ones.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { servers } from "../cluster/support/virtual-network.ts";
 import { type Fault, type FaultContext, some } from "./peer-faults.ts";
 import { limits } from "./peer-group.ts";
 
-/** Of packets: enough for seconds of silence now and then. */
+/** This packet loss rate causes occasional stalls of several seconds. */
 const lossMax = 0.4;
-/** Of what a machine sends: less than the peers have to say. */
+/** This outbound rate is less than a peer needs. */
 const slowBits = 200_000;
 
-/** From whom to whom nothing goes. */
+/** One direction of the link between two hosts. */
 type Cut = readonly [from: string, to: string];
 
 const betweenPeers: Readonly<Record<string, Fault>> = {
-  "minority parted": (scene) => {
-    const minority = some(scene, Math.floor((scene.group.addresses.length - 1) / 2));
-    return part(scene, both(minority, others(scene, minority)));
+  "minority partitioned": (context) => {
+    const minority = some(context, Math.floor((context.group.addresses.length - 1) / 2));
+    return part(context, both(minority, others(context, minority)));
   },
-  "leader parted": async (scene) => {
-    const leader = [await scene.group.leader()];
-    await part(scene, both(leader, others(scene, leader)));
+  "leader partitioned": async (context) => {
+    const leader = [await context.group.leader()];
+    await part(context, both(leader, others(context, leader)));
   },
-  "leader deaf": async (scene) => {
-    const leader = [await scene.group.leader()];
-    await part(scene, cuts(others(scene, leader), leader));
+  "leader cannot receive": async (context) => {
+    const leader = [await context.group.leader()];
+    await part(context, cuts(others(context, leader), leader));
   },
-  "leader mute": async (scene) => {
-    const leader = [await scene.group.leader()];
-    await part(scene, cuts(leader, others(scene, leader)));
+  "leader cannot send": async (context) => {
+    const leader = [await context.group.leader()];
+    await part(context, cuts(leader, others(context, leader)));
   },
-  /** The leader and one that still hears everybody else. */
-  "two out of sight": async (scene) => {
-    const leader = [await scene.group.leader()];
-    await part(scene, both(leader, others(scene, leader).slice(0, 1)));
+  /** Both can still reach all other peers. */
+  "leader partitioned from one follower": async (context) => {
+    const leader = [await context.group.leader()];
+    await part(context, both(leader, others(context, leader).slice(0, 1)));
   },
-  /** Only one has a majority, and it is not the leader. */
-  "all see only one": async (scene) => {
-    const leader = await scene.group.leader();
-    const left = others(scene, [leader]);
-    const middle = left[Math.floor(scene.random() * left.length)]!;
-    const rim = others(scene, [middle]);
+  /** Only one follower can reach a majority. */
+  "star partition": async (context) => {
+    const leader = await context.group.leader();
+    const left = others(context, [leader]);
+    const middle = left[Math.floor(context.random() * left.length)]!;
+    const rim = others(context, [middle]);
     await part(
-      scene,
-      rim.flatMap((one) => cuts([one], others(scene, [one, middle]))),
+      context,
+      rim.flatMap((one) => cuts([one], others(context, [one, middle]))),
     );
   },
-  "packets lost": (scene) => {
-    const { addresses } = scene.group;
-    const all = addresses.flatMap((one) => [...cuts([one], others(scene, [one])), ...both([one], [servers])]);
-    return part(scene, all, scene.random() * lossMax);
+  "packets lost": (context) => {
+    const { addresses } = context.group;
+    const all = addresses.flatMap((one) => [...cuts([one], others(context, [one])), ...both([one], [servers])]);
+    return part(context, all, context.random() * lossMax);
   },
-  "leader slow": async (scene) => {
-    const { group } = scene;
+  "leader slow": async (context) => {
+    const { group } = context;
     const host = hostOf(await group.leader());
     await group.machines!.slow(host, slowBits);
-    await lasts(scene);
+    await lasts(context);
     await group.machines!.slow(host, 0);
     await group.ready();
   },
 };
 
-/** For stores that are servers. */
+/** These do not apply to SQLite. */
 const toStore: Readonly<Record<string, Fault>> = {
-  "leader without store": async (scene) => part(scene, both([await scene.group.leader()], [servers])),
-  /** What it writes is written, and it does not hear of it. */
-  "store's answers lost": (scene) => part(scene, cuts([servers], some(scene, 1))),
+  "leader partitioned from the store": async (context) => part(context, both([await context.group.leader()], [servers])),
+  /** The peer's writes reach the store, but it gets no acknowledgement. */
+  "store responses lost": (context) => part(context, cuts([servers], some(context, 1))),
 };
 
 export function networkFaults(hasServer: boolean): Readonly<Record<string, Fault>> {
   return hasServer ? { ...betweenPeers, ...toStore } : betweenPeers;
 }
 
-async function part(scene: FaultContext, cuts: readonly Cut[], share = 1): Promise<void> {
-  const machines = scene.group.machines!;
+async function part(context: FaultContext, cuts: readonly Cut[], share = 1): Promise<void> {
+  const machines = context.group.machines!;
   const lose = (lost: number) => Promise.all(cuts.map(([from, to]) => machines.lose(hostOf(from), hostOf(to), lost)));
   await lose(share);
-  await lasts(scene);
+  await lasts(context);
   await lose(0);
-  await scene.group.ready();
+  await context.group.ready();
 }
 
-/** Now shorter, now longer than every limit. */
+/** A fault may be shorter or longer than any of the timeouts. */
 async function lasts({ random }: FaultContext): Promise<void> {
   await sleep(random() * 3 * limits.takeoverMs);
 }

@@ -1,4 +1,4 @@
-/** Peers as processes of their own: a `Cluster` whose workers coordinate by themselves, and applications that are their clients. */
+/** A `Cluster` of peer processes that coordinate among themselves, with applications as their clients. */
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { ClusterConfig, connectRuns } from "../../../adapters/cluster/mod.ts";
@@ -17,21 +17,21 @@ export interface PeerGroupOptions {
   readonly kind: StoreKind;
   readonly consensus: Consensus;
   readonly size: number;
-  /** Each on a machine of its own; side by side on this one if not given. */
-  readonly apart?: boolean;
+  /** Gives each peer its own network namespace. Defaults to false. */
+  readonly isolated?: boolean;
 }
 
-/** So that a test need not wait for long; on a busy machine no shorter. */
+/** These are the shortest timeouts that are reliable on a loaded machine. */
 export const limits = { leaseMs: 3_000, takeoverMs: 3_000 };
 const readyTimeoutMs = 120_000;
 
 export class PeerGroup {
   readonly cluster: Cluster;
-  /** Where the peers agree by one. */
+  /** Defined only with etcd consensus. */
   readonly etcd: EtcdCluster | undefined;
   readonly #options: PeerGroupOptions;
   readonly #ground: Topology;
-  /** Each one's newest process, by the address that everybody knows. */
+  /** Each peer's latest process, by advertised address. */
   readonly #peers: Map<string, WorkerProcess> = new Map();
   readonly #configs: ClusterConfig[] = [];
 
@@ -42,12 +42,12 @@ export class PeerGroup {
     this.#options = options;
   }
 
-  /** Resolves once every peer takes runs. */
+  /** Resolves once every peer is ready. */
   static async open(options: PeerGroupOptions): Promise<PeerGroup> {
     const cluster = await Cluster.open(options.kind);
     const etcd = options.consensus === "etcd" ? await startEtcd(3) : undefined;
     const urls = [cluster.url, ...(etcd?.endpoints ?? [])];
-    const ground = await (options.apart ? openMachineTopology(options.size, urls) : openProxyTopology(options.size));
+    const ground = await (options.isolated ? openMachineTopology(options.size, urls) : openProxyTopology(options.size));
     const group = new PeerGroup(cluster, ground, options, etcd);
     await Promise.all(group.addresses.map((address) => group.start(address)));
     await group.ready();
@@ -58,17 +58,17 @@ export class PeerGroup {
     return [...this.#ground.wires.keys()];
   }
 
-  /** What leads from here to each peer, and from the others too where they live side by side. */
+  /** The proxy in front of each peer. Unless the peers are isolated, they also reach each other through it. */
   get wires(): ReadonlyMap<string, TcpProxy> {
     return this.#ground.wires;
   }
 
-  /** Where they live apart. */
+  /** Defined only if the peers are isolated. */
   get machines(): VirtualNetwork | undefined {
     return this.#ground.machines;
   }
 
-  /** The peer of this address, for the first time or again: its folder is there still. */
+  /** Starts a peer, or restarts it with the same data directory. */
   async start(address: string): Promise<WorkerProcess> {
     const { consensus } = this.#options;
     const dataDir = join(this.cluster.folder, address.replace(":", "-"));
@@ -90,7 +90,7 @@ export class PeerGroup {
 
   async ready(): Promise<void> {
     for (const worker of this.#peers.values()) {
-      // An idle connection may be closed in the very moment in which it is used again.
+      // An idle connection may close just as it is reused.
       const isReady = async () => (await readyz(worker).catch(() => 0)) === 200;
       const what = `peer ${worker.address} to be ready`;
       await until(isReady, { what, timeoutMs: readyTimeoutMs, everyMs: 100 }).catch(async (thrown: Error) => {
@@ -112,7 +112,7 @@ export class PeerGroup {
     }
   }
 
-  /** An application of its own. */
+  /** Creates an independent client of the peers. */
   application(): Runner {
     const { consensus } = this.#options;
     const config = new ClusterConfig({ topology: "p2p", peers: this.#reached, consensus });
@@ -120,7 +120,7 @@ export class PeerGroup {
     return config.runner({ saver: this.cluster.openStore(), graph: { name: "", version: "" } });
   }
 
-  /** The address of the peer that leads the others; any one's where nobody does. */
+  /** Returns the Raft leader's address, or the first peer's with other consensus backends. */
   async leader(): Promise<string> {
     if (this.#options.consensus !== "raft") return this.addresses[0]!;
     const peers = connectPeers(this.#reached);

@@ -1,4 +1,4 @@
-/** Peers on Node, Deno and Bun, asked and changed from the command line. */
+/** Inspects and changes the membership of peers on Node, Deno and Bun with the CLI. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -29,7 +29,7 @@ async function startPeer(address: string, peers: readonly string[], more: readon
   return child;
 }
 
-/** What it prints, as programs read it. */
+/** Runs a CLI command in-process and returns its last line of JSON output. */
 async function agentmatic<T>(...args: string[]): Promise<T> {
   let printed = "";
   const write = vi.spyOn(process.stdout, "write").mockImplementation((text) => {
@@ -66,7 +66,7 @@ afterAll(async () => {
 });
 
 test(
-  "the leader is moved, a peer comes in and goes, and any of them takes runs",
+  "transfers leadership, adds a peer, submits a run and removes peers",
   async () => {
     const before = await until(leader, { what: "a leader", timeoutMs: startMsMax });
     const next = addresses.slice(0, 3).find((address) => address !== before)!;
@@ -77,7 +77,7 @@ test(
     await agentmatic("peers", "add", fourth);
     const child = await startPeer(fourth, addresses.slice(0, 4));
     const role = async () => (await members()).find(({ address }) => address === fourth)?.role;
-    await until(async () => (await role()) === "voter", { what: "the new peer's vote", timeoutMs: startMsMax });
+    await until(async () => (await role()) === "voter", { what: "the new peer to become a voter", timeoutMs: startMsMax });
     const { run } = await agentmatic<{ run: { status: string } }>(
       "runs",
       "submit",
@@ -88,7 +88,7 @@ test(
     );
     expect(run.status).toBe("succeeded");
     const seen = async () => (await agentmatic<{ workers: unknown[] }>("workers")).workers.length;
-    await until(async () => (await seen()) === 4, { what: "the others to find its worker", timeoutMs: 30_000 });
+    await until(async () => (await seen()) === 4, { what: "the other peers to discover the new worker", timeoutMs: 30_000 });
 
     await agentmatic("peers", "remove", fourth);
     expect((await child.exited).code).toBe(1);
@@ -103,7 +103,7 @@ test(
 );
 
 test(
-  "a peer that lists nobody but itself begins no cluster beside theirs",
+  "a peer that lists only itself does not bootstrap a second cluster on the same store",
   async () => {
     const alone = addresses[4]!;
     const child = await startPeer(alone, [alone]);
@@ -114,11 +114,11 @@ test(
 );
 
 test(
-  "peers that agree by the store have no members to change",
+  "rejects membership commands with store consensus",
   async () => {
     const alone = addresses[4]!;
     await startPeer(alone, [alone], ["--consensus", "store"]);
-    await expect(agentmatic("--server", alone, "peers", "list")).rejects.toThrow(/consensus raft/);
+    await expect(agentmatic("--server", alone, "peers", "list")).rejects.toThrow(/--peers/);
   },
   2 * startMsMax,
 );

@@ -1,4 +1,4 @@
-/** Two of three peers are gone: what is under way goes on, and nothing new is promised that nobody could keep. */
+/** Tests quorum loss and graceful leader shutdown in a group of three peers. */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -10,7 +10,7 @@ import { PeerGroup } from "./peer-group.ts";
 
 const timeoutMs = 60_000;
 
-test("without a majority a peer is not ready and accepts nothing; its run ends, and all goes on when the others are back", async () => {
+test("without a quorum a peer finishes its active run, but fails readiness and rejects new runs until the others return", async () => {
   await using group = await PeerGroup.open({ kind: "sqlite", consensus: "raft", size: 3 });
   const { cluster } = group;
   const application = group.application();
@@ -26,7 +26,7 @@ test("without a majority a peer is not ready and accepts nothing; its run ends, 
   const others = group.addresses.filter((address) => address !== at);
   await Promise.all(others.map((address) => group.peer(address).child.kill()));
 
-  await until(async () => (await readyz(group.peer(at))) === 503, { what: "it to say so", timeoutMs, everyMs: 50 });
+  await until(async () => (await readyz(group.peer(at))) === 503, { what: "the readiness probe to fail", timeoutMs, everyMs: 50 });
   const input = { rounds: 1, width: 1, ms: 5 };
   const refused = startRelay(cluster, application, "r0", input);
   await expect(refused).rejects.toMatchObject({ code: "Unavailable", retryAfterMs: expect.any(Number) });
@@ -39,7 +39,7 @@ test("without a majority a peer is not ready and accepts nothing; its run ends, 
   expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(2), repeatedInFlight: 0 });
 }, 240_000);
 
-test("a leader that is told to end hands that over first, and its runs when they have come to a checkpoint", async () => {
+test("on SIGTERM a leader transfers leadership first and hands off its runs at their next checkpoint", async () => {
   await using group = await PeerGroup.open({ kind: "sqlite", consensus: "raft", size: 3 });
   const { cluster } = group;
   await group.met();
@@ -49,12 +49,12 @@ test("a leader that is told to end hands that over first, and its runs when they
   const runIds = Array.from({ length: 12 }, (_, n) => `g${n}`);
   const runs = await Promise.all(runIds.map((runId) => startGated(cluster, application, runId, gate)));
   const { pid } = group.peer(leader);
-  // In the step that waits: the one before it is over in a moment, and the run with it.
+  // The run must be in its blocking step, or it would be handed off immediately.
   const isBusy = () => cluster.latest().some(([, { node, pid: at }]) => node === "long" && at === pid);
   await until(isBusy, { what: "the leader to have a run", timeoutMs });
   const { child } = group.peer(leader);
   child.signal("SIGTERM");
-  // Its run holds it up, but not the others.
+  // The blocked run delays the leader's exit, but not the leadership transfer.
   await until(async () => (await group.leader()) !== leader, { what: "another leader", timeoutMs });
   expect(isBusy()).toBe(true);
   writeFileSync(gate, "");

@@ -1,4 +1,4 @@
-/** Peers under load and one fault after the other; then everything must come to its end, and the books must balance. */
+/** Injects a sequence of faults into peers under load, then checks the durability guarantee. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "vitest";
 import { AgentmaticError } from "../../../src/mod.ts";
@@ -17,18 +17,18 @@ import { PeerGroup, type PeerGroupOptions } from "./peer-group.ts";
 
 const lanes = 3;
 const input = { rounds: 4, width: 2, ms: 40 };
-/** After the last fault everything must come to its end within this time, also on a busy machine. */
+/** All runs must finish within this time after the last fault, even on a loaded machine. */
 export const settleTimeoutMs = 180_000;
-/** For each fault, until all peers are there again. */
+/** The time allowed for one fault, including recovery. */
 export const faultTimeoutMs = 60_000;
 
 export interface ChaosOptions extends PeerGroupOptions {
-  /** By the names that stand in reports. */
+  /** The keys appear in reports. */
   readonly kinds: Readonly<Record<string, Fault>>;
   readonly faults: number;
 }
 
-/** Throws where a run was lost, or done twice in part, or an event of it was. */
+/** Throws if a run or event was lost or a finished step was repeated. */
 export async function runChaos(
   { kinds, faults, ...options }: ChaosOptions,
   random: () => number,
@@ -36,9 +36,9 @@ export async function runChaos(
 ): Promise<void> {
   await using group = await PeerGroup.open(options);
   const { cluster } = group;
-  const scene: FaultContext = { group, random, losses: [] };
+  const context: FaultContext = { group, random, losses: [] };
   const waits: { readonly during: string; readonly ms: number }[] = [];
-  let during = "calm";
+  let during = "no fault";
   const accepted = (beganMs: number, since: string) => waits.push({ during: since, ms: performance.now() - beganMs });
   const applications = Array.from({ length: lanes }, () => group.application());
   const load = new LoadGenerator(lanes, async (runId) => {
@@ -48,7 +48,7 @@ export async function runChaos(
       const stream = await retry(() => streamRelay(cluster, application, runId, input));
       accepted(beganMs, since);
       await stream.done;
-      expect(stream.broken, `${runId}: its events`).toBeUndefined();
+      expect(stream.broken, `${runId}: stream error`).toBeUndefined();
       expectEvents(stream, input);
     } else {
       const { end } = await retry(() => startRelay(cluster, application, runId, input));
@@ -62,8 +62,8 @@ export async function runChaos(
     const kind = next.next().value;
     await sleep(500 + random() * 1_000);
     during = kind;
-    await kinds[kind]!(scene);
-    during = "calm";
+    await kinds[kind]!(context);
+    during = "no fault";
     struck.push(kind);
   }
   await load.stop();
@@ -73,22 +73,22 @@ export async function runChaos(
   const msOf = (kind: string) => waits.flatMap((wait) => (wait.during === kind ? [wait.ms] : []));
   const verdict = await cluster.verdict();
   const starts = cluster.starts();
-  const spans = scene.losses.flatMap(({ t, pid }) => measureHandoffs(starts, pid, t));
-  const asked = ["calm", ...new Set(struck)].map(
+  const spans = context.losses.flatMap(({ t, pid }) => measureHandoffs(starts, pid, t));
+  const asked = ["no fault", ...new Set(struck)].map(
     (kind) => `${kind} ${formatPercentiles(computePercentiles(msOf(kind)))}`,
   );
   console.info(
     [
       `${options.size} peers, ${options.consensus}, ${options.kind}, seed ${seed}: ${struck.join(", ")}`,
       `${verdict.accepted} runs accepted: lost ${verdict.lost}, committed twice ${verdict.committedTwice}, finished tasks run again ${verdict.finishedTasksRerun}, effects twice ${verdict.effectsTwice}`,
-      `from asking to accepted: ${asked.join("; ")}`,
-      `next step elsewhere after a loss: ${formatPercentiles(computePercentiles(spans))}`,
+      `admission latency: ${asked.join("; ")}`,
+      `hand-off latency: ${formatPercentiles(computePercentiles(spans))}`,
     ].join("\n"),
   );
   expect(verdict).toMatchObject(cleanVerdict(cluster.accepted.length));
 }
 
-/** The same again while nobody can say yes: under the same id it is the same run. */
+/** Retries while the cluster is unavailable. Reusing the run ID makes this idempotent. */
 async function retry<T>(start: () => Promise<T>): Promise<T> {
   const tried = async () =>
     await start().catch((thrown: unknown) => {

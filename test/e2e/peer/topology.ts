@@ -1,4 +1,4 @@
-/** Where peers live: side by side on this machine, each behind a wire, or each on a machine of its own. */
+/** Places peers either on loopback behind TCP proxies or in separate network namespaces. */
 
 import { freeAddresses } from "../../support/free-port.ts";
 import type { WorkerOptions } from "../cluster/support/cluster.ts";
@@ -6,14 +6,14 @@ import { TcpProxy } from "../cluster/support/tcp-proxy.ts";
 import { servers, VirtualNetwork } from "../cluster/support/virtual-network.ts";
 
 export interface Topology extends AsyncDisposable {
-  /** What everybody knows each peer by, and what leads there from here. */
+  /** The local proxy for each peer, by advertised address. */
   readonly wires: ReadonlyMap<string, TcpProxy>;
   readonly machines: VirtualNetwork | undefined;
-  /** Where this process reaches what a peer says it listens at. */
+  /** Translates a peer's address to one that the test process can reach. */
   reach(address: string): string;
-  /** How a peer is started. */
+  /** Returns the options for starting a peer. */
   options(address: string): Pick<WorkerOptions, "listen" | "by" | "flags">;
-  /** The same server as peers reach it. */
+  /** Translates a local server's URL to one that the peers can reach. */
   inside(url: string): string;
 }
 
@@ -34,7 +34,7 @@ export async function openProxyTopology(size: number): Promise<Topology> {
 
 const [rpcPort, metricsPort] = [9090, 9091];
 
-/** `urls`: servers that the peers are to reach. */
+/** `urls` lists the local servers that the peers need to reach. */
 export async function openMachineTopology(size: number, urls: readonly string[]): Promise<Topology> {
   const served = urls.flatMap(hostOf);
   const machines = await VirtualNetwork.open(size, { reached: [rpcPort, metricsPort], served });
@@ -56,7 +56,7 @@ export async function openMachineTopology(size: number, urls: readonly string[])
   };
 }
 
-/** Of a store or an etcd; none of a file. A bucket's server stands in its URL's `endpoint`. */
+/** Returns a server's `HOST:PORT`, or nothing for a file. An S3 URL has it in the `endpoint` parameter. */
 function hostOf(url: string): string[] {
   const { host, searchParams } = new URL(url);
   const endpoint = searchParams.get("endpoint");

@@ -1,4 +1,6 @@
-/** The core's own unit tests on Deno and Bun: a sampled run takes those of the engine and what lies below it, on one of them. */
+/**
+ * Runs the core's unit tests on Deno and Bun. Outside a long run, only the engine and lower layers run, on one runtime.
+ */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { stripVTControlCharacters } from "node:util";
@@ -28,17 +30,17 @@ const above = [
 ];
 const folders = [...below, ...(isLong ? above : [])].map((folder) => join("test", "unit", folder));
 
-/** What vitest needs to run in the runtime itself. */
+/** Flags that vitest needs on each runtime. */
 const flags: Readonly<Partial<Record<RuntimeName, readonly string[]>>> = { bun: ["--pool=threads"] };
 
 test.each(sampled(runtimes().filter(({ name }) => name !== "node")))(
-  "on $name",
+  "the core unit tests pass on $name",
   async ({ name, command }) => {
     for (const folder of folders) expect(existsSync(join(root, folder)), folder).toBe(true);
     const { cmd, args } = command([vitest, "run", "--reporter=dot", ...(flags[name] ?? []), ...folders]);
-    // Without it Bun would hand the work to the Node that it finds.
+    // Without --bun, Bun would delegate to Node.
     const forced = name === "bun" ? ["--bun", ...args] : args;
-    // A run of its own: nothing of the one that this test is part of.
+    // The nested vitest run must not inherit this run's variables.
     const env = Object.fromEntries(
       Object.keys(process.env).map((key) => [key, /^VITEST/.test(key) ? undefined : process.env[key]]),
     );

@@ -1,4 +1,4 @@
-/** A run that is begun on one runtime, goes on on the next, and is finished on the third, over every store. */
+/** Hands one run off across all three runtimes, on every store. */
 import { expect, test } from "vitest";
 import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
 import { sampled } from "../../support/seed.ts";
@@ -10,7 +10,7 @@ import { startRelay } from "../cluster/support/load-generator.ts";
 import { openStoreVariant, storeVariants } from "./store-variants.ts";
 
 const input: RelayInput = { rounds: 8, width: 2, ms: 60 };
-/** Executions of nodes that each of the first two comes to. */
+/** The number of node executions after which each of the first two workers is killed. */
 const share = 8;
 
 const [node, deno, bun] = runtimes();
@@ -23,12 +23,12 @@ const cases = storeVariants.map((place, index) => {
   return { ...place, order, names: order.map(({ name }) => name).join(", then ") };
 });
 
-test.each(sampled(cases, 3))("$store: $names", async ({ order, ...place }) => {
+test.each(sampled(cases, 3))("$store: continues one run on $names", async ({ order, ...place }) => {
   await using opened = await openStoreVariant(place);
   const { cluster } = opened;
   const workers: WorkerProcess[] = [];
   const at = new Map<number, RuntimeName>();
-  // All are there before the run begins: on a busy machine it would be over before the next one has started.
+  // All workers start first, because on a loaded machine the run could finish before the next one is up.
   for (const runtime of order) {
     const worker = await cluster.startWorker({ runtime, leaseMs: 3_000 });
     workers.push(worker);
@@ -46,7 +46,7 @@ test.each(sampled(cases, 3))("$store: $names", async ({ order, ...place }) => {
     await before.child.kill();
   }
   await run.end;
-  // Each runtime's clock begins where it likes: the order is that of the supersteps.
+  // The runtimes' monotonic clocks have different origins, so sort by superstep.
   const starts = cluster.starts("r0").toSorted((a, b) => a.step - b.step);
   const by = starts.map(({ pid }) => at.get(pid));
   expect([...new Set(by)]).toEqual(order.map(({ name }) => name));

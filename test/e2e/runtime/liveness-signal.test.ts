@@ -1,4 +1,3 @@
-/** A worker on each runtime says that it lives while a node holds its event loop. */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -12,7 +11,7 @@ const root = join(import.meta.dirname, "../../..");
 const program = join(root, "bin", "agentmatic-worker.ts");
 const graphs = join(root, "test/e2e/cluster", "graphs.ts");
 
-test.each(runtimes())("on $name the pulse is heard while a node computes, and only then", async ({ command }) => {
+test.each(runtimes())("a worker on $name signals liveness only while a node blocks its event loop", async ({ command }) => {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-pulse-"));
   const { cmd, args } = command([program, "--listen", "127.0.0.1:0", "--graphs", graphs, "--store", "memory:"]);
   await using child = await start(cmd, args, { cwd: folder });

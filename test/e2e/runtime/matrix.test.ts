@@ -1,4 +1,4 @@
-/** Every kind of call, in every protocol, on every runtime, over every store. */
+/** Covers every RPC kind, protocol, runtime and store. */
 import { describe, expect, test } from "vitest";
 import { createDialer, type DialProtocol } from "../../../adapters/cluster/transport/dialer.ts";
 import { valueToJson } from "../../../src/checkpoint/codec/plain-json.ts";
@@ -16,7 +16,7 @@ const input: RelayInput = { rounds: 1, width: 1, ms: 1 };
 const never = new AbortController().signal;
 
 describe.each(runtimes().map((runtime, row) => ({ ...runtime, row })))("a worker on $name", (runtime) => {
-  test.each(sampled(storeVariants, 2, runtime.row))("over $store", async (place) => {
+  test.each(sampled(storeVariants, 2, runtime.row))("serves unary and streaming calls in every protocol with $store", async (place) => {
     await using opened = await openStoreVariant(place);
     const { cluster } = opened;
     const worker = await cluster.startWorker({ runtime });
@@ -24,7 +24,7 @@ describe.each(runtimes().map((runtime, row) => ({ ...runtime, row })))("a worker
       const client = createDialer({ transport }).dial(worker.address);
       // Unary.
       expect((await client.describe()).worker).toMatchObject({ workerId: worker.id, store: { kind: cluster.kind } });
-      // A stream of the server's.
+      // Server streaming.
       const runId = `stream-${transport}`;
       const run = newRun({}, { runId, threadId: `t-${runId}`, graph: "relay", events: ["values"] });
       const frames = await collectFrames(client.execute({ ...run, input: { ...input, round: 0 } }, never));
@@ -32,7 +32,7 @@ describe.each(runtimes().map((runtime, row) => ({ ...runtime, row })))("a worker
       expect(valueToJson(end.values!)).toMatchObject({ sum: relayResult(input).sum });
       cluster.accepted.push(runId);
       await client.close();
-      // Both ways: a coordinator's link.
+      // Bidirectional streaming, as used by a coordinator.
       const coordinator = cluster.coordinator([worker.address], { transport });
       await cluster.ready(coordinator, 1);
       await (await startRelay(cluster, coordinator, `link-${transport}`, input)).end;

@@ -29,7 +29,7 @@ const mistakes: Record<string, string> = {
   throws: 'import "./lib";\nenum Level { High }\nthrow new Error("no key");',
 };
 
-it.each(runtimes())("loads ordinary TypeScript on $name and locates mistakes", async ({ name, command }) => {
+it.each(runtimes())("loads ordinary TypeScript on $name and reports error locations", async ({ name, command }) => {
   const denoStyles = { importMap: 'import "./lib"; export { value } from "mapped";' };
   const working = { ...styles, ...(name === "deno" ? denoStyles : {}) };
   const modules = { ...working, ...mistakes };

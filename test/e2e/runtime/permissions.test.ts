@@ -1,4 +1,4 @@
-/** The smallest set of Deno's permissions that a worker does with, as docs/guides/integration/deno-and-bun.md lists them. */
+/** Verifies the minimal Deno permissions listed in docs/guides/integration/deno-and-bun.md. */
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { start } from "../../support/process.ts";
@@ -13,11 +13,11 @@ const deno = runtimes().find(({ name }) => name === "deno")!;
 
 test.each<[StoreKind, (folder: string) => readonly string[]]>([
   ["sqlite", (folder) => [`--allow-read=${root},${folder}`, `--allow-write=${folder}`]],
-  // The witness of these tests is a file.
-  ["postgres", (folder) => [`--allow-read=${root}`, `--allow-write=${folder}/witness`]],
-  ["redis", (folder) => [`--allow-read=${root}`, `--allow-write=${folder}/witness`]],
-  ["s3", (folder) => [`--allow-read=${root}`, `--allow-write=${folder}/witness`, "--allow-sys=osRelease"]],
-])("on %s", async (kind, files) => {
+  // Write access is needed only for the tests' execution log.
+  ["postgres", (folder) => [`--allow-read=${root}`, `--allow-write=${folder}/execution-log`]],
+  ["redis", (folder) => [`--allow-read=${root}`, `--allow-write=${folder}/execution-log`]],
+  ["s3", (folder) => [`--allow-read=${root}`, `--allow-write=${folder}/execution-log`, "--allow-sys=osRelease"]],
+])("a worker runs on %s with the documented permissions", async (kind, files) => {
   await using cluster = await Cluster.open(kind);
   const permissions = ["--no-prompt", "--allow-net", "--allow-env", ...files(cluster.folder)];
   const runtime: Runtime = {
@@ -42,7 +42,7 @@ test.each<[string, StoreKind, RegExp]>([
   ["read", "sqlite", /Requires read access/],
   ["write", "sqlite", /Requires write access/],
   ["sys", "s3", /NotCapable/],
-])("none is too many: without %s there is no worker", async (name, kind, refusal) => {
+])("a worker requires --allow-%s", async (name, kind, refusal) => {
   await using cluster = await Cluster.open(kind);
   const { folder, url } = cluster;
   const all = [`--allow-read=${root},${folder}`, `--allow-write=${folder}`, "--allow-sys=osRelease"];
@@ -52,6 +52,6 @@ test.each<[string, StoreKind, RegExp]>([
   const graphs = join(root, "test", "fixtures", "graphs.ts");
   const args = ["--listen", "127.0.0.1:0", "--graphs", graphs, "--store", url];
   const child = await start(cmd, ["run", "--quiet", "--no-prompt", ...left, worker, ...args]);
-  await until(() => refusal.test(child.output), { what: `${name} to be asked for`, timeoutMs: 30_000 });
+  await until(() => refusal.test(child.output), { what: `the ${name} permission error`, timeoutMs: 30_000 });
   await child.kill();
 });

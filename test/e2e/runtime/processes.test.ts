@@ -14,7 +14,7 @@ const root = join(import.meta.dirname, "../../..");
 const program = join(root, "bin", "agentmatic-worker.ts");
 const graphs = join(root, "test", "fixtures", "graphs.ts");
 
-test.each(runtimes())("on $name each is reached, one that ends is started again, and all end well", async (runtime) => {
+test.each(runtimes())("on $name, routes to each process, restarts a killed one and exits cleanly", async (runtime) => {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-processes-"));
   const { cmd, args } = runtime.command([
     ...[program, "--listen", "127.0.0.1:0", "--metrics", "127.0.0.1:0", "--processes", "2"],
@@ -40,7 +40,7 @@ test.each(runtimes())("on $name each is reached, one that ends is started again,
       throw thrown;
     }
   };
-  await until(again, { what: "another one in its place", timeoutMs: 30_000, everyMs: 100 });
+  await until(again, { what: "a replacement process", timeoutMs: 30_000, everyMs: 100 });
   for (const client of clients) await client.close();
   child.signal("SIGTERM");
   expect(await child.exited).toEqual({ code: 0, signal: null });

@@ -1,4 +1,4 @@
-/** Every protocol between every two runtimes, the same cases as in one process; `npm run test:integration` takes each pair one way only. */
+/** Runs the RPC cases between every pair of runtimes. Outside a long run, each pair uses either plaintext or mTLS. */
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { type Child, run, start } from "../../support/process.ts";
@@ -7,7 +7,7 @@ import { isLong } from "../../support/seed.ts";
 
 const program = join(import.meta.dirname, "../../integration/rpc/cross-runtime-runner.ts");
 
-const ways = ["in the clear", "by mTLS"] as const;
+const ways = ["plaintext", "mTLS"] as const;
 const all = runtimes();
 const servers = all.flatMap((serving, at) =>
   ways.map((way, turn) => {
@@ -17,7 +17,7 @@ const servers = all.flatMap((serving, at) =>
 );
 
 describe.each(servers)("a server on $name, $way", ({ serving, way, clients }) => {
-  const words = way === "by mTLS" ? ["tls"] : [];
+  const words = way === "mTLS" ? ["tls"] : [];
   let server: Child;
   let address: string;
 
@@ -28,7 +28,7 @@ describe.each(servers)("a server on $name, $way", ({ serving, way, clients }) =>
   });
   afterAll(() => server.kill());
 
-  it.each(clients)("and a client on $name", async (calling: Runtime) => {
+  it.each(clients)("serves a client on $name", async (calling: Runtime) => {
     const { cmd, args } = calling.command([program, "call", address, ...words]);
     const { code, output } = await run(cmd, args, { timeoutMs: 100_000 });
     expect(output).toMatch(/\d\d passed, 0 failed\n$/);

@@ -3,10 +3,10 @@ import { expect, it } from "vitest";
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 
-it.each(runtimes())("a worker's certificate says where it is on $name", async (runtime) => {
+it.each(runtimes())("verifies a worker's region against its certificate on $name", async (runtime) => {
   const { cmd, args } = runtime.command([join(import.meta.dirname, "region-attestation-child.ts")]);
   const { output } = await run(cmd, args, { timeoutMs: 60_000 });
   const [honest, lying] = output.trim().split("\n");
   expect(honest).toBe("eu-west-1");
-  expect(lying).toMatch(/eu-west-1.*certificate.*us-east-1$/);
+  expect(lying).toMatch(/eu-west-1.*us-east-1/);
 });

@@ -39,7 +39,7 @@ const path = `${origin}/runs/b/events?events=checkpoints&on_disconnect=cancel`;
 const followed = await fetch(path, { signal: leaving.signal });
 await followed.body!.getReader().read();
 leaving.abort();
-await until(async () => (await coordinator.runs.get("b")).status === "cancelled", { what: "the run's cancel" });
+await until(async () => (await coordinator.runs.get("b")).status === "cancelled", { what: "the run to be cancelled" });
 console.log("cancelled");
 
 const runs = connectRuns(`127.0.0.1:${server.address.port}`);

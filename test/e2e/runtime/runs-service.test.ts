@@ -1,4 +1,4 @@
-/** Runs as a service on each runtime: server-sent events, a browser that leaves, gRPC. */
+/** Tests the runs service on each runtime: server-sent events, cancellation on disconnect and gRPC. */
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { run } from "../../support/process.ts";

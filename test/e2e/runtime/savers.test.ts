@@ -1,4 +1,4 @@
-/** Encryption and compression by what each runtime has of them: what one has stored the others read. */
+/** Each runtime has its own encryption and compression implementation, and must read what the others wrote. */
 import { cpSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -17,10 +17,10 @@ beforeAll(async () => {
 });
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
-describe("one store, one runtime after the other", () => {
+describe("an encrypted and compressed store", () => {
   const edits: number[] = [];
 
-  it.each(runtimes().map((runtime) => [runtime.name, runtime] as const))("%s", async (_, runtime) => {
+  it.each(runtimes().map((runtime) => [runtime.name, runtime] as const))("is readable and writable on %s", async (_, runtime) => {
     const { cmd, args } = runtime.command([join(fixtures, "read.ts"), join(folder, "store.db")]);
     const { code, output } = await run(cmd, args);
     expect(code, output).toBe(0);

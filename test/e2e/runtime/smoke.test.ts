@@ -1,4 +1,4 @@
-/** A worker on each runtime, from the sources: all protocols, its probes, SQLite, and a kill with hand-off. */
+/** Smoke-tests a worker on each runtime: protocols, probes, SQLite and hand-off after a kill. */
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -53,7 +53,6 @@ async function startWorker(runtime: Runtime, folder: string): Promise<WorkerProc
   return { child, address, metrics, id };
 }
 
-/** What the nodes have written so far; nothing before the first line. */
 function witnessed(folder: string): WitnessLine[] {
   const file = join(folder, "witness.jsonl");
   const text = existsSync(file) ? readFileSync(file, "utf8") : "";
@@ -64,7 +63,7 @@ function witnessed(folder: string): WitnessLine[] {
 }
 
 describe.each(runtimes())("a worker on $name", (runtime) => {
-  it("serves gRPC, Connect and gRPC-web, Connect JSON on HTTP/1.1, its probes, and ends when told to", async () => {
+  it("serves gRPC, Connect, gRPC-web, JSON over HTTP/1.1 and probes, and exits on SIGTERM", async () => {
     const { child, address, metrics, id } = await startWorker(runtime, newFolder());
     for (const transport of protocols) {
       const client = createDialer({ transport }).dial(address);
@@ -92,7 +91,7 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
     expect(await child.exited).toEqual({ code: 0, signal: null });
   });
 
-  it("answers grpc-js, which knows nothing but the proto files, and compresses", async () => {
+  it("serves a gzip-compressing grpc-js client built from the proto files", async () => {
     const { address } = await startWorker(runtime, newFolder());
     const includeDirs = [join(root, "proto")];
     const definition = loadSync(["agentmatic/v1/worker.proto"], { includeDirs, enums: String });
@@ -113,7 +112,7 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
     expect(answer.output).toMatchObject({ structValue: { fields: { shouted: { stringValue: text.toUpperCase() } } } });
   });
 
-  it("is killed in the middle, and another one goes on from the last checkpoint", async () => {
+  it("resumes a killed worker's run from its last checkpoint", async () => {
     const folder = newFolder();
     const workers = [await startWorker(runtime, folder), await startWorker(runtime, folder)];
     const saver = SqliteSaver.fromUrl(`sqlite:${join(folder, "runs.db")}`);
@@ -146,8 +145,7 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
     expect(end).toMatchObject({ status: "succeeded" });
     expect(valueToJson(end.values!)).toMatchObject({ done: Array.from({ length: 30 }, (_, step) => step) });
     const ends = witnessed(folder).filter(({ at }) => at === "end");
-    // What was committed is not run again. The witness writes before the commit, so that the step under way at the kill
-    // may have its end written down and no more.
+    // Nodes log their end before the commit, so the step in flight at the kill may appear twice. No other step may.
     const before = new Set(ends.filter(({ pid }) => pid === first.pid).map(({ taskId }) => taskId));
     const after = ends.filter(({ pid }) => pid !== first.pid).map(({ taskId }) => taskId);
     expect(after.length).toBeGreaterThan(0);

@@ -34,12 +34,12 @@ export const faultKinds = [
   "worker frozen",
   "worker slow",
   "worker stopped",
-  "worker cut off",
-  "worker cut off from the store",
+  "worker partitioned",
+  "worker partitioned from the store",
   "coordinator killed",
   "coordinator frozen",
-  "store away",
-  "clock off",
+  "store outage",
+  "clock skewed",
 ] as const;
 export type FaultKind = (typeof faultKinds)[number];
 
@@ -51,33 +51,33 @@ const hoursMax = 12;
 /** A timeout for short operations that is generous enough for a loaded machine. */
 const busyMsMax = 60_000;
 
-const faults: Record<FaultKind, (scene: ChaosContext, n: number) => Promise<void>> = {
-  async "worker killed"(scene) {
-    const victim = await pickBusyWorker(scene);
-    await kill(scene, [victim], "worker killed");
-    await replace(scene, [victim]);
+const faults: Record<FaultKind, (context: ChaosContext, n: number) => Promise<void>> = {
+  async "worker killed"(context) {
+    const victim = await pickBusyWorker(context);
+    await kill(context, [victim], "worker killed");
+    await replace(context, [victim]);
   },
 
-  async "all workers killed"(scene) {
-    const all = [...scene.store.cluster.workers];
-    await kill(scene, all, "all workers killed");
-    await replace(scene, all);
+  async "all workers killed"(context) {
+    const all = [...context.store.cluster.workers];
+    await kill(context, all, "all workers killed");
+    await replace(context, all);
   },
 
-  async "worker frozen"(scene) {
-    const { cluster } = scene.store;
-    const victim = await pickBusyWorker(scene);
+  async "worker frozen"(context) {
+    const { cluster } = context.store;
+    const victim = await pickBusyWorker(context);
     await freeze(victim.child);
     await cluster.recordStoredTasks(victim.pid);
     // A worker that holds the write lock is killed and has to be replaced.
-    if (await keepFrozen(scene, victim, scene.limits.silentMs)) victim.child.signal("SIGCONT");
-    else await replace(scene, [victim]);
+    if (await keepFrozen(context, victim, context.limits.silentMs)) victim.child.signal("SIGCONT");
+    else await replace(context, [victim]);
   },
 
-  async "worker slow"(scene) {
-    const { child } = await pickBusyWorker(scene);
+  async "worker slow"(context) {
+    const { child } = await pickBusyWorker(context);
     // The worker runs for 10% of the time.
-    for (const untilMs = performance.now() + scene.random() * slowForMsMax; performance.now() < untilMs; ) {
+    for (const untilMs = performance.now() + context.random() * slowForMsMax; performance.now() < untilMs; ) {
       child.signal("SIGSTOP");
       await sleep(90);
       child.signal("SIGCONT");
@@ -85,78 +85,78 @@ const faults: Record<FaultKind, (scene: ChaosContext, n: number) => Promise<void
     }
   },
 
-  async "worker stopped"(scene) {
-    const victim = await pickBusyWorker(scene);
-    scene.losses.push({ fault: "worker stopped", t: nowMs(), pid: victim.pid });
+  async "worker stopped"(context) {
+    const victim = await pickBusyWorker(context);
+    context.losses.push({ fault: "worker stopped", t: nowMs(), pid: victim.pid });
     victim.child.signal("SIGTERM");
     expect(await victim.child.exited).toEqual({ code: 0, signal: null });
-    await replace(scene, [victim]);
+    await replace(context, [victim]);
   },
 
-  async "worker cut off"(scene) {
-    await cutOff(scene, scene.wires, scene.limits.silentMs);
+  async "worker partitioned"(context) {
+    await cutOff(context, context.wires, context.limits.silentMs);
   },
 
-  async "worker cut off from the store"(scene) {
-    await cutOff(scene, scene.ways, scene.limits.leaseMs);
+  async "worker partitioned from the store"(context) {
+    await cutOff(context, context.ways, context.limits.leaseMs);
   },
 
-  async "coordinator killed"(scene, n) {
-    const child = await coordinator(scene, n);
-    await sleep(scene.random() * 500);
+  async "coordinator killed"(context, n) {
+    const child = await coordinator(context, n);
+    await sleep(context.random() * 500);
     await child.kill();
   },
 
-  async "coordinator frozen"(scene, n) {
-    const child = await coordinator(scene, n);
+  async "coordinator frozen"(context, n) {
+    const child = await coordinator(context, n);
     await freeze(child);
-    if (!(await keepFrozen(scene, { child, pid: child.pid }, scene.limits.takeoverMs))) return;
+    if (!(await keepFrozen(context, { child, pid: child.pid }, context.limits.takeoverMs))) return;
     child.signal("SIGCONT");
     // The coordinator must report the end of every run, including runs that were taken over.
     const told = child.line(/^all ended$/, { timeoutMs: 10 * busyMsMax }).then(() => child.kill());
     told.catch(() => undefined);
-    scene.thawed.push(told);
+    context.thawed.push(told);
   },
 
-  async "store away"(scene) {
-    const { store, random } = scene;
-    const victim = random() < 0.5 ? await pickBusyWorker(scene) : undefined;
+  async "store outage"(context) {
+    const { store, random } = context;
+    const victim = random() < 0.5 ? await pickBusyWorker(context) : undefined;
     await store.takeDown();
     await victim?.child.kill();
     await sleep(random() * awayMsMax);
     await store.restore();
     if (!victim) return;
     await store.cluster.recordStoredTasks(victim.pid);
-    await replace(scene, [victim]);
+    await replace(context, [victim]);
   },
 
-  async "clock off"(scene) {
-    const victim = await pickBusyWorker(scene);
-    await kill(scene, [victim], "clock off");
-    const hours = (scene.random() * 2 - 1) * hoursMax;
+  async "clock skewed"(context) {
+    const victim = await pickBusyWorker(context);
+    await kill(context, [victim], "clock skewed");
+    const hours = (context.random() * 2 - 1) * hoursMax;
     const load = `--import=${join(import.meta.dirname, "clock-skew.ts")}`;
-    await replace(scene, [victim], { NODE_OPTIONS: load, [skewVariable]: String(hours) });
+    await replace(context, [victim], { NODE_OPTIONS: load, [skewVariable]: String(hours) });
   },
 };
 
-export function injectFault(scene: ChaosContext, kind: FaultKind, n: number): Promise<void> {
-  return faults[kind](scene, n);
+export function injectFault(context: ChaosContext, kind: FaultKind, n: number): Promise<void> {
+  return faults[kind](context, n);
 }
 
 /** Yields every fault kind once per cycle, in random order. Store partitions are skipped for SQLite. */
 export function* shuffleFaults({ random, ways }: ChaosContext): Generator<FaultKind, never> {
   for (;;) {
-    const left = faultKinds.filter((kind) => ways.size > 0 || kind !== "worker cut off from the store");
+    const left = faultKinds.filter((kind) => ways.size > 0 || kind !== "worker partitioned from the store");
     while (left.length > 0) yield left.splice(Math.floor(random() * left.length), 1)[0]!;
   }
 }
 
 /** Stalls or resets a worker's connections for a random time around `limitMs`. */
-async function cutOff(scene: ChaosContext, wires: ReadonlyMap<string, TcpProxy>, limitMs: number): Promise<void> {
-  const wire = wires.get((await pickBusyWorker(scene)).address)!;
-  const trouble = scene.random() < 0.5 ? "stall" : "refuse";
+async function cutOff(context: ChaosContext, wires: ReadonlyMap<string, TcpProxy>, limitMs: number): Promise<void> {
+  const wire = wires.get((await pickBusyWorker(context)).address)!;
+  const trouble = context.random() < 0.5 ? "stall" : "refuse";
   wire[trouble](true);
-  await sleep(scene.random() * timeoutFactor * limitMs);
+  await sleep(context.random() * timeoutFactor * limitMs);
   wire[trouble](false);
 }
 
@@ -174,7 +174,7 @@ function pickBusyWorker({ store: { cluster }, random }: ChaosContext): Promise<W
       const worker = cluster.workers[Math.floor(random() * cluster.workers.length)];
       return worker && runsInFlight(cluster, worker.pid).size > 0 ? worker : undefined;
     },
-    { what: "a worker at work", timeoutMs: busyMsMax, everyMs: 5 },
+    { what: "a busy worker", timeoutMs: busyMsMax, everyMs: 5 },
   );
 }
 

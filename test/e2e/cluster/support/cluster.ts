@@ -90,12 +90,12 @@ export class Cluster {
     this.folder = folder;
     this.url = url;
     this.saver = this.openStore();
-    this.executionLog = new ExecutionLogReader(join(folder, "witness"));
+    this.executionLog = new ExecutionLogReader(join(folder, "execution-log"));
   }
 
   static async open(kind: StoreKind, options: { region?: string; url?: string } = {}): Promise<Cluster> {
     const folder = await mkdtemp(join(tmpdir(), "agentmatic-cluster-"));
-    await mkdir(join(folder, "witness"));
+    await mkdir(join(folder, "execution-log"));
     const url = new URL(options.url ?? (await freshUrl(kind, folder)));
     if (options.region) url.searchParams.set(kind === "sqlite" ? "region" : "agentmatic_region", options.region);
     const cluster = new Cluster(kind, folder, url.href);
@@ -167,7 +167,7 @@ export class Cluster {
       env: {
         AGENTMATIC_LOG: "warn",
         NODE_COMPILE_CACHE: join(tmpdir(), "agentmatic-compile-cache"),
-        [executionLogVariable]: join(this.folder, "witness"),
+        [executionLogVariable]: join(this.folder, "execution-log"),
         ...env,
       },
     });
@@ -201,7 +201,7 @@ export class Cluster {
   async ready(coordinator: Coordinator, count: number): Promise<void> {
     await coordinator.connect();
     await until(() => coordinator.workers().filter(({ healthy, permits }) => healthy && permits > 0).length >= count, {
-      what: `${count} workers to be there`,
+      what: `${count} workers to be ready`,
       timeoutMs: startMsMax,
     });
   }
@@ -262,7 +262,7 @@ export async function freeze(child: Child): Promise<void> {
   child.signal("SIGSTOP");
   if (process.platform !== "linux") return;
   const state = () => /\) (\w)/.exec(readFileSync(`/proc/${child.pid}/stat`, "utf8"))?.[1];
-  await until(() => state() === "T", { what: `process ${child.pid} to stand still`, everyMs: 1 });
+  await until(() => state() === "T", { what: `process ${child.pid} to stop`, everyMs: 1 });
 }
 
 /** Freezes a process while it does not hold SQLite's write lock, which would block every other process (P20). */

@@ -48,7 +48,7 @@ export interface Verdict {
   /** Executions seen as committed that are missing in the final state, or in a later checkpoint. */
   readonly vanished: number;
   /** Executions in the final state whose start or end is missing from the execution log. */
-  readonly unwitnessed: number;
+  readonly unlogged: number;
   /** Starts under an outdated epoch, by a process that was frozen between the fence check and the start (P5). */
   readonly staleStarts: number;
   /** Starts of a task that was in flight at a fault, which is allowed. */
@@ -56,17 +56,17 @@ export interface Verdict {
   /** Side effects that were applied twice because they used two different idempotency keys. */
   readonly effectsTwice: number;
   /** Repeated side effects that were deduplicated by their idempotency key. */
-  readonly effectsRefused: number;
+  readonly effectsDeduplicated: number;
   /** Descriptions of the first few violations, for the failure message. */
-  readonly complaints: readonly string[];
+  readonly violations: readonly string[];
 }
 
 const complaintsMax = 20;
 
 /** Returns the expected verdict when all runs succeed without violations. */
-export function cleanVerdict(accepted: number): Omit<Verdict, "staleStarts" | "repeatedInFlight" | "effectsRefused"> {
+export function cleanVerdict(accepted: number): Omit<Verdict, "staleStarts" | "repeatedInFlight" | "effectsDeduplicated"> {
   const twice = { committedTwice: 0, finishedTasksRerun: 0, effectsTwice: 0 };
-  const none = { lost: 0, ...twice, vanished: 0, unwitnessed: 0, complaints: [] };
+  const none = { lost: 0, ...twice, vanished: 0, unlogged: 0, violations: [] };
   return { accepted, finished: accepted, succeeded: accepted, ...none };
 }
 
@@ -98,7 +98,7 @@ export function checkDurability({ accepted, witness, stored, found = [] }: Evide
     tally,
   );
   const lost = accepted.length - finished;
-  return { accepted: accepted.length, finished, succeeded, lost, ...tally.counts, complaints: tally.complaints };
+  return { accepted: accepted.length, finished, succeeded, lost, ...tally.counts, violations: tally.violations };
 }
 
 class Tally {
@@ -106,13 +106,13 @@ class Tally {
     committedTwice: 0,
     finishedTasksRerun: 0,
     vanished: 0,
-    unwitnessed: 0,
+    unlogged: 0,
     staleStarts: 0,
     repeatedInFlight: 0,
     effectsTwice: 0,
-    effectsRefused: 0,
+    effectsDeduplicated: 0,
   };
-  readonly complaints: string[] = [];
+  readonly violations: string[] = [];
 
   add(what: keyof Tally["counts"], detail?: string): void {
     this.counts[what]++;
@@ -120,7 +120,7 @@ class Tally {
   }
 
   complain(text: string): void {
-    if (this.complaints.length < complaintsMax) this.complaints.push(text);
+    if (this.violations.length < complaintsMax) this.violations.push(text);
   }
 }
 
@@ -133,7 +133,7 @@ function checkRun(run: StoredRun, starts: readonly NodeStart[], ended: ReadonlyS
   checkHistory(run, tally);
   const stored = new Map(final.map(({ taskId, exec }) => [taskId, exec]));
   for (const { exec, taskId } of final) {
-    if (!byExec.has(exec) || !ended.has(exec)) tally.add("unwitnessed", `${exec} of task ${taskId}`);
+    if (!byExec.has(exec) || !ended.has(exec)) tally.add("unlogged", `${exec} of task ${taskId}`);
   }
   for (const [taskId, group] of Map.groupBy(starts, (start) => start.taskId)) {
     const winner = byExec.get(stored.get(taskId) ?? "");
@@ -180,7 +180,7 @@ function checkEffects(calls: readonly Effect[], tally: Tally): void {
   const done = new Map<string, string>();
   for (const { key, what } of calls) {
     const other = done.get(what);
-    if (keys.has(key)) tally.add("effectsRefused");
+    if (keys.has(key)) tally.add("effectsDeduplicated");
     else if (other !== undefined) tally.add("effectsTwice", `"${what}" under ${other} and ${key}`);
     keys.add(key);
     done.set(what, key);
@@ -221,7 +221,7 @@ function checkCommits(
   }
   const there = new Set(final.map(({ exec }) => exec));
   for (const execs of committed.values()) {
-    for (const exec of execs) if (!there.has(exec)) tally.add("vanished", `${exec} was committed and is gone`);
+    for (const exec of execs) if (!there.has(exec)) tally.add("vanished", `${exec} was committed but is missing from the final state`);
   }
 }
 

@@ -47,7 +47,7 @@ export interface Effect {
 
 export type ExecutionLogEntry = NodeStart | NodeEnd | Effect;
 
-export const executionLogVariable = "AGENTMATIC_CLUSTER_WITNESS";
+export const executionLogVariable = "AGENTMATIC_CLUSTER_EXECUTION_LOG";
 
 export function nowMs(): number {
   return Number(process.hrtime.bigint()) / 1e6;

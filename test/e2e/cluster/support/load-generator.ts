@@ -45,7 +45,7 @@ export async function startGated(
 }
 
 export function expectResult(end: RunEnd, runId: string, input: RelayInput, nth = 1): RunEnd {
-  expect(end, `the end of ${runId}`).toMatchObject({ status: "succeeded" });
+  expect(end, `the outcome of ${runId}`).toMatchObject({ status: "succeeded" });
   const { sum, trail } = decodeValue(end.values!) as { sum: number; trail: ExecutionMark[] };
   const result = relayResult(input);
   expect({ runId, sum, tasks: new Set(trail.map(({ taskId }) => taskId)).size }).toEqual({

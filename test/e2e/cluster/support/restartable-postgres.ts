@@ -48,7 +48,7 @@ export class RestartableServer {
     await new Promise<void>((resolve, reject) => {
       let log = "";
       const timer = setTimeout(() => reject(new Error(`Postgres is not ready: ${log}`)), startMsMax);
-      child.once("exit", () => reject(new Error(`Postgres ended: ${log}`)));
+      child.once("exit", () => reject(new Error(`Postgres exited: ${log}`)));
       child.stderr!.setEncoding("utf8").on("data", (text: string) => {
         log = (log + text).slice(-4_000);
         if (!log.includes("ready to accept connections")) return;

@@ -47,7 +47,7 @@ export function expectEvents({ runId, events, broken }: Stream, input: RelayInpu
   const seqs = values.map(({ seq }) => seq);
   // One commit for the input, three for each round.
   const all = Array.from({ length: 1 + 3 * input.rounds }, (_, n) => n + 1);
-  expect(seqs, `${runId}: commits told of`).toEqual(broken ? all.slice(0, seqs.length) : all);
+  expect(seqs, `${runId}: streamed commits`).toEqual(broken ? all.slice(0, seqs.length) : all);
   if (!broken) expect(decodeValue(values.at(-1)!.data), runId).toMatchObject({ sum: relayResult(input).sum });
   const epochs = events.map(({ epoch }) => epoch);
   expect(epochs, `${runId}: epochs`).toEqual(epochs.toSorted((a, b) => a - b));
@@ -70,7 +70,7 @@ export function expectRetractions(runId: string, events: readonly RunEvent[]): v
     if (kind !== "custom") continue;
     const isFree = !sent || sent.attempt === attempt;
     const told = events.map((event) => `${event.kind} ${event.seq} of ${event.attempt}`).join(", ");
-    expect(isFree, `${runId}: attempt ${attempt} sends before ${sent?.attempt} is taken back: ${told}`).toBe(true);
+    expect(isFree, `${runId}: attempt ${attempt} emitted before attempt ${sent?.attempt} was retracted: ${told}`).toBe(true);
     sent = { attempt, seq: commitOf((decodeValue(data) as { begin: number }).begin) };
   }
 }

@@ -47,8 +47,8 @@ export class VirtualNetwork implements AsyncDisposable {
   }
 
   /**
-   * `reached` lists the ports to expose from every host. `served` lists local `HOST:PORT` addresses to expose to the
-   * hosts.
+   * `hostPorts` lists the ports to expose from every host. `localServers` lists local `HOST:PORT` addresses to expose
+   * to the hosts.
    */
   static async open(
     count: number,
