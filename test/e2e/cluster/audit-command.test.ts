@@ -51,10 +51,10 @@ test("shows a run's audit record and audits all runs with a residency rule", asy
   expect(all.output).toMatch(/^first +succeeded +eu-west-1\nsecond +succeeded +eu-west-1\n\D*2\D+0\D*$/);
   expect(all.code).toBe(0);
   const future = await agentmatic("--json", "audit", "--since", "2999-01-01");
-expect(JSON.parse(future.output)).toEqual({ runs: 0, problems: 0 });
+  expect(JSON.parse(future.output)).toEqual({ runs: 0, problems: 0 });
   expect(await agentmatic("residency", "show", "free")).toMatchObject({ code: 1 });
   const pruned = await agentmatic("--json", "residency", "forget", "--before", "2999-01-01");
-expect(JSON.parse(pruned.output)).toEqual({ records: 0 });
+  expect(JSON.parse(pruned.output)).toEqual({ records: 0 });
 });
 
 test("reports a tampered audit record and exits with 1", async () => {

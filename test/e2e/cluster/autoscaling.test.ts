@@ -10,7 +10,7 @@ import { LoadGenerator, startRelay } from "./support/load-generator.ts";
 
 const [slots, maxReplicas, busyLanes] = [2, 3, 10];
 const input = { rounds: 8, width: 2, ms: 40 };
-const testMsMax = 300_000;
+const testTimeoutMs = 300_000;
 
 test(
   "scales up under load and back down without losing a run or repeating a step",
@@ -37,13 +37,13 @@ test(
       return next;
     };
     const start = async (runId: string) => (await startRelay(cluster, coordinator, runId, input)).end;
-    const busy = new LoadGenerator(busyLanes, (runId) => start(`busy-${runId}`));
-    const options = { everyMs: 500, timeoutMs: testMsMax / 2 };
+    const heavyLoad = new LoadGenerator(busyLanes, (runId) => start(`busy-${runId}`));
+    const options = { everyMs: 500, timeoutMs: testTimeoutMs / 2 };
     await until(async () => (await decide()) === maxReplicas, { what: "the maximum number of workers", ...options });
-    await busy.stop();
-    const calm = new LoadGenerator(1, (runId) => start(`calm-${runId}`));
+    await heavyLoad.stop();
+    const lightLoad = new LoadGenerator(1, (runId) => start(`calm-${runId}`));
     await until(async () => (await decide()) === 1, { what: "one worker to be left", ...options });
-    await calm.stop();
+    await lightLoad.stop();
     expect(Math.max(...sizes)).toBe(maxReplicas);
     expect(await cluster.verdict()).toMatchObject({
       ...cleanVerdict(cluster.accepted.length),
@@ -51,7 +51,7 @@ test(
       staleStarts: 0,
     });
   },
-  testMsMax,
+  testTimeoutMs,
 );
 
 async function seriesOf(worker: WorkerProcess): Promise<Readonly<Record<string, number>>> {

@@ -11,7 +11,11 @@ import { LoadGenerator, startRelay } from "./support/load-generator.ts";
 const small: RelayInput = { rounds: 3, width: 2, ms: 20 };
 
 /** Blocks a worker's event loop for `ms` in one run's first attempt, under background load. */
-async function compute(cluster: Cluster, ms: number, { busyMs, ...limits }: { busyMs?: number; silentMs?: number }) {
+async function runBlockingNode(
+  cluster: Cluster,
+  ms: number,
+  { busyMs, ...limits }: { busyMs?: number; silentMs?: number },
+) {
   const workers = await cluster.startWorkers(2, busyMs === undefined ? {} : { busyMs });
   const coordinator = cluster.coordinator(
     workers.map(({ address }) => address),
@@ -27,11 +31,11 @@ async function compute(cluster: Cluster, ms: number, { busyMs, ...limits }: { bu
   cluster.accepted.push("hog");
   const start = await until(() => cluster.starts("hog")[0], { what: "the blocking node to start", timeoutMs: 30_000 });
   const worker = workers.find(({ pid }) => pid === start.pid)!;
-  const seenMs = await until(
+  const blockedWorker = await until(
     () => coordinator.workers().find(({ info, loopDelayMs }) => info.workerId === worker.id && loopDelayMs > ms / 10),
     { what: "the coordinator to detect the blocked event loop", timeoutMs: ms },
   );
-  expect(seenMs.permits, "permits of the blocked worker").toBe(0);
+  expect(blockedWorker.permits, "permits of the blocked worker").toBe(0);
   expect(await handle.end).toMatchObject({ status: "succeeded" });
   await load.stop();
   return { worker, handedOff };
@@ -42,12 +46,10 @@ test.each(sampled([3_000, 30_000]))(
   "does not hand off or repeat tasks when a node blocks for ten seconds (silentMs %i)",
   async (silentMs) => {
     await using cluster = await Cluster.open("sqlite");
-    const { worker, handedOff } = await compute(cluster, 10_000, { silentMs });
+    const { worker, handedOff } = await runBlockingNode(cluster, 10_000, { silentMs });
     const verdict = await cluster.verdict();
     const delay = await readMetric(worker, "agentmatic_event_loop_delay_seconds");
-    console.info(
-      `${verdict.accepted} runs, ${handedOff.length} hand-offs, ${verdict.repeatedInFlight} repeated tasks`,
-    );
+    console.info(`${verdict.accepted} runs, ${handedOff.length} hand-offs, ${verdict.repeatedInFlight} repeated tasks`);
     expect(handedOff).toEqual([]);
     expect(verdict).toMatchObject({ ...cleanVerdict(cluster.accepted.length), repeatedInFlight: 0, staleStarts: 0 });
     expect(delay).toBeGreaterThan(8);
@@ -56,7 +58,7 @@ test.each(sampled([3_000, 30_000]))(
 
 test("hands off the run when a node blocks for longer than --busy-ms", async () => {
   await using cluster = await Cluster.open("sqlite");
-  const { handedOff } = await compute(cluster, 10_000, { busyMs: 2_000 });
+  const { handedOff } = await runBlockingNode(cluster, 10_000, { busyMs: 2_000 });
   expect(handedOff).toContain("hog");
   expect(cluster.starts("hog")).toHaveLength(2);
   expect(await cluster.verdict()).toMatchObject(cleanVerdict(cluster.accepted.length));

@@ -17,7 +17,7 @@ import { until } from "../../support/wait.ts";
 import { canIsolate } from "./support/virtual-network.ts";
 
 const root = join(import.meta.dirname, "../../..");
-const buildMsMax = 240_000;
+const buildTimeoutMs = 240_000;
 const graphs = `
 import { Annotation, START, StateGraph } from "agentmatic";
 export const shout = new StateGraph({ text: Annotation<string>() })
@@ -34,7 +34,7 @@ beforeAll(async () => {
   await mkdir(join(folder, "project", "node_modules"), { recursive: true });
   await symlink(root, join(folder, "project", "node_modules", "agentmatic"));
   await writeFile(join(folder, "project", "graphs.ts"), graphs);
-}, buildMsMax);
+}, buildTimeoutMs);
 
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
@@ -43,7 +43,7 @@ function agentmatic(...args: readonly string[]) {
   return run(process.execPath, [join(root, "dist", "bin", "agentmatic.js"), ...args], {
     cwd: existsSync(join(folder, "project")) ? join(folder, "project") : folder,
     env: { PATH: [bun, process.env.PATH].join(delimiter) },
-    timeoutMs: buildMsMax,
+    timeoutMs: buildTimeoutMs,
   });
 }
 
@@ -55,23 +55,23 @@ test(
     expect(await readdir(join(folder, "alone"))).toEqual(["agents"]);
     expect((await readdir(join(folder, "project"))).sort()).toEqual(["graphs.ts", "node_modules"]);
     await rm(join(folder, "project"), { recursive: true });
-    for (const more of [[], ["--processes", "1"]]) {
+    for (const extraFlags of [[], ["--processes", "1"]]) {
       const flags = ["--listen", "127.0.0.1:0", "--metrics", "127.0.0.1:0", "--store", `sqlite://${folder}/runs.db`];
       expect((await run(join(folder, "alone", "agents"), ["--migrate", ...flags])).code).toBe(0);
-      await using worker = await start(join(folder, "alone", "agents"), [...flags, ...more]);
+      await using worker = await start(join(folder, "alone", "agents"), [...flags, ...extraFlags]);
       const [, address] = await worker.line(/ listening on (\S+) /, { timeoutMs: 90_000 });
-      const answer = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
+      const response = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
         method: "POST",
         headers: { "content-type": "application/json" },
         body: JSON.stringify({ newRun: { graph: "shout", threadId: "t", input: { text: "hello" } } }),
       });
-      expect(await answer.json()).toMatchObject({ output: { text: "HELLO" } });
+      expect(await response.json()).toMatchObject({ output: { text: "HELLO" } });
       worker.signal("SIGTERM");
       expect(await worker.exited, worker.output).toEqual({ code: 0, signal: null });
       expect(worker.output).not.toContain("liveness");
     }
   },
-  buildMsMax,
+  buildTimeoutMs,
 );
 
 // `deno run` resolves imports like `deno compile`, which would download a runtime.
@@ -107,7 +107,7 @@ test.runIf(canIsolate)("the image's entry point and settings start a worker with
   await writeFile(join(app, "tokens"), "app as-long-as-a-token-has-to-be read,run,work\n");
   const file = containerFile("graphs.ts").replaceAll("/app", app);
   const [env, entry, command] = ["ENV", "ENTRYPOINT", "CMD"].map(
-    (word) => new RegExp(`^${word} (.*)$`, "m").exec(file)?.[1] ?? "",
+    (instruction) => new RegExp(`^${instruction} (.*)$`, "m").exec(file)?.[1] ?? "",
   );
   const args = [...JSON.parse(entry!), ...JSON.parse(command!)] as string[];
   // The image uses fixed ports, so the worker gets its own network namespace.
@@ -174,5 +174,5 @@ test(
     });
     expect(await response.json()).toMatchObject({ output: { n: 2 } });
   },
-  buildMsMax,
+  buildTimeoutMs,
 );

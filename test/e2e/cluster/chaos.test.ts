@@ -22,14 +22,14 @@ import { openStoreOutage } from "./support/store-outage.ts";
 import { TcpProxy } from "./support/tcp-proxy.ts";
 
 const faults = Number(process.env.AGENTMATIC_CHAOS_FAULTS) || (isLong ? 150 : faultKinds.length);
-const workersUp = 3;
+const workerCount = 3;
 const lanes = 4;
 const runsPerThread = 3;
 const input = { rounds: 5, width: 2, ms: 40 };
 /** A worker may start tasks for two thirds of its lease, so that window has closed when its heartbeat times out. */
 const limits = { silentMs: 2_000, leaseMs: 3_000, takeoverMs: 3_000 };
 /** All runs must finish within this time after the last fault, even on a loaded machine. */
-const settleMsMax = 180_000;
+const settleTimeoutMs = 180_000;
 
 describe.runIf(process.platform === "linux").concurrent("chaos", () => {
   test.each(sampled(everyStore, 1, 1))(
@@ -38,49 +38,58 @@ describe.runIf(process.platform === "linux").concurrent("chaos", () => {
       replayable(async (random, seed) => {
         await using store = await openStoreOutage(kind);
         const { cluster } = store;
-        const wires = new Map<string, TcpProxy>();
-        const ways = new Map<string, TcpProxy>();
-        for (let n = 0; n < workersUp; n++) {
-          const way = kind === "sqlite" ? undefined : await TcpProxy.open(new URL(cluster.url).host);
+        const workerProxies = new Map<string, TcpProxy>();
+        const storeProxies = new Map<string, TcpProxy>();
+        for (let n = 0; n < workerCount; n++) {
+          const storeProxy = kind === "sqlite" ? undefined : await TcpProxy.open(new URL(cluster.url).host);
           const { leaseMs } = limits;
-          const { address } = await cluster.startWorker({ leaseMs, store: proxiedUrl(cluster.url, way) });
-          wires.set(address, await TcpProxy.open(address));
-          if (way) ways.set(address, way);
+          const { address } = await cluster.startWorker({ leaseMs, store: proxiedUrl(cluster.url, storeProxy) });
+          workerProxies.set(address, await TcpProxy.open(address));
+          if (storeProxy) storeProxies.set(address, storeProxy);
         }
-        const context: ChaosContext = { store, wires, ways, random, limits, input, losses: [], thawed: [] };
+        const context: ChaosContext = {
+          store,
+          workerProxies,
+          storeProxies,
+          random,
+          limits,
+          input,
+          losses: [],
+          resumedCoordinators: [],
+        };
         const coordinator = cluster.coordinator(
-          [...wires.values()].map(({ address }) => address),
+          [...workerProxies.values()].map(({ address }) => address),
           { silentMs: limits.silentMs, takeoverMs: limits.takeoverMs },
         );
-        await cluster.ready(coordinator, workersUp);
+        await cluster.ready(coordinator, workerCount);
 
-        const load = new Lanes(cluster, coordinator);
+        const load = new QueuedRunLoad(cluster, coordinator);
         const next = shuffleFaults(context);
-        const struck: Record<string, number> = {};
+        const faultCounts: Record<string, number> = {};
         for (let n = 0; n < faults; n++) {
           const fault = next.next().value;
-          struck[fault] = (struck[fault] ?? 0) + 1;
+          faultCounts[fault] = (faultCounts[fault] ?? 0) + 1;
           await Promise.race([load.done, injectFault(context, fault, n)]);
           await sleep(random() * 300);
         }
-        await inTime(load.stop());
-        await inTime(Promise.all(context.thawed));
+        await withSettleTimeout(load.stop());
+        await withSettleTimeout(Promise.all(context.resumedCoordinators));
         await until(
           async () => (await cluster.saver.listRuns({ statuses: ["queued", "running"], limit: 1 })).length === 0,
-          { what: "the runs of dead coordinators to end", timeoutMs: settleMsMax, everyMs: 50 },
+          { what: "the runs of dead coordinators to end", timeoutMs: settleTimeoutMs, everyMs: 50 },
         );
-        await Promise.all([...wires.values(), ...ways.values()].map((wire) => wire.close()));
+        await Promise.all([...workerProxies.values(), ...storeProxies.values()].map((proxy) => proxy.close()));
 
         const verdict = await cluster.verdict();
-        report(`${kind}, seed ${seed}`, struck, verdict, context);
+        report(`${kind}, seed ${seed}`, faultCounts, verdict, context);
         expect(verdict).toMatchObject(cleanVerdict(cluster.accepted.length));
       }),
-    settleMsMax + faults * 20_000,
+    settleTimeoutMs + faults * 20_000,
   );
 });
 
 /** Generates load with several runs per thread, submitted together so that they queue behind each other. */
-class Lanes {
+class QueuedRunLoad {
   /** Settles when all lanes have stopped or one has failed. */
   readonly done: Promise<unknown>;
   #stop = false;
@@ -91,7 +100,7 @@ class Lanes {
         const threadId = `t${index}-${n}`;
         const started = [];
         for (let nth = 1; nth <= runsPerThread; nth++) {
-          started.push(await insist(cluster, coordinator, `${threadId}-${nth}`, { threadId, nth }));
+          started.push(await startWithRetry(cluster, coordinator, `${threadId}-${nth}`, { threadId, nth }));
         }
         await Promise.all(started.map(({ end }) => end));
       }
@@ -107,41 +116,41 @@ class Lanes {
 }
 
 /** Retries during a store outage. Reusing the run ID deduplicates an admission whose response was lost. */
-async function insist(cluster: Cluster, coordinator: Coordinator, runId: string, place: ThreadPosition) {
+async function startWithRetry(cluster: Cluster, coordinator: Coordinator, runId: string, position: ThreadPosition) {
   return await until(
     () =>
-      startRelay(cluster, coordinator, runId, input, place).catch((thrown: unknown) => {
+      startRelay(cluster, coordinator, runId, input, position).catch((thrown: unknown) => {
         if (AgentmaticError.is(thrown, "Unavailable")) return undefined;
         throw thrown;
       }),
-    { what: `${runId} to be accepted`, timeoutMs: settleMsMax, everyMs: 100 },
+    { what: `${runId} to be accepted`, timeoutMs: settleTimeoutMs, everyMs: 100 },
   );
 }
 
-async function inTime(work: Promise<unknown>): Promise<void> {
-  const late = new AbortController();
-  const timer = sleep(settleMsMax, undefined, { signal: late.signal }).then(
-    () => Promise.reject(new Error(`Runs were still unfinished ${settleMsMax} ms after the last fault.`)),
+async function withSettleTimeout(work: Promise<unknown>): Promise<void> {
+  const cancelTimer = new AbortController();
+  const timer = sleep(settleTimeoutMs, undefined, { signal: cancelTimer.signal }).then(
+    () => Promise.reject(new Error(`Runs were still unfinished ${settleTimeoutMs} ms after the last fault.`)),
     () => undefined,
   );
-  await Promise.race([work, timer]).finally(() => late.abort());
+  await Promise.race([work, timer]).finally(() => cancelTimer.abort());
 }
 
-function report(title: string, struck: object, verdict: Verdict, { store, losses }: ChaosContext): void {
+function report(title: string, faultCounts: object, verdict: Verdict, { store, losses }: ChaosContext): void {
   const { accepted, lost, committedTwice, finishedTasksRerun, effectsTwice, ...rest } = verdict;
   const starts = store.cluster.starts();
-  const spans = (...of: readonly string[]) =>
+  const latencies = (...kinds: readonly string[]) =>
     formatPercentiles(
       computePercentiles(
-        losses.flatMap(({ fault, t, pid }) => (of.includes(fault) ? measureHandoffs(starts, pid, t) : [])),
+        losses.flatMap(({ fault, t, pid }) => (kinds.includes(fault) ? measureHandoffs(starts, pid, t) : [])),
       ),
     );
   console.info(
     [
-      `${title}: ${faults} faults ${JSON.stringify(struck)}`,
+      `${title}: ${faults} faults ${JSON.stringify(faultCounts)}`,
       `${accepted} runs accepted: lost ${lost}, supersteps committed twice ${committedTwice}, finished tasks run again ${finishedTasksRerun}, effects twice ${effectsTwice}`,
       `in-flight tasks repeated ${rest.repeatedInFlight}, effects deduplicated ${rest.effectsDeduplicated}, stale starts ${rest.staleStarts}`,
-      `hand-off latency after SIGKILL: ${spans("worker killed", "clock skewed")}; after SIGTERM: ${spans("worker stopped")}`,
+      `hand-off latency after SIGKILL: ${latencies("worker killed", "clock skewed")}; after SIGTERM: ${latencies("worker stopped")}`,
     ].join("\n"),
   );
 }

@@ -43,35 +43,44 @@ async function agentmatic(...args: string[]): Promise<{ readonly code: number | 
 }
 
 test("submits, resumes and lists a run that interrupts", async () => {
-  const asked = await agentmatic("runs", "submit", "mail", "--input", '{"text":"hello"}', "--thread", "t1", "--wait");
-  expect(asked.output).toContain('"send it?"');
-  expect(asked.code).toBe(4);
-  const answered = await agentmatic("--json", "runs", "resume", "t1", '"yes"', "--wait");
-  const frames = answered.output
+  const interrupted = await agentmatic(
+    "runs",
+    "submit",
+    "mail",
+    "--input",
+    '{"text":"hello"}',
+    "--thread",
+    "t1",
+    "--wait",
+  );
+  expect(interrupted.output).toContain('"send it?"');
+  expect(interrupted.code).toBe(4);
+  const resumed = await agentmatic("--json", "runs", "resume", "t1", '"yes"', "--wait");
+  const frames = resumed.output
     .trim()
     .split("\n")
     .map((line) => JSON.parse(line));
   expect(frames.at(-1)).toMatchObject({ type: "end", output: { notes: ["read hello", "yes"] } });
-  expect(answered.code).toBe(0);
+  expect(resumed.code).toBe(0);
   expect((await agentmatic("runs", "list", "--status", "succeeded")).output).toContain("t1");
   expect((await agentmatic("threads", "history", "t1")).output.split("\n").length).toBeGreaterThan(3);
   const top = await agentmatic("top", "--once");
-expect(top).toMatchObject({ code: 0, output: expect.stringContaining("mail") });
-expect(top.output).not.toMatch(/\b(running|queued|succeeded|interrupted) +mail/);
+  expect(top).toMatchObject({ code: 0, output: expect.stringContaining("mail") });
+  expect(top.output).not.toMatch(/\b(running|queued|succeeded|interrupted) +mail/);
 });
 
 test("rejects a foreign Host header to prevent DNS rebinding", async () => {
   const [hostname, port] = server.split(":");
-  const ask = (host: string, path: string, method = "GET") =>
+  const statusFor = (host: string, path: string, method = "GET") =>
     new Promise((resolve, reject) => {
       const headers = { host, "content-type": "application/json" };
-      request({ hostname, port, path, method, headers }, (answer) => resolve(answer.resume().statusCode))
+      request({ hostname, port, path, method, headers }, (response) => resolve(response.resume().statusCode))
         .on("error", reject)
         .end(method === "GET" ? undefined : "{}");
     });
-  expect(await ask(`evil.example:${port}`, "/runs")).toBe(403);
-  expect(await ask(`evil.example:${port}`, "/agentmatic.v1.RunService/List", "POST")).toBe(403);
-  expect(await ask(`localhost:${port}`, "/runs")).toBe(200);
+  expect(await statusFor(`evil.example:${port}`, "/runs")).toBe(403);
+  expect(await statusFor(`evil.example:${port}`, "/agentmatic.v1.RunService/List", "POST")).toBe(403);
+  expect(await statusFor(`localhost:${port}`, "/runs")).toBe(200);
 });
 
 test("fires, lists and deletes schedules", async () => {
@@ -102,9 +111,9 @@ test.each([
   [["runs", "show", "nothing"], 1, "nothing"],
   [["graphs", "draw", "nowhere.ts"], 2, "nowhere.ts"],
 ])("rejects %j and names the invalid argument", async (args, code, text) => {
-  const refused = await agentmatic(...args);
-  expect(refused.output).toContain(text);
-  expect(refused.code).toBe(code);
+  const result = await agentmatic(...args);
+  expect(result.output).toContain(text);
+  expect(result.code).toBe(code);
 });
 
 test("draws graphs and provides shell completions", async () => {
@@ -117,13 +126,16 @@ test("draws graphs and provides shell completions", async () => {
 test("dev serves runs when AGENTMATIC_ENCRYPTION_KEYS is set", async () => {
   const env = { AGENTMATIC_ENCRYPTION_KEYS: `k:${Buffer.alloc(32, 7).toString("base64")}` };
   const flags = ["--listen", "127.0.0.1:0", "--workers", "1", "--store", "sqlite:./encrypted.db"];
-  const own = await start(command[0], [...command.slice(1), "dev", "graphs.ts", ...flags], { cwd: folder, env });
+  const encryptedDev = await start(command[0], [...command.slice(1), "dev", "graphs.ts", ...flags], {
+    cwd: folder,
+    env,
+  });
   try {
-    const [, names, address] = await own.line(/^serving (.*) on (\S+),/, { timeoutMs: 60_000 });
+    const [, names, address] = await encryptedDev.line(/^serving (.*) on (\S+),/, { timeoutMs: 60_000 });
     expect(names).toBe("mail");
     const submit = ["--server", address!, "runs", "submit", "mail", "--input", '{"text":"hello"}', "--wait"];
     expect((await run(command[0], [...command.slice(1), ...submit], { cwd: folder })).output).toContain('"send it?"');
   } finally {
-    await own.stop();
+    await encryptedDev.stop();
   }
 });

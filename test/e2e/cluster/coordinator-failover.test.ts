@@ -28,19 +28,23 @@ describe.concurrent("coordinators", () => {
       await child.kill();
 
       // The workers keep renewing their leases without a coordinator.
-      const leases = async () => (await states(cluster)).filter(({ owner }) => owner).map(({ lease }) => lease);
+      const leases = async () => (await readRunStates(cluster)).filter(({ owner }) => owner).map(({ lease }) => lease);
       const before = await leases();
       await until(async () => (await leases()).every((lease, n) => lease >= before[n]! + 2), { what: "two renewals" });
 
       const coordinator = cluster.coordinator([a!.address, b!.address], { takeoverMs });
       await coordinator.connect();
-      await until(async () => (await states(cluster)).every((state) => state.coordinator === coordinator.id), {
+      await until(async () => (await readRunStates(cluster)).every((state) => state.coordinator === coordinator.id), {
         what: "the new coordinator to own every run",
         timeoutMs: 20_000,
       });
       // Running runs are reattached without restarting. Queued runs get a new attempt, which invalidates any dispatch
       // that the dead coordinator sent.
-      const found = (await states(cluster)).map(({ status, attempt, history }) => [status, attempt, history.length]);
+      const found = (await readRunStates(cluster)).map(({ status, attempt, history }) => [
+        status,
+        attempt,
+        history.length,
+      ]);
       expect(found.sort()).toEqual([
         ...Array.from({ length: 2 }, () => ["queued", 2, 1]),
         ...Array.from({ length: 4 }, () => ["running", 1, 0]),
@@ -102,12 +106,12 @@ describe.concurrent("coordinators", () => {
       // There are more runs than slots, so some are still queued when their coordinator is frozen.
       const input = { rounds: 8, width: 2, ms: 40 };
       const runs = Array.from({ length: 12 }, (_, n) => ({ runId: `c${n}`, graph: "relay", input }) as const);
-      const [child, ...mine] = await Promise.all([
+      const [child, ...localRuns] = await Promise.all([
         cluster.coordinatorChild({ workers: addresses, takeoverMs, runs }),
         ...Array.from({ length: 12 }, (_, n) => startRelay(cluster, coordinator, `m${n}`, input)),
       ]);
-      const begun = () => new Set(cluster.starts().map(({ runId }) => runId[0]));
-      await until(() => begun().size === 2, { what: "runs of both coordinators to start" });
+      const startedPrefixes = () => new Set(cluster.starts().map(({ runId }) => runId[0]));
+      await until(() => startedPrefixes().size === 2, { what: "runs of both coordinators to start" });
       await freezeBetweenWrites(cluster, child);
       const victim = await until(
         () => workers.find(({ pid }) => [...runsInFlight(cluster, pid)].some((id) => id[0] === "c")),
@@ -116,7 +120,7 @@ describe.concurrent("coordinators", () => {
         },
       );
       await victim.child.kill();
-      await Promise.all(mine.map(({ end }) => end));
+      await Promise.all(localRuns.map(({ end }) => end));
       const taken = await Promise.all(runs.map(async ({ runId }) => (await coordinator.join(runId)).end));
       runs.forEach(({ runId }, n) => {
         expectResult(taken[n]!, runId, input);
@@ -133,8 +137,8 @@ describe.concurrent("coordinators", () => {
         const others = state.history.filter(({ worker }) => worker !== "" && worker !== victim.id);
         expect(others, `${spec.runId}: hand-offs from live workers`).toEqual([]);
       }
-      const theirs = records.filter((record) => record!.spec.runId.startsWith("c"));
-      expect(theirs.filter((record) => record!.state.coordinator === coordinator.id).length).toBeGreaterThan(0);
+      const childRecords = records.filter((record) => record!.spec.runId.startsWith("c"));
+      expect(childRecords.filter((record) => record!.state.coordinator === coordinator.id).length).toBeGreaterThan(0);
     },
   );
 
@@ -158,8 +162,9 @@ describe.concurrent("coordinators", () => {
 
       const coordinator = cluster.coordinator(addresses, { takeoverMs });
       await coordinator.connect();
-      const open = async () => (await cluster.saver.listRuns({ statuses: ["queued", "running"], limit: 1000 })).length;
-      await until(async () => (await open()) === 0, {
+      const countUnfinished = async () =>
+        (await cluster.saver.listRuns({ statuses: ["queued", "running"], limit: 1000 })).length;
+      await until(async () => (await countUnfinished()) === 0, {
         what: "every stored run to end",
         timeoutMs: 20_000,
         everyMs: 100,
@@ -213,18 +218,18 @@ describe.concurrent("coordinators", () => {
       what: "a run on each worker",
     });
     const coordinator = cluster.coordinator(addresses, { takeoverMs });
-    const mine = ["m0", "m1", "m2"].map((runId) =>
+    const localRuns = ["m0", "m1", "m2"].map((runId) =>
       bindGraph(gated, coordinator, cluster.saver).start({ gate }, { threadId: `t-${runId}`, runId }, []),
     );
-    const handles = await Promise.all(mine);
-    const told = () => Promise.all(workers.map((worker) => readMetric(worker, "agentmatic_queue_depth")));
-    const all = async () => (await told()).every((depth) => depth === 7);
-    await until(all, { what: "both workers to report seven runs", timeoutMs: 30_000, everyMs: 100 });
+    const handles = await Promise.all(localRuns);
+    const reportedDepths = () => Promise.all(workers.map((worker) => readMetric(worker, "agentmatic_queue_depth")));
+    const allReportSeven = async () => (await reportedDepths()).every((depth) => depth === 7);
+    await until(allReportSeven, { what: "both workers to report seven runs", timeoutMs: 30_000, everyMs: 100 });
     await child.kill();
-    const least: number[] = [];
+    const depths: number[] = [];
     await until(
       async () => {
-        least.push(...(await told()));
+        depths.push(...(await reportedDepths()));
         return (
           coordinator.queueDepth === 7 &&
           (await cluster.saver.listDocuments({ prefix: "queue/", limit: 9 })).length === 1
@@ -232,15 +237,15 @@ describe.concurrent("coordinators", () => {
       },
       { what: "the dead coordinator's runs to be taken over", timeoutMs: 30_000, everyMs: 100 },
     );
-    expect(Math.min(...least)).toBe(7);
-    await until(all, { what: "both workers to report seven runs again", timeoutMs: 30_000, everyMs: 100 });
+    expect(Math.min(...depths)).toBe(7);
+    await until(allReportSeven, { what: "both workers to report seven runs again", timeoutMs: 30_000, everyMs: 100 });
     writeFileSync(gate, "");
     for (const { end } of handles) expect((await end).status).toBe("succeeded");
-    const none = async () => (await told()).every((depth) => depth === 0);
-    await until(none, { what: "an empty queue", timeoutMs: 30_000, everyMs: 100 });
+    const allReportZero = async () => (await reportedDepths()).every((depth) => depth === 0);
+    await until(allReportZero, { what: "an empty queue", timeoutMs: 30_000, everyMs: 100 });
   });
 });
 
-async function states(cluster: Cluster): Promise<RunState[]> {
+async function readRunStates(cluster: Cluster): Promise<RunState[]> {
   return await Promise.all(cluster.accepted.map(async (runId) => (await cluster.saver.getRun(runId))!.state));
 }

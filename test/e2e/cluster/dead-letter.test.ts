@@ -22,10 +22,10 @@ test("lists a dead run, shows its cause and retries it from its last checkpoint"
   const { runs } = coordinator;
   await runs.submit({ runId: "bad", graph: "poison", input: { cure }, maxAttempts });
   // Acts as a supervisor that restarts each worker that exits.
-  let over = false;
-  const tending = (async () => {
-    while (!over) {
-      const dead = await until(() => over || workers.find(({ child }) => child.exitStatus), {
+  let finished = false;
+  const supervisor = (async () => {
+    while (!finished) {
+      const dead = await until(() => finished || workers.find(({ child }) => child.exitStatus), {
         what: "a worker to exit",
         timeoutMs: 120_000,
       });
@@ -45,11 +45,11 @@ test("lists a dead run, shows its cause and retries it from its last checkpoint"
   // This file stops the node from crashing, so the retry can succeed.
   writeFileSync(cure, "");
   expect((await command("runs", "retry", "bad")).output).toContain("bad~retry");
-  const again = await command("runs", "watch", "bad~retry");
-  expect(again.output).toContain("succeeded");
-  expect(again.code).toBe(0);
-  over = true;
-  await tending;
+  const retried = await command("runs", "watch", "bad~retry");
+  expect(retried.output).toContain("succeeded");
+  expect(retried.code).toBe(0);
+  finished = true;
+  await supervisor;
   await server.close();
   expect(cluster.starts("bad").filter(({ node }) => node === "good")).toHaveLength(1);
   expect(cluster.starts("bad~retry").map(({ node }) => node)).toEqual(["deadly"]);

@@ -26,10 +26,10 @@ describe.runIf(hasSmallDisks).concurrent("full disks", () => {
     await until(() => cluster.latest().length === runs, { what: "all runs to start", timeoutMs: 60_000 });
 
     disk.fill();
-    let more = 0;
-    const refusal = await until(
+    let extraRuns = 0;
+    const error = await until(
       () =>
-        startRelay(cluster, coordinator, `more${more++}`, small).then(
+        startRelay(cluster, coordinator, `more${extraRuns++}`, small).then(
           ({ end }) => {
             ends.push({ runId: "", end });
             return undefined;
@@ -38,14 +38,14 @@ describe.runIf(hasSmallDisks).concurrent("full disks", () => {
         ),
       { what: "a run to be rejected", timeoutMs: 60_000 },
     );
-    expect(refusal).toMatchObject({ code: "Unavailable", message: expect.stringMatching(/disk is full/) });
-    const open = await cluster.saver.listRuns({ statuses: ["queued", "running"], limit: 100 });
-    expect(open.length, "runs waiting for disk space").toBeGreaterThan(0);
+    expect(error).toMatchObject({ code: "Unavailable", message: expect.stringMatching(/disk is full/) });
+    const unfinished = await cluster.saver.listRuns({ statuses: ["queued", "running"], limit: 100 });
+    expect(unfinished.length, "runs waiting for disk space").toBeGreaterThan(0);
 
     disk.free();
     await Promise.all(ends.map(({ end }) => end));
-    const back = await startRelay(cluster, coordinator, "after", small);
-    await back.end;
+    const laterRun = await startRelay(cluster, coordinator, "after", small);
+    await laterRun.end;
     expect(await cluster.verdict()).toMatchObject(cleanVerdict(cluster.accepted.length));
     for (const { child } of workers) expect(child.exitStatus).toBeUndefined();
   });
@@ -56,7 +56,7 @@ describe.runIf(hasSmallDisks).concurrent("full disks", () => {
     await using cluster = await Cluster.open("sqlite");
     const log = join(disk.path, "worker.log");
     const { child, address } = await cluster.startWorker({
-      by: ["sh", "-c", 'exec "$@" 2>>"$0"', log],
+      wrapper: ["sh", "-c", 'exec "$@" 2>>"$0"', log],
       env: { AGENTMATIC_LOG: "debug" },
     });
     const coordinator = cluster.coordinator([address]);

@@ -24,8 +24,8 @@ describe.runIf(process.platform === "linux")("discovery", () => {
   test("loses no run as workers join and leave through DNS", async () => {
     await using cluster = await Cluster.open("postgres");
     const port = await freePort();
-    const begin = (host: string) => cluster.startWorker({ listen: `${host}:${port}` });
-    const [a, b] = await Promise.all([begin("127.0.0.2"), begin("127.0.0.3")]);
+    const startWorkerAt = (host: string) => cluster.startWorker({ listen: `${host}:${port}` });
+    const [a, b] = await Promise.all([startWorkerAt("127.0.0.2"), startWorkerAt("127.0.0.3")]);
     await using dns = await DnsServer.start({ hosts: { [name]: ["127.0.0.2", "127.0.0.3"] } });
     const config = ClusterConfig.fromDns(`${name}:${port}`, {
       ports: systemPorts,
@@ -34,13 +34,13 @@ describe.runIf(process.platform === "linux")("discovery", () => {
     const coordinator = cluster.coordinator([], config.options);
     await cluster.ready(coordinator, 2);
     const load = new LoadGenerator(lanes, async (runId) => (await startRelay(cluster, coordinator, runId, input)).end);
-    const told = async (hosts: readonly string[]) => {
+    const publishHosts = async (hosts: readonly string[]) => {
       await dns.setHosts({ [name]: hosts });
       await until(() => hostsOf(coordinator).join() === [...hosts].sort().join(), {
         what: `the coordinator to discover ${hosts.join()}`,
       });
     };
-    const runsMore = async (count: number, what: string) => {
+    const waitForMoreRuns = async (count: number, what: string) => {
       const before = cluster.accepted.length;
       await until(() => cluster.accepted.length >= before + count, {
         what: `runs to continue ${what}`,
@@ -48,17 +48,17 @@ describe.runIf(process.platform === "linux")("discovery", () => {
       });
     };
 
-    await begin("127.0.0.4");
-    await told(["127.0.0.2", "127.0.0.3", "127.0.0.4"]);
+    await startWorkerAt("127.0.0.4");
+    await publishHosts(["127.0.0.2", "127.0.0.3", "127.0.0.4"]);
 
     // Known workers must be kept when DNS returns no records or is down.
-    const three = hostsOf(coordinator);
+    const knownHosts = hostsOf(coordinator);
     await dns.setHosts({});
-    await runsMore(5 * lanes, "while the name has no addresses");
-    expect(hostsOf(coordinator)).toEqual(three);
+    await waitForMoreRuns(5 * lanes, "while the name has no addresses");
+    expect(hostsOf(coordinator)).toEqual(knownHosts);
     await dns.stop();
-    await runsMore(5 * lanes, "without a name server");
-    expect(hostsOf(coordinator)).toEqual(three);
+    await waitForMoreRuns(5 * lanes, "without a name server");
+    expect(hostsOf(coordinator)).toEqual(knownHosts);
     await dns.start();
 
     // Like a terminating pod, the worker leaves DNS first and then drains.
@@ -68,11 +68,11 @@ describe.runIf(process.platform === "linux")("discovery", () => {
     await until(() => coordinator.workers().length === 2, { what: "the stopped worker to be forgotten" });
 
     // A worker crashes and is replaced at a new address.
-    await begin("127.0.0.5");
+    await startWorkerAt("127.0.0.5");
     await cluster.recordStoredTasks(b.pid);
     await b.child.kill();
-    await told(["127.0.0.4", "127.0.0.5"]);
-    await runsMore(2 * lanes, "with the new workers");
+    await publishHosts(["127.0.0.4", "127.0.0.5"]);
+    await waitForMoreRuns(2 * lanes, "with the new workers");
     await load.stop();
 
     const { length } = cluster.accepted;

@@ -16,7 +16,7 @@ import { runsInFlight, startGated, startRelay } from "./support/load-generator.t
 const input: RelayInput = { rounds: 12, width: 3, ms: 50 };
 
 /** Returns the PID of the worker that started the gated run's blocking step. */
-function holder(cluster: Cluster): number | undefined {
+function gatedRunPid(cluster: Cluster): number | undefined {
   return cluster.starts("held").find(({ node }) => node === "long")?.pid;
 }
 
@@ -34,7 +34,7 @@ describe.concurrent("drain", () => {
       const ends = await Promise.all(
         Array.from({ length: 6 }, (_, n) => startRelay(cluster, coordinator, `r${n}`, input)),
       );
-      await until(() => holder(cluster) === a!.pid && runsInFlight(cluster, a!.pid).size === 7, {
+      await until(() => gatedRunPid(cluster) === a!.pid && runsInFlight(cluster, a!.pid).size === 7, {
         what: "all runs to start",
       });
       coordinator.addWorker(b!.address);
@@ -77,7 +77,7 @@ describe.concurrent("drain", () => {
       await cluster.ready(coordinator, 2);
       const gate = join(cluster.folder, "gate");
       const { end, events } = await startGated(cluster, coordinator, "held", gate, ["custom"]);
-      const first = await until(() => cluster.workers.find(({ pid }) => pid === holder(cluster)), {
+      const first = await until(() => cluster.workers.find(({ pid }) => pid === gatedRunPid(cluster)), {
         what: "the step",
       });
       const t = nowMs();
@@ -102,9 +102,9 @@ describe.concurrent("drain", () => {
       expect(state.history).toMatchObject([{ attempt: 1, worker: first.id, reason: "drained" }]);
       expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(1), repeatedInFlight: 1 });
       // The aborted step's events are retracted before they are emitted again (P16).
-      const told: string[] = [];
-      for await (const { kind: what, attempt } of events) told.push(`${what} ${attempt}`);
-      expect(told).toEqual(["custom 1", "retract 1", "custom 2"]);
+      const received: string[] = [];
+      for await (const { kind: eventKind, attempt } of events) received.push(`${eventKind} ${attempt}`);
+      expect(received).toEqual(["custom 1", "retract 1", "custom 2"]);
     },
   );
 });

@@ -10,11 +10,11 @@ import { expectRetractions } from "./support/stream-assertions.ts";
 let clock = 0;
 
 function start(exec: string, step: number, epoch: number, seen: readonly string[] = []): NodeStart {
-  const place = { pid: 1, runId: "r", threadId: "t", taskId: `r.${step}|n`, node: "n", step, attempt: epoch, epoch };
-  return { at: "start", t: ++clock, exec, seen, ...place };
+  const location = { pid: 1, runId: "r", threadId: "t", taskId: `r.${step}|n`, node: "n", step, attempt: epoch, epoch };
+  return { at: "start", t: ++clock, exec, seen, ...location };
 }
 
-function ran(...args: Parameters<typeof start>): ExecutionLogEntry[] {
+function startAndEnd(...args: Parameters<typeof start>): ExecutionLogEntry[] {
   const line = start(...args);
   return [line, { at: "end", t: ++clock, exec: line.exec }];
 }
@@ -34,23 +34,23 @@ function chain(execs: readonly string[], epochs: readonly number[] = execs.map((
 }
 
 function evidence(
-  witness: readonly ExecutionLogEntry[],
+  executionLog: readonly ExecutionLogEntry[],
   checkpoints: readonly StoredTrail[],
   status = "succeeded",
 ): Evidence {
   const record = { state: { status } } as RunRecord;
-  return { accepted: ["r"], witness, stored: [{ runId: "r", record, checkpoints }] };
+  return { accepted: ["r"], executionLog, stored: [{ runId: "r", record, checkpoints }] };
 }
 
-const good = [...ran("a", 0, 1), ...ran("b", 1, 1, ["a"])];
+const cleanLog = [...startAndEnd("a", 0, 1), ...startAndEnd("b", 1, 1, ["a"])];
 
 test("accepts a fault-free run and a repeated in-flight task", () => {
-  expect(checkDurability(evidence(good, chain(["a", "b"])))).toMatchObject({
+  expect(checkDurability(evidence(cleanLog, chain(["a", "b"])))).toMatchObject({
     ...cleanVerdict(1),
     repeatedInFlight: 0,
     staleStarts: 0,
   });
-  const again = [...ran("a", 0, 1), start("x", 1, 1, ["a"]), ...ran("b", 1, 2, ["a"])];
+  const again = [...startAndEnd("a", 0, 1), start("x", 1, 1, ["a"]), ...startAndEnd("b", 1, 2, ["a"])];
   expect(checkDurability(evidence(again, chain(["a", "b"], [1, 2])))).toMatchObject({
     ...cleanVerdict(1),
     repeatedInFlight: 1,
@@ -58,70 +58,88 @@ test("accepts a fault-free run and a repeated in-flight task", () => {
 });
 
 test.each([
-  ["an unfinished run", { lost: 1, finished: 0 }, evidence(good, chain(["a", "b"]), "running")],
-  ["a run missing from the store", { lost: 1, finished: 0 }, { ...evidence(good, []), stored: [] }],
-  ["a finished task rerun in a later attempt", { finishedTasksRerun: 1 }, evidence([...good, start("x", 0, 2)], chain(["a", "b"]))],
-  ["a finished task rerun in the same attempt", { finishedTasksRerun: 1 }, evidence([...good, start("x", 0, 1)], chain(["a", "b"]))],
+  ["an unfinished run", { lost: 1, finished: 0 }, evidence(cleanLog, chain(["a", "b"]), "running")],
+  ["a run missing from the store", { lost: 1, finished: 0 }, { ...evidence(cleanLog, []), stored: [] }],
+  [
+    "a finished task rerun in a later attempt",
+    { finishedTasksRerun: 1 },
+    evidence([...cleanLog, start("x", 0, 2)], chain(["a", "b"])),
+  ],
+  [
+    "a finished task rerun in the same attempt",
+    { finishedTasksRerun: 1 },
+    evidence([...cleanLog, start("x", 0, 1)], chain(["a", "b"])),
+  ],
   [
     "a superstep committed by two owners",
     { committedTwice: 1, vanished: 1 },
-    evidence([...good, ...ran("x", 0, 2), start("y", 1, 2, ["x"])], chain(["a", "b"])),
+    evidence([...cleanLog, ...startAndEnd("x", 0, 2), start("y", 1, 2, ["x"])], chain(["a", "b"])),
   ],
   [
     "a checkpoint that a zombie replaced",
     { committedTwice: 1, vanished: 2 },
     evidence(
-      [...good, ...ran("x", 1, 2, ["a"]), ...ran("c", 2, 2, ["a", "x"])],
-      chain(["a", "x", "c"], [1, 2, 2]).map((each) =>
-        each.step === 2 ? { ...each, trail: chain(["a", "b"]).at(-1)!.trail } : each,
+      [...cleanLog, ...startAndEnd("x", 1, 2, ["a"]), ...startAndEnd("c", 2, 2, ["a", "x"])],
+      chain(["a", "x", "c"], [1, 2, 2]).map((checkpoint) =>
+        checkpoint.step === 2 ? { ...checkpoint, trail: chain(["a", "b"]).at(-1)!.trail } : checkpoint,
       ),
     ),
   ],
-  ["a task twice in the state", { committedTwice: 1 }, evidence(good, [twice()])],
+  ["a task twice in the state", { committedTwice: 1 }, evidence(cleanLog, [checkpointWithDuplicate()])],
   [
     "a task rerun after its pending writes were stored",
     { finishedTasksRerun: 1 },
     {
-      ...evidence([...ran("x", 0, 1), ...ran("a", 0, 2), ...ran("b", 1, 2, ["a"])], chain(["a", "b"], [2, 2])),
+      ...evidence(
+        [...startAndEnd("x", 0, 1), ...startAndEnd("a", 0, 2), ...startAndEnd("b", 1, 2, ["a"])],
+        chain(["a", "b"], [2, 2]),
+      ),
       storedTasks: [{ taskId: "r.0|n", exec: "x" }],
     },
   ],
   [
     "an attempt with two owners",
     { violations: ["run r, attempt 1: process 1 under epoch 1 and process 2 under epoch 1"] },
-    evidence([...ran("a", 0, 1), ...ran("b", 1, 1, ["a"]).map((line) => ({ ...line, pid: 2 }))], chain(["a", "b"])),
+    evidence(
+      [...startAndEnd("a", 0, 1), ...startAndEnd("b", 1, 1, ["a"]).map((line) => ({ ...line, pid: 2 }))],
+      chain(["a", "b"]),
+    ),
   ],
-  ["a missing step", { committedTwice: 1 }, evidence(good, chain(["a", "b"]).toSpliced(1, 1))],
-  ["an execution missing from the log", { unlogged: 1 }, evidence(ran("a", 0, 1), chain(["a", "b"]))],
-  ["an old owner's late start", { staleStarts: 1 }, evidence([...ran("b", 1, 2), start("x", 1, 1)], chain(["a", "b"]))],
+  ["a missing step", { committedTwice: 1 }, evidence(cleanLog, chain(["a", "b"]).toSpliced(1, 1))],
+  ["an execution missing from the log", { unlogged: 1 }, evidence(startAndEnd("a", 0, 1), chain(["a", "b"]))],
+  [
+    "an old owner's late start",
+    { staleStarts: 1 },
+    evidence([...startAndEnd("b", 1, 2), start("x", 1, 1)], chain(["a", "b"])),
+  ],
   [
     "an effect repeated with a different idempotency key",
     { effectsTwice: 1, effectsDeduplicated: 1 },
-    paid("k", "k", "l"),
+    evidenceWithEffects("k", "k", "l"),
   ],
-  ["an execution without a record", { violations: ["run q was executed and not stored"] }, stray()],
-])("detects %s", (_what, found, from) => {
-  expect(checkDurability(from)).toMatchObject(found);
+  ["an execution without a record", { violations: ["run q was executed and not stored"] }, evidenceWithUnknownRun()],
+])("detects %s", (_what, expected, input) => {
+  expect(checkDurability(input)).toMatchObject(expected);
 });
 
-function twice(): StoredTrail {
+function checkpointWithDuplicate(): StoredTrail {
   const last = chain(["a", "b"]).at(-1)!;
   return { ...last, trail: [...last.trail, last.trail[0]!] };
 }
 
-function paid(...keys: readonly string[]): Evidence {
+function evidenceWithEffects(...keys: readonly string[]): Evidence {
   const calls = keys.map((key) => ({ at: "effect", t: 0, key, what: "r: pay" }) as const);
-  return evidence([...good, ...calls], chain(["a", "b"]));
+  return evidence([...cleanLog, ...calls], chain(["a", "b"]));
 }
 
-function stray(): Evidence {
-  return evidence([...good, { ...start("x", 0, 1), runId: "q" }], chain(["a", "b"]));
+function evidenceWithUnknownRun(): Evidence {
+  return evidence([...cleanLog, { ...start("x", 0, 1), runId: "q" }], chain(["a", "b"]));
 }
 
 test("requires a lost attempt's events to be retracted unless their step was committed", () => {
-  const place = { runId: "r", ns: "", node: "", taskId: "" };
+  const location = { runId: "r", ns: "", node: "", taskId: "" };
   const event = (kind: RunEvent["kind"], attempt: number, seq: number, value: unknown): RunEvent => {
-    return { ...place, kind, attempt, epoch: attempt, seq, data: encodeValue(value) };
+    return { ...location, kind, attempt, epoch: attempt, seq, data: encodeValue(value) };
   };
   const [begun, committed] = [event("custom", 1, 0, { begin: 1 }), event("values", 1, 2, {})];
   const [again, next] = [event("custom", 2, 0, { begin: 1 }), event("custom", 2, 0, { begin: 2 })];

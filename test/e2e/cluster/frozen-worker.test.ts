@@ -32,7 +32,9 @@ const input: RelayInput = { rounds: 40, width: 2, ms: 60 };
  * Freezes a busy worker outside a transaction. Inside one it would have to be killed, and the runs would finish while
  * its replacement starts.
  */
-async function zombie(cluster: Cluster): Promise<{ worker: WorkerProcess; t: number; held: readonly string[] }> {
+async function freezeBusyWorker(
+  cluster: Cluster,
+): Promise<{ worker: WorkerProcess; t: number; held: readonly string[] }> {
   const worker = await until(() => cluster.workers.find(({ pid }) => runsInFlight(cluster, pid).size >= 2), {
     what: "a worker in the middle of runs",
     everyMs: 2,
@@ -40,9 +42,9 @@ async function zombie(cluster: Cluster): Promise<{ worker: WorkerProcess; t: num
   await freezeBetweenWrites(cluster, worker.child);
   const t = nowMs();
   // Read this immediately, because the runs move as soon as the heartbeat times out.
-  const held = cluster.latest().flatMap(([runId, { pid }]) => (pid === worker.pid ? [runId] : []));
+  const ownedRuns = cluster.latest().flatMap(([runId, { pid }]) => (pid === worker.pid ? [runId] : []));
   await cluster.recordStoredTasks(worker.pid);
-  return { worker, t, held };
+  return { worker, t, held: ownedRuns };
 }
 
 describe.runIf(process.platform === "linux")("zombies", () => {
@@ -60,31 +62,29 @@ describe.runIf(process.platform === "linux")("zombies", () => {
       );
 
       await until(() => cluster.latest().length === runs, { what: "every run to start" });
-      const { worker, t, held } = await zombie(cluster);
+      const { worker, t, held: ownedRuns } = await freezeBusyWorker(cluster);
       await Promise.all(ends.map(({ end }) => end));
-      const spans = measureHandoffs(cluster.starts(), worker.pid, t);
+      const latencies = measureHandoffs(cluster.starts(), worker.pid, t);
       console.info(
-        `${kind}: frozen with ${held.length} runs; hand-off latency: ${formatPercentiles(computePercentiles(spans))}`,
+        `${kind}: frozen with ${ownedRuns.length} runs; hand-off latency: ${formatPercentiles(computePercentiles(latencies))}`,
       );
-      expect(spans).toHaveLength(held.length);
+      expect(latencies).toHaveLength(ownedRuns.length);
 
       const before = await dumpRuns(cluster.saver, cluster.accepted);
       worker.child.signal("SIGCONT");
       await until(async () => (await readMetric(worker, "agentmatic_active_runs")) === 0, {
         what: "the zombie's slots to be free",
       });
-      expect(await readMetric(worker, fencedOut), `fenced runs among ${held.join()}`).toBe(
-        held.length,
-      );
+      expect(await readMetric(worker, fencedOut), `fenced runs among ${ownedRuns.join()}`).toBe(ownedRuns.length);
       expect(await dumpRuns(cluster.saver, cluster.accepted)).toBe(before);
 
       await cluster.ready(coordinator, 3);
-      const thawed = nowMs();
+      const resumedAtMs = nowMs();
       const small = { rounds: 2, width: 2, ms: 20 };
-      const more = Array.from({ length: 12 }, (_, n) => startRelay(cluster, coordinator, `late${n}`, small));
-      await Promise.all((await Promise.all(more)).map(({ end }) => end));
-      const again = cluster.starts().filter((start) => start.pid === worker.pid && start.t > thawed);
-      expect(new Set(again.map(({ runId }) => runId)).size, "new runs on the thawed worker").toBeGreaterThan(0);
+      const newRuns = Array.from({ length: 12 }, (_, n) => startRelay(cluster, coordinator, `late${n}`, small));
+      await Promise.all((await Promise.all(newRuns)).map(({ end }) => end));
+      const newStarts = cluster.starts().filter((start) => start.pid === worker.pid && start.t > resumedAtMs);
+      expect(new Set(newStarts.map(({ runId }) => runId)).size, "new runs on the thawed worker").toBeGreaterThan(0);
       expect(await cluster.verdict()).toMatchObject(cleanVerdict(cluster.accepted.length));
     },
   );
@@ -130,8 +130,8 @@ describe.runIf(process.platform === "linux")("zombies", () => {
         Array.from({ length: runs }, (_, n) => startRelay(cluster, coordinator, `r${n}`, input)),
       );
       await until(() => cluster.latest().length === runs, { what: "every run to start" });
-      const { worker, t, held } = await zombie(cluster);
-      await until(() => measureHandoffs(cluster.starts(), worker.pid, t).length === held.length, {
+      const { worker, t, held: ownedRuns } = await freezeBusyWorker(cluster);
+      await until(() => measureHandoffs(cluster.starts(), worker.pid, t).length === ownedRuns.length, {
         what: "the hand-offs",
       });
       worker.child.signal("SIGCONT");

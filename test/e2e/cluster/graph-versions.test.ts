@@ -23,24 +23,24 @@ import { versionVariable } from "./version-graphs.ts";
 
 const rounds = isLong ? 3 : 1;
 const lanes = 12;
-const workersUp = 3;
+const workerCount = 3;
 const input: RelayInput = { rounds: 8, width: 2, ms: 40 };
-const slowMs = 60_000;
+const waitTimeoutMs = 60_000;
 
 test.concurrent.each(storeKinds)(
   "%s: a rolling restart under load loses and repeats no step",
   async (kind) => {
     await using cluster = await Cluster.open(kind);
     const { workers } = cluster;
-    await cluster.startWorkers(workersUp);
+    await cluster.startWorkers(workerCount);
     const coordinator = cluster.coordinator(workers.map(({ address }) => address));
-    await cluster.ready(coordinator, workersUp);
+    await cluster.ready(coordinator, workerCount);
     const load = new LoadGenerator(lanes, async (runId) => (await startRelay(cluster, coordinator, runId, input)).end);
-    for (let n = 0; n < rounds * workersUp; n++) {
+    for (let n = 0; n < rounds * workerCount; n++) {
       const old = workers[0]!;
       await until(() => runsInFlight(cluster, old.pid).size > 0, {
         what: "the next worker to be busy",
-        timeoutMs: slowMs,
+        timeoutMs: waitTimeoutMs,
       });
       old.child.signal("SIGTERM");
       // The worker may exit between two polls, so an exit also counts as not ready.
@@ -48,7 +48,7 @@ test.concurrent.each(storeKinds)(
       expect(await old.child.exited).toEqual({ code: 0, signal: null });
       workers.shift();
       await cluster.startWorker({ listen: old.address });
-      await cluster.ready(coordinator, workersUp);
+      await cluster.ready(coordinator, workerCount);
     }
     await load.stop();
     const { accepted } = cluster;
@@ -64,15 +64,15 @@ test.concurrent.each(storeKinds)(
       expect(new Set(state.history.map(({ reason }) => reason))).toEqual(new Set(["drained"]));
     }
     const longest = measureStepGaps(cluster.executionLog.lines());
-    const of = (ids: Iterable<string>) =>
+    const formatGaps = (ids: Iterable<string>) =>
       formatPercentiles(computePercentiles([...ids].map((runId) => longest.get(runId) ?? 0)));
     const ids = new Set(moved.map((record) => record!.spec.runId));
     console.info(
-      `${kind}: ${rounds * workersUp} workers restarted, ${accepted.length} runs; a run's longest pause between supersteps: ` +
-        `${of(ids)} for moved runs, ${of(accepted.filter((runId) => !ids.has(runId)))} for the others`,
+      `${kind}: ${rounds * workerCount} workers restarted, ${accepted.length} runs; a run's longest pause between supersteps: ` +
+        `${formatGaps(ids)} for moved runs, ${formatGaps(accepted.filter((runId) => !ids.has(runId)))} for the others`,
     );
   },
-  rounds * workersUp * slowMs,
+  rounds * workerCount * waitTimeoutMs,
 );
 
 test(
@@ -88,7 +88,7 @@ test(
         drainMs: 100,
         flags: ["--peers", addresses.join(), "--data-dir", join(cluster.folder, `peer-${index}`)],
       });
-      await until(async () => (await readyz(peer)) === 200, { what: "the peer to be ready", timeoutMs: slowMs });
+      await until(async () => (await readyz(peer)) === 200, { what: "the peer to be ready", timeoutMs: waitTimeoutMs });
       return peer;
     };
     const oldPeers = await Promise.all(addresses.map((_, index) => startPeer(index, "1")));
@@ -98,7 +98,7 @@ test(
       await runs.submit({ runId, threadId: "t", graph: "story", input: { gate } });
     await until(() => cluster.starts("long").some(({ node }) => node === "hold"), {
       what: "the run to block",
-      timeoutMs: slowMs,
+      timeoutMs: waitTimeoutMs,
     });
     for (const [index, { child }] of oldPeers.entries()) {
       child.signal("SIGTERM");
@@ -113,7 +113,7 @@ test(
     expect(await runs.wait("behind")).toMatchObject({ output: { by: "version 2: 2" } });
     expect(cluster.starts("long").filter(({ node }) => node === "count")).toHaveLength(1);
   },
-  3 * slowMs,
+  3 * waitTimeoutMs,
 );
 
 test("pinned runs stay on their version, report why they wait, and are moved or cancelled in bulk", async () => {
@@ -136,13 +136,13 @@ test("pinned runs stay on their version, report why they wait, and are moved or 
     await runs.submit({ runId, graph: "story", input: { gate } });
     cluster.accepted.push(runId);
   };
-  const holds = (runId: string, pid: number) =>
+  const waitUntilBlocked = (runId: string, pid: number) =>
     until(() => cluster.starts(runId).some((start) => start.node === "hold" && start.pid === pid), {
       what: `${runId} to block on process ${pid}`,
-      timeoutMs: slowMs,
+      timeoutMs: waitTimeoutMs,
     });
   for (const [runId, gate] of Object.entries(gates)) await submit(runId, gate);
-  for (const runId of Object.keys(gates)) await holds(runId, first.pid);
+  for (const runId of Object.keys(gates)) await waitUntilBlocked(runId, first.pid);
 
   // The version 2 worker is added first, so only pinning can send the runs to the version 1 worker.
   const [newer, older] = [await serve("2"), await serve("1")];
@@ -150,7 +150,7 @@ test("pinned runs stay on their version, report why they wait, and are moved or 
   await cluster.ready(coordinator, 3);
   first.child.signal("SIGTERM");
   expect((await first.child.exited).code).toBe(0);
-  for (const runId of Object.keys(gates)) await holds(runId, older.pid);
+  for (const runId of Object.keys(gates)) await waitUntilBlocked(runId, older.pid);
 
   // Without a version 1 worker, the pinned runs wait while version 2 runs proceed.
   older.child.signal("SIGTERM");
@@ -167,7 +167,7 @@ test("pinned runs stay on their version, report why they wait, and are moved or 
   for (const gate of Object.values(gates)) writeFileSync(gate, "");
   await runs.submit({ runId: "behind", threadId: "moved", graph: "story", version: "1" });
   const unmatched = await command("--json", "runs", "cancel", "--stranded", "--from", "7");
-expect(JSON.parse(unmatched.output)).toEqual({ results: [] });
+  expect(JSON.parse(unmatched.output)).toEqual({ results: [] });
   expect((await command("runs", "cancel", "--stranded", "--dry-run")).output).toMatch(/behind.*kept.*moved/s);
   expect((await command("runs", "move", "--stranded", "--to", "3")).code).toBe(1);
   expect((await command("runs", "move", "--stranded")).code).toBe(0);

@@ -97,7 +97,7 @@ export const gated = new StateGraph({
   .addEdge("after", END)
   .compile({ name: "gated" });
 
-const kept: Uint8Array[] = [];
+const leaked: Uint8Array[] = [];
 
 /** Leaks the given number of megabytes. */
 export const leak = new StateGraph({
@@ -106,7 +106,7 @@ export const leak = new StateGraph({
 })
   .addNode("keep", (state, ctx) => {
     const { end } = logNodeStart(ctx, state.trail);
-    kept.push(new Uint8Array(state.megabytes * 2 ** 20).fill(1));
+    leaked.push(new Uint8Array(state.megabytes * 2 ** 20).fill(1));
     return { trail: [end()] };
   })
   .addEdge(START, "keep")

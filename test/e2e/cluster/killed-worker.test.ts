@@ -19,8 +19,8 @@ import { expectEvents, type Stream, streamRelay } from "./support/stream-asserti
 const long = process.env.AGENTMATIC_TEST_LONG === "1";
 const kills = long ? 110 : 6;
 /** A long run reports the 99th percentile of hand-off latency, which needs this many samples. */
-const timedKillsMin = 100;
-const workersMin = 3;
+const minTimedKills = 100;
+const minWorkers = 3;
 const lanes = 20;
 /** Parallel tasks end 250 ms apart, so that kills find half-finished supersteps even when commits are slow. */
 const input: RelayInput = { rounds: 4, width: 3, ms: 250 };
@@ -39,7 +39,7 @@ test.each(storeKinds)(
     replayable(async (random) => {
       cluster = await Cluster.open(kind);
       const { workers } = cluster;
-      await cluster.startWorkers(workersMin + 1);
+      await cluster.startWorkers(minWorkers + 1);
       const coordinator = cluster.coordinator(workers.map(({ address }) => address));
       await cluster.ready(coordinator, workers.length);
       const streams: Stream[] = [];
@@ -49,15 +49,15 @@ test.each(storeKinds)(
         await stream.done;
       });
 
-      const done: Kill[] = [];
+      const killLog: Kill[] = [];
       let replacing: Promise<unknown> = Promise.resolve();
-      while (done.length < kills || (!showsEnough(done) && done.length < 5 * kills)) {
-        const victim = await until(() => workers.length > workersMin && pick(random), {
+      while (killLog.length < kills || (!hasEnoughSamples(killLog) && killLog.length < 5 * kills)) {
+        const victim = await until(() => workers.length > minWorkers && pickBusyWorker(random), {
           what: "a busy worker and enough spare workers",
           timeoutMs: 90_000,
           everyMs: 5,
         });
-        done.push({ t: nowMs(), victim });
+        killLog.push({ t: nowMs(), victim });
         await victim.child.kill();
         await cluster.recordStoredTasks(victim.pid);
         workers.splice(workers.indexOf(victim), 1);
@@ -68,13 +68,13 @@ test.each(storeKinds)(
       await replacing;
 
       expect(await cluster.verdict()).toMatchObject(cleanVerdict(cluster.accepted.length));
-      expect(cluster.found.length).toBeGreaterThan(0);
-      await expectAttempts(done);
+      expect(cluster.storedTasks.length).toBeGreaterThan(0);
+      await expectAttempts(killLog);
       for (const stream of streams) {
         expect(stream.broken).toBeUndefined();
         expectEvents(stream, input);
       }
-      report(kind, done);
+      report(kind, killLog);
     }),
   long ? 1_200_000 : 240_000,
 );
@@ -83,26 +83,28 @@ test.each(storeKinds)(
  * At least one kill must hit a half-finished superstep, or the test proves nothing about finished tasks. A long run
  * also needs enough kills that caused a hand-off.
  */
-function showsEnough(done: readonly Kill[]): boolean {
-  return cluster.found.length > 0 && (!long || handoffsOf(done).length >= timedKillsMin);
+function hasEnoughSamples(killLog: readonly Kill[]): boolean {
+  return cluster.storedTasks.length > 0 && (!long || handoffsOf(killLog).length >= minTimedKills);
 }
 
 /** Returns the hand-off latencies in milliseconds, grouped by kill. */
-function handoffsOf(done: readonly Kill[]): number[][] {
+function handoffsOf(killLog: readonly Kill[]): number[][] {
   const starts = cluster.starts();
-  return done.map(({ t, victim }) => measureHandoffs(starts, victim.pid, t)).filter((spans) => spans.length > 0);
+  return killLog
+    .map(({ t, victim }) => measureHandoffs(starts, victim.pid, t))
+    .filter((latencies) => latencies.length > 0);
 }
 
 /** Picks a random worker and returns it if it is executing several runs. */
-function pick(random: () => number): WorkerProcess | undefined {
+function pickBusyWorker(random: () => number): WorkerProcess | undefined {
   const { workers } = cluster;
   const victim = workers[Math.floor(random() * workers.length)]!;
   return runsInFlight(cluster, victim.pid).size >= 2 ? victim : undefined;
 }
 
 /** Asserts that every additional attempt was caused by a killed worker. */
-async function expectAttempts(done: readonly Kill[]): Promise<void> {
-  const killed = new Map(done.map(({ victim }) => [victim.id, victim.pid]));
+async function expectAttempts(killLog: readonly Kill[]): Promise<void> {
+  const killed = new Map(killLog.map(({ victim }) => [victim.id, victim.pid]));
   const starts = Map.groupBy(cluster.starts(), ({ runId }) => runId);
   for (const { runId, record } of await readStoredRuns(cluster.saver, cluster.accepted)) {
     const { attempt, history } = record!.state;
@@ -124,14 +126,14 @@ async function expectAttempts(done: readonly Kill[]): Promise<void> {
   }
 }
 
-function report(kind: string, done: readonly Kill[]): void {
-  const byKill = handoffsOf(done);
+function report(kind: string, killLog: readonly Kill[]): void {
+  const byKill = handoffsOf(killLog);
   const runs = computePercentiles(byKill.flat());
-  const slowest = computePercentiles(byKill.map((spans) => Math.max(...spans)));
+  const slowest = computePercentiles(byKill.map((latencies) => Math.max(...latencies)));
   console.info(
-    `${kind}: ${done.length} kills, ${cluster.accepted.length} runs, ${cluster.found.length} tasks with pending writes; hand-off latency: ` +
+    `${kind}: ${killLog.length} kills, ${cluster.accepted.length} runs, ${cluster.storedTasks.length} tasks with pending writes; hand-off latency: ` +
       `${formatPercentiles(runs)}; the slowest of each kill: ${formatPercentiles(slowest)}`,
   );
   if (!long) return;
-  expect(slowest.count).toBeGreaterThanOrEqual(timedKillsMin);
+  expect(slowest.count).toBeGreaterThanOrEqual(minTimedKills);
 }

@@ -14,11 +14,11 @@ const to = 12;
 const holdAt = 6;
 const numbers = Array.from({ length: to }, (_, n) => `${n + 1}`);
 
-function bound(cluster: Cluster, coordinator: Coordinator, name: keyof typeof compiled): LangGraphGraph {
+function bindToCluster(cluster: Cluster, coordinator: Coordinator, name: keyof typeof compiled): LangGraphGraph {
   return fromLangGraph(compiled[name], { name, checkpointer: cluster.saver, cluster: { runner: () => coordinator } });
 }
 
-function witnessed(file: string): { what: string; step: number; pid: number }[] {
+function readStepLog(file: string): { what: string; step: number; pid: number }[] {
   if (!existsSync(file)) return [];
   const lines = readFileSync(file, "utf8").trim().split("\n");
   return lines.map((line) => {
@@ -33,7 +33,7 @@ describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
     const { address } = await cluster.startWorker({ graphs });
     const coordinator = cluster.coordinator([address]);
     await cluster.ready(coordinator, 1);
-    const counter = bound(cluster, coordinator, "counter");
+    const counter = bindToCluster(cluster, coordinator, "counter");
     const input = { n: 0, to: 3, logFile: join(cluster.folder, "w") };
     const streamMode = ["values", "updates", "custom"];
     const parts: [string, Record<string, unknown>][] = [];
@@ -43,17 +43,17 @@ describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
     expect(updates).toMatchObject([{ n: 1 }, { n: 2 }, { n: 3 }]);
     expect(parts.filter(([mode]) => mode === "values").at(-1)?.[1]).toMatchObject({ n: 3, log: ["1", "2", "3"] });
 
-    const asker = bound(cluster, coordinator, "asker");
-    const asked = (await asker.invoke({ log: ["in"] }, { threadId: "a" })) as {
+    const asker = bindToCluster(cluster, coordinator, "asker");
+    const interrupted = (await asker.invoke({ log: ["in"] }, { threadId: "a" })) as {
       __interrupt__: { id: string; value: string }[];
     };
-    expect(asked.__interrupt__.map(({ value }) => value).sort()).toEqual(["left?", "right?"]);
-    const resume = Object.fromEntries(asked.__interrupt__.map(({ id, value }) => [id, `to ${value}`]));
-    const told = (await asker.invoke(new Command({ resume }), { threadId: "a" })) as { log: string[] };
-    expect(told.log).toEqual(["in", "left to left?", "right to right?", "last"]);
+    expect(interrupted.__interrupt__.map(({ value }) => value).sort()).toEqual(["left?", "right?"]);
+    const resume = Object.fromEntries(interrupted.__interrupt__.map(({ id, value }) => [id, `to ${value}`]));
+    const resumed = (await asker.invoke(new Command({ resume }), { threadId: "a" })) as { log: string[] };
+    expect(resumed.log).toEqual(["in", "left to left?", "right to right?", "last"]);
     // The application reads the same thread with LangGraph itself.
     const config = { configurable: { thread_id: "a", __pregel_checkpointer: new AgentmaticSaver(cluster.saver) } };
-    expect((await compiled.asker.getState(config)).values.log).toEqual(told.log);
+    expect((await compiled.asker.getState(config)).values.log).toEqual(resumed.log);
   });
 
   test("resumes from LangGraph's last checkpoint after a worker is killed", async () => {
@@ -62,12 +62,12 @@ describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
     const coordinator = cluster.coordinator([a!.address, b!.address]);
     await cluster.ready(coordinator, 2);
     const [gate, logFile] = [join(cluster.folder, "gate"), join(cluster.folder, "w")];
-    const running = bound(cluster, coordinator, "counter").invoke(
+    const running = bindToCluster(cluster, coordinator, "counter").invoke(
       { n: 0, to, holdAt, gate, logFile },
       { threadId: "k" },
     );
     const { pid } = await until(
-      () => witnessed(logFile).find(({ what, step }) => what === "start" && step === holdAt),
+      () => readStepLog(logFile).find(({ what, step }) => what === "start" && step === holdAt),
       {
         what: "the blocking step",
         timeoutMs: 60_000,
@@ -76,10 +76,10 @@ describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
     await cluster.workers.find((worker) => worker.pid === pid)!.child.kill();
     writeFileSync(gate, "");
     expect(await running).toMatchObject({ n: to, log: numbers });
-    const seen = witnessed(logFile);
+    const entries = readStepLog(logFile);
     // Only the step that was in flight is repeated, on the other worker.
-    expect(seen.filter(({ what }) => what === "end").map(({ step }) => `${step}`)).toEqual(numbers);
-    const starts = seen.filter(({ what }) => what === "start");
+    expect(entries.filter(({ what }) => what === "end").map(({ step }) => `${step}`)).toEqual(numbers);
+    const starts = entries.filter(({ what }) => what === "start");
     expect(starts.filter(({ step }) => step === holdAt).map((start) => start.pid === pid)).toEqual([true, false]);
     expect(starts).toHaveLength(to + 1);
   });
@@ -90,10 +90,10 @@ describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
     const coordinator = cluster.coordinator([a!.address, b!.address]);
     await cluster.ready(coordinator, 2);
     const [gate, logFile] = [join(cluster.folder, "gate"), join(cluster.folder, "w")];
-    const graph = bound(cluster, coordinator, "counter");
+    const graph = bindToCluster(cluster, coordinator, "counter");
     const running = graph.invoke({ n: 0, to, holdAt, gate, logFile }, { threadId: "f" });
     const { pid } = await until(
-      () => witnessed(logFile).find(({ what, step }) => what === "start" && step === holdAt),
+      () => readStepLog(logFile).find(({ what, step }) => what === "start" && step === holdAt),
       {
         what: "the blocking step",
         timeoutMs: 60_000,
@@ -112,7 +112,7 @@ describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
     expect(await graph.invoke({ n: 0, to: 2, logFile }, { threadId: "f" })).toMatchObject({
       log: [...numbers, "1", "2"],
     });
-    const others = witnessed(logFile).filter((line) => line.what === "end" && line.step > holdAt);
+    const others = readStepLog(logFile).filter((line) => line.what === "end" && line.step > holdAt);
     expect(others.map((line) => line.pid)).not.toContain(pid);
   });
 
@@ -122,11 +122,11 @@ describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
     const coordinator = cluster.coordinator([a!.address]);
     await cluster.ready(coordinator, 1);
     const [gate, logFile] = [join(cluster.folder, "gate"), join(cluster.folder, "w")];
-    const running = bound(cluster, coordinator, "counter").invoke(
+    const running = bindToCluster(cluster, coordinator, "counter").invoke(
       { n: 0, to, holdAt, gate, logFile },
       { threadId: "d", runId: "run-d" },
     );
-    await until(() => witnessed(logFile).some(({ what, step }) => what === "start" && step === holdAt), {
+    await until(() => readStepLog(logFile).some(({ what, step }) => what === "start" && step === holdAt), {
       what: "the blocking step",
       timeoutMs: 60_000,
     });
@@ -137,7 +137,7 @@ describe.each(storeKinds)("LangGraph.js on workers over %s", (kind) => {
     writeFileSync(gate, "");
     expect(await running).toMatchObject({ n: to, log: numbers });
     expect(await a!.child.exited).toEqual({ code: 0, signal: null });
-    const starts = witnessed(logFile).filter(({ what }) => what === "start");
+    const starts = readStepLog(logFile).filter(({ what }) => what === "start");
     expect(starts.map(({ step }) => `${step}`)).toEqual(numbers);
     expect(starts.map(({ pid }) => (pid === a!.pid ? "a" : "b")).join("")).toMatch(/^a{6,}b+$/);
     const { state } = (await cluster.saver.getRun("run-d"))!;

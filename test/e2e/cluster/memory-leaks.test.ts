@@ -30,7 +30,7 @@ const supersteps = long ? 198_000 : 3_000;
 const lanes = 16;
 const runsPerThread = 50;
 /** Leaking one record or event per iteration exceeds this. Short runs need slack for late JIT compilation. */
-const bytesMax = long ? 4 : 250;
+const maxGrowthBytes = long ? 4 : 250;
 
 const heapBytes = async () => (await retainedMemory()).heapUsed;
 
@@ -50,7 +50,7 @@ const counter = new StateGraph({ n: Annotation<number>() })
   .addConditionalEdges("count", ({ n }) => (n > supersteps ? END : "count"))
   .compile({ name: "counter", maxSteps: supersteps + 10 });
 
-async function cluster(saver: Saver) {
+async function startCluster(saver: Saver) {
   const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [trivial, counter], store: saver, slots: lanes });
   const ports = { ...systemPorts, logger: silentLogger };
   const config = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(worker.address)], ports });
@@ -63,16 +63,16 @@ async function cluster(saver: Saver) {
 }
 
 /** Returns the heap growth in bytes per iteration. The first measurement is skipped as warm-up. */
-function slope(bytes: readonly number[], count: number): number {
+function growthPerIteration(bytes: readonly number[], count: number): number {
   const growth = (bytes.at(-1)! - bytes[1]!) / ((count * (bytes.length - 2)) / (bytes.length - 1));
-  const shown = bytes.map((each) => (each / 1_000_000).toFixed(2)).join(", ");
+  const shown = bytes.map((sample) => (sample / 1_000_000).toFixed(2)).join(", ");
   console.info(`heap ${shown} MB over ${count}: ${growth.toFixed(1)} bytes each`);
   return growth;
 }
 
 test(`the heap does not grow over ${runs} runs`, { timeout: long ? 7_200_000 : 120_000 }, async () => {
   const saver = new MemorySaver();
-  const { coordinator, close } = await cluster(saver);
+  const { coordinator, close } = await startCluster(saver);
   const graph = bindGraph(trivial, coordinator, saver);
   const bytes = [await heapBytes()];
   for (let part = 0; part < 5; part++) {
@@ -88,16 +88,18 @@ test(`the heap does not grow over ${runs} runs`, { timeout: long ? 7_200_000 : 1
     );
     bytes.push(await heapBytes());
   }
-  expect(slope(bytes, runs)).toBeLessThan(bytesMax);
+  expect(growthPerIteration(bytes, runs)).toBeLessThan(maxGrowthBytes);
   await close();
 });
 
-test(`the heap does not grow over ${supersteps} supersteps of one run`, { timeout: long ? 7_200_000 : 120_000 }, async () => {
+test(`the heap does not grow over ${supersteps} supersteps of one run`, {
+  timeout: long ? 7_200_000 : 120_000,
+}, async () => {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-memory-"));
   const saver = SqliteSaver.fromUrl(`sqlite://${folder}/store.db`);
-  const { coordinator, close } = await cluster(saver);
+  const { coordinator, close } = await startCluster(saver);
   await bindGraph(counter, coordinator, saver).invoke({ n: 0 }, { threadId: "t" });
-  expect(slope(measured, supersteps)).toBeLessThan(bytesMax);
+  expect(growthPerIteration(measured, supersteps)).toBeLessThan(maxGrowthBytes);
   await close();
   rmSync(folder, { recursive: true, force: true });
 });

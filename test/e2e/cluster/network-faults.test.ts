@@ -11,12 +11,12 @@ import { LoadGenerator, runsInFlight } from "./support/load-generator.ts";
 import { expectEvents, type Stream, streamRelay } from "./support/stream-assertions.ts";
 import { TcpProxy } from "./support/tcp-proxy.ts";
 
-const troubles = ["cut", "reset", "stall", "refuse"] as const;
+const faultKinds = ["cut", "reset", "stall", "refuse"] as const;
 const long = process.env.AGENTMATIC_TEST_LONG === "1";
-const strikes = long ? 200 : 24;
+const faultCount = long ? 200 : 24;
 /** A fault may be shorter or longer than the heartbeat timeout. */
-const troubleMsMax = 2_000;
-const calmMsMax = 400;
+const maxFaultMs = 2_000;
+const maxPauseMs = 400;
 const silentMs = 1_000;
 const lanes = 8;
 /** Runs outlast the heartbeat timeout, so they are still active when a stall is detected. */
@@ -30,9 +30,9 @@ describe.concurrent("network", () => {
         console.info(`${kind}: seed ${seed}`);
         await using cluster = await Cluster.open(kind);
         const workers = await cluster.startWorkers(2);
-        const wires = await Promise.all(workers.map(({ address }) => TcpProxy.open(address)));
+        const proxies = await Promise.all(workers.map(({ address }) => TcpProxy.open(address)));
         const coordinator = cluster.coordinator(
-          wires.map(({ address }) => address),
+          proxies.map(({ address }) => address),
           { silentMs },
         );
         await cluster.ready(coordinator, 2);
@@ -45,27 +45,27 @@ describe.concurrent("network", () => {
         });
         // The first stall always exceeds the timeout, which guarantees a hand-off. The other faults are random.
         await until(() => runsInFlight(cluster, workers[0]!.pid).size > 0, { what: "the first worker to be busy" });
-        wires[0]!.stall(true);
+        proxies[0]!.stall(true);
         await sleep(1.5 * silentMs);
-        wires[0]!.stall(false);
-        const struck: Record<string, number> = {};
+        proxies[0]!.stall(false);
+        const countsByKind: Record<string, number> = {};
         await Promise.all(
-          wires.map(async (wire) => {
-            for (let n = 0; n < strikes / wires.length; n++) {
-              const trouble = troubles[Math.floor(random() * troubles.length)]!;
-              struck[trouble] = (struck[trouble] ?? 0) + 1;
-              await strike(wire, trouble, random);
-              await sleep(random() * calmMsMax);
+          proxies.map(async (proxy) => {
+            for (let n = 0; n < faultCount / proxies.length; n++) {
+              const fault = faultKinds[Math.floor(random() * faultKinds.length)]!;
+              countsByKind[fault] = (countsByKind[fault] ?? 0) + 1;
+              await injectFault(proxy, fault, random);
+              await sleep(random() * maxPauseMs);
             }
           }),
         );
         await load.stop();
-        await Promise.all(wires.map((wire) => wire.close()));
+        await Promise.all(proxies.map((proxy) => proxy.close()));
 
         const attempts = await Promise.all(cluster.accepted.map(async (id) => (await cluster.saver.getRun(id))!.state));
         const moved = attempts.filter(({ attempt }) => attempt > 1).length;
         console.info(
-          `${kind}: ${JSON.stringify(struck)}; ${cluster.accepted.length} runs, ${moved} of them handed off`,
+          `${kind}: ${JSON.stringify(countsByKind)}; ${cluster.accepted.length} runs, ${moved} of them handed off`,
         );
         expect(moved).toBeGreaterThan(0);
         expect(await cluster.verdict()).toMatchObject(cleanVerdict(cluster.accepted.length));
@@ -75,13 +75,13 @@ describe.concurrent("network", () => {
   );
 });
 
-async function strike(wire: TcpProxy, trouble: (typeof troubles)[number], random: () => number): Promise<void> {
-  const lastsMs = random() * troubleMsMax;
-  if (trouble === "cut" || trouble === "reset") {
-    wire[trouble]();
+async function injectFault(proxy: TcpProxy, fault: (typeof faultKinds)[number], random: () => number): Promise<void> {
+  const durationMs = random() * maxFaultMs;
+  if (fault === "cut" || fault === "reset") {
+    proxy[fault]();
     return;
   }
-  wire[trouble](true);
-  await sleep(lastsMs);
-  wire[trouble](false);
+  proxy[fault](true);
+  await sleep(durationMs);
+  proxy[fault](false);
 }

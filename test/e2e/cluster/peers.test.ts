@@ -30,32 +30,34 @@ describe("Raft peer processes", () => {
     for (const child of children.values()) await child.line(/^admits/, { timeoutMs: 30_000 });
 
     const client = connectPeers(peers);
-    const before = (await client.members()).find(({ role }) => role === "leader")!;
-    const others = [...children].filter(([address]) => address !== before.address).map(([, child]) => child);
-    await children.get(before.address)!.kill();
+    const oldLeader = (await client.members()).find(({ role }) => role === "leader")!;
+    const others = [...children].filter(([address]) => address !== oldLeader.address).map(([, child]) => child);
+    await children.get(oldLeader.address)!.kill();
     for (const child of others) {
-      await child.line(new RegExp(`^gone ${before.process!.coordinatorId}`), { timeoutMs: 30_000 });
+      await child.line(new RegExp(`^gone ${oldLeader.process!.coordinatorId}`), { timeoutMs: 30_000 });
     }
 
-    const again = await startPeer(before.address, peers);
-    await again.line(/^admits/, { timeoutMs: 30_000 });
+    const restarted = await startPeer(oldLeader.address, peers);
+    await restarted.line(/^admits/, { timeoutMs: 30_000 });
     const ids = (await client.members()).map(({ id }) => id);
     expect(ids).toEqual([1, 2, 3]);
 
     // A peer that lost its data could vote twice, so it must not rejoin with its old identity.
-    await again.kill();
-    rmSync(join(root, before.address.replace(":", "-")), { recursive: true });
-    const wiped = await startPeer(before.address, peers);
-    const [complaint] = await wiped.line(/^failed .*/, { timeoutMs: 20_000 });
-    expect(complaint).toMatch(/agentmatic peers remove .*agentmatic peers add/);
-    await client.remove(before.address);
-    await client.add(before.address);
-    await (await startPeer(before.address, peers)).line(/^admits/, { timeoutMs: 20_000 });
-    await until(async () => (await client.members()).every(({ role }) => role !== "learner"), { what: "the learner to be promoted" });
+    await restarted.kill();
+    rmSync(join(root, oldLeader.address.replace(":", "-")), { recursive: true });
+    const wiped = await startPeer(oldLeader.address, peers);
+    const [failure] = await wiped.line(/^failed .*/, { timeoutMs: 20_000 });
+    expect(failure).toMatch(/agentmatic peers remove .*agentmatic peers add/);
+    await client.remove(oldLeader.address);
+    await client.add(oldLeader.address);
+    await (await startPeer(oldLeader.address, peers)).line(/^admits/, { timeoutMs: 20_000 });
+    await until(async () => (await client.members()).every(({ role }) => role !== "learner"), {
+      what: "the learner to be promoted",
+    });
     expect((await client.members()).map(({ id }) => id)).toContain(4);
 
     await client.close();
-    const endings = await Promise.all(others.map((child) => child.stop(20_000)));
-    expect(endings.map(({ code }) => code)).toEqual([0, 0]);
+    const exits = await Promise.all(others.map((child) => child.stop(20_000)));
+    expect(exits.map(({ code }) => code)).toEqual([0, 0]);
   });
 });

@@ -16,16 +16,16 @@ import { Cluster } from "./support/cluster.ts";
 import { canIsolate } from "./support/virtual-network.ts";
 
 const root = join(import.meta.dirname, "../../..");
-const readyMsMax = 90_000;
+const readyTimeoutMs = 90_000;
 /** Three pods start six processes, and one pod is then restarted. */
-const podsMsMax = 300_000;
+const testTimeoutMs = 300_000;
 const input = { rounds: 2, width: 2, ms: 5 };
 const { sum } = relayResult(input);
 const token = "as-long-as-a-token-has-to-be";
 const region = "eu-west-1";
 
 /** Mounts the pods' hosts file, makes everything except the listed folders read-only, and runs the command. */
-const confined = `
+const sandboxScript = `
 mount --bind "$1" /etc/hosts; shift
 while [ "$1" != -- ]; do mount --bind "$1" "$1"; shift; done; shift
 mount -o remount,bind,ro /
@@ -33,24 +33,24 @@ exec "$@"`;
 
 class Pods implements AsyncDisposable {
   readonly cluster: Cluster;
-  readonly ground: Topology;
+  readonly topology: Topology;
   readonly #spec: PodSpec;
   readonly #names: readonly string[];
   readonly #children: Child[] = [];
 
-  private constructor(cluster: Cluster, ground: Topology, spec: PodSpec, names: readonly string[]) {
+  private constructor(cluster: Cluster, topology: Topology, spec: PodSpec, names: readonly string[]) {
     this.cluster = cluster;
-    this.ground = ground;
+    this.topology = topology;
     this.#spec = spec;
     this.#names = names;
   }
 
   static async open(spec: PodSpec, names: readonly string[]): Promise<Pods> {
     const cluster = await Cluster.open("postgres");
-    const ground = await openMachineTopology(names.length, [cluster.url]);
-    const hosts = [...ground.machines!.hosts.entries()].map(([at, host]) => `${host} ${names[at]}.agentmatic-worker`);
+    const topology = await openMachineTopology(names.length, [cluster.url]);
+    const hosts = [...topology.network!.hosts.entries()].map(([at, host]) => `${host} ${names[at]}.agentmatic-worker`);
     await writeFile(join(cluster.folder, "hosts"), ["127.0.0.1 localhost", ...hosts, ""].join("\n"));
-    return new Pods(cluster, ground, spec, names);
+    return new Pods(cluster, topology, spec, names);
   }
 
   /** Runs the init containers, starts the worker and waits until all of its probes pass. */
@@ -63,26 +63,30 @@ class Pods implements AsyncDisposable {
     const child = await this.#run(name, worker);
     for (const probe of [worker.startupProbe!, worker.livenessProbe!, worker.readinessProbe!]) {
       const what = () => `${name} to pass ${probe.httpGet.path}. Output: ${child.output}`;
-      await until(async () => (await this.probe(name, probe)) === 200, { what, timeoutMs: readyMsMax, everyMs: 100 });
+      await until(async () => (await this.probe(name, probe)) === 200, {
+        what,
+        timeoutMs: readyTimeoutMs,
+        everyMs: 100,
+      });
     }
     return child;
   }
 
   /** Returns the local address that forwards to a pod's port. */
-  reach(name: string, port: number): string {
-    const { machines } = this.ground;
-    return machines!.wire(`${machines!.hosts[this.#names.indexOf(name)]}:${port}`).address;
+  localAddress(name: string, port: number): string {
+    const { network } = this.topology;
+    return network!.proxyFor(`${network!.hosts[this.#names.indexOf(name)]}:${port}`).address;
   }
 
   async probe(name: string, { httpGet: { path, port } }: Probe): Promise<number> {
-    return (await fetch(`http://${this.reach(name, port)}${path}`).catch(() => ({ status: 0 }))).status;
+    return (await fetch(`http://${this.localAddress(name, port)}${path}`).catch(() => ({ status: 0 }))).status;
   }
 
   async #run(name: string, { args, env, volumeMounts = [] }: Container): Promise<Child> {
     const { folder, url } = this.cluster;
     // These match the secrets created in docs/operations/kubernetes.md.
     const secrets: Readonly<Record<string, string>> = {
-      "agentmatic-store/url": this.ground.inside(url),
+      "agentmatic-store/url": this.topology.urlForPeers(url),
       "agentmatic-tokens/token": token,
       "agentmatic-tokens/tokens": `app ${token} read,run,work,admin`,
     };
@@ -94,28 +98,29 @@ class Pods implements AsyncDisposable {
     const volumes = new Map(volumeMounts.map(({ mountPath }) => [mountPath, join(folder, name, mountPath)]));
     for (const volume of volumes.values()) await mkdir(volume, { recursive: true });
     for (const { name: mounted, mountPath } of volumeMounts) {
-      const { secretName, items = [] } = this.#spec.volumes.find((one) => one.name === mounted)?.secret ?? {};
+      const { secretName, items = [] } =
+        this.#spec.volumes.find((candidate) => candidate.name === mounted)?.secret ?? {};
       for (const { key, path } of items) {
         await writeFile(join(volumes.get(mountPath)!, path), secrets[`${secretName}/${key}`]!);
       }
     }
     const values = env.map(({ name: variable, value, valueFrom }) => {
       const { secretKeyRef: { name: secret, key } = {}, fieldRef } = valueFrom ?? {};
-      const given = value ?? fields[fieldRef?.fieldPath ?? ""] ?? secrets[`${secret}/${key}`];
-      if (given === undefined) throw new Error(`No value, field or secret is defined for ${variable}.`);
-      const [volume, own] = [...volumes].find(([mountPath]) => given.startsWith(`${mountPath}/`)) ?? ["", ""];
-      return [variable, own + given.slice(volume.length)] as const;
+      const resolved = value ?? fields[fieldRef?.fieldPath ?? ""] ?? secrets[`${secret}/${key}`];
+      if (resolved === undefined) throw new Error(`No value, field or secret is defined for ${variable}.`);
+      const [volume, hostPath] = [...volumes].find(([mountPath]) => resolved.startsWith(`${mountPath}/`)) ?? ["", ""];
+      return [variable, hostPath + resolved.slice(volume.length)] as const;
     });
-    const given = args.map((arg) => {
-      const known = values.reduce((text, [variable, value]) => text.replaceAll(`$(${variable})`, value), arg);
-      const [flag, path = ""] = known.split("=");
-      return volumes.has(path) ? `${flag}=${volumes.get(path)}` : known;
+    const resolved = args.map((arg) => {
+      const expanded = values.reduce((text, [variable, value]) => text.replaceAll(`$(${variable})`, value), arg);
+      const [flag, path = ""] = expanded.split("=");
+      return volumes.has(path) ? `${flag}=${volumes.get(path)}` : expanded;
     });
-    const { machines } = this.ground;
-    const host = machines!.hosts[this.#names.indexOf(name)]!;
-    const [program = "", ...by] = [...machines!.on(host), "unshare", "-m", "sh", "-ec", confined, "sh"];
-    const command = [process.execPath, join(root, "bin", "agentmatic-worker.ts"), ...given];
-    const child = await start(program, [...by, join(folder, "hosts"), ...volumes.values(), "--", ...command], {
+    const { network } = this.topology;
+    const host = network!.hosts[this.#names.indexOf(name)]!;
+    const [program = "", ...wrapperArgs] = [...network!.on(host), "unshare", "-m", "sh", "-ec", sandboxScript, "sh"];
+    const command = [process.execPath, join(root, "bin", "agentmatic-worker.ts"), ...resolved];
+    const child = await start(program, [...wrapperArgs, join(folder, "hosts"), ...volumes.values(), "--", ...command], {
       env: {
         // The image sets this variable.
         AGENTMATIC_GRAPHS: join(import.meta.dirname, "graphs.ts"),
@@ -131,7 +136,7 @@ class Pods implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.#children.map((child) => child.kill()));
     await this.cluster.close();
-    await this.ground[Symbol.asyncDispose]();
+    await this.topology[Symbol.asyncDispose]();
   }
 }
 
@@ -143,7 +148,9 @@ describe.runIf(canIsolate)("pods", () => {
       await using pods = await Pods.open(spec, ["agentmatic-worker-a"]);
       const child = await pods.start("agentmatic-worker-a");
       const [grpc] = spec.containers[0]!.ports!;
-      const coordinator = pods.cluster.coordinator([pods.reach("agentmatic-worker-a", grpc!.containerPort)], { token });
+      const coordinator = pods.cluster.coordinator([pods.localAddress("agentmatic-worker-a", grpc!.containerPort)], {
+        token,
+      });
       await pods.cluster.ready(coordinator, 1);
       await coordinator.runs.submit({ runId: "r", graph: "relay", input: { ...relayStart(input) } });
       expect(await coordinator.runs.wait("r")).toMatchObject({ output: { sum } });
@@ -151,7 +158,7 @@ describe.runIf(canIsolate)("pods", () => {
       child.signal("SIGTERM");
       expect(await child.exited, child.output).toEqual({ code: 0, signal: null });
     },
-    podsMsMax,
+    testTimeoutMs,
   );
 
   test(
@@ -162,7 +169,7 @@ describe.runIf(canIsolate)("pods", () => {
       await using pods = await Pods.open(podOf(manifests, "StatefulSet"), names);
       const [first, ...others] = await Promise.all(names.map((name) => pods.start(name)));
       await using runs = connectRuns(
-        names.map((name) => pods.reach(name, 9090)),
+        names.map((name) => pods.localAddress(name, 9090)),
         { token },
       );
       const submit = async (runId: string) => {
@@ -177,6 +184,6 @@ describe.runIf(canIsolate)("pods", () => {
       await submit("after");
       expect(others.map(({ exitStatus }) => exitStatus)).toEqual([undefined, undefined]);
     },
-    podsMsMax,
+    testTimeoutMs,
   );
 });

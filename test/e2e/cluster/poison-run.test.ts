@@ -21,26 +21,26 @@ test.concurrent.each(storeKinds)(
     const load = new LoadGenerator(6, async (runId) => (await startRelay(cluster, coordinator, runId, input)).end);
 
     // Acts as a supervisor that restarts each worker that exits.
-    const all = new Map(workers.map((worker) => [worker.id, worker]));
-    let over = false;
-    const tending = (async () => {
+    const workersById = new Map(workers.map((worker) => [worker.id, worker]));
+    let finished = false;
+    const supervisor = (async () => {
       for (;;) {
-        const dead = await until(() => workers.find(({ child }) => child.exitStatus) ?? (over && "over"), {
+        const dead = await until(() => workers.find(({ child }) => child.exitStatus) ?? (finished && "over"), {
           what: "a worker to exit",
           timeoutMs: 60_000,
         });
         if (dead === "over") return;
         workers.splice(workers.indexOf(dead), 1);
         const next = await cluster.startWorker({ listen: dead.address });
-        all.set(next.id, next);
+        workersById.set(next.id, next);
       }
     })();
     const graph = bindGraph(poison, coordinator, cluster.saver);
     const handle = await graph.start({}, { threadId: "t-bad", runId: "bad", maxAttempts }, []);
     cluster.accepted.push("bad");
     const end = await handle.end;
-    over = true;
-    await tending;
+    finished = true;
+    await supervisor;
     await load.stop();
 
     expect(end).toMatchObject({ status: "dead", error: { code: "DeadLettered" } });
@@ -53,11 +53,11 @@ test.concurrent.each(storeKinds)(
     const starts = cluster.starts("bad").map(({ node }) => node);
     // The finished step is not repeated, and the crashing step runs once per lost worker.
     expect(starts.filter((node) => node === "good")).toHaveLength(1);
-    const deadly = starts.filter((node) => node === "deadly").length;
-    expect(deadly).toBe(lost.length);
+    const crashes = starts.filter((node) => node === "deadly").length;
+    expect(crashes).toBe(lost.length);
     // The first loss came after a commit of the same attempt, so it does not count.
-    expect(deadly).toBe(maxAttempts + 1);
-    expect(lost.filter(({ worker }) => all.get(worker)?.child.exitStatus?.signal !== "SIGKILL")).toEqual([]);
+    expect(crashes).toBe(maxAttempts + 1);
+    expect(lost.filter(({ worker }) => workersById.get(worker)?.child.exitStatus?.signal !== "SIGKILL")).toEqual([]);
     // The dead run's finished work remains readable.
     expect(stored!.checkpoints.at(-1)!.trail).toHaveLength(1);
 

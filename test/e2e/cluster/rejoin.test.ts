@@ -10,12 +10,16 @@ const kinds = ["updates", "values", "custom"] as const;
 const runIds = ["r0", "r1", "r2", "r3"];
 
 /** Reads a run's events, reconnecting to the next address after every few events. */
-async function persist(addresses: readonly string[], runId: string, few: number): Promise<JoinedEvent[]> {
+async function readWithReconnects(
+  addresses: readonly string[],
+  runId: string,
+  eventsPerConnection: number,
+): Promise<JoinedEvent[]> {
   const events: JoinedEvent[] = [];
-  for (let turn = 0; ; turn++) {
-    await using runs = connectRuns(addresses[turn % addresses.length]!);
+  for (let connection = 0; ; connection++) {
+    await using runs = connectRuns(addresses[connection % addresses.length]!);
     const after = events.at(-1)?.id;
-    let left = few;
+    let left = eventsPerConnection;
     try {
       for await (const frame of runs.join(runId, { events: kinds, ...(after ? { after } : {}) })) {
         if (frame.type === "end") return events;
@@ -43,50 +47,56 @@ function durableEvents(events: readonly JoinedEvent[]) {
   return [...ordered, ...updates].map(({ seq, kind, node, data }) => [kind, kind === "values" ? seq : node, data]);
 }
 
-test.each(storeKinds)("%s: delivers each committed event once across reconnects, worker kills and coordinator failover", async (kind) => {
-  await using cluster = await Cluster.open(kind);
-  const workers = await cluster.startWorkers(3, { leaseMs: 1_000 });
-  const addresses = workers.map(({ address }) => address);
-  const coordinators = [0, 1].map(() => cluster.coordinator(addresses, { takeoverMs: 1_500 }));
-  const servers = await Promise.all(
-    coordinators.map((coordinator) => serveRuns({ listen: "127.0.0.1:0", coordinator })),
-  );
-  for (const coordinator of coordinators) await cluster.ready(coordinator, 3);
-  const at = servers.map(({ address }) => formatAddress(address));
+test.each(storeKinds)(
+  "%s: delivers each committed event once across reconnects, worker kills and coordinator failover",
+  async (kind) => {
+    await using cluster = await Cluster.open(kind);
+    const workers = await cluster.startWorkers(3, { leaseMs: 1_000 });
+    const addresses = workers.map(({ address }) => address);
+    const coordinators = [0, 1].map(() => cluster.coordinator(addresses, { takeoverMs: 1_500 }));
+    const servers = await Promise.all(
+      coordinators.map((coordinator) => serveRuns({ listen: "127.0.0.1:0", coordinator })),
+    );
+    for (const coordinator of coordinators) await cluster.ready(coordinator, 3);
+    const serverAddresses = servers.map(({ address }) => formatAddress(address));
 
-  const input = { ...relayStart({ rounds: 6, width: 3, ms: 30 }) };
-  await using runs = connectRuns(at[0]!);
-  for (const runId of runIds) await runs.submit({ graph: "relay", runId, input });
-  cluster.accepted.push(...runIds);
-  // This client relies on automatic reconnection instead.
-  const steady = connectRuns(at);
-  const followed0 = (async () => {
-    const events: JoinedEvent[] = [];
-    for await (const frame of steady.join("r0", { events: kinds })) if (frame.type === "event") events.push(frame);
-    return events;
-  })();
-  const reading = Promise.all(runIds.map((runId, index) => persist(at, runId, 1 + index * 2)));
-  await until(() => cluster.starts().length > 15, { what: "the runs to start" });
-  await workers[0]!.child.kill();
-  await until(() => cluster.starts().length > 40, { what: "the runs to continue" });
-  await workers[1]!.child.kill();
-  // Clients fail over to the second coordinator, which takes over the runs.
-  await servers[0]!.close();
-  await coordinators[0]!.close();
+    const input = { ...relayStart({ rounds: 6, width: 3, ms: 30 }) };
+    await using runs = connectRuns(serverAddresses[0]!);
+    for (const runId of runIds) await runs.submit({ graph: "relay", runId, input });
+    cluster.accepted.push(...runIds);
+    // This client relies on automatic reconnection instead.
+    const failoverClient = connectRuns(serverAddresses);
+    const failoverEvents = (async () => {
+      const events: JoinedEvent[] = [];
+      for await (const frame of failoverClient.join("r0", { events: kinds }))
+        if (frame.type === "event") events.push(frame);
+      return events;
+    })();
+    const reading = Promise.all(
+      runIds.map((runId, index) => readWithReconnects(serverAddresses, runId, 1 + index * 2)),
+    );
+    await until(() => cluster.starts().length > 15, { what: "the runs to start" });
+    await workers[0]!.child.kill();
+    await until(() => cluster.starts().length > 40, { what: "the runs to continue" });
+    await workers[1]!.child.kill();
+    // Clients fail over to the second coordinator, which takes over the runs.
+    await servers[0]!.close();
+    await coordinators[0]!.close();
 
-  const followed = await reading;
-  expect(durableEvents(await followed0)).toEqual(durableEvents(followed[0]!));
-  const { runId: late } = await steady.submit({ graph: "relay", input: { ...input, rounds: 1 } });
-  expect((await steady.wait(late)).run.status).toBe("succeeded");
-  await steady.close();
-  await using other = connectRuns(at[1]!);
-  for (const [index, runId] of runIds.entries()) {
-    const whole: JoinedEvent[] = [];
-    for await (const frame of other.join(runId, { events: kinds })) if (frame.type === "event") whole.push(frame);
-    expect(durableEvents(followed[index]!)).toEqual(durableEvents(whole));
-    // One event is for the input. Each round has three `values` events and five `updates` events.
-    expect(durableEvents(whole)).toHaveLength(1 + 6 * (3 + 5));
-  }
-  expect(await cluster.verdict()).toMatchObject({ lost: 0, committedTwice: 0, finishedTasksRerun: 0 });
-  await servers[1]!.close();
-});
+    const followed = await reading;
+    expect(durableEvents(await failoverEvents)).toEqual(durableEvents(followed[0]!));
+    const { runId: late } = await failoverClient.submit({ graph: "relay", input: { ...input, rounds: 1 } });
+    expect((await failoverClient.wait(late)).run.status).toBe("succeeded");
+    await failoverClient.close();
+    await using other = connectRuns(serverAddresses[1]!);
+    for (const [index, runId] of runIds.entries()) {
+      const replayed: JoinedEvent[] = [];
+      for await (const frame of other.join(runId, { events: kinds })) if (frame.type === "event") replayed.push(frame);
+      expect(durableEvents(followed[index]!)).toEqual(durableEvents(replayed));
+      // One event is for the input. Each round has three `values` events and five `updates` events.
+      expect(durableEvents(replayed)).toHaveLength(1 + 6 * (3 + 5));
+    }
+    expect(await cluster.verdict()).toMatchObject({ lost: 0, committedTwice: 0, finishedTasksRerun: 0 });
+    await servers[1]!.close();
+  },
+);

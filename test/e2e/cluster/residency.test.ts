@@ -24,15 +24,15 @@ test.concurrent.each(storeKinds)(
     const coordinator = cluster.coordinator([inside.address, outside.address, unknown.address], { region: eu });
     await cluster.ready(coordinator, 3);
     const graph = bindGraph(relay, coordinator, cluster.saver);
-    const begin = async (runId: string, rule: object) => {
+    const runToEnd = async (runId: string, rule: object) => {
       const handle = await graph.start(input, { threadId: `t-${runId}`, runId, ...rule }, []);
       cluster.accepted.push(runId);
       return (await handle.end).status;
     };
 
-    const ruled = Array.from({ length: 12 }, (_, n) => begin(`eu${n}`, { residency }));
-    const free = Array.from({ length: 12 }, (_, n) => begin(`any${n}`, {}));
-    expect(new Set(await Promise.all([...ruled, ...free]))).toEqual(new Set(["succeeded"]));
+    const restricted = Array.from({ length: 12 }, (_, n) => runToEnd(`eu${n}`, { residency }));
+    const unrestricted = Array.from({ length: 12 }, (_, n) => runToEnd(`any${n}`, {}));
+    expect(new Set(await Promise.all([...restricted, ...unrestricted]))).toEqual(new Set(["succeeded"]));
     const pidsOf = (prefix: string) =>
       new Set(cluster.starts().flatMap(({ runId, pid }) => (runId.startsWith(prefix) ? [pid] : [])));
     expect(pidsOf("eu")).toEqual(new Set([inside.pid]));
@@ -55,12 +55,17 @@ test.concurrent.each(storeKinds)(
     await inside.child.kill();
     await until(async () => (await cluster.saver.getRun("slow"))!.state.attempt === 2, { what: "the hand-off" });
     writeFileSync(gate, "");
-    expect(await begin("later", {})).toBe("succeeded");
+    expect(await runToEnd("later", {})).toBe("succeeded");
     expect(await cluster.saver.getRun("slow")).toMatchObject({ state: { status: "queued", attempt: 2 } });
     expect(coordinator.queueDepth).toBe(1);
-    const back = await cluster.startWorker({ listen: inside.address, region: eu });
+    const replacement = await cluster.startWorker({ listen: inside.address, region: eu });
     expect(await handle.end).toMatchObject({ status: "succeeded" });
-    expect(cluster.starts("slow").map(({ pid }) => pid)).toEqual([inside.pid, inside.pid, back.pid, back.pid]);
+    expect(cluster.starts("slow").map(({ pid }) => pid)).toEqual([
+      inside.pid,
+      inside.pid,
+      replacement.pid,
+      replacement.pid,
+    ]);
     expect(await cluster.verdict()).toMatchObject(cleanVerdict(26));
   },
 );
@@ -71,8 +76,8 @@ test.concurrent.each(storeKinds)("%s: rejects a run with a residency rule if the
   const coordinator = cluster.coordinator([worker.address], { region: eu });
   await cluster.ready(coordinator, 1);
   const graph = bindGraph(relay, coordinator, cluster.saver);
-  const refused = graph.start(input, { threadId: "t", runId: "r", residency }, []);
-  await expect(refused).rejects.toMatchObject({ code: "ResidencyViolation" });
+  const rejected = graph.start(input, { threadId: "t", runId: "r", residency }, []);
+  await expect(rejected).rejects.toMatchObject({ code: "ResidencyViolation" });
   expect(await cluster.saver.getRun("r")).toBeUndefined();
   expect(cluster.starts()).toEqual([]);
 });

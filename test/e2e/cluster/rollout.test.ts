@@ -34,7 +34,7 @@ test("no healthy run is lost, stranded or dead, no state is dropped, and no refu
     for (const { old, next } of pairs) {
       const address = await next.address();
       coordinator.addWorker(address);
-      await until(() => coordinator.workers().some((one) => one.address === address && one.healthy), {
+      await until(() => coordinator.workers().some((worker) => worker.address === address && worker.healthy), {
         what: "the new worker",
         timeoutMs,
       });

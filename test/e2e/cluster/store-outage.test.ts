@@ -11,7 +11,7 @@ import { openStoreOutage } from "./support/store-outage.ts";
 
 /** Exceeds the 4,500 ms lease. In a long run it also exhausts the write retries, so workers release their runs. */
 const outageMs = isLong ? writeRetryMs : 5_000;
-const givenBack = isLong ? "refused" : "";
+const allowedReason = isLong ? "refused" : "";
 const input = { rounds: 20, width: 3, ms: 40 };
 const runs = 12;
 
@@ -41,15 +41,15 @@ describe.concurrent("outages", () => {
       });
       await store.restore();
 
-      const back = startRelay(cluster, coordinator, "after", { rounds: 1, width: 1, ms: 10 });
-      await Promise.all([...ends, await back].map(({ end }) => end));
+      const laterRun = startRelay(cluster, coordinator, "after", { rounds: 1, width: 1, ms: 10 });
+      await Promise.all([...ends, await laterRun].map(({ end }) => end));
       expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(runs + 1), staleStarts: 0 });
       for (const runId of cluster.accepted) {
         const { state } = (await cluster.saver.getRun(runId))!;
         // The outage alone must not cause a hand-off.
         const others = state.history.filter(({ worker }) => worker !== "" && worker !== victim!.id);
         expect(
-          others.filter(({ reason }) => reason !== givenBack),
+          others.filter(({ reason }) => reason !== allowedReason),
           `${runId}: hand-offs from live workers`,
         ).toEqual([]);
       }

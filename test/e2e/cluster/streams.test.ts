@@ -23,20 +23,22 @@ test("streams the same events as a local run in every mode, including subgraphs"
   const { address } = await cluster.startWorker({ graphs });
   const coordinator = cluster.coordinator([address]);
   await cluster.ready(coordinator, 1);
-  const there = bindGraph(everything, coordinator, cluster.saver) as unknown as CompiledGraph;
-  const here = new CompiledGraph(everything.plan, { checkpointer: new MemorySaver() });
+  const remote = bindGraph(everything, coordinator, cluster.saver) as unknown as CompiledGraph;
+  const local = new CompiledGraph(everything.plan, { checkpointer: new MemorySaver() });
   const streamMode: StreamMode[] = ["values", "updates", "messages", "custom", "tasks", "checkpoints", "debug"];
   for (const durability of ["sync", "async", "exit"] as const) {
     const config = { threadId: durability, streamMode, subgraphs: true, durability };
-    const asked = await read(here, {}, { ...config, runId: `${durability}-1` });
-    expect(await read(there, {}, { ...config, runId: `${durability}-1` })).toEqual(asked);
-    const answer = new Command({ resume: "Ada" });
-    const answered = await read(here, answer, { ...config, runId: `${durability}-2` });
-    expect(await read(there, answer, { ...config, runId: `${durability}-2` })).toEqual(answered);
-    expect(asked.length + answered.length).toBeGreaterThan(40);
-    const [mine, theirs] = await Promise.all([here, there].map((graph) => graph.getState(config, { subgraphs: true })));
-    expect(theirs?.values).toEqual(mine?.values);
-    expect(theirs?.values).toMatchObject({ who: "Ada" });
+    const firstParts = await read(local, {}, { ...config, runId: `${durability}-1` });
+    expect(await read(remote, {}, { ...config, runId: `${durability}-1` })).toEqual(firstParts);
+    const resume = new Command({ resume: "Ada" });
+    const resumedParts = await read(local, resume, { ...config, runId: `${durability}-2` });
+    expect(await read(remote, resume, { ...config, runId: `${durability}-2` })).toEqual(resumedParts);
+    expect(firstParts.length + resumedParts.length).toBeGreaterThan(40);
+    const [localState, remoteState] = await Promise.all(
+      [local, remote].map((graph) => graph.getState(config, { subgraphs: true })),
+    );
+    expect(remoteState?.values).toEqual(localState?.values);
+    expect(remoteState?.values).toMatchObject({ who: "Ada" });
   }
 });
 
@@ -66,17 +68,17 @@ test.each(["sync", "async"] as const)(
     expect((await handle.end).status).toBe("succeeded");
     await reading;
     let steps: { seq: number; n: number }[] = [];
-    let words: number[] = [];
+    let customAttempts: number[] = [];
     for (const { kind, seq, attempt, data } of events) {
       const value = decodeValue(data) as { n: number; attempt: number; after?: number };
       if (kind === "updates") steps.push({ seq, n: value.n });
-      if (kind === "custom") words.push(attempt);
+      if (kind === "custom") customAttempts.push(attempt);
       if (kind !== "retract") continue;
-      words = words.filter((each) => each > value.attempt);
+      customAttempts = customAttempts.filter((emittedBy) => emittedBy > value.attempt);
       if (value.after !== undefined) steps = steps.filter((step) => step.seq <= value.after!);
     }
     expect(steps.map(({ n }) => n)).toEqual(Array.from({ length: 40 }, (_, index) => index + 1));
-    expect(new Set(words)).toEqual(new Set([2]));
+    expect(new Set(customAttempts)).toEqual(new Set([2]));
     expect(events.filter(({ kind }) => kind === "retract").length).toBeGreaterThan(0);
   },
 );
@@ -91,13 +93,13 @@ test("a stalled reader applies backpressure to a remote worker", async () => {
   const config = { threadId: "t", runId: "r", durability: "exit", streamMode: "custom" } as const;
   const events = graph.stream(input, config);
   await events.next();
-  const held = async () => {
+  const retainedBytes = async () => {
     const { heapUsed, external } = await retainedMemory();
     return heapUsed + external;
   };
-  const before = await held();
+  const before = await retainedBytes();
   const { metrics } = cluster.workers[0]!;
-  const busy = async () => (await fetch(`http://${metrics}/metrics`)).ok;
+  const isResponsive = async () => (await fetch(`http://${metrics}/metrics`)).ok;
   // The run emits 100 MB, and only part of that may be buffered.
   let lease = -1;
   for (let renewals = 0; renewals < 2; ) {
@@ -105,12 +107,12 @@ test("a stalled reader applies backpressure to a remote worker", async () => {
     expect(record?.state.status).toBe("running");
     if (record!.state.lease !== lease) renewals++;
     lease = record!.state.lease;
-    expect(await busy()).toBe(true);
+    expect(await isResponsive()).toBe(true);
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
-  expect((await held()) - before).toBeLessThan(80_000_000);
-  let rest = 1;
-  for await (const part of events) rest += (part as string).length === 100_000 ? 1 : 0;
-  expect(rest).toBe(1_000);
+  expect((await retainedBytes()) - before).toBeLessThan(80_000_000);
+  let received = 1;
+  for await (const part of events) received += (part as string).length === 100_000 ? 1 : 0;
+  expect(received).toBe(1_000);
   expect((await cluster.saver.getRun("r"))?.state.status).toBe("succeeded");
 });

@@ -18,8 +18,8 @@ test("traces a handed-off run under its caller's span and exposes worker metrics
     await using prometheus = await Prometheus.start(workers.map(({ metrics }) => metrics));
     const slots = async () => (await prometheus.query("agentmatic_slots")).size;
     const active = async () => (await prometheus.query("sum(agentmatic_active_runs)")).get("{}");
-    const isThere = async () => (await slots()) === 2 && (await active()) === 1;
-    await until(isThere, { what: "Prometheus to have both workers and the run", timeoutMs: 30_000 });
+    const hasScraped = async () => (await slots()) === 2 && (await active()) === 1;
+    await until(hasScraped, { what: "Prometheus to have both workers and the run", timeoutMs: 30_000 });
     const steps = "histogram_quantile(0.99, sum by (le) (agentmatic_step_seconds_bucket))";
     expect([...(await prometheus.query(steps)).values()][0]).toBeGreaterThan(0);
     for (const { metrics } of workers) {
@@ -36,12 +36,14 @@ test("traces a handed-off run under its caller's span and exposes worker metrics
   const named = (name: string) => spans.filter((span) => span.name === name).sort((a, b) => a.startMs - b.startMs);
   expect(named("agentmatic.cluster.dispatch")).toHaveLength(2);
   const runs = named("agentmatic.graph.run");
-  const where = ({ resource }: CollectedSpan) => resource["service.instance.id"];
-  expect(runs.map((run) => [where(run), run.attributes["agentmatic.status"], run.failed])).toEqual([
+  const instanceOf = ({ resource }: CollectedSpan) => resource["service.instance.id"];
+  expect(runs.map((run) => [instanceOf(run), run.attributes["agentmatic.status"], run.failed])).toEqual([
     ["worker-1", "queued", false],
     ["worker-2", "succeeded", false],
   ]);
-  expect(named("agentmatic.node.execute").map((node) => [node.attributes["agentmatic.node"], where(node)])).toEqual([
+  expect(
+    named("agentmatic.node.execute").map((node) => [node.attributes["agentmatic.node"], instanceOf(node)]),
+  ).toEqual([
     ["before", "worker-1"],
     ["long", "worker-1"],
     ["after", "worker-2"],
@@ -50,17 +52,17 @@ test("traces a handed-off run under its caller's span and exposes worker metrics
   for (const { name, attributes } of spans) expect(attributes["agentmatic.correlation.id"], name).toBeTruthy();
   // The workers and the coordinator also export their metrics over OTLP.
   const sent = ["slots", "runs", "step_seconds", "dispatch_seconds", "handoff_seconds", "handoffs"];
-  for (const name of sent.map((each) => `agentmatic_${each}`)) expect(collector.metrics).toContain(name);
+  for (const name of sent.map((suffix) => `agentmatic_${suffix}`)) expect(collector.metrics).toContain(name);
 });
 
 test("every metric passes promtool's checks", async () => {
   const { prometheusMetrics } = await import("../../../adapters/host/telemetry/prometheus-metrics.ts");
   const { metrics, render } = prometheusMetrics();
   for (const [name, { kind, labels }] of Object.entries(metricDefinitions)) {
-    const given = Object.fromEntries(labels.map((label) => [label, "x"]));
-    if (kind === "counter") metrics.add(name as "agentmatic_runs_total", 1, given);
-    else if (kind === "gauge") metrics.gauge(name as "agentmatic_slots", 1, given);
-    else metrics.observe(name as "agentmatic_run_seconds", 1, given);
+    const labelValues = Object.fromEntries(labels.map((label) => [label, "x"]));
+    if (kind === "counter") metrics.add(name as "agentmatic_runs_total", 1, labelValues);
+    else if (kind === "gauge") metrics.gauge(name as "agentmatic_slots", 1, labelValues);
+    else metrics.observe(name as "agentmatic_run_seconds", 1, labelValues);
   }
   expect(lintMetrics(await render())).toBe("");
   expect(lintMetrics("# TYPE bad_total gauge\nbad_total 1\n")).not.toBe("");

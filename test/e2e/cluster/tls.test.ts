@@ -26,8 +26,8 @@ test.each([1, 2])("carries runs and liveness signals over mTLS with %i worker pr
   const handle = await graph.start({ ms: 6_000, attempts: 1 }, { threadId: "t", runId: "hog" }, []);
   cluster.accepted.push("hog");
   // This exceeds the 3 s heartbeat timeout, after which the run would otherwise be handed off.
-  const held = () => coordinator.workers().some(({ loopDelayMs }) => loopDelayMs > 3_500);
-  await until(held, { what: "the liveness signal", timeoutMs: 30_000 });
+  const isBlocked = () => coordinator.workers().some(({ loopDelayMs }) => loopDelayMs > 3_500);
+  await until(isBlocked, { what: "the liveness signal", timeoutMs: 30_000 });
   expect(await handle.end).toMatchObject({ status: "succeeded", attempt: 1 });
   expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(1), repeatedInFlight: 0 });
 });
@@ -39,12 +39,16 @@ test("authenticates peers and applications with certificates and tokens", async 
   const token = "0123456789abcdef-app";
   await writeFile(tokens, `peer ${peerToken} read,run,work,admin\napp ${token} read,run\n`);
   const env = { AGENTMATIC_TOKEN: peerToken };
-  const own = [...flags, "--tokens", tokens, "--secure"];
+  const secureFlags = [...flags, "--tokens", tokens, "--secure"];
   const peers = await freeAddresses(3);
   const started = peers.map(async (listen, index) => {
     const dataDir = join(cluster.folder, `peer-${index}`);
     await mkdir(dataDir);
-    return await cluster.startWorker({ listen, env, flags: [...own, "--peers", peers.join(), "--data-dir", dataDir] });
+    return await cluster.startWorker({
+      listen,
+      env,
+      flags: [...secureFlags, "--peers", peers.join(), "--data-dir", dataDir],
+    });
   });
   for (const peer of await Promise.all(started)) {
     await until(async () => (await readyz(peer)) === 200, { what: "a peer to be ready", timeoutMs: 60_000 });

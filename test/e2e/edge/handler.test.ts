@@ -21,7 +21,7 @@ const shouting = new StateGraph({ text: Annotation<string>() })
   .addEdge(START, "shout");
 const echo = shouting.compile({ name: "echo" });
 
-function handler(options: Partial<EdgeWorkerOptions> = {}) {
+function createHandler(options: Partial<EdgeWorkerOptions> = {}) {
   const store = new MemorySaver();
   const worker = edgeWorker(() => ({ graphs: [echo], store, ...options }));
   const fetch = (request: Request) => worker.fetch(request);
@@ -29,24 +29,24 @@ function handler(options: Partial<EdgeWorkerOptions> = {}) {
 }
 
 test("runs a graph", async () => {
-  const { runs } = handler();
+  const { runs } = createHandler();
   const { runId } = await runs.submit({ graph: "echo", input: { text: "hi" } });
   expect(await runs.wait(runId)).toMatchObject({ output: { text: "HI" }, run: { attempt: 1 } });
   expect((await runs.list()).runs).toHaveLength(1);
 });
 
 test("returns 503 instead of 401 when the store rejects the worker's credentials", async () => {
-  const { fetch, store } = handler({ access: () => ({ subject: "app", actions: ["work"] }) });
+  const { fetch, store } = createHandler({ access: () => ({ subject: "app", actions: ["work"] }) });
   store.setup = () => Promise.reject(new AgentmaticError("Unauthenticated", "bad store password"));
   const body = JSON.stringify({ newRun: { graph: "echo" } });
   const post = { method: "POST", headers: { "content-type": "application/json" }, body };
-  const answer = await fetch(new Request("https://edge.test/agentmatic.v1.WorkerService/Execute", post));
-  expect([answer.status, await answer.text()]).toEqual([503, expect.stringContaining("bad store password")]);
+  const response = await fetch(new Request("https://edge.test/agentmatic.v1.WorkerService/Execute", post));
+  expect([response.status, await response.text()]).toEqual([503, expect.stringContaining("bad store password")]);
 });
 
 test("generates a tenant's IDs in the thread's zone", async () => {
   const store = new MemorySaver({ zone: "eu", region: "eu-west-1" });
-  const { runs: all } = handler({ store, region: "eu-west-1" });
+  const { runs: all } = createHandler({ store, region: "eu-west-1" });
   const runs = scopeRunsToTenant(all, "acme", systemPorts.ids);
   const { runId } = await runs.submit({ graph: "echo", threadId: "eu::t", input: { text: "hi" } });
   await runs.wait(runId);
@@ -55,7 +55,7 @@ test("generates a tenant's IDs in the thread's zone", async () => {
 });
 
 describe("CORS", () => {
-  const ask = (from: string, method: string) =>
+  const requestFor = (from: string, method: string) =>
     new Request("https://edge.test/runs", {
       method,
       headers: { origin: from, "access-control-request-method": "POST", "access-control-request-headers": "x-mine" },
@@ -63,25 +63,25 @@ describe("CORS", () => {
   const origins = ["https://app.test"];
 
   test("allows listed origins", async () => {
-    const { fetch } = handler({ origins });
-    const preflight = await fetch(ask("https://app.test", "OPTIONS"));
+    const { fetch } = createHandler({ origins });
+    const preflight = await fetch(requestFor("https://app.test", "OPTIONS"));
     expect(preflight.headers.get("access-control-allow-origin")).toBe("https://app.test");
     expect(preflight.headers.get("access-control-allow-headers")).toBe("x-mine");
-    const answer = await fetch(ask("https://app.test", "GET"));
-    expect(answer.headers.get("access-control-expose-headers")).toContain("grpc-status");
+    const response = await fetch(requestFor("https://app.test", "GET"));
+    expect(response.headers.get("access-control-expose-headers")).toContain("grpc-status");
   });
 
   test.each([[origins], [undefined]])("does not allow other origins when origins is %j", async (allowed) => {
-    const { fetch } = handler(allowed ? { origins: allowed } : {});
+    const { fetch } = createHandler(allowed ? { origins: allowed } : {});
     for (const method of ["OPTIONS", "GET"]) {
-      const { headers } = await fetch(ask("https://other.test", method));
+      const { headers } = await fetch(requestFor("https://other.test", method));
       expect(headers.get("access-control-allow-origin")).toBeNull();
     }
   });
 });
 
 test("identifies the caller from the headers with contextOf", async () => {
-  const { runs, fetch } = handler({
+  const { runs, fetch } = createHandler({
     contextOf(headers) {
       const caller = headers.get("x-user");
       if (!caller) throw new AgentmaticError("Unauthenticated", "x-user is missing");
@@ -94,14 +94,14 @@ test("identifies the caller from the headers with contextOf", async () => {
     request.headers.set("x-user", "ann");
     return fetch(request);
   };
-  const known = connectRuns("https://edge.test", { fetch: asAnn });
-  const { runId } = await known.submit({ graph: "echo", input: { text: "hi" } });
-  expect(await known.get(runId)).toMatchObject({ caller: "ann" });
+  const annsRuns = connectRuns("https://edge.test", { fetch: asAnn });
+  const { runId } = await annsRuns.submit({ graph: "echo", input: { text: "hi" } });
+  expect(await annsRuns.get(runId)).toMatchObject({ caller: "ann" });
 });
 
 test("a tenant sees only its own runs", async () => {
   const tokens = "a aaaaaaaaaaaaaaaa read,run acme\ng gggggggggggggggg read,run globex";
-  const { fetch } = handler({ access: tokenAccess(parseTokens(tokens)) });
+  const { fetch } = createHandler({ access: tokenAccess(parseTokens(tokens)) });
   const [acme, globex] = ["a", "g"].map((letter) =>
     connectRuns("https://edge.test", { fetch, token: letter.repeat(16) }),
   );
@@ -113,34 +113,34 @@ test("a tenant sees only its own runs", async () => {
 });
 
 test("hides errors thrown by the access function from callers", async () => {
-  const { fetch } = handler({ access: () => Promise.reject(new Error("connect postgres://owner:secret@db")) });
+  const { fetch } = createHandler({ access: () => Promise.reject(new Error("connect postgres://owner:secret@db")) });
   for (const path of ["/runs", "/agentmatic.v1.RunService/List"]) {
-    const asked = { method: "POST", headers: { "content-type": "application/json" }, body: "{}" };
-    const answer = await fetch(new Request(`https://edge.test${path}`, asked));
-    expect(answer.status).toBe(500);
-    expect(await answer.text()).not.toContain("secret");
+    const init = { method: "POST", headers: { "content-type": "application/json" }, body: "{}" };
+    const response = await fetch(new Request(`https://edge.test${path}`, init));
+    expect(response.status).toBe(500);
+    expect(await response.text()).not.toContain("secret");
   }
 });
 
 test("fails readiness but still serves metrics when the store is down", async () => {
-  class Down extends MemorySaver {
+  class UnavailableSaver extends MemorySaver {
     override async identity(): Promise<never> {
       throw new AgentmaticError("Unavailable", "the store is down");
     }
   }
-  const store = new Down();
-  const { runs, fetch } = handler({ store });
-  const ask = (path: string) => fetch(new Request(`https://edge.test${path}`));
-  expect((await ask("/healthz")).status).toBe(200);
-  expect((await ask("/readyz")).status).toBe(503);
-  const metrics = await ask("/metrics");
+  const store = new UnavailableSaver();
+  const { runs, fetch } = createHandler({ store });
+  const requestFor = (path: string) => fetch(new Request(`https://edge.test${path}`));
+  expect((await requestFor("/healthz")).status).toBe(200);
+  expect((await requestFor("/readyz")).status).toBe(503);
+  const metrics = await requestFor("/metrics");
   expect(metrics.status).toBe(200);
   expect(await metrics.text()).toMatch(/^agentmatic_queue_depth NaN$/m);
   await expect(runs.submit({ graph: "echo", input: { text: "hi" } })).rejects.toMatchObject({ code: "Unavailable" });
 });
 
 test("rejects coordinators when no authentication is configured", async () => {
-  const { fetch } = handler();
+  const { fetch } = createHandler();
   await expect(overFetch({ fetch }).dial("https://edge.test").describe()).rejects.toMatchObject({
     code: "PermissionDenied",
   });
@@ -152,14 +152,14 @@ test("enforces a thread's residency rule with a RegionalSaver", async () => {
   const store = new RegionalSaver({ eu: zone("eu", "eu-west-1"), us: zone("us", "us-east-1") });
   const graph = shouting.compile({ name: "echo", checkpointer: store, region: "eu-west-1" });
   await graph.invoke({ text: "kept in the EU" }, { threadId: "eu::t", residency: "eu" });
-  const { runs } = handler({ store, region: "us-east-1" });
+  const { runs } = createHandler({ store, region: "us-east-1" });
   const violation = { code: "ResidencyViolation", message: expect.stringContaining("us-east-1") };
-await expect(runs.getState({ threadId: "eu::t" })).rejects.toMatchObject(violation);
+  await expect(runs.getState({ threadId: "eu::t" })).rejects.toMatchObject(violation);
   await expect(runs.submit({ graph: "echo", threadId: "eu::t", input: {} })).rejects.toMatchObject(violation);
 });
 
 test("returns the status but no state to a caller outside the allowed regions", async () => {
-  const { fetch } = handler({ store: new MemorySaver({ region: "eu-west-1" }), region: "eu-west-1" });
+  const { fetch } = createHandler({ store: new MemorySaver({ region: "eu-west-1" }), region: "eu-west-1" });
   const from = (region: string) =>
     connectRuns("https://edge.test", {
       fetch: (request) => {
@@ -173,16 +173,16 @@ test("returns the status but no state to a caller outside the allowed regions", 
     context: { residency: { regions: ["eu"] } },
   });
   expect(await from("eu-west-1").wait(runId)).toMatchObject({ output: { text: "HI" } });
-  const abroad = from("us-east-1");
-  expect(await abroad.wait(runId)).toMatchObject({ output: null, run: { status: "succeeded" } });
-  await expect(abroad.getState({ threadId: runId })).rejects.toMatchObject({ code: "ResidencyViolation" });
+  const usClient = from("us-east-1");
+  expect(await usClient.wait(runId)).toMatchObject({ output: null, run: { status: "succeeded" } });
+  await expect(usClient.getState({ threadId: runId })).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
 test("applies custom zone definitions to residency rules", async () => {
   const store = new MemorySaver({ region: "eu-west-1" });
   const run = { graph: "echo", input: { text: "hi" }, context: { residency: { regions: ["eu"] } } };
-  await handler({ store, region: "eu-west-1" }).runs.submit(run);
-  const { runs } = handler({ store, region: "eu-west-1", zones: { eu: ["frankfurt-2"] } });
+  await createHandler({ store, region: "eu-west-1" }).runs.submit(run);
+  const { runs } = createHandler({ store, region: "eu-west-1", zones: { eu: ["frankfurt-2"] } });
   await expect(runs.submit(run)).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
@@ -227,9 +227,9 @@ test("resumes an unfinished run from its last checkpoint when the next reader jo
     .addEdge("two", "three")
     .compile({ name: "long" });
   const worker = edgeWorker(() => ({ graphs: [long], store, ports }));
-  const under: Promise<unknown>[] = [];
+  const backgroundWork: Promise<unknown>[] = [];
   const runs = connectRuns("https://edge.test", {
-    fetch: (request) => worker.fetch(request, {}, { waitUntil: (work) => under.push(work) }),
+    fetch: (request) => worker.fetch(request, {}, { waitUntil: (work) => backgroundWork.push(work) }),
   });
   const { runId } = await ports.settle(runs.submit({ graph: "long", input: {} }));
   const events = runs.join(runId, { events: ["updates"] })[Symbol.asyncIterator]();
@@ -237,16 +237,16 @@ test("resumes an unfinished run from its last checkpoint when the next reader jo
   // The reader disconnects during the second step, and the platform allows the request 30 more seconds.
   const leftMs = ports.clock.monotonicMs();
   await events.return?.();
-  await ports.settle(Promise.all(under));
+  await ports.settle(Promise.all(backgroundWork));
   expect(ports.clock.monotonicMs() - leftMs).toBeLessThan(30_000);
   const left = await ports.settle(runs.get(runId));
   expect(left).toMatchObject({ status: "queued" });
-  const againMs = ports.clock.monotonicMs();
+  const rejoinedAtMs = ports.clock.monotonicMs();
   expect(await ports.settle(runs.wait(runId))).toMatchObject({
     run: { status: "succeeded" },
     output: { text: "three" },
   });
-  expect(ports.clock.monotonicMs() - againMs).toBeLessThan(16_000);
+  expect(ports.clock.monotonicMs() - rejoinedAtMs).toBeLessThan(16_000);
   // The third step was in flight when the request ended.
   expect(ran).toEqual(["one", "two", "three", "three"]);
 });

@@ -6,8 +6,8 @@ import { bundleHandler, startWorkerd } from "../../support/workerd.ts";
 
 test("a handler in workerd stores its threads in S3", async () => {
   const { origin, username, password } = new URL(process.env.AGENTMATIC_TEST_S3 ?? (await sharedUrl()));
-  const made = await createBucket();
-  const env = { ENDPOINT: origin, BUCKET: made.bucket, KEY: username, SECRET: password };
+  const bucket = await createBucket();
+  const env = { ENDPOINT: origin, BUCKET: bucket.bucket, KEY: username, SECRET: password };
   const code = await bundleHandler(join(import.meta.dirname, "s3-app.ts"));
   await using worker = await startWorkerd(code, env);
   const runs = connectRuns(worker.url);
@@ -16,7 +16,7 @@ test("a handler in workerd stores its threads in S3", async () => {
   const { output } = await runs.wait((await runs.resume({ threadId, answer: "yes" })).runId);
   expect(output).toMatchObject({ log: ["pack", "book", "go", "yes"] });
   expect((await runs.list()).runs).toHaveLength(2);
-  await using without = await startWorkerd(code, { ...env, WITHOUT_PARSER: "1" });
-  await expect(connectRuns(without.url).list()).rejects.toThrow("@xmldom/xmldom");
-  await dropBucket(made);
+  await using withoutParser = await startWorkerd(code, { ...env, WITHOUT_PARSER: "1" });
+  await expect(connectRuns(withoutParser.url).list()).rejects.toThrow("@xmldom/xmldom");
+  await dropBucket(bucket);
 });

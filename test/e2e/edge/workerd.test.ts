@@ -14,22 +14,22 @@ import { trip } from "./app.ts";
 
 /** Coordinators use this token. */
 const token = "work-work-work-work";
-const readers = "read-and-run-and-read";
+const readerToken = "read-and-run-and-read";
 let code: string;
 let redis: RestProxy;
 const started: Workerd[] = [];
 
-async function worker(program = code, more: Readonly<Record<string, string>> = {}, date?: string) {
+async function startEdgeWorker(program = code, extraEnv: Readonly<Record<string, string>> = {}, date?: string) {
   const env = {
     UPSTASH_REDIS_REST_URL: redis.url,
     UPSTASH_REDIS_REST_TOKEN: redis.token,
-    TOKENS: `app ${token} work\nweb ${readers} read,run`,
+    TOKENS: `app ${token} work\nweb ${readerToken} read,run`,
     TOKEN: token,
-    ...more,
+    ...extraEnv,
   };
-  const one = await startWorkerd(program, env, date);
-  started.push(one);
-  return one;
+  const instance = await startWorkerd(program, env, date);
+  started.push(instance);
+  return instance;
 }
 
 beforeAll(async () => {
@@ -38,7 +38,7 @@ beforeAll(async () => {
 });
 
 afterAll(async () => {
-  for (const one of started) await one[Symbol.asyncDispose]();
+  for (const instance of started) await instance[Symbol.asyncDispose]();
   await redis?.[Symbol.asyncDispose]();
 });
 
@@ -61,26 +61,23 @@ const nodes = (events: readonly JoinedEvent[]) =>
 describe("a handler in workerd", () => {
   let url: string;
   beforeAll(async () => {
-    ({ url } = await worker());
+    ({ url } = await startEdgeWorker());
   });
 
-  test.each(["connect", "grpc-web"] as const)(
-    "runs, streams and resumes a graph over %s",
-    async (protocol) => {
-      const runs = connectRuns(url, { protocol, token: readers });
-      const { runId, threadId } = await runs.submit({ graph: "trip", input });
-      const { events, run, interrupts } = await follow(runs, runId);
-      expect(run).toMatchObject({ status: "interrupted", attempt: 1, history: [] });
-      expect(interrupts).toMatchObject([{ value: question }]);
-      expect(nodes(events)).toEqual(["pack", "book", "go"]);
-      const next = await runs.resume({ threadId, answer: "yes" });
-      const { output } = await runs.wait(next.runId);
-      expect(output).toEqual({ ...input, log: ["pack", "book", "go", "yes"] });
-    },
-  );
+  test.each(["connect", "grpc-web"] as const)("runs, streams and resumes a graph over %s", async (protocol) => {
+    const runs = connectRuns(url, { protocol, token: readerToken });
+    const { runId, threadId } = await runs.submit({ graph: "trip", input });
+    const { events, run, interrupts } = await follow(runs, runId);
+    expect(run).toMatchObject({ status: "interrupted", attempt: 1, history: [] });
+    expect(interrupts).toMatchObject([{ value: question }]);
+    expect(nodes(events)).toEqual(["pack", "book", "go"]);
+    const next = await runs.resume({ threadId, answer: "yes" });
+    const { output } = await runs.wait(next.runId);
+    expect(output).toEqual({ ...input, log: ["pack", "book", "go", "yes"] });
+  });
 
   test("accepts JSON and streams server-sent events in emission order", async () => {
-    const headers = { accept: "text/event-stream", authorization: `Bearer ${readers}` };
+    const headers = { accept: "text/event-stream", authorization: `Bearer ${readerToken}` };
     const response = await fetch(`${url}/runs`, {
       method: "POST",
       headers,
@@ -94,7 +91,7 @@ describe("a handler in workerd", () => {
   });
 
   test("executes a run that no reader joins", async () => {
-    const runs = connectRuns(url, { token: readers });
+    const runs = connectRuns(url, { token: readerToken });
     const { runId } = await runs.submit({ graph: "trip", input });
     await until(async () => (await runs.get(runId)).status === "interrupted", {
       what: "the run to interrupt",
@@ -103,7 +100,7 @@ describe("a handler in workerd", () => {
   });
 
   test("continues a run after its reader disconnects", async () => {
-    const runs = connectRuns(url, { token: readers });
+    const runs = connectRuns(url, { token: readerToken });
     const { runId } = await runs.submit({ graph: "trip", input });
     for await (const _first of runs.join(runId)) break;
     await until(async () => (await runs.get(runId)).status === "interrupted", {
@@ -117,17 +114,17 @@ describe("a handler in workerd", () => {
     expect(await (await fetch(`${url}/healthz`)).json()).toEqual({ ok: true });
     expect(await (await fetch(`${url}/readyz`)).json()).toEqual({ ok: true });
     expect((await fetch(`${url}/metrics`)).status).toBe(401);
-    const metrics = await fetch(`${url}/metrics`, { headers: { authorization: `Bearer ${readers}` } });
+    const metrics = await fetch(`${url}/metrics`, { headers: { authorization: `Bearer ${readerToken}` } });
     expect(await metrics.text()).toMatch(/^agentmatic_runs_total\{status="interrupted"\} \d+$/m);
   });
 
   test("accepts only coordinators whose token has the work permission", async () => {
-    const stranger = overFetch().dial(url);
-    await expect(stranger.describe()).rejects.toMatchObject({ code: "Unauthenticated" });
-    const reader = overFetch({ token: readers }).dial(url);
+    const anonymous = overFetch().dial(url);
+    await expect(anonymous.describe()).rejects.toMatchObject({ code: "Unauthenticated" });
+    const reader = overFetch({ token: readerToken }).dial(url);
     await expect(reader.describe()).rejects.toMatchObject({ code: "PermissionDenied" });
-    const known = overFetch({ token }).dial(url);
-    expect(await known.describe()).toMatchObject({
+    const authorized = overFetch({ token }).dial(url);
+    expect(await authorized.describe()).toMatchObject({
       worker: { region: "eu-west-1", graphs: [{ name: "trip" }, { name: "free" }] },
     });
   });
@@ -141,14 +138,14 @@ test.each([
     { status: "failed", error: { message: expect.stringContaining("async") } },
   ],
 ])("the standalone interrupt() %s", async (_, date, outcome) => {
-  const runs = connectRuns((await worker(code, {}, date)).url, { token: readers });
+  const runs = connectRuns((await startEdgeWorker(code, {}, date)).url, { token: readerToken });
   const { runId } = await runs.submit({ graph: "free" });
   expect((await runs.wait(runId)).run).toMatchObject(outcome);
 });
 
 test("the run and its reader fail over to another process after a kill", async () => {
-  const [first, second] = [await worker(), await worker()];
-  const runs = connectRuns([first.url, second.url], { token: readers });
+  const [first, second] = [await startEdgeWorker(), await startEdgeWorker()];
+  const runs = connectRuns([first.url, second.url], { token: readerToken });
   const { runId } = await runs.submit({ graph: "trip", input: { ...input, stepMs: 500 } });
   const events: JoinedEvent[] = [];
   for await (const frame of runs.join(runId, { events: ["updates"] })) {
@@ -160,7 +157,7 @@ test("the run and its reader fail over to another process after a kill", async (
 });
 
 test("a Node application runs its graph on edge workers and survives the loss of one", async () => {
-  const workers = [await worker(), await worker()];
+  const workers = [await startEdgeWorker(), await startEdgeWorker()];
   const store = new UpstashSaver({ url: redis.url, token: redis.token });
   await using config = new ClusterConfig({
     topology: "coordinator-worker",
@@ -187,10 +184,10 @@ test("a handler without graphs dispatches to Node workers over HTTP/1.1 and to e
   const graphs = [trip];
   const store = new UpstashSaver({ url: redis.url, token: redis.token });
   const node = await serveWorker({ listen: "127.0.0.1:0", graphs, store });
-  const edge = await worker();
+  const edge = await startEdgeWorker();
   const app = await bundleHandler(join(import.meta.dirname, "coordinator-app.ts"));
   for (const url of [`http://127.0.0.1:${node.address.port}`, edge.url]) {
-    const runs = connectRuns((await worker(app, { WORKERS: url })).url);
+    const runs = connectRuns((await startEdgeWorker(app, { WORKERS: url })).url);
     const { runId } = await runs.submit({ graph: "trip", input });
     const { events, run } = await follow(runs, runId);
     expect(run).toMatchObject({ status: "interrupted", attempt: 1 });

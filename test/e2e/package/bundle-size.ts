@@ -20,15 +20,15 @@ export async function measureBundle(project: string, text: string): Promise<Bund
   const { output } = await build.generate({ format: "es", minify: true });
   await build.close();
   const chunks = output.flatMap((file) => (file.type === "chunk" ? [file] : []));
-  const first = new Set<string>();
+  const eagerChunks = new Set<string>();
   const load = (name: string) => {
     const chunk = chunks.find(({ fileName }) => fileName === name);
-    if (!chunk || first.has(name)) return;
-    first.add(name);
+    if (!chunk || eagerChunks.has(name)) return;
+    eagerChunks.add(name);
     chunk.imports.forEach(load);
   };
   load(chunks.find(({ isEntry }) => isEntry)?.fileName ?? "");
-  const code = chunks.filter(({ fileName }) => first.has(fileName)).map((chunk) => chunk.code);
+  const code = chunks.filter(({ fileName }) => eagerChunks.has(fileName)).map((chunk) => chunk.code);
   const builtins = new Set(chunks.flatMap((chunk) => [...chunk.imports, ...chunk.dynamicImports].filter(isBuiltin)));
   return { bytes: gzipSync(code.join("\n"), { level: 9 }).length, builtins: [...builtins] };
 }

@@ -22,8 +22,8 @@ it.each([
   ["GPL-2.0-only", false],
   ["SEE LICENSE IN LICENSE.md", false],
   ["", false],
-])("licence %j is allowed: %s", (licence, taken) => {
-  expect(fits(licence)).toBe(taken);
+])("licence %j is allowed: %s", (licence, allowed) => {
+  expect(fits(licence)).toBe(allowed);
 });
 
 it("the licence list is up to date", async () => {

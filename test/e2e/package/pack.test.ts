@@ -98,7 +98,7 @@ describe("the packed package", () => {
 
   // Opening files dominates the package's import time.
   it("loads at most three files and no dependencies for the main entry", () => {
-    const files = loadedBy(join(installed, "dist", "src", "mod.js"));
+    const files = listStaticImports(join(installed, "dist", "src", "mod.js"));
     expect(files.filter((file) => !file.startsWith(installed))).toEqual([]);
     expect(files.length, files.join("\n")).toBeLessThanOrEqual(3);
   });
@@ -124,23 +124,20 @@ describe("the packed package", () => {
        export default edgeWorker((env) => ({ graphs: [graph], store: UpstashSaver.fromEnv(env) }));`,
     ],
     ["all of agentmatic", 110_000, 'export * from "agentmatic";'],
-  ])(
-    "bundles %s into at most %i bytes, minified and gzipped, without Node built-ins",
-    async (what, bytesMax, text) => {
-      const { bytes, builtins } = await measureBundle(project, text);
-      console.info(`${what}: ${(bytes / 1_000).toFixed(1)} kB`);
-      expect(builtins).toEqual([]);
-      expect(bytes, "bundle size; load rarely used code with import()").toBeLessThanOrEqual(bytesMax);
-    },
-  );
+  ])("bundles %s into at most %i bytes, minified and gzipped, without Node built-ins", async (what, maxBytes, text) => {
+    const { bytes, builtins } = await measureBundle(project, text);
+    console.info(`${what}: ${(bytes / 1_000).toFixed(1)} kB`);
+    expect(builtins).toEqual([]);
+    expect(bytes, "bundle size; load rarely used code with import()").toBeLessThanOrEqual(maxBytes);
+  });
 
   it("includes the licence of the bundled @noble/hashes", () => {
     const texts = globSync("dist/**/*.js", { cwd: installed }).map((file) =>
       readFileSync(join(installed, file), "utf8"),
     );
-    const having = texts.filter((text) => /\bsha256 = /.test(text));
-    expect(having).toHaveLength(1);
-    expect(having[0]).toMatch(/\/\*! @noble\/hashes\n.*MIT[\s\S]*Copyright \(c\) \d+ Paul Miller/);
+    const matching = texts.filter((text) => /\bsha256 = /.test(text));
+    expect(matching).toHaveLength(1);
+    expect(matching[0]).toMatch(/\/\*! @noble\/hashes\n.*MIT[\s\S]*Copyright \(c\) \d+ Paul Miller/);
   });
 
   it.each<[RuntimeName, (bin: string) => [cmd: string, ...args: string[]]]>([
@@ -168,12 +165,12 @@ describe("the packed package", () => {
     const flags = ["--listen", "127.0.0.1:0", "--graphs", "./graphs.js", "--store", "memory:"];
     const worker = await start(cmd, [...args, ...flags], { cwd: project, env });
     const [, address] = await worker.line(/listening on (\S+)/, { timeoutMs: 60_000 });
-    const answer = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
+    const response = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
       method: "POST",
       headers: { "content-type": "application/json" },
       body: JSON.stringify({ newRun: { graph: "echo", threadId: "t", input: { text: runtime } } }),
     });
-    expect(await answer.json()).toMatchObject({ output: { text: `${runtime}!` } });
+    expect(await response.json()).toMatchObject({ output: { text: `${runtime}!` } });
     // bunx forwards the signal.
     worker.signal("SIGTERM");
     await worker.exited;
@@ -224,7 +221,7 @@ describe("the packed package", () => {
   });
 
   it.each(runtimes())("lets $name import every entry point by name", async ({ name: runtime, command }) => {
-    const entries = Object.keys(surface).filter((entry) => !isOfAnother(runtime, entry));
+    const entries = Object.keys(surface).filter((entry) => !isOtherRuntimeEntry(runtime, entry));
     const named = (entry: string): string => entry.replace(/^\./, "agentmatic");
     const imports = entries
       .map(named)
@@ -241,16 +238,17 @@ process.exit(0);`;
 });
 
 /** Lists the file and its transitive static imports. Packages appear by name. */
-function loadedBy(file: string, found: Set<string> = new Set()): string[] {
+function listStaticImports(file: string, found: Set<string> = new Set()): string[] {
   if (found.has(file)) return [...found];
   found.add(file);
   for (const { specifier, kind } of file.startsWith("/") ? parseSource(file, readFileSync(file, "utf8")).imports : []) {
-    if (kind === "value") loadedBy(specifier.startsWith(".") ? join(dirname(file), specifier) : specifier, found);
+    if (kind === "value")
+      listStaticImports(specifier.startsWith(".") ? join(dirname(file), specifier) : specifier, found);
   }
   return [...found];
 }
 
 // A runtime's own entry may use what only that runtime has.
-function isOfAnother(runtime: string, entry: string): boolean {
+function isOtherRuntimeEntry(runtime: string, entry: string): boolean {
   return ["./node", "./deno", "./bun"].includes(entry) && entry !== `./${runtime}`;
 }

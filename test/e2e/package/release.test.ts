@@ -12,7 +12,11 @@ it("accepts a release whose manifests and changelog agree", () => {
 it.each<[string, Parameters<typeof problemsOf>, string]>([
   ["a different JSR version", [npm, { version: "1.2.4" }, changelog, true], "1.2.4"],
   ["a changelog without the version", [npm, { version: "1.2.3" }, "## Unreleased\n", true], "CHANGELOG.md"],
-  ["a changelog version that only shares a prefix", [npm, { version: "1.2.3" }, "## 1.2.30 (2027-01-02)\n", true], "CHANGELOG.md"],
+  [
+    "a changelog version that only shares a prefix",
+    [npm, { version: "1.2.3" }, "## 1.2.30 (2027-01-02)\n", true],
+    "CHANGELOG.md",
+  ],
   ["a missing repository", [{ version: "1.2.3" }, { version: "1.2.3" }, changelog, true], "repository.url"],
 ])("reports %s", (_, texts, problem) => {
   expect(problemsOf(...texts)).toEqual([expect.stringContaining(problem)]);

@@ -10,7 +10,7 @@ import { createDatabase } from "../../support/postgres.ts";
 import { type Child, run, start } from "../../support/process.ts";
 import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
 
-const patience = { timeoutMs: 90_000 };
+const waitOptions = { timeoutMs: 90_000 };
 const workerFile = "node_modules/agentmatic/dist/bin/agentmatic-worker.js";
 
 /** Imitates a user's shell: the runtimes are on PATH, and variables from npm and the test store are removed. */
@@ -47,7 +47,7 @@ export function configure(cwd: string, ...lines: string[]): void {
 export async function startBackend(cwd: string, runtime: RuntimeName) {
   configure(cwd, "APP_PORT=0");
   const backend = await launch(cwd, "sh", ["-c", `exec ${toolchains[runtime].scripts.start}`]);
-  const [, url] = await backend.line(/Listening on (http\S+)/, patience);
+  const [, url] = await backend.line(/Listening on (http\S+)/, waitOptions);
   return async (route: string, body: object): Promise<unknown> => {
     const response = await fetch(`${url}threads/42/${route}`, { method: "POST", body: JSON.stringify(body) });
     return await response.json();
@@ -64,18 +64,18 @@ export async function expectRefundToSurviveKill(cwd: string, runtime: RuntimeNam
     .find(({ name }) => name === runtime)!
     .command([workerFile, "--listen"]);
   const first = await launch(cwd, cmd, [...args, "0"]);
-  const [, firstAddress] = await first.line(/listening on (\S+)/, patience);
+  const [, firstAddress] = await first.line(/listening on (\S+)/, waitOptions);
   const secondAddress = `127.0.0.1:${await freePort()}`;
   configure(cwd, `AGENTMATIC_WORKERS=${firstAddress},${secondAddress}`);
   const post = await startBackend(cwd, runtime);
   expect(await post("messages", { text: "Refund order 7" })).toMatchObject({ approvals: [{ tool: "refund" }] });
 
   const reply = post("approval", { approved: true });
-  const [, key] = await first.line(/with key (\S+)/, patience);
+  const [, key] = await first.line(/with key (\S+)/, waitOptions);
   // Only the second worker can finish the refund, so the kill cannot come too late.
   configure(cwd, "REFUND_DELAY_MS=0");
   const second = await launch(cwd, cmd, [...args, secondAddress]);
-  await second.line(/listening on/, patience);
+  await second.line(/listening on/, waitOptions);
   await first.kill();
   expect(await reply).toEqual({ text: "Order 7 is refunded.", approvals: [] });
   expect((await second.line(/with key (\S+)/))[1]).toBe(key);

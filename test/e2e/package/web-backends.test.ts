@@ -84,11 +84,11 @@ async function expectRunsApi(base: string): Promise<void> {
 }
 
 async function expectChat(url: string, id: string): Promise<void> {
-  const answer = await post(`${url}/api/chat`, {
+  const response = await post(`${url}/api/chat`, {
     id,
     messages: [{ id: "m1", role: "user", parts: [{ type: "text", text: "Hi" }] }],
   });
-  expect(await answer.text()).toContain('"delta":"Hello"');
+  expect(await response.text()).toContain('"delta":"Hello"');
   expect(await (await fetch(`${url}/api/chat/${id}/messages`)).json()).toHaveLength(2);
 }
 

@@ -3,19 +3,19 @@
  */
 import { describe, test } from "vitest";
 import { isLong, replayable } from "../../support/seed.ts";
-import { processFaults, wireFaults } from "./peer-faults.ts";
+import { processFaults, proxyFaults } from "./peer-faults.ts";
 import type { PeerGroupOptions } from "./peer-group.ts";
 import { faultTimeoutMs, runChaos, settleTimeoutMs } from "./run-chaos.ts";
 
 const faults = Number(process.env.AGENTMATIC_CHAOS_FAULTS) || (isLong ? 60 : undefined);
-const kinds = { ...processFaults, ...wireFaults };
+const kinds = { ...processFaults, ...proxyFaults };
 
-const short: readonly (PeerGroupOptions & { readonly faults: number })[] = [
+const sampledMatrix: readonly (PeerGroupOptions & { readonly faults: number })[] = [
   { kind: "sqlite", consensus: "raft", size: 5, faults: 3 },
   { kind: "postgres", consensus: "store", size: 3, faults: 2 },
   { kind: "sqlite", consensus: "etcd", size: 3, faults: 2 },
 ];
-const whole = (["sqlite", "postgres", "redis", "s3"] as const).flatMap((kind) =>
+const fullMatrix = (["sqlite", "postgres", "redis", "s3"] as const).flatMap((kind) =>
   (["raft", "etcd", "store"] as const).map((consensus) => ({
     kind,
     consensus,
@@ -25,7 +25,7 @@ const whole = (["sqlite", "postgres", "redis", "s3"] as const).flatMap((kind) =>
 );
 
 describe.runIf(process.platform === "linux")("peers under faults", () => {
-  test.each(isLong ? whole : short)(
+  test.each(isLong ? fullMatrix : sampledMatrix)(
     "$size peers with $consensus consensus on $kind lose no run or event and repeat no finished step",
     ({ faults: count, ...options }) =>
       replayable((random, seed) => runChaos({ ...options, kinds, faults: faults ?? count }, random, seed)),

@@ -11,10 +11,10 @@ import { faultTimeoutMs, runChaos, settleTimeoutMs } from "./run-chaos.ts";
 
 const faults = Number(process.env.AGENTMATIC_CHAOS_FAULTS) || (isLong ? 45 : 3);
 const stores = ["sqlite", "postgres", "redis", "s3"] as const;
-const whole = stores.flatMap((kind) => [3, 5].map((size) => ({ kind, size })));
+const fullMatrix = stores.flatMap((kind) => [3, 5].map((size) => ({ kind, size })));
 
 describe.runIf(canIsolate)("peers under network faults", () => {
-  test.each(isLong ? whole : [{ kind: "sqlite", size: 3 } as const])(
+  test.each(isLong ? fullMatrix : [{ kind: "sqlite", size: 3 } as const])(
     "$size peers on $kind lose no run or event and repeat no finished step",
     ({ kind, size }) =>
       replayable(async (random, seed) => {

@@ -25,7 +25,7 @@ export const processFaults: Readonly<Record<string, Fault>> = {
     await server?.start();
     await server?.ready();
   },
-  "peer killed": (context) => kill(context, some(context, 1)),
+  "peer killed": (context) => kill(context, pickPeers(context, 1)),
 
   async "leader frozen"(context) {
     const { cluster } = context.group;
@@ -35,46 +35,47 @@ export const processFaults: Readonly<Record<string, Fault>> = {
     await cluster.recordStoredTasks(victim.pid);
     // The freeze sometimes exceeds every timeout.
     for (const untilMs = performance.now() + context.random() * 3 * limits.takeoverMs; performance.now() < untilMs; ) {
-      if (await killIfHoldingLock(cluster, victim)) return await back(context, [address]);
+      if (await killIfHoldingLock(cluster, victim)) return await restartPeers(context, [address]);
       await sleep(50);
     }
     victim.child.signal("SIGCONT");
   },
 
   async "peer stopped"(context) {
-    const [address = ""] = some(context, 1);
+    const [address = ""] = pickPeers(context, 1);
     const victim = context.group.peer(address);
     context.losses.push({ t: nowMs(), pid: victim.pid });
     victim.child.signal("SIGTERM");
     expect(await victim.child.exited).toEqual({ code: 0, signal: null });
-    await back(context, [address]);
+    await restartPeers(context, [address]);
   },
 
-  "minority killed": (context) => kill(context, some(context, Math.floor((context.group.addresses.length - 1) / 2))),
+  "minority killed": (context) =>
+    kill(context, pickPeers(context, Math.floor((context.group.addresses.length - 1) / 2))),
 };
 
 /** These need the proxy topology. */
-export const wireFaults: Readonly<Record<string, Fault>> = {
+export const proxyFaults: Readonly<Record<string, Fault>> = {
   /** Inbound connections stall or reset, while the leader's outbound connections keep working. */
   async "leader cut off"(context) {
-    const wire = context.group.wires.get(await context.group.leader())!;
-    const trouble = context.random() < 0.5 ? "stall" : "refuse";
-    wire[trouble](true);
+    const proxy = context.group.proxies.get(await context.group.leader())!;
+    const mode = context.random() < 0.5 ? "stall" : "refuse";
+    proxy[mode](true);
     await sleep(context.random() * 3 * limits.takeoverMs);
-    wire[trouble](false);
+    proxy[mode](false);
     await context.group.ready();
   },
 };
 
 /** Yields every fault kind once per cycle, in random order. */
-export function* deal(kinds: readonly string[], random: () => number): Generator<string, never> {
+export function* shuffleFaults(kinds: readonly string[], random: () => number): Generator<string, never> {
   for (;;) {
     const left = [...kinds];
     while (left.length > 0) yield left.splice(Math.floor(random() * left.length), 1)[0]!;
   }
 }
 
-export function some({ group, random }: FaultContext, count: number): string[] {
+export function pickPeers({ group, random }: FaultContext, count: number): string[] {
   const left = [...group.addresses];
   return Array.from({ length: count }, () => left.splice(Math.floor(random() * left.length), 1)[0]!);
 }
@@ -87,11 +88,11 @@ async function kill(context: FaultContext, addresses: readonly string[]): Promis
   for (const { pid } of victims) await group.cluster.recordStoredTasks(pid);
   // The surviving peers must cope alone for a while.
   await sleep(context.random() * limits.takeoverMs);
-  await back(context, addresses);
+  await restartPeers(context, addresses);
 }
 
 /** Waits until the peers have rejoined, so that the next fault cannot cost the quorum. */
-async function back({ group }: FaultContext, lost: readonly string[]): Promise<void> {
+async function restartPeers({ group }: FaultContext, lost: readonly string[]): Promise<void> {
   await Promise.all(lost.map((address) => group.start(address)));
   await group.ready();
 }

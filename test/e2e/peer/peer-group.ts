@@ -30,15 +30,15 @@ export class PeerGroup {
   /** Defined only with etcd consensus. */
   readonly etcd: EtcdCluster | undefined;
   readonly #options: PeerGroupOptions;
-  readonly #ground: Topology;
+  readonly #topology: Topology;
   /** Each peer's latest process, by advertised address. */
   readonly #peers: Map<string, WorkerProcess> = new Map();
   readonly #configs: ClusterConfig[] = [];
 
-  private constructor(cluster: Cluster, ground: Topology, options: PeerGroupOptions, etcd: EtcdCluster | undefined) {
+  private constructor(cluster: Cluster, topology: Topology, options: PeerGroupOptions, etcd: EtcdCluster | undefined) {
     this.cluster = cluster;
     this.etcd = etcd;
-    this.#ground = ground;
+    this.#topology = topology;
     this.#options = options;
   }
 
@@ -47,25 +47,27 @@ export class PeerGroup {
     const cluster = await Cluster.open(options.kind);
     const etcd = options.consensus === "etcd" ? await startEtcd(3) : undefined;
     const urls = [cluster.url, ...(etcd?.endpoints ?? [])];
-    const ground = await (options.isolated ? openMachineTopology(options.size, urls) : openProxyTopology(options.size));
-    const group = new PeerGroup(cluster, ground, options, etcd);
+    const topology = await (options.isolated
+      ? openMachineTopology(options.size, urls)
+      : openProxyTopology(options.size));
+    const group = new PeerGroup(cluster, topology, options, etcd);
     await Promise.all(group.addresses.map((address) => group.start(address)));
     await group.ready();
     return group;
   }
 
   get addresses(): readonly string[] {
-    return [...this.#ground.wires.keys()];
+    return [...this.#topology.proxies.keys()];
   }
 
   /** The proxy in front of each peer. Unless the peers are isolated, they also reach each other through it. */
-  get wires(): ReadonlyMap<string, TcpProxy> {
-    return this.#ground.wires;
+  get proxies(): ReadonlyMap<string, TcpProxy> {
+    return this.#topology.proxies;
   }
 
   /** Defined only if the peers are isolated. */
-  get machines(): VirtualNetwork | undefined {
-    return this.#ground.machines;
+  get network(): VirtualNetwork | undefined {
+    return this.#topology.network;
   }
 
   /** Starts a peer, or restarts it with the same data directory. */
@@ -73,14 +75,14 @@ export class PeerGroup {
     const { consensus } = this.#options;
     const dataDir = join(this.cluster.folder, address.replace(":", "-"));
     await mkdir(dataDir, { recursive: true });
-    const { flags: more = [], ...place } = this.#ground.options(address);
-    const flags = [...more, "--peers", this.addresses.join(), "--id", address, "--consensus", consensus];
+    const { flags: extraFlags = [], ...workerOptions } = this.#topology.options(address);
+    const flags = [...extraFlags, "--peers", this.addresses.join(), "--id", address, "--consensus", consensus];
     flags.push("--takeover-ms", String(limits.takeoverMs));
     if (consensus === "raft") flags.push("--data-dir", dataDir);
-    if (this.etcd) flags.push("--etcd", this.etcd.endpoints.map((url) => this.#ground.inside(url)).join());
-    const store = this.#ground.inside(this.cluster.url);
-    const worker = await this.cluster.startWorker({ ...place, store, leaseMs: limits.leaseMs, flags });
-    this.#peers.set(address, { ...worker, metrics: this.#ground.reach(worker.metrics) });
+    if (this.etcd) flags.push("--etcd", this.etcd.endpoints.map((url) => this.#topology.urlForPeers(url)).join());
+    const store = this.#topology.urlForPeers(this.cluster.url);
+    const worker = await this.cluster.startWorker({ ...workerOptions, store, leaseMs: limits.leaseMs, flags });
+    this.#peers.set(address, { ...worker, metrics: this.#topology.localAddress(worker.metrics) });
     return this.peer(address);
   }
 
@@ -101,21 +103,25 @@ export class PeerGroup {
   }
 
   /** Resolves once every peer can place runs on every other one. */
-  async met(): Promise<void> {
+  async waitUntilConnected(): Promise<void> {
     for (const address of this.addresses) {
-      await using runs = connectRuns(this.#ground.reach(address));
-      const all = async () => {
+      await using runs = connectRuns(this.#topology.localAddress(address));
+      const seesAllPeers = async () => {
         const { workers } = await runs.workers();
         return workers.filter(({ healthy, permits }) => healthy && permits > 0).length === this.addresses.length;
       };
-      await until(all, { what: `peer ${address} to reach the others`, timeoutMs: readyTimeoutMs, everyMs: 100 });
+      await until(seesAllPeers, {
+        what: `peer ${address} to reach the others`,
+        timeoutMs: readyTimeoutMs,
+        everyMs: 100,
+      });
     }
   }
 
   /** Creates an independent client of the peers. */
   application(): Runner {
     const { consensus } = this.#options;
-    const config = new ClusterConfig({ topology: "p2p", peers: this.#reached, consensus });
+    const config = new ClusterConfig({ topology: "p2p", peers: this.#localAddresses, consensus });
     this.#configs.push(config);
     return config.runner({ saver: this.cluster.openStore(), graph: { name: "", version: "" } });
   }
@@ -123,7 +129,7 @@ export class PeerGroup {
   /** Returns the Raft leader's address, or the first peer's with other consensus backends. */
   async leader(): Promise<string> {
     if (this.#options.consensus !== "raft") return this.addresses[0]!;
-    const peers = connectPeers(this.#reached);
+    const peers = connectPeers(this.#localAddresses);
     const find = async () => {
       const members = await peers.members().catch((thrown: unknown) => {
         if (AgentmaticError.is(thrown, "Unavailable")) return [];
@@ -136,14 +142,14 @@ export class PeerGroup {
     return leader;
   }
 
-  get #reached(): readonly string[] {
-    return this.addresses.map((address) => this.#ground.reach(address));
+  get #localAddresses(): readonly string[] {
+    return this.addresses.map((address) => this.#topology.localAddress(address));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.#configs.map((config) => config.close()));
     await this.cluster.close();
-    await this.#ground[Symbol.asyncDispose]();
+    await this.#topology[Symbol.asyncDispose]();
     await this.etcd?.[Symbol.asyncDispose]();
   }
 }

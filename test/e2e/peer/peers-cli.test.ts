@@ -11,21 +11,31 @@ import { runtimes } from "../../support/runtimes.ts";
 import { until } from "../../support/wait.ts";
 
 const root = join(import.meta.dirname, "../../..");
-const startMsMax = 90_000;
+const startTimeoutMs = 90_000;
 let folder = "";
 let addresses: string[] = [];
 const children: Map<string, Child> = new Map();
 
-async function startPeer(address: string, peers: readonly string[], more: readonly string[] = []): Promise<Child> {
+async function startPeer(
+  address: string,
+  peers: readonly string[],
+  extraFlags: readonly string[] = [],
+): Promise<Child> {
   const all = runtimes();
   const { cmd, args } = all[addresses.indexOf(address) % all.length]!.command([
     join(root, "bin", "agentmatic-worker.ts"),
     ...["--listen", address, "--peers", peers.join(), "--data-dir", join(folder, address.replace(":", "-"))],
-    ...["--store", `sqlite://${folder}/runs.db`, "--graphs", join(root, "test", "fixtures", "graphs.ts"), ...more],
+    ...[
+      "--store",
+      `sqlite://${folder}/runs.db`,
+      "--graphs",
+      join(root, "test", "fixtures", "graphs.ts"),
+      ...extraFlags,
+    ],
   ]);
   const child = await start(cmd, args, { env: { AGENTMATIC_LOG: "error" } });
   children.set(address, child);
-  await child.line(/listening on/, { timeoutMs: startMsMax });
+  await child.line(/listening on/, { timeoutMs: startTimeoutMs });
   return child;
 }
 
@@ -42,8 +52,8 @@ async function agentmatic<T>(...args: string[]): Promise<T> {
       worker: { command: "none", args: [] },
       modules: { worker: "", liveness: "" },
     });
-    const from = ["--json", "--server", addresses.slice(0, 3).join()];
-    await program.parseAsync([...from, ...args], { from: "user" });
+    const globalFlags = ["--json", "--server", addresses.slice(0, 3).join()];
+    await program.parseAsync([...globalFlags, ...args], { from: "user" });
   } finally {
     write.mockRestore();
   }
@@ -58,7 +68,7 @@ beforeAll(async () => {
   addresses = await freeAddresses(5);
   const first = addresses.slice(0, 3);
   await Promise.all(first.map((address) => startPeer(address, first)));
-}, 2 * startMsMax);
+}, 2 * startTimeoutMs);
 
 afterAll(async () => {
   await Promise.all([...children.values()].map((child) => child.kill()));
@@ -68,7 +78,7 @@ afterAll(async () => {
 test(
   "transfers leadership, adds a peer, submits a run and removes peers",
   async () => {
-    const before = await until(leader, { what: "a leader", timeoutMs: startMsMax });
+    const before = await until(leader, { what: "a leader", timeoutMs: startTimeoutMs });
     const next = addresses.slice(0, 3).find((address) => address !== before)!;
     expect(await agentmatic("peers", "transfer", next)).toEqual({ address: next, transfer: true });
     expect(await leader()).toBe(next);
@@ -77,7 +87,10 @@ test(
     await agentmatic("peers", "add", fourth);
     const child = await startPeer(fourth, addresses.slice(0, 4));
     const role = async () => (await members()).find(({ address }) => address === fourth)?.role;
-    await until(async () => (await role()) === "voter", { what: "the new peer to become a voter", timeoutMs: startMsMax });
+    await until(async () => (await role()) === "voter", {
+      what: "the new peer to become a voter",
+      timeoutMs: startTimeoutMs,
+    });
     const { run } = await agentmatic<{ run: { status: string } }>(
       "runs",
       "submit",
@@ -87,8 +100,11 @@ test(
       "--wait",
     );
     expect(run.status).toBe("succeeded");
-    const seen = async () => (await agentmatic<{ workers: unknown[] }>("workers")).workers.length;
-    await until(async () => (await seen()) === 4, { what: "the other peers to discover the new worker", timeoutMs: 30_000 });
+    const workerCount = async () => (await agentmatic<{ workers: unknown[] }>("workers")).workers.length;
+    await until(async () => (await workerCount()) === 4, {
+      what: "the other peers to discover the new worker",
+      timeoutMs: 30_000,
+    });
 
     await agentmatic("peers", "remove", fourth);
     expect((await child.exited).code).toBe(1);
@@ -99,7 +115,7 @@ test(
     await expect(agentmatic("peers", "remove", third)).rejects.toThrow(/--force/);
     expect(await agentmatic("peers", "remove", third, "--force")).toEqual({ address: third, remove: true, voters: 2 });
   },
-  4 * startMsMax,
+  4 * startTimeoutMs,
 );
 
 test(
@@ -110,7 +126,7 @@ test(
     expect((await child.exited).code).toBe(1);
     expect(child.output).toMatch(/agentmatic peers add.*--new-cluster/);
   },
-  2 * startMsMax,
+  2 * startTimeoutMs,
 );
 
 test(
@@ -120,5 +136,5 @@ test(
     await startPeer(alone, [alone], ["--consensus", "store"]);
     await expect(agentmatic("--server", alone, "peers", "list")).rejects.toThrow(/--peers/);
   },
-  2 * startMsMax,
+  2 * startTimeoutMs,
 );

@@ -16,20 +16,24 @@ test("without a quorum a peer finishes its active run, but fails readiness and r
   const application = group.application();
   const gate = join(cluster.folder, "gate");
   const { end } = await startGated(cluster, application, "g0", gate);
-  const at = await until(
+  const owner = await until(
     () => group.addresses.find((address) => runsInFlight(cluster, group.peer(address).pid).size > 0),
     {
       what: "the run to begin",
       timeoutMs,
     },
   );
-  const others = group.addresses.filter((address) => address !== at);
+  const others = group.addresses.filter((address) => address !== owner);
   await Promise.all(others.map((address) => group.peer(address).child.kill()));
 
-  await until(async () => (await readyz(group.peer(at))) === 503, { what: "the readiness probe to fail", timeoutMs, everyMs: 50 });
+  await until(async () => (await readyz(group.peer(owner))) === 503, {
+    what: "the readiness probe to fail",
+    timeoutMs,
+    everyMs: 50,
+  });
   const input = { rounds: 1, width: 1, ms: 5 };
-  const refused = startRelay(cluster, application, "r0", input);
-  await expect(refused).rejects.toMatchObject({ code: "Unavailable", retryAfterMs: expect.any(Number) });
+  const rejected = startRelay(cluster, application, "r0", input);
+  await expect(rejected).rejects.toMatchObject({ code: "Unavailable", retryAfterMs: expect.any(Number) });
   writeFileSync(gate, "");
   expect(await end).toMatchObject({ status: "succeeded", attempt: 1 });
 
@@ -42,7 +46,7 @@ test("without a quorum a peer finishes its active run, but fails readiness and r
 test("on SIGTERM a leader transfers leadership first and hands off its runs at their next checkpoint", async () => {
   await using group = await PeerGroup.open({ kind: "sqlite", consensus: "raft", size: 3 });
   const { cluster } = group;
-  await group.met();
+  await group.waitUntilConnected();
   const application = group.application();
   const leader = await group.leader();
   const gate = join(cluster.folder, "gate");
@@ -50,7 +54,7 @@ test("on SIGTERM a leader transfers leadership first and hands off its runs at t
   const runs = await Promise.all(runIds.map((runId) => startGated(cluster, application, runId, gate)));
   const { pid } = group.peer(leader);
   // The run must be in its blocking step, or it would be handed off immediately.
-  const isBusy = () => cluster.latest().some(([, { node, pid: at }]) => node === "long" && at === pid);
+  const isBusy = () => cluster.latest().some(([, { node, pid: owner }]) => node === "long" && owner === pid);
   await until(isBusy, { what: "the leader to have a run", timeoutMs });
   const { child } = group.peer(leader);
   child.signal("SIGTERM");

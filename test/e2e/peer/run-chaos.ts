@@ -12,7 +12,7 @@ import {
   startRelay,
 } from "../cluster/support/load-generator.ts";
 import { expectEvents, streamRelay } from "../cluster/support/stream-assertions.ts";
-import { deal, type Fault, type FaultContext } from "./peer-faults.ts";
+import { type Fault, type FaultContext, shuffleFaults } from "./peer-faults.ts";
 import { PeerGroup, type PeerGroupOptions } from "./peer-group.ts";
 
 const lanes = 3;
@@ -39,50 +39,56 @@ export async function runChaos(
   const context: FaultContext = { group, random, losses: [] };
   const waits: { readonly during: string; readonly ms: number }[] = [];
   let during = "no fault";
-  const accepted = (beganMs: number, since: string) => waits.push({ during: since, ms: performance.now() - beganMs });
+  const recordAdmission = (beganMs: number, faultAtStart: string) =>
+    waits.push({ during: faultAtStart, ms: performance.now() - beganMs });
   const applications = Array.from({ length: lanes }, () => group.application());
   const load = new LoadGenerator(lanes, async (runId) => {
     const application = applications[Number(runId[1])]!;
-    const [beganMs, since] = [performance.now(), during];
+    const [beganMs, faultAtStart] = [performance.now(), during];
     if (runId.startsWith("r0")) {
       const stream = await retry(() => streamRelay(cluster, application, runId, input));
-      accepted(beganMs, since);
+      recordAdmission(beganMs, faultAtStart);
       await stream.done;
       expect(stream.broken, `${runId}: stream error`).toBeUndefined();
       expectEvents(stream, input);
     } else {
       const { end } = await retry(() => startRelay(cluster, application, runId, input));
-      accepted(beganMs, since);
+      recordAdmission(beganMs, faultAtStart);
       await end;
     }
   });
-  const struck: string[] = [];
-  const next = deal(Object.keys(kinds), random);
-  while (struck.length < faults) {
+  const injected: string[] = [];
+  const next = shuffleFaults(Object.keys(kinds), random);
+  while (injected.length < faults) {
     const kind = next.next().value;
     await sleep(500 + random() * 1_000);
     during = kind;
     await kinds[kind]!(context);
     during = "no fault";
-    struck.push(kind);
+    injected.push(kind);
   }
   await load.stop();
-  const open = async () => (await cluster.saver.listRuns({ statuses: ["queued", "running"], limit: 1 })).length;
-  await until(async () => (await open()) === 0, { what: "every run to end", timeoutMs: settleTimeoutMs, everyMs: 50 });
+  const countUnfinished = async () =>
+    (await cluster.saver.listRuns({ statuses: ["queued", "running"], limit: 1 })).length;
+  await until(async () => (await countUnfinished()) === 0, {
+    what: "every run to end",
+    timeoutMs: settleTimeoutMs,
+    everyMs: 50,
+  });
 
   const msOf = (kind: string) => waits.flatMap((wait) => (wait.during === kind ? [wait.ms] : []));
   const verdict = await cluster.verdict();
   const starts = cluster.starts();
-  const spans = context.losses.flatMap(({ t, pid }) => measureHandoffs(starts, pid, t));
-  const asked = ["no fault", ...new Set(struck)].map(
+  const handoffLatencies = context.losses.flatMap(({ t, pid }) => measureHandoffs(starts, pid, t));
+  const admissionLatencies = ["no fault", ...new Set(injected)].map(
     (kind) => `${kind} ${formatPercentiles(computePercentiles(msOf(kind)))}`,
   );
   console.info(
     [
-      `${options.size} peers, ${options.consensus}, ${options.kind}, seed ${seed}: ${struck.join(", ")}`,
+      `${options.size} peers, ${options.consensus}, ${options.kind}, seed ${seed}: ${injected.join(", ")}`,
       `${verdict.accepted} runs accepted: lost ${verdict.lost}, committed twice ${verdict.committedTwice}, finished tasks run again ${verdict.finishedTasksRerun}, effects twice ${verdict.effectsTwice}`,
-      `admission latency: ${asked.join("; ")}`,
-      `hand-off latency: ${formatPercentiles(computePercentiles(spans))}`,
+      `admission latency: ${admissionLatencies.join("; ")}`,
+      `hand-off latency: ${formatPercentiles(computePercentiles(handoffLatencies))}`,
     ].join("\n"),
   );
   expect(verdict).toMatchObject(cleanVerdict(cluster.accepted.length));
@@ -90,10 +96,10 @@ export async function runChaos(
 
 /** Retries while the cluster is unavailable. Reusing the run ID makes this idempotent. */
 async function retry<T>(start: () => Promise<T>): Promise<T> {
-  const tried = async () =>
+  const attempt = async () =>
     await start().catch((thrown: unknown) => {
       if (AgentmaticError.is(thrown, "Unavailable")) return undefined;
       throw thrown;
     });
-  return await until(tried, { what: "a run to be accepted", timeoutMs: settleTimeoutMs, everyMs: 100 });
+  return await until(attempt, { what: "a run to be accepted", timeoutMs: settleTimeoutMs, everyMs: 100 });
 }

@@ -3,31 +3,31 @@
 import { freeAddresses } from "../../support/free-port.ts";
 import type { WorkerOptions } from "../cluster/support/cluster.ts";
 import { TcpProxy } from "../cluster/support/tcp-proxy.ts";
-import { servers, VirtualNetwork } from "../cluster/support/virtual-network.ts";
+import { serverHost, VirtualNetwork } from "../cluster/support/virtual-network.ts";
 
 export interface Topology extends AsyncDisposable {
   /** The local proxy for each peer, by advertised address. */
-  readonly wires: ReadonlyMap<string, TcpProxy>;
-  readonly machines: VirtualNetwork | undefined;
+  readonly proxies: ReadonlyMap<string, TcpProxy>;
+  readonly network: VirtualNetwork | undefined;
   /** Translates a peer's address to one that the test process can reach. */
-  reach(address: string): string;
+  localAddress(address: string): string;
   /** Returns the options for starting a peer. */
-  options(address: string): Pick<WorkerOptions, "listen" | "by" | "flags">;
+  options(address: string): Pick<WorkerOptions, "listen" | "wrapper" | "flags">;
   /** Translates a local server's URL to one that the peers can reach. */
-  inside(url: string): string;
+  urlForPeers(url: string): string;
 }
 
 export async function openProxyTopology(size: number): Promise<Topology> {
-  const all = await Promise.all((await freeAddresses(size)).map((behind) => TcpProxy.open(behind)));
-  const wires = new Map(all.map((wire) => [wire.address, wire]));
+  const all = await Promise.all((await freeAddresses(size)).map((target) => TcpProxy.open(target)));
+  const proxies = new Map(all.map((proxy) => [proxy.address, proxy]));
   return {
-    wires,
-    machines: undefined,
-    reach: (address) => address,
-    options: (address) => ({ listen: wires.get(address)!.target, flags: [] }),
-    inside: (url) => url,
+    proxies,
+    network: undefined,
+    localAddress: (address) => address,
+    options: (address) => ({ listen: proxies.get(address)!.target, flags: [] }),
+    urlForPeers: (url) => url,
     async [Symbol.asyncDispose]() {
-      await Promise.all(all.map((wire) => wire.close()));
+      await Promise.all(all.map((proxy) => proxy.close()));
     },
   };
 }
@@ -36,23 +36,23 @@ const [rpcPort, metricsPort] = [9090, 9091];
 
 /** `urls` lists the local servers that the peers need to reach. */
 export async function openMachineTopology(size: number, urls: readonly string[]): Promise<Topology> {
-  const served = urls.flatMap(hostOf);
-  const machines = await VirtualNetwork.open(size, { reached: [rpcPort, metricsPort], served });
-  const hosts = new Map(machines.hosts.map((host) => [`${host}:${rpcPort}`, host]));
+  const localServers = urls.flatMap(hostOf);
+  const network = await VirtualNetwork.open(size, { hostPorts: [rpcPort, metricsPort], localServers });
+  const hosts = new Map(network.hosts.map((host) => [`${host}:${rpcPort}`, host]));
   return {
-    wires: new Map([...hosts.keys()].map((address) => [address, machines.wire(address)])),
-    machines,
-    reach: (address) => machines.wire(address).address,
+    proxies: new Map([...hosts.keys()].map((address) => [address, network.proxyFor(address)])),
+    network,
+    localAddress: (address) => network.proxyFor(address).address,
     options: (address) => {
       const host = hosts.get(address)!;
-      return { listen: address, by: machines.on(host), flags: ["--metrics", `${host}:${metricsPort}`] };
+      return { listen: address, wrapper: network.on(host), flags: ["--metrics", `${host}:${metricsPort}`] };
     },
-    inside: (url) =>
+    urlForPeers: (url) =>
       hostOf(url).reduce((text, host) => {
-        const there = `${servers}:${host.split(":")[1]}`;
-        return text.replace(host, there).replace(encodeURIComponent(host), encodeURIComponent(there));
+        const forwarded = `${serverHost}:${host.split(":")[1]}`;
+        return text.replace(host, forwarded).replace(encodeURIComponent(host), encodeURIComponent(forwarded));
       }, url),
-    [Symbol.asyncDispose]: () => machines[Symbol.asyncDispose](),
+    [Symbol.asyncDispose]: () => network[Symbol.asyncDispose](),
   };
 }
 

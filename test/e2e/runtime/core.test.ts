@@ -11,8 +11,8 @@ import { isLong, sampled } from "../../support/seed.ts";
 
 const root = join(import.meta.dirname, "../../..");
 const vitest = join(root, "node_modules", "vitest", "vitest.mjs");
-const below = ["engine", "graph", "checkpoint", "policy"];
-const above = [
+const lowerLayers = ["engine", "graph", "checkpoint", "policy"];
+const upperLayers = [
   ...[
     "agent",
     "api",
@@ -28,7 +28,7 @@ const above = [
   ],
   ...["transfer", "worker"],
 ];
-const folders = [...below, ...(isLong ? above : [])].map((folder) => join("test", "unit", folder));
+const folders = [...lowerLayers, ...(isLong ? upperLayers : [])].map((folder) => join("test", "unit", folder));
 
 /** Flags that vitest needs on each runtime. */
 const flags: Readonly<Partial<Record<RuntimeName, readonly string[]>>> = { bun: ["--pool=threads"] };

@@ -10,7 +10,7 @@ import { start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { runtimes } from "../../support/runtimes.ts";
 
-const patience = { timeoutMs: 60_000 };
+const waitOptions = { timeoutMs: 60_000 };
 const parse = (...args: string[]) => parseFlags(args, "1", () => {});
 const graphModule = (body: string) => `
   import { Annotation, START, StateGraph } from ${JSON.stringify(join(root, "src/mod.ts"))};
@@ -44,7 +44,7 @@ it.each(runtimes())("on $name, the environment overrides --env-file, which overr
   });
   const { cmd, args } = command([join(root, "bin/agentmatic-worker.ts"), "--env-file", "extra.env"]);
   await using worker = await start(cmd, args, { cwd, env: { A: "real", PORT: undefined } });
-  const [, port] = await worker.line(/listening on 127\.0\.0\.1:(\d+)/, patience);
+  const [, port] = await worker.line(/listening on 127\.0\.0\.1:(\d+)/, waitOptions);
   expect(port).not.toBe("9090");
   expect(worker.output).toContain("real extra default");
 });
@@ -58,14 +58,14 @@ it("dev prints node output, names a broken file and reloads imports from other f
   const args = [join(root, "bin/agentmatic.ts"), "dev", "agent/graphs.ts", "--workers", "1", "--listen", "0"];
   const dev = await start(process.execPath, args, { cwd });
   try {
-    const [, address = ""] = await dev.line(/serving g on (\S+),/, patience);
+    const [, address = ""] = await dev.line(/serving g on (\S+),/, waitOptions);
     writeFileSync(join(cwd, "lib/word.ts"), "export const word = { a b };");
-    await dev.line(/word\.ts:1/, patience);
+    await dev.line(/word\.ts:1/, waitOptions);
     writeFileSync(join(cwd, "lib/word.ts"), 'export const word = "two";');
-    await dev.line(/^reloaded/, patience);
+    await dev.line(/^reloaded/, waitOptions);
     await using runs = connectRuns(address);
     await runs.submit({ graph: "g", input: {} });
-    expect((await dev.line(/^printed (\w+)/, patience))[1]).toBe("two");
+    expect((await dev.line(/^printed (\w+)/, waitOptions))[1]).toBe("two");
   } finally {
     await dev.stop(30_000);
   }

@@ -11,45 +11,49 @@ import { openStoreVariant, storeVariants } from "./store-variants.ts";
 
 const input: RelayInput = { rounds: 8, width: 2, ms: 60 };
 /** The number of node executions after which each of the first two workers is killed. */
-const share = 8;
+const executionsPerWorker = 8;
 
 const [node, deno, bun] = runtimes();
 const orders = [
   [node!, deno!, bun!],
   [bun!, node!, deno!],
 ] as const;
-const cases = storeVariants.map((place, index) => {
+const cases = storeVariants.map((variant, index) => {
   const order = orders[index % orders.length]!;
-  return { ...place, order, names: order.map(({ name }) => name).join(", then ") };
+  return { ...variant, order, names: order.map(({ name }) => name).join(", then ") };
 });
 
-test.each(sampled(cases, 3))("$store: continues one run on $names", async ({ order, ...place }) => {
-  await using opened = await openStoreVariant(place);
+test.each(sampled(cases, 3))("$store: continues one run on $names", async ({ order, ...variant }) => {
+  await using opened = await openStoreVariant(variant);
   const { cluster } = opened;
   const workers: WorkerProcess[] = [];
-  const at = new Map<number, RuntimeName>();
+  const runtimeByPid = new Map<number, RuntimeName>();
   // All workers start first, because on a loaded machine the run could finish before the next one is up.
   for (const runtime of order) {
     const worker = await cluster.startWorker({ runtime, leaseMs: 3_000 });
     workers.push(worker);
-    at.set(worker.pid, runtime.name);
+    runtimeByPid.set(worker.pid, runtime.name);
   }
   const coordinator = cluster.coordinator([workers[0]!.address]);
   await cluster.ready(coordinator, 1);
   const run = await startRelay(cluster, coordinator, "r0", input);
   for (const [index, next] of workers.slice(1).entries()) {
-    const before = workers[index]!;
+    const previous = workers[index]!;
     coordinator.addWorker(next.address);
-    const mine = () => cluster.starts("r0").filter(({ pid }) => pid === before.pid).length >= share;
-    await until(mine, { what: `the worker on ${at.get(before.pid)} to do its share`, timeoutMs: 60_000 });
-    await cluster.recordStoredTasks(before.pid);
-    await before.child.kill();
+    const hasDoneEnough = () =>
+      cluster.starts("r0").filter(({ pid }) => pid === previous.pid).length >= executionsPerWorker;
+    await until(hasDoneEnough, {
+      what: `the worker on ${runtimeByPid.get(previous.pid)} to do its share`,
+      timeoutMs: 60_000,
+    });
+    await cluster.recordStoredTasks(previous.pid);
+    await previous.child.kill();
   }
   await run.end;
   // The runtimes' monotonic clocks have different origins, so sort by superstep.
   const starts = cluster.starts("r0").toSorted((a, b) => a.step - b.step);
-  const by = starts.map(({ pid }) => at.get(pid));
-  expect([...new Set(by)]).toEqual(order.map(({ name }) => name));
-  expect(by.length).toBeGreaterThanOrEqual(relayResult(input).tasks);
+  const executedOn = starts.map(({ pid }) => runtimeByPid.get(pid));
+  expect([...new Set(executedOn)]).toEqual(order.map(({ name }) => name));
+  expect(executedOn.length).toBeGreaterThanOrEqual(relayResult(input).tasks);
   expect(await cluster.verdict()).toMatchObject(cleanVerdict(1));
 });

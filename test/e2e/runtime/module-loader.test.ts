@@ -23,7 +23,7 @@ const styles: Record<string, string> = {
   singleCopy: `import "./lib"; import { AgentmaticError } from ${source("src/errors.ts")};
     export const value = AgentmaticError === globalThis.workerErrorClass ? 7 : "a second copy";`,
 };
-const mistakes: Record<string, string> = {
+const brokenModules: Record<string, string> = {
   syntax: 'import "./bad.ts";',
   missing: 'import "./nowhere";',
   throws: 'import "./lib";\nenum Level { High }\nthrow new Error("no key");',
@@ -32,7 +32,7 @@ const mistakes: Record<string, string> = {
 it.each(runtimes())("loads ordinary TypeScript on $name and reports error locations", async ({ name, command }) => {
   const denoStyles = { importMap: 'import "./lib"; export { value } from "mapped";' };
   const working = { ...styles, ...(name === "deno" ? denoStyles : {}) };
-  const modules = { ...working, ...mistakes };
+  const modules = { ...working, ...brokenModules };
   const files = Object.entries(modules).flatMap(([style, text]) => [
     [`${style}/graphs.ts`, text],
     [`${style}/package.json`, JSON.stringify({ type: style === "commonjs" ? "commonjs" : "module" })],

@@ -42,16 +42,16 @@ test.each<[string, StoreKind, RegExp]>([
   ["read", "sqlite", /Requires read access/],
   ["write", "sqlite", /Requires write access/],
   ["sys", "s3", /NotCapable/],
-])("a worker requires --allow-%s", async (name, kind, refusal) => {
+])("a worker requires --allow-%s", async (name, kind, expectedError) => {
   await using cluster = await Cluster.open(kind);
   const { folder, url } = cluster;
   const all = [`--allow-read=${root},${folder}`, `--allow-write=${folder}`, "--allow-sys=osRelease"];
-  const left = ["--allow-net", "--allow-env", ...all].filter((flag) => !flag.startsWith(`--allow-${name}`));
+  const granted = ["--allow-net", "--allow-env", ...all].filter((flag) => !flag.startsWith(`--allow-${name}`));
   const { cmd } = deno.command([]);
   const worker = join(root, "bin", "agentmatic-worker.ts");
   const graphs = join(root, "test", "fixtures", "graphs.ts");
   const args = ["--listen", "127.0.0.1:0", "--graphs", graphs, "--store", url];
-  const child = await start(cmd, ["run", "--quiet", "--no-prompt", ...left, worker, ...args]);
-  await until(() => refusal.test(child.output), { what: `the ${name} permission error`, timeoutMs: 30_000 });
+  const child = await start(cmd, ["run", "--quiet", "--no-prompt", ...granted, worker, ...args]);
+  await until(() => expectedError.test(child.output), { what: `the ${name} permission error`, timeoutMs: 30_000 });
   await child.kill();
 });

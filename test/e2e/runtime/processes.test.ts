@@ -27,11 +27,11 @@ test.each(runtimes())("on $name, routes to each process, restarts a killed one a
   const idOf = async (index: number) => (await clients[index]!.describe()).worker.workerId;
   expect([await idOf(0), await idOf(1)]).toEqual(ids);
 
-  const answer = await fetch(`http://${metrics}/metrics`);
-  expect(await answer.text()).toMatch(/^agentmatic_slots 32$/m);
+  const response = await fetch(`http://${metrics}/metrics`);
+  expect(await response.text()).toMatch(/^agentmatic_slots 32$/m);
   const victims = execFileSync("ps", ["-o", "pid=", "--ppid", String(child.pid)], { encoding: "utf8" });
   process.kill(Number(victims.trim().split(/\s+/)[0]), "SIGKILL");
-  const again = async () => {
+  const isReplaced = async () => {
     try {
       const now = [await idOf(0), await idOf(1)];
       return now.filter((id) => !ids.includes(id)).length === 1;
@@ -40,7 +40,7 @@ test.each(runtimes())("on $name, routes to each process, restarts a killed one a
       throw thrown;
     }
   };
-  await until(again, { what: "a replacement process", timeoutMs: 30_000, everyMs: 100 });
+  await until(isReplaced, { what: "a replacement process", timeoutMs: 30_000, everyMs: 100 });
   for (const client of clients) await client.close();
   child.signal("SIGTERM");
   expect(await child.exited).toEqual({ code: 0, signal: null });

@@ -7,29 +7,29 @@ import { isLong } from "../../support/seed.ts";
 
 const program = join(import.meta.dirname, "../../integration/rpc/cross-runtime-runner.ts");
 
-const ways = ["plaintext", "mTLS"] as const;
+const securityModes = ["plaintext", "mTLS"] as const;
 const all = runtimes();
-const servers = all.flatMap((serving, at) =>
-  ways.map((way, turn) => {
-    const clients = all.filter((_, index) => isLong || (at + index) % ways.length === turn);
-    return { name: serving.name, way, serving, clients };
+const servers = all.flatMap((serving, serverIndex) =>
+  securityModes.map((security, modeIndex) => {
+    const clients = all.filter((_, index) => isLong || (serverIndex + index) % securityModes.length === modeIndex);
+    return { name: serving.name, security, serving, clients };
   }),
 );
 
-describe.each(servers)("a server on $name, $way", ({ serving, way, clients }) => {
-  const words = way === "mTLS" ? ["tls"] : [];
+describe.each(servers)("a server on $name, $security", ({ serving, security, clients }) => {
+  const tlsArgs = security === "mTLS" ? ["tls"] : [];
   let server: Child;
   let address: string;
 
   beforeAll(async () => {
-    const { cmd, args } = serving.command([program, "serve", ...words]);
+    const { cmd, args } = serving.command([program, "serve", ...tlsArgs]);
     server = await start(cmd, args);
     [, address = ""] = await server.line(/^serving on (\S+)$/, { timeoutMs: 30_000 });
   });
   afterAll(() => server.kill());
 
-  it.each(clients)("serves a client on $name", async (calling: Runtime) => {
-    const { cmd, args } = calling.command([program, "call", address, ...words]);
+  it.each(clients)("serves a client on $name", async (clientRuntime: Runtime) => {
+    const { cmd, args } = clientRuntime.command([program, "call", address, ...tlsArgs]);
     const { code, output } = await run(cmd, args, { timeoutMs: 100_000 });
     expect(output).toMatch(/\d\d passed, 0 failed\n$/);
     expect(code).toBe(0);

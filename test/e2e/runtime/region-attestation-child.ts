@@ -14,11 +14,11 @@ for (const tls of [eu, us]) {
   const listener = await listen({ address: { host: "127.0.0.1", port: 0 }, routes, logger: silentLogger, tls });
   const dialer = createDialer({ transport: "grpc", tls: { ca: places }, attested: true });
   const remote = dialer.dial(formatAddress(listener.address));
-  const told = await remote.describe().then(
+  const result = await remote.describe().then(
     ({ worker }) => worker.region,
     (thrown: Error) => thrown.message,
   );
-  console.log(told);
+  console.log(result);
   await remote.close();
   await listener.close();
 }

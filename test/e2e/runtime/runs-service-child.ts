@@ -30,15 +30,15 @@ const post = (runId: string, name: string, headers = {}) =>
     headers,
     body: JSON.stringify({ graph: "greeter", runId, input: { name } }),
   });
-const told = await (await post("a", "you", { accept: "text/event-stream" })).text();
-console.log([...told.matchAll(/^event: (\w+)$/gm)].map(([, event]) => event).join());
+const eventStream = await (await post("a", "you", { accept: "text/event-stream" })).text();
+console.log([...eventStream.matchAll(/^event: (\w+)$/gm)].map(([, event]) => event).join());
 
 await post("b", "nobody");
-const leaving = new AbortController();
+const disconnect = new AbortController();
 const path = `${origin}/runs/b/events?events=checkpoints&on_disconnect=cancel`;
-const followed = await fetch(path, { signal: leaving.signal });
+const followed = await fetch(path, { signal: disconnect.signal });
 await followed.body!.getReader().read();
-leaving.abort();
+disconnect.abort();
 await until(async () => (await coordinator.runs.get("b")).status === "cancelled", { what: "the run to be cancelled" });
 console.log("cancelled");
 

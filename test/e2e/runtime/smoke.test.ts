@@ -22,10 +22,10 @@ const program = join(root, "bin", "agentmatic-worker.ts");
 const fixtures = join(root, "test", "fixtures", "graphs.ts");
 const protocols: readonly DialProtocol[] = ["grpc", "connect", "grpc-web"];
 const never = new AbortController().signal;
-const open: (() => Promise<unknown> | unknown)[] = [];
+const cleanups: (() => Promise<unknown> | unknown)[] = [];
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 interface WorkerProcess {
@@ -37,7 +37,7 @@ interface WorkerProcess {
 
 function newFolder(): string {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-runtime-"));
-  open.push(() => rmSync(folder, { recursive: true, force: true }));
+  cleanups.push(() => rmSync(folder, { recursive: true, force: true }));
   return folder;
 }
 
@@ -47,13 +47,13 @@ async function startWorker(runtime: Runtime, folder: string): Promise<WorkerProc
     ...["--store", `sqlite:${join(folder, "runs.db")}`, "--drain-ms", "2000"],
   ]);
   const child = await start(cmd, args, { cwd: folder, env: { AGENTMATIC_WITNESS: join(folder, "witness.jsonl") } });
-  open.push(() => child.kill());
+  cleanups.push(() => child.kill());
   const line = /^agentmatic-worker listening on (\S+) \(metrics (\S+)\) id=(\S+)$/;
   const [, address = "", metrics = "", id = ""] = await child.line(line, { timeoutMs: 30_000 });
   return { child, address, metrics, id };
 }
 
-function witnessed(folder: string): WitnessLine[] {
+function readExecutionLog(folder: string): WitnessLine[] {
   const file = join(folder, "witness.jsonl");
   const text = existsSync(file) ? readFileSync(file, "utf8") : "";
   return text
@@ -76,12 +76,12 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
       expect(frames.filter(({ type }) => type === "events").length).toBeGreaterThan(0);
       await client.close();
     }
-    const answer = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
+    const response = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
       method: "POST",
       headers: { "content-type": "application/json" },
       body: JSON.stringify({ newRun: { graph: "echo", threadId: "json", input: { text: "hi" } } }),
     });
-    expect(await answer.json()).toMatchObject({ end: { status: "RUN_STATUS_SUCCEEDED" }, output: { shouted: "HI" } });
+    expect(await response.json()).toMatchObject({ end: { status: "RUN_STATUS_SUCCEEDED" }, output: { shouted: "HI" } });
     expect((await fetch(`http://${metrics}/healthz`)).status).toBe(200);
     expect((await fetch(`http://${metrics}/readyz`)).status).toBe(200);
     const text = await (await fetch(`http://${metrics}/metrics`)).text();
@@ -100,28 +100,30 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
     const client = new loaded.agentmatic.v1.WorkerService(address, grpc.credentials.createInsecure(), {
       "grpc.default_compression_algorithm": grpc.compressionAlgorithms.gzip,
     });
-    open.push(() => client.close());
+    cleanups.push(() => client.close());
     const text = "hi".repeat(100_000);
     const input = { structValue: { fields: { text: { stringValue: text } } } };
-    const answer = await new Promise<{ end: object; output: object }>((resolve, reject) => {
+    const response = await new Promise<{ end: object; output: object }>((resolve, reject) => {
       client.Execute({ newRun: { graph: "echo", input } }, (error: Error | null, value: never) =>
         error ? reject(error) : resolve(value),
       );
     });
-    expect(answer.end).toMatchObject({ status: "RUN_STATUS_SUCCEEDED" });
-    expect(answer.output).toMatchObject({ structValue: { fields: { shouted: { stringValue: text.toUpperCase() } } } });
+    expect(response.end).toMatchObject({ status: "RUN_STATUS_SUCCEEDED" });
+    expect(response.output).toMatchObject({
+      structValue: { fields: { shouted: { stringValue: text.toUpperCase() } } },
+    });
   });
 
   it("resumes a killed worker's run from its last checkpoint", async () => {
     const folder = newFolder();
     const workers = [await startWorker(runtime, folder), await startWorker(runtime, folder)];
     const saver = SqliteSaver.fromUrl(`sqlite:${join(folder, "runs.db")}`);
-    open.push(() => saver.close());
+    cleanups.push(() => saver.close());
     const config = new ClusterConfig({
       topology: "coordinator-worker",
       workers: workers.map(({ address }) => address),
     });
-    open.push(() => config.close());
+    cleanups.push(() => config.close());
     const coordinator = config.coordinator(saver);
     const { name, version } = steps.plan;
     const handle = await coordinator.start({
@@ -133,7 +135,7 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
       events: [],
     });
     const first = await until(
-      () => witnessed(folder).filter(({ at }) => at === "end").length >= 5 && witnessed(folder)[0],
+      () => readExecutionLog(folder).filter(({ at }) => at === "end").length >= 5 && readExecutionLog(folder)[0],
       {
         what: "five steps to be done",
         timeoutMs: 20_000,
@@ -144,7 +146,7 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
     const end = await handle.end;
     expect(end).toMatchObject({ status: "succeeded" });
     expect(valueToJson(end.values!)).toMatchObject({ done: Array.from({ length: 30 }, (_, step) => step) });
-    const ends = witnessed(folder).filter(({ at }) => at === "end");
+    const ends = readExecutionLog(folder).filter(({ at }) => at === "end");
     // Nodes log their end before the commit, so the step in flight at the kill may appear twice. No other step may.
     const before = new Set(ends.filter(({ pid }) => pid === first.pid).map(({ taskId }) => taskId));
     const after = ends.filter(({ pid }) => pid !== first.pid).map(({ taskId }) => taskId);

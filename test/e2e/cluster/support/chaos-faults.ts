@@ -15,16 +15,16 @@ import type { TcpProxy } from "./tcp-proxy.ts";
 export interface ChaosContext {
   readonly store: StoreOutage;
   /** Proxies between the coordinators and each worker, keyed by worker address. */
-  readonly wires: ReadonlyMap<string, TcpProxy>;
+  readonly workerProxies: ReadonlyMap<string, TcpProxy>;
   /** Proxies between each worker and the store, keyed by worker address. Empty for SQLite. */
-  readonly ways: ReadonlyMap<string, TcpProxy>;
+  readonly storeProxies: ReadonlyMap<string, TcpProxy>;
   readonly random: () => number;
   readonly limits: { readonly silentMs: number; readonly leaseMs: number; readonly takeoverMs: number };
   readonly input: RelayInput;
   /** Workers that were lost, and when. */
   readonly losses: { readonly fault: FaultKind; readonly t: number; readonly pid: number }[];
   /** One promise per resumed coordinator, which settles when all of its runs have ended. */
-  readonly thawed: Promise<unknown>[];
+  readonly resumedCoordinators: Promise<unknown>[];
 }
 
 /** These names appear in reports. */
@@ -45,11 +45,11 @@ export type FaultKind = (typeof faultKinds)[number];
 
 /** A fault lasts up to this multiple of the relevant timeout, so it only sometimes exceeds it. */
 const timeoutFactor = 2;
-const slowForMsMax = 5_000;
-const awayMsMax = 5_000;
-const hoursMax = 12;
+const maxSlowMs = 5_000;
+const maxOutageMs = 5_000;
+const maxSkewHours = 12;
 /** A timeout for short operations that is generous enough for a loaded machine. */
-const busyMsMax = 60_000;
+const waitTimeoutMs = 60_000;
 
 const faults: Record<FaultKind, (context: ChaosContext, n: number) => Promise<void>> = {
   async "worker killed"(context) {
@@ -77,7 +77,7 @@ const faults: Record<FaultKind, (context: ChaosContext, n: number) => Promise<vo
   async "worker slow"(context) {
     const { child } = await pickBusyWorker(context);
     // The worker runs for 10% of the time.
-    for (const untilMs = performance.now() + context.random() * slowForMsMax; performance.now() < untilMs; ) {
+    for (const untilMs = performance.now() + context.random() * maxSlowMs; performance.now() < untilMs; ) {
       child.signal("SIGSTOP");
       await sleep(90);
       child.signal("SIGCONT");
@@ -94,28 +94,28 @@ const faults: Record<FaultKind, (context: ChaosContext, n: number) => Promise<vo
   },
 
   async "worker partitioned"(context) {
-    await cutOff(context, context.wires, context.limits.silentMs);
+    await partition(context, context.workerProxies, context.limits.silentMs);
   },
 
   async "worker partitioned from the store"(context) {
-    await cutOff(context, context.ways, context.limits.leaseMs);
+    await partition(context, context.storeProxies, context.limits.leaseMs);
   },
 
   async "coordinator killed"(context, n) {
-    const child = await coordinator(context, n);
+    const child = await spawnCoordinator(context, n);
     await sleep(context.random() * 500);
     await child.kill();
   },
 
   async "coordinator frozen"(context, n) {
-    const child = await coordinator(context, n);
+    const child = await spawnCoordinator(context, n);
     await freeze(child);
     if (!(await keepFrozen(context, { child, pid: child.pid }, context.limits.takeoverMs))) return;
     child.signal("SIGCONT");
     // The coordinator must report the end of every run, including runs that were taken over.
-    const told = child.line(/^all ended$/, { timeoutMs: 10 * busyMsMax }).then(() => child.kill());
-    told.catch(() => undefined);
-    context.thawed.push(told);
+    const reported = child.line(/^all ended$/, { timeoutMs: 10 * waitTimeoutMs }).then(() => child.kill());
+    reported.catch(() => undefined);
+    context.resumedCoordinators.push(reported);
   },
 
   async "store outage"(context) {
@@ -123,7 +123,7 @@ const faults: Record<FaultKind, (context: ChaosContext, n: number) => Promise<vo
     const victim = random() < 0.5 ? await pickBusyWorker(context) : undefined;
     await store.takeDown();
     await victim?.child.kill();
-    await sleep(random() * awayMsMax);
+    await sleep(random() * maxOutageMs);
     await store.restore();
     if (!victim) return;
     await store.cluster.recordStoredTasks(victim.pid);
@@ -133,7 +133,7 @@ const faults: Record<FaultKind, (context: ChaosContext, n: number) => Promise<vo
   async "clock skewed"(context) {
     const victim = await pickBusyWorker(context);
     await kill(context, [victim], "clock skewed");
-    const hours = (context.random() * 2 - 1) * hoursMax;
+    const hours = (context.random() * 2 - 1) * maxSkewHours;
     const load = `--import=${join(import.meta.dirname, "clock-skew.ts")}`;
     await replace(context, [victim], { NODE_OPTIONS: load, [skewVariable]: String(hours) });
   },
@@ -144,26 +144,30 @@ export function injectFault(context: ChaosContext, kind: FaultKind, n: number): 
 }
 
 /** Yields every fault kind once per cycle, in random order. Store partitions are skipped for SQLite. */
-export function* shuffleFaults({ random, ways }: ChaosContext): Generator<FaultKind, never> {
+export function* shuffleFaults({ random, storeProxies }: ChaosContext): Generator<FaultKind, never> {
   for (;;) {
-    const left = faultKinds.filter((kind) => ways.size > 0 || kind !== "worker partitioned from the store");
+    const left = faultKinds.filter((kind) => storeProxies.size > 0 || kind !== "worker partitioned from the store");
     while (left.length > 0) yield left.splice(Math.floor(random() * left.length), 1)[0]!;
   }
 }
 
 /** Stalls or resets a worker's connections for a random time around `limitMs`. */
-async function cutOff(context: ChaosContext, wires: ReadonlyMap<string, TcpProxy>, limitMs: number): Promise<void> {
-  const wire = wires.get((await pickBusyWorker(context)).address)!;
-  const trouble = context.random() < 0.5 ? "stall" : "refuse";
-  wire[trouble](true);
+async function partition(
+  context: ChaosContext,
+  proxies: ReadonlyMap<string, TcpProxy>,
+  limitMs: number,
+): Promise<void> {
+  const proxy = proxies.get((await pickBusyWorker(context)).address)!;
+  const mode = context.random() < 0.5 ? "stall" : "refuse";
+  proxy[mode](true);
   await sleep(context.random() * timeoutFactor * limitMs);
-  wire[trouble](false);
+  proxy[mode](false);
 }
 
 /** Rewrites a store URL to go through the proxy, if there is one. */
-export function proxiedUrl(url: string, way: TcpProxy | undefined): string {
-  if (!way) return url;
-  const [, port = ""] = way.address.split(":");
+export function proxiedUrl(url: string, proxy: TcpProxy | undefined): string {
+  if (!proxy) return url;
+  const [, port = ""] = proxy.address.split(":");
   return Object.assign(new URL(url), { port }).href;
 }
 
@@ -174,7 +178,7 @@ function pickBusyWorker({ store: { cluster }, random }: ChaosContext): Promise<W
       const worker = cluster.workers[Math.floor(random() * cluster.workers.length)];
       return worker && runsInFlight(cluster, worker.pid).size > 0 ? worker : undefined;
     },
-    { what: "a busy worker", timeoutMs: busyMsMax, everyMs: 5 },
+    { what: "a busy worker", timeoutMs: waitTimeoutMs, everyMs: 5 },
   );
 }
 
@@ -189,12 +193,16 @@ async function kill(
 }
 
 /** Starts replacement workers at the same addresses, so that coordinators find them. */
-async function replace({ store, ways, limits }: ChaosContext, dead: readonly WorkerProcess[], env = {}): Promise<void> {
+async function replace(
+  { store, storeProxies, limits }: ChaosContext,
+  dead: readonly WorkerProcess[],
+  env = {},
+): Promise<void> {
   const { cluster } = store;
   const { leaseMs } = limits;
   for (const worker of dead) cluster.workers.splice(cluster.workers.indexOf(worker), 1);
   const start = ({ address: listen }: WorkerProcess) =>
-    cluster.startWorker({ listen, leaseMs, env, store: proxiedUrl(cluster.url, ways.get(listen)) });
+    cluster.startWorker({ listen, leaseMs, env, store: proxiedUrl(cluster.url, storeProxies.get(listen)) });
   await Promise.all(dead.map(start));
 }
 
@@ -213,8 +221,8 @@ async function keepFrozen(
 }
 
 /** Spawns an additional coordinator that submits four runs. */
-function coordinator({ store: { cluster }, wires, limits, input }: ChaosContext, n: number) {
+function spawnCoordinator({ store: { cluster }, workerProxies, limits, input }: ChaosContext, n: number) {
   const runs = Array.from({ length: 4 }, (_, nth) => ({ runId: `k${n}-${nth}`, graph: "relay", input }) as const);
-  const workers = [...wires.values()].map(({ address }) => address);
+  const workers = [...workerProxies.values()].map(({ address }) => address);
   return cluster.coordinatorChild({ workers, takeoverMs: limits.takeoverMs, runs });
 }

@@ -7,6 +7,6 @@ import { run } from "../../../support/process.ts";
 const file = join(import.meta.dirname, "../../../../bin/agentmatic.ts");
 
 export function createCli(server: Address) {
-  const to = ["--no-warnings", file, "--server", formatAddress(server)];
-  return (...args: readonly string[]) => run(process.execPath, [...to, ...args]);
+  const baseArgs = ["--no-warnings", file, "--server", formatAddress(server)];
+  return (...args: readonly string[]) => run(process.execPath, [...baseArgs, ...args]);
 }

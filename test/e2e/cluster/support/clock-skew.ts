@@ -3,6 +3,6 @@ import process from "node:process";
 
 export const skewVariable = "AGENTMATIC_CLUSTER_SKEW_HOURS";
 
-const offMs = Number(process.env[skewVariable] ?? 0) * 3_600_000;
+const skewMs = Number(process.env[skewVariable] ?? 0) * 3_600_000;
 const now = Date.now;
-Date.now = () => now() + offMs;
+Date.now = () => now() + skewMs;

@@ -32,8 +32,8 @@ const root = join(import.meta.dirname, "../../../..");
 const workerFile = join(root, "bin", "agentmatic-worker.ts");
 const coordinatorFile = join(import.meta.dirname, "coordinator-child.ts");
 const graphsFile = join(import.meta.dirname, "../graphs.ts");
-const startMsMax = 90_000;
-const quiet = { ...systemPorts, logger: { log: () => {} } };
+const startTimeoutMs = 90_000;
+const silentPorts = { ...systemPorts, logger: { log: () => {} } };
 
 export interface WorkerOptions {
   /** `127.0.0.1:PORT`. Defaults to a free port. */
@@ -53,7 +53,7 @@ export interface WorkerOptions {
   /** An alternative URL for the cluster's store, such as a proxy's. */
   readonly store?: string;
   /** A wrapper command, such as `nice`. */
-  readonly by?: readonly string[];
+  readonly wrapper?: readonly string[];
   /** Extra command-line flags. */
   readonly flags?: readonly string[];
   /** Defaults to Node. */
@@ -80,7 +80,7 @@ export class Cluster {
   /** Runs whose admission was acknowledged. */
   readonly accepted: string[] = [];
   /** The executions collected by `recordStoredTasks`. */
-  readonly found: ExecutionMark[] = [];
+  readonly storedTasks: ExecutionMark[] = [];
   readonly #savers: Saver[] = [];
   readonly #coordinators: Coordinator[] = [];
   readonly #children: Child[] = [];
@@ -121,13 +121,13 @@ export class Cluster {
       graphs = graphsFile,
       store = this.url,
       env = {},
-      by,
-      flags: more = [],
+      wrapper,
+      flags: extraFlags = [],
       runtime,
       ...others
     } = options;
     const { region, drainMs, leaseMs, busyMs, maxMemory, processes } = others;
-    const args = ["--listen", listen, "--metrics", "127.0.0.1:0", "--graphs", graphs, "--store", store, ...more];
+    const args = ["--listen", listen, "--metrics", "127.0.0.1:0", "--graphs", graphs, "--store", store, ...extraFlags];
     const flags = {
       slots,
       region,
@@ -140,10 +140,10 @@ export class Cluster {
     for (const [name, value] of Object.entries(flags)) {
       if (value !== undefined) args.push(`--${name}`, String(value));
     }
-    const child = await this.spawn([workerFile, ...args], env, by, runtime);
+    const child = await this.spawn([workerFile, ...args], env, wrapper, runtime);
     const pattern = /^agentmatic-worker listening on (\S+) \(metrics (\S+)\) id=(\S+)$/;
     // A multi-process worker needs twice as long, because it starts one process first to validate the settings.
-    const timeoutMs = startMsMax * (processes === undefined ? 1 : 2);
+    const timeoutMs = startTimeoutMs * (processes === undefined ? 1 : 2);
     const [, address = "", metrics = "", id = ""] = await child.line(pattern, { timeoutMs });
     const worker = { child, pid: child.pid, id, address, metrics };
     this.workers.push(worker);
@@ -156,13 +156,13 @@ export class Cluster {
 
   /** Spawns a process that is killed when the cluster closes. */
   async spawn(
-    own: readonly string[],
+    scriptArgs: readonly string[],
     env: Record<string, string> = {},
-    by: readonly string[] = [],
+    wrapper: readonly string[] = [],
     runtime: Runtime = runtimes()[0]!,
   ): Promise<Child> {
-    const { cmd, args } = runtime.command(own);
-    const [program = "", ...rest] = [...by, cmd, ...args];
+    const { cmd, args } = runtime.command(scriptArgs);
+    const [program = "", ...rest] = [...wrapper, cmd, ...args];
     const child = await start(program, rest, {
       env: {
         AGENTMATIC_LOG: "warn",
@@ -184,14 +184,14 @@ export class Cluster {
   async coordinatorChild(options: Omit<ChildOptions, "url">): Promise<Child> {
     const child = await this.spawnCoordinator(options);
     for (const { runId } of options.runs) {
-      await child.line(new RegExp(`^accepted ${runId}$`), { timeoutMs: startMsMax });
+      await child.line(new RegExp(`^accepted ${runId}$`), { timeoutMs: startTimeoutMs });
       this.accepted.push(runId);
     }
     return child;
   }
 
   coordinator(workers: readonly string[], options: Partial<ClusterOptions> = {}): Coordinator {
-    const config = new ClusterConfig({ topology: "coordinator-worker", workers, ports: quiet, ...options });
+    const config = new ClusterConfig({ topology: "coordinator-worker", workers, ports: silentPorts, ...options });
     const coordinator = new Coordinator({ config, saver: this.openStore() });
     this.#coordinators.push(coordinator);
     return coordinator;
@@ -202,26 +202,31 @@ export class Cluster {
     await coordinator.connect();
     await until(() => coordinator.workers().filter(({ healthy, permits }) => healthy && permits > 0).length >= count, {
       what: `${count} workers to be ready`,
-      timeoutMs: startMsMax,
+      timeoutMs: startTimeoutMs,
     });
   }
 
   /** Checks the durability guarantee for all accepted runs. */
   async verdict(): Promise<Verdict> {
     const stored = await readStoredRuns(this.saver, this.accepted);
-    return checkDurability({ accepted: this.accepted, witness: this.executionLog.lines(), stored, found: this.found });
+    return checkDurability({
+      accepted: this.accepted,
+      executionLog: this.executionLog.lines(),
+      stored,
+      storedTasks: this.storedTasks,
+    });
   }
 
   /** Records the pending task writes that a process stored. Call it after killing or freezing the process. */
   async recordStoredTasks(pid: number): Promise<void> {
     const threads = new Set(this.latest().flatMap(([, start]) => (start.pid === pid ? [start.threadId] : [])));
-    this.found.push(...(await readStoredTasks(this.saver, threads, pid)));
+    this.storedTasks.push(...(await readStoredTasks(this.saver, threads, pid)));
   }
 
   /** Returns the node starts of one run or of all runs, in chronological order. */
   starts(runId?: string): NodeStart[] {
     const all = this.executionLog.starts();
-    return (runId === undefined ? all : all.filter((each) => each.runId === runId)).sort((a, b) => a.t - b.t);
+    return (runId === undefined ? all : all.filter((entry) => entry.runId === runId)).sort((a, b) => a.t - b.t);
   }
 
   /** Returns each run's most recent node start. */
@@ -277,12 +282,12 @@ export async function freezeBetweenWrites(cluster: Cluster, child: Child): Promi
 /** Acts as a supervisor: kills an unresponsive worker if it holds SQLite's write lock (P20). */
 export async function killIfHoldingLock(
   cluster: Cluster,
-  silent: Pick<WorkerProcess, "child" | "pid">,
+  worker: Pick<WorkerProcess, "child" | "pid">,
 ): Promise<boolean> {
   if (cluster.kind !== "sqlite") return false;
-  const stuck = await stuckHolders(cluster.path, [silent.pid], { forMs: 500 });
+  const stuck = await stuckHolders(cluster.path, [worker.pid], { forMs: 500 });
   if (stuck.length === 0) return false;
-  await silent.child.kill();
+  await worker.child.kill();
   return true;
 }
 

@@ -28,10 +28,10 @@ export interface StoredTrail {
 export interface Evidence {
   /** Ids of the runs whose admission was acknowledged. */
   readonly accepted: readonly string[];
-  readonly witness: readonly ExecutionLogEntry[];
+  readonly executionLog: readonly ExecutionLogEntry[];
   readonly stored: readonly StoredRun[];
   /** Executions whose writes were already stored when their process was killed or frozen. See `readStoredTasks`. */
-  readonly found?: readonly ExecutionMark[];
+  readonly storedTasks?: readonly ExecutionMark[];
 }
 
 export interface Verdict {
@@ -61,20 +61,22 @@ export interface Verdict {
   readonly violations: readonly string[];
 }
 
-const complaintsMax = 20;
+const maxViolations = 20;
 
 /** Returns the expected verdict when all runs succeed without violations. */
-export function cleanVerdict(accepted: number): Omit<Verdict, "staleStarts" | "repeatedInFlight" | "effectsDeduplicated"> {
+export function cleanVerdict(
+  accepted: number,
+): Omit<Verdict, "staleStarts" | "repeatedInFlight" | "effectsDeduplicated"> {
   const twice = { committedTwice: 0, finishedTasksRerun: 0, effectsTwice: 0 };
   const none = { lost: 0, ...twice, vanished: 0, unlogged: 0, violations: [] };
   return { accepted, finished: accepted, succeeded: accepted, ...none };
 }
 
-export function checkDurability({ accepted, witness, stored, found = [] }: Evidence): Verdict {
+export function checkDurability({ accepted, executionLog, stored, storedTasks = [] }: Evidence): Verdict {
   const tally = new Tally();
-  const ended = new Set(witness.flatMap((line) => (line.at === "end" ? [line.exec] : [])));
+  const ended = new Set(executionLog.flatMap((line) => (line.at === "end" ? [line.exec] : [])));
   const starts = Map.groupBy(
-    witness.filter((line) => line.at === "start"),
+    executionLog.filter((line) => line.at === "start"),
     ({ runId }) => runId,
   );
   const byId = new Map(stored.map((run) => [run.runId, run]));
@@ -83,18 +85,18 @@ export function checkDurability({ accepted, witness, stored, found = [] }: Evide
   for (const runId of accepted) {
     const status = byId.get(runId)?.record?.state.status;
     if (status !== undefined && isTerminal(status)) finished++;
-    else tally.complain(`run ${runId} is lost: ${status ?? "not in the store"}`);
+    else tally.report(`run ${runId} is lost: ${status ?? "not in the store"}`);
     if (status === "succeeded") succeeded++;
   }
   for (const run of stored) {
-    const own = starts.get(run.runId) ?? [];
-    checkRun(run, own, ended, tally);
-    checkAttempts(run.runId, own, tally);
-    checkFound(own, found, tally);
+    const runStarts = starts.get(run.runId) ?? [];
+    checkRun(run, runStarts, ended, tally);
+    checkAttempts(run.runId, runStarts, tally);
+    checkStoredTasks(runStarts, storedTasks, tally);
   }
-  for (const runId of starts.keys()) if (!byId.has(runId)) tally.complain(`run ${runId} was executed and not stored`);
+  for (const runId of starts.keys()) if (!byId.has(runId)) tally.report(`run ${runId} was executed and not stored`);
   checkEffects(
-    witness.filter((line) => line.at === "effect"),
+    executionLog.filter((line) => line.at === "effect"),
     tally,
   );
   const lost = accepted.length - finished;
@@ -116,11 +118,11 @@ class Tally {
 
   add(what: keyof Tally["counts"], detail?: string): void {
     this.counts[what]++;
-    if (detail) this.complain(`${what}: ${detail}`);
+    if (detail) this.report(`${what}: ${detail}`);
   }
 
-  complain(text: string): void {
-    if (this.violations.length < complaintsMax) this.violations.push(text);
+  report(text: string): void {
+    if (this.violations.length < maxViolations) this.violations.push(text);
   }
 }
 
@@ -156,7 +158,7 @@ function checkRun(run: StoredRun, starts: readonly NodeStart[], ended: ReadonlyS
 function checkAttempts(runId: string, starts: readonly NodeStart[], tally: Tally): void {
   for (const [attempt, group] of Map.groupBy(starts, (start) => start.attempt)) {
     const owners = new Set(group.map(({ epoch, pid }) => `process ${pid} under epoch ${epoch}`));
-    if (owners.size > 1) tally.complain(`run ${runId}, attempt ${attempt}: ${[...owners].join(" and ")}`);
+    if (owners.size > 1) tally.report(`run ${runId}, attempt ${attempt}: ${[...owners].join(" and ")}`);
   }
 }
 
@@ -164,8 +166,8 @@ function checkAttempts(runId: string, starts: readonly NodeStart[], tally: Tally
  * Checks that a new owner does not rerun the stored tasks of an unfinished superstep. The state cannot reveal this,
  * because the second execution would replace the first.
  */
-function checkFound(starts: readonly NodeStart[], found: readonly ExecutionMark[], tally: Tally): void {
-  const execs = new Set(found.map(({ exec }) => exec));
+function checkStoredTasks(starts: readonly NodeStart[], storedTasks: readonly ExecutionMark[], tally: Tally): void {
+  const execs = new Set(storedTasks.map(({ exec }) => exec));
   for (const stored of starts.filter(({ exec }) => execs.has(exec))) {
     for (const { exec, taskId, epoch } of starts) {
       if (taskId !== stored.taskId || epoch <= stored.epoch) continue;
@@ -214,14 +216,15 @@ function checkCommits(
   for (const [taskId, execs] of committed) {
     if (execs.size > 1) tally.add("committedTwice", `task ${taskId} by ${[...execs].join(" and ")}`);
   }
-  const once = new Set<string>();
+  const seenTasks = new Set<string>();
   for (const { taskId, exec } of final) {
-    if (once.has(taskId)) tally.add("committedTwice", `task ${taskId} is in the state twice (${exec})`);
-    once.add(taskId);
+    if (seenTasks.has(taskId)) tally.add("committedTwice", `task ${taskId} is in the state twice (${exec})`);
+    seenTasks.add(taskId);
   }
-  const there = new Set(final.map(({ exec }) => exec));
+  const finalExecs = new Set(final.map(({ exec }) => exec));
   for (const execs of committed.values()) {
-    for (const exec of execs) if (!there.has(exec)) tally.add("vanished", `${exec} was committed but is missing from the final state`);
+    for (const exec of execs)
+      if (!finalExecs.has(exec)) tally.add("vanished", `${exec} was committed but is missing from the final state`);
   }
 }
 
@@ -233,29 +236,29 @@ function checkHistory({ runId, checkpoints }: StoredRun, tally: Tally): void {
   checkpoints.forEach((checkpoint, index) => {
     const before = checkpoints[index - 1];
     if (!before) return;
-    const place = `run ${runId}, step ${checkpoint.step}`;
+    const location = `run ${runId}, step ${checkpoint.step}`;
     if (checkpoint.step !== before.step + 1 || checkpoint.parentId !== before.checkpointId) {
-      tally.add("committedTwice", `${place} follows ${before.step} (${before.checkpointId})`);
+      tally.add("committedTwice", `${location} follows ${before.step} (${before.checkpointId})`);
     }
     if (checkpoint.seq <= before.seq || checkpoint.epoch < before.epoch) {
-      tally.complain(
-        `${place}: commit ${checkpoint.seq} of epoch ${checkpoint.epoch} after ${before.seq}, ${before.epoch}`,
+      tally.report(
+        `${location}: commit ${checkpoint.seq} of epoch ${checkpoint.epoch} after ${before.seq}, ${before.epoch}`,
       );
     }
     const missing = before.trail.find(({ exec }, at) => checkpoint.trail[at]?.exec !== exec);
-    if (missing) tally.add("vanished", `${place}: ${missing.exec} was in the checkpoint before`);
+    if (missing) tally.add("vanished", `${location}: ${missing.exec} was in the checkpoint before`);
   });
 }
 
-const pageMax = 1000;
+const pageSize = 1000;
 
 export async function readStoredRuns(saver: Saver, runIds: readonly string[]): Promise<StoredRun[]> {
   const runs: StoredRun[] = [];
   for (const runId of runIds) {
     const record = await saver.getRun(runId);
     const all = record ? await readCheckpoints(saver, record.spec.threadId) : [];
-    const own = all.filter(({ checkpoint }) => checkpoint.runId === runId).map(trailOf);
-    runs.push({ runId, record, checkpoints: own });
+    const trails = all.filter(({ checkpoint }) => checkpoint.runId === runId).map(trailOf);
+    runs.push({ runId, record, checkpoints: trails });
   }
   return runs;
 }
@@ -264,9 +267,9 @@ export async function readStoredRuns(saver: Saver, runIds: readonly string[]): P
 async function readCheckpoints(saver: Saver, threadId: string): Promise<StoredCheckpoint[]> {
   const all: StoredCheckpoint[] = [];
   for (let before: string | undefined; ; ) {
-    const page = await saver.list({ threadId, limit: pageMax, ...(before === undefined ? {} : { before }) });
+    const page = await saver.list({ threadId, limit: pageSize, ...(before === undefined ? {} : { before }) });
     all.push(...page);
-    if (page.length < pageMax) return all.reverse();
+    if (page.length < pageSize) return all.reverse();
     before = page.at(-1)!.checkpoint.checkpointId;
   }
 }

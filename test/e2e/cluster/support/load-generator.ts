@@ -90,14 +90,14 @@ export function runsInFlight(cluster: Cluster, pid: number): Set<string> {
  * For each run on process `pid` at time `t`, returns the milliseconds until another process started one of its nodes.
  */
 export function measureHandoffs(starts: readonly NodeStart[], pid: number, t: number): number[] {
-  const spans: number[] = [];
+  const latencies: number[] = [];
   for (const run of Map.groupBy(starts, ({ runId }) => runId).values()) {
     const sorted = run.toSorted((a, b) => a.t - b.t);
     const last = sorted.findLast((start) => start.t <= t);
     const next = sorted.find((start) => start.t > t && start.pid !== pid);
-    if (last?.pid === pid && next) spans.push(next.t - t);
+    if (last?.pid === pid && next) latencies.push(next.t - t);
   }
-  return spans;
+  return latencies;
 }
 
 /** Returns each run's longest gap between two supersteps, in milliseconds. */

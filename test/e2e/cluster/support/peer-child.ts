@@ -11,7 +11,7 @@ export interface ChildOptions {
   readonly dataDir: string;
 }
 
-let isEnding = false;
+let isStopping = false;
 
 const { address, ...options } = JSON.parse(process.argv[2]!) as ChildOptions;
 const coordinatorId = systemPorts.ids.next();
@@ -32,32 +32,32 @@ void peer.failure.then((error) => {
 const [host = "", port] = address.split(":");
 const server = await listen({ address: { host, port: Number(port) }, routes: peer.routes, logger: silentLogger });
 console.log("open");
-process.once("SIGTERM", () => void end());
+process.once("SIGTERM", () => void shutdown());
 
 const listener = {
   take: (runIds: readonly string[]) => console.log(`took ${runIds.length}`),
   departed: (other: { readonly coordinatorId: string }) => console.log(`gone ${other.coordinatorId}`),
 };
 while (
-  !isEnding &&
-  !(await tried(() => peer.ownership.enter({ coordinatorId, workerId: `${coordinatorId}-w` }, listener)))
+  !isStopping &&
+  !(await succeeds(() => peer.ownership.enter({ coordinatorId, workerId: `${coordinatorId}-w` }, listener)))
 );
 console.log(`entered ${coordinatorId}`);
 
-for (let count = 1; !isEnding; count++) {
-  if (!(await tried(() => peer.ownership.admit(`${coordinatorId}-${count}`)))) console.log("refused");
+for (let count = 1; !isStopping; count++) {
+  if (!(await succeeds(() => peer.ownership.admit(`${coordinatorId}-${count}`)))) console.log("refused");
   if (count === 10) console.log(`admits ${peer.status().role}`);
 }
 
-async function tried(act: () => Promise<void>): Promise<boolean> {
-  return await act().then(
+async function succeeds(operation: () => Promise<void>): Promise<boolean> {
+  return await operation().then(
     () => true,
     () => false,
   );
 }
 
-async function end(): Promise<void> {
-  isEnding = true;
+async function shutdown(): Promise<void> {
+  isStopping = true;
   await peer.ownership.leave();
   await peer.close();
   await server.close();

@@ -8,9 +8,9 @@ import { freePort } from "../../../support/free-port.ts";
 import { findAccount, findBinaries, reachableBinaries } from "../../../support/postgres-binaries.ts";
 import { requireTool } from "../../../support/tools.ts";
 
-const startMsMax = 30_000;
+const startTimeoutMs = 30_000;
 
-export class RestartableServer {
+export class RestartablePostgres {
   readonly url: string;
   readonly #home: string;
   readonly #command: readonly [string, ...string[]];
@@ -26,16 +26,16 @@ export class RestartableServer {
     process.on("exit", this.#kill);
   }
 
-  static async start(): Promise<RestartableServer> {
+  static async start(): Promise<RestartablePostgres> {
     const found = requireTool("postgres", findBinaries);
     const home = mkdtempSync(join(tmpdir(), "agentmatic-restart-"));
     const account = findAccount();
     if (account) chownSync(home, account.uid, account.gid);
     const bin = reachableBinaries(found, account, home);
     const flags = ["--no-sync", "--locale=C", "--encoding=UTF8", "--username=postgres", "--auth=trust"];
-    const made = spawnSync(join(bin, "initdb"), [...flags, "-D", join(home, "data")], { ...account, cwd: home });
-    if (made.status !== 0) throw new Error(`initdb failed: ${made.error?.message ?? made.stderr.toString()}`);
-    const server = new RestartableServer(home, bin, await freePort());
+    const result = spawnSync(join(bin, "initdb"), [...flags, "-D", join(home, "data")], { ...account, cwd: home });
+    if (result.status !== 0) throw new Error(`initdb failed: ${result.error?.message ?? result.stderr.toString()}`);
+    const server = new RestartablePostgres(home, bin, await freePort());
     await server.up();
     return server;
   }
@@ -47,7 +47,7 @@ export class RestartableServer {
     this.#server = child;
     await new Promise<void>((resolve, reject) => {
       let log = "";
-      const timer = setTimeout(() => reject(new Error(`Postgres is not ready: ${log}`)), startMsMax);
+      const timer = setTimeout(() => reject(new Error(`Postgres is not ready: ${log}`)), startTimeoutMs);
       child.once("exit", () => reject(new Error(`Postgres exited: ${log}`)));
       child.stderr!.setEncoding("utf8").on("data", (text: string) => {
         log = (log + text).slice(-4_000);

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import type { Child } from "../../../support/process.ts";
 import { startRedis } from "../../../support/redis.ts";
 import { Cluster, type StoreKind } from "./cluster.ts";
-import { RestartableServer } from "./restartable-postgres.ts";
+import { RestartablePostgres } from "./restartable-postgres.ts";
 
 /** Longer than any outage, so the lock is only released by killing its holder. */
 const maxLockMs = 600_000;
@@ -32,7 +32,7 @@ export async function openStoreOutage(kind: StoreKind): Promise<StoreOutage> {
 }
 
 async function postgres() {
-  const server = await RestartableServer.start();
+  const server = await RestartablePostgres.start();
   const end = () => server[Symbol.asyncDispose]();
   return { url: server.url, crash: () => server.crash(), up: () => server.up(), end };
 }

@@ -52,8 +52,8 @@ export function expectEvents({ runId, events, broken }: Stream, input: RelayInpu
   const epochs = events.map(({ epoch }) => epoch);
   expect(epochs, `${runId}: epochs`).toEqual(epochs.toSorted((a, b) => a - b));
   const updates = events.filter(({ kind }) => kind === "updates");
-  const told = updates.map(({ seq, node, attempt }) => `${seq} ${node} of attempt ${attempt}`);
-  if (!broken) expect(updates.length, `${runId}: ${told.join(", ")}`).toBe(input.rounds * (input.width + 2));
+  const summary = updates.map(({ seq, node, attempt }) => `${seq} ${node} of attempt ${attempt}`);
+  if (!broken) expect(updates.length, `${runId}: ${summary.join(", ")}`).toBe(input.rounds * (input.width + 2));
   expectRetractions(runId, events);
 }
 
@@ -62,15 +62,18 @@ const commitOf = (round: number) => 3 * round - 1;
 
 /** Asserts that uncommitted events are retracted before another attempt emits. Events of committed steps stay valid. */
 export function expectRetractions(runId: string, events: readonly RunEvent[]): void {
-  let sent: { readonly attempt: number; readonly seq: number } | undefined;
+  let uncommitted: { readonly attempt: number; readonly seq: number } | undefined;
   for (const { kind, attempt, data, seq, durable } of events) {
-    if (kind === "retract" && sent && (decodeValue(data) as { attempt: number }).attempt >= sent.attempt)
-      sent = undefined;
-    if (kind === "values" && durable !== false && sent && seq >= sent.seq) sent = undefined;
+    if (kind === "retract" && uncommitted && (decodeValue(data) as { attempt: number }).attempt >= uncommitted.attempt)
+      uncommitted = undefined;
+    if (kind === "values" && durable !== false && uncommitted && seq >= uncommitted.seq) uncommitted = undefined;
     if (kind !== "custom") continue;
-    const isFree = !sent || sent.attempt === attempt;
-    const told = events.map((event) => `${event.kind} ${event.seq} of ${event.attempt}`).join(", ");
-    expect(isFree, `${runId}: attempt ${attempt} emitted before attempt ${sent?.attempt} was retracted: ${told}`).toBe(true);
-    sent = { attempt, seq: commitOf((decodeValue(data) as { begin: number }).begin) };
+    const mayEmit = !uncommitted || uncommitted.attempt === attempt;
+    const summary = events.map((event) => `${event.kind} ${event.seq} of ${event.attempt}`).join(", ");
+    expect(
+      mayEmit,
+      `${runId}: attempt ${attempt} emitted before attempt ${uncommitted?.attempt} was retracted: ${summary}`,
+    ).toBe(true);
+    uncommitted = { attempt, seq: commitOf((decodeValue(data) as { begin: number }).begin) };
   }
 }

@@ -2,8 +2,8 @@
 import { connect, createServer, type Server, type Socket } from "node:net";
 
 interface Pair {
-  readonly near: Socket;
-  readonly far: Socket;
+  readonly client: Socket;
+  readonly upstream: Socket;
 }
 
 export class TcpProxy {
@@ -21,12 +21,12 @@ export class TcpProxy {
 
   /** `target` and `listen` are `HOST:PORT` or a Unix socket path. */
   static async open(target: string, listen = "127.0.0.1:0"): Promise<TcpProxy> {
-    const wire = new TcpProxy(target);
+    const proxy = new TcpProxy(target);
     await new Promise<void>((resolve, reject) => {
-      wire.#server.once("error", reject);
-      wire.#server.listen(parseEndpoint(listen), resolve);
+      proxy.#server.once("error", reject);
+      proxy.#server.listen(parseEndpoint(listen), resolve);
     });
-    return wire;
+    return proxy;
   }
 
   get address(): string {
@@ -36,17 +36,17 @@ export class TcpProxy {
 
   /** Closes every connection gracefully, with FIN. */
   cut(): void {
-    for (const { near, far } of this.#pairs) {
-      near.end();
-      far.end();
+    for (const { client, upstream } of this.#pairs) {
+      client.end();
+      upstream.end();
     }
   }
 
   /** Resets every connection, losing any data in flight. */
   reset(): void {
-    for (const { near, far } of this.#pairs) {
-      cutOff(near);
-      cutOff(far);
+    for (const { client, upstream } of this.#pairs) {
+      resetSocket(client);
+      resetSocket(upstream);
     }
   }
 
@@ -69,40 +69,40 @@ export class TcpProxy {
     await closed;
   }
 
-  #accept(near: Socket): void {
-    near.on("error", () => {});
+  #accept(client: Socket): void {
+    client.on("error", () => {});
     if (this.#refusing) {
-      cutOff(near);
+      resetSocket(client);
       return;
     }
-    const far = connect({ ...parseEndpoint(this.target), noDelay: true });
-    far.on("error", () => {});
-    const pair = { near, far };
+    const upstream = connect({ ...parseEndpoint(this.target), noDelay: true });
+    upstream.on("error", () => {});
+    const pair = { client, upstream };
     this.#pairs.add(pair);
-    for (const socket of [near, far]) {
+    for (const socket of [client, upstream]) {
       socket.once("close", () => {
         this.#pairs.delete(pair);
-        near.destroy();
-        far.destroy();
+        client.destroy();
+        upstream.destroy();
       });
     }
-    near.setNoDelay(true);
+    client.setNoDelay(true);
     if (!this.#stalled) this.#apply(pair);
   }
 
-  #apply({ near, far }: Pair): void {
+  #apply({ client, upstream }: Pair): void {
     if (this.#stalled) {
-      near.unpipe(far).pause();
-      far.unpipe(near).pause();
+      client.unpipe(upstream).pause();
+      upstream.unpipe(client).pause();
     } else {
-      near.pipe(far);
-      far.pipe(near);
+      client.pipe(upstream);
+      upstream.pipe(client);
     }
   }
 }
 
 /** Sends RST, or destroys a Unix socket, which has no equivalent. */
-function cutOff(socket: Socket): void {
+function resetSocket(socket: Socket): void {
   if (socket.remoteFamily === undefined) socket.destroy();
   else socket.resetAndDestroy();
 }

@@ -27,10 +27,10 @@ export const canIsolate: boolean = process.platform === "linux" && spawnSync("un
 
 const subnet = "10.9.0";
 /** The test machine has two addresses in the network: one for its clients and one for its servers. */
-const outside = `${subnet}.254`;
-export const servers = `${subnet}.253`;
+const clientHost = `${subnet}.254`;
+export const serverHost = `${subnet}.253`;
 /** How often a namespace checks that its test is still alive. */
-const lookSeconds = 5;
+const parentPollSeconds = 5;
 
 export class VirtualNetwork implements AsyncDisposable {
   /** The IP address of each host. */
@@ -38,7 +38,7 @@ export class VirtualNetwork implements AsyncDisposable {
   readonly #folder: string;
   readonly #hub: Child;
   readonly #children: Map<string, Child> = new Map();
-  readonly #wires: Map<string, TcpProxy> = new Map();
+  readonly #proxies: Map<string, TcpProxy> = new Map();
 
   private constructor(hosts: readonly string[], folder: string, hub: Child) {
     this.hosts = hosts;
@@ -52,23 +52,23 @@ export class VirtualNetwork implements AsyncDisposable {
    */
   static async open(
     count: number,
-    { reached, served }: { readonly reached: readonly number[]; readonly served: readonly string[] },
+    { hostPorts, localServers }: { readonly hostPorts: readonly number[]; readonly localServers: readonly string[] },
   ): Promise<VirtualNetwork> {
     const folder = await mkdtemp(join(tmpdir(), "agentmatic-net-"));
     const bridge = ["ip link set lo up", "ip link add br0 type bridge", "ip link set br0 up"];
-    const names = [outside, servers].map((host) => `ip addr add ${host}/24 dev br0`);
-    const hub = await holder(["unshare", "-rn"], [...bridge, ...names]);
-    const machines = new VirtualNetwork(
+    const names = [clientHost, serverHost].map((host) => `ip addr add ${host}/24 dev br0`);
+    const hub = await openNamespace(["unshare", "-rn"], [...bridge, ...names]);
+    const network = new VirtualNetwork(
       Array.from({ length: count }, (_, at) => `${subnet}.${at + 1}`),
       folder,
       hub,
     );
-    await Promise.all(machines.hosts.map((host) => machines.#add(host)));
-    await machines.#openGates(
-      machines.hosts.flatMap((host) => reached.map((port) => `${host}:${port}`)),
-      served,
+    await Promise.all(network.hosts.map((host) => network.#add(host)));
+    await network.#startForwarder(
+      network.hosts.flatMap((host) => hostPorts.map((port) => `${host}:${port}`)),
+      localServers,
     );
-    return machines;
+    return network;
   }
 
   /** Returns the command prefix that runs a program on `host`. */
@@ -77,36 +77,37 @@ export class VirtualNetwork implements AsyncDisposable {
   }
 
   /** Returns the local proxy for a host's address. */
-  wire(address: string): TcpProxy {
-    return this.#wires.get(address)!;
+  proxyFor(address: string): TcpProxy {
+    return this.#proxies.get(address)!;
   }
 
   /** Drops a share (0 to 1) of the packets sent from `from` to `to`. At least one must be a simulated host. */
-  async lose(from: string, to: string, share: number): Promise<void> {
-    const [machine, other, way] = this.#children.has(to) ? [to, from, "ingress"] : [from, to, "egress"];
-    const place = `dev eth0 ${way} pref ${other.split(".")[3]}`;
-    const filter = `protocol ip bpf da bytecode '${buildDropFilter(other, way, share)}'`;
+  async dropPackets(from: string, to: string, share: number): Promise<void> {
+    const [machine, other, direction] = this.#children.has(to) ? [to, from, "ingress"] : [from, to, "egress"];
+    const selector = `dev eth0 ${direction} pref ${other.split(".")[3]}`;
+    const filter = `protocol ip bpf da bytecode '${buildDropFilter(other, direction, share)}'`;
     // Deleting a filter that does not exist is not an error here.
-    const command = share > 0 ? `tc filter replace ${place} handle 1 ${filter}` : `tc filter del ${place} || true`;
+    const command =
+      share > 0 ? `tc filter replace ${selector} handle 1 ${filter}` : `tc filter del ${selector} || true`;
     await shell(this.on(machine), [command]);
   }
 
   /** Limits a host's outbound rate in bits per second. 0 removes the limit. */
-  async slow(host: string, bits: number): Promise<void> {
-    const place = "dev eth0 root";
-    const shape = `tc qdisc replace ${place} tbf rate ${bits}bit burst 3000 latency 1s`;
-    await shell(this.on(host), [bits > 0 ? shape : `tc qdisc del ${place} || true`]);
+  async limitRate(host: string, bits: number): Promise<void> {
+    const selector = "dev eth0 root";
+    const shape = `tc qdisc replace ${selector} tbf rate ${bits}bit burst 3000 latency 1s`;
+    await shell(this.on(host), [bits > 0 ? shape : `tc qdisc del ${selector} || true`]);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all([...this.#wires.values()].map((wire) => wire.close()));
+    await Promise.all([...this.#proxies.values()].map((proxy) => proxy.close()));
     await Promise.all([...this.#children.values(), this.#hub].map((child) => child.kill()));
     await rm(this.#folder, { recursive: true, force: true });
   }
 
   async #add(host: string): Promise<void> {
     const inHub = nsenterCommand(this.#hub);
-    const child = await holder([...inHub, "unshare", "-n"], ["ip link set lo up"]);
+    const child = await openNamespace([...inHub, "unshare", "-n"], ["ip link set lo up"]);
     this.#children.set(host, child);
     const name = `m${host.split(".")[3]}`;
     const link = `ip link add name ${name} type veth peer name eth0 netns ${child.pid}`;
@@ -119,19 +120,22 @@ export class VirtualNetwork implements AsyncDisposable {
   }
 
   /** Forwards through Unix sockets, which are reachable from both sides of a network namespace. */
-  async #openGates(reached: readonly string[], served: readonly string[]): Promise<void> {
+  async #startForwarder(hostAddresses: readonly string[], localServers: readonly string[]): Promise<void> {
     const socketOf = (address: string) => join(this.#folder, address);
-    const passages: ForwardingRule[] = [
-      ...reached.map((address) => ({ listen: socketOf(address), target: address })),
-      ...served.map((address) => ({ listen: `${servers}:${address.split(":")[1]}`, target: socketOf(address) })),
+    const rules: ForwardingRule[] = [
+      ...hostAddresses.map((address) => ({ listen: socketOf(address), target: address })),
+      ...localServers.map((address) => ({
+        listen: `${serverHost}:${address.split(":")[1]}`,
+        target: socketOf(address),
+      })),
     ];
     const file = join(import.meta.dirname, "socket-forwarder.ts");
-    const [program = "", ...args] = [...nsenterCommand(this.#hub), process.execPath, file, JSON.stringify(passages)];
-    const gates = await start(program, args, { env: { NODE_NO_WARNINGS: "1" } });
-    this.#children.set("gates", gates);
-    await gates.line(/^open$/, { timeoutMs: 60_000 });
-    for (const address of reached) this.#wires.set(address, await TcpProxy.open(socketOf(address)));
-    for (const address of served) this.#wires.set(address, await TcpProxy.open(address, socketOf(address)));
+    const [program = "", ...args] = [...nsenterCommand(this.#hub), process.execPath, file, JSON.stringify(rules)];
+    const forwarder = await start(program, args, { env: { NODE_NO_WARNINGS: "1" } });
+    this.#children.set("gates", forwarder);
+    await forwarder.line(/^open$/, { timeoutMs: 60_000 });
+    for (const address of hostAddresses) this.#proxies.set(address, await TcpProxy.open(socketOf(address)));
+    for (const address of localServers) this.#proxies.set(address, await TcpProxy.open(address, socketOf(address)));
   }
 }
 
@@ -140,20 +144,20 @@ function nsenterCommand({ pid }: Child): readonly string[] {
 }
 
 /** Starts a process that keeps a namespace alive. */
-async function holder(within: readonly string[], commands: readonly string[]): Promise<Child> {
+async function openNamespace(prefix: readonly string[], commands: readonly string[]): Promise<Child> {
   const [program = "", ...args] = [
-    ...within,
+    ...prefix,
     "sh",
     "-ec",
-    script([...commands, "echo up", `while kill -0 ${process.pid}; do sleep ${lookSeconds}; done`]),
+    script([...commands, "echo up", `while kill -0 ${process.pid}; do sleep ${parentPollSeconds}; done`]),
   ];
   const child = await start(program, args, { env: environment() });
   await child.line(/^up$/);
   return child;
 }
 
-async function shell(within: readonly string[], commands: readonly string[]): Promise<void> {
-  const [program = "", ...args] = [...within, "sh", "-ec", script(commands)];
+async function shell(prefix: readonly string[], commands: readonly string[]): Promise<void> {
+  const [program = "", ...args] = [...prefix, "sh", "-ec", script(commands)];
   const { code, output } = await run(program, args, { env: environment() });
   if (code !== 0) throw new Error(`${commands.join("; ")} failed: ${output}`);
 }
@@ -168,9 +172,9 @@ function environment(): Record<string, string> {
 }
 
 /** Builds a classic BPF program that randomly drops an address's packets. See the kernel's networking/filter.rst. */
-function buildDropFilter(other: string, way: string, share: number): string {
+function buildDropFilter(other: string, direction: string, share: number): string {
   const number = other.split(".").reduce((sum, part) => sum * 256 + Number(part), 0);
-  const [randomWord, addressAt] = [0xff_ff_f0_38, way === "ingress" ? 26 : 30];
+  const [randomWord, addressAt] = [0xff_ff_f0_38, direction === "ingress" ? 26 : 30];
   const [pass, drop] = [0xff_ff_ff_ff, 2];
   const chance = Math.min(0xff_ff_ff_ff, Math.round(share * 2 ** 32));
   const program = [
