@@ -2,6 +2,7 @@
 export {
   type ConformanceCase,
   type ConformanceContext,
+  displayTitle,
   type OpenOptions,
   type Rule,
   title,

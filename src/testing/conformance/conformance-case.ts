@@ -13,6 +13,8 @@ export type Rule = `P${number}` | "port";
 export interface ConformanceCase {
   /** Identifies the case. Names are stable across releases, so they can be used to select or skip cases. */
   readonly name: string;
+  /** The behavior that the case checks, for test reports. It may be reworded in any release. */
+  readonly description?: string;
   readonly rules: readonly Rule[];
   run(context: ConformanceContext): Promise<void>;
 }
@@ -38,7 +40,12 @@ export interface ConformanceContext {
   readonly raceRounds?: number;
 }
 
-/** Returns a case's test title, prefixed with its protocol rules so that a failure is easy to look up. */
+/** Returns a readable test title: the case's protocol rules and its description, or its name if it has none. */
+export function displayTitle(testCase: ConformanceCase): string {
+  return `${testCase.rules.join(", ")}: ${testCase.description ?? testCase.name}`;
+}
+
+/** Returns a test title that is stable across releases: the case's protocol rules and its name. */
 export function title(testCase: ConformanceCase): string {
   return `${testCase.rules.join(", ")}: ${testCase.name}`;
 }

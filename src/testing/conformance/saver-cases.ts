@@ -2,7 +2,7 @@
  * The conformance suite that every saver must pass.
  *
  * @example
- * for (const testCase of saverCases) test(title(testCase), () => testCase.run(createContext()));
+ * for (const testCase of saverCases) test(displayTitle(testCase), () => testCase.run(createContext()));
  */
 
 import { deltaCases } from "./cases/channel-deltas.ts";

@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { saverCases, title } from "../../../src/testing/mod.ts";
+import { displayTitle, saverCases, title } from "../../../src/testing/mod.ts";
 
 const forEverySaver = ["P1", "P2", "P3", "P4", "P5", "P6", "P7", "P8", "P9", "P10", "P11", "P12"];
 const forOneStore = { postgres: ["P17", "P18", "P19"], sqlite: ["P20"], redis: ["P21"], s3: ["P22", "P23"] };
@@ -23,7 +23,19 @@ test.each(Object.entries(forOneStore))("every %s-specific rule appears in a test
   expect(rules.filter((rule) => !names.some((name) => name.split(/\W/).includes(rule)))).toEqual([]);
 });
 
-test("case titles are unique", () => {
-  const titles = saverCases.map(title);
+test.each(Object.entries({ title, displayTitle }))("%s() is unique for every case", (_, format) => {
+  const titles = saverCases.map(format);
   expect(titles.filter((one, index) => titles.indexOf(one) !== index)).toEqual([]);
+});
+
+test("every case has a description", () => {
+  expect(saverCases.filter(({ description }) => !description)).toEqual([]);
+});
+
+test("displayTitle() prefers the description, while title() keeps the name that users filter by", () => {
+  const testCase = { name: "name", rules: ["P1", "P2"], async run() {} } as const;
+  const described = { ...testCase, description: "description" };
+  expect(displayTitle(described)).toBe("P1, P2: description");
+  expect(displayTitle(testCase)).toBe("P1, P2: name");
+  expect(title(described)).toBe("P1, P2: name");
 });

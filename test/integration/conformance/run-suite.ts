@@ -1,6 +1,6 @@
 /** Runs a sample of the conformance suite on an alternative server or transport. The main one runs every case. */
 import { describe, expect, test } from "vitest";
-import { type ConformanceCase, saverCases, title } from "../../../src/testing/mod.ts";
+import { type ConformanceCase, displayTitle, saverCases } from "../../../src/testing/mod.ts";
 import { sampled } from "../../support/seed.ts";
 import type { HarnessContext } from "./harness.ts";
 
@@ -17,7 +17,7 @@ export function runSuite(
   describe(name, () => {
     test("has its test dependencies", () => expect(missing).toBeUndefined());
     if (missing !== undefined) return;
-    test.each(cases.map((one) => [title(one), one] as const))(
+    test.each(cases.map((one) => [displayTitle(one), one] as const))(
       "%s",
       async (_, one) => {
         await using stack = new AsyncDisposableStack();

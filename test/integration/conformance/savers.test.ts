@@ -3,7 +3,7 @@ import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { describe, expect, test } from "vitest";
-import { saverCases, title } from "../../../src/testing/mod.ts";
+import { displayTitle, saverCases } from "../../../src/testing/mod.ts";
 import { isLong } from "../../support/seed.ts";
 import type { Harness } from "./harness.ts";
 
@@ -25,7 +25,7 @@ describe.each(["memory", ...savers])("%s saver", async (name) => {
   test("has its test dependencies", () => expect(missing).toBeUndefined());
   if (missing !== undefined) return;
 
-  test.each(saverCases.map((one) => [title(one), one] as const))(
+  test.each(saverCases.map((one) => [displayTitle(one), one] as const))(
     "%s",
     async (_, one) => {
       await using stack = new AsyncDisposableStack();

@@ -3,7 +3,7 @@ import { describe, test } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { compressed, encrypted, KeyRing } from "../../../src/savers/mod.ts";
 import type { OpenOptions } from "../../../src/testing/conformance/conformance-case.ts";
-import { saverCases, title } from "../../../src/testing/mod.ts";
+import { displayTitle, saverCases } from "../../../src/testing/mod.ts";
 import { isLong, sampled } from "../../support/seed.ts";
 import type { Harness } from "./harness.ts";
 import { harness as memory } from "./memory.ts";
@@ -34,7 +34,9 @@ const casesMax = Math.ceil(saverCases.length / 3);
 
 describe.each(all)("%s", (_, harness, wrap) => {
   test.each(
-    sampled(saverCases, harness === memory ? saverCases.length : casesMax).map((one) => [title(one), one] as const),
+    sampled(saverCases, harness === memory ? saverCases.length : casesMax).map(
+      (one) => [displayTitle(one), one] as const,
+    ),
   )(
     "%s",
     async (_, one) => {

@@ -47,6 +47,7 @@ async function readChannels(saver: Saver, threadId: string, id?: string): Promis
 }
 
 const returnsDeltasInOrder: ConformanceCase = {
+  description: "returns each checkpoint's deltas in list order",
   name: "pieces come back in the order of their list, for each checkpoint those that it names",
   rules: ["port"],
   async run({ open }) {
@@ -96,6 +97,7 @@ const returnsDeltasInOrder: ConformanceCase = {
 };
 
 const forkReadsOwnDeltas: ConformanceCase = {
+  description: "a fork reads only the deltas of its own branch",
   name: "a fork reads the pieces of its own line",
   rules: ["P8", "port"],
   async run({ open }) {
@@ -127,6 +129,7 @@ const forkReadsOwnDeltas: ConformanceCase = {
 };
 
 const rejectsInvalidDeltaLists: ConformanceCase = {
+  description: "rejects an invalid delta list, names the channel and stores nothing",
   name: "a list of pieces that could not be read back is refused, naming the channel, and nothing of it is stored",
   rules: ["port"],
   async run({ open }) {
@@ -165,6 +168,7 @@ const rejectsInvalidDeltaLists: ConformanceCase = {
 };
 
 const readsLongestDeltaChain: ConformanceCase = {
+  description: "round-trips a channel with the maximum number of deltas",
   name: "a channel of as many pieces as there may be comes back whole",
   rules: ["port"],
   async run({ open }) {

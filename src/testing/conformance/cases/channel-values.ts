@@ -17,6 +17,7 @@ import {
 const mebibyte = 1024 * 1024;
 
 const readsChannelsByVersion: ConformanceCase = {
+  description: "reads every channel at its version when a checkpoint writes only one",
   name: "a checkpoint that writes one channel of three reads back all three, each at its version",
   rules: ["port"],
   async run({ open }) {
@@ -49,6 +50,7 @@ const readsChannelsByVersion: ConformanceCase = {
 };
 
 const forkReadsOwnValues: ConformanceCase = {
+  description: "a fork reads the values of its own branch and omits removed channels",
   name: "a fork from an older checkpoint reads the values of its own line, and a dropped channel is gone",
   rules: ["P8"],
   async run({ open }) {
@@ -73,6 +75,7 @@ const forkReadsOwnValues: ConformanceCase = {
 };
 
 const bytesRoundTrip: ConformanceCase = {
+  description: "round-trips empty, zero-filled and non-UTF-8 bytes, and NUL in text",
   name: "bytes come back as they went in: none, zeros, no UTF-8, every byte, U+0000 in text",
   rules: ["port"],
   async run({ open }) {
@@ -106,6 +109,7 @@ const bytesRoundTrip: ConformanceCase = {
 };
 
 const namesDoNotCollide: ConformanceCase = {
+  description: "keeps channels, tasks, namespaces and checkpoints with unusual names distinct",
   name: "channels, tasks, namespaces and checkpoints of any name stay apart",
   rules: ["port"],
   async run({ open }) {
@@ -136,6 +140,7 @@ const namesDoNotCollide: ConformanceCase = {
 };
 
 const largeValuesRoundTrip: ConformanceCase = {
+  description: "round-trips values, bodies and writes of 1 MiB",
   name: "values, bodies and writes of a mebibyte come back",
   rules: ["port"],
   async run({ open }) {
@@ -167,6 +172,7 @@ function noise(seed: number): Uint8Array {
 }
 
 const manyChannels: ConformanceCase = {
+  description: "reads a checkpoint with hundreds of channels written over many commits",
   name: "a checkpoint of several hundred channels over many commits",
   rules: ["port"],
   async run({ open }) {
@@ -188,6 +194,7 @@ const manyChannels: ConformanceCase = {
 };
 
 const copiesCallerBuffers: ConformanceCase = {
+  description: "mutating a written or returned buffer does not change the store",
   name: "what a caller does to its bytes afterwards, or to those it read, changes nothing in the store",
   rules: ["port"],
   async run({ open }) {
@@ -211,6 +218,7 @@ const copiesCallerBuffers: ConformanceCase = {
 };
 
 const rejectsOversizedCommits: ConformanceCase = {
+  description: "rejects an oversized value or commit with its channel, size and limit, and stores nothing",
   name: "a value or a commit that is too big is refused with its channel, its bytes and the bound, and leaves nothing",
   rules: ["port"],
   async run({ open }) {

@@ -19,6 +19,7 @@ import {
 } from "../fixtures.ts";
 
 const rejectsStaleClaims: ConformanceCase = {
+  description: "rejects claims of any but the active run's current attempt, without changing the epoch",
   name: "only the active run's own attempt may claim; all others are StaleAttempt and leave the epoch as it was",
   rules: ["P1", "P3"],
   async run({ open }) {
@@ -55,6 +56,7 @@ const rejectsStaleClaims: ConformanceCase = {
 };
 
 const delayedDispatch: ConformanceCase = {
+  description: "a dispatch delayed until a later attempt has finished cannot reapply the input",
   name: "a dispatch that arrives after a later attempt has finished cannot apply the input again",
   rules: ["P1"],
   async run({ open }) {
@@ -71,6 +73,7 @@ const delayedDispatch: ConformanceCase = {
 };
 
 const claimMarksRunRunning: ConformanceCase = {
+  description: "a claim marks the run as running and records its owner and starting commit",
   name: "a claim sets the run to running, with owner and the commit number it started from",
   rules: ["P1", "P14"],
   async run({ open }) {
@@ -95,6 +98,7 @@ const claimMarksRunRunning: ConformanceCase = {
 };
 
 const growingEpochs: ConformanceCase = {
+  description: "a thread's epoch increases with every claim, across attempts, runs and clients",
   name: "every claim of a thread has a higher epoch, over attempts, over runs and over clients",
   rules: ["P2"],
   async run({ open }) {
@@ -116,6 +120,7 @@ const growingEpochs: ConformanceCase = {
 };
 
 const claimIsIdempotentByNonce: ConformanceCase = {
+  description: "a claim retried with the same nonce is idempotent",
   name: "a claim issued again with its nonce after a lost answer is the same claim",
   rules: ["P2", "P7"],
   async run({ open }) {
@@ -136,6 +141,7 @@ const claimIsIdempotentByNonce: ConformanceCase = {
 };
 
 const newNonceFencesOldClaim: ConformanceCase = {
+  description: "a claim of the same attempt with a new nonce fences out the first",
   name: "a second claim of the same attempt with another nonce is another owner, and fences the first out",
   rules: ["P2"],
   async run({ open }) {
@@ -150,6 +156,7 @@ const newNonceFencesOldClaim: ConformanceCase = {
 };
 
 const fenceNeedsEpochAndNonce: ConformanceCase = {
+  description: "a fence must match both the epoch and the nonce",
   name: "an epoch without its nonce, or a nonce without its epoch, is no fence",
   rules: ["P2"],
   async run({ open }) {
@@ -174,6 +181,7 @@ const fenceNeedsEpochAndNonce: ConformanceCase = {
 };
 
 const proposedEpoch: ConformanceCase = {
+  description: "uses a proposed epoch only if it is higher than the next one",
   name: "a proposed epoch is taken where it is above the next one, and never lowers it",
   rules: ["P2"],
   async run({ open }) {
@@ -189,6 +197,7 @@ const proposedEpoch: ConformanceCase = {
 };
 
 const concurrentClaims: ConformanceCase = {
+  description: "concurrent claims get distinct epochs, and only the highest is valid",
   name: "claims that race get an epoch each, and only the highest holds",
   rules: ["P1", "P2"],
   async run({ open }) {
@@ -211,6 +220,7 @@ const concurrentClaims: ConformanceCase = {
 };
 
 const onlyOwnerRenewsLease: ConformanceCase = {
+  description: "only the owner's renewals increment the lease, and updates never reset it",
   name: "the holder's renewals count the lease up; no other's do, and no coordinator's update sets it back",
   rules: ["P4"],
   async run({ open }) {
@@ -245,6 +255,7 @@ const onlyOwnerRenewsLease: ConformanceCase = {
 };
 
 const claimDoesNotWaitForLease: ConformanceCase = {
+  description: "a claim does not wait for the previous lease to expire",
   name: "the store makes no claimer wait for a lease: leases decide only who may try",
   rules: ["P4"],
   async run({ open }) {
@@ -257,6 +268,7 @@ const claimDoesNotWaitForLease: ConformanceCase = {
 };
 
 const renewBatch: ConformanceCase = {
+  description: "reports fencing and cancellation separately for each renewal in a batch",
   name: "a batch of renewals is answered entry by entry: fence check and request to cancel",
   rules: ["P4", "P5", "P9"],
   async run({ open }) {

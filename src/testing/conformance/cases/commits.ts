@@ -21,6 +21,7 @@ import {
 } from "../fixtures.ts";
 
 const rejectsWritesWithOldFence: ConformanceCase = {
+  description: "rejects every write with a stale fence as FencedOut and stores nothing",
   name: "every late write under an old fence is FencedOut and leaves no trace in the store",
   rules: ["P2", "P6", "P10"],
   async run({ open }) {
@@ -54,6 +55,7 @@ async function assertAllWritesFenced(saver: Saver, zombie: HeldClaim): Promise<v
 }
 
 const wrongHeadConflicts: ConformanceCase = {
+  description: "rejects a commit on the wrong head as Conflict and stores nothing",
   name: "a commit under the right fence on another head is a Conflict and leaves no trace",
   rules: ["P6"],
   async run({ open }) {
@@ -82,6 +84,7 @@ const wrongHeadConflicts: ConformanceCase = {
 };
 
 const firstCommitExpectsNoHead: ConformanceCase = {
+  description: "only a thread's first commit may expect an empty head",
   name: "the first commit of a thread expects no head, and no later one may",
   rules: ["P6", "P8"],
   async run({ open }) {
@@ -98,6 +101,7 @@ const firstCommitExpectsNoHead: ConformanceCase = {
 };
 
 const commitIsIdempotent: ConformanceCase = {
+  description: "a commit retried after a lost response succeeds and is stored once",
   name: "a commit whose answer was lost, issued again, is a success and is there once",
   rules: ["P7"],
   async run({ open }) {
@@ -120,6 +124,7 @@ const commitIsIdempotent: ConformanceCase = {
 };
 
 const concurrentDuplicatesApplyOnce: ConformanceCase = {
+  description: "applies a commit once when several clients send it concurrently",
   name: "the same commit issued by several clients at once is applied once",
   rules: ["P7"],
   async run({ open }) {
@@ -141,6 +146,7 @@ const concurrentDuplicatesApplyOnce: ConformanceCase = {
 };
 
 const retryAfterTakeoverIsFenced: ConformanceCase = {
+  description: "a retried commit is FencedOut after a newer claim, even if it was applied",
   name: "a repeated commit is FencedOut once a newer claim holds the thread, whether it had landed or not",
   rules: ["P6", "P7"],
   async run({ open }) {
@@ -159,6 +165,7 @@ const retryAfterTakeoverIsFenced: ConformanceCase = {
 };
 
 const batchIsIdempotent: ConformanceCase = {
+  description: "retrying a batch with two commits of one thread adds nothing",
   name: "a batch with two commits of one thread, issued again after a lost answer, adds nothing",
   rules: ["P7"],
   async run({ open }) {
@@ -177,6 +184,7 @@ const batchIsIdempotent: ConformanceCase = {
 };
 
 const explicitHead: ConformanceCase = {
+  description: "the head counts commits in all namespaces and points to the last root checkpoint",
   name: "the head is explicit: seq counts commits of all namespaces, checkpointId is the root's, no step decides",
   rules: ["P8"],
   async run({ open }) {
@@ -208,6 +216,7 @@ const explicitHead: ConformanceCase = {
 };
 
 const checkpointRoundTrips: ConformanceCase = {
+  description: "round-trips a checkpoint with its thread, commit number and epoch",
   name: "a checkpoint comes back whole, with thread, commit number and epoch",
   rules: ["P8", "port"],
   async run({ open }) {
@@ -227,6 +236,7 @@ const checkpointRoundTrips: ConformanceCase = {
 };
 
 const baseCheckpointIsSetOnce: ConformanceCase = {
+  description: "sets a run's base checkpoint once, to the head at its first claim or its fork point",
   name: "the run record names its base checkpoint, set once: the head of the first claim, or the fork it asks for",
   rules: ["P8"],
   async run({ open }) {
@@ -253,6 +263,7 @@ const baseCheckpointIsSetOnce: ConformanceCase = {
 };
 
 const batchReportsEachEntry: ConformanceCase = {
+  description: "returns a result for each commit in a mixed batch",
   name: "a batch over several threads, several commits of one, is answered entry by entry",
   rules: ["P6", "port"],
   async run({ open }) {
@@ -286,6 +297,7 @@ const batchReportsEachEntry: ConformanceCase = {
 };
 
 const wideBatch: ConformanceCase = {
+  description: "accepts concurrent batches that list many threads in any order",
   name: "batches of many threads, in any order and from several clients at once, all go through",
   rules: ["P6", "P18"],
   async run({ open }) {

@@ -7,6 +7,7 @@ import { freshId } from "../fixtures.ts";
 const bytes = (text: string) => new TextEncoder().encode(text);
 
 const compareAndSet: ConformanceCase = {
+  description: "updates a document only from its expected version",
   name: "a document changes from the version that its writer has read, and from no other",
   rules: ["P11"],
   async run({ open }) {
@@ -36,6 +37,7 @@ const compareAndSet: ConformanceCase = {
 };
 
 const putIsIdempotent: ConformanceCase = {
+  description: "a document write retried with the same version is idempotent",
   name: "a document written again under the same version is the same write",
   rules: ["P7"],
   async run({ open }) {
@@ -52,6 +54,7 @@ const putIsIdempotent: ConformanceCase = {
 };
 
 const concurrentUpdatesAreNotLost: ConformanceCase = {
+  description: "loses no concurrent updates to a document",
   name: "changes of one document by several clients at once: none is lost",
   rules: ["P11"],
   async run({ open }) {
@@ -79,6 +82,7 @@ const concurrentUpdatesAreNotLost: ConformanceCase = {
 };
 
 const listsByPrefix: ConformanceCase = {
+  description: "lists documents by prefix in key order, with pagination",
   name: "documents are listed by their first word, in the order of their keys, in pages",
   rules: ["port"],
   async run({ open }) {
@@ -111,6 +115,7 @@ const listsByPrefix: ConformanceCase = {
 };
 
 const validatesKeyAndSize: ConformanceCase = {
+  description: "rejects an invalid document key or size and names the field",
   name: "a document's key and size are bounded, with an error that names the field",
   rules: ["port"],
   async run({ open }) {

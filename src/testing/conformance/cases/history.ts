@@ -87,6 +87,7 @@ async function seedHistory(saver: Saver, given: Partial<RunSpec> = {}): Promise<
 }
 
 const pruneKeepsReferencedValues: ConformanceCase = {
+  description: "prune keeps the newest checkpoints and the values they reference, and the thread can continue",
   name: "prune keeps the newest checkpoints whole, whatever older commits they are made of, and the thread goes on",
   rules: ["P2", "port"],
   async run({ open }) {
@@ -120,6 +121,7 @@ const pruneKeepsReferencedValues: ConformanceCase = {
 };
 
 const prunesByAge: ConformanceCase = {
+  description: "prune by age keeps recent checkpoints and always the latest one",
   name: "prune by age leaves what is younger, and at least the newest of what is older",
   rules: ["port"],
   async run({ open }) {
@@ -144,6 +146,7 @@ const prunesByAge: ConformanceCase = {
 };
 
 const prunesSubgraphsWithParent: ConformanceCase = {
+  description: "prune removes subgraph checkpoints with their parent, but keeps a persistent subgraph's state",
   name: "prune takes what a called graph left with the checkpoint that it was called from, and keeps a graph's one line",
   rules: ["port"],
   async run({ open }) {
@@ -165,6 +168,7 @@ const prunesSubgraphsWithParent: ConformanceCase = {
 };
 
 const pruneChecksHead: ConformanceCase = {
+  description: "prune removes nothing if the thread has moved past the given head",
   name: "prune takes nothing where a checkpoint has come since the head that it is given",
   rules: ["port"],
   async run({ open }) {
@@ -186,6 +190,7 @@ const pruneChecksHead: ConformanceCase = {
 };
 
 const busyThreadIsProtected: ConformanceCase = {
+  description: "does not prune, delete or expire a thread with an unfinished run",
   name: "nothing is pruned, deleted or expired of a thread with a run that is not over",
   rules: ["P2", "P3"],
   async run({ open }) {
@@ -209,6 +214,7 @@ const busyThreadIsProtected: ConformanceCase = {
 };
 
 const deleteRunKeepsCurrentState: ConformanceCase = {
+  description: "deleting a run removes its record and the checkpoints that the thread no longer needs",
   name: "deleting a run takes its record and its checkpoints, but for those that the thread stands on",
   rules: ["P2", "port"],
   async run({ open }) {
@@ -248,6 +254,7 @@ async function runCheckpointIds(saver: Saver, threadId: string, runId: string, b
 }
 
 const listsRawCommits: ConformanceCase = {
+  description: "lists commits oldest first with pagination, including values retained by a prune",
   name: "commits come as they were written, oldest first and page by page, with what a prune has left of some",
   rules: ["port"],
   async run({ open }) {
@@ -311,6 +318,7 @@ const listsRawCommits: ConformanceCase = {
 };
 
 const listsThreads: ConformanceCase = {
+  description: "lists threads that have commits by ID, with pagination",
   name: "threads with commits are listed by id, page by page",
   rules: ["port"],
   async run({ open }) {
@@ -332,6 +340,7 @@ const listsThreads: ConformanceCase = {
 };
 
 const expiresByLastUse: ConformanceCase = {
+  description: "expires threads by their last use or touch, and keeps their epochs",
   name: "threads expire by when they were last used, are kept by a touch, and leave their epochs behind",
   rules: ["P2", "port"],
   async run({ open }) {
@@ -373,6 +382,7 @@ const expiresByLastUse: ConformanceCase = {
 };
 
 const recreatedThreadKeepsLastUse: ConformanceCase = {
+  description: "a recreated thread keeps its last-used time even if the clock went back",
   name: "a deleted thread that is admitted to anew counts as used when it was used last, whatever a clock says now",
   rules: ["P2", "port"],
   async run({ open }) {

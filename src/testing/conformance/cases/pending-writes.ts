@@ -5,6 +5,7 @@ import type { ConformanceCase } from "../conformance-case.ts";
 import { admitAndClaim, bytes, commitStep, dumpThread, nextCommit, takeOverRun, taskWrites } from "../fixtures.ts";
 
 const returnsWritesInOrder: ConformanceCase = {
+  description: "orders pending writes by path, task ID and kind, comparing code points",
   name: "writes come back ordered by path, task id and kind, by code point, however they were stored",
   rules: ["P10"],
   async run({ open }) {
@@ -56,6 +57,7 @@ const returnsWritesInOrder: ConformanceCase = {
 };
 
 const writesSurviveCrash: ConformanceCase = {
+  description: "the next owner sees the task writes after a crash before the checkpoint",
   name: "a crash between task writes and checkpoint: the writes are there for the next claim, the checkpoint is not",
   rules: ["P8", "P10"],
   async run({ open }) {
@@ -82,6 +84,7 @@ const writesSurviveCrash: ConformanceCase = {
 };
 
 const laterWriteReplacesEarlier: ConformanceCase = {
+  description: "keeps only the latest write for each checkpoint, task and kind",
   name: "a task has one write of each kind for a checkpoint: a later one replaces it, issued again it changes nothing",
   rules: ["P7", "P10"],
   async run({ open }) {
@@ -104,6 +107,7 @@ const laterWriteReplacesEarlier: ConformanceCase = {
 };
 
 const writesAreScopedToCheckpoint: ConformanceCase = {
+  description: "scopes pending writes to their checkpoint, namespace and thread",
   name: "writes belong to one checkpoint, one namespace and one thread",
   rules: ["P10"],
   async run({ open }) {
@@ -126,6 +130,7 @@ const writesAreScopedToCheckpoint: ConformanceCase = {
 };
 
 const batchReportsEachEntry: ConformanceCase = {
+  description: "applies each entry in a batch of task writes atomically, with its own result",
   name: "a batch of task writes is answered entry by entry: all of an entry's writes or none",
   rules: ["P10", "port"],
   async run({ open }) {
@@ -167,6 +172,7 @@ const batchReportsEachEntry: ConformanceCase = {
 };
 
 const subgraphIds: ConformanceCase = {
+  description: "a new owner finds a subgraph's checkpoint and writes by their deterministic IDs",
   name: "a second owner finds a subgraph's checkpoint and writes under the ids that it computes itself",
   rules: ["P10"],
   async run({ open }) {

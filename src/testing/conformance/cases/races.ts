@@ -26,6 +26,7 @@ function claimRounds(rounds = raceRounds): number {
 }
 
 const twoWriters: ConformanceCase = {
+  description: "stores exactly one winner in each race between two writers",
   name: "two writers on one thread: each round has exactly one winner, and only winners are in the store",
   rules: ["P6"],
   async run({ open, raceRounds: rounds = raceRounds }) {
@@ -52,6 +53,7 @@ const twoWriters: ConformanceCase = {
 };
 
 const oldAndNewOwner: ConformanceCase = {
+  description: "the current owner wins every race against a stale owner",
   name: "a zombie and the owner on one thread: each round the owner wins, and only its commits are in the store",
   rules: ["P2", "P6"],
   async run({ open, raceRounds: rounds = raceRounds }) {
@@ -75,6 +77,7 @@ const oldAndNewOwner: ConformanceCase = {
 };
 
 const commitAgainstClaim: ConformanceCase = {
+  description: "a commit that races with a claim is either visible to it or FencedOut",
   name: "a commit that races with a newer claim is either in the head that the claim saw, or FencedOut",
   rules: ["P6", "P8", "P17"],
   async run({ open, raceRounds: rounds }) {
@@ -99,6 +102,7 @@ const commitAgainstClaim: ConformanceCase = {
 };
 
 const writesAgainstClaim: ConformanceCase = {
+  description: "task writes that race with a claim are either visible to it or FencedOut and not stored",
   name: "task writes that race with a newer claim are there when the claimer reads, or FencedOut and never there",
   rules: ["P10", "P17"],
   async run({ open, raceRounds: rounds }) {
@@ -134,6 +138,7 @@ const writesAgainstClaim: ConformanceCase = {
 };
 
 const finishAgainstCancel: ConformanceCase = {
+  description: "exactly one of a concurrent final commit and cancellation ends the run",
   name: "a finish that races with a cancel by a coordinator: exactly one ends the run",
   rules: ["P9", "P11"],
   async run({ open, raceRounds: rounds }) {
@@ -156,6 +161,7 @@ const finishAgainstCancel: ConformanceCase = {
 };
 
 const claimAgainstHandOff: ConformanceCase = {
+  description: "exactly one of a concurrent claim and hand-off succeeds",
   name: "a claim that races with the hand-off of its attempt: exactly one goes through",
   rules: ["P1", "P11"],
   async run({ open, raceRounds: rounds }) {
@@ -176,6 +182,7 @@ const claimAgainstHandOff: ConformanceCase = {
 };
 
 const admissionAgainstDeletion: ConformanceCase = {
+  description: "an admission that races with its thread's deletion is either stored in full or rejected",
   name: "a run admitted while its thread is deleted is there whole, or was never accepted",
   rules: ["P2", "P12", "P13"],
   async run({ open, raceRounds: rounds }) {

@@ -17,6 +17,7 @@ import {
 } from "../fixtures.ts";
 
 const admittedRunIsDurable: ConformanceCase = {
+  description: "every client finds an acknowledged run, by ID and in the queue",
   name: "an admitted run is durable whole before it is acknowledged: any client finds it, by id and in the queue",
   rules: ["P12"],
   async run({ open }) {
@@ -62,6 +63,7 @@ const admittedRunIsDurable: ConformanceCase = {
 };
 
 const rejectsRunOutsideRegion: ConformanceCase = {
+  description: "rejects a run whose residency rule excludes the store's region, and stores nothing",
   name: "a run whose rule leaves the store's region out is refused by the store's own tag, and leaves nothing",
   rules: ["P26"],
   async run({ open }) {
@@ -78,6 +80,7 @@ const rejectsRunOutsideRegion: ConformanceCase = {
 };
 
 const admissionIsIdempotent: ConformanceCase = {
+  description: "a duplicate run ID returns the existing run, or AlreadyExists if the input differs",
   name: "the same runId with the same input is the run that is there, whatever became of it; other input is AlreadyExists",
   rules: ["P12"],
   async run({ open }) {
@@ -99,6 +102,7 @@ const admissionIsIdempotent: ConformanceCase = {
 };
 
 const concurrentDuplicatesCreateOneRun: ConformanceCase = {
+  description: "concurrent admissions of one run ID create one run with one ticket",
   name: "the same runId admitted by several clients at once is one run with one ticket",
   rules: ["P12"],
   async run({ open }) {
@@ -117,6 +121,7 @@ const concurrentDuplicatesCreateOneRun: ConformanceCase = {
 };
 
 const rejectsBusyThread: ConformanceCase = {
+  description: "whenBusy reject fails with ThreadBusy on a busy thread and stores nothing",
   name: "reject: a thread with a run that is not finished is ThreadBusy, and nothing is stored",
   rules: ["P3", "P12"],
   async run({ open }) {
@@ -136,6 +141,7 @@ const rejectsBusyThread: ConformanceCase = {
 };
 
 const concurrentRejectAdmitsOne: ConformanceCase = {
+  description: "exactly one concurrent admission with whenBusy reject gets the thread",
   name: "reject by several clients at once: exactly one gets the thread",
   rules: ["P3", "P12"],
   async run({ open }) {
@@ -154,6 +160,7 @@ const concurrentRejectAdmitsOne: ConformanceCase = {
 };
 
 const activatesInTicketOrder: ConformanceCase = {
+  description: "activates a thread's queued runs one at a time in ticket order",
   name: "enqueue: runs of a thread become active one by one, in the order of their tickets",
   rules: ["P12", "P13"],
   async run({ open }) {
@@ -188,6 +195,7 @@ function versionsAfter(commits: number): Record<string, number> {
 }
 
 const concurrentEnqueueGetsUniqueTickets: ConformanceCase = {
+  description: "concurrently enqueued runs get distinct tickets, and one is active",
   name: "runs enqueued on one thread by several clients at once: each gets a ticket of its own, one is active",
   rules: ["P12"],
   async run({ open }) {
@@ -212,6 +220,7 @@ const concurrentEnqueueGetsUniqueTickets: ConformanceCase = {
 };
 
 const admissionDuringFinishActivates: ConformanceCase = {
+  description: "a run admitted while another finishes always becomes active",
   name: "a run admitted while another finishes is never left behind: it is active, or it becomes so",
   rules: ["P9", "P12"],
   async run({ open }) {
@@ -234,6 +243,7 @@ const admissionDuringFinishActivates: ConformanceCase = {
 };
 
 const admitsAndClaimsTogether: ConformanceCase = {
+  description: "an admission with a claimer claims idempotently, or queues if the thread is busy",
   name: "a run admitted for its claimer is as if claimed after: once, however often it is said; behind another run it waits",
   rules: ["P1", "P7", "P12"],
   async run({ open }) {
@@ -272,6 +282,7 @@ const admitsAndClaimsTogether: ConformanceCase = {
 };
 
 const concurrentClaimersGetOneClaim: ConformanceCase = {
+  description: "of concurrent admissions with claimers, only the active run can get a claim",
   name: "runs admitted for their claimers on one thread at once: one holds it at most, and only the active one",
   rules: ["P1", "P3", "P12"],
   async run({ open }) {

@@ -20,6 +20,7 @@ import {
 } from "../fixtures.ts";
 
 const finishIsAtomic: ConformanceCase = {
+  description: "the final commit atomically stores the outcome and activates the next queued run",
   name: "the last commit carries status, outcome and release in one step, and the next queued run becomes active",
   rules: ["P9"],
   async run({ open }) {
@@ -50,6 +51,7 @@ const finishIsAtomic: ConformanceCase = {
 };
 
 const finishInvalidatesFence: ConformanceCase = {
+  description: "rejects writes with a finished run's fence",
   name: "after a finish the fence is out: nothing more is written under it",
   rules: ["P9"],
   async run({ open }) {
@@ -68,6 +70,7 @@ const finishInvalidatesFence: ConformanceCase = {
 };
 
 const finishIsIdempotent: ConformanceCase = {
+  description: "a final commit retried after a lost response is idempotent",
   name: "a finishing commit whose answer was lost, issued again, is a success and ends nothing twice",
   rules: ["P7", "P9"],
   async run({ open }) {
@@ -91,6 +94,7 @@ const finishIsIdempotent: ConformanceCase = {
 };
 
 const withoutCheckpoint: ConformanceCase = {
+  description: "a commit without a checkpoint can end the run and advances the head",
   name: "a commit may end the run without a checkpoint: the head moves, the checkpoints stay",
   rules: ["P9"],
   async run({ open }) {
@@ -122,6 +126,7 @@ const withoutCheckpoint: ConformanceCase = {
 };
 
 const everyStatus: ConformanceCase = {
+  description: "a run's succeeded, interrupted, failed or cancelled status is final",
   name: "a run ends as succeeded, interrupted, failed or cancelled, and stays so",
   rules: ["P9", "P11"],
   async run({ open }) {
@@ -144,6 +149,7 @@ const everyStatus: ConformanceCase = {
 };
 
 const cancelAndFinishAreExclusive: ConformanceCase = {
+  description: "a cancellation either precedes the final commit or finds the run finished",
   name: "a cancel finds the run done, or comes before its finish: never both",
   rules: ["P9"],
   async run({ open }) {
@@ -162,6 +168,7 @@ const cancelAndFinishAreExclusive: ConformanceCase = {
 };
 
 const finishesAfterRecordUpdates: ConformanceCase = {
+  description: "a worker can finish its run after a cancellation request or adoption",
   name: "updates of the record under a live claim (cancel asked for, adopted) do not stop its worker from finishing",
   rules: ["P9", "P11"],
   async run({ open }) {
@@ -180,6 +187,7 @@ const finishesAfterRecordUpdates: ConformanceCase = {
 };
 
 const finishBeforeTakeover: ConformanceCase = {
+  description: "the old owner can finish after a hand-off, which makes the next claim stale",
   name: "after a hand-off the old claim holds until the new one is made: it may still finish, and the new is then stale",
   rules: ["P1", "P9"],
   async run({ open }) {
@@ -194,6 +202,7 @@ const finishBeforeTakeover: ConformanceCase = {
 };
 
 const cannotFinishOtherRuns: ConformanceCase = {
+  description: "a commit can finish only its thread's active run",
   name: "a commit ends no run but the one that holds its thread",
   rules: ["P9", "P11"],
   async run({ open }) {

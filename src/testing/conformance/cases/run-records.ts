@@ -24,6 +24,7 @@ import {
 } from "../fixtures.ts";
 
 const compareAndSet: ConformanceCase = {
+  description: "rejects an update based on a stale revision as Conflict",
   name: "a change decided on an old read is a Conflict, and changes nothing",
   rules: ["P11"],
   async run({ open }) {
@@ -43,6 +44,7 @@ const compareAndSet: ConformanceCase = {
 };
 
 const staleHandOffConflicts: ConformanceCase = {
+  description: "rejects a hand-off as Conflict if the run was claimed since it was read",
   name: "a hand-off decided before a claim is a Conflict after it",
   rules: ["P11"],
   async run({ open }) {
@@ -56,6 +58,7 @@ const staleHandOffConflicts: ConformanceCase = {
 };
 
 const concurrentUpdatesHaveOneWinner: ConformanceCase = {
+  description: "accepts one concurrent update per revision",
   name: "changes by several clients at once: one goes through for each revision",
   rules: ["P11"],
   async run({ open }) {
@@ -78,6 +81,7 @@ const concurrentUpdatesHaveOneWinner: ConformanceCase = {
 };
 
 const stateRoundTrips: ConformanceCase = {
+  description: "round-trips a run's state, including its history and error",
   name: "a state comes back as it was written, its history and its error included",
   rules: ["P11", "port"],
   async run({ open }) {
@@ -110,6 +114,7 @@ const stateRoundTrips: ConformanceCase = {
 };
 
 const terminalStateIsFinal: ConformanceCase = {
+  description: "rejects updates, claims and writes for a run in a terminal state",
   name: "a terminal state absorbs: no change by a coordinator, no claim, no write",
   rules: ["P11"],
   async run({ open }) {
@@ -129,6 +134,7 @@ const terminalStateIsFinal: ConformanceCase = {
 };
 
 const endedByCoordinator: ConformanceCase = {
+  description: "ending a run by update raises the epoch, fences out its owner and activates the next run",
   name: "a run ended by its coordinator: the epoch rises, the live fence is out, the next queued run is active",
   rules: ["P2", "P9", "P11"],
   async run({ open }) {
@@ -164,6 +170,7 @@ const endedByCoordinator: ConformanceCase = {
 };
 
 const repeatedCommitAfterEnd: ConformanceCase = {
+  description: "a commit retried after a coordinator ended its run is FencedOut",
   name: "a commit issued again after its run was ended from outside is FencedOut, and the end stands",
   rules: ["P7", "P11"],
   async run({ open }) {
@@ -178,6 +185,7 @@ const repeatedCommitAfterEnd: ConformanceCase = {
 };
 
 const skipsCancelledQueuedRun: ConformanceCase = {
+  description: "skips a queued run that was ended, without affecting the active run",
   name: "a queued run behind the active one can be ended: the active one goes on, and the ended one is passed over",
   rules: ["P9", "P11"],
   async run({ open }) {
@@ -200,6 +208,7 @@ const skipsCancelledQueuedRun: ConformanceCase = {
 };
 
 const adoptedUnderClaim: ConformanceCase = {
+  description: "updates that do not end a run keep its claim valid",
   name: "changes that do not end a run leave its claim in force",
   rules: ["P11"],
   async run({ open }) {
@@ -214,6 +223,7 @@ const adoptedUnderClaim: ConformanceCase = {
 };
 
 const queries: ConformanceCase = {
+  description: "lists runs by status, thread and coordinator in code point order, with pagination",
   name: "runs are listed by status, thread and coordinator, in code-point order of their ids, page by page",
   rules: ["P11", "P12"],
   async run({ open }) {
@@ -257,6 +267,7 @@ const queries: ConformanceCase = {
 };
 
 const limits: ConformanceCase = {
+  description: "rejects a list limit that is not an integer from 1 to 1,000",
   name: "a limit of runs or checkpoints is a whole number from 1 to 1,000, and the error names it",
   rules: ["port"],
   async run({ open }) {

@@ -20,6 +20,7 @@ import {
 } from "../fixtures.ts";
 
 const setupIsIdempotent: ConformanceCase = {
+  description: "setup is idempotent and safe to call concurrently",
   name: "setup may be called by many clients at once, any number of times, and keeps what is there",
   rules: ["port"],
   async run({ open }) {
@@ -39,6 +40,7 @@ const setupIsIdempotent: ConformanceCase = {
 };
 
 const identity: ConformanceCase = {
+  description: "all clients see the same store identity, which differs between stores",
   name: "a store has one identity for all its clients, and another store another",
   rules: ["port"],
   async run({ open }) {
@@ -58,6 +60,7 @@ const identity: ConformanceCase = {
 };
 
 const dataSurvivesClose: ConformanceCase = {
+  description: "keeps data after all clients close, and close is idempotent",
   name: "everything is there after all clients were closed, and a second close does no harm",
   rules: ["P12", "port"],
   async run({ open }) {
@@ -82,6 +85,7 @@ const dataSurvivesClose: ConformanceCase = {
 };
 
 const storesAreIsolated: ConformanceCase = {
+  description: "isolates stores from each other",
   name: "two stores share nothing",
   rules: ["port"],
   async run({ open }) {
@@ -99,6 +103,7 @@ const storesAreIsolated: ConformanceCase = {
 };
 
 const members: ConformanceCase = {
+  description: "counts a member's heartbeats from one, for all clients, until it is removed",
   name: "a member's beat counts up from one, for all clients to see, until the member is removed",
   rules: ["P4", "P11"],
   async run({ open }) {
@@ -129,6 +134,7 @@ const members: ConformanceCase = {
 };
 
 const evictsStalestMember: ConformanceCase = {
+  description: "evicts the member with the oldest heartbeat at the member limit",
   name: "a store keeps a bounded number of members: a new one beyond it takes the place of the one silent for longest",
   rules: ["P4", "port"],
   async run({ open }) {
@@ -144,6 +150,7 @@ const evictsStalestMember: ConformanceCase = {
 };
 
 const rejectsIdsOfOtherZones: ConformanceCase = {
+  description: "every method rejects IDs outside the store's zone and stores nothing",
   name: "ids of another zone, or of none, are refused by every method, and make nothing",
   rules: ["P26"],
   async run({ open }) {
@@ -201,6 +208,7 @@ function assertAllRejected(
 }
 
 const badIds: ConformanceCase = {
+  description: "rejects malformed IDs as InvalidArgument",
   name: "ids that no store could keep apart are InvalidArgument",
   rules: ["P26", "port"],
   async run({ open }) {
@@ -224,6 +232,7 @@ const badIds: ConformanceCase = {
 };
 
 const longIds: ConformanceCase = {
+  description: "keeps long IDs with a common prefix distinct and lists them in order",
   name: "long ids that begin alike stay apart, and are listed in their order, page by page",
   rules: ["port"],
   async run({ open }) {

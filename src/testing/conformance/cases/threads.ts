@@ -18,6 +18,7 @@ import {
 } from "../fixtures.ts";
 
 const missingDataReadsAsEmpty: ConformanceCase = {
+  description: "reads of missing data return undefined or an empty list and create nothing",
   name: "reads of what is not there are undefined or empty, and make nothing",
   rules: ["port", "P24"],
   async run({ open }) {
@@ -41,6 +42,7 @@ const missingDataReadsAsEmpty: ConformanceCase = {
 };
 
 const readsNeverClaim: ConformanceCase = {
+  description: "concurrent reads do not affect a writer's claim",
   name: "reads beside a writer never disturb its claim",
   rules: ["P24"],
   async run({ open }) {
@@ -56,6 +58,7 @@ const readsNeverClaim: ConformanceCase = {
 };
 
 const listing: ConformanceCase = {
+  description: "lists a namespace's checkpoints newest first, with pagination",
   name: "checkpoints are listed by namespace, newest commit first, page by page before a named one",
   rules: ["P8"],
   async run({ open }) {
@@ -102,6 +105,7 @@ const listing: ConformanceCase = {
 };
 
 const deletesOnlyOneThread: ConformanceCase = {
+  description: "deleting a thread removes only its own data and finished runs",
   name: "deleting a thread removes its data and its ended runs, and those of no other thread",
   rules: ["P2"],
   async run({ open }) {
@@ -133,6 +137,7 @@ const deletesOnlyOneThread: ConformanceCase = {
 };
 
 const deleteBusy: ConformanceCase = {
+  description: "rejects deleting a thread with an unfinished run",
   name: "a thread with a run that is not finished cannot be deleted",
   rules: ["P2", "P3"],
   async run({ open }) {
@@ -159,6 +164,7 @@ const deleteBusy: ConformanceCase = {
 };
 
 const deleteWithRun: ConformanceCase = {
+  description: "deletes a thread together with the given run if that is its only unfinished one",
   name: "a thread is deleted together with the run that is named, where that is its only live one",
   rules: ["P2", "P3"],
   async run({ open }) {
@@ -184,6 +190,7 @@ const deleteWithRun: ConformanceCase = {
 };
 
 const tombstone: ConformanceCase = {
+  description: "a recreated thread starts empty and fences out owners from before its deletion",
   name: "a deleted thread leaves its epoch behind: made anew, it fences out what is older, and starts from nothing",
   rules: ["P2"],
   async run({ open }) {
@@ -215,6 +222,7 @@ const tombstone: ConformanceCase = {
 };
 
 const runIdsAreReusableAfterDelete: ConformanceCase = {
+  description: "deleting a thread frees its run IDs",
   name: "after a deletion the run ids of the thread may be used again",
   rules: ["P12"],
   async run({ open }) {

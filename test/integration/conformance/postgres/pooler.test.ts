@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { isConnectionError } from "../../../../adapters/postgres/errors.ts";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { admitRun, bytes, requireRun } from "../../../../src/testing/conformance/fixtures.ts";
-import { saverCases, title } from "../../../../src/testing/mod.ts";
+import { displayTitle, saverCases } from "../../../../src/testing/mod.ts";
 import { type PgBouncer, startPgBouncer } from "../../../support/pgbouncer.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { sampled } from "../../../support/seed.ts";
@@ -23,7 +23,7 @@ beforeAll(async () => {
 });
 afterAll(() => pooler?.[Symbol.asyncDispose]());
 
-test.each(sampled(saverCases, Math.ceil(saverCases.length / 3)).map((one) => [title(one), one] as const))(
+test.each(sampled(saverCases, Math.ceil(saverCases.length / 3)).map((one) => [displayTitle(one), one] as const))(
   "through PgBouncer: %s",
   async (_, one) => {
     await using stack = new AsyncDisposableStack();
