@@ -79,18 +79,23 @@ export class PostgresStore {
   async identity(connectionRetries: number = probeTries): Promise<StoreIdentity> {
     const found = await this.#read(connectionRetries);
     const { schema, zone, region } = this.#options;
-    if (!found) throw mismatch(schema, "is not set up: call setup() once");
+    if (!found) throw mismatch(schema, "is not set up: call setup() once", { reason: "not-set-up" });
     if (found.format > format)
       throw mismatch(
         schema,
         `has format ${found.format}, but this version supports up to ${format}. Upgrade agentmatic.`,
+        { reason: "newer-format", format: found.format },
       );
     if (found.format < format) {
       const problem = `has the older format ${found.format}. To migrate it to format ${format}, call setup() once.`;
-      throw mismatch(schema, problem);
+      throw mismatch(schema, problem, { reason: "older-format", format: found.format });
     }
     if (zone !== undefined && zone !== found.zone) {
-      throw mismatch(schema, `belongs to zone "${found.zone}", not zone "${zone}". Check the URL and the zone option.`);
+      throw mismatch(
+        schema,
+        `belongs to zone "${found.zone}", not zone "${zone}". Check the URL and the zone option.`,
+        { field: "zone", given: zone, stored: found.zone },
+      );
     }
     checkStoredRegion(`Postgres schema ${schema}`, found.region, region);
     this.#id = found.id;
@@ -169,13 +174,14 @@ export class PostgresStore {
     } = nameRow(identityFields, row);
     if (this.#id !== undefined && id !== this.#id) {
       const text = `The Postgres schema "${schema}" is not the store that this process first connected to. If it was replaced on purpose, restart the process.`;
-      throw new AgentmaticError("Unavailable", text);
+      throw new AgentmaticError("Unavailable", text, { details: { reason: "store-replaced" } });
     }
     // With "off", a server crash can lose acknowledged commits.
     if (synchronousCommit === "off")
       throw mismatch(
         schema,
         "is on a server with synchronous_commit = off, which can lose commits. Turn it on for this role.",
+        { setting: "synchronous_commit" },
       );
     // The driver parses only hex `bytea` output, and batch arrays contain nulls.
     const unsupported =
@@ -198,6 +204,6 @@ function isMissing(error: unknown): boolean {
   return AgentmaticError.is(error) && ["42P01", "3F000"].includes(String(error.details.sqlstate));
 }
 
-function mismatch(schema: string, problem: string): AgentmaticError {
-  return new AgentmaticError("FailedPrecondition", `the Postgres schema "${schema}" ${problem}`);
+function mismatch(schema: string, problem: string, details: AgentmaticError["details"] = {}): AgentmaticError {
+  return new AgentmaticError("FailedPrecondition", `the Postgres schema "${schema}" ${problem}`, { details });
 }

@@ -68,7 +68,7 @@ function checkRole(info: ServerFields, durability: Durability, logger: Logger): 
     const advice = 'use the URL of the primary, or accept the risk with durability: "none"';
     throw new AgentmaticError("FailedPrecondition", `${setting}: ${text}; ${advice}`, { details: { setting } });
   }
-  logger.log("warn", text, { store: "redis" });
+  logger.log("warn", text, { store: "redis", setting: "replica-read-only" });
 }
 
 /**

@@ -98,13 +98,20 @@ export class RedisStore {
   async identity(maxRetries: number = probeRetries): Promise<StoreIdentity> {
     const { client, zone, region } = this.#options;
     const [stored, id, storedZone, storedRegion] = await this.#read(maxRetries);
-    if (!stored) throw this.#mismatch("is not set up: call setup() once");
+    if (!stored) throw this.#mismatch("is not set up: call setup() once", { reason: "not-set-up" });
     const found = { id: id ?? "", zone: storedZone ?? "", region: storedRegion ?? "", format: Number(stored) };
     if (!(found.format <= format)) {
-      throw this.#mismatch(`has format ${stored}, but this version supports up to ${format}. Upgrade agentmatic.`);
+      throw this.#mismatch(`has format ${stored}, but this version supports up to ${format}. Upgrade agentmatic.`, {
+        reason: "newer-format",
+        format: found.format,
+      });
     }
     if (zone !== undefined && zone !== found.zone) {
-      throw this.#mismatch(`belongs to zone "${found.zone}", not zone "${zone}". Check the URL and the zone option.`);
+      throw this.#mismatch(`belongs to zone "${found.zone}", not zone "${zone}". Check the URL and the zone option.`, {
+        field: "zone",
+        given: zone,
+        stored: found.zone,
+      });
     }
     checkStoredRegion(`Redis prefix ${this.#options.prefix}`, found.region, region);
     // Decide only once: if the format is later raised from 1, a tip written earlier may have outlived its fence.
@@ -143,7 +150,9 @@ export class RedisStore {
     const reply = await this.client.run(readIdentity, this.keys.meta, [], { maxRetries });
     if (typeof reply === "string") {
       const text = `the user may not call ${reply}, so scripts could fail halfway. Grant these commands with ACL SETUSER.`;
-      throw new AgentmaticError("PermissionDenied", `the Redis store "${this.#options.prefix}": ${text}`);
+      throw new AgentmaticError("PermissionDenied", `the Redis store "${this.#options.prefix}": ${text}`, {
+        details: { commands: reply },
+      });
     }
     const found = reply as readonly (string | null)[];
     this.#verifyId(found[1]);
@@ -156,10 +165,14 @@ export class RedisStore {
     // back.
     this.#cachedIdentity = undefined;
     const problem = "was wiped or replaced after this process connected. If that was intended, restart the process.";
-    throw new AgentmaticError("Unavailable", `the Redis store "${this.#options.prefix}" ${problem}`);
+    throw new AgentmaticError("Unavailable", `the Redis store "${this.#options.prefix}" ${problem}`, {
+      details: { reason: "store-replaced" },
+    });
   }
 
-  #mismatch(problem: string): AgentmaticError {
-    return new AgentmaticError("FailedPrecondition", `the Redis store "${this.#options.prefix}" ${problem}`);
+  #mismatch(problem: string, details: AgentmaticError["details"]): AgentmaticError {
+    return new AgentmaticError("FailedPrecondition", `the Redis store "${this.#options.prefix}" ${problem}`, {
+      details,
+    });
   }
 }

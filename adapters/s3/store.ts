@@ -91,11 +91,12 @@ export class S3Store {
   async identity(): Promise<StoreIdentity> {
     const { name, zone, region } = this.#options;
     const found = await this.#read();
-    if (!found) throw mismatch(name, "is not set up: call setup() once");
+    if (!found) throw mismatch(name, "is not set up: call setup() once", { reason: "not-set-up" });
     if (found.format > format)
       throw mismatch(
         name,
         `has format ${found.format}, but this version supports up to ${format}. Upgrade agentmatic.`,
+        { reason: "newer-format", format: found.format },
       );
     if (zone !== undefined && zone !== found.zone) {
       const text = `zone: this process is configured for "${zone}", but ${name} belongs to "${found.zone}". Check the bucket and the zone option.`;
@@ -167,6 +168,6 @@ export class S3Store {
   }
 }
 
-function mismatch(name: string, problem: string): AgentmaticError {
-  return new AgentmaticError("FailedPrecondition", `${name}: ${problem}`);
+function mismatch(name: string, problem: string, details: AgentmaticError["details"]): AgentmaticError {
+  return new AgentmaticError("FailedPrecondition", `${name}: ${problem}`, { details });
 }

@@ -18,12 +18,16 @@ type Retry = <T>(body: () => T) => Promise<Awaited<T>>;
 /** Throws `FailedPrecondition` if the file is not set up or has a different format. */
 export function readIdentity(session: SqliteSession, path: string): StoreIdentity {
   const meta = readMeta(session);
-  if (!meta) throw new AgentmaticError("FailedPrecondition", `SQLite ${path}: is not set up; run setup() on the saver`);
+  if (!meta)
+    throw new AgentmaticError("FailedPrecondition", `SQLite ${path}: is not set up; run setup() on the saver`, {
+      details: { reason: "not-set-up" },
+    });
   const stored = Number(meta.get("format"));
   if (stored < format) {
     throw new AgentmaticError(
       "FailedPrecondition",
       `SQLite ${path}: has the old format ${stored}; run setup() on the saver`,
+      { details: { reason: "older-format", format: stored } },
     );
   }
   checkFormat(path, stored);
@@ -118,6 +122,7 @@ function checkFormat(path: string, stored: number): void {
     throw new AgentmaticError(
       "FailedPrecondition",
       `SQLite ${path}: has format ${stored}, but this version supports up to ${format}. Upgrade to a newer version of agentmatic.`,
+      { details: { reason: "newer-format", format: stored } },
     );
   }
 }

@@ -339,5 +339,7 @@ function serverLimits(timeoutMs: number): Record<string, number> {
 }
 
 function closed(): AgentmaticError {
-  return new AgentmaticError("FailedPrecondition", "The Postgres saver is closed. Create a new one.");
+  return new AgentmaticError("FailedPrecondition", "The Postgres saver is closed. Create a new one.", {
+    details: { reason: "closed" },
+  });
 }

@@ -49,6 +49,7 @@ export async function deleteThread(store: PostgresStore, threadId: string, withR
 export function beingDeleted(threadId: string): AgentmaticError {
   return new AgentmaticError("Unavailable", `Thread ${threadId} is being deleted. Retry shortly.`, {
     retryAfterMs: pollMs,
+    details: { reason: "being-deleted" },
   });
 }
 

@@ -26,10 +26,14 @@ export async function probeConditionalWrites(client: BucketClient, key: string, 
   try {
     const bareEtags = await probeSequentially(client, key, storeName);
     if ((await countRaceWinners(client, newKey, bareEtags)) > 1) {
-      throw unsupportedError(storeName, "it accepts several concurrent writes with If-None-Match: *");
+      throw unsupportedError(
+        storeName,
+        "it accepts several concurrent writes with If-None-Match: *",
+        "if-none-match-not-atomic",
+      );
     }
     if ((await countRaceWinners(client, () => key, bareEtags)) > 1) {
-      throw unsupportedError(storeName, "it accepts several concurrent writes with If-Match");
+      throw unsupportedError(storeName, "it accepts several concurrent writes with If-Match", "if-match-not-atomic");
     }
     return bareEtags;
   } finally {
@@ -40,19 +44,31 @@ export async function probeConditionalWrites(client: BucketClient, key: string, 
 async function probeSequentially(client: BucketClient, key: string, storeName: string): Promise<boolean> {
   const first = await put(client, key, "first", "absent");
   if (first === undefined)
-    throw unsupportedError(storeName, "it rejects If-None-Match: * on a key that does not exist");
+    throw unsupportedError(
+      storeName,
+      "it rejects If-None-Match: * on a key that does not exist",
+      "if-none-match-rejected",
+    );
   if ((await put(client, key, "second", "absent")) !== undefined) {
-    throw unsupportedError(storeName, "it overwrites an object in spite of If-None-Match: *");
+    throw unsupportedError(storeName, "it overwrites an object in spite of If-None-Match: *", "if-none-match-ignored");
   }
   if ((await put(client, key, "third", { match: staleEtag })) !== undefined) {
-    throw unsupportedError(storeName, "it overwrites an object in spite of If-Match with another ETag");
+    throw unsupportedError(
+      storeName,
+      "it overwrites an object in spite of If-Match with another ETag",
+      "if-match-ignored",
+    );
   }
   if ((await put(client, key, "fourth", { match: first })) !== undefined) return false;
   if ((await put(client, key, "fifth", { match: staleEtag }, true)) !== undefined) {
-    throw unsupportedError(storeName, "it overwrites an object in spite of If-Match with another ETag");
+    throw unsupportedError(
+      storeName,
+      "it overwrites an object in spite of If-Match with another ETag",
+      "if-match-ignored",
+    );
   }
   if ((await put(client, key, "sixth", { match: first }, true)) !== undefined) return true;
-  throw unsupportedError(storeName, "it rejects If-Match with the object's own ETag");
+  throw unsupportedError(storeName, "it rejects If-Match with the object's own ETag", "if-match-rejected");
 }
 
 /**
@@ -113,7 +129,7 @@ async function put(
   return typeof fetched === "object" && decoder.decode(fetched.body) === body ? fetched.etag : undefined;
 }
 
-function unsupportedError(storeName: string, problem: string): AgentmaticError {
+function unsupportedError(storeName: string, problem: string, reason: string): AgentmaticError {
   const text = `${storeName}: the endpoint does not enforce conditional writes, so two workers could claim the same thread: ${problem}. Upgrade the server or use another store.`;
-  return new AgentmaticError("FailedPrecondition", text);
+  return new AgentmaticError("FailedPrecondition", text, { details: { reason } });
 }

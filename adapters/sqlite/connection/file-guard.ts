@@ -36,7 +36,7 @@ export class FileGuard {
     for (const [file, id] of this.#known) {
       if (id === undefined || idOf(file) === id) continue;
       const text = `SQLite ${this.#path}: ${file} was deleted or replaced while it was open. Restart the process.`;
-      throw new AgentmaticError("FailedPrecondition", text);
+      throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "store-replaced" } });
     }
     this.#lastCheckMs = nowMs;
   }
@@ -49,7 +49,7 @@ export class FileGuard {
 export function rejectHardLinks(path: string): void {
   if (countLinks(path) < 2) return;
   const text = `SQLite ${path}: the file has multiple hard links, which can corrupt the database. Remove the extra links.`;
-  throw new AgentmaticError("FailedPrecondition", text);
+  throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "hard-links" } });
 }
 
 /** Returns 0 if the path is not an accessible file. Opening it then reports the reason. */

@@ -17,7 +17,10 @@ describe("a peer's data directory", () => {
   it("is locked by one process at a time, and stale locks are replaced", async () => {
     const path = join(root, "locked");
     const first = await openDataDirectory(path, systemPorts);
-    await expect(openDataDirectory(path, systemPorts)).rejects.toThrow(/in use by process \d+/);
+    await expect(openDataDirectory(path, systemPorts)).rejects.toMatchObject({
+      code: "FailedPrecondition",
+      message: expect.stringContaining(String(process.pid)),
+    });
     await first.close();
     // Simulates the lock file left by a crash: its process has exited, or its PID was reused.
     for (const owner of [`999999999 5 ${hostname()} x`, `${process.pid} 5 ${hostname()} x`]) {
@@ -28,11 +31,12 @@ describe("a peer's data directory", () => {
 
   it("is created recursively, and the error names the path if that fails", async () => {
     await (await openDataDirectory(join(root, "a", "b", "c"), systemPorts)).close();
-    const message = expect.stringMatching(/^\/proc\/agentmatic\/x cannot be read or written: ENOENT$/);
+    const message = expect.stringContaining("/proc/agentmatic/x");
     if (process.platform === "linux") {
       await expect(openDataDirectory("/proc/agentmatic/x", systemPorts)).rejects.toMatchObject({
         code: "Unavailable",
         message,
+        cause: { code: "ENOENT" },
       });
     }
   });
@@ -44,7 +48,10 @@ describe("a peer's data directory", () => {
     await log.write({ entries: [entry(1)] });
     writeFileSync(join(path, "lock"), "1 5 another-host x");
     await ports.advance(1001);
-    await expect(log.write({ entries: [entry(2)] })).rejects.toThrow(/has locked/);
+    await expect(log.write({ entries: [entry(2)] })).rejects.toMatchObject({
+      code: "FailedPrecondition",
+      message: expect.stringContaining(path),
+    });
     expect(readFileSync(join(path, "lock"), "utf8")).toMatch(/another-host/);
   });
 

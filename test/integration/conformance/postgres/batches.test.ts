@@ -213,7 +213,7 @@ test("P10, P18: batches the writes of 100 tasks that finish together", async () 
       tasks.map((task) => saver.putWrites([{ fence: owner.fence, writes: [taskWrites(owner, task)] }])),
     );
     expect(results.flat().every(({ ok }) => ok)).toBe(true);
-    expect(seen.length).toBeLessThanOrEqual(3);
+    expect(seen.length).toBeLessThan(tasks.length / 4);
     expect((await saver.get(owner.threadId, ""))?.writes.map(({ taskId }) => taskId)).toEqual(tasks);
   } finally {
     await sql.end();

@@ -11,6 +11,7 @@ import {
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { until } from "../../../support/wait.ts";
+import { errorWith } from "../error-with.ts";
 import { Network, Stage } from "./fixture.ts";
 import { earlierRuns, longThread } from "./long-thread.ts";
 
@@ -149,7 +150,7 @@ test("other calls on a thread that is being deleted do not block on the server",
   const { goOn } = await heldUp(threadId, "runs", () => expire(saver));
   const deleting = second.deleteThread(threadId);
   expect(await expire(second)).toEqual([]);
-  await expect(second.prune({ threadId })).rejects.toThrow(/is being deleted/);
+  await expect(second.prune({ threadId })).rejects.toThrow(errorWith("Unavailable", { reason: "being-deleted" }));
   expect(await goOn()).toEqual([threadId]);
   await deleting;
 });

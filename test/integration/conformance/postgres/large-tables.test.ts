@@ -73,7 +73,12 @@ const asked: readonly (readonly [string, (all: ReturnType<typeof statements>) =>
     ["list a page", (all) => all.listRoot, ["t77", "", null, page.limit, null] as never, 60],
     ["list a long thread's page", (all) => all.listRoot, ["t0", "", null, page.limit, null] as never, 60],
     ["list before a checkpoint", (all) => all.listRoot, ["t0", "", "c25000", page.limit, null] as never, 60],
-    ["list a page of a long namespace", (all) => all.listCalled, ["t0", "line:/0", null, page.limit, null] as never, 60],
+    [
+      "list a page of a long namespace",
+      (all) => all.listCalled,
+      ["t0", "line:/0", null, page.limit, null] as never,
+      60,
+    ],
     ["claim", (all) => all.claim, ["{t1000}", "{r1000}", "{1}", "{nonce}", "{NULL}", "{owner}"], 60],
     ["find orphaned runs", (all) => all.listRuns, ["", null, "me", "{queued,running}", page.limit] as never, 200],
     [
@@ -82,15 +87,25 @@ const asked: readonly (readonly [string, (all: ReturnType<typeof statements>) =>
       ["r5", null, "me", "{queued,running}", page.limit] as never,
       200,
     ],
-    ["list a thread's live runs", (all) => all.listThreadRuns, ["", null, null, "{queued,running}", 1_000, "t1000"] as never, 30],
+    [
+      "list a thread's live runs",
+      (all) => all.listThreadRuns,
+      ["", null, null, "{queued,running}", 1_000, "t1000"] as never,
+      30,
+    ],
     [
       "list the live runs of a thread with many runs",
       (all) => all.listThreadRuns,
       ["", null, null, "{queued,running}", 1_000, "t0"] as never,
       30,
     ],
-    ["list a thread's finished runs", (all) => all.listThreadRuns, ["", null, null, "{succeeded}", 1_000, "t77"] as never, 30],
-    ["read a thread's retained values", (all) => all.remains, ["t77", 0, 0] as never, 30],
+    [
+      "list a thread's finished runs",
+      (all) => all.listThreadRuns,
+      ["", null, null, "{succeeded}", 1_000, "t77"] as never,
+      30,
+    ],
+    ["check for a deleted thread's data", (all) => all.remains, ["t77", 0, 0] as never, 30],
     ["find expired threads", (all) => all.idle, [7_200_000, 2, page.limit] as never, 40],
     ["list threads", (all) => all.threads, ["t5", page.limit] as never, 40],
     ["list commits", (all) => all.commits, ["t0", 25_000, page.limit] as never, 80],
@@ -101,18 +116,18 @@ test.each(asked)("%s: uses indexes and reads few pages", async (_, statement, pa
   const text = statement(statements(stage.schema, false));
   const list = parameters.map((value) => (value === null ? "NULL" : `'${value}'`)).join(", ");
   await sql.unsafe(`PREPARE one AS ${text}`);
+  // EXPLAIN ANALYZE executes the statement, so a claim must be rolled back.
+  await sql`BEGIN`;
   try {
-    const plan = await sql.begin(async (within) => {
-      const [row] = await within.unsafe(`EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) EXECUTE one(${list})`);
-      await within.unsafe("SAVEPOINT here");
-      return row?.["QUERY PLAN"][0].Plan as Node;
-    });
+    const [row] = await sql.unsafe(`EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) EXECUTE one(${list})`);
+    const plan = row?.["QUERY PLAN"][0].Plan as Node;
     for (const scan of scans(plan)) {
       if (scan["Actual Loops"] > 0)
         expect(scan["Index Cond"], `${scan["Node Type"]} on ${scan["Relation Name"]}`).toBeDefined();
     }
     expect(plan["Shared Hit Blocks"] + plan["Shared Read Blocks"]).toBeLessThanOrEqual(pagesMax);
   } finally {
+    await sql`ROLLBACK`;
     await sql.unsafe("DEALLOCATE one");
   }
 });

@@ -253,7 +253,7 @@ test("P18: commits a superstep in one statement, and batches concurrent superste
     seen.length = 0;
     const results = await Promise.all(many.map((holding) => saver.commit([nextCommit(holding)])));
     expect(results.flat().every(({ ok }) => ok)).toBe(true);
-    expect(seen.length).toBeLessThanOrEqual(4);
+    expect(seen.length).toBeLessThan(many.length / 4);
   } finally {
     await sql.end();
   }

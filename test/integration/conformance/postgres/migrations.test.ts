@@ -21,6 +21,7 @@ import { canonical } from "../../../simulation/model/canonical-result.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { start } from "../../../support/process.ts";
 import { until } from "../../../support/wait.ts";
+import { errorWith } from "../error-with.ts";
 import { Stage } from "./fixture.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/postgres");
@@ -39,7 +40,9 @@ async function older(version: number): Promise<string> {
 test("setup() migrates format 1, which stays readable and writable", async () => {
   const url = await older(1);
   const saver = new PostgresSaver({ url });
-  await expect(saver.identity()).rejects.toThrow(`has the older format 1`);
+  await expect(saver.identity()).rejects.toThrow(
+    errorWith("FailedPrecondition", { reason: "older-format", format: 1 }),
+  );
   await saver.setup();
   const reference = new MemorySaver({ region: "eu-west-1" });
   await tellFirst(reference);
@@ -111,7 +114,8 @@ test("concurrent migrations by many processes all succeed", async () => {
   await Promise.all(savers.map((saver) => saver.setup()));
   for (const child of children) {
     expect(await child.exited, child.output).toEqual({ code: 0, signal: null });
-    expect(child.output).toContain(`the postgres store YyV0vvQeWk8qxngBq9e0f- has format ${format}`);
+    expect(child.output).toContain("YyV0vvQeWk8qxngBq9e0f-");
+    expect(child.output.split(/\W/)).toContain(String(format));
   }
   for (const saver of savers) await saver.close();
 });
@@ -138,7 +142,7 @@ test("every call reports the newer format after another version migrates the sto
     TO other; UPDATE $.meta SET format = ${format + 1}`);
   const plain = {
     code: "FailedPrecondition",
-    message: expect.stringContaining(`has format ${format + 1}`),
+    details: { reason: "newer-format", format: format + 1 },
   };
   const { threadId, runId, fence } = holding;
   expect(await saver.commit([nextCommit(holding)])).toMatchObject([{ ok: false, error: plain }]);

@@ -64,7 +64,7 @@ describe("with a standby", () => {
     await admitRun(saver);
     network.target = new URL(second.url);
     network.cut();
-    await expect(saver.identity()).rejects.toThrow(/standby/);
+    await expect(saver.identity()).rejects.toMatchObject({ code: "Unavailable", cause: { code: "READ_ONLY" } });
     network.target = new URL(first.url);
     await admitRun(saver);
   });
@@ -126,7 +126,10 @@ test("reports an immediate connect failure as Unavailable", async () => {
 test("reports that the server does not support TLS", async () => {
   const plain = await stranger((socket) => socket.once("data", () => socket.write("N")));
   await using saver = new PostgresSaver({ url: `postgres://me@${plain.host}/db?sslmode=require` });
-  await expect(saver.identity()).rejects.toThrow("no TLS");
+  await expect(saver.identity()).rejects.toMatchObject({
+    code: "FailedPrecondition",
+    message: expect.stringContaining("sslmode"),
+  });
 });
 
 test("makes fewer attempts when each one is slow", async () => {
@@ -177,7 +180,7 @@ test("closes unresponsive connections, including the listener's", async () => {
 });
 
 describe("a different store at the same address", () => {
-  const astray = { code: "Unavailable", message: expect.stringContaining("is not the store") };
+  const astray = { code: "Unavailable", details: { reason: "store-replaced" } };
 
   test("is detected on a new connection", async () => {
     await using stage = await Stage.open();

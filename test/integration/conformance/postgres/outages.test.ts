@@ -1,5 +1,5 @@
 // P7: every acknowledged write is stored exactly once despite lost responses, dropped connections and crashes.
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
 import {
   admitRun,
@@ -14,11 +14,6 @@ import {
 import { isLong } from "../../../support/seed.ts";
 import { expectExactlyOnce, lines, work } from "./commit-workload.ts";
 import { Network, OwnServer, Stage } from "./fixture.ts";
-
-const stops: (() => void)[] = [];
-afterEach(() => {
-  for (const stop of stops.splice(0)) stop();
-});
 
 test("P7: stores and acknowledges commits once when responses are lost", async () => {
   await using stage = await Stage.open();

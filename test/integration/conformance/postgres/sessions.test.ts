@@ -12,6 +12,7 @@ import {
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDatabase } from "../../../support/postgres.ts";
+import { errorWith } from "../error-with.ts";
 import { Stage } from "./fixture.ts";
 
 /** Creates a database in which every session starts with the setting. */
@@ -97,7 +98,7 @@ test.each([
   const holding = await admitAndClaim(saver);
   await commitStep(saver, holding, { values: { text: bytes("text") } });
   expect((await saver.get(holding.threadId, ""))?.checkpoint.values).toEqual({ text: bytes("text") });
-  const refusal = { code: "FailedPrecondition", message: expect.stringContaining(`${name} = ${value}`) };
+  const refusal = { code: "FailedPrecondition", message: expect.stringContaining(name) };
   await expect(stage.saver({ pooler: true })).rejects.toMatchObject(refusal);
 });
 
@@ -123,7 +124,9 @@ test("reports a failure in the driver's retry of a deallocated statement as Unav
 });
 
 test("rejects shareConnections without a pool", () => {
-  expect(() => new PostgresSaver({ url: "postgres://db/x", shareConnections: true })).toThrow("shareConnections: ");
+  expect(() => new PostgresSaver({ url: "postgres://db/x", shareConnections: true })).toThrow(
+    errorWith("InvalidArgument", { field: "shareConnections" }),
+  );
 });
 
 test("reads pruned commits with standard_conforming_strings off", async () => {

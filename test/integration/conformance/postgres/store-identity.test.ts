@@ -4,6 +4,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { format } from "../../../../adapters/postgres/sql/migrations.ts";
 import { admitAndClaim, admitRun, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
+import { errorWith } from "../error-with.ts";
 import { Stage } from "./fixture.ts";
 
 const variables = ["DATABASE_URL", "PGHOST", "PGPORT", "PGUSER", "PGPASSWORD", "PGDATABASE"];
@@ -39,16 +40,18 @@ test("fromUrl reads the zone, region and schema, and passes other parameters to 
 
 test("fromEnv reads DATABASE_URL or the PG* variables, connects lazily and names invalid variables", async () => {
   await using stage = await Stage.open();
-  expect(() => PostgresSaver.fromEnv()).toThrow(/DATABASE_URL: .*PGHOST, PGDATABASE, PGUSER/);
+  expect(() => PostgresSaver.fromEnv()).toThrow(errorWith("InvalidArgument", { field: "DATABASE_URL" }));
+  for (const name of ["PGHOST", "PGDATABASE", "PGUSER"]) expect(() => PostgresSaver.fromEnv()).toThrow(name);
   vi.stubEnv("DATABASE_URL", "mysql://somewhere/else");
-  expect(() => PostgresSaver.fromEnv()).toThrow(/DATABASE_URL: must look like/);
+  expect(() => PostgresSaver.fromEnv()).toThrow(errorWith("InvalidArgument", { field: "DATABASE_URL" }));
+  expect(() => PostgresSaver.fromEnv()).toThrow("postgres://");
   vi.stubEnv("DATABASE_URL", "postgres://127.0.0.1:1/nobody-listens");
   await PostgresSaver.fromEnv().close();
   const { hostname, port, username, password, pathname } = new URL(stage.url);
   vi.stubEnv("DATABASE_URL", undefined);
   vi.stubEnv("PGHOST", hostname);
   vi.stubEnv("PGPORT", "here");
-  expect(() => PostgresSaver.fromEnv()).toThrow(/PGPORT: has a port that is not a number/);
+  expect(() => PostgresSaver.fromEnv()).toThrow(errorWith("InvalidArgument", { field: "PGPORT" }));
   vi.stubEnv("PGPORT", port);
   vi.stubEnv("PGUSER", username);
   vi.stubEnv("PGPASSWORD", password);
@@ -84,13 +87,21 @@ test("rejects invalid options by name without leaking the password", async () =>
     ).not.toContain(secret);
   }
   const url = "postgres://localhost/db";
-  expect(refused(() => new PostgresSaver({ url, schema: "Robert'); DROP" }))).toMatch(/schema: /);
-  expect(refused(() => new PostgresSaver({ url, schema: "pg_mine" }))).toMatch(/schema: /);
-  expect(refused(() => new PostgresSaver({ url, zone: "EU!" }))).toMatch(/zone: /);
-  expect(refused(() => new PostgresSaver({ url, region: "a'b" }))).toMatch(/region: /);
-  expect(refused(() => new PostgresSaver({ url, connections: 0 }))).toMatch(/connections: /);
-  expect(refused(() => new PostgresSaver({ url, lanes: 1.5 }))).toMatch(/lanes: /);
-  expect(refused(() => new PostgresSaver({ url, statementTimeoutMs: -1 }))).toMatch(/statementTimeoutMs: /);
+  expect(() => new PostgresSaver({ url, schema: "Robert'); DROP" })).toThrow(
+    errorWith("InvalidArgument", { field: "schema" }),
+  );
+  expect(() => new PostgresSaver({ url, schema: "pg_mine" })).toThrow(
+    errorWith("InvalidArgument", { field: "schema" }),
+  );
+  expect(() => new PostgresSaver({ url, zone: "EU!" })).toThrow(errorWith("InvalidArgument", { field: "zone" }));
+  expect(() => new PostgresSaver({ url, region: "a'b" })).toThrow(errorWith("InvalidArgument", { field: "region" }));
+  expect(() => new PostgresSaver({ url, connections: 0 })).toThrow(
+    errorWith("InvalidArgument", { field: "connections" }),
+  );
+  expect(() => new PostgresSaver({ url, lanes: 1.5 })).toThrow(errorWith("InvalidArgument", { field: "lanes" }));
+  expect(() => new PostgresSaver({ url, statementTimeoutMs: -1 })).toThrow(
+    errorWith("InvalidArgument", { field: "statementTimeoutMs" }),
+  );
 });
 
 test("reports a missing database, schema or table without exposing the query or its parameters", async () => {
@@ -101,7 +112,7 @@ test("reports a missing database, schema or table without exposing the query or 
   await expect(nowhere.setup()).rejects.toMatchObject({ code: "FailedPrecondition" });
   await nowhere.close();
   const bare = new PostgresSaver({ url: stage.url, schema: stage.schema });
-  await expect(bare.identity()).rejects.toThrow(/is not set up: call setup\(\) once/);
+  await expect(bare.identity()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "not-set-up" }));
   await expect(admitRun(bare)).rejects.toMatchObject({ code: "FailedPrecondition" });
   expect(await bare.commit([]).catch((error: { code: string }) => error.code)).toBe("FailedPrecondition");
   await bare.setup();
@@ -119,14 +130,14 @@ test("rejects a store with a different zone or region, or a newer format", async
   await using stage = await Stage.open();
   await stage.saver({ zone: "eu", region: "eu-west-1" });
   const place = { url: stage.url, schema: stage.schema };
-  for (const [options, message] of [
-    [{ zone: "us" }, /zone "eu", not zone "us"/],
-    [{ zone: "" }, /zone "eu", not zone ""/],
-    [{ region: "us-east-1" }, /region "eu-west-1", not in region "us-east-1"/],
+  for (const [options, details] of [
+    [{ zone: "us" }, { field: "zone", stored: "eu", given: "us" }],
+    [{ zone: "" }, { field: "zone", stored: "eu", given: "" }],
+    [{ region: "us-east-1" }, { field: "region", stored: "eu-west-1", given: "us-east-1" }],
   ] as const) {
     const other = new PostgresSaver({ ...place, ...options });
     for (const call of [() => other.setup(), () => other.identity(), () => other.head("eu::t")]) {
-      await expect(call()).rejects.toThrow(message);
+      await expect(call()).rejects.toThrow(errorWith("FailedPrecondition", details));
     }
     await other.close();
   }
@@ -134,7 +145,9 @@ test("rejects a store with a different zone or region, or a newer format", async
   expect(await plain.identity()).toMatchObject({ zone: "eu", region: "eu-west-1" });
   await stage.rows(`UPDATE $.meta SET format = ${format + 1}`);
   const older = new PostgresSaver(place);
-  await expect(older.setup()).rejects.toThrow(`has format ${format + 1}`);
+  await expect(older.setup()).rejects.toThrow(
+    errorWith("FailedPrecondition", { reason: "newer-format", format: format + 1 }),
+  );
   await expect(older.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
   expect(await stage.rows("SELECT format FROM $.meta")).toEqual([{ format: format + 1 }]);
   await older.close();
@@ -145,7 +158,7 @@ test("rejects a server with synchronous_commit off", async () => {
   const url = new URL(stage.url);
   url.searchParams.set("synchronous_commit", "off");
   const saver = new PostgresSaver({ url: url.href, schema: stage.schema });
-  await expect(saver.setup()).rejects.toThrow(/synchronous_commit = off/);
+  await expect(saver.setup()).rejects.toThrow(errorWith("FailedPrecondition", { setting: "synchronous_commit" }));
   await saver.close();
 });
 
@@ -169,29 +182,26 @@ test("needs only table privileges once the store is set up", async () => {
   await stage.rows(`DROP OWNED BY ${role}; DROP ROLE ${role}`);
 });
 
-test.each([true, false])(
-  "leaves a user-supplied pool open (shareConnections: %s)",
-  async (shareConnections) => {
-    await using stage = await Stage.open();
-    const sql = postgres(stage.url, {
-      max: 1,
-      prepare: false,
-      transform: postgres.camel,
-      connection: { application_name: stage.schema },
-    });
-    await sql`SELECT`;
-    const saver = await stage.saver({ sql, shareConnections, connections: 2, prepare: false });
-    const holding = await admitAndClaim(saver);
-    await commitStep(saver, holding);
-    expect((await saver.get(holding.threadId, ""))?.checkpoint.seq).toBe(1);
-    const sessions = await stage.admin`SELECT FROM pg_stat_activity WHERE application_name = ${stage.schema}`;
-    expect(sessions.length).toBe(shareConnections ? 1 : 2);
-    await saver.close();
-    await expect(saver.head(holding.threadId)).rejects.toMatchObject({ code: "FailedPrecondition" });
-    expect((await sql`SELECT 1 AS one`)[0]?.one).toBe(1);
-    await sql.end();
-  },
-);
+test.each([true, false])("leaves a user-supplied pool open (shareConnections: %s)", async (shareConnections) => {
+  await using stage = await Stage.open();
+  const sql = postgres(stage.url, {
+    max: 1,
+    prepare: false,
+    transform: postgres.camel,
+    connection: { application_name: stage.schema },
+  });
+  await sql`SELECT`;
+  const saver = await stage.saver({ sql, shareConnections, connections: 2, prepare: false });
+  const holding = await admitAndClaim(saver);
+  await commitStep(saver, holding);
+  expect((await saver.get(holding.threadId, ""))?.checkpoint.seq).toBe(1);
+  const sessions = await stage.admin`SELECT FROM pg_stat_activity WHERE application_name = ${stage.schema}`;
+  expect(sessions.length).toBe(shareConnections ? 1 : 2);
+  await saver.close();
+  await expect(saver.head(holding.threadId)).rejects.toMatchObject({ code: "FailedPrecondition" });
+  expect((await sql`SELECT 1 AS one`)[0]?.one).toBe(1);
+  await sql.end();
+});
 
 test("evicts the member with the oldest heartbeat at the member limit", async () => {
   await using stage = await Stage.open();

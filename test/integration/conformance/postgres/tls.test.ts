@@ -13,6 +13,7 @@ import { systemPorts } from "../../../../src/ports.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { run } from "../../../support/process.ts";
 import { runtimes } from "../../../support/runtimes.ts";
+import { errorWith } from "../error-with.ts";
 import { OwnServer } from "./fixture.ts";
 
 const folder = join(import.meta.dirname, "../../../fixtures/tls");
@@ -58,7 +59,7 @@ test.each(["require", "prefer", `verify-full&sslrootcert=${authority}`, `verify-
 );
 
 test("rejects an untrusted certificate and one for another host", async () => {
-  const refused = { code: "FailedPrecondition", message: expect.stringMatching(/certificate.*\([A-Z_]+\)/) };
+  const refused = { code: "FailedPrecondition", message: expect.stringMatching(/SELF_SIGNED_CERT/) };
   await expect(works(PostgresSaver.fromUrl(`${url}?sslmode=verify-full`))).rejects.toMatchObject(refused);
   const elsewhere = `${server.url}?sslmode=verify-full&sslrootcert=${authority}`;
   await expect(works(PostgresSaver.fromUrl(elsewhere))).rejects.toThrow(/ERR_TLS_CERT_ALTNAME_INVALID/);
@@ -139,7 +140,8 @@ test("rejects invalid TLS settings by name", () => {
     );
   }
   const several = `${server.url.replace("127.0.0.1", "localhost:1,127.0.0.1")}?sslmode=verify-full`;
-  expect(() => PostgresSaver.fromUrl(several)).toThrow(/sslmode: .*several hosts/);
+  expect(() => PostgresSaver.fromUrl(several)).toThrow(errorWith("InvalidArgument", { field: "sslmode" }));
+  expect(() => PostgresSaver.fromUrl(several)).toThrow("127.0.0.1");
   expect(resolveTls({}, {})).toBeUndefined();
   expect(resolveTls({ sslmode: "disable" }, { PGSSLMODE: "require" })).toBe(false);
   expect(resolveTls({ sslrootcert: "system" })).toEqual({ rejectUnauthorized: true });
@@ -153,7 +155,7 @@ test("close() destroys the TLS socket during a handshake", async () => {
   const saver = new PostgresSaver({
     url: `postgres://me@127.0.0.1:${(stranger.address() as AddressInfo).port}/db?sslmode=require`,
   });
-  const asking = expect(saver.identity()).rejects.toThrow("closed");
+  const asking = expect(saver.identity()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "closed" }));
   const [socket] = (await once(stranger, "connection")) as [Socket];
   await once(socket, "data");
   socket.write("S");

@@ -37,7 +37,7 @@ describe.each([
   test.each(commands)("a user without %s can neither create a store nor write to one", async (command) => {
     await using stage = await Stage.open(server.url);
     const saver = await userOf(stage, "+@all", `-${command}`);
-    const refused = { code: "PermissionDenied", message: expect.stringContaining(`may not call ${command},`) };
+    const refused = { code: "PermissionDenied", details: { commands: command } };
     await expect(saver.setup()).rejects.toMatchObject(refused);
     expect(await stage.ask("KEYS", `${stage.prefix}:*`)).toEqual([]);
     await stage.saver();

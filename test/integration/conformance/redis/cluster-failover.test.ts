@@ -144,8 +144,10 @@ test.concurrent("P7: fails over to the replica when the only master, which is al
 
 test.concurrent("P7: does not write to a different cluster at a node's address, and keeps using the other nodes", async () => {
   await using cluster = await RedisCluster.start(2, { "cluster-require-full-coverage": "no" });
-  const warnings: string[] = [];
-  await using saver = await saverOn(cluster, { logger: { log: (_, text) => void warnings.push(text) } });
+  const warnings: unknown[] = [];
+  await using saver = await saverOn(cluster, {
+    logger: { log: (_level, _message, fields) => void warnings.push(fields) },
+  });
   const home = cluster.nodeOf(slotOf(keys.meta[0]!));
   const [kept, lost] = [await heldOn(cluster, saver, home), await heldOn(cluster, saver, 1 - home)];
   const stranger = cluster.nodes[1 - home]!;
@@ -154,7 +156,7 @@ test.concurrent("P7: does not write to a different cluster at a node's address, 
   await expectUnwritten(stranger, saver, lost);
   await commitStep(saver, kept);
   await saver.setup();
-  expect(warnings).toContainEqual(expect.stringContaining("settings"));
+  expect(warnings).toContainEqual(expect.objectContaining({ needed: expect.any(String) }));
 });
 
 test.concurrent("P7: does not write to a different cluster at the seed address over existing connections", async () => {
@@ -213,7 +215,7 @@ test.concurrent("P21: checks every master's settings, and reports a wrong passwo
 
 test.concurrent("rejects a standalone server in cluster mode", async () => {
   await using saver = new RedisSaver({ url: await sharedRedis(), cluster: true });
-  const said = { code: "FailedPrecondition", message: expect.stringContaining("option cluster") };
+  const said = { code: "FailedPrecondition", message: expect.stringContaining("cluster") };
   await expect(saver.setup()).rejects.toMatchObject(said);
 });
 
@@ -258,8 +260,9 @@ async function expectUnwritten(stranger: RedisServer, saver: RedisSaver, holding
   expect([calls.includes("cmdstat_cluster|slots"), calls.includes("cmdstat_eval")]).toEqual([true, false]);
 }
 
+/** Only the warning about an unresponsive node has a `port` field. */
 function onSilence(count: () => void): Logger {
-  return { log: (_, text) => void (text.includes("not responding") && count()) };
+  return { log: (_level, _message, fields) => void (fields?.port !== undefined && count()) };
 }
 
 async function saverOn({ nodes }: Pick<RedisCluster, "nodes">, ports: Partial<Ports> = {}): Promise<RedisSaver> {

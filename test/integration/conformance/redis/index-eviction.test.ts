@@ -173,19 +173,22 @@ test("an admission succeeds if its late first request creates the run before the
   expect([await admitRun(saver, run, "reject")]).toEqual(await queued(saver));
 });
 
-test.each(["itself", "another"])("a late request does not resurrect a deleted run that %s client created", async (maker) => {
-  await using stage = await Stage.open();
-  await using proxy = await RestProxy.start(stage.url);
-  const [saver, other] = [await stage.saver({ url: proxy.url, token: proxy.token }), await stage.saver()];
-  const late = delayAdmission(() => maker === "another" && admitRun(other, run));
-  await admitRun(saver, run);
-  await cancelled(saver);
-  await expect.poll(() => stage.ask("HLEN", `${stage.prefix}:{index}:open`)).toBe(0);
-  await ended(saver, "second");
-  await saver.deleteThread("t");
-  expect(await late()).toContain("barred");
-  expect(await saver.listRuns({ threadId: "t", limit: 10 })).toEqual([]);
-});
+test.each(["the same", "another"])(
+  "a late request does not resurrect a deleted run that %s client created",
+  async (maker) => {
+    await using stage = await Stage.open();
+    await using proxy = await RestProxy.start(stage.url);
+    const [saver, other] = [await stage.saver({ url: proxy.url, token: proxy.token }), await stage.saver()];
+    const late = delayAdmission(() => maker === "another" && admitRun(other, run));
+    await admitRun(saver, run);
+    await cancelled(saver);
+    await expect.poll(() => stage.ask("HLEN", `${stage.prefix}:{index}:open`)).toBe(0);
+    await ended(saver, "second");
+    await saver.deleteThread("t");
+    expect(await late()).toContain("barred");
+    expect(await saver.listRuns({ threadId: "t", limit: 10 })).toEqual([]);
+  },
+);
 
 test("a recreated run stays live when its predecessor's completion reaches the index late", async () => {
   await using stage = await Stage.open();
@@ -211,19 +214,22 @@ async function ended(saver: Saver, runId: string): Promise<string> {
   return runId;
 }
 
-test.each([0, maxListedBarriers])("keeps a deleted run's barrier between %i old barriers and a new one", async (count) => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
-  for (let made = 0; made < count; made++) await saver.deleteRun(await ended(saver, `other${made}`));
-  await saver.deleteRun(await ended(saver, "r"));
-  const { mock } = vi.spyOn(ScriptClient.prototype, "run");
-  await ended(saver, "r");
-  const at = mock.calls.findLastIndex(([script]) => script === admit);
-  await stage.ask("HINCRBY", stage.key("t", "head"), "barredAt", "-3600");
-  await saver.deleteRun("r");
-  await saver.deleteRun(await ended(saver, "later"));
-  expect(await original.apply(mock.contexts[at], mock.calls[at]!)).toContain("barred");
-});
+test.each([0, maxListedBarriers])(
+  "keeps a deleted run's barrier between %i old barriers and a new one",
+  async (count) => {
+    await using stage = await Stage.open();
+    const saver = await stage.saver();
+    for (let made = 0; made < count; made++) await saver.deleteRun(await ended(saver, `other${made}`));
+    await saver.deleteRun(await ended(saver, "r"));
+    const { mock } = vi.spyOn(ScriptClient.prototype, "run");
+    await ended(saver, "r");
+    const at = mock.calls.findLastIndex(([script]) => script === admit);
+    await stage.ask("HINCRBY", stage.key("t", "head"), "barredAt", "-3600");
+    await saver.deleteRun("r");
+    await saver.deleteRun(await ended(saver, "later"));
+    expect(await original.apply(mock.contexts[at], mock.calls[at]!)).toContain("barred");
+  },
+);
 
 /** Counts the `admit` script calls that admitting `run` takes. */
 async function callsToAdmit(saver: Saver): Promise<number> {

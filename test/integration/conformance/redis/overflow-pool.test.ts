@@ -28,11 +28,11 @@ async function open(stack: AsyncDisposableStack) {
   const stage = stack.use(await Stage.open(server.url));
   const network = stack.use(await Network.to(server.url));
   const time = { nowMs: 0 };
-  const warnings: string[] = [];
+  const warnings: unknown[] = [];
   const ports: Ports = {
     ...systemPorts,
     clock: { ...systemPorts.clock, monotonicMs: () => time.nowMs },
-    logger: { log: (_level, message) => void warnings.push(message) },
+    logger: { log: (_level, _message, fields) => void warnings.push(fields) },
   };
   const saver = await stage.saver({ url: network.url, ports, timeoutMs: 3_000 });
   const all = await Promise.all(Array.from({ length: threads }, () => admitAndClaim(saver)));
@@ -152,7 +152,7 @@ test("drops the extra connections when the main one stops responding", async () 
   network.silence();
   await commitStep(saver, first);
   await step();
-  expect(warnings).toEqual([expect.stringContaining("not responding")]);
+  expect(warnings).toMatchObject([{ port: Number(new URL(network.url).port) }]);
 });
 
 test("does not reuse extra connections after the idle timeout", async () => {

@@ -14,7 +14,8 @@ import {
 import { type RedisServer, startRedis } from "../../../support/redis.ts";
 import { RedisCluster, sendCommand } from "../../../support/redis-cluster.ts";
 import { RestProxy } from "../../../support/redis-rest.ts";
-import { Stage } from "./fixture.ts";
+import { errorWith } from "../error-with.ts";
+import { Network, Stage } from "./fixture.ts";
 
 const strong = {
   "maxmemory-policy": "noeviction",
@@ -51,18 +52,15 @@ const weak: readonly [string, string, Durability | undefined][] = [
   ["no-appendfsync-on-rewrite", "yes", "everysec"],
 ];
 
-test.each(weak)(
-  "P21: setup() rejects %s %s unless the durability option allows it",
-  async (name, value, level) => {
-    await configure({ [name]: value });
-    await expect(stage.saver()).rejects.toMatchObject({ code: "FailedPrecondition", details: { setting: name } });
-    await expect(stage.saver()).rejects.toThrow(`durability: "${level}"`);
-    if (level === "none") {
-      await expect(stage.saver({ durability: "everysec" })).rejects.toMatchObject({ code: "FailedPrecondition" });
-    }
-    await stage.saver({ durability: level });
-  },
-);
+test.each(weak)("P21: setup() rejects %s %s unless the durability option allows it", async (name, value, level) => {
+  await configure({ [name]: value });
+  await expect(stage.saver()).rejects.toMatchObject({ code: "FailedPrecondition", details: { setting: name } });
+  await expect(stage.saver()).rejects.toThrow(`"${level}"`);
+  if (level === "none") {
+    await expect(stage.saver({ durability: "everysec" })).rejects.toMatchObject({ code: "FailedPrecondition" });
+  }
+  await stage.saver({ durability: level });
+});
 
 test("P21: accepts volatile eviction policies, since no key has a TTL", async () => {
   await configure({ "maxmemory-policy": "volatile-lru" });
@@ -95,15 +93,15 @@ test("P21: full durability requires min-replicas-to-write if there are replicas"
 });
 
 test("P21: accepts a server that hides its settings, with a warning", async () => {
-  const lines: string[] = [];
-  const logger: Logger = { log: (level, message) => void lines.push(`${level}: ${message}`) };
+  const lines: object[] = [];
+  const logger: Logger = { log: (level, _message, fields) => void lines.push({ level, ...fields }) };
   const ports = { ...systemPorts, logger };
   await stage.ask("ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
   const url = server.url.replace("redis://", "redis://limited:pass@");
   await stage.saver({ url, ports });
   await using proxy = await RestProxy.start(server.url);
   await stage.saver({ url: proxy.url, token: proxy.token, ports });
-  const warning = expect.stringMatching(/^warn: .*settings/);
+  const warning = expect.objectContaining({ level: "warn", needed: expect.stringContaining("appendfsync") });
   expect(lines).toEqual([warning, warning]);
 });
 
@@ -140,12 +138,15 @@ test("P21: checks the INFO of every cluster master without CONFIG", async () => 
 
 test("P21: rejects a writable replica, or only warns with durability none", async () => {
   await using replica = await startRedis({ "replica-read-only": "no" });
-  const lines: string[] = [];
-  const logger: Logger = { log: (level, message) => void lines.push(`${level}: ${message}`) };
+  const lines: object[] = [];
+  const logger: Logger = { log: (level, _message, fields) => void lines.push({ level, ...fields }) };
   const options = { url: replica.url, ports: { ...systemPorts, logger } };
   // The setting has no effect on a master.
   await stage.saver(options);
-  await sendCommand(replica, "REPLICAOF", "127.0.0.1", "1");
+  // The master never responds, so the replica keeps its data.
+  await using master = await Network.to(server.url);
+  master.ignoresNew = true;
+  await sendCommand(replica, "REPLICAOF", "127.0.0.1", new URL(master.url).port);
   for (const durability of ["always", "everysec"] as const) {
     const refusal = { code: "FailedPrecondition", details: { setting: "replica-read-only" } };
     await expect(stage.saver({ ...options, durability })).rejects.toMatchObject(refusal);
@@ -153,7 +154,7 @@ test("P21: rejects a writable replica, or only warns with durability none", asyn
   await stage.saver({ ...options, durability: "none" });
   await sendCommand(replica, "CONFIG", "SET", "replica-read-only", "yes");
   await stage.saver(options);
-  expect(lines).toEqual([expect.stringMatching(/^warn: .*replica/)]);
+  expect(lines).toMatchObject([{ level: "warn", setting: "replica-read-only" }]);
 });
 
 test("rejects an unknown database number without leaking the password", async () => {
@@ -161,7 +162,7 @@ test("rejects an unknown database number without leaking the password", async ()
   const url = server.url.replace("//", "//whole:secret@");
   const refused = stage.saver({ url: `${url}/99` });
   await expect(refused).rejects.toMatchObject({ code: "FailedPrecondition" });
-  await expect(refused).rejects.toThrow("database number");
+  await expect(refused).rejects.toThrow("database");
   await expect(refused).rejects.not.toThrow("secret");
   await stage.saver({ url: `${url}/3` });
 });
@@ -197,14 +198,16 @@ test("works with the minimal privileges listed in the docs", async () => {
 test("rejects a store that is not set up, has a newer format, or has a different zone or region", async () => {
   await using other = await Stage.open(server.url);
   const fresh = await other.saver({}, false);
-  await expect(fresh.identity()).rejects.toThrow("call setup() once");
+  await expect(fresh.identity()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "not-set-up" }));
   await expect(admitAndClaim(fresh)).rejects.toMatchObject({ code: "FailedPrecondition" });
   await other.saver({ zone: "eu", region: "eu-west-1" });
-  await expect(other.saver({ zone: "us" })).rejects.toThrow(/"eu".*"us"/);
+  await expect(other.saver({ zone: "us" })).rejects.toThrow(
+    errorWith("FailedPrecondition", { field: "zone", stored: "eu", given: "us" }),
+  );
   await expect(other.saver({ region: "us-east-1" })).rejects.toMatchObject({ code: "FailedPrecondition" });
   expect(await (await other.saver()).identity()).toMatchObject({ zone: "eu", region: "eu-west-1", format: 3 });
   await other.ask("HSET", `${other.prefix}:{meta}`, "format", "4");
-  await expect(other.saver()).rejects.toThrow(/format 4\D+3/);
+  await expect(other.saver()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "newer-format", format: 4 }));
 });
 
 test("reports foreign data under the key prefix as FailedPrecondition", async () => {

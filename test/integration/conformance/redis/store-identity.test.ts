@@ -15,7 +15,7 @@ import { RedisCluster, sendCommand } from "../../../support/redis-cluster.ts";
 import { RestProxy } from "../../../support/redis-rest.ts";
 
 const keys = makeKeys("agentmatic");
-const another = { code: "Unavailable", message: expect.stringContaining("replaced") };
+const another = { code: "Unavailable", details: { reason: "store-replaced" } };
 
 test.concurrent("does not write to or set up a server that restarted empty", async () => {
   await using server = await startRedis({ appendonly: "no" });

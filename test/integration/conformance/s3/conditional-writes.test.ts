@@ -4,6 +4,7 @@ import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { clientOf } from "../../../support/s3.ts";
 import { FakeS3Server, type S3Quirks } from "../../../support/s3-fake-server.ts";
+import { errorWith } from "../error-with.ts";
 
 function saverOn({ endpoint }: FakeS3Server): S3Saver {
   const url = new URL(endpoint);
@@ -12,12 +13,12 @@ function saverOn({ endpoint }: FakeS3Server): S3Saver {
 }
 
 test.each<[string, S3Quirks]>([
-  ["overwrites an object in spite of If-None-Match: *", { ignoresIfNoneMatch: true }],
-  ["overwrites an object in spite of If-Match with another ETag", { ignoresIfMatch: true }],
-  ["rejects If-Match with the object's own ETag", { refusesIfMatch: true }],
-  ["accepts several concurrent writes with If-None-Match: *", { checksAhead: "if-none-match" }],
-  ["accepts several concurrent writes with If-Match", { checksAhead: "if-match" }],
-])("P22: setup() rejects an endpoint that %s, and cleans up", async (failing, habits) => {
+  ["if-none-match-ignored", { ignoresIfNoneMatch: true }],
+  ["if-match-ignored", { ignoresIfMatch: true }],
+  ["if-match-rejected", { refusesIfMatch: true }],
+  ["if-none-match-not-atomic", { checksAhead: "if-none-match" }],
+  ["if-match-not-atomic", { checksAhead: "if-match" }],
+])("P22: setup() rejects an unsafe endpoint (%s) and cleans up", async (reason, habits) => {
   await using double = await FakeS3Server.open(habits);
   await using saver = saverOn(double);
   const error = await saver.setup().then(
@@ -25,15 +26,15 @@ test.each<[string, S3Quirks]>([
     (thrown: unknown) => thrown,
   );
   expect(AgentmaticError.is(error, "FailedPrecondition")).toBe(true);
-  expect((error as Error).message).toContain(failing);
-  expect((error as Error).message).toContain("S3 bucket runs");
+  expect(error).toMatchObject({ details: { reason } });
+  expect((error as Error).message).toContain("runs");
   expect([...double.objects.keys()]).toEqual([]);
 });
 
 test("P22: the concurrency probe uses the endpoint's ETag format", async () => {
   await using double = await FakeS3Server.open({ etags: "bare", checksAhead: "if-match" });
   await using saver = saverOn(double);
-  await expect(saver.setup()).rejects.toThrow("concurrent writes with If-Match");
+  await expect(saver.setup()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "if-match-not-atomic" }));
 });
 
 test.each(["bare", "quoted"] as const)(
@@ -54,8 +55,8 @@ test.each(["bare", "quoted"] as const)(
 test("rejects a store that is not set up", async () => {
   await using double = await FakeS3Server.open();
   await using saver = saverOn(double);
-  await expect(saver.identity()).rejects.toThrow("S3 bucket runs: is not set up: call setup() once");
-  await expect(saver.getRun("r")).rejects.toThrow("is not set up");
+  await expect(saver.identity()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "not-set-up" }));
+  await expect(saver.getRun("r")).rejects.toThrow(errorWith("FailedPrecondition", { reason: "not-set-up" }));
 });
 
 test("rejects a region that differs from the store's, and defaults to the stored one", async () => {
@@ -64,7 +65,9 @@ test("rejects a region that differs from the store's, and defaults to the stored
   await using saver = new S3Saver({ bucket: "runs", client: clientOf(url), zone: "eu", region: "eu-west-1" });
   await saver.setup();
   await using other = new S3Saver({ bucket: "runs", client: clientOf(url), region: "us-east-1" });
-  await expect(other.setup()).rejects.toThrow(/^region: .*"us-east-1"/);
+  await expect(other.setup()).rejects.toThrow(
+    errorWith("FailedPrecondition", { field: "region", stored: "eu-west-1", given: "us-east-1" }),
+  );
   await using same = new S3Saver({ bucket: "runs", client: clientOf(url) });
   expect(await same.identity()).toMatchObject({ zone: "eu", region: "eu-west-1" });
 });

@@ -10,6 +10,7 @@ import { admitAndClaim, commitFinalStep, commitStep } from "../../../../src/test
 import { longId, prefix, read, tell, tellLong } from "../../../fixtures/s3/story.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
 import { createBucket } from "../../../support/s3.ts";
+import { errorWith } from "../error-with.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/s3");
 
@@ -59,14 +60,16 @@ test("rejects a store with a newer format", async () => {
     key.endsWith("/agentmatic") ? Buffer.from(body.toString().replace('"format":1', '"format":3')) : body;
   await using saver = await stored(1, newer);
   await expect(saver.setup()).rejects.toMatchObject({ code: "FailedPrecondition" });
-  await expect(saver.head("paged")).rejects.toThrow(/format 3\D+2/);
+  await expect(saver.head("paged")).rejects.toThrow(
+    errorWith("FailedPrecondition", { reason: "newer-format", format: 3 }),
+  );
 });
 
 test("reports a truncated object as DataLoss with its key, and still reads other threads", async () => {
   const cut = (key: string, body: Buffer) => (key.includes("/heads/long") ? body.subarray(0, 60) : body);
   await using saver = await stored(1, cut);
   await expect(saver.head("long")).rejects.toMatchObject({ code: "DataLoss" });
-  await expect(saver.head("long")).rejects.toThrow(/story\/heads\/long .*truncated/);
+  await expect(saver.head("long")).rejects.toThrow(`${prefix}/heads/long`);
   expect((await saver.head("paged"))?.seq).toBe(81);
 });
 
@@ -77,5 +80,9 @@ test("reports a corrupt page as DataLoss with its key", async () => {
     return key === page ? Buffer.from("gone") : body;
   };
   await using saver = await stored(1, lost);
-  await expect(saver.get("paged", "", "p3")).rejects.toThrow(`object ${page} is corrupt`);
+  expect(page).not.toBe("");
+  await expect(saver.get("paged", "", "p3")).rejects.toMatchObject({
+    code: "DataLoss",
+    message: expect.stringContaining(page),
+  });
 });

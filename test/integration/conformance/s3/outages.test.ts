@@ -153,6 +153,7 @@ test("setup() does not mistake a lost response for missing conditional write sup
     let seen = 0;
     stage.proxy.fault = ({ conditional }) => (conditional && seen++ === at ? "lose" : undefined);
     await stage.saver.setup();
+    expect(seen, "conditional writes sent").toBeGreaterThan(at);
   }
 });
 

@@ -230,7 +230,7 @@ test("rejects an oversized commit with its channel and size", async () => {
     ok: false,
     error: { code: "StateNotSerializable", details: { path: "film", bytes: expect.any(Number) } },
   });
-  expect(answer?.ok === false && answer.error.message).toContain(`film: is ${2 * maxEncodedValueBytes} bytes`);
+  expect(answer?.ok === false && answer.error.message).toContain(String(2 * maxEncodedValueBytes));
 });
 
 test("returns a full page of runs even if one is deleted during the read", async () => {

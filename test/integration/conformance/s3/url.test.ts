@@ -4,6 +4,7 @@ import { openStore } from "../../../../adapters/host/config/store-url.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { admitAndClaim, admitRun, commitFinalStep, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
 import { createBucket, sharedUrl, type TestBucket } from "../../../support/s3.ts";
+import { errorWith } from "../error-with.ts";
 
 let place: TestBucket;
 let server: URL;
@@ -49,11 +50,15 @@ test("--store s3: and fromEnv() take bucket, prefix and endpoint from the enviro
 });
 
 test("reports invalid settings, a missing bucket and bad credentials", async () => {
-  await expect(openStore("s3://bucket?nope=1&secret=x")).rejects.toThrow(/^--store: .*"nope"/);
-  await expect(openStore("s3:")).rejects.toThrow("AGENTMATIC_S3_BUCKET: is not set");
+  await expect(openStore("s3://bucket?nope=1&secret=x")).rejects.toMatchObject({
+    code: "InvalidArgument",
+    details: { field: "--store" },
+    message: expect.stringContaining("nope"),
+  });
+  await expect(openStore("s3:")).rejects.toThrow("AGENTMATIC_S3_BUCKET");
   const query = `endpoint=${place.endpoint}&path_style=true`;
   const missing = await openStore(`s3://no-such-bucket-here?${query}`);
-  await expect(missing.setup()).rejects.toThrow("the bucket does not exist");
+  await expect(missing.setup()).rejects.toThrow(errorWith("FailedPrecondition", { status: 404 }));
   await missing.close();
   vi.stubEnv("AWS_SECRET_ACCESS_KEY", "wrong");
   const refused = await openStore(`s3://${place.bucket}?${query}`);

@@ -7,6 +7,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { admitAndClaim, bytes, nextCommit } from "../../../../src/testing/conformance/fixtures.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
+import { errorWith } from "../error-with.ts";
 
 let folder: string;
 let path: string;
@@ -48,7 +49,7 @@ test.each<[string, () => Promise<void>]>([
   await ports.clock.advance(100);
   expect(await saver.commit([commit])).toMatchObject([{ ok: false, error: { code: "FailedPrecondition" } }]);
   for (const call of [() => saver.identity(), () => saver.members(), () => saver.setup()]) {
-    await expect(call()).rejects.toThrow("deleted or replaced");
+    await expect(call()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "store-replaced" }));
   }
 });
 
@@ -59,7 +60,7 @@ test("rejects a hard link to an open database without affecting the original", a
   await link(path, `${path}.link`);
   await using other = new SqliteSaver({ path: `${path}.link` });
   const { size } = await stat(path);
-  const refusal = { code: "FailedPrecondition", message: expect.stringContaining("hard links") };
+  const refusal = { code: "FailedPrecondition", details: { reason: "hard-links" } };
   for (const call of [() => other.setup(), () => other.members()]) await expect(call()).rejects.toMatchObject(refusal);
   // All data is still in the first saver's WAL, so the second would have seen an empty file and created tables.
   expect((await stat(path)).size).toBe(size);
@@ -71,7 +72,10 @@ test("rejects a UTF-16 database, which sorts IDs differently, without changing i
   const theirs = new DatabaseSync(path);
   theirs.exec("PRAGMA encoding = 'UTF-16le'; CREATE TABLE theirs (name)");
   await using saver = new SqliteSaver({ path });
-  await expect(saver.setup()).rejects.toThrow("its encoding is UTF-16le; it must be UTF-8");
+  await expect(saver.setup()).rejects.toMatchObject({
+    code: "FailedPrecondition",
+    message: expect.stringContaining("UTF-16le"),
+  });
   expect(theirs.prepare("SELECT name FROM sqlite_schema").all()).toEqual([{ name: "theirs" }]);
   theirs.close();
 });

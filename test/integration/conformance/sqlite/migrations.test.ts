@@ -18,6 +18,7 @@ import {
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { read, tellFirst, tellSecond, tellSteps, tellThird } from "../../../fixtures/sqlite/story.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
+import { errorWith } from "../error-with.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/sqlite");
 let folder: string;
@@ -56,7 +57,9 @@ test("every format has a fixture", async () => {
 
 test("rejects a format 1 file until setup() migrates it, and then reads all its data", async () => {
   const before = await opened("format-1.db");
-  await expect(before.head("asked")).rejects.toThrow("has the old format 1; run setup()");
+  await expect(before.head("asked")).rejects.toThrow(
+    errorWith("FailedPrecondition", { reason: "older-format", format: 1 }),
+  );
   const processes = await Promise.all(Array.from({ length: 5 }, () => opened()));
   await Promise.all(processes.map((saver) => saver.setup()));
   const saver = await opened();
@@ -162,11 +165,13 @@ test("a format 1 process cannot write to a file that was migrated while it was o
   };
   const before = old.prepare(head).get();
   await (await opened()).setup();
-  expect(commit).toThrow("format 2 now: a newer version of agentmatic migrated it");
+  // 1811 is SQLITE_CONSTRAINT_TRIGGER.
+  const abortedByTrigger = expect.objectContaining({ errcode: 1811 });
+  expect(commit).toThrow(abortedByTrigger);
   expect(old.prepare(head).get()).toEqual(before);
   expect(() =>
     old.exec("INSERT INTO agentmatic_threads (thread, epoch, nonce, seq, tickets) VALUES ('new', 0, '', 0, 0)"),
-  ).toThrow("restart with that one");
+  ).toThrow(abortedByTrigger);
   old.close();
 });
 
@@ -180,7 +185,9 @@ test("rejects calls after a newer version migrates the open file", async () => {
     { fence: holding.fence, expectedHead: null, commitId: "late", seq: 1, checkpoint: undefined } as never,
   ]);
   expect(result).toMatchObject({ ok: false, error: { code: "FailedPrecondition" } });
-  await expect(saver.head(holding.threadId)).rejects.toThrow("newer version");
+  await expect(saver.head(holding.threadId)).rejects.toThrow(
+    errorWith("FailedPrecondition", { reason: "newer-format", format: format + 1 }),
+  );
   await expect(admitRun(saver)).rejects.toMatchObject({ code: "FailedPrecondition" });
   later.exec(`UPDATE agentmatic_meta SET value = '${format}' WHERE name = 'format'`);
   later.close();

@@ -10,6 +10,7 @@ import { format } from "../../../../adapters/sqlite/sql/migrations.ts";
 import type { Commit, Fence } from "../../../../src/checkpoint/saver.ts";
 import type { RunSpec } from "../../../../src/run/record.ts";
 import { admitAndClaim, admitRun, nextCommit } from "../../../../src/testing/conformance/fixtures.ts";
+import { errorWith } from "../error-with.ts";
 
 let folder: string;
 let path: string;
@@ -80,18 +81,20 @@ function commitOf(fence: Fence, seq: number): Commit {
 }
 
 describe("configuration", () => {
-  test("URLs", () => {
+  test("parses URLs and rejects invalid ones", () => {
     expect(SqliteSaver.fromUrl("sqlite:./a.db").path).toBe(join(process.cwd(), "a.db"));
     expect(SqliteSaver.fromUrl("sqlite:///var/x%20y.db?region=eu-west-1&zone=eu").path).toBe("/var/x y.db");
     expect(SqliteSaver.fromUrl("sqlite:/var/a.db").path).toBe("/var/a.db");
     for (const [url, text] of [
-      ["postgres://host/db", "must look like"],
-      ["sqlite:", "must look like"],
+      ["postgres://host/db", "sqlite:"],
+      ["sqlite:", "sqlite:"],
       ["sqlite://host/a.db", "host"],
       ["sqlite:a.db?zoen=eu", '"zoen"'],
       ["sqlite:a%zz.db", "%"],
     ] as const) {
-      expect(() => SqliteSaver.fromUrl(url), url).toThrow(text);
+      expect(() => SqliteSaver.fromUrl(url), url).toThrow(
+        expect.objectContaining({ code: "InvalidArgument", message: expect.stringContaining(text) }),
+      );
     }
   });
 
@@ -118,10 +121,14 @@ describe("configuration", () => {
   });
 
   test("rejects invalid options", () => {
-    expect(() => new SqliteSaver({ path: "" })).toThrow("path");
-    expect(() => new SqliteSaver({ path: ":memory:" })).toThrow("path");
-    expect(() => new SqliteSaver({ path, busyTimeoutMs: Number.NaN })).toThrow("busyTimeoutMs");
-    expect(() => new SqliteSaver({ path, synchronous: "off" as "full" })).toThrow("synchronous");
+    expect(() => new SqliteSaver({ path: "" })).toThrow(errorWith("InvalidArgument", { field: "path" }));
+    expect(() => new SqliteSaver({ path: ":memory:" })).toThrow(errorWith("InvalidArgument", { field: "path" }));
+    expect(() => new SqliteSaver({ path, busyTimeoutMs: Number.NaN })).toThrow(
+      errorWith("InvalidArgument", { field: "busyTimeoutMs" }),
+    );
+    expect(() => new SqliteSaver({ path, synchronous: "off" as "full" })).toThrow(
+      errorWith("InvalidArgument", { field: "synchronous" }),
+    );
   });
 
   test("rejects a missing file, a missing directory and a file that is not a database", async () => {
@@ -162,7 +169,9 @@ describe("setup and identity", () => {
     const newer = String(format + 1);
     db.exec(`UPDATE agentmatic_meta SET value = '${newer}' WHERE name = 'format'`);
     await expect(made().setup()).rejects.toMatchObject({ code: "FailedPrecondition" });
-    await expect(made().beat("a")).rejects.toThrow(`format ${newer}`);
+    await expect(made().beat("a")).rejects.toThrow(
+      errorWith("FailedPrecondition", { reason: "newer-format", format: format + 1 }),
+    );
     expect(db.prepare("SELECT value FROM agentmatic_meta WHERE name = 'format'").get()).toMatchObject({ value: newer });
     db.close();
   });
