@@ -15,22 +15,22 @@ interface Row {
 }
 
 const page = readFileSync(join(root, "ARCHITECTURE.md"), "utf8");
-const rows: Row[] = table("folder").map(([folder = "", imports = "", packages = ""]) => ({
+const rows: Row[] = readTable("folder").map(([folder = "", imports = "", packages = ""]) => ({
   folder,
-  imports: list(imports).map(allowed),
-  packages: list(packages),
+  imports: parseList(imports).map(parseAllowed),
+  packages: parseList(packages),
 }));
 const files = readSources(["src", "adapters", "bin"]);
 
 describe("the import table in ARCHITECTURE.md", () => {
   it("has a row for every folder", () => {
     expect(rows.length).toBeGreaterThan(15);
-    expect([...new Set(files.map(({ path }) => layerOf(path)))].filter((unit) => !rowFor(unit))).toEqual([]);
+    expect([...new Set(files.map(({ path }) => layerOf(path)))].filter((layer) => !rowFor(layer))).toEqual([]);
   });
 
   it("has no cycle of folders", () => {
     const edges = new Map(rows.map((row) => [row.folder, row.imports.flatMap((entry) => foldersOf(entry.name, row))]));
-    expect(cycles(edges)).toEqual([]);
+    expect(findCycles(edges)).toEqual([]);
   });
 });
 
@@ -55,7 +55,7 @@ describe("imports", () => {
   });
 
   it("follow the table", () => {
-    expect(files.flatMap((file) => file.imports.flatMap((entry) => violation(file, entry)))).toEqual([]);
+    expect(files.flatMap((file) => file.imports.flatMap((entry) => findViolations(file, entry)))).toEqual([]);
   });
 
   it("name existing files, including the extension", () => {
@@ -75,7 +75,7 @@ describe("imports", () => {
         imports.filter(({ specifier }) => specifier.startsWith(".")).map(({ specifier }) => resolve(path, specifier)),
       ]),
     );
-    expect(cycles(edges)).toEqual([]);
+    expect(findCycles(edges)).toEqual([]);
   });
 });
 
@@ -95,32 +95,32 @@ describe("src", () => {
   });
 });
 
-function violation(file: SourceFile, { specifier, kind }: Import): string[] {
+function findViolations(file: SourceFile, { specifier, kind }: Import): string[] {
   const row = rowFor(layerOf(file.path));
   if (!row) return [];
-  const complaint = `${file.path} imports ${specifier} (${kind}), which ARCHITECTURE.md does not allow for ${row.folder}`;
+  const message = `${file.path} imports ${specifier} (${kind}), which ARCHITECTURE.md does not allow for ${row.folder}`;
   if (!specifier.startsWith(".")) {
-    return row.packages.some((name) => name === "any" || `${specifier}/`.startsWith(`${name}/`)) ? [] : [complaint];
+    return row.packages.some((name) => name === "any" || `${specifier}/`.startsWith(`${name}/`)) ? [] : [message];
   }
   const target = layerOf(resolve(file.path, specifier));
   if (target === layerOf(file.path)) return [];
   const fits = row.imports.some(({ name, only }) => (!only || only === kind) && covers(name, target));
-  return fits ? [] : [complaint];
+  return fits ? [] : [message];
 }
 
 /** Returns a folder's own row, or else a matching wildcard row. */
-function rowFor(unit: string): Row | undefined {
-  return rows.find(({ folder }) => folder === unit) ?? rows.find(({ folder }) => matches(folder, unit));
+function rowFor(layer: string): Row | undefined {
+  return rows.find(({ folder }) => folder === layer) ?? rows.find(({ folder }) => matches(folder, layer));
 }
 
 /** Tests whether an entry in the table's second column covers a folder. */
-function covers(name: string, unit: string): boolean {
-  if (name === "src") return unit.startsWith("src/") && !isGenerated(unit);
-  return matches(/^(adapters|bin)(\/|$)/.test(name) ? name : `src/${name}`, unit);
+function covers(name: string, layer: string): boolean {
+  if (name === "src") return layer.startsWith("src/") && !isGenerated(layer);
+  return matches(/^(adapters|bin)(\/|$)/.test(name) ? name : `src/${name}`, layer);
 }
 
-function matches(pattern: string, unit: string): boolean {
-  return pattern.endsWith("/*") ? unit.startsWith(pattern.slice(0, -1)) : pattern === unit;
+function matches(pattern: string, layer: string): boolean {
+  return pattern.endsWith("/*") ? layer.startsWith(pattern.slice(0, -1)) : pattern === layer;
 }
 
 // Wildcard rows and `src` entries describe adapters. Nothing in `src` may import those, so they cannot form a cycle.
@@ -147,7 +147,7 @@ function resolve(path: string, specifier: string): string {
 }
 
 /** Returns the cells, without backticks, of the ARCHITECTURE.md table whose first column is `heading`. */
-function table(heading: string): string[][] {
+function readTable(heading: string): string[][] {
   const lines = page.split("\n");
   const start = lines.findIndex((line) => line.startsWith(`| ${heading} |`));
   if (start < 0) throw new Error(`ARCHITECTURE.md has no table that begins with "| ${heading} |"`);
@@ -158,27 +158,28 @@ function table(heading: string): string[][] {
     .map((cells) => cells.map((cell) => cell.replaceAll("`", "").trim()));
 }
 
-function list(cell: string): string[] {
+function parseList(cell: string): string[] {
   if (cell === "nothing") return [];
   const entries = cell.split(",").map((entry) => entry.trim());
-  if (entries.includes("")) throw new Error(`ARCHITECTURE.md has an empty entry in "${cell}"; write "nothing" for an empty list`);
+  if (entries.includes(""))
+    throw new Error(`ARCHITECTURE.md has an empty entry in "${cell}"; write "nothing" for an empty list`);
   return entries;
 }
 
-function allowed(entry: string): Allowed {
+function parseAllowed(entry: string): Allowed {
   const match = /^(\S+)(?: \((types|dynamic)\))?$/.exec(entry);
   if (!match?.[1]) throw new Error(`ARCHITECTURE.md has an invalid entry: "${entry}"`);
   return { name: match[1], only: match[2] as Allowed["only"] };
 }
 
 /** Returns at least one cycle, as a path, for each strongly connected component that has one. */
-function cycles(edges: ReadonlyMap<string, readonly string[]>): string[] {
+function findCycles(edges: ReadonlyMap<string, readonly string[]>): string[] {
   const done = new Set<string>();
   const found: string[] = [];
   const visit = (node: string, path: readonly string[]): void => {
-    const at = path.indexOf(node);
-    if (at >= 0) found.push([...path.slice(at), node].join(" → "));
-    if (at >= 0 || done.has(node)) return;
+    const index = path.indexOf(node);
+    if (index >= 0) found.push([...path.slice(index), node].join(" → "));
+    if (index >= 0 || done.has(node)) return;
     for (const next of edges.get(node) ?? []) visit(next, [...path, node]);
     done.add(node);
   };

@@ -16,35 +16,41 @@ const idle: MetricsSample = {
 };
 
 /** Returns samples for one minute of steady load on `busyCores` CPU cores. */
-function minute(own: Partial<MetricsSample>, busy: number, grownBytes = 0): readonly MetricsSample[] {
-  const first = { ...idle, ...own };
-  const cpuSeconds = busy * 60;
+function sampleMinute(overrides: Partial<MetricsSample>, busyCores: number, grownBytes = 0): readonly MetricsSample[] {
+  const first = { ...idle, ...overrides };
+  const cpuSeconds = busyCores * 60;
   const runSeconds = first.activeRuns * 60;
   return [first, { ...first, atMs: 60_000, cpuSeconds, runSeconds, memoryBytes: first.memoryBytes + grownBytes }];
 }
 
 describe("host diagnosis", () => {
   test.each([
-    ["few runs that wait for models", minute({}, 0.05), 4, "one process is enough", "workers"],
+    ["few runs that wait for models", sampleMinute({}, 0.05), 4, "one process is enough", "workers"],
     [
       "one busy event loop with idle cores",
-      minute({ activeRuns: 300, loopDelaySeconds: 0.4 }, 1),
+      sampleMinute({ activeRuns: 300, loopDelaySeconds: 0.4 }, 1),
       8,
       "use the other cores first",
       "--processes auto",
     ],
-    ["all cores busy", minute({ activeRuns: 300, loopDelaySeconds: 0.4 }, 3.9), 4, "a cluster would help", "400 ms"],
+    [
+      "all cores busy",
+      sampleMinute({ activeRuns: 300, loopDelaySeconds: 0.4 }, 3.9),
+      4,
+      "a cluster would help",
+      "400 ms",
+    ],
     [
       "full slots with an idle CPU",
-      minute({ activeRuns: 16, slots: 16, queueDepth: 90 }, 0.1),
+      sampleMinute({ activeRuns: 16, slots: 16, queueDepth: 90 }, 0.1),
       4,
       "one process is enough",
       "--slots",
     ],
-    ["growing memory", minute({}, 0.1, 5e7), 4, "one process is enough", "--max-memory"],
-  ])("%s", (_, looks, cores, verdict, finding) => {
-    const { findings, ...seen } = diagnose(looks, cores);
-    expect(seen.verdict).toBe(verdict);
+    ["growing memory", sampleMinute({}, 0.1, 5e7), 4, "one process is enough", "--max-memory"],
+  ])("%s", (_, samples, cores, verdict, finding) => {
+    const { findings, ...diagnosis } = diagnose(samples, cores);
+    expect(diagnosis.verdict).toBe(verdict);
     expect(findings.join("\n")).toContain(finding);
   });
 
@@ -66,17 +72,17 @@ test.each([
   ["dev", "graphs.ts", "--workers", "1.5"],
   ["doctor", "--cores", "many"],
 ])("%s %s rejects an invalid number while parsing and names the option", async (...args) => {
-  const said: string[] = [];
+  const stderr: string[] = [];
   const program = makeProgram({
     version: "1",
     worker: { command: "none", args: [] },
     modules: { worker: "", liveness: "" },
   });
   const quiet = (command: Command): void => {
-    command.exitOverride().configureOutput({ writeErr: (text) => said.push(text) });
+    command.exitOverride().configureOutput({ writeErr: (text) => stderr.push(text) });
     command.commands.forEach(quiet);
   };
   quiet(program);
   await expect(program.parseAsync(args, { from: "user" })).rejects.toBeInstanceOf(CommanderError);
-  expect(said.join("")).toContain(args.at(-2));
+  expect(stderr.join("")).toContain(args.at(-2));
 });

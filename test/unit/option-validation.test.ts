@@ -27,64 +27,65 @@ import { scriptedModel } from "../../src/testing/mod.ts";
 const llm = scriptedModel(["done"], { by: "call" });
 const agent = { name: "a", llm };
 const inner = createReactAgent({ name: "inner", llm });
-const made = { name: "t", description: "d", input: z.object({}), execute: () => "" };
+const toolOptions = { name: "t", description: "d", input: z.object({}), execute: () => "" };
 const graph = () => new StateGraph({ a: Annotation<string>() }).addEdge(START, "n");
 const node = (options: object) => graph().addNode("n", () => ({}), options);
 const compiled = node({}).compile({ name: "g" });
-const kept = node({}).compile({ name: "g", checkpointer: new MemorySaver() });
-const searching = { ...agent, retriever: keywordRetriever([]) };
+const withSaver = node({}).compile({ name: "g", checkpointer: new MemorySaver() });
+const retrievalOptions = { ...agent, retriever: keywordRetriever([]) };
 const cluster = { topology: "coordinator-worker", workers: ["localhost:1"] } as const;
 
 /** Bypasses type checking, as JavaScript callers and object spreads do. */
-const any = (value: object) => value as never;
+const untyped = (value: object) => value as never;
 
 /** Each key is the option that the error must name, optionally followed by " -> " and the names that it must suggest. */
-const refused: Readonly<Record<string, () => unknown>> = {
-  'tool "t": needsApproval -> approval': () => tool(any({ ...made, needsApproval: true })),
-  'tool "t": retryPolicy.retries': () => tool(any({ ...made, retryPolicy: { retries: 3 } })),
+const cases: Readonly<Record<string, () => unknown>> = {
+  'tool "t": needsApproval -> approval': () => tool(untyped({ ...toolOptions, needsApproval: true })),
+  'tool "t": retryPolicy.retries': () => tool(untyped({ ...toolOptions, retryPolicy: { retries: 3 } })),
   "needsApproval -> approval": () =>
-    mcpTools(any({ listTools: () => [], callTool: () => "" }), any({ needsApproval: true })),
-  "prompt -> system": () => createReactAgent(any({ ...agent, prompt: "be kind" })),
-  "model -> llm": () => createReactAgent(any({ name: "a", model: llm })),
-  "checkpointSaver -> checkpointer": () => createReactAgent(any({ ...agent, checkpointSaver: new MemorySaver() })),
-  "responseFormat -> output": () => createReactAgent(any({ ...agent, responseFormat: z.object({}) })),
-  "budget.maxTokens -> tokens, cost": () => Agent.builder("a").budget(any({ maxTokens: 5 })),
+    mcpTools(untyped({ listTools: () => [], callTool: () => "" }), untyped({ needsApproval: true })),
+  "prompt -> system": () => createReactAgent(untyped({ ...agent, prompt: "be kind" })),
+  "model -> llm": () => createReactAgent(untyped({ name: "a", model: llm })),
+  "checkpointSaver -> checkpointer": () => createReactAgent(untyped({ ...agent, checkpointSaver: new MemorySaver() })),
+  "responseFormat -> output": () => createReactAgent(untyped({ ...agent, responseFormat: z.object({}) })),
+  "budget.maxTokens -> tokens, cost": () => Agent.builder("a").budget(untyped({ maxTokens: 5 })),
   "budget.token -> tokens, cost": () =>
-    inner.invoke({ messages: { role: "user", content: "hi" } }, { budget: any({ token: 5 }) }),
+    inner.invoke({ messages: { role: "user", content: "hi" } }, { budget: untyped({ token: 5 }) }),
   "price.cachedInput": () =>
-    createReactAgent({ ...agent, price: any({ inputPerMillion: 1, outputPerMillion: 1, cachedInput: 0 }) }),
-  "rateLimit.maxRetries": () => createReactAgent({ ...agent, rateLimit: any({ maxRetries: 1 }) }),
+    createReactAgent({ ...agent, price: untyped({ inputPerMillion: 1, outputPerMillion: 1, cachedInput: 0 }) }),
+  "rateLimit.maxRetries": () => createReactAgent({ ...agent, rateLimit: untyped({ maxRetries: 1 }) }),
   "sharedLimit.requests.perSecond": () =>
-    createReactAgent({ ...agent, sharedLimit: { name: "l", requests: any({ perMinute: 1, perSecond: 1 }) } }),
-  "stateModifier -> system": () => createSupervisor(any({ ...agent, agents: [inner], stateModifier: "be kind" })),
-  rounds: () => createSupervisor(any({ ...agent, agents: [inner], rounds: 1 })),
-  top: () => createRetrievalAgent(any({ ...searching, top: 1 })),
-  "retrieval.regions": () => createRetrievalAgent({ ...searching, retrieval: any({ regions: "eu" }) }),
-  maxStep: () => node({}).compile(any({ maxStep: 3 })),
-  interruptbefore: () => compiled.invoke({ a: "" }, any({ interruptbefore: ["n"] })),
-  "checkpointDuring -> durability": () => kept.invoke({ a: "" }, any({ threadId: "t", checkpointDuring: false })),
-  streammode: () => compiled.stream({ a: "" }, any({ streammode: "values" })).next(),
+    createReactAgent({ ...agent, sharedLimit: { name: "l", requests: untyped({ perMinute: 1, perSecond: 1 }) } }),
+  "stateModifier -> system": () => createSupervisor(untyped({ ...agent, agents: [inner], stateModifier: "be kind" })),
+  rounds: () => createSupervisor(untyped({ ...agent, agents: [inner], rounds: 1 })),
+  top: () => createRetrievalAgent(untyped({ ...retrievalOptions, top: 1 })),
+  "retrieval.regions": () => createRetrievalAgent({ ...retrievalOptions, retrieval: untyped({ regions: "eu" }) }),
+  maxStep: () => node({}).compile(untyped({ maxStep: 3 })),
+  interruptbefore: () => compiled.invoke({ a: "" }, untyped({ interruptbefore: ["n"] })),
+  "checkpointDuring -> durability": () =>
+    withSaver.invoke({ a: "" }, untyped({ threadId: "t", checkpointDuring: false })),
+  streammode: () => compiled.stream({ a: "" }, untyped({ streammode: "values" })).next(),
   'node "n": retry': () => node({ retry: { maxAttempts: 3 } }),
   'node "n": timeout.timeoutMs': () => node({ timeout: { timeoutMs: 5 } }),
   'node "n": circuitBreaker.threshold': () => node({ circuitBreaker: { service: "s", threshold: 2 } }),
   'node "n": cachePolicy.ttlMs': () => node({ cachePolicy: { ttlMs: 2 } }),
-  'node "*": retries': () => graph().setNodeDefaults(any({ retries: 2 })),
-  'node "e": checkpointSaver': () => entrypoint(any({ name: "e", checkpointSaver: 1 }), () => 1),
-  'task "t": retries': () => task(any({ name: "t", retries: 2 }), () => 1),
-  regoin: () => new PostgresSaver(any({ url: "postgres://localhost/a", regoin: "eu-west-1" })),
-  "filename -> path": () => new SqliteSaver(any({ filename: "a.db" })),
-  "Bucket -> bucket": () => new S3Saver(any({ Bucket: "a" })),
-  password: () => new RedisSaver(any({ url: "redis://localhost", password: "secret" })),
-  tokens: () => new ClusterConfig(any({ ...cluster, tokens: "secret" })),
-  "queue.perKey.concurrent": () => new ClusterConfig({ ...cluster, queue: { perKey: any({ concurrent: 1 }) } }),
-  "tls.CA": () => new ClusterConfig({ ...cluster, tls: any({ CA: "ca.pem" }) }),
-  acces: () => serveRuns(any({ listen: "127.0.0.1:0", acces: () => ({}) })),
-  auth: () => runsFetch(any({}), any({ auth: () => ({}) })),
-  tenant: () => jwtAccess(any({ keys: "http://a/", issuer: "i", audience: "a", tenant: "org" })),
-  authorize: () => serveWorker(any({ listen: "127.0.0.1:0", authorize: () => ({}) })),
+  'node "*": retries': () => graph().setNodeDefaults(untyped({ retries: 2 })),
+  'node "e": checkpointSaver': () => entrypoint(untyped({ name: "e", checkpointSaver: 1 }), () => 1),
+  'task "t": retries': () => task(untyped({ name: "t", retries: 2 }), () => 1),
+  regoin: () => new PostgresSaver(untyped({ url: "postgres://localhost/a", regoin: "eu-west-1" })),
+  "filename -> path": () => new SqliteSaver(untyped({ filename: "a.db" })),
+  "Bucket -> bucket": () => new S3Saver(untyped({ Bucket: "a" })),
+  password: () => new RedisSaver(untyped({ url: "redis://localhost", password: "secret" })),
+  tokens: () => new ClusterConfig(untyped({ ...cluster, tokens: "secret" })),
+  "queue.perKey.concurrent": () => new ClusterConfig({ ...cluster, queue: { perKey: untyped({ concurrent: 1 }) } }),
+  "tls.CA": () => new ClusterConfig({ ...cluster, tls: untyped({ CA: "ca.pem" }) }),
+  acces: () => serveRuns(untyped({ listen: "127.0.0.1:0", acces: () => ({}) })),
+  auth: () => runsFetch(untyped({}), untyped({ auth: () => ({}) })),
+  tenant: () => jwtAccess(untyped({ keys: "http://a/", issuer: "i", audience: "a", tenant: "org" })),
+  authorize: () => serveWorker(untyped({ listen: "127.0.0.1:0", authorize: () => ({}) })),
 };
 
-test.for(Object.entries(refused))("rejects %s", async ([label, attempt]) => {
+test.for(Object.entries(cases))("rejects %s", async ([label, attempt]) => {
   const thrown = await Promise.resolve()
     .then(attempt)
     .then(
@@ -102,5 +103,5 @@ test.for(Object.entries(refused))("rejects %s", async ([label, attempt]) => {
 });
 
 test("ignores an unknown option that is undefined", () => {
-  expect(() => createReactAgent(any({ ...agent, prompt: undefined }))).not.toThrow();
+  expect(() => createReactAgent(untyped({ ...agent, prompt: undefined }))).not.toThrow();
 });

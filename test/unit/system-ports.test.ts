@@ -34,12 +34,12 @@ test("a 30-day run timeout does not fire immediately", async () => {
 
 test("callers that yield in the same event-loop turn resume together, even under fake timers", async () => {
   const { turn } = systemPorts.timers;
-  const said: string[] = [];
+  const events: string[] = [];
   const [first, second] = [turn!(), turn!()];
-  const both = [first, second].map((own, index) => own.then(() => void said.push(`${index} resumed`)));
-  said.push("asked");
+  const both = [first, second].map((promise, index) => promise.then(() => void events.push(`${index} resumed`)));
+  events.push("asked");
   await Promise.all(both);
-  expect([first === second, said]).toEqual([true, ["asked", "0 resumed", "1 resumed"]]);
+  expect([first === second, events]).toEqual([true, ["asked", "0 resumed", "1 resumed"]]);
   expect(turn!()).not.toBe(first);
 });
 
@@ -56,7 +56,7 @@ test("ids.near returns unique IDs that share a prefix for a while", () => {
   const ids = Array.from({ length: 5_000 }, () => systemPorts.ids.near!());
   for (const id of ids) expect(id).toMatch(/^[\w-]{22}$/);
   expect(new Set(ids.map((id) => id.slice(3))).size).toBe(ids.length);
-  const beginnings = new Set(ids.map((id) => id.slice(0, 3))).size;
-  expect(beginnings).toBeGreaterThan(1);
-  expect(beginnings).toBeLessThanOrEqual(6);
+  const prefixes = new Set(ids.map((id) => id.slice(0, 3))).size;
+  expect(prefixes).toBeGreaterThan(1);
+  expect(prefixes).toBeLessThanOrEqual(6);
 });

@@ -8,7 +8,7 @@ import { Agent, Annotation, MemorySaver, MemoryStore, START, StateGraph, tool } 
 import { start } from "../../support/process.ts";
 import { rateLimitExcess } from "../../support/rate-limit-excess.ts";
 import { until } from "../../support/wait.ts";
-import { callOf, scripted } from "../../unit/agent/model-helpers.ts";
+import { scripted, toolCallPart } from "../../unit/agent/model-helpers.ts";
 import { checkpointerModes } from "./helpers.ts";
 
 const folders: string[] = [];
@@ -62,7 +62,7 @@ it("a model's calls and tokens, and a tool's calls, count for all agents on the 
   });
   const agent = () =>
     Agent.builder("prod")
-      .llm(scripted([[callOf("1", "search", {})], "done"]))
+      .llm(scripted([[toolCallPart("1", "search", {})], "done"]))
       .tools([search])
       .sharedLimit(({ context }) => ({ name: `llm/${context.customer}`, requests: { perMinute: 1, burst: 3 } }))
       .checkpoint(new MemorySaver({ store }))

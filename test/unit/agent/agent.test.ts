@@ -4,7 +4,7 @@ import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
 import { Agent, Command, MemorySaver, removeMessage, tool } from "../../../src/mod.ts";
 import type { RunRequest } from "../../../src/run/runner.ts";
 import { invalidField, type Mention } from "../../support/error-matchers.ts";
-import { callOf, scripted } from "./model-helpers.ts";
+import { scripted, toolCallPart } from "./model-helpers.ts";
 
 const add = tool({
   name: "add",
@@ -14,7 +14,7 @@ const add = tool({
 });
 
 test("builds an agent that calls a tool and returns text", async () => {
-  const llm = scripted([[callOf("1", "add", { a: 2, b: 3 })], "5"]);
+  const llm = scripted([[toolCallPart("1", "add", { a: 2, b: 3 })], "5"]);
   const agent = Agent.builder("prod").llm(llm).tools([add]).system("You add.").maxSteps(4).build();
   const { text, messages } = await agent.invoke("2 + 3?");
   expect(text).toBe("5");
@@ -68,18 +68,18 @@ test("streams graph events and resumes with a Command", async () => {
       return context.interrupt("sure?");
     },
   });
-  const llm = scripted([[{ type: "text", text: "Let me ask." }, callOf("1", "ask", {})], "done"]);
+  const llm = scripted([[{ type: "text", text: "Let me ask." }, toolCallPart("1", "ask", {})], "done"]);
   const agent = Agent.builder("prod").llm(llm).tools([ask]).checkpoint(new MemorySaver()).build();
-  const seen: unknown[] = [];
-  for await (const part of agent.stream("go", { threadId: "t", streamMode: ["updates", "custom"] })) seen.push(part);
-  expect(seen).toMatchObject([
+  const parts: unknown[] = [];
+  for await (const part of agent.stream("go", { threadId: "t", streamMode: ["updates", "custom"] })) parts.push(part);
+  expect(parts).toMatchObject([
     ["updates", { agent: { messages: { role: "assistant" } } }],
     ["custom", { asking: true }],
     ["updates", { __interrupt__: [{ value: "sure?" }] }],
   ]);
-  const end = await agent.invoke(new Command({ resume: "yes" }), { threadId: "t" });
-  expect(end.text).toBe("done");
-  expect(end.messages[2]).toMatchObject({ content: [{ output: { type: "text", value: "yes" } }] });
+  const result = await agent.invoke(new Command({ resume: "yes" }), { threadId: "t" });
+  expect(result.text).toBe("done");
+  expect(result.messages[2]).toMatchObject({ content: [{ output: { type: "text", value: "yes" } }] });
 });
 
 test("can be exported from a worker module under its name", () => {
@@ -107,25 +107,29 @@ test("submits runs to the cluster's runner under the agent's name", async () => 
 });
 
 test("pauses at static and conditional breakpoints", async () => {
-  const calls = [callOf("1", "add", { a: 2, b: 3 })];
+  const calls = [toolCallPart("1", "add", { a: 2, b: 3 })];
   const build = () =>
     Agent.builder("prod")
       .llm(scripted([calls, "5"]))
       .tools([add])
       .checkpoint(new MemorySaver());
-  const at = { threadId: "t" };
+  const thread = { threadId: "t" };
   const before = build().interruptBefore(["tools"]).build();
-  await before.invoke("2 + 3?", at);
-  expect((await before.graph.getState(at))?.next).toEqual(["tools"]);
-  expect((await before.invoke(null, at)).text).toBe("5");
+  await before.invoke("2 + 3?", thread);
+  expect((await before.graph.getState(thread))?.next).toEqual(["tools"]);
+  expect((await before.invoke(null, thread)).text).toBe("5");
   const after = build().interruptAfter(["tools"]).build();
-  expect((await after.invoke("2 + 3?", at)).messages.map(({ role }) => role)).toEqual(["user", "assistant", "tool"]);
-  expect((await after.invoke(null, at)).text).toBe("5");
+  expect((await after.invoke("2 + 3?", thread)).messages.map(({ role }) => role)).toEqual([
+    "user",
+    "assistant",
+    "tool",
+  ]);
+  expect((await after.invoke(null, thread)).text).toBe("5");
   const long = build()
     .interruptBeforeWhen(({ messages }, next) => messages.length > 2 && next.includes("agent"))
     .build();
-  expect((await long.invoke("2 + 3?", at)).messages).toHaveLength(3);
-  expect((await long.graph.getState(at))?.next).toEqual(["agent"]);
+  expect((await long.invoke("2 + 3?", thread)).messages).toHaveLength(3);
+  expect((await long.graph.getState(thread))?.next).toEqual(["agent"]);
 });
 
 test("accepts a system prompt that is a function of the state and context", async () => {
@@ -151,13 +155,13 @@ test("keeps structured output in the thread until the next run starts", async ()
     input: z.object({}),
     execute: (_input, { interrupt }) => interrupt("sure?"),
   });
-  const llm = scripted(['```json\n{"sum":"5"}\n```', [callOf("1", "ask", {})], "7"]);
+  const llm = scripted(['```json\n{"sum":"5"}\n```', [toolCallPart("1", "ask", {})], "7"]);
   const sum = z.object({ sum: z.coerce.number() });
   const agent = Agent.builder("prod").llm(llm).tools([ask]).checkpoint(saver).output(sum).build();
-  const at = { threadId: "t" };
-  expect((await agent.invoke("2 + 3?", at)).output).toEqual({ sum: 5 });
-  expect((await agent.graph.getState(at))?.values.output).toEqual({ sum: 5 });
-  const stopped = await agent.invoke("and more?", at);
+  const thread = { threadId: "t" };
+  expect((await agent.invoke("2 + 3?", thread)).output).toEqual({ sum: 5 });
+  expect((await agent.graph.getState(thread))?.values.output).toEqual({ sum: 5 });
+  const stopped = await agent.invoke("and more?", thread);
   expect(stopped.__interrupt__).toHaveLength(1);
   expect(stopped.output).toBeUndefined();
   expect(llm.calls[0]!.responseFormat).toMatchObject({ type: "json", schema: { type: "object" } });
@@ -200,9 +204,9 @@ test("rejects invalid builder arguments and names the method", () => {
 test("rejects invalid input before storing a run", async () => {
   const saver = new MemorySaver();
   const agent = Agent.builder("a").llm(scripted([])).checkpoint(saver).build();
-  const at = { threadId: "t", runId: "r" };
+  const thread = { threadId: "t", runId: "r" };
   const expectInvalid = async (input: unknown, field: string, ...mentions: Mention[]) => {
-    await expect(agent.invoke(input as never, at)).rejects.toThrow(invalidField(field, ...mentions));
+    await expect(agent.invoke(input as never, thread)).rejects.toThrow(invalidField(field, ...mentions));
     expect(await saver.getRun("r")).toBeUndefined();
   };
   await expectInvalid("", "input", "empty");

@@ -5,16 +5,16 @@ import { createReactAgent, MemorySaver, MemoryStore, type Ports, tool } from "..
 import { checkCrashes } from "../../../src/testing/mod.ts";
 import { crashAfterWrite, fastClockPorts } from "../../support/crash-after-write.ts";
 import { until } from "../../support/wait.ts";
-import { callOf, scripted } from "./model-helpers.ts";
+import { scripted, toolCallPart } from "./model-helpers.ts";
 
 const question = { messages: { role: "user", content: "go" } } as const;
-const at = { threadId: "t", runId: "r" };
+const config = { threadId: "t", runId: "r" };
 
 test("after a crash, runs the tool calls of a committed response without repeating the model call", async () => {
   const store = new MemoryStore();
   const ran: string[] = [];
-  const make = (process: string, saver: MemorySaver, ports: Ports) => {
-    const llm = scripted([[callOf("1", "work", {})], "done"]);
+  const build = (process: string, saver: MemorySaver, ports: Ports) => {
+    const llm = scripted([[toolCallPart("1", "work", {})], "done"]);
     const work = tool({
       name: "work",
       description: "Works",
@@ -28,12 +28,12 @@ test("after a crash, runs the tool calls of a committed response without repeati
   };
   // Commit 1 stores the input, and commit 2 the model's response.
   const { saver, ports, isDead } = crashAfterWrite(store, "commit", 2);
-  const first = make("first", saver, ports);
-  void first.graph.invoke(question, at);
+  const first = build("first", saver, ports);
+  void first.graph.invoke(question, config);
   await until(isDead, { what: "the first process to crash" });
-  const second = make("second", new MemorySaver({ store }), fastClockPorts());
-  const end = await second.graph.invoke(question, at);
-  expect(end.messages.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "assistant"]);
+  const second = build("second", new MemorySaver({ store }), fastClockPorts());
+  const result = await second.graph.invoke(question, config);
+  expect(result.messages.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "assistant"]);
   expect(first.llm.calls).toHaveLength(1);
   // The second process makes only the model call that follows the tool result.
   expect(second.llm.calls.map(({ prompt }) => prompt.length)).toEqual([3]);
@@ -43,8 +43,8 @@ test("after a crash, runs the tool calls of a committed response without repeati
 test("after a crash, skips a finished tool call and repeats an unfinished one with the same idempotency key", async () => {
   const store = new MemoryStore();
   const ran: string[] = [];
-  const make = (process: string, saver: MemorySaver, ports: Ports) => {
-    const llm = scripted([[callOf("1", "hang", {}), callOf("2", "quick", {})], "done"]);
+  const build = (process: string, saver: MemorySaver, ports: Ports) => {
+    const llm = scripted([[toolCallPart("1", "hang", {}), toolCallPart("2", "quick", {})], "done"]);
     const input = z.object({});
     const hang = tool({
       name: "hang",
@@ -68,12 +68,12 @@ test("after a crash, skips a finished tool call and repeats an unfinished one wi
     return { llm, graph: createReactAgent({ name: "a", llm, tools: [hang, quick], checkpointer: saver, ports }) };
   };
   const { saver, ports, isDead } = crashAfterWrite(store, "putWrites", 1);
-  const first = make("first", saver, ports);
-  void first.graph.invoke(question, at);
+  const first = build("first", saver, ports);
+  void first.graph.invoke(question, config);
   await until(isDead, { what: "the quick tool's result to be stored" });
-  const second = make("second", new MemorySaver({ store }), fastClockPorts());
-  const end = await second.graph.invoke(question, at);
-  expect(end.messages.slice(2, 4)).toMatchObject([
+  const second = build("second", new MemorySaver({ store }), fastClockPorts());
+  const result = await second.graph.invoke(question, config);
+  expect(result.messages.slice(2, 4)).toMatchObject([
     { content: [{ toolCallId: "1", output: { value: "second" } }] },
     { content: [{ toolCallId: "2", output: { value: "first" } }] },
   ]);
@@ -84,8 +84,8 @@ test("after a crash, skips a finished tool call and repeats an unfinished one wi
 test("nested agents produce the same messages and usage after a crash at any write", async () => {
   const done: string[] = [];
   let calls = 0;
-  const asked: number[] = [];
-  const make = () => {
+  const modelCallCounts: number[] = [];
+  const build = () => {
     const look = tool({
       name: "look",
       description: "Looks",
@@ -96,36 +96,36 @@ test("nested agents produce the same messages and usage after a crash at any wri
       },
     });
     const count = () => void calls++;
-    const inside = scripted([[callOf("i", "look", {})], "found"], count);
+    const inside = scripted([[toolCallPart("i", "look", {})], "found"], count);
     const inner = createReactAgent({ name: "inner", llm: inside, tools: [look] });
     const help = tool({
       name: "help",
       description: "Has another agent do it",
       input: z.object({}),
       execute: async (_input, context) => {
-        const end = (await context.invoke(inner, question)) as { messages: readonly { content: unknown }[] };
-        return { said: end.messages.at(-1)!.content };
+        const result = (await context.invoke(inner, question)) as { messages: readonly { content: unknown }[] };
+        return { said: result.messages.at(-1)!.content };
       },
     });
-    const llm = scripted([[callOf("1", "help", {}), callOf("2", "look", {})], "done"], count);
+    const llm = scripted([[toolCallPart("1", "help", {}), toolCallPart("2", "look", {})], "done"], count);
     return createReactAgent({ name: "outer", llm, tools: [help, look] });
   };
   const report = await checkCrashes({
-    graph: make,
+    graph: build,
     input: question,
     reset: () => {
       done.length = 0;
       calls = 0;
     },
     effects: () => {
-      asked.push(calls);
+      modelCallCounts.push(calls);
       // A call that was in flight runs again with the same key, so compare distinct keys.
       return [...new Set(done)].sort();
     },
   });
   expect(report.values).toMatchObject({ usage: { calls: 4, inputTokens: 4 } });
   expect(report.cuts).toBeGreaterThan(10);
-  expect(asked[0]).toBe(4);
+  expect(modelCallCounts[0]).toBe(4);
   // At most one model call of each agent was in flight.
-  expect(Math.max(...asked)).toBeLessThanOrEqual(6);
+  expect(Math.max(...modelCallCounts)).toBeLessThanOrEqual(6);
 });

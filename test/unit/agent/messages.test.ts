@@ -4,22 +4,22 @@ import { addMessages, readMessages, textOf } from "../../../src/agent/messages.t
 import { buildPrompt } from "../../../src/agent/model/build-prompt.ts";
 import { type AgentMessage, createReactAgent, decodeValue, encodeValue } from "../../../src/mod.ts";
 import { errorWith, invalidField, type Mention } from "../../support/error-matchers.ts";
-import { resultOf } from "./model-helpers.ts";
+import { generateResult } from "./model-helpers.ts";
 
-const said = (text: string, id?: string): AgentMessage => ({
+const userMessage = (text: string, id?: string): AgentMessage => ({
   role: "user",
   content: [{ type: "text", text }],
   ...(id === undefined ? {} : { id }),
 });
 
 test("addMessages appends, replaces by ID and does not mutate its arguments", () => {
-  const current = Object.freeze([said("a", "1"), said("b"), said("c", "3")]);
-  expect(addMessages(current, { role: "user", content: "d" })).toEqual([...current, said("d")]);
-  expect(addMessages(current, [said("A", "1"), said("n", "9"), said("N", "9")])).toEqual([
-    said("A", "1"),
-    said("b"),
-    said("c", "3"),
-    said("N", "9"),
+  const current = Object.freeze([userMessage("a", "1"), userMessage("b"), userMessage("c", "3")]);
+  expect(addMessages(current, { role: "user", content: "d" })).toEqual([...current, userMessage("d")]);
+  expect(addMessages(current, [userMessage("A", "1"), userMessage("n", "9"), userMessage("N", "9")])).toEqual([
+    userMessage("A", "1"),
+    userMessage("b"),
+    userMessage("c", "3"),
+    userMessage("N", "9"),
   ]);
   expect(current).toHaveLength(3);
 });
@@ -58,9 +58,9 @@ test("stores files and custom message fields, but omits custom fields from the p
   ];
   const messages = addMessages([], sent as never);
   expect(messages[0]).toMatchObject({ content: [{ data: { url: new URL(url.url) } }], createdAt: new Date(0) });
-  const back = decodeValue(encodeValue(messages)) as AgentMessage[];
-  expect(back).toEqual(messages);
-  expect(buildPrompt(undefined, back)[0]).toEqual({ role: "user", content: messages[0]!.content });
+  const decoded = decodeValue(encodeValue(messages)) as AgentMessage[];
+  expect(decoded).toEqual(messages);
+  expect(buildPrompt(undefined, decoded)[0]).toEqual({ role: "user", content: messages[0]!.content });
 });
 
 test("textOf joins only the text parts of a message", () => {
@@ -76,11 +76,11 @@ test("textOf joins only the text parts of a message", () => {
 });
 
 test("omits empty text from the prompt", () => {
-  const text = (...texts: string[]) => texts.map((one) => ({ type: "text", text: one }) as const);
+  const text = (...texts: string[]) => texts.map((value) => ({ type: "text", text: value }) as const);
   const prompt = buildPrompt(undefined, [
-    said("one"),
+    userMessage("one"),
     { role: "assistant", content: text("") },
-    said("two"),
+    userMessage("two"),
     { role: "assistant", content: text("", "fine") },
   ]);
   expect(prompt.map(({ role }) => role)).toEqual(["user", "user", "assistant"]);
@@ -97,16 +97,16 @@ test("adds a placeholder result only for tool calls that have none", () => {
     { role: "assistant", content: [call("1"), call("2"), call("3")] },
     result("1"),
     result("3"),
-    said("next"),
+    userMessage("next"),
     { role: "assistant", content: [call("4")] },
   ]);
   expect(prompt.map(({ role }) => role)).toEqual(["assistant", "tool", "user", "assistant", "tool"]);
-  const shown = (at: number) =>
-    (prompt[at]!.content as { toolCallId: string; output: { type: string; value: string } }[]).map(
+  const resultsAt = (index: number) =>
+    (prompt[index]!.content as { toolCallId: string; output: { type: string; value: string } }[]).map(
       ({ toolCallId, output }) => `${toolCallId} ${output.type === "text" ? output.value : output.type}`,
     );
-  expect(shown(1)).toEqual(["1 ok", "3 ok", "2 error-text"]);
-  expect(shown(4)).toEqual(["4 error-text"]);
+  expect(resultsAt(1)).toEqual(["1 ok", "3 ok", "2 error-text"]);
+  expect(resultsAt(4)).toEqual(["4 error-text"]);
 });
 
 test("omits a tool result whose call was removed from the conversation", () => {
@@ -120,14 +120,21 @@ test("omits a tool result whose call was removed from the conversation", () => {
     role: "assistant",
     content: [{ type: "tool-call", toolCallId: "2", toolName: "t", input: {} }],
   };
-  const prompt = buildPrompt(undefined, [result("1"), said("next"), call, result("1", "2"), said("last"), result("2")]);
+  const prompt = buildPrompt(undefined, [
+    result("1"),
+    userMessage("next"),
+    call,
+    result("1", "2"),
+    userMessage("last"),
+    result("2"),
+  ]);
   expect(prompt.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "user"]);
   expect(prompt[2]!.content).toMatchObject([{ toolCallId: "2" }]);
   expect(prompt[2]!.content).toHaveLength(1);
 });
 
 test("converts files to and from the v3 model format", async () => {
-  const asked: LanguageModelV3CallOptions[] = [];
+  const calls: LanguageModelV3CallOptions[] = [];
   const bytes = new Uint8Array([1, 2]);
   const llm: LanguageModelV3 = {
     specificationVersion: "v3",
@@ -135,8 +142,8 @@ test("converts files to and from the v3 model format", async () => {
     modelId: "old",
     supportedUrls: {},
     doGenerate: async (options) => {
-      asked.push(options);
-      return { ...resultOf([]), content: [{ type: "file", mediaType: "image/png", data: bytes }] } as never;
+      calls.push(options);
+      return { ...generateResult([]), content: [{ type: "file", mediaType: "image/png", data: bytes }] } as never;
     },
     doStream: () => Promise.reject(new Error("streaming was not expected")),
   };
@@ -145,11 +152,11 @@ test("converts files to and from the v3 model format", async () => {
       messages: { role: "user", content: [{ type: "file", mediaType: "image/png", data }] } as never,
     });
   const { messages } = await ask({ type: "data", data: "AAAA" });
-  expect(asked[0]!.prompt[0]).toMatchObject({ content: [{ type: "file", data: "AAAA" }] });
-  expect(asked[0]!.abortSignal).toBeInstanceOf(AbortSignal);
+  expect(calls[0]!.prompt[0]).toMatchObject({ content: [{ type: "file", data: "AAAA" }] });
+  expect(calls[0]!.abortSignal).toBeInstanceOf(AbortSignal);
   expect(messages[1]).toMatchObject({ content: [{ type: "file", data: { type: "data", data: bytes } }] });
   await ask({ type: "url", url: "https://example.org/a.png" });
-  expect(asked[1]!.prompt[0]).toMatchObject({ content: [{ data: new URL("https://example.org/a.png") }] });
+  expect(calls[1]!.prompt[0]).toMatchObject({ content: [{ data: new URL("https://example.org/a.png") }] });
   await expect(ask({ type: "text", text: "x" })).rejects.toMatchObject({
     code: "NodeFailed",
     cause: errorWith("Unsupported", {}, "v3", "text"),

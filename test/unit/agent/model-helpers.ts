@@ -25,7 +25,7 @@ export function scripted(
   };
 }
 
-export function resultOf(content: readonly LanguageModelV4Content[]): LanguageModelV4GenerateResult {
+export function generateResult(content: readonly LanguageModelV4Content[]): LanguageModelV4GenerateResult {
   const called = content.some(({ type }) => type === "tool-call");
   return {
     content: [...content],
@@ -38,12 +38,12 @@ export function resultOf(content: readonly LanguageModelV4Content[]): LanguageMo
   };
 }
 
-export function callOf(toolCallId: string, toolName: string, input: unknown): LanguageModelV4Content {
+export function toolCallPart(toolCallId: string, toolName: string, input: unknown): LanguageModelV4Content {
   return { type: "tool-call", toolCallId, toolName, input: typeof input === "string" ? input : JSON.stringify(input) };
 }
 
 /** Returns the tool results at the end of a prompt. */
-export function resultsOf(prompt: LanguageModelV4Prompt): LanguageModelV4ToolResultPart[] {
+export function lastToolResults(prompt: LanguageModelV4Prompt): LanguageModelV4ToolResultPart[] {
   const last = prompt.at(-1);
   return last?.role === "tool" ? last.content.filter((part) => part.type === "tool-result") : [];
 }

@@ -16,9 +16,9 @@ import {
   tool,
 } from "../../../src/mod.ts";
 import { mentioning } from "../../support/error-matchers.ts";
-import { type Answer, callOf, resultsOf, scripted } from "./model-helpers.ts";
+import { type Answer, lastToolResults, scripted, toolCallPart } from "./model-helpers.ts";
 
-const go = { messages: { role: "user", content: "go" } } as const;
+const userInput = { messages: { role: "user", content: "go" } } as const;
 const price = { inputPerMillion: 1e6, outputPerMillion: 1e6 };
 
 /** Creates a tool that delegates to another agent and returns that agent's last message. */
@@ -29,29 +29,29 @@ function delegate(name: string, graph: Pick<CompiledGraph, "plan" | "subgraphSta
     input: z.object({ task: z.string() }),
     execute: async ({ task }, context) => {
       runs.push(task);
-      const said = (await context.invoke(graph, { messages: [{ role: "user", content: task }] })) as {
+      const result = (await context.invoke(graph, { messages: [{ role: "user", content: task }] })) as {
         messages: { content: { text: string }[] }[];
       };
-      return said.messages.at(-1)!.content[0]!.text;
+      return result.messages.at(-1)!.content[0]!.text;
     },
   });
 }
 
-function inner(answers: readonly Answer[], tools: readonly Tool[] = []) {
+function createInnerAgent(answers: readonly Answer[], tools: readonly Tool[] = []) {
   const llm = scripted(answers);
   return { llm, graph: createReactAgent({ name: "inner", llm, tools, price }) };
 }
 
 test("adds the usage of nested agents to the run's usage", async () => {
   const look = tool({ name: "look", description: "Looks", input: z.object({}), execute: () => "seen" });
-  const helper = inner([[callOf("i", "look", {})], "found"], [look]);
+  const helper = createInnerAgent([[toolCallPart("i", "look", {})], "found"], [look]);
   const llm = scripted([
-    [callOf("1", "help", { task: "a" }), callOf("2", "help", { task: "b" }), callOf("3", "look", {})],
+    [toolCallPart("1", "help", { task: "a" }), toolCallPart("2", "help", { task: "b" }), toolCallPart("3", "look", {})],
     "done",
   ]);
   const outer = createReactAgent({ name: "outer", llm, tools: [delegate("help", helper.graph), look], price });
-  const end = await outer.invoke(go);
-  expect(resultsOf(llm.calls[1]!.prompt).map(({ output }) => output)).toMatchObject([
+  const end = await outer.invoke(userInput);
+  expect(lastToolResults(llm.calls[1]!.prompt).map(({ output }) => output)).toMatchObject([
     { value: "found" },
     { value: "found" },
     { value: "seen" },
@@ -64,51 +64,56 @@ test("adds the usage of nested agents to the run's usage", async () => {
 
 test("applies the outer budget to nested agents, and a nested budget only to that agent's usage", async () => {
   const look = tool({ name: "look", description: "Looks", input: z.object({}), execute: () => "seen" });
-  const answers = [[callOf("i", "look", {})], [callOf("j", "look", {})], "found"];
-  const asked = async (outer: number, own?: number) => {
+  const answers = [[toolCallPart("i", "look", {})], [toolCallPart("j", "look", {})], "found"];
+  const outcome = async (outer: number, innerTokens?: number) => {
     const llm = scripted(answers);
-    const graph = createReactAgent({ name: "inner", llm, tools: [look], ...(own ? { budget: { tokens: own } } : {}) });
-    const lead = scripted([[callOf("0", "look", {})], [callOf("1", "help", { task: "a" })], "done"]);
+    const graph = createReactAgent({
+      name: "inner",
+      llm,
+      tools: [look],
+      ...(innerTokens ? { budget: { tokens: innerTokens } } : {}),
+    });
+    const lead = scripted([[toolCallPart("0", "look", {})], [toolCallPart("1", "help", { task: "a" })], "done"]);
     const tools = [look, delegate("help", graph)];
     const agent = createReactAgent({ name: "outer", llm: lead, tools, budget: { tokens: outer } });
-    const end = await agent.invoke(go).then(
+    const end = await agent.invoke(userInput).then(
       ({ usage }) => usage.calls,
       (thrown: AgentmaticError) => thrown.code,
     );
     return [llm.calls.length, end];
   };
   // Each call uses two tokens, and four are used before the inner agent starts.
-  expect(await asked(8)).toEqual([2, "BudgetExceeded"]);
-  expect(await asked(100, 6)).toEqual([3, 6]);
-  expect(await asked(100, 4)).toEqual([2, "BudgetExceeded"]);
+  expect(await outcome(8)).toEqual([2, "BudgetExceeded"]);
+  expect(await outcome(100, 6)).toEqual([3, 6]);
+  expect(await outcome(100, 4)).toEqual([2, "BudgetExceeded"]);
 });
 
 test("fails the run, not just the tool call, when a nested agent exhausts the budget", async () => {
   const look = tool({ name: "look", description: "Looks", input: z.object({}), execute: () => "seen" });
-  const helper = inner([[callOf("i", "look", {})], "never said"], [look]);
-  const llm = scripted([[callOf("1", "help", { task: "a" })], "never asked"]);
+  const helper = createInnerAgent([[toolCallPart("i", "look", {})], "never said"], [look]);
+  const llm = scripted([[toolCallPart("1", "help", { task: "a" })], "never asked"]);
   const outer = createReactAgent({ name: "outer", llm, tools: [delegate("help", helper.graph)] });
   // The outer agent's call and the helper's first call use two tokens each, which exhausts the budget.
-  await expect(outer.invoke(go, { budget: { tokens: 4 } })).rejects.toMatchObject({
+  await expect(outer.invoke(userInput, { budget: { tokens: 4 } })).rejects.toMatchObject({
     code: "BudgetExceeded",
     details: { used: 4, allowed: 4 },
   });
   expect([llm.calls.length, helper.llm.calls.length]).toEqual([1, 1]);
-  expect((await outer.invoke(go, { budget: { tokens: 8 } })).usage).toMatchObject({ calls: 4 });
+  expect((await outer.invoke(userInput, { budget: { tokens: 8 } })).usage).toMatchObject({ calls: 4 });
 });
 
 test("resets usage for each run of a thread", async () => {
   const llm = scripted(["one", "two"]);
   const agent = createReactAgent({ name: "a", llm, checkpointer: new MemorySaver(), budget: { tokens: 2 } });
-  for (let run = 0; run < 2; run++) expect((await agent.invoke(go, { threadId: "t" })).usage.calls).toBe(1);
+  for (let run = 0; run < 2; run++) expect((await agent.invoke(userInput, { threadId: "t" })).usage.calls).toBe(1);
 });
 
 test("counts each call of a stateful nested agent once", async () => {
   const memory = createReactAgent({ name: "memory", llm: scripted(["a", "b", "c", "d", "e"]), checkpointer: true });
-  const rounds = Array.from({ length: 5 }, (_, round) => [callOf(`${round}`, "help", { task: `${round}` })]);
+  const rounds = Array.from({ length: 5 }, (_, round) => [toolCallPart(`${round}`, "help", { task: `${round}` })]);
   const llm = scripted([...rounds, "done"]);
   const options = { name: "outer", llm, tools: [delegate("help", memory)], checkpointer: new MemorySaver() };
-  const end = await createReactAgent(options).invoke(go, { threadId: "t", budget: { tokens: 22 } });
+  const end = await createReactAgent(options).invoke(userInput, { threadId: "t", budget: { tokens: 22 } });
   expect(end.usage).toMatchObject({ calls: 11, inputTokens: 11, outputTokens: 11 });
 });
 
@@ -121,7 +126,7 @@ test("a stateful nested agent appends a new message on each call even without a 
     .addConditionalEdges("agent", ({ messages }) => (messages.length < 4 ? "ask" : END))
     .addEdge("ask", "agent")
     .compile();
-  const two = await graph.invoke(go);
+  const two = await graph.invoke(userInput);
   const { messages } = await graph.invoke({ messages: [...two.messages, { role: "user", content: "and?" }] });
   const answers = messages.filter(({ role }) => role === "assistant");
   expect(answers.map(({ content }) => content)).toMatchObject([
@@ -143,14 +148,14 @@ test("propagates a nested interrupt to the caller and resumes it without repeati
       return `paid ${sum}`;
     },
   });
-  const helper = inner([[callOf("i", "pay", { sum: 5 })], "it is paid"], [pay]);
-  const llm = scripted([[callOf("1", "help", { task: "a" })], "done"]);
+  const helper = createInnerAgent([[toolCallPart("i", "pay", { sum: 5 })], "it is paid"], [pay]);
+  const llm = scripted([[toolCallPart("1", "help", { task: "a" })], "done"]);
   const runs: string[] = [];
   const saver = new MemorySaver();
   const make = () =>
     createReactAgent({ name: "outer", llm, tools: [delegate("help", helper.graph, runs)], checkpointer: saver, price });
-  const { __interrupt__: asked } = await make().invoke(go, { threadId: "t" });
-  expect(asked).toMatchObject([{ value: { type: "approval", tool: "pay", input: { sum: 5 } } }]);
+  const { __interrupt__: outcome } = await make().invoke(userInput, { threadId: "t" });
+  expect(outcome).toMatchObject([{ value: { type: "approval", tool: "pay", input: { sum: 5 } } }]);
   // An invalid resume value is rejected before it reaches a model.
   await expect(make().invoke(new Command({ resume: "yes" }), { threadId: "t" })).rejects.toMatchObject({
     code: "InvalidArgument",
@@ -164,14 +169,14 @@ test("propagates a nested interrupt to the caller and resumes it without repeati
   expect(runs).toEqual(["a", "a"]);
   expect(helper.llm.calls).toHaveLength(2);
   expect(llm.calls).toHaveLength(2);
-  expect(resultsOf(llm.calls[1]!.prompt)).toMatchObject([{ output: { value: "it is paid" } }]);
+  expect(lastToolResults(llm.calls[1]!.prompt)).toMatchObject([{ output: { value: "it is paid" } }]);
 });
 
 test("reports a nested agent's failure to the outer model as a tool error", async () => {
-  const helper = inner([]);
-  const llm = scripted([[callOf("1", "help", { task: "a" })], "done"]);
-  await createReactAgent({ name: "outer", llm, tools: [delegate("help", helper.graph)] }).invoke(go);
-  expect(resultsOf(llm.calls[1]!.prompt)).toMatchObject([
+  const helper = createInnerAgent([]);
+  const llm = scripted([[toolCallPart("1", "help", { task: "a" })], "done"]);
+  await createReactAgent({ name: "outer", llm, tools: [delegate("help", helper.graph)] }).invoke(userInput);
+  expect(lastToolResults(llm.calls[1]!.prompt)).toMatchObject([
     {
       output: {
         type: "error-text",
@@ -183,9 +188,9 @@ test("reports a nested agent's failure to the outer model as a tool error", asyn
 
 test("a failing subgraph that a tool does not await causes no unhandled rejection", async () => {
   const broken = createReactAgent({ name: "broken", llm: { ...scripted([]), doGenerate: () => Promise.reject("no") } });
-  const heard: unknown[] = [];
-  const hear = (reason: unknown) => void heard.push(reason);
-  process.on("unhandledRejection", hear);
+  const unhandled: unknown[] = [];
+  const onUnhandled = (reason: unknown) => void unhandled.push(reason);
+  process.on("unhandledRejection", onUnhandled);
   try {
     let later: Promise<unknown> = Promise.resolve();
     const forget = tool({
@@ -193,18 +198,18 @@ test("a failing subgraph that a tool does not await causes no unhandled rejectio
       description: "Starts a graph without awaiting it",
       input: z.object({}),
       execute: (_input, context) => {
-        void context.invoke(broken, go);
-        later = new Promise((resolve) => setImmediate(() => resolve(void context.invoke(broken, go))));
+        void context.invoke(broken, userInput);
+        later = new Promise((resolve) => setImmediate(() => resolve(void context.invoke(broken, userInput))));
         return "began";
       },
     });
-    const llm = scripted([[callOf("1", "forget", {})], "done"]);
-    expect((await createReactAgent({ name: "a", llm, tools: [forget] }).invoke(go)).messages).toHaveLength(4);
+    const llm = scripted([[toolCallPart("1", "forget", {})], "done"]);
+    expect((await createReactAgent({ name: "a", llm, tools: [forget] }).invoke(userInput)).messages).toHaveLength(4);
     await later;
     // Node reports unhandled rejections after the microtask queue has drained.
     await new Promise((resolve) => setImmediate(() => setImmediate(resolve)));
-    expect(heard).toEqual([]);
+    expect(unhandled).toEqual([]);
   } finally {
-    process.off("unhandledRejection", hear);
+    process.off("unhandledRejection", onUnhandled);
   }
 });

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { z } from "zod";
 import { AgentmaticError, Command, createReactAgent, MemorySaver, type Tool, tool } from "../../../src/mod.ts";
 import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
-import { callOf, resultOf, resultsOf, scripted } from "./model-helpers.ts";
+import { generateResult, lastToolResults, scripted, toolCallPart } from "./model-helpers.ts";
 
 const city = z.object({ city: z.string() });
 const weather = tool({
@@ -13,18 +13,20 @@ const weather = tool({
 });
 
 /** Runs an agent that makes `calls` in parallel, and returns the results that its model receives. */
-async function told(tools: readonly Tool[], ...calls: Parameters<typeof callOf>[]) {
-  const llm = scripted([calls.map((call) => callOf(...call)), "done"]);
-  const end = await createReactAgent({ name: "a", llm, tools }).invoke({ messages: { role: "user", content: "go" } });
-  expect(end.messages.at(-1)).toMatchObject({ role: "assistant", content: [{ type: "text", text: "done" }] });
-  return resultsOf(llm.calls[1]!.prompt).map(({ toolCallId, output }) => [toolCallId, output]);
+async function runToolCalls(tools: readonly Tool[], ...calls: Parameters<typeof toolCallPart>[]) {
+  const llm = scripted([calls.map((call) => toolCallPart(...call)), "done"]);
+  const result = await createReactAgent({ name: "a", llm, tools }).invoke({
+    messages: { role: "user", content: "go" },
+  });
+  expect(result.messages.at(-1)).toMatchObject({ role: "assistant", content: [{ type: "text", text: "done" }] });
+  return lastToolResults(llm.calls[1]!.prompt).map(({ toolCallId, output }) => [toolCallId, output]);
 }
 
 test("the model sees the system prompt, the conversation and the tools as JSON Schema", async () => {
   const llm = scripted(["hello"]);
   const agent = createReactAgent({ name: "a", llm, tools: [weather], system: "Be brief." });
-  const end = await agent.invoke({ messages: [{ role: "user", content: "hi", id: "m1" }] });
-  expect(end.messages).toEqual([
+  const result = await agent.invoke({ messages: [{ role: "user", content: "hi", id: "m1" }] });
+  expect(result.messages).toEqual([
     { role: "user", content: [{ type: "text", text: "hi" }], id: "m1" },
     { role: "assistant", content: [{ type: "text", text: "hello" }], id: expect.stringMatching(/\|agent$/) },
   ]);
@@ -51,14 +53,14 @@ test("omits tools and toolChoice if the agent has no tools", async () => {
 });
 
 test("runs tool calls in parallel and returns their results in call order", async () => {
-  const both = Promise.withResolvers<void>();
+  const quickFinished = Promise.withResolvers<void>();
   const order: string[] = [];
   const slow = tool({
     name: "slow",
     description: "Waits for the other",
     input: z.object({}),
     execute: async () => {
-      await both.promise;
+      await quickFinished.promise;
       order.push("slow");
       return "slow";
     },
@@ -69,11 +71,11 @@ test("runs tool calls in parallel and returns their results in call order", asyn
     input: z.object({}),
     execute: () => {
       order.push("quick");
-      both.resolve();
+      quickFinished.resolve();
       return "quick";
     },
   });
-  expect(await told([slow, quick], ["1", "slow", {}], ["2", "quick", {}])).toEqual([
+  expect(await runToolCalls([slow, quick], ["1", "slow", {}], ["2", "quick", {}])).toEqual([
     ["1", { type: "text", value: "slow" }],
     ["2", { type: "text", value: "quick" }],
   ]);
@@ -92,7 +94,7 @@ test("reports a tool's error to the model", async () => {
       throw new AgentmaticError("FencedOut", "out of stock");
     },
   });
-  const results = await told(
+  const results = await runToolCalls(
     [fail],
     ["1", "fail", { how: "" }],
     ["2", "fail", { how: "string" }],
@@ -115,7 +117,7 @@ test("reports invalid tool input with its path and does not run the tool", async
       runs++;
     },
   });
-  const results = await told(
+  const results = await runToolCalls(
     [nested],
     ["1", "nested", { items: [{ n: 1 }, { n: "two" }] }],
     ["2", "nested", '{"items": [}'],
@@ -132,11 +134,11 @@ test("reports invalid tool input with its path and does not run the tool", async
 });
 
 test("stores malformed tool input verbatim but sends the model an empty object", async () => {
-  const llm = scripted([[callOf("1", "weather", "{oops")], "done"]);
-  const end = await createReactAgent({ name: "a", llm, tools: [weather] }).invoke({
+  const llm = scripted([[toolCallPart("1", "weather", "{oops")], "done"]);
+  const result = await createReactAgent({ name: "a", llm, tools: [weather] }).invoke({
     messages: { role: "user", content: "go" },
   });
-  expect(end.messages[1]).toMatchObject({ content: [{ type: "tool-call", input: "{oops" }] });
+  expect(result.messages[1]).toMatchObject({ content: [{ type: "tool-call", input: "{oops" }] });
   expect(llm.calls[1]!.prompt[1]).toEqual({
     role: "assistant",
     content: [{ type: "tool-call", toolCallId: "1", toolName: "weather", input: {} }],
@@ -144,11 +146,11 @@ test("stores malformed tool input verbatim but sends the model an empty object",
 });
 
 test("replaces non-object tool input with an empty object in the prompt", async () => {
-  const llm = scripted([[callOf("1", "weather", "null"), callOf("2", "weather", "7")], "done"]);
+  const llm = scripted([[toolCallPart("1", "weather", "null"), toolCallPart("2", "weather", "7")], "done"]);
   await createReactAgent({ name: "a", llm, tools: [weather] }).invoke({ messages: { role: "user", content: "go" } });
-  const shown = llm.calls[1]!.prompt[1]!.content as readonly { input: unknown }[];
-  expect(shown.map(({ input }) => input)).toEqual([{}, {}]);
-  expect(resultsOf(llm.calls[1]!.prompt)).toMatchObject([
+  const sent = llm.calls[1]!.prompt[1]!.content as readonly { input: unknown }[];
+  expect(sent.map(({ input }) => input)).toEqual([{}, {}]);
+  expect(lastToolResults(llm.calls[1]!.prompt)).toMatchObject([
     { output: { type: "error-text", value: expect.stringMatching(/^input: .*object/) } },
     { output: { type: "error-text" } },
   ]);
@@ -157,21 +159,23 @@ test("replaces non-object tool input with an empty object in the prompt", async 
 test("drops an empty text part unless it has provider metadata", async () => {
   const empty = { type: "text", text: "" } as const;
   const signed = { ...empty, providerMetadata: { test: { signature: "s" } } };
-  const llm = scripted([[empty, signed, callOf("1", "weather", { city: "Oslo" })], [empty]]);
-  const end = await createReactAgent({ name: "a", llm, tools: [weather] }).invoke({
+  const llm = scripted([[empty, signed, toolCallPart("1", "weather", { city: "Oslo" })], [empty]]);
+  const result = await createReactAgent({ name: "a", llm, tools: [weather] }).invoke({
     messages: { role: "user", content: "go" },
   });
-  expect(end.messages[1]).toMatchObject({
+  expect(result.messages[1]).toMatchObject({
     content: [{ providerOptions: signed.providerMetadata }, { toolCallId: "1" }],
   });
-  expect(end.messages[3]).toMatchObject({ content: [] });
+  expect(result.messages[3]).toMatchObject({ content: [] });
 });
 
 test("reports an unknown tool and lists the available ones", async () => {
-  expect(await told([weather], ["1", "wether", {}])).toEqual([
+  expect(await runToolCalls([weather], ["1", "wether", {}])).toEqual([
     ["1", { type: "error-text", value: mentioning('"wether"', "weather") }],
   ]);
-  expect(await told([], ["1", "weather", {}])).toEqual([["1", { type: "error-text", value: mentioning('"weather"') }]]);
+  expect(await runToolCalls([], ["1", "weather", {}])).toEqual([
+    ["1", { type: "error-text", value: mentioning('"weather"') }],
+  ]);
 });
 
 test("passes the validated input and the call's context to a tool", async () => {
@@ -185,14 +189,14 @@ test("passes the validated input and the call's context to a tool", async () => 
       seen.push([input, runId, threadId, toolCallId, idempotencyKey, signal.aborted]);
     },
   });
-  const llm = scripted([[callOf("1", "spy", { n: "7" }), callOf("2", "spy", { n: "8" })], "done"]);
+  const llm = scripted([[toolCallPart("1", "spy", { n: "7" }), toolCallPart("2", "spy", { n: "8" })], "done"]);
   const agent = createReactAgent({ name: "a", llm, tools: [spy], checkpointer: new MemorySaver() });
   await agent.invoke({ messages: { role: "user", content: "go" } }, { threadId: "t", runId: "r" });
   expect(seen).toEqual([
     [{ n: 7 }, "r", "t", "1", "t/r.1|tools#0/1", false],
     [{ n: 8 }, "r", "t", "2", "t/r.1|tools#1/2", false],
   ]);
-  expect(resultsOf(llm.calls[1]!.prompt).map(({ output }) => output)).toEqual([
+  expect(lastToolResults(llm.calls[1]!.prompt).map(({ output }) => output)).toEqual([
     { type: "json", value: null },
     { type: "json", value: null },
   ]);
@@ -205,13 +209,15 @@ test("fails the run with the path of a tool result that JSON cannot represent", 
     input: z.object({}),
     execute: () => ({ rows: [{ at: new Date(0), missing: undefined }, { tags: new Map() }] }),
   });
-  const error = await told([bad], ["1", "bad", {}]).catch((thrown: Error) => thrown);
+  const error = await runToolCalls([bad], ["1", "bad", {}]).catch((thrown: Error) => thrown);
   expect(error).toMatchObject({ code: "NodeFailed", details: { node: "tools" } });
   expect((error as Error).message).toEqual(mentioning('"bad"', "result.rows[1].tags", "Map"));
 });
 
 test("a model that never stops is stopped by the step limit", async () => {
-  const llm = scripted(Array.from({ length: 10 }, (_, turn) => [callOf(`c${turn}`, "weather", { city: "Oslo" })]));
+  const llm = scripted(
+    Array.from({ length: 10 }, (_, turn) => [toolCallPart(`c${turn}`, "weather", { city: "Oslo" })]),
+  );
   const agent = createReactAgent({ name: "a", llm, tools: [weather], maxSteps: 5 });
   await expect(agent.invoke({ messages: { role: "user", content: "go" } })).rejects.toMatchObject({
     code: "StepLimit",
@@ -220,7 +226,7 @@ test("a model that never stops is stopped by the step limit", async () => {
 });
 
 test("fails if one response has more tool calls than the limit", async () => {
-  const calls = Array.from({ length: 129 }, (_, index) => callOf(String(index), "weather", { city: "Oslo" }));
+  const calls = Array.from({ length: 129 }, (_, index) => toolCallPart(String(index), "weather", { city: "Oslo" }));
   const agent = createReactAgent({ name: "a", llm: scripted([calls]), tools: [weather] });
   await expect(agent.invoke({ messages: { role: "user", content: "go" } })).rejects.toMatchObject({
     code: "NodeFailed",
@@ -240,9 +246,9 @@ test("fails the run on a model error and names the graph and node", async () => 
 });
 
 test("aborts the model call when the run is cancelled", async () => {
-  const asked = Promise.withResolvers<AbortSignal>();
+  const called = Promise.withResolvers<AbortSignal>();
   const llm = scripted(["never"], async ({ abortSignal }) => {
-    asked.resolve(abortSignal!);
+    called.resolve(abortSignal!);
     await new Promise((_, reject) => abortSignal!.addEventListener("abort", () => reject(new Error("aborted"))));
   });
   const cancel = new AbortController();
@@ -251,7 +257,7 @@ test("aborts the model call when the run is cancelled", async () => {
     { signal: cancel.signal },
   );
   running.catch(() => undefined);
-  const signal = await asked.promise;
+  const signal = await called.promise;
   cancel.abort();
   await expect(running).rejects.toMatchObject({ code: "Cancelled" });
   expect(signal.aborted).toBe(true);
@@ -279,7 +285,7 @@ test("resumes an interrupted tool without repeating its finished sibling calls",
     },
   });
   const saver = new MemorySaver();
-  const answers = [[callOf("1", "pay", { sum: 5 }), callOf("2", "look", {})], "all done"];
+  const answers = [[toolCallPart("1", "pay", { sum: 5 }), toolCallPart("2", "look", {})], "all done"];
   const make = (llm = scripted(answers)) => ({
     llm,
     graph: createReactAgent({ name: "a", llm, tools: [pay, look], checkpointer: saver }),
@@ -289,13 +295,13 @@ test("resumes an interrupted tool without repeating its finished sibling calls",
   expect(stopped.messages).toHaveLength(2);
   // A new instance on the same store stands in for another process.
   const { llm, graph } = make();
-  const end = await graph.invoke(new Command({ resume: { approved: true } }), { threadId: "t" });
+  const result = await graph.invoke(new Command({ resume: { approved: true } }), { threadId: "t" });
   expect(llm.calls).toHaveLength(1);
-  expect(resultsOf(llm.calls[0]!.prompt).map(({ toolCallId, output }) => [toolCallId, output])).toEqual([
+  expect(lastToolResults(llm.calls[0]!.prompt).map(({ toolCallId, output }) => [toolCallId, output])).toEqual([
     ["1", { type: "text", value: "paid 5" }],
     ["2", { type: "text", value: "seen" }],
   ]);
-  expect(end.messages.at(-1)).toMatchObject({ content: [{ text: "all done" }] });
+  expect(result.messages.at(-1)).toMatchObject({ content: [{ text: "all done" }] });
   expect(ran.filter((entry) => entry === "look")).toHaveLength(1);
   const payments = ran.filter((entry) => entry.startsWith("pay"));
   expect(payments).toHaveLength(2);
@@ -309,10 +315,10 @@ test("gives an interrupted call a placeholder result if a new message arrives in
     input: z.object({}),
     execute: (_input, context) => context.interrupt("sure?"),
   });
-  const llm = scripted([[callOf("1", "ask", {})], "as you like"]);
+  const llm = scripted([[toolCallPart("1", "ask", {})], "as you like"]);
   const agent = createReactAgent({ name: "a", llm, tools: [ask], checkpointer: new MemorySaver() });
   await agent.invoke({ messages: { role: "user", content: "go" } }, { threadId: "t" });
-  const end = await agent.invoke({ messages: { role: "user", content: "never mind" } }, { threadId: "t" });
+  const result = await agent.invoke({ messages: { role: "user", content: "never mind" } }, { threadId: "t" });
   expect(llm.calls[1]!.prompt.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "user"]);
   expect(llm.calls[1]!.prompt[2]).toMatchObject({
     content: [
@@ -322,17 +328,17 @@ test("gives an interrupted call a placeholder result if a new message arrives in
       },
     ],
   });
-  expect(end).not.toHaveProperty("__interrupt__");
+  expect(result).not.toHaveProperty("__interrupt__");
 });
 
 test("sends provider-executed calls, reasoning and provider metadata back to the model", async () => {
   const llm = scripted([
     [
       { type: "reasoning", text: "hm", providerMetadata: { test: { signature: "s" } } },
-      { ...callOf("p", "search", { q: "x" }), providerExecuted: true } as never,
+      { ...toolCallPart("p", "search", { q: "x" }), providerExecuted: true } as never,
       { type: "tool-result", toolCallId: "p", toolName: "search", result: { hits: 1 } },
       { type: "source", sourceType: "url", id: "s", url: "https://example.org" },
-      callOf("1", "weather", { city: "Oslo" }),
+      toolCallPart("1", "weather", { city: "Oslo" }),
     ],
     "done",
   ]);
@@ -363,32 +369,32 @@ test("sends provider-executed calls, reasoning and provider metadata back to the
 
 test.each<[unknown, string]>([
   [undefined, "content"],
-  [{ ...resultOf([]), content: "hello" }, "content"],
-  [{ ...resultOf([]), content: [null] }, "content[0]"],
-  [resultOf([{ ...callOf("1", "weather", {}), input: { city: "Rome" } } as never]), "content[0].input"],
-  [{ ...resultOf([]), finishReason: undefined }, "finishReason"],
-  [{ ...resultOf([]), usage: undefined }, "usage"],
-])("fails the run on the malformed response %j and names the field", async (answer, place) => {
+  [{ ...generateResult([]), content: "hello" }, "content"],
+  [{ ...generateResult([]), content: [null] }, "content[0]"],
+  [generateResult([{ ...toolCallPart("1", "weather", {}), input: { city: "Rome" } } as never]), "content[0].input"],
+  [{ ...generateResult([]), finishReason: undefined }, "finishReason"],
+  [{ ...generateResult([]), usage: undefined }, "usage"],
+])("fails the run on the malformed response %j and names the field", async (answer, field) => {
   const llm = { ...scripted([]), doGenerate: async () => answer as never };
   const run = createReactAgent({ name: "a", llm }).invoke({ messages: { role: "user", content: "go" } });
   await expect(run).rejects.toMatchObject({
     code: "NodeFailed",
-    cause: errorWith("Unavailable", {}, place),
+    cause: errorWith("Unavailable", {}, field),
   });
 });
 
 test("rejects an invalid budget, price or timeout when the agent is created", () => {
-  const made = (options: object) => () => createReactAgent({ name: "a", llm: scripted([]), ...options });
-  expect(made({ budget: 5 })).toThrow(invalidField("budget"));
-  expect(made({ budget: null })).toThrow(invalidField("budget"));
-  expect(made({ price: null })).toThrow(invalidField("price"));
-  expect(made({ timeout: null })).toThrow(invalidField("timeout"));
+  const createWith = (options: object) => () => createReactAgent({ name: "a", llm: scripted([]), ...options });
+  expect(createWith({ budget: 5 })).toThrow(invalidField("budget"));
+  expect(createWith({ budget: null })).toThrow(invalidField("budget"));
+  expect(createWith({ price: null })).toThrow(invalidField("price"));
+  expect(createWith({ timeout: null })).toThrow(invalidField("timeout"));
 });
 
 test("fails on an error finish reason and completes on an empty response", async () => {
   const broken = {
     ...scripted([]),
-    doGenerate: async () => ({ ...resultOf([]), finishReason: { unified: "error", raw: "overloaded" } as const }),
+    doGenerate: async () => ({ ...generateResult([]), finishReason: { unified: "error", raw: "overloaded" } as const }),
   };
   await expect(
     createReactAgent({ name: "a", llm: broken }).invoke({ messages: { role: "user", content: "go" } }),
@@ -403,7 +409,7 @@ test("fails on an error finish reason and completes on an empty response", async
 });
 
 test("applies a tool's timeout and retry policy before reporting to the model", async () => {
-  let tries = 0;
+  let attempts = 0;
   const signals: AbortSignal[] = [];
   const slow = tool({
     name: "slow",
@@ -415,17 +421,17 @@ test("applies a tool's timeout and retry policy before reporting to the model", 
       return new Promise(() => undefined);
     },
   });
-  const shaky = tool({
+  const flaky = tool({
     name: "shaky",
     description: "Works at the third try",
     input: z.object({}),
     retryPolicy: { maxAttempts: 3, initialInterval: 0 },
     execute: () => {
-      if (++tries < 3) throw new Error("not yet");
-      return `try ${tries}`;
+      if (++attempts < 3) throw new Error("not yet");
+      return `try ${attempts}`;
     },
   });
-  const results = await told([slow, shaky], ["1", "slow", {}], ["2", "shaky", {}]);
+  const results = await runToolCalls([slow, flaky], ["1", "slow", {}], ["2", "shaky", {}]);
   expect(results).toMatchObject([
     ["1", { type: "error-text", value: mentioning("slow", 5) }],
     ["2", { type: "text", value: "try 3" }],

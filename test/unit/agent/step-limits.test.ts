@@ -12,7 +12,7 @@ import {
   tool,
 } from "../../../src/mod.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";
-import { callOf, resultsOf, scripted } from "./model-helpers.ts";
+import { lastToolResults, scripted, toolCallPart } from "./model-helpers.ts";
 
 beforeAll(() => install());
 
@@ -20,26 +20,26 @@ const question = { messages: { role: "user", content: "go" } } as const;
 const look = tool({ name: "look", description: "Looks", input: z.object({}), execute: () => "nothing" });
 
 test("applies an agent's maxSteps both standalone and under a supervisor", async () => {
-  for (const [maxSteps, ends] of [
+  for (const [maxSteps, outcome] of [
     [3, "StepLimit"],
     [60, "found"],
   ] as const) {
     // Each model response and each batch of tool calls takes a superstep, 41 in total.
-    const llm = scripted([...Array.from({ length: 20 }, (_, turn) => [callOf(`${turn}`, "look", {})]), "found"]);
+    const llm = scripted([...Array.from({ length: 20 }, (_, turn) => [toolCallPart(`${turn}`, "look", {})]), "found"]);
     const agent = createReactAgent({ name: "seeker", llm, tools: [look], maxSteps });
     const alone = await agent.invoke(question).then(
       ({ messages }) => messages.at(-1)!.content,
       (thrown) => thrown.code,
     );
     const calls = llm.calls.length;
-    const lead = scripted([[callOf("c", "transfer_to_seeker", { task: "Seek" })], "Done."]);
+    const lead = scripted([[toolCallPart("c", "transfer_to_seeker", { task: "Seek" })], "Done."]);
     await createSupervisor({ name: "lead", llm: lead, agents: [agent] }).invoke(question);
     expect(llm.calls.length).toBe(2 * calls);
-    const [report] = resultsOf(lead.calls[1]!.prompt);
-    if (ends === "found") expect(alone).toMatchObject([{ text: ends }]);
-    else expect(alone).toBe(ends);
+    const [report] = lastToolResults(lead.calls[1]!.prompt);
+    if (outcome === "found") expect(alone).toMatchObject([{ text: outcome }]);
+    else expect(alone).toBe(outcome);
     expect(JSON.stringify(report!.output)).toEqual(
-      ends === "found" ? mentioning(ends) : mentioning("maxSteps", maxSteps),
+      outcome === "found" ? mentioning(outcome) : mentioning("maxSteps", maxSteps),
     );
   }
 });
@@ -62,7 +62,7 @@ function counter(options: { maxSteps?: number }): Counter {
     .compile({ name: "counter", ...options });
 }
 
-function around(work: () => Promise<{ left: number }>, options: { maxSteps?: number } = {}): Counter {
+function parentGraph(work: () => Promise<{ left: number }>, options: { maxSteps?: number } = {}): Counter {
   return new StateGraph(channels)
     .addNode("call", work)
     .addEdge(START, "call")
@@ -70,19 +70,19 @@ function around(work: () => Promise<{ left: number }>, options: { maxSteps?: num
 }
 
 test("a subgraph without a limit inherits the run's limit, not its parent graph's", async () => {
-  const between = around(() => counter({}).invoke({ left: 20 }), { maxSteps: 2 });
-  const graph = around(() => between.invoke({}));
+  const middle = parentGraph(() => counter({}).invoke({ left: 20 }), { maxSteps: 2 });
+  const graph = parentGraph(() => middle.invoke({}));
   expect(await graph.invoke({})).toEqual({ left: 0 });
   await expect(graph.invoke({}, { maxSteps: 19 })).rejects.toThrow(errorWith("StepLimit", { graph: "counter" }, 19));
 });
 
 test("a call's maxSteps overrides the graph's", async () => {
-  const own = counter({ maxSteps: 5 });
-  expect(await around(() => own.invoke({ left: 9 }, { maxSteps: 9 })).invoke({})).toEqual({ left: 0 });
-  await expect(around(() => own.invoke({ left: 9 })).invoke({})).rejects.toThrow(
+  const limited = counter({ maxSteps: 5 });
+  expect(await parentGraph(() => limited.invoke({ left: 9 }, { maxSteps: 9 })).invoke({})).toEqual({ left: 0 });
+  await expect(parentGraph(() => limited.invoke({ left: 9 })).invoke({})).rejects.toThrow(
     errorWith("StepLimit", { graph: "counter" }, 5),
   );
-  await expect(around(() => own.invoke({ left: 5 }, { maxSteps: 4 })).invoke({})).rejects.toThrow(
+  await expect(parentGraph(() => limited.invoke({ left: 5 }, { maxSteps: 4 })).invoke({})).rejects.toThrow(
     errorWith("StepLimit", { graph: "counter" }, 4),
   );
 });

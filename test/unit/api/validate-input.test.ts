@@ -26,7 +26,7 @@ const configs: readonly [field: string, config: object][] = [
   ["residency.regions", { residency: {} }],
 ];
 
-async function caught(body: () => unknown): Promise<unknown> {
+async function catchError(body: () => unknown): Promise<unknown> {
   try {
     return await body();
   } catch (thrown) {
@@ -44,7 +44,7 @@ describe("invoke", () => {
   test.each(configs)("rejects %s: %o", async (field, config) => {
     const saver = new MemorySaver();
     const graph = builder().compile({ checkpointer: saver });
-    expectInvalid(await caught(() => graph.invoke({ n: 0 }, { threadId: "t", ...config } as never)), field);
+    expectInvalid(await catchError(() => graph.invoke({ n: 0 }, { threadId: "t", ...config } as never)), field);
     expect(await saver.listRuns({ limit: 1 })).toEqual([]);
   });
 });
@@ -52,61 +52,64 @@ describe("invoke", () => {
 describe("stream", () => {
   test.each([["bogus"], [null], [["values", "bogus"]]])("rejects streamMode: %o", async (streamMode) => {
     const graph = builder().compile({ checkpointer: new MemorySaver() });
-    const all = async () => {
+    const consume = async () => {
       for await (const _part of graph.stream({ n: 0 }, { threadId: "t", streamMode } as never));
     };
-    expectInvalid(await caught(all), "streamMode");
+    expectInvalid(await catchError(consume), "streamMode");
   });
 });
 
 describe("arguments of the wrong type", () => {
-  const kept = () => builder().compile({ checkpointer: new MemorySaver() });
+  const withSaver = () => builder().compile({ checkpointer: new MemorySaver() });
 
-  const t = { threadId: "t" };
+  const thread = { threadId: "t" };
   test.each([[null], [5], ["t"], [true]])("rejects %o", async (given) => {
-    const none = given as never;
+    const invalid = given as never;
     const inputs = [
-      ["config", () => kept().invoke({ n: 0 }, none)],
-      ["config", () => builder().compile().invoke({ n: 0 }, none)],
-      ["config", () => collect(kept().stream({ n: 0 }, none))],
-      ["config", () => kept().getState(none)],
-      ["options", () => kept().getState(t, none)],
-      ["config", () => collect(kept().getStateHistory(none))],
-      ["options", () => collect(kept().getStateHistory(t, none))],
-      ["filter", () => collect(kept().getStateHistory(t, { filter: none }))],
-      ["config", () => kept().updateState(none, { n: 1 })],
-      ["config", () => kept().branch(none, "u")],
+      ["config", () => withSaver().invoke({ n: 0 }, invalid)],
+      ["config", () => builder().compile().invoke({ n: 0 }, invalid)],
+      ["config", () => collect(withSaver().stream({ n: 0 }, invalid))],
+      ["config", () => withSaver().getState(invalid)],
+      ["options", () => withSaver().getState(thread, invalid)],
+      ["config", () => collect(withSaver().getStateHistory(invalid))],
+      ["options", () => collect(withSaver().getStateHistory(thread, invalid))],
+      ["filter", () => collect(withSaver().getStateHistory(thread, { filter: invalid }))],
+      ["config", () => withSaver().updateState(invalid, { n: 1 })],
+      ["config", () => withSaver().branch(invalid, "u")],
     ] as const;
-    for (const [field, body] of inputs) expectInvalid(await caught(body), field);
+    for (const [field, body] of inputs) expectInvalid(await catchError(body), field);
   });
 
   test("rejects an invalid checkpoint ID, goto target or history cursor", async () => {
-    expectInvalid(await caught(() => kept().getState({ threadId: "t", checkpointId: {} as never })), "checkpointId");
+    expectInvalid(
+      await catchError(() => withSaver().getState({ threadId: "t", checkpointId: {} as never })),
+      "checkpointId",
+    );
     const nameless = new Command({ goto: Symbol("s") as never });
-    expectInvalid(await caught(() => kept().invoke(nameless, t)), "input.goto");
-    const history = kept().getStateHistory(t, { before: null as never });
-    expectInvalid(await caught(() => collect(history)), "before");
+    expectInvalid(await catchError(() => withSaver().invoke(nameless, thread)), "input.goto");
+    const history = withSaver().getStateHistory(thread, { before: null as never });
+    expectInvalid(await catchError(() => collect(history)), "before");
   });
 });
 
 test("rejects updateState without a checkpointer", async () => {
   const edit = () => builder().compile().updateState({ threadId: "t" }, { n: 1 });
-  expectInvalid(await caught(edit), "checkpointer");
+  expectInvalid(await catchError(edit), "checkpointer");
 });
 
 test("does not mistake JSON input with a constructor key for a Command", async () => {
   const graph = builder().compile({ checkpointer: new MemorySaver() });
   const input = JSON.parse('{"constructor":{"name":"Command"},"goto":["a"],"answers":false}') as never;
-  expectInvalid(await caught(() => graph.invoke(input, { threadId: "t" })), "input.constructor");
+  expectInvalid(await catchError(() => graph.invoke(input, { threadId: "t" })), "input.constructor");
 });
 
 describe("history", () => {
   test.each([[-1], ["x"], [Number.NaN], [1.5]])("rejects limit: %o", async (limit) => {
     const graph = builder().compile({ checkpointer: new MemorySaver() });
-    const all = async () => {
+    const consume = async () => {
       for await (const _state of graph.getStateHistory({ threadId: "t" }, { limit } as never));
     };
-    expectInvalid(await caught(all), "limit");
+    expectInvalid(await catchError(consume), "limit");
   });
 });
 
@@ -159,7 +162,7 @@ describe("building", () => {
     ["Command", "new Command()", () => new (Command as unknown as new () => unknown)()],
   ];
   test.each(cases)("rejects an invalid %s in %s", async (field, _what, build) => {
-    expectInvalid(await caught(build), field);
+    expectInvalid(await catchError(build), field);
   });
 });
 
@@ -169,7 +172,7 @@ describe("invalid node results", () => {
       .addNode("a", (() => value) as never)
       .addEdge(START, "a")
       .compile();
-    expect(await caught(() => graph.invoke({ n: 0 }))).toMatchObject({ code: "NodeFailed" });
+    expect(await catchError(() => graph.invoke({ n: 0 }))).toMatchObject({ code: "NodeFailed" });
   });
 });
 
@@ -188,7 +191,7 @@ describe("Worker", () => {
     ["graphs", [plan, builder().plan({ name: "g", version: "v2" })]],
   ];
   test.each(cases)("rejects %s: %o", async (field, value) => {
-    expectInvalid(await caught(() => new Worker({ ...base, [field]: value } as never)), field);
+    expectInvalid(await catchError(() => new Worker({ ...base, [field]: value } as never)), field);
   });
 });
 
@@ -208,6 +211,6 @@ describe("Coordinator", () => {
     ["queue", { perKey: { concurrency: Number.NaN } }],
   ];
   test.each(cases)("rejects %s: %o", async (field, value) => {
-    expectInvalid(await caught(() => new CoordinatorCore({ ...base, [field]: value } as never)), field);
+    expectInvalid(await catchError(() => new CoordinatorCore({ ...base, [field]: value } as never)), field);
   });
 });

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { type HistoryRow, planPrune } from "../../../src/checkpoint/prune-plan.ts";
 
 /** Plans the pruning of a thread with one LangGraph.js subgraph call per run. Namespace reads measure the work done. */
-function planned(runs: number): { pruned: number; reads: number } {
+function measurePlan(runs: number): { pruned: number; reads: number } {
   const rows: HistoryRow[] = [];
   let reads = 0;
   for (let run = 0; run < runs; run++) {
@@ -22,7 +22,7 @@ function planned(runs: number): { pruned: number; reads: number } {
 }
 
 test("planning takes linear work in the number of subgraph calls", () => {
-  const [some, more] = [planned(500), planned(1_000)];
-  expect([some.pruned, more.pruned]).toEqual([998, 1_998]);
-  expect(more.reads / some.reads).toBeLessThan(2.1);
+  const [small, large] = [measurePlan(500), measurePlan(1_000)];
+  expect([small.pruned, large.pruned]).toEqual([998, 1_998]);
+  expect(large.reads / small.reads).toBeLessThan(2.1);
 });

@@ -31,35 +31,35 @@ test("runs, interrupts and saves state on a worker", async () => {
   const { cluster, graph } = await setUp();
   await using _ = cluster;
   runs.length = 0;
-  const at = { threadId: "t" };
-  expect(isInterrupted(await graph.invoke("cats", at))).toBe(true);
-  expect(await graph.invoke(new Command({ resume: "good" }), { ...at, runId: "second" })).toEqual([
+  const thread = { threadId: "t" };
+  expect(isInterrupted(await graph.invoke("cats", thread))).toBe(true);
+  expect(await graph.invoke(new Command({ resume: "good" }), { ...thread, runId: "second" })).toEqual([
     "about cats",
     "good",
     undefined,
   ]);
   // A repeated runId gets its result from the store.
-  expect(await graph.invoke(new Command({ resume: "good" }), { ...at, runId: "second" })).toEqual([
+  expect(await graph.invoke(new Command({ resume: "good" }), { ...thread, runId: "second" })).toEqual([
     "about cats",
     "good",
     undefined,
   ]);
-  expect((await graph.getState(at))?.values).toEqual(["about cats", "good", undefined]);
+  expect((await graph.getState(thread))?.values).toEqual(["about cats", "good", undefined]);
   expect(runs).toEqual(["write"]);
-  await graph.invoke("dogs", at);
-  expect(await graph.invoke(new Command({ resume: "bad" }), at)).toEqual(["about dogs", "bad", "good"]);
+  await graph.invoke("dogs", thread);
+  expect(await graph.invoke(new Command({ resume: "bad" }), thread)).toEqual(["about dogs", "bad", "good"]);
 });
 
 test("streams task results and survives a dropped connection", async () => {
   const { cluster, graph } = await setUp();
   await using _ = cluster;
-  const at = { threadId: "t" };
-  expect(await collect(graph.stream("cats", at))).toEqual([
+  const thread = { threadId: "t" };
+  expect(await collect(graph.stream("cats", thread))).toEqual([
     { write: "about cats" },
     { __interrupt__: [{ id: expect.any(String), value: { essay: "about cats" } }] },
   ]);
   const modes = ["updates", "values"] as const;
-  expect(await collect(graph.stream(new Command({ resume: "good" }), { ...at, streamMode: modes }))).toEqual([
+  expect(await collect(graph.stream(new Command({ resume: "good" }), { ...thread, streamMode: modes }))).toEqual([
     ["updates", { write: "about cats", __metadata__: { cached: true } }],
     ["updates", { review: ["about cats", "good", undefined] }],
     ["values", ["about cats", "good", undefined]],

@@ -56,17 +56,17 @@ test("repeats a task's side effect only if the crash came before its result was 
     for (const amount of amounts) sum += await charge(amount);
     return sum;
   });
-  const most: number[] = [];
+  const chargeCounts: number[] = [];
   const report = await checkCrashes({
     graph,
     input: [1, 2, 3],
     reset: () => {
-      most.push(charges.length);
+      chargeCounts.push(charges.length);
       charges.length = 0;
     },
     effects: () => [...new Set(charges)],
   });
   expect(report).toMatchObject({ values: 6, writes: 5, cuts: 10, tasks: 4 });
   // Only the charge that was in flight is repeated.
-  expect(Math.max(...most)).toBe(4);
+  expect(Math.max(...chargeCounts)).toBe(4);
 });

@@ -17,7 +17,7 @@ import { errorWith, invalidField, mentioning } from "../../support/error-matcher
 
 beforeAll(() => install());
 
-const at = { threadId: "t" };
+const thread = { threadId: "t" };
 
 describe("input and output", () => {
   test.each([
@@ -37,9 +37,9 @@ describe("input and output", () => {
       return input;
     };
     expect(await entrypoint("echo", run).invoke(value)).toEqual(value);
-    const kept = entrypoint({ name: "echo", checkpointer: new MemorySaver() }, run);
-    expect(await kept.invoke(value, at)).toEqual(value);
-    expect((await kept.getState(at))?.values).toEqual(value);
+    const persistent = entrypoint({ name: "echo", checkpointer: new MemorySaver() }, run);
+    expect(await persistent.invoke(value, thread)).toEqual(value);
+    expect((await persistent.getState(thread))?.values).toEqual(value);
     expect(seen).toEqual([value, value]);
   });
 
@@ -49,9 +49,11 @@ describe("input and output", () => {
   });
 
   test("rejects an unserializable value with its path", async () => {
-    const kept = entrypoint({ name: "bad", checkpointer: new MemorySaver() }, async () => ({ inner: { go: () => 1 } }));
-    await expect(kept.invoke(1, at)).rejects.toMatchObject({ code: "StateNotSerializable" });
-    await expect(kept.invoke({ go: () => 1 } as never, { threadId: "u" })).rejects.toThrow("input.go");
+    const persistent = entrypoint({ name: "bad", checkpointer: new MemorySaver() }, async () => ({
+      inner: { go: () => 1 },
+    }));
+    await expect(persistent.invoke(1, thread)).rejects.toMatchObject({ code: "StateNotSerializable" });
+    await expect(persistent.invoke({ go: () => 1 } as never, { threadId: "u" })).rejects.toThrow("input.go");
   });
 
   test("an error names the graph", async () => {
@@ -73,10 +75,10 @@ describe("saved state", () => {
       expect(getPreviousState()).toBe(ctx.previous);
       return ctx.previous === undefined ? word : `${ctx.previous} ${word}`;
     });
-    expect(await words.invoke("hello", at)).toBe("hello");
-    expect(await words.invoke("world", at)).toBe("hello world");
+    expect(await words.invoke("hello", thread)).toBe("hello");
+    expect(await words.invoke("world", thread)).toBe("hello world");
     expect(await words.invoke("other", { threadId: "u" })).toBe("other");
-    expect((await words.getState(at))?.values).toBe("hello world");
+    expect((await words.getState(thread))?.values).toBe("hello world");
   });
 
   test("entrypoint.final returns one value and saves another", async () => {
@@ -85,7 +87,7 @@ describe("saved state", () => {
       return entrypoint.final({ value: previous, save: previous + n });
     });
     const results: number[] = [];
-    for (const n of [3, 4, 5]) results.push(await sum.invoke(n, at));
+    for (const n of [3, 4, 5]) results.push(await sum.invoke(n, thread));
     expect(results).toEqual([0, 3, 7]);
   });
 
@@ -95,10 +97,10 @@ describe("saved state", () => {
       if (what === "ask") return ctx.interrupt<string>("?");
       return [ctx.previous, what];
     });
-    expect(await graph.invoke("a", at)).toEqual([undefined, "a"]);
-    await expect(graph.invoke("fail", at)).rejects.toThrow("no");
-    expect(isInterrupted(await graph.invoke("ask", at))).toBe(true);
-    expect(await graph.invoke("b", at)).toEqual([[undefined, "a"], "b"]);
+    expect(await graph.invoke("a", thread)).toEqual([undefined, "a"]);
+    await expect(graph.invoke("fail", thread)).rejects.toThrow("no");
+    expect(isInterrupted(await graph.invoke("ask", thread))).toBe(true);
+    expect(await graph.invoke("b", thread)).toEqual([[undefined, "a"], "b"]);
   });
 
   test("supports updateState, history and branching", async () => {
@@ -106,22 +108,22 @@ describe("saved state", () => {
       const previous = getPreviousState<number>() ?? 0;
       return previous + n;
     });
-    await graph.invoke(1, at);
-    await graph.updateState(at, 40);
-    expect((await graph.getState(at))?.values).toBe(40);
-    expect(await graph.invoke(2, at)).toBe(42);
-    await graph.updateState(at, entrypoint.final({ value: 0, save: 100 }));
-    expect((await graph.getState(at))?.values).toBe(0);
-    expect(await graph.invoke(1, at)).toBe(101);
+    await graph.invoke(1, thread);
+    await graph.updateState(thread, 40);
+    expect((await graph.getState(thread))?.values).toBe(40);
+    expect(await graph.invoke(2, thread)).toBe(42);
+    await graph.updateState(thread, entrypoint.final({ value: 0, save: 100 }));
+    expect((await graph.getState(thread))?.values).toBe(0);
+    expect(await graph.invoke(1, thread)).toBe(101);
     const seen: unknown[] = [];
-    for await (const { values, source, next } of graph.getStateHistory(at)) seen.push([values, source, next]);
+    for await (const { values, source, next } of graph.getStateHistory(thread)) seen.push([values, source, next]);
     expect(seen.slice(0, 3)).toEqual([
       [101, "loop", []],
       [0, "input", ["g"]],
       [0, "update", []],
     ]);
     expect(seen).toHaveLength(8);
-    await graph.branch(at, "copy");
+    await graph.branch(thread, "copy");
     expect(await graph.invoke(1, { threadId: "copy" })).toBe(102);
   });
 });
@@ -145,12 +147,12 @@ describe("interrupts", () => {
   test("do not repeat finished tasks when another instance resumes", async () => {
     const saver = new MemorySaver();
     const runs: string[] = [];
-    const first = await review(saver, runs).invoke("cats", at);
+    const first = await review(saver, runs).invoke("cats", thread);
     expect(first).toEqual({ __interrupt__: [{ id: expect.any(String), value: { essay: "about cats" } }] });
-    expect((await review(saver, runs).getState(at))?.next).toEqual(["review"]);
-    const second = await review(saver, runs).invoke(new Command({ resume: "good" }), at);
+    expect((await review(saver, runs).getState(thread))?.next).toEqual(["review"]);
+    const second = await review(saver, runs).invoke(new Command({ resume: "good" }), thread);
     expect(second).toMatchObject({ __interrupt__: [{ value: "another?" }] });
-    expect(await review(saver, runs).invoke(new Command({ resume: "no" }), at)).toEqual({
+    expect(await review(saver, runs).invoke(new Command({ resume: "no" }), thread)).toEqual({
       essay: "about cats",
       verdict: "good",
       printed: 2,
@@ -162,9 +164,9 @@ describe("interrupts", () => {
   test("include a breakpoint before the function", async () => {
     const runs: string[] = [];
     const graph = review(new MemorySaver(), runs);
-    expect(await graph.invoke("cats", { ...at, interruptBefore: ["review"] })).toEqual({ __interrupt__: [] });
+    expect(await graph.invoke("cats", { ...thread, interruptBefore: ["review"] })).toEqual({ __interrupt__: [] });
     expect(runs).toEqual([]);
-    expect(isInterrupted(await graph.invoke(null, at))).toBe(true);
+    expect(isInterrupted(await graph.invoke(null, thread))).toBe(true);
     expect(runs).toEqual(["write"]);
   });
 });
@@ -184,7 +186,7 @@ describe("as a subgraph", () => {
     const outer = entrypoint({ name: "outer", checkpointer: new MemorySaver() }, async (list: number[], ctx) =>
       Promise.all(list.map((n) => ctx.task("each", async () => await double.invoke(n)))),
     );
-    expect(await outer.invoke([1, 2, 3], at)).toEqual([2, 4, 6]);
+    expect(await outer.invoke([1, 2, 3], thread)).toEqual([2, 4, 6]);
   });
 
   test("can be used as a node", async () => {
@@ -193,7 +195,7 @@ describe("as a subgraph", () => {
       .addNode("a", increment)
       .addEdge(START, "a")
       .compile({ checkpointer: new MemorySaver() });
-    expect(await graph.invoke({ n: 1 }, at)).toEqual({ n: 2 });
+    expect(await graph.invoke({ n: 1 }, thread)).toEqual({ n: 2 });
   });
 
   test("keeps state across calls only with checkpointer: true", async () => {
@@ -204,7 +206,7 @@ describe("as a subgraph", () => {
       const options = { name: "sum", ...(checkpointer ? { checkpointer } : {}) };
       const sum = entrypoint(options, async (n: number, ctx) => ((ctx.previous as number | undefined) ?? 0) + n);
       const outer = entrypoint({ name: "outer", checkpointer: new MemorySaver() }, (n: number) => sum.invoke(n));
-      expect([await outer.invoke(1, at), await outer.invoke(2, at)]).toEqual(expected);
+      expect([await outer.invoke(1, thread), await outer.invoke(2, thread)]).toEqual(expected);
     }
   });
 
@@ -213,11 +215,11 @@ describe("as a subgraph", () => {
     const outer = entrypoint({ name: "outer", checkpointer: new MemorySaver() }, async (_: number, ctx) =>
       Promise.all(["a", "b"].map((what) => ctx.task("ask", async () => await ask.invoke(what)))),
     );
-    const waiting: unknown = await outer.invoke(1, at);
+    const waiting: unknown = await outer.invoke(1, thread);
     if (!isInterrupted(waiting)) throw new Error("Expected the run to be interrupted");
     expect(waiting.__interrupt__.map(({ value }) => value)).toEqual(["a", "b"]);
     const resume = Object.fromEntries(waiting.__interrupt__.map(({ id, value }) => [id, `${value}!`]));
-    expect(await outer.invoke(new Command({ resume }), at)).toEqual(["a: a!", "b: b!"]);
+    expect(await outer.invoke(new Command({ resume }), thread)).toEqual(["a: a!", "b: b!"]);
   });
 
   test("can be exported from a worker module", () => {

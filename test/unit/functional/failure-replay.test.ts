@@ -7,7 +7,7 @@ import { checkpointerModes, recordingSaver, thread } from "../../integration/fea
 const retryPolicy = { maxAttempts: 2, initialInterval: 1, logWarning: false };
 
 /** Creates a fake model that fails on the first call for each prompt in `failing`. */
-function flaky(...failing: string[]) {
+function flakyModel(...failing: string[]) {
   const prompts: string[] = [];
   const ask = (ctx: NodeContext, prompt: string) =>
     ctx.task("ask", () => {
@@ -20,31 +20,31 @@ function flaky(...failing: string[]) {
 }
 
 describe.each(["sync", "async", "exit"] as const)("%s", (durability) => {
-  const at = { ...thread, durability };
+  const config = { ...thread, durability };
 
   test("replays a caught failure after an interrupt and gives later calls their own results", async () => {
-    const { prompts, ask } = flaky("a");
+    const { prompts, ask } = flakyModel("a");
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
       const results = [await ask(ctx, "a").catch(() => ask(ctx, "a")), await ask(ctx, "b")];
       return [...results, ctx.interrupt("well?")];
     });
-    await graph.invoke(1, at);
-    expect(await graph.invoke(new Command({ resume: "yes" }), at)).toEqual(["A", "B", "yes"]);
+    await graph.invoke(1, config);
+    expect(await graph.invoke(new Command({ resume: "yes" }), config)).toEqual(["A", "B", "yes"]);
     expect(prompts).toEqual(["a", "a", "b"]);
   });
 
   test("reruns only the uncaught failure when a failed run resumes", async () => {
-    const { prompts, ask } = flaky("a", "c");
+    const { prompts, ask } = flakyModel("a", "c");
     const all = async (ctx: NodeContext) => [await ask(ctx, "a").catch(() => ask(ctx, "b")), await ask(ctx, "c")];
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, (_: number, ctx) => all(ctx));
-    await expect(graph.invoke(1, at)).rejects.toThrow("no answer to c");
-    expect(await graph.invoke(null, at)).toEqual(["B", "C"]);
+    await expect(graph.invoke(1, config)).rejects.toThrow("no answer to c");
+    expect(await graph.invoke(null, config)).toEqual(["B", "C"]);
     expect(prompts).toEqual(["a", "b", "c", "c"]);
   });
 });
 
 test("replays a subgraph's failure so that the resume value reaches the same interrupt", async () => {
-  const { prompts, ask } = flaky("a");
+  const { prompts, ask } = flakyModel("a");
   const inner = entrypoint("inner", (prompt: string, ctx) => ask(ctx, prompt));
   const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
     const code = await ctx.invoke(inner, "a").then(
@@ -59,7 +59,7 @@ test("replays a subgraph's failure so that the resume value reaches the same int
 });
 
 test("does not store an uncaught failure that happens in parallel with an interrupt", async () => {
-  const { ask } = flaky("a");
+  const { ask } = flakyModel("a");
   const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, (_: number, ctx) =>
     Promise.all([ctx.task("question", () => ctx.interrupt("well?")), ask(ctx, "a")]),
   );
@@ -86,7 +86,7 @@ describe.each(checkpointerModes)("a retry $mode", ({ compileOptions }) => {
   test.each(["report", "mail"])(
     "does not reuse the result of the cleanup task %s for the call that takes its position",
     async (name) => {
-      const { ask } = flaky("a");
+      const { ask } = flakyModel("a");
       const sent: string[] = [];
       const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, async (_: number, ctx) => {
         const send = (text: string) => sent.push(text);
@@ -106,7 +106,7 @@ describe.each(checkpointerModes)("a retry $mode", ({ compileOptions }) => {
     { how: "as a cause", wrap: (cause: unknown) => new Error("gave up", { cause }) },
     { how: "in an AggregateError", wrap: (error: unknown) => new AggregateError([error]) },
   ])("reruns a call whose error was rethrown $how, even if other calls followed it", async ({ wrap }) => {
-    const { prompts, ask } = flaky("a", "b");
+    const { prompts, ask } = flakyModel("a", "b");
     const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, async (_: number, ctx) => {
       const a = await ask(ctx, "a").catch(() => "none");
       const [b] = await Promise.allSettled([ask(ctx, "b")]);
@@ -134,7 +134,7 @@ describe.each(checkpointerModes)("a retry $mode", ({ compileOptions }) => {
   });
 
   test("reruns trailing failed calls even if an unrelated error was thrown", async () => {
-    const { ask } = flaky("a", "b");
+    const { ask } = flakyModel("a", "b");
     const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, (_: number, ctx) =>
       Promise.all([ask(ctx, "a"), ask(ctx, "b")]).catch(() => Promise.reject(new Error("gave up"))),
     );
@@ -155,22 +155,22 @@ test("stores an error's name, message, code and primitive fields, but no nested 
   await graph.invoke(1, thread);
   await graph.invoke(new Command({ resume: "yes" }), thread);
   expect(seen[0]![0]).toBe(errors[0]);
-  const [api, ours, text, odd] = seen[1]!;
+  const [api, ours, text, unserializable] = seen[1]!;
   expect(api).toMatchObject({ name: "ApiError", message: "gone", status: 404 });
   expect(AgentmaticError.is(ours, "Timeout")).toBe(true);
   expect(text).toBe("text");
-  expect(String(odd)).toContain('"fail"');
+  expect(String(unserializable)).toContain('"fail"');
   expect(recordedText()).not.toContain("SECRET");
 });
 
 test("no call gets another call's result after a crash at any write", async () => {
-  let model = flaky("a");
+  let model = flakyModel("a");
   const graph = entrypoint("g", async (_: number, ctx) => {
     const a = await model.ask(ctx, "a").catch(() => model.ask(ctx, "a"));
     return [a, await model.ask(ctx, "b"), await model.ask(ctx, "c")];
   });
   const reset = () => {
-    model = flaky("a");
+    model = flakyModel("a");
   };
   const { values } = await checkCrashes({ graph, input: 1, ports: () => virtualPorts(), reset });
   expect(values).toEqual(["A", "B", "C"]);

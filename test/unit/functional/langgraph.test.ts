@@ -4,11 +4,11 @@ import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { beforeAll, describe, expect, test } from "vitest";
 import { install } from "../../../adapters/node/mod.ts";
-import * as ours from "../../../src/mod.ts";
+import * as agentmatic from "../../../src/mod.ts";
 import { requirePackages } from "../../support/tools.ts";
 
 type Library = Pick<
-  typeof ours,
+  typeof agentmatic,
   | "entrypoint"
   | "task"
   | "getPreviousState"
@@ -18,17 +18,17 @@ type Library = Pick<
   | "Annotation"
   | "START"
   | "isInterrupted"
-> & { readonly MemorySaver: new () => ours.MemorySaver };
+> & { readonly MemorySaver: new () => agentmatic.MemorySaver };
 
-let theirs: Library;
+let langGraph: Library;
 
 beforeAll(async () => {
   install();
   const folder = join(requirePackages("langgraph"), "@langchain", "langgraph");
-  theirs = (await import(pathToFileURL(join(folder, "dist", "index.js")).href)) as Library;
+  langGraph = (await import(pathToFileURL(join(folder, "dist", "index.js")).href)) as Library;
 });
 
-const at = { configurable: { thread_id: "t" } };
+const thread = { configurable: { thread_id: "t" } };
 
 async function collect(stream: AsyncIterable<unknown> | Promise<AsyncIterable<unknown>>): Promise<unknown[]> {
   const all: unknown[] = [];
@@ -37,13 +37,13 @@ async function collect(stream: AsyncIterable<unknown> | Promise<AsyncIterable<un
 }
 
 /** Masks interrupt IDs, which differ between the libraries. */
-function plain(value: unknown): unknown {
+function maskIds(value: unknown): unknown {
   return JSON.parse(JSON.stringify(value ?? null, (key, part: unknown) => (key === "id" ? "id" : part)));
 }
 
-async function alike(program: (library: Library) => Promise<unknown>): Promise<unknown> {
-  const expected = plain(await program(theirs));
-  expect(plain(await program(ours as unknown as Library))).toEqual(expected);
+async function expectSameResult(program: (library: Library) => Promise<unknown>): Promise<unknown> {
+  const expected = maskIds(await program(langGraph));
+  expect(maskIds(await program(agentmatic as unknown as Library))).toEqual(expected);
   return expected;
 }
 
@@ -65,52 +65,61 @@ function review({ entrypoint, task, interrupt, MemorySaver }: Library, runs: str
 
 describe("matches LangGraph.js", () => {
   test("task updates of an interrupted and a resumed run", async () => {
-    const seen = await alike(async (library) => {
+    const seen = await expectSameResult(async (library) => {
       const runs: string[] = [];
       const graph = review(library, runs);
-      const first = await collect(graph.stream("cats", at));
-      const second = await collect(graph.stream(new library.Command({ resume: "fine" }), at));
+      const first = await collect(graph.stream("cats", thread));
+      const second = await collect(graph.stream(new library.Command({ resume: "fine" }), thread));
       return { first, second, runs };
     });
     expect(seen).toMatchObject({ runs: ["write cats", "rate cats"], second: [{}, {}, { review: { stars: 4 } }] });
   });
 
   test("results of invoke, states and history", async () => {
-    await alike(async (library) => {
+    await expectSameResult(async (library) => {
       const graph = review(library, []);
-      const waits = await graph.invoke("cats", at);
-      const before = await graph.getState(at);
-      const end = await graph.invoke(new library.Command({ resume: "fine" }), at);
-      const after = await graph.getState(at);
-      const again = await graph.invoke("dogs", at);
-      const history = (await collect(graph.getStateHistory(at))) as { values: unknown; next: unknown }[];
+      const interrupted = await graph.invoke("cats", thread);
+      const before = await graph.getState(thread);
+      const end = await graph.invoke(new library.Command({ resume: "fine" }), thread);
+      const after = await graph.getState(thread);
+      const again = await graph.invoke("dogs", thread);
+      const history = (await collect(graph.getStateHistory(thread))) as { values: unknown; next: unknown }[];
       return [
-        [waits, library.isInterrupted(waits), before?.values, before?.next, end, after?.values, after?.next, again],
+        [
+          interrupted,
+          library.isInterrupted(interrupted),
+          before?.values,
+          before?.next,
+          end,
+          after?.values,
+          after?.next,
+          again,
+        ],
         history.map(({ values, next }) => [values, next]),
       ];
     });
   });
 
   test("state saved by entrypoint.final and updateState", async () => {
-    const seen = await alike(async ({ entrypoint, getPreviousState, MemorySaver }) => {
+    const seen = await expectSameResult(async ({ entrypoint, getPreviousState, MemorySaver }) => {
       const sum = entrypoint({ name: "sum", checkpointer: new MemorySaver() }, async (n: number) => {
         const previous = getPreviousState<number>() ?? 0;
         return entrypoint.final({ value: previous, save: previous + n });
       });
       const results: unknown[] = [];
-      for (const n of [3, 4]) results.push(await sum.invoke(n, at));
-      results.push((await sum.getState(at))?.values);
-      await sum.updateState(at, 42);
-      results.push((await sum.getState(at))?.values, await sum.invoke(1, at));
-      await sum.updateState(at, entrypoint.final({ value: 1, save: 77 }));
-      results.push(await sum.invoke(5, at), await sum.invoke(0, { configurable: { thread_id: "u" } }));
+      for (const n of [3, 4]) results.push(await sum.invoke(n, thread));
+      results.push((await sum.getState(thread))?.values);
+      await sum.updateState(thread, 42);
+      results.push((await sum.getState(thread))?.values, await sum.invoke(1, thread));
+      await sum.updateState(thread, entrypoint.final({ value: 1, save: 77 }));
+      results.push(await sum.invoke(5, thread), await sum.invoke(0, { configurable: { thread_id: "u" } }));
       return results;
     });
     expect(seen).toEqual([0, 3, 3, 42, 42, 77, 0]);
   });
 
   test("tasks and entrypoints in nodes, and entrypoints as nodes", async () => {
-    await alike(async ({ entrypoint, task, StateGraph, Annotation, START, MemorySaver }) => {
+    await expectSameResult(async ({ entrypoint, task, StateGraph, Annotation, START, MemorySaver }) => {
       const State = Annotation.Root({ n: Annotation<number>() });
       const double = task("double", async (n: number) => n * 2);
       const inner = entrypoint("inner", async (n: number) => n + 1);
@@ -121,20 +130,20 @@ describe("matches LangGraph.js", () => {
         .addEdge(START, "a")
         .addEdge("a", "b")
         .compile({ checkpointer: new MemorySaver() });
-      return await collect(graph.stream({ n: 1 }, { ...at, streamMode: "updates" }));
+      return await collect(graph.stream({ n: 1 }, { ...thread, streamMode: "updates" }));
     });
   });
 
   test("the values stream and the rejection of generators", async () => {
-    await alike(async (library) => {
-      const streamed = await collect(review(library, []).stream("cats", { ...at, streamMode: "values" }));
-      let refused = "";
+    await expectSameResult(async (library) => {
+      const streamed = await collect(review(library, []).stream("cats", { ...thread, streamMode: "values" }));
+      let outcome = "";
       try {
         library.task("g", async function* () {} as never);
       } catch (thrown) {
-        refused = (thrown as Error).message.includes("enerator") ? "rejected" : "";
+        outcome = (thrown as Error).message.includes("enerator") ? "rejected" : "";
       }
-      return [streamed, refused];
+      return [streamed, outcome];
     });
   });
 });

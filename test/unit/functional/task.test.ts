@@ -20,7 +20,7 @@ import { replayable } from "../../support/seed.ts";
 
 beforeAll(() => install());
 
-const at = { threadId: "t" };
+const thread = { threadId: "t" };
 
 describe("a task", () => {
   test("does not run again when its node is retried, with or without a saver", async () => {
@@ -30,7 +30,7 @@ describe("a task", () => {
         runs.push(name);
         return { name, list: [name] };
       });
-      let tries = 0;
+      let attempts = 0;
       const graph = entrypoint(
         {
           name: "g",
@@ -39,11 +39,11 @@ describe("a task", () => {
         },
         async () => {
           const [a, b] = await Promise.all([work("a"), work("b")]);
-          if (++tries < 3) throw new Error("again");
+          if (++attempts < 3) throw new Error("again");
           return [a.name, b.name, await work("c")];
         },
       );
-      expect(await graph.invoke(1, at)).toEqual(["a", "b", { name: "c", list: ["c"] }]);
+      expect(await graph.invoke(1, thread)).toEqual(["a", "b", { name: "c", list: ["c"] }]);
       expect(runs).toEqual(["a", "b", "c"]);
     }
   });
@@ -54,7 +54,7 @@ describe("a task", () => {
       { name: "g", checkpointer: new MemorySaver() },
       async () => await echo(undefined, new Date(1), 2n),
     );
-    expect(await graph.invoke(1, at)).toEqual([undefined, new Date(1), 2n]);
+    expect(await graph.invoke(1, thread)).toEqual([undefined, new Date(1), 2n]);
   });
 
   test("works in the nodes of any graph", async () => {
@@ -67,8 +67,8 @@ describe("a task", () => {
       .addNode("a", async ({ n }, ctx) => ({ n: (await count(n)) + ctx.interrupt<number>("how many?") }))
       .addEdge(START, "a")
       .compile({ checkpointer: new MemorySaver() });
-    await graph.invoke({ n: 1 }, at);
-    expect(await graph.invoke(new Command({ resume: 5 }), at)).toEqual({ n: 7 });
+    await graph.invoke({ n: 1 }, thread);
+    expect(await graph.invoke(new Command({ resume: 5 }), thread)).toEqual({ n: 7 });
     expect(runs).toEqual([1]);
   });
 
@@ -85,8 +85,8 @@ describe("a task", () => {
       });
       return await Promise.all([outer(), asks]);
     });
-    await graph.invoke(1, at);
-    expect(await graph.invoke(new Command({ resume: "yes" }), at)).toEqual([
+    await graph.invoke(1, thread);
+    expect(await graph.invoke(new Command({ resume: "yes" }), thread)).toEqual([
       ["a", "b"],
       ["c", "yes"],
     ]);
@@ -111,7 +111,7 @@ describe("a task", () => {
   test("rejects an unserializable result with its path", async () => {
     const bad = task("bad", async () => ({ deep: [{ go: () => 1 }] }));
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, () => bad());
-    await expect(graph.invoke(1, at)).rejects.toThrow(/"bad".*deep\[0\]\.go/);
+    await expect(graph.invoke(1, thread)).rejects.toThrow(/"bad".*deep\[0\]\.go/);
   });
 
   test("fails and names both tasks if the call order changes on replay", async () => {
@@ -121,8 +121,8 @@ describe("a task", () => {
         return ctx.interrupt("?");
       });
     const saver = new MemorySaver();
-    await graph(["a", "b"]).invoke(1, at);
-    await expect(graph(["a", "c"]).invoke(new Command({ resume: 1 }), at)).rejects.toMatchObject({
+    await graph(["a", "b"]).invoke(1, thread);
+    await expect(graph(["a", "c"]).invoke(new Command({ resume: 1 }), thread)).rejects.toMatchObject({
       cause: errorWith("FailedPrecondition", {}, '"b"', '"c"'),
     });
   });
@@ -178,10 +178,10 @@ describe("task policies", () => {
   test("retries with retryPolicy or its LangGraph.js alias, retry", async () => {
     const ports = virtualPorts();
     for (const name of ["retry", "retryPolicy"]) {
-      let tries = 0;
+      let attempts = 0;
       const work = task({ name: "work", [name]: { maxAttempts: 3 } } as { name: string }, async () => {
-        if (++tries < 3) throw new Error("later");
-        return tries;
+        if (++attempts < 3) throw new Error("later");
+        return attempts;
       });
       expect(await ports.settle(entrypoint({ name: "g", ports }, () => work()).invoke(1))).toBe(3);
     }
@@ -234,27 +234,27 @@ describe("streaming", () => {
   const graph = () =>
     entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (word: string, ctx) => {
       ctx.stream({ at: "start" });
-      const said = await say(word);
-      return said + ctx.interrupt<string>("?");
+      const upper = await say(word);
+      return upper + ctx.interrupt<string>("?");
     });
 
   test("emits each task's result and marks replayed results as cached", async () => {
-    const one = graph();
-    expect(await collect(one.stream("a", at))).toEqual([
+    const instance = graph();
+    expect(await collect(instance.stream("a", thread))).toEqual([
       { say: "A" },
       { __interrupt__: [{ id: expect.any(String), value: "?" }] },
     ]);
-    expect(await collect(one.stream(new Command({ resume: "!" }), at))).toEqual([
+    expect(await collect(instance.stream(new Command({ resume: "!" }), thread))).toEqual([
       { say: "A", __metadata__: { cached: true } },
       { g: "A!" },
     ]);
   });
 
   test("supports several modes at once", async () => {
-    const one = graph();
-    await collect(one.stream("a", at));
+    const instance = graph();
+    await collect(instance.stream("a", thread));
     const modes = ["values", "tasks", "custom"] as const;
-    const events = await collect(one.stream(new Command({ resume: "!" }), { ...at, streamMode: modes }));
+    const events = await collect(instance.stream(new Command({ resume: "!" }), { ...thread, streamMode: modes }));
     expect(events).toMatchObject([
       ["tasks", { name: "g", input: "a" }],
       ["custom", { at: "start" }],
@@ -267,11 +267,11 @@ describe("streaming", () => {
     const fails = task("fails", async () => {
       throw new Error("no");
     });
-    const two = entrypoint("g", async (word: string) => {
+    const recovering = entrypoint("g", async (word: string) => {
       await fails().catch(() => undefined);
       return await say(word);
     });
-    const events = await collect(two.stream("b", { streamMode: "tasks" }));
+    const events = await collect(recovering.stream("b", { streamMode: "tasks" }));
     expect(events).toMatchObject([
       { name: "g", input: "b" },
       { name: "fails", input: [] },

@@ -7,20 +7,20 @@ import { END, InMemoryCache, type Migrate, type Plan, START, StateGraph } from "
 import { errorWith, invalidField, type Mention } from "../../support/error-matchers.ts";
 
 const state = { log: Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] }) };
-const say = (text: string) => () => ({ log: [text] });
+const logNode = (text: string) => () => ({ log: [text] });
 const invalidNode = (node: string, ...mentions: Mention[]) => errorWith("InvalidGraph", { node }, ...mentions);
 const builder = () => new StateGraph(state);
 
-const chain = (plan: Plan) => Object.fromEntries([...plan.nodes].map(([name, { edges }]) => [name, edges]));
+const edgesOf = (plan: Plan) => Object.fromEntries([...plan.nodes].map(([name, { edges }]) => [name, edges]));
 
 describe("addNode", () => {
   test("accepts a single node, a record or a list", async () => {
     const graph = builder()
-      .addNode("a", say("a"))
-      .addNode({ b: say("b"), c: say("c") })
+      .addNode("a", logNode("a"))
+      .addNode({ b: logNode("b"), c: logNode("c") })
       .addNode([
-        ["d", say("d")],
-        ["e", say("e"), { defer: true, metadata: { of: "list" } }],
+        ["d", logNode("d")],
+        ["e", logNode("e"), { defer: true, metadata: { of: "list" } }],
       ])
       .addEdge(START, "a");
     for (const [from, to] of ["ab", "bc", "cd", "de"].map((pair) => [...pair])) graph.addEdge(from!, to!);
@@ -29,7 +29,7 @@ describe("addNode", () => {
   });
 
   test("accepts a compiled graph", async () => {
-    const inner = builder().addNode("x", say("x")).addEdge(START, "x").compile({ name: "inner" });
+    const inner = builder().addNode("x", logNode("x")).addEdge(START, "x").compile({ name: "inner" });
     const outer = builder()
       .addNode("sub", inner, { metadata: { a: 1 } })
       .addEdge(START, "sub");
@@ -39,14 +39,18 @@ describe("addNode", () => {
     expect(await outer.compile().invoke({})).toEqual({ log: ["x"] });
   });
 
-  const wrong: readonly [string, Error, (graph: GraphBuilder<typeof state>) => unknown][] = [
-    ["an empty name", invalidNode(""), (graph) => graph.addNode("", say("a"))],
-    ["a numeric name", invalidNode("5"), (graph) => graph.addNode(5 as never, say("a"))],
-    ["the name START", invalidNode(START), (graph) => graph.addNode(START, say("a"))],
-    ["the name END", invalidNode(END), (graph) => graph.addNode(END, say("a"))],
-    ["a name with a pipe", invalidNode("a|b"), (graph) => graph.addNode("a|b", say("a"))],
-    ["a name with a colon", invalidNode("a:b"), (graph) => graph.addNode("a:b", say("a"))],
-    ["a duplicate name", invalidNode("a", "already"), (graph) => graph.addNode("a", say("a")).addNode("a", say("a"))],
+  const invalidCases: readonly [string, Error, (graph: GraphBuilder<typeof state>) => unknown][] = [
+    ["an empty name", invalidNode(""), (graph) => graph.addNode("", logNode("a"))],
+    ["a numeric name", invalidNode("5"), (graph) => graph.addNode(5 as never, logNode("a"))],
+    ["the name START", invalidNode(START), (graph) => graph.addNode(START, logNode("a"))],
+    ["the name END", invalidNode(END), (graph) => graph.addNode(END, logNode("a"))],
+    ["a name with a pipe", invalidNode("a|b"), (graph) => graph.addNode("a|b", logNode("a"))],
+    ["a name with a colon", invalidNode("a:b"), (graph) => graph.addNode("a:b", logNode("a"))],
+    [
+      "a duplicate name",
+      invalidNode("a", "already"),
+      (graph) => graph.addNode("a", logNode("a")).addNode("a", logNode("a")),
+    ],
     ["an object as a node", invalidNode("a", "function"), (graph) => graph.addNode("a", {} as never)],
     ["an uncompiled graph", invalidNode("a", "compile()"), (graph) => graph.addNode("a", builder() as never)],
     [
@@ -54,27 +58,31 @@ describe("addNode", () => {
       invalidNode("a", "function"),
       (graph) => graph.addNode("a", { plan: {}, subgraphState: "call" } as never),
     ],
-    ["non-object options", invalidNode("a", "options"), (graph) => graph.addNode("a", say("a"), 5 as never)],
+    ["non-object options", invalidNode("a", "options"), (graph) => graph.addNode("a", logNode("a"), 5 as never)],
     ["an empty record", invalidField("addNode"), (graph) => graph.addNode({})],
-    ["a list of bare functions", invalidField("addNode", "function"), (graph) => graph.addNode([say("a")] as never)],
+    [
+      "a list of bare functions",
+      invalidField("addNode", "function"),
+      (graph) => graph.addNode([logNode("a")] as never),
+    ],
     [
       "a numeric input channel",
       invalidNode("a", "input:", "list"),
-      (graph) => graph.addNode("a", say("a"), { input: [1] as never }),
+      (graph) => graph.addNode("a", logNode("a"), { input: [1] as never }),
     ],
     [
       "a number as input",
       invalidNode("a", "input:", "StateSchema"),
-      (graph) => graph.addNode("a", say("a"), { input: 5 as never }),
+      (graph) => graph.addNode("a", logNode("a"), { input: 5 as never }),
     ],
   ];
-  test.each(wrong)("rejects %s", (_name, error, build) => {
+  test.each(invalidCases)("rejects %s", (_name, error, build) => {
     expect(() => build(builder())).toThrow(error);
   });
 });
 
 describe("rejects invalid node options and names the node and field", () => {
-  const wrong: readonly [field: string, options: object][] = [
+  const invalidCases: readonly [field: string, options: object][] = [
     ["ends", { ends: "a" }],
     ["ends", { ends: [1] }],
     ["writes", { writes: 5 }],
@@ -95,21 +103,26 @@ describe("rejects invalid node options and names the node and field", () => {
     ["circuitBreaker", { circuitBreaker: 5 }],
     ["errorHandler", { errorHandler: "later" }],
   ];
-  test.each(wrong)("%s: %j", (field, options) => {
-    expect(() => builder().addNode("mine", say("a"), options as never)).toThrow(invalidNode("mine", field));
+  test.each(invalidCases)("%s: %j", (field, options) => {
+    expect(() => builder().addNode("mine", logNode("a"), options as never)).toThrow(invalidNode("mine", field));
   });
 });
 
 describe("setNodeDefaults", () => {
   const handler: NodeOptions<typeof state>["errorHandler"] = () => ({ log: ["handled"] });
-  const own: NodeOptions<typeof state>["errorHandler"] = () => ({ log: ["own"] });
+  const nodeHandler: NodeOptions<typeof state>["errorHandler"] = () => ({ log: ["own"] });
 
   test("applies to nodes without their own policy, regardless of call order", () => {
     const { nodes } = builder()
-      .addNode("a", say("a"))
+      .addNode("a", logNode("a"))
       .setNodeDefaults({ retryPolicy: { maxAttempts: 2 }, cachePolicy: true, timeout: 5 })
-      .addNode("b", say("b"), { retryPolicy: [], cachePolicy: false, timeout: { idleTimeout: 1 }, errorHandler: own })
-      .addNode("c", say("c"), { cachePolicy: { ttl: 1 } })
+      .addNode("b", logNode("b"), {
+        retryPolicy: [],
+        cachePolicy: false,
+        timeout: { idleTimeout: 1 },
+        errorHandler: nodeHandler,
+      })
+      .addNode("c", logNode("c"), { cachePolicy: { ttl: 1 } })
       .setNodeDefaults({ errorHandler: handler, timeout: 7 })
       .addEdge(START, "a")
       .addEdge("a", "b")
@@ -121,7 +134,7 @@ describe("setNodeDefaults", () => {
       timeout: { runTimeout: 7 },
       onError: handler,
     });
-    expect(nodes.get("b")).toMatchObject({ retry: [], timeout: { idleTimeout: 1 }, onError: own });
+    expect(nodes.get("b")).toMatchObject({ retry: [], timeout: { idleTimeout: 1 }, onError: nodeHandler });
     expect(nodes.get("b")).not.toHaveProperty("cache");
     expect(nodes.get("c")).toMatchObject({ cache: { ttl: 1 }, onError: handler });
   });
@@ -132,10 +145,10 @@ describe("setNodeDefaults", () => {
   });
 
   test("does not apply to the nodes of subgraphs", async () => {
-    let tries = 0;
+    let attempts = 0;
     const inner = builder()
       .addNode("x", () => {
-        tries++;
+        attempts++;
         throw new Error("no");
       })
       .addEdge(START, "x")
@@ -146,7 +159,7 @@ describe("setNodeDefaults", () => {
       .setNodeDefaults({ errorHandler: handler })
       .compile();
     expect(await graph.invoke({})).toEqual({ log: ["handled"] });
-    expect(tries).toBe(1);
+    expect(attempts).toBe(1);
   });
 });
 
@@ -154,19 +167,19 @@ describe("edges", () => {
   test("addSequence chains nodes", async () => {
     const graph = builder()
       .addSequence([
-        ["a", say("a")],
-        ["b", say("b"), { metadata: { second: true } }],
+        ["a", logNode("a")],
+        ["b", logNode("b"), { metadata: { second: true } }],
       ])
-      .addSequence({ c: say("c"), d: say("d") })
+      .addSequence({ c: logNode("c"), d: logNode("d") })
       .addEdge(START, "a")
       .addEdge("b", "c");
-    expect(chain(graph.plan())).toEqual({ a: ["b"], b: ["c"], c: ["d"], d: [] });
+    expect(edgesOf(graph.plan())).toEqual({ a: ["b"], b: ["c"], c: ["d"], d: [] });
     expect(await graph.compile().invoke({})).toEqual({ log: ["a", "b", "c", "d"] });
   });
 
   test("a join fires after all its sources finish, and duplicates are merged", async () => {
     const graph = builder()
-      .addNode({ a: say("a"), b: say("b"), c: say("c"), end: say("end") })
+      .addNode({ a: logNode("a"), b: logNode("b"), c: logNode("c"), end: logNode("end") })
       .addEdge(START, "a")
       .addEdge(START, "b")
       .addEdge("b", "c")
@@ -178,16 +191,22 @@ describe("edges", () => {
 
   test("a join with one source becomes an edge", () => {
     const plan = builder()
-      .addNode({ a: say("a"), b: say("b") })
+      .addNode({ a: logNode("a"), b: logNode("b") })
       .addEdge(START, "a")
       .addEdge(["a"], "b")
       .plan();
-    expect(chain(plan)).toEqual({ a: ["b"], b: [] });
+    expect(edgesOf(plan)).toEqual({ a: ["b"], b: [] });
     expect(plan.joins).toEqual([]);
   });
 
   test("join keys stay distinct if node names contain separators", () => {
-    const graph = builder().addNode({ "a+b": say("1"), c: say("2"), a: say("3"), "b+c": say("4"), "t>": say("5") });
+    const graph = builder().addNode({
+      "a+b": logNode("1"),
+      c: logNode("2"),
+      a: logNode("3"),
+      "b+c": logNode("4"),
+      "t>": logNode("5"),
+    });
     for (const name of ["a+b", "c", "a", "b+c"]) graph.addEdge(START, name);
     const { joins } = graph.addEdge(["a+b", "c"], "t>").addEdge(["a", "b+c"], "t>").plan();
     expect(new Set(joins.map(({ key }) => key)).size).toBe(2);
@@ -195,7 +214,7 @@ describe("edges", () => {
 
   test("conditional edges accept both call forms, target lists, target maps and boolean keys", async () => {
     const graph = builder()
-      .addNode({ a: say("a"), b: say("b"), c: say("c"), d: say("d") })
+      .addNode({ a: logNode("a"), b: logNode("b"), c: logNode("c"), d: logNode("d") })
       .setConditionalEntryPoint(() => true, { true: "a", false: END })
       .addConditionalEdges({ source: "a", path: () => "go", pathMap: { go: "b" } })
       .addConditionalEdges({ source: "b", path: async () => ["c"], pathMap: ["c", "d"] })
@@ -205,7 +224,7 @@ describe("edges", () => {
     expect(await graph.invoke({})).toEqual({ log: ["a", "b", "c", "d"] });
   });
 
-  const wrong: readonly [string, Error, (graph: GraphBuilder<typeof state>) => unknown][] = [
+  const invalidCases: readonly [string, Error, (graph: GraphBuilder<typeof state>) => unknown][] = [
     ["a numeric source", invalidField("from"), (graph) => graph.addEdge(5 as never, "a")],
     ["a numeric join source", invalidField("from"), (graph) => graph.addEdge(["a", 5] as never, "a")],
     ["a missing target", invalidField("to"), (graph) => graph.addEdge("a", undefined as never)],
@@ -224,13 +243,13 @@ describe("edges", () => {
     ["an empty sequence", invalidField("addSequence"), (graph) => graph.addSequence([])],
     ["a missing sequence", invalidField("addSequence", "list"), (graph) => graph.addSequence(undefined as never)],
   ];
-  test.each(wrong)("rejects %s", (_name, error, build) => {
+  test.each(invalidCases)("rejects %s", (_name, error, build) => {
     expect(() => build(builder())).toThrow(error);
   });
 });
 
 describe("compile options", () => {
-  const graph = () => builder().addNode("a", say("a")).addEdge(START, "a");
+  const graph = () => builder().addNode("a", logNode("a")).addEdge(START, "a");
 
   test("are copied to the plan", () => {
     const migrate: Migrate = (stored) => stored;
@@ -260,7 +279,7 @@ describe("compile options", () => {
     expect(graph().plan()).toMatchObject({ name: "graph", maxSteps: 25, fanOutMax: 10_000 });
   });
 
-  const wrong: readonly [field: string, options: object][] = [
+  const invalidCases: readonly [field: string, options: object][] = [
     ["name", { name: "" }],
     ["version", { version: 5 }],
     ["versionSalt", { versionSalt: 5 }],
@@ -273,7 +292,7 @@ describe("compile options", () => {
     ["maxConcurrency", { maxConcurrency: 1.5 }],
     ["fanOutMax", { fanOutMax: 1e9 }],
   ];
-  test.each(wrong)("reject an invalid %s: %j", (field, options) => {
+  test.each(invalidCases)("reject an invalid %s: %j", (field, options) => {
     expect(() => graph().plan(options as never)).toThrow(
       expect.objectContaining({ code: "InvalidArgument", details: { field } }),
     );
@@ -281,8 +300,8 @@ describe("compile options", () => {
 });
 
 test("later builder calls do not change an existing plan", () => {
-  const graph = builder().addNode("a", say("a")).addEdge(START, "a");
+  const graph = builder().addNode("a", logNode("a")).addEdge(START, "a");
   const plan = graph.plan();
-  graph.addNode("b", say("b")).addEdge("a", "b");
+  graph.addNode("b", logNode("b")).addEdge("a", "b");
   expect([[...plan.nodes.keys()], plan.nodes.get("a")?.edges]).toEqual([["a"], []]);
 });

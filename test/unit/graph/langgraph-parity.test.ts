@@ -9,7 +9,7 @@ import { absent, type Channel } from "../../../src/graph/state/channels.ts";
 import { messagesReducer, REMOVE_ALL_MESSAGES, RemoveMessage } from "../../../src/graph/state/messages-channel.ts";
 import { requirePackages } from "../../support/tools.ts";
 
-interface Peer {
+interface LangGraphChannel {
   update(values: readonly unknown[]): boolean;
   get(): unknown;
   isAvailable(): boolean;
@@ -19,14 +19,14 @@ interface Peer {
 type AnyChannel = Channel<any, any>;
 
 // biome-ignore lint/suspicious/noExplicitAny: the module is loaded dynamically, without types
-let theirs: any;
+let langGraph: any;
 // biome-ignore lint/suspicious/noExplicitAny: the module is loaded dynamically, without types
 let messages: any;
 
 beforeAll(async () => {
   const folder = join(requirePackages("langgraph"), "@langchain");
   const load = (...path: string[]) => import(pathToFileURL(join(folder, ...path)).href);
-  theirs = {
+  langGraph = {
     ...(await load("langgraph", "dist", "channels", "index.js")),
     ...(await load("langgraph", "dist", "channels", "untracked_value.js")),
     ...(await load("langgraph", "dist", "index.js")),
@@ -37,7 +37,7 @@ beforeAll(async () => {
 /** Generates the writes of each superstep. An empty list is a superstep that does not write to the channel. */
 const supersteps = (value: fc.Arbitrary<unknown>) => fc.array(fc.array(value, { maxLength: 3 }), { maxLength: 8 });
 
-function ours({ fold, rest, initial }: AnyChannel, writes: readonly (readonly unknown[])[]): unknown[] {
+function runChannel({ fold, rest, initial }: AnyChannel, writes: readonly (readonly unknown[])[]): unknown[] {
   let value: unknown = initial ? initial() : absent;
   return writes.map((updates) => {
     try {
@@ -50,7 +50,7 @@ function ours({ fold, rest, initial }: AnyChannel, writes: readonly (readonly un
   });
 }
 
-function peers(channel: Peer, writes: readonly (readonly unknown[])[]): unknown[] {
+function runLangGraphChannel(channel: LangGraphChannel, writes: readonly (readonly unknown[])[]): unknown[] {
   return writes.map((updates) => {
     try {
       channel.update(updates);
@@ -64,30 +64,35 @@ function peers(channel: Peer, writes: readonly (readonly unknown[])[]): unknown[
 describe("channels", () => {
   const number = fc.integer({ min: 0, max: 4 });
   const oneOrMore = fc.oneof(number, fc.array(number, { maxLength: 3 }));
-  const cases: readonly [string, () => AnyChannel, () => Peer, fc.Arbitrary<unknown>][] = [
-    ["ephemeral", () => ephemeral(), () => new theirs.EphemeralValue(), number],
-    ["ephemeral, unguarded", () => ephemeral({ guard: false }), () => new theirs.EphemeralValue(false), number],
-    ["anyValue", () => anyValue(), () => new theirs.AnyValue(), number],
-    ["untracked", () => untracked(), () => new theirs.UntrackedValueChannel(), number],
+  const cases: readonly [string, () => AnyChannel, () => LangGraphChannel, fc.Arbitrary<unknown>][] = [
+    ["ephemeral", () => ephemeral(), () => new langGraph.EphemeralValue(), number],
+    ["ephemeral, unguarded", () => ephemeral({ guard: false }), () => new langGraph.EphemeralValue(false), number],
+    ["anyValue", () => anyValue(), () => new langGraph.AnyValue(), number],
+    ["untracked", () => untracked(), () => new langGraph.UntrackedValueChannel(), number],
     [
       "untracked, unguarded, with a default",
       () => untracked({ guard: false, default: () => 3 }),
-      () => new theirs.UntrackedValueChannel({ guard: false, initialValueFactory: () => 3 }),
+      () => new langGraph.UntrackedValueChannel({ guard: false, initialValueFactory: () => 3 }),
       number,
     ],
-    ["topic", () => topic(), () => new theirs.Topic(), oneOrMore],
-    ["topic, accumulating", () => topic({ accumulate: true }), () => new theirs.Topic({ accumulate: true }), oneOrMore],
+    ["topic", () => topic(), () => new langGraph.Topic(), oneOrMore],
+    [
+      "topic, accumulating",
+      () => topic({ accumulate: true }),
+      () => new langGraph.Topic({ accumulate: true }),
+      oneOrMore,
+    ],
     [
       "topic, accumulating and unique",
       () => topic({ accumulate: true, unique: true }),
-      () => new theirs.Topic({ accumulate: true, unique: true }),
+      () => new langGraph.Topic({ accumulate: true, unique: true }),
       oneOrMore,
     ],
   ];
-  test.each(cases)("%s matches LangGraph.js", (_name, mine, theirsOf, value) => {
+  test.each(cases)("%s matches LangGraph.js", (_name, mine, createReference, value) => {
     fc.assert(
       fc.property(supersteps(value), (writes) => {
-        expect(ours(mine(), writes)).toEqual(peers(theirsOf(), writes));
+        expect(runChannel(mine(), writes)).toEqual(runLangGraphChannel(createReference(), writes));
       }),
       { numRuns: 300 },
     );
@@ -98,14 +103,14 @@ describe("channels", () => {
     fc.assert(
       fc.property(supersteps(name), (writes) => {
         const channel = barrier(["a", "b", "c"]);
-        const peer = new theirs.NamedBarrierValue(new Set(["a", "b", "c"]));
-        const mine = ours(channel, writes);
+        const reference = new langGraph.NamedBarrierValue(new Set(["a", "b", "c"]));
+        const mine = runChannel(channel, writes);
         writes.forEach((updates, index) => {
           // LangGraph's engine consumes a complete barrier before the next superstep.
-          if (peer.isAvailable()) peer.consume();
-          peer.update(updates);
+          if (reference.isAvailable()) reference.consume();
+          reference.update(updates);
           const seen = mine[index];
-          expect(Array.isArray(seen) && seen.length === 3).toBe(peer.isAvailable());
+          expect(Array.isArray(seen) && seen.length === 3).toBe(reference.isAvailable());
         });
       }),
       { numRuns: 300 },
@@ -132,14 +137,14 @@ describe("messages", () => {
           // After a remove-all, LangGraph.js keeps the rest of the update verbatim, including duplicate IDs and
           // removals.
           if (!isPlainAfterAll(update)) continue;
-          const one = attempt(() =>
+          const actual = attempt(() =>
             messagesReducer(
               mine,
               update.map((item) => ("remove" in item ? new RemoveMessage({ id: item.remove }) : item)),
             ),
           );
-          const two = attempt(() =>
-            theirs.messagesStateReducer(
+          const expected = attempt(() =>
+            langGraph.messagesStateReducer(
               other,
               update.map((item) =>
                 "remove" in item
@@ -148,10 +153,10 @@ describe("messages", () => {
               ),
             ),
           );
-          expect(one === undefined).toBe(two === undefined);
-          if (one === undefined || two === undefined) continue;
-          mine = one;
-          other = two;
+          expect(actual === undefined).toBe(expected === undefined);
+          if (actual === undefined || expected === undefined) continue;
+          mine = actual;
+          other = expected;
           expect(mine).toEqual(other.map((message) => ({ id: message.id, text: message.content })));
         }
       }),
@@ -160,9 +165,9 @@ describe("messages", () => {
   });
 
   function isPlainAfterAll(update: readonly Entry[]): boolean {
-    const at = update.findLastIndex((item) => "remove" in item && item.remove === REMOVE_ALL_MESSAGES);
-    if (at < 0) return true;
-    const ids = update.slice(at + 1).map((item) => ("remove" in item ? undefined : item.id));
+    const index = update.findLastIndex((item) => "remove" in item && item.remove === REMOVE_ALL_MESSAGES);
+    if (index < 0) return true;
+    const ids = update.slice(index + 1).map((item) => ("remove" in item ? undefined : item.id));
     return !ids.includes(undefined) && new Set(ids).size === ids.length;
   }
 

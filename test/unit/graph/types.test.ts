@@ -12,7 +12,7 @@ import { CompiledGraph, END, START, StateGraph } from "../../../src/mod.ts";
 const spec = {
   text: Annotation<string>,
   count: Annotation<number>(),
-  log: Annotation<string[], string>({ reducer: (all, one) => [...all, one], default: () => [] }),
+  log: Annotation<string[], string>({ reducer: (all, item) => [...all, item], default: () => [] }),
   tags: topic<string>(),
 };
 
@@ -71,7 +71,7 @@ const Fields = new StateSchema({
   name: z.string(),
   count: z.number().default(0),
   parsed: z.string().transform(Number),
-  log: new ReducedValue(z.array(z.string()), { inputSchema: z.string(), reducer: (all, one) => [...all, one] }),
+  log: new ReducedValue(z.array(z.string()), { inputSchema: z.string(), reducer: (all, item) => [...all, item] }),
   max: new ReducedValue(z.number(), { reducer: (a, b) => Math.max(a, b) }),
   scratch: new UntrackedValue(z.boolean()),
   messages: MessagesValue,
@@ -203,7 +203,7 @@ test("types an error handler's arguments", () => {
 test("accepts an explicit state type", () => {
   type Channels = { readonly list: Channel<readonly string[], string> };
   const graph: CompiledGraph<Channels> = new StateGraph<Channels>({
-    list: Annotation<readonly string[], string>({ reducer: (all, one) => [...all, one], default: () => [] }),
+    list: Annotation<readonly string[], string>({ reducer: (all, item) => [...all, item], default: () => [] }),
   })
     .addNode("a", ({ list }) => ({ list: `${list.length}` }))
     .addEdge(START, "a")

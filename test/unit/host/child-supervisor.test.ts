@@ -2,10 +2,10 @@ import process from "node:process";
 import { expect, it } from "vitest";
 import { slotVariable, takeProcessSlot } from "../../../adapters/host/processes/child-supervisor.ts";
 
-const place = { index: 0, count: 2, port: 9090, open: false };
+const slot = { index: 0, count: 2, port: 9090, open: false };
 
 it("a child process removes its slot from the environment, so that its own children do not inherit it", () => {
-  process.env[slotVariable] = JSON.stringify(place);
-  expect(takeProcessSlot()).toEqual(place);
+  process.env[slotVariable] = JSON.stringify(slot);
+  expect(takeProcessSlot()).toEqual(slot);
   expect([takeProcessSlot(), process.env[slotVariable]]).toEqual([undefined, undefined]);
 });

@@ -66,9 +66,9 @@ describe("a channel", () => {
     fc.assert(
       fc.property(fc.array(fc.uint8Array({ maxLength: 40 }), { minLength: 1, maxLength: 8 }), (versions) => {
         const [full, ...others] = versions;
-        const pieces = others.map((after, index) => createByteDelta(versions[index]!, after));
-        for (const piece of pieces) expect(piece[0]).toBe(0x4c);
-        expect([...applyByteDeltas(full!, pieces, "c")]).toEqual([...versions.at(-1)!]);
+        const deltas = others.map((after, index) => createByteDelta(versions[index]!, after));
+        for (const delta of deltas) expect(delta[0]).toBe(0x4c);
+        expect([...applyByteDeltas(full!, deltas, "c")]).toEqual([...versions.at(-1)!]);
       }),
       parameters,
     );
@@ -82,10 +82,10 @@ describe("a channel", () => {
     for (let step = 2; step <= steps; step++) {
       items.push(randomBytes(512).toString("hex"));
       const packed = packValue(["json", encoder.encode(JSON.stringify(items))]);
-      const piece = computeDelta(before, packed);
-      stored += (piece ?? packed).length;
-      before = piece
-        ? { ...before, packed, deltas: [...before.deltas, step], deltaBytes: before.deltaBytes + piece.length }
+      const delta = computeDelta(before, packed);
+      stored += (delta ?? packed).length;
+      before = delta
+        ? { ...before, packed, deltas: [...before.deltas, step], deltaBytes: before.deltaBytes + delta.length }
         : rebuildChannel("log", step, packed, [], []);
       expect(before.deltas.length).toBeLessThanOrEqual(piecesMax);
     }

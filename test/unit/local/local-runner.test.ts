@@ -15,7 +15,7 @@ import { until } from "../../support/wait.ts";
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
 /** Adds latency to every call, as a network would. */
-function distant(saver: MemorySaver): Saver {
+function withLatency(saver: MemorySaver): Saver {
   return new Proxy<Saver>(saver, {
     get(target, name) {
       const value = Reflect.get(target, name, target) as unknown;
@@ -39,7 +39,7 @@ test("serializes concurrent calls on a thread, and each executes its own run", a
       return { log: [s.name] };
     })
     .addEdge(START, "a")
-    .compile({ checkpointer: distant(new MemorySaver()) });
+    .compile({ checkpointer: withLatency(new MemorySaver()) });
   const stream = async (name: string) => {
     const parts: unknown[] = [];
     for await (const part of graph.stream({ name }, { threadId: "t", streamMode: "updates" })) parts.push(part);
@@ -50,7 +50,7 @@ test("serializes concurrent calls on a thread, and each executes its own run", a
   expect(all).toEqual(["x", "y", "z"].map((name) => [{ a: { log: [name] } }]));
 });
 
-function step(saver: Saver) {
+function oneStepGraph(saver: Saver) {
   return new StateGraph({ log: list() })
     .addNode("a", () => ({ log: ["a"] }))
     .addEdge(START, "a")
@@ -59,8 +59,8 @@ function step(saver: Saver) {
 
 test("fails instead of hanging if a run of another graph version holds the thread", async () => {
   const saver = new MemorySaver();
-  const { plan } = step(saver);
-  const left = makeSpec(
+  const { plan } = oneStepGraph(saver);
+  const abandoned = makeSpec(
     {
       threadId: "t",
       graph: { name: "g", version: "v1" },
@@ -70,14 +70,16 @@ test("fails instead of hanging if a run of another graph version holds the threa
     },
     systemPorts,
   );
-  await saver.admit({ spec: left, coordinator: null, whenBusy: "reject" });
-  await expect(step(saver).invoke({}, { threadId: "t" })).rejects.toThrow(errorWith("FailedPrecondition", {}, "v1"));
+  await saver.admit({ spec: abandoned, coordinator: null, whenBusy: "reject" });
+  await expect(oneStepGraph(saver).invoke({}, { threadId: "t" })).rejects.toThrow(
+    errorWith("FailedPrecondition", {}, "v1"),
+  );
   expect(plan.version).not.toBe("v1");
 });
 
 test("rejects a run with a residency rule if the process's region is unknown", async () => {
   const store = new MemoryStore();
-  const graph = step(new MemorySaver({ store, region: "us-east-1" }));
+  const graph = oneStepGraph(new MemorySaver({ store, region: "us-east-1" }));
   const residency = { regions: ["eu-west-1"] };
   await expect(graph.invoke({}, { threadId: "t", residency })).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
@@ -87,7 +89,7 @@ test("dead-letters a run that repeatedly crashes its process", async () => {
   const store = new MemoryStore();
   let runs = 0;
   // Simulates a crash: the node never returns and the lease is not renewed, so the next process takes over.
-  const incarnation = () => {
+  const startProcess = () => {
     const saver = new MemorySaver({ store });
     const dying = new Proxy<Saver>(saver, {
       get(target, name) {
@@ -117,16 +119,16 @@ test("dead-letters a run that repeatedly crashes its process", async () => {
       .addEdge(START, "bad")
       .compile({ name: "g", checkpointer: dying, ports });
   };
-  const ends: unknown[] = [];
+  const errorCodes: unknown[] = [];
   for (let i = 0; i < 8; i++) {
     const before = runs;
-    incarnation()
+    startProcess()
       .invoke({}, { threadId: "t", runId: "r", maxAttempts: 3 })
-      .catch((thrown: AgentmaticError) => ends.push(thrown.code));
-    for (let waited = 0; waited < 2_000 && runs === before && ends.length === 0; waited++) {
+      .catch((thrown: AgentmaticError) => errorCodes.push(thrown.code));
+    for (let waited = 0; waited < 2_000 && runs === before && errorCodes.length === 0; waited++) {
       await new Promise((resolve) => setImmediate(resolve));
     }
-    if (ends.length > 0) break;
+    if (errorCodes.length > 0) break;
   }
   expect(runs).toBeLessThanOrEqual(4);
   expect((await new MemorySaver({ store }).getRun("r"))?.state.status).toBe("dead");
@@ -135,9 +137,9 @@ test("dead-letters a run that repeatedly crashes its process", async () => {
 test("executes two concurrent calls with the same runId once", async () => {
   let ran = 0;
   let claims = 0;
-  const near = distant(new MemorySaver());
+  const delayed = withLatency(new MemorySaver());
   // The second claim reaches the store later than the first.
-  const saver = new Proxy<Saver>(near, {
+  const saver = new Proxy<Saver>(delayed, {
     get(target, name) {
       const value = Reflect.get(target, name, target) as unknown;
       if (name !== "claim") return value;
@@ -174,12 +176,13 @@ test("waits for a run of any graph that a live coordinator has queued", async ()
   );
   const { record } = await saver.admit({ spec: before, coordinator: "alive", whenBusy: "reject" });
   const polls = vi.spyOn(saver, "listRuns");
-  const beats = setInterval(() => void saver.beat("alive"), 20);
-  const running = step(saver).invoke({}, { threadId: "t" });
+  const heartbeats = setInterval(() => void saver.beat("alive"), 20);
+  const running = oneStepGraph(saver).invoke({}, { threadId: "t" });
   running.catch(() => undefined);
-  await until(() => polls.mock.calls.length >= 5, { what: "the call to poll the thread several times" });
+  // Without a coordinator, the call would give up after six polls.
+  await until(() => polls.mock.calls.length >= 12, { what: "the call to poll the thread several times" });
   await saver.updateRun(before.runId, endState(record, "cancelled", { checkpointId: null }));
-  clearInterval(beats);
+  clearInterval(heartbeats);
   expect((await running).log).toEqual(["a"]);
 });
 
@@ -187,7 +190,7 @@ test("finds the run that holds a thread behind more than a page of queued runs",
   const saver = new MemorySaver();
   await admitRun(saver, { threadId: "t", runId: "holder" });
   await queueManyRuns(saver, "t");
-  await expect(step(saver).invoke({}, { threadId: "t" })).rejects.toMatchObject({
+  await expect(oneStepGraph(saver).invoke({}, { threadId: "t" })).rejects.toMatchObject({
     code: "FailedPrecondition",
     message: expect.stringContaining("holder"),
   });
@@ -200,18 +203,18 @@ test("bounds the memory of unread events within a step", { timeout: 30_000 }, as
         ctx.stream("x".repeat(20_000));
         if (i % 100 === 0) await new Promise((resolve) => setTimeout(resolve));
       }
-      spoken.resolve();
+      emitted.resolve();
       return { n: 1 };
     })
     .addEdge(START, "talk")
     .compile({ checkpointer: new MemorySaver() });
-  const spoken = Promise.withResolvers<void>();
+  const emitted = Promise.withResolvers<void>();
   const before = (await retainedMemory()).arrayBuffers;
   const handle = await graph.start({ n: 0 }, { threadId: "t" }, ["custom"]);
-  await spoken.promise;
-  const kept = (await retainedMemory()).arrayBuffers - before;
+  await emitted.promise;
+  const retainedBytes = (await retainedMemory()).arrayBuffers - before;
   for await (const _event of handle.events) break;
-  expect(kept).toBeLessThan(50_000_000);
+  expect(retainedBytes).toBeLessThan(50_000_000);
 });
 
 test("fails a queued run at its deadline while another process holds the thread", async () => {

@@ -55,7 +55,7 @@ const name = fc.oneof(
 /** Generates valid node names. */
 export const nodeNames: fc.Arbitrary<string[]> = fc
   .uniqueArray(name, { minLength: 1, maxLength: 12 })
-  .map((names) => names.filter((one) => !/[\n|#:]/.test(one) && one !== START && one !== END));
+  .map((names) => names.filter((node) => !/[\n|#:]/.test(node) && node !== START && node !== END));
 
 const notes = fc.constantFrom<readonly string[]>([], [], ["next"], ["failed", "deferred", "stops before and after"]);
 const kinds = fc.constantFrom<Shape["kind"]>("node", "node", "node", "node", "end", "join", "anywhere");
@@ -72,14 +72,19 @@ export function charts(depth = 2): fc.Arbitrary<Chart> {
   return fc
     .array(shape, { minLength: 1, maxLength: depth === 2 ? 24 : 5 })
     .chain((drafts) => {
-      const at = fc.nat({ max: drafts.length - 1 });
-      const line = fc.record({ from: at, to: at, isDashed: fc.boolean(), label: fc.option(name, { nil: undefined }) });
+      const index = fc.nat({ max: drafts.length - 1 });
+      const line = fc.record({
+        from: index,
+        to: index,
+        isDashed: fc.boolean(),
+        label: fc.option(name, { nil: undefined }),
+      });
       return fc.tuple(fc.constant(drafts), fc.array(line, { maxLength: drafts.length * 3 }));
     })
     .map(([drafts, lines]) => ({
       name: "random",
-      shapes: drafts.map(({ inner, ...draft }, at): Shape => {
-        const shape = { ...draft, id: `${at}`, kind: at === 0 ? ("start" as const) : draft.kind };
+      shapes: drafts.map(({ inner, ...draft }, index): Shape => {
+        const shape = { ...draft, id: `${index}`, kind: index === 0 ? ("start" as const) : draft.kind };
         return inner && shape.kind === "node" ? { ...shape, isGraph: true, inner } : shape;
       }),
       lines: lines
@@ -89,14 +94,14 @@ export function charts(depth = 2): fc.Arbitrary<Chart> {
     }));
 }
 
-const nothing = (): object => ({});
+const noop = (): object => ({});
 const state = { x: Annotation<unknown> };
 
 /** A graph of nodes that do nothing. */
 export function graphOf(edges: readonly (readonly [string, string])[], title = "graph"): CompiledGraph {
   const graph = new StateGraph(state);
-  const names = new Set(edges.flat().filter((one) => one !== START && one !== END));
-  graph.addNode([...names].map((one) => [one, nothing] as const));
+  const names = new Set(edges.flat().filter((node) => node !== START && node !== END));
+  graph.addNode([...names].map((node) => [node, noop] as const));
   for (const [from, to] of edges) graph.addEdge(from as never, to as never);
   return graph.compile({ name: title }) as unknown as CompiledGraph;
 }
@@ -110,15 +115,15 @@ export function nestedGraph(): CompiledGraph {
   ]);
   const research = new StateGraph(state)
     .addNode("search", search as never)
-    .addNode("cite", nothing)
+    .addNode("cite", noop)
     .addEdge(START, "search")
     .addEdge("search", "cite")
     .addConditionalEdges("cite", () => END, { more: "search", enough: END })
     .compile();
   return new StateGraph(state)
-    .addNode("supervisor", nothing, { ends: ["research", "math", END] })
+    .addNode("supervisor", noop, { ends: ["research", "math", END] })
     .addNode("research", research as never)
-    .addNode("math", nothing)
+    .addNode("math", noop)
     .addEdge(START, "supervisor")
     .addEdge("research", "supervisor")
     .addEdge("math", "supervisor")

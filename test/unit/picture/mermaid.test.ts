@@ -10,19 +10,19 @@ import { graphOf, nestedGraph, nodeNames, oddNames } from "./chart-fixtures.ts";
 import { loadParsers, type Parsers } from "./parsers.ts";
 
 const state = { x: Annotation<unknown> };
-const nothing = (): object => ({});
+const noop = (): object => ({});
 
-let peer: Parsers;
+let parsers: Parsers;
 
 beforeAll(async () => {
-  peer = await loadParsers();
+  parsers = await loadParsers();
 }, 60_000);
 
 describe("Mermaid text", () => {
   it("matches the expected output for a small graph", () => {
     const graph = new StateGraph(state)
-      .addNode("agent", nothing)
-      .addNode("tools", nothing, { defer: true })
+      .addNode("agent", noop)
+      .addNode("tools", noop, { defer: true })
       .addEdge(START, "agent")
       .addConditionalEdges("agent", () => END, { "call tools": "tools", __end__: END })
       .addEdge("tools", "agent")
@@ -44,9 +44,9 @@ describe("Mermaid text", () => {
 
   it("shows joins, and subgraphs with a double border", () => {
     const graph = new StateGraph(state)
-      .addNode("a", nothing)
+      .addNode("a", noop)
       .addNode("b", graphOf([[START, "inner"]]) as never)
-      .addNode("c", nothing)
+      .addNode("c", noop)
       .addEdge(START, "a")
       .addEdge(START, "b")
       .addEdge(["a", "b"], "c")
@@ -68,7 +68,10 @@ describe("Mermaid text", () => {
   });
 
   it("includes every node and edge of a large graph", () => {
-    const edges = Array.from({ length: 5_000 }, (_, at) => [at === 0 ? START : `n ${at - 1}`, `n ${at}`] as const);
+    const edges = Array.from(
+      { length: 5_000 },
+      (_, index) => [index === 0 ? START : `n ${index - 1}`, `n ${index}`] as const,
+    );
     expect(drawMermaid(graphOf(edges)).split("\n")).toHaveLength(2 + 5_002 + 5_001 + 1);
   });
 });
@@ -86,8 +89,8 @@ describe("Mermaid's parser", () => {
         const pick = (): string => names[numbers.next().value! % names.length]!;
         const graph = new StateGraph(state);
         const edges: { from: string; to: string; label: string }[] = [];
-        for (const name of names) graph.addNode(name, nothing, { ends: [] });
-        for (const [at, name] of names.entries()) graph.addEdge((names[at - 1] ?? START) as never, name as never);
+        for (const name of names) graph.addNode(name, noop, { ends: [] });
+        for (const [index, name] of names.entries()) graph.addEdge((names[index - 1] ?? START) as never, name as never);
         const targets = new Map<string, Record<string, string>>();
         for (const name of new Set([pick(), pick(), pick()])) {
           const answers = Object.fromEntries([[`if ${pick()}`, pick()]]);
@@ -96,12 +99,12 @@ describe("Mermaid's parser", () => {
         }
         for (const [from, answers] of targets)
           for (const [label, to] of Object.entries(answers)) edges.push({ from, to, label });
-        const read = await peer.readMermaid(drawMermaid(graph.compile()));
+        const read = await parsers.readMermaid(drawMermaid(graph.compile()));
         const texts = [...read.vertices.values()].map(({ text }) => text);
         const last = names.at(-1)!;
         const ends = targets.has(last) ? [] : [END];
         expect(texts).toEqual(["start", ...names.map(asShown), ...ends.map(() => "end")]);
-        const nameOf = new Map([...read.vertices.keys()].map((id, at) => [id, [START, ...names, ...ends][at]!]));
+        const nameOf = new Map([...read.vertices.keys()].map((id, index) => [id, [START, ...names, ...ends][index]!]));
         const dotted = read.edges.filter(({ stroke }) => stroke === "dotted");
         expect(dotted.map(({ from, to, text }) => ({ from: nameOf.get(from), to: nameOf.get(to), text }))).toEqual(
           names
@@ -120,7 +123,7 @@ describe("Mermaid's parser", () => {
 
   it.each(oddNames)("accepts a node and title named %j", async (name) => {
     const graph = graphOf([[START, name.replace(/[|#:\n]/g, " ")]]);
-    const read = await peer.readMermaid(
+    const read = await parsers.readMermaid(
       drawMermaid(graph, { title: name, state: { next: [...graph.plan.nodes.keys()] } }),
     );
     expect(read.vertices.size).toBe(3);
@@ -129,10 +132,8 @@ describe("Mermaid's parser", () => {
   });
 
   it.each(["", " "])("accepts an edge labelled %j", async (answer) => {
-    const graph = new StateGraph(state)
-      .addNode("a", nothing)
-      .addConditionalEdges(START, () => answer, { [answer]: "a" });
-    const { edges } = await peer.readMermaid(drawMermaid(graph.compile()));
+    const graph = new StateGraph(state).addNode("a", noop).addConditionalEdges(START, () => answer, { [answer]: "a" });
+    const { edges } = await parsers.readMermaid(drawMermaid(graph.compile()));
     expect(edges).toContainEqual({ from: START, to: "a", text: "", stroke: "dotted" });
   });
 
@@ -142,7 +143,7 @@ describe("Mermaid's parser", () => {
       xray: true,
       state: { next: ["research"], tasks: [{ name: "research", state: waits }] },
     });
-    const { groups, vertices, edges } = await peer.readMermaid(text);
+    const { groups, vertices, edges } = await parsers.readMermaid(text);
     const byId = new Map(groups.map(({ id, ...group }) => [id, group]));
     expect([...byId.keys()].sort()).toEqual(["research", "research_search"]);
     expect(byId.get("research_search")!.members.toSorted()).toEqual([

@@ -68,16 +68,18 @@ function flowchartOf(db: Database): Flowchart {
   return {
     vertices: new Map(
       [...vertices, ...groups.map((group) => [group.id, { ...group, text: group.title }] as const)].map(
-        ([id, { text = "", classes }]) => [id, { text: shown(text), classes }],
+        ([id, { text = "", classes }]) => [id, { text: decodeEntities(text), classes }],
       ),
     ),
-    edges: db.getEdges().map(({ start, end, text, stroke }) => ({ from: start, to: end, text: shown(text), stroke })),
-    groups: groups.map(({ id, title, nodes }) => ({ id, title: shown(title), members: nodes })),
+    edges: db
+      .getEdges()
+      .map(({ start, end, text, stroke }) => ({ from: start, to: end, text: decodeEntities(text), stroke })),
+    groups: groups.map(({ id, title, nodes }) => ({ id, title: decodeEntities(title), members: nodes })),
     description: db.getAccDescription(),
   };
 }
 
 /** Decodes entities as Mermaid's `decodeEntities` and then a browser would. */
-function shown(text: string): string {
+function decodeEntities(text: string): string {
   return text.replace(/ﬂ°°(\d+)¶ß/g, (_all, code) => String.fromCodePoint(Number(code)));
 }

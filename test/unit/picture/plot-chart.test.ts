@@ -11,7 +11,7 @@ vi.mock("../../../src/picture/layout/dagre-layout.ts", { spy: true });
 
 const directions = fc.constantFrom<Direction>("TB", "LR");
 /** Allows for floating-point error in coordinates. */
-const slack = 0.01;
+const tolerance = 0.01;
 
 /** Returns the violations in one nesting level. Calling `expect` for each pair of boxes would be too slow. */
 type Check = (plot: Plot, chart: Chart) => readonly unknown[];
@@ -21,7 +21,7 @@ function everyLevel(plot: Plot, chart: Chart, check: Check): unknown[] {
   return [...check(plot, chart), ...inside];
 }
 
-function property(check: Check): void {
+function expectNoViolations(check: Check): void {
   fc.assert(
     fc.property(charts(), directions, (chart, direction) => {
       expect(everyLevel(plotChart(chart, direction), chart, check)).toEqual([]);
@@ -37,46 +37,46 @@ describe.each(["dagre", "fallback"])("a plot with the %s layout", (algorithm) =>
   });
 
   it("has every shape and every line", () => {
-    property((plot, chart) => {
+    expectNoViolations((plot, chart) => {
       const shapes = plot.boxes.map(({ shape }) => shape);
-      const ways = (lines: Chart["lines"]): string[] => lines.map(({ from, to }) => `${from} ${to}`).sort();
+      const edgeKeys = (lines: Chart["lines"]): string[] => lines.map(({ from, to }) => `${from} ${to}`).sort();
       // A shape's self-loops are merged into one.
-      const isFirst = (way: string, at: number, all: readonly string[]): boolean => {
-        const [from, to] = way.split(" ");
-        return from !== to || all.indexOf(way) === at;
+      const isFirst = (key: string, index: number, all: readonly string[]): boolean => {
+        const [from, to] = key.split(" ");
+        return from !== to || all.indexOf(key) === index;
       };
-      const wanted = ways(chart.lines).filter(isFirst);
-      const drawn = ways(plot.lines.map(({ line }) => line));
+      const wanted = edgeKeys(chart.lines).filter(isFirst);
+      const drawn = edgeKeys(plot.lines.map(({ line }) => line));
       return [
-        ...chart.shapes.filter((shape, at) => shapes[at] !== shape),
+        ...chart.shapes.filter((shape, index) => shapes[index] !== shape),
         ...(isDeepStrictEqual(drawn, wanted) ? [] : [{ drawn, wanted }]),
       ];
     });
   });
 
   it("keeps boxes apart, and subgraphs inside their boxes", () => {
-    property(({ boxes }) =>
-      boxes.flatMap((one, at) => {
-        const near = boxes.slice(at + 1).filter((other) => overlap(one, other, -8));
-        if (!one.inner) return near;
-        const { x, y, plot } = one.inner;
-        return isWithin({ x, y, width: plot.width, height: plot.height }, one) ? near : [...near, one];
+    expectNoViolations(({ boxes }) =>
+      boxes.flatMap((area, index) => {
+        const near = boxes.slice(index + 1).filter((other) => overlap(area, other, -8));
+        if (!area.inner) return near;
+        const { x, y, plot } = area.inner;
+        return isWithin({ x, y, width: plot.width, height: plot.height }, area) ? near : [...near, area];
       }),
     );
   });
 
   it("keeps labels off boxes and off each other", () => {
-    property(({ boxes, lines }) => {
+    expectNoViolations(({ boxes, lines }) => {
       const labels = lines.flatMap(({ label }) => (label ? [label] : []));
-      return labels.flatMap((label, at) => [
-        ...boxes.filter((box) => overlap(label, box, slack)),
-        ...labels.slice(at + 1).filter((other) => overlap(label, other, slack)),
+      return labels.flatMap((label, index) => [
+        ...boxes.filter((box) => overlap(label, box, tolerance)),
+        ...labels.slice(index + 1).filter((other) => overlap(label, other, tolerance)),
       ]);
     });
   });
 
   it("keeps everything on its canvas", () => {
-    property(({ width, height, boxes, lines }) => {
+    expectNoViolations(({ width, height, boxes, lines }) => {
       const canvas = { x: 0, y: 0, width, height };
       return [
         ...boxes.filter((box) => !isWithin(box, canvas)),
@@ -88,9 +88,9 @@ describe.each(["dagre", "fallback"])("a plot with the %s layout", (algorithm) =>
   });
 
   it("draws lines from border to border without crossing a box", () => {
-    property(({ boxes, lines }) =>
+    expectNoViolations(({ boxes, lines }) =>
       lines.flatMap(({ line, curve }) => {
-        const points = along(curve);
+        const points = sampleCurve(curve);
         return [
           ...(isOnBorder(curve[0]!, boxes[line.from]!) ? [] : [line]),
           ...(isOnBorder(curve.at(-1)!, boxes[line.to]!) ? [] : [line]),
@@ -124,30 +124,37 @@ describe.each(["dagre", "fallback"])("a plot with the %s layout", (algorithm) =>
   });
 });
 
-function overlap(one: Area, other: Area, by: number): boolean {
-  const wide = Math.min(one.x + one.width, other.x + other.width) - Math.max(one.x, other.x);
-  const high = Math.min(one.y + one.height, other.y + other.height) - Math.max(one.y, other.y);
-  return wide > by && high > by;
+function overlap(area: Area, other: Area, margin: number): boolean {
+  const wide = Math.min(area.x + area.width, other.x + other.width) - Math.max(area.x, other.x);
+  const high = Math.min(area.y + area.height, other.y + other.height) - Math.max(area.y, other.y);
+  return wide > margin && high > margin;
 }
 
 function isWithin(inside: Area, { x, y, width, height }: Area): boolean {
-  const right = inside.x + inside.width <= x + width + slack;
-  return inside.x >= x - slack && inside.y >= y - slack && right && inside.y + inside.height <= y + height + slack;
+  const right = inside.x + inside.width <= x + width + tolerance;
+  return (
+    inside.x >= x - tolerance &&
+    inside.y >= y - tolerance &&
+    right &&
+    inside.y + inside.height <= y + height + tolerance
+  );
 }
 
-function isOn(point: Point, { x, y, width, height }: Area, by: number = slack): boolean {
-  return point.x >= x - by && point.x <= x + width + by && point.y >= y - by && point.y <= y + height + by;
+function isOn(point: Point, { x, y, width, height }: Area, margin: number = tolerance): boolean {
+  return (
+    point.x >= x - margin && point.x <= x + width + margin && point.y >= y - margin && point.y <= y + height + margin
+  );
 }
 
 function isOnBorder(point: Point, area: Area): boolean {
-  return isOn(point, area) && !isOn(point, area, -slack);
+  return isOn(point, area) && !isOn(point, area, -tolerance);
 }
 
 /** Samples each Bézier segment at eight intervals. */
-function along(curve: readonly Point[]): Point[] {
+function sampleCurve(curve: readonly Point[]): Point[] {
   const points: Point[] = [];
-  for (let at = 0; at + 3 < curve.length; at += 3) {
-    const [a, b, c, d] = curve.slice(at, at + 4) as [Point, Point, Point, Point];
+  for (let index = 0; index + 3 < curve.length; index += 3) {
+    const [a, b, c, d] = curve.slice(index, index + 4) as [Point, Point, Point, Point];
     for (let step = 0; step <= 8; step++) {
       const t = step / 8;
       const mix = (key: "x" | "y"): number =>

@@ -10,22 +10,22 @@ import { graphOf, nestedGraph, nodeNames, oddNames } from "./chart-fixtures.ts";
 import { loadParsers, type Parsers, type XmlElement } from "./parsers.ts";
 
 const state = { x: Annotation<unknown> };
-const nothing = (): object => ({});
+const noop = (): object => ({});
 
-let peer: Parsers;
+let parsers: Parsers;
 
 beforeAll(async () => {
-  peer = await loadParsers();
+  parsers = await loadParsers();
 }, 60_000);
 
 function classesOf(svg: XmlElement, name: string): string {
-  const group = [...svg.querySelectorAll("g")].find((one) =>
-    [...one.children].some(({ tagName, textContent }) => tagName === "text" && textContent === name),
+  const group = [...svg.querySelectorAll("g")].find((element) =>
+    [...element.children].some(({ tagName, textContent }) => tagName === "text" && textContent === name),
   );
   return [...group!.children].find(({ tagName }) => tagName === "rect")!.getAttribute("class")!;
 }
 
-const all = (svg: XmlElement, selector: string): string[] =>
+const textsOf = (svg: XmlElement, selector: string): string[] =>
   [...svg.querySelectorAll(selector)].map(({ textContent }) => textContent);
 
 describe("an SVG picture", () => {
@@ -50,11 +50,11 @@ describe("an SVG picture", () => {
 
   it("is self-contained and accessible", () => {
     const svg = drawSvg(nestedGraph(), { xray: true, title: "The team" });
-    const root = peer.readXml(svg);
+    const root = parsers.readXml(svg);
     expect(root.getAttribute("role")).toBe("img");
     const [title, description] = root.getAttribute("aria-labelledby")!.split(" ");
-    expect(all(root, `#${title}`)).toEqual(["The team"]);
-    expect(all(root, `#${description}`)[0]).toMatch(/^Graph "team", 7 nodes. Edges: __start__ to supervisor; /);
+    expect(textsOf(root, `#${title}`)).toEqual(["The team"]);
+    expect(textsOf(root, `#${description}`)[0]).toMatch(/^Graph "team", 7 nodes. Edges: __start__ to supervisor; /);
     expect(svg).toContain("prefers-color-scheme:dark");
     expect(svg.replaceAll('xmlns="http://www.w3.org/2000/svg"', "")).not.toMatch(
       /https?:|<script|@import|href|url\((?!#)/,
@@ -65,12 +65,12 @@ describe("an SVG picture", () => {
     fc.assert(
       fc.property(nodeNames, (names) => {
         fc.pre(names.length > 0);
-        const pairs = names.map((name, at) => [names[at - 1] ?? START, name] as const);
-        const svg = peer.readXml(drawSvg(graphOf(pairs, names[0])));
-        const shown = all(svg, ".agm-name");
+        const pairs = names.map((name, index) => [names[index - 1] ?? START, name] as const);
+        const svg = parsers.readXml(drawSvg(graphOf(pairs, names[0])));
+        const shown = textsOf(svg, ".agm-name");
         expect(shown).toHaveLength(names.length + 2);
-        names.forEach((name, at) => {
-          if (/^[\w ]{1,36}$/.test(name)) expect(shown[at + 1]).toBe(name.replace(/\s+/g, " "));
+        names.forEach((name, index) => {
+          if (/^[\w ]{1,36}$/.test(name)) expect(shown[index + 1]).toBe(name.replace(/\s+/g, " "));
         });
         const known = new Set(["svg", "title", "desc", "style", "defs", "marker", "path", "rect", "text", "g"]);
         for (const { tagName } of svg.querySelectorAll("*")) expect(known).toContain(tagName);
@@ -82,14 +82,14 @@ describe("an SVG picture", () => {
   it.each(oddNames)("shows a node, condition and title named %j", (name) => {
     const node = name.replace(/[|#:\n]/g, " ");
     const graph = new StateGraph(state)
-      .addNode(node, nothing)
+      .addNode(node, noop)
       .addEdge(START, node as never)
       .addConditionalEdges(node as never, () => END, Object.fromEntries([[name, END]]) as never)
       .compile({ name });
     const text = drawSvg(graph, { title: name, state: { next: [node] } });
-    const svg = peer.readXml(text);
-    expect(all(svg, ".agm-current")).toHaveLength(1);
-    expect(all(svg, ".agm-label")).toHaveLength(1);
+    const svg = parsers.readXml(text);
+    expect(textsOf(svg, ".agm-current")).toHaveLength(1);
+    expect(textsOf(svg, ".agm-label")).toHaveLength(1);
     expect(text).not.toMatch(/[\u202a-\u202e\u2066-\u2069]/);
     // biome-ignore lint/suspicious/noControlCharactersInRegex: the test checks that they are absent
     expect(text).not.toMatch(/[\u0000-\u0009\u000b-\u001f\u007f]/);
@@ -99,7 +99,7 @@ describe("an SVG picture", () => {
 
   it("marks finished, next, interrupted and failed nodes", () => {
     const names = ["done", "now", "asks", "broken", "other"];
-    const svg = peer.readXml(
+    const svg = parsers.readXml(
       drawSvg(graphOf(names.map((name) => [START, name] as const)), {
         state: {
           next: ["now", "asks", "broken"],
@@ -119,13 +119,13 @@ describe("an SVG picture", () => {
       "agm-box agm-failed",
       "agm-box",
     ]);
-    expect(all(svg, ".agm-note").sort()).toEqual(["failed", "finished", "interrupted", "next"]);
-    expect(all(svg, "desc")[0]).toContain("Finished: done. Next: now. Interrupted: asks. Failed: broken.");
+    expect(textsOf(svg, ".agm-note").sort()).toEqual(["failed", "finished", "interrupted", "next"]);
+    expect(textsOf(svg, "desc")[0]).toContain("Finished: done. Next: now. Interrupted: asks. Failed: broken.");
   });
 
   it("expands subgraphs to the xray depth", () => {
     const names = (xray: boolean | number): string[] =>
-      all(peer.readXml(drawSvg(nestedGraph(), { xray })), ".agm-name");
+      textsOf(parsers.readXml(drawSvg(nestedGraph(), { xray })), ".agm-name");
     expect(names(false)).toEqual(["__start__", "supervisor", "research", "math", "__end__"]);
     expect(names(1)).toContain("search");
     expect(names(1)).not.toContain("query");
@@ -134,24 +134,24 @@ describe("an SVG picture", () => {
 
   it("has as many arrows as there are edges, and a bar for a join", () => {
     const graph = new StateGraph(state)
-      .addNode("a", nothing)
-      .addNode("b", nothing)
-      .addNode("c", nothing)
+      .addNode("a", noop)
+      .addNode("b", noop)
+      .addNode("c", noop)
       .addEdge(START, "a")
       .addEdge(START, "b")
       .addEdge(["a", "b"], "c")
       .addEdge("c", END)
       .compile();
-    const svg = peer.readXml(drawSvg(graph));
-    expect(all(svg, ".agm-line")).toHaveLength(6);
-    expect(all(svg, ".agm-bar")).toHaveLength(1);
-    expect(all(svg, "g > title")).toEqual(expect.arrayContaining(["waits for all that lead here", "c to __end__"]));
+    const svg = parsers.readXml(drawSvg(graph));
+    expect(textsOf(svg, ".agm-line")).toHaveLength(6);
+    expect(textsOf(svg, ".agm-bar")).toHaveLength(1);
+    expect(textsOf(svg, "g > title")).toEqual(expect.arrayContaining(["waits for all that lead here", "c to __end__"]));
   });
 
   it("draws 1,000 nodes within a CPU budget", async () => {
-    const ways = (at: number): string[] => [`n${at >> 1}`, `n${(at * 7) % at}`];
-    const edges = Array.from({ length: 1_000 }, (_, at) =>
-      (at === 0 ? [START] : [...new Set(ways(at))]).map((from) => [from, `n${at}`] as const),
+    const sourcesOf = (index: number): string[] => [`n${index >> 1}`, `n${(index * 7) % index}`];
+    const edges = Array.from({ length: 1_000 }, (_, index) =>
+      (index === 0 ? [START] : [...new Set(sourcesOf(index))]).map((from) => [from, `n${index}`] as const),
     ).flat();
     const graph = graphOf(edges);
     let svg = "";
@@ -164,7 +164,10 @@ describe("an SVG picture", () => {
   });
 
   it("rejects an oversized graph by name", () => {
-    const edges = Array.from({ length: 20_001 }, (_, at) => [at === 0 ? START : `n${at - 1}`, `n${at}`] as const);
+    const edges = Array.from(
+      { length: 20_001 },
+      (_, index) => [index === 0 ? START : `n${index - 1}`, `n${index}`] as const,
+    );
     expect(() => drawSvg(graphOf(edges, "huge"))).toThrow(
       expect.objectContaining({ code: "Unsupported", message: expect.stringContaining('"huge"') }),
     );

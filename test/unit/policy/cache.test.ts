@@ -45,26 +45,26 @@ describe("InMemoryCache", () => {
         // The reference model is a list with the least recently used entry first.
         let model: { key: string; value: string; untilMs: number }[] = [];
         let written = 0;
-        for (const one of steps) {
+        for (const action of steps) {
           const nowMs = clock.monotonicMs();
-          if (one.kind === "wait") await clock.advance(one.ms);
-          if (one.kind === "clear") {
-            await cache.clear(one.prefix);
-            model = model.filter((entry) => !entry.key.startsWith(one.prefix));
+          if (action.kind === "wait") await clock.advance(action.ms);
+          if (action.kind === "clear") {
+            await cache.clear(action.prefix);
+            model = model.filter((entry) => !entry.key.startsWith(action.prefix));
           }
-          if (one.kind === "set") {
-            const value = String(written++ % 10).repeat(one.size);
-            await cache.set(one.key, bytes(value), one.ttlMs);
-            model = model.filter((entry) => entry.key !== one.key);
-            const untilMs = nowMs + (one.ttlMs ?? Number.POSITIVE_INFINITY);
-            if (one.key.length + one.size <= options.maxBytes) model.push({ key: one.key, value, untilMs });
+          if (action.kind === "set") {
+            const value = String(written++ % 10).repeat(action.size);
+            await cache.set(action.key, bytes(value), action.ttlMs);
+            model = model.filter((entry) => entry.key !== action.key);
+            const untilMs = nowMs + (action.ttlMs ?? Number.POSITIVE_INFINITY);
+            if (action.key.length + action.size <= options.maxBytes) model.push({ key: action.key, value, untilMs });
             const sum = () => model.reduce((total, entry) => total + entry.key.length + entry.value.length, 0);
             while (model.length > options.maxEntries || sum() > options.maxBytes) model.shift();
           }
-          if (one.kind === "get") {
-            const found = model.find((entry) => entry.key === one.key);
+          if (action.kind === "get") {
+            const found = model.find((entry) => entry.key === action.key);
             const live = found && nowMs < found.untilMs ? found : undefined;
-            expect(text(await cache.get(one.key))).toBe(live?.value);
+            expect(text(await cache.get(action.key))).toBe(live?.value);
             model = model.filter((entry) => entry !== found);
             if (live) model.push(live);
           }
@@ -98,19 +98,19 @@ describe("InMemoryCache", () => {
 
 function setUp(cache?: Cache) {
   const { clock, ports, lines } = virtualPorts();
-  const own = cache ?? new InMemoryCache({ clock });
+  const activeCache = cache ?? new InMemoryCache({ clock });
   const scope: CacheScope = {
     graph: "orders",
     version: "v1",
     node: "price",
     ports,
-    cache: own,
+    cache: activeCache,
     encode: (input) => bytes(JSON.stringify(input)),
   };
   let computed = 0;
-  const lookUp = async (input: unknown, policy: CachePolicy = {}, where: Partial<CacheScope> = {}) =>
+  const lookUp = async (input: unknown, policy: CachePolicy = {}, overrides: Partial<CacheScope> = {}) =>
     text(
-      await getOrCompute(policy, input, { ...scope, ...where }, async () => {
+      await getOrCompute(policy, input, { ...scope, ...overrides }, async () => {
         computed++;
         return bytes(`result ${computed}`);
       }),
@@ -141,38 +141,38 @@ describe("getOrCompute", () => {
   test("has no key collisions between inputs, nodes, versions and graphs", async () => {
     const { lookUp } = setUp();
     const names = ["a", "b", 'a","b', "[", ""];
-    const seen = new Set<string | undefined>();
-    let asked = 0;
+    const observed = new Set<string | undefined>();
+    let lookups = 0;
     for (const graph of names)
       for (const version of names)
         for (const node of names)
           for (const input of [1, "1", "a", [["a"]], '"a"']) {
-            asked++;
-            seen.add(await lookUp(input, {}, { graph, version, node }));
+            lookups++;
+            observed.add(await lookUp(input, {}, { graph, version, node }));
           }
-    expect(seen.size).toBe(asked);
+    expect(observed.size).toBe(lookups);
   });
 
   test("separates result forms and regions, whatever keyFunc returns", async () => {
     const { lookUp } = setUp();
     const forms = [{}, { form: "a" }, { form: "b" }, { regions: ["a"] }, { form: "a", regions: ["a"] }];
     const keys = ["k", "@k", '@"a"k', '@["a"]k', '@"a"@["a"]k'];
-    const seen = new Set<string | undefined>();
-    for (const form of forms) for (const key of keys) seen.add(await lookUp(1, { keyFunc: () => key }, form));
-    expect(seen.size).toBe(forms.length * keys.length);
+    const observed = new Set<string | undefined>();
+    for (const form of forms) for (const key of keys) observed.add(await lookUp(1, { keyFunc: () => key }, form));
+    expect(observed.size).toBe(forms.length * keys.length);
   });
 
   test("calls keyFunc with [input], as LangGraph.js does, and keys by its result", async () => {
     const { lookUp } = setUp();
-    const seen: unknown[] = [];
+    const observed: unknown[] = [];
     const keyFunc = (args: readonly unknown[]) => {
-      seen.push(args);
+      observed.push(args);
       return (args[0] as { id: string }).id;
     };
     expect(await lookUp({ id: "x", at: 1 }, { keyFunc })).toBe("result 1");
     expect(await lookUp({ id: "x", at: 2 }, { keyFunc })).toBe("result 1");
     expect(await lookUp({ id: "y", at: 2 }, { keyFunc })).toBe("result 2");
-    expect(seen[0]).toEqual([{ id: "x", at: 1 }]);
+    expect(observed[0]).toEqual([{ id: "x", at: 1 }]);
   });
 
   test("rejects a non-string key and rethrows a keyFunc error", async () => {
@@ -184,45 +184,45 @@ describe("getOrCompute", () => {
     });
     const late = { keyFunc: (async () => Promise.reject(new Error("too late"))) as unknown as () => string };
     await expect(lookUp("x", late)).rejects.toMatchObject({ code: "InvalidArgument" });
-    const own = new Error("a mistake in keyFunc");
+    const error = new Error("a mistake in keyFunc");
     const throws = {
       keyFunc: () => {
-        throw own;
+        throw error;
       },
     };
-    await expect(lookUp(1, throws)).rejects.toBe(own);
+    await expect(lookUp(1, throws)).rejects.toBe(error);
     expect(computed()).toBe(0);
   });
 
   test("does not cache failures", async () => {
     const { lookUp, scope } = setUp();
-    const own = new Error("failed");
-    await expect(getOrCompute({}, 1, scope, () => Promise.reject(own))).rejects.toBe(own);
+    const error = new Error("failed");
+    await expect(getOrCompute({}, 1, scope, () => Promise.reject(error))).rejects.toBe(error);
     expect(await lookUp(1)).toBe("result 1");
   });
 
   test("cachePrefix clears exactly one node, version or graph", async () => {
     const cache = new InMemoryCache();
     const { lookUp } = setUp(cache);
-    const places = [
+    const scopes = [
       { graph: "a", version: "1", node: "x" },
       { graph: "a", version: "1", node: "xy" },
       { graph: "a", version: "12", node: "x" },
       { graph: "ab", version: "1", node: "x" },
     ];
-    const kept = async () => {
-      const before = await Promise.all(places.map((where) => lookUp(1, {}, where)));
+    const cachedResults = async () => {
+      const before = await Promise.all(scopes.map((overrides) => lookUp(1, {}, overrides)));
       return before.map((result) => Number(result?.slice(7)));
     };
-    expect(await kept()).toEqual([1, 2, 3, 4]);
+    expect(await cachedResults()).toEqual([1, 2, 3, 4]);
     await cache.clear(cachePrefix("a", "1", "x"));
-    expect(await kept()).toEqual([5, 2, 3, 4]);
+    expect(await cachedResults()).toEqual([5, 2, 3, 4]);
     await cache.clear(cachePrefix("a", "1"));
-    expect(await kept()).toEqual([6, 7, 3, 4]);
+    expect(await cachedResults()).toEqual([6, 7, 3, 4]);
     await cache.clear(cachePrefix("a"));
-    expect(await kept()).toEqual([8, 9, 10, 4]);
+    expect(await cachedResults()).toEqual([8, 9, 10, 4]);
     await cache.clear();
-    expect(await kept()).toEqual([11, 12, 13, 14]);
+    expect(await cachedResults()).toEqual([11, 12, 13, 14]);
   });
 });
 
@@ -251,17 +251,17 @@ describe("a failing cache", () => {
   test("that hangs times out", async () => {
     const hanging = () => new Promise<never>(() => {});
     const { lookUp, clock, computed } = setUp({ get: hanging, set: hanging, clear: hanging });
-    const seen = watched(lookUp(1));
+    const observed = watched(lookUp(1));
     await clock.advance(2_000);
     expect(computed()).toBe(1);
     await clock.advance(2_000);
-    expect(seen.value).toBe("result 1");
+    expect(observed.value).toBe("result 1");
     expect(clock.pending).toBe(0);
   });
 });
 
 describe("concurrent calls with equal inputs", () => {
-  function race() {
+  function setUpConcurrent() {
     const { scope, clock } = setUp();
     const computations: ReturnType<typeof deferred<Uint8Array>>[] = [];
     const compute = () => {
@@ -275,7 +275,7 @@ describe("concurrent calls with equal inputs", () => {
   }
 
   test("share one computation", async () => {
-    const { computations, lookUp } = race();
+    const { computations, lookUp } = setUpConcurrent();
     const callers = Array.from({ length: 50 }, () => lookUp());
     await settle();
     expect(computations.length).toBe(1);
@@ -286,13 +286,13 @@ describe("concurrent calls with equal inputs", () => {
   });
 
   test("hand the computation to a waiter if its owner is cancelled", async () => {
-    const { computations, lookUp } = race();
-    const stops = Array.from({ length: 4 }, () => new AbortController());
-    const callers = stops.map(({ signal }) => lookUp(signal));
+    const { computations, lookUp } = setUpConcurrent();
+    const controllers = Array.from({ length: 4 }, () => new AbortController());
+    const callers = controllers.map(({ signal }) => lookUp(signal));
     await settle();
     for (let leader = 0; leader < 3; leader++) {
       // The cancelled computation never settles.
-      stops[leader]?.abort(new Error(`stop ${leader}`));
+      controllers[leader]?.abort(new Error(`stop ${leader}`));
       await settle();
       expect(callers[leader]).toMatchObject({ state: "rejected", reason: { message: `stop ${leader}` } });
       expect(computations.length).toBe(leader + 2);
@@ -303,7 +303,7 @@ describe("concurrent calls with equal inputs", () => {
   });
 
   test("are unaffected if a waiter is cancelled", async () => {
-    const { computations, lookUp } = race();
+    const { computations, lookUp } = setUpConcurrent();
     const stop = new AbortController();
     const [first, second, third] = [lookUp(), lookUp(stop.signal), lookUp()];
     await settle();
@@ -316,7 +316,7 @@ describe("concurrent calls with equal inputs", () => {
   });
 
   test("do not share errors, which may contain another run's data", async () => {
-    const { computations, lookUp } = race();
+    const { computations, lookUp } = setUpConcurrent();
     const callers = [lookUp(), lookUp(), lookUp()];
     await settle();
     computations[0]?.reject(new Error("of the first run"));
@@ -330,12 +330,12 @@ describe("concurrent calls with equal inputs", () => {
   });
 
   test("start nothing for an already aborted signal", async () => {
-    const { computations, lookUp } = race();
+    const { computations, lookUp } = setUpConcurrent();
     const stop = new AbortController();
     stop.abort(new Error("stop"));
-    const seen = lookUp(stop.signal);
+    const observed = lookUp(stop.signal);
     await settle();
-    expect([seen.state, computations.length]).toEqual(["rejected", 0]);
+    expect([observed.state, computations.length]).toEqual(["rejected", 0]);
   });
 
   test("all settle under any order of calls, results and cancellations", async () => {
@@ -346,15 +346,15 @@ describe("concurrent calls with equal inputs", () => {
     });
     await fc.assert(
       fc.asyncProperty(fc.array(move, { maxLength: 25, size: "max" }), async (moves) => {
-        const { computations, lookUp, clock } = race();
-        const stops: AbortController[] = [];
+        const { computations, lookUp, clock } = setUpConcurrent();
+        const controllers: AbortController[] = [];
         const callers: ReturnType<typeof lookUp>[] = [];
         for (const { kind, which } of moves) {
           if (kind === "lookUp") {
             const stop = new AbortController();
-            stops.push(stop);
+            controllers.push(stop);
             callers.push(lookUp(stop.signal));
-          } else if (kind === "stop") stops[which % stops.length]?.abort(new Error("stop"));
+          } else if (kind === "stop") controllers[which % controllers.length]?.abort(new Error("stop"));
           else if (computations.length > 0) {
             const work = computations[which % computations.length]!;
             if (kind === "resolve") work.resolve(bytes("done"));
@@ -368,7 +368,7 @@ describe("concurrent calls with equal inputs", () => {
         }
         expect(callers.filter(({ state }) => state === "pending")).toEqual([]);
         expect(clock.pending).toBe(0);
-        stops.forEach(({ signal }, index) => {
+        controllers.forEach(({ signal }, index) => {
           const { state, value, reason } = callers[index]!;
           if (state === "resolved") expect(text(value)).toBe("done");
           else expect(signal.aborted || (reason as Error).message === "failed").toBe(true);

@@ -12,12 +12,12 @@ import { mentioning } from "../../support/error-matchers.ts";
 import { type Deferred, deferred, settle, virtualPorts, watched } from "./clock.ts";
 
 const down = new Error("down");
-const stopped = new DOMException("stopped", "AbortError");
+const aborted = new DOMException("stopped", "AbortError");
 
-function setUp(figures: Partial<BreakerPolicy> = {}) {
+function setUp(overrides: Partial<BreakerPolicy> = {}) {
   const breakers = new Breakers();
   const { clock, ports, lines } = virtualPorts();
-  const policy = { service: "mail", failures: 3, resetMs: 1_000, ...figures };
+  const policy = { service: "mail", failures: 3, resetMs: 1_000, ...overrides };
   const call = <T>(work: () => Promise<T>, neutral?: (thrown: unknown) => boolean) =>
     breakers.run(policy, work, { ports, ...(neutral ? { neutral } : {}) });
   const fail = (thrown: unknown = down) => call(() => Promise.reject(thrown)).catch((error: unknown) => error);
@@ -35,11 +35,11 @@ describe("closed", () => {
     expect(state()).toBe("open");
     await clock.advance(400);
     let called = false;
-    const refused = await call(async () => {
+    const rejection = await call(async () => {
       called = true;
     }).catch((error: unknown) => error);
     expect(called).toBe(false);
-    expect(refused).toMatchObject({
+    expect(rejection).toMatchObject({
       code: "CircuitOpen",
       retryAfterMs: 600,
       message: expect.stringContaining('"mail"'),
@@ -74,16 +74,16 @@ describe("closed", () => {
   test("does not count caller errors, aborts or neutral errors", async () => {
     const { call, fail, state } = setUp({ failures: 1 });
     const interrupt = new Error("the graph waits");
-    const innocent = [
-      stopped,
+    const ignored = [
+      aborted,
       new TypeError("x is not a function"),
       Object.assign(new Error("not found"), { status: 404 }),
       new AgentmaticError("InvalidArgument", "x"),
       new AgentmaticError("Cancelled", "x"),
       new AgentmaticError("CircuitOpen", "another service", { retryAfterMs: 5 }),
-      new AgentmaticError("NodeFailed", "x", { cause: new AgentmaticError("NodeFailed", "y", { cause: stopped }) }),
+      new AgentmaticError("NodeFailed", "x", { cause: new AgentmaticError("NodeFailed", "y", { cause: aborted }) }),
     ];
-    for (const thrown of innocent) expect(await fail(thrown)).toBe(thrown);
+    for (const thrown of ignored) expect(await fail(thrown)).toBe(thrown);
     const isInterrupt = (thrown: unknown) => thrown === interrupt;
     await expect(call(() => Promise.reject(interrupt), isInterrupt)).rejects.toBe(interrupt);
     expect(state()).toBe("closed");
@@ -99,8 +99,8 @@ describe("closed", () => {
       return thrown === down;
     };
     const wrapped = new AgentmaticError("NodeFailed", "x", { cause: down });
-    const run = (own: BreakerPolicy, thrown: unknown) =>
-      breakers.run(own, () => Promise.reject(thrown), { ports }).catch(() => undefined);
+    const run = (callPolicy: BreakerPolicy, thrown: unknown) =>
+      breakers.run(callPolicy, () => Promise.reject(thrown), { ports }).catch(() => undefined);
     await run({ ...policy, failOn: () => false }, wrapped);
     expect(breakers.states()[0]?.state).toBe("closed");
     await run({ ...policy, failOn }, wrapped);
@@ -138,21 +138,21 @@ describe("closed", () => {
 });
 
 describe("half-open", () => {
-  async function opened(figures: Partial<BreakerPolicy> = {}) {
-    const set = setUp({ failures: 1, ...figures });
+  async function setUpForProbe(overrides: Partial<BreakerPolicy> = {}) {
+    const set = setUp({ failures: 1, ...overrides });
     await set.fail();
-    await set.clock.advance(figures.resetMs ?? 1_000);
+    await set.clock.advance(overrides.resetMs ?? 1_000);
     return set;
   }
 
   test("allows exactly one probe and closes if it succeeds", async () => {
-    const { clock, call, state } = await opened();
+    const { clock, call, state } = await setUpForProbe();
     const probe = deferred<string>();
     const first = watched(call(() => probe.promise));
     expect(state()).toBe("half-open");
     await clock.advance(300);
     const others = await Promise.all(Array.from({ length: 20 }, () => call(async () => "in").catch((error) => error)));
-    for (const refused of others) expect(refused).toMatchObject({ code: "CircuitOpen", retryAfterMs: 700 });
+    for (const rejection of others) expect(rejection).toMatchObject({ code: "CircuitOpen", retryAfterMs: 700 });
     probe.resolve("well again");
     await settle();
     expect([first.value, state()]).toEqual(["well again", "closed"]);
@@ -160,13 +160,13 @@ describe("half-open", () => {
   });
 
   test("doubles the open period after each failed probe, up to maxResetMs", async () => {
-    const { clock, call, fail } = await opened({ maxResetMs: 5_000 });
+    const { clock, call, fail } = await setUpForProbe({ maxResetMs: 5_000 });
     const pauses: number[] = [];
     for (let probe = 0; probe < 5; probe++) {
       expect(await fail()).toBe(down);
-      const refused = (await call(async () => "in").catch((error) => error)) as AgentmaticError;
-      pauses.push(refused.retryAfterMs!);
-      await clock.advance(refused.retryAfterMs!);
+      const rejection = (await call(async () => "in").catch((error) => error)) as AgentmaticError;
+      pauses.push(rejection.retryAfterMs!);
+      await clock.advance(rejection.retryAfterMs!);
     }
     expect(pauses).toEqual([2_000, 4_000, 5_000, 5_000, 5_000]);
     await call(async () => "in");
@@ -176,15 +176,15 @@ describe("half-open", () => {
   });
 
   test("allows another probe immediately after an aborted one", async () => {
-    const { call, fail, state } = await opened();
-    expect(await fail(stopped)).toBe(stopped);
+    const { call, fail, state } = await setUpForProbe();
+    expect(await fail(aborted)).toBe(aborted);
     expect(state()).toBe("half-open");
     await call(async () => "in");
     expect(state()).toBe("closed");
   });
 
   test("allows another probe once a hanging probe's lease expires", async () => {
-    const { clock, call, state } = await opened();
+    const { clock, call, state } = await setUpForProbe();
     void call(() => new Promise(() => {}));
     await clock.advance(999);
     expect(await call(async () => "in").catch((error) => error.retryAfterMs)).toBe(1);
@@ -194,7 +194,7 @@ describe("half-open", () => {
   });
 
   test("closes if a probe succeeds after its lease expired, even with another probe in flight", async () => {
-    const { clock, call, state } = await opened();
+    const { clock, call, state } = await setUpForProbe();
     const slow = deferred<string>();
     void call(() => slow.promise);
     await clock.advance(1_500);
@@ -205,12 +205,12 @@ describe("half-open", () => {
   });
 
   test("does not allow a third probe when an expired probe is aborted", async () => {
-    const { clock, call, state } = await opened();
+    const { clock, call, state } = await setUpForProbe();
     const first = deferred<string>();
     void call(() => first.promise).catch(() => undefined);
     await clock.advance(1_500);
     void call(() => new Promise(() => {}));
-    first.reject(stopped);
+    first.reject(aborted);
     await settle();
     expect(state()).toBe("half-open");
     await expect(call(async () => "in")).rejects.toMatchObject({ code: "CircuitOpen" });
@@ -234,7 +234,7 @@ describe("half-open", () => {
     early[2]?.reject(down);
     await settle();
     expect(state()).toBe("closed");
-    expect(calls.map((one) => one.state)).toEqual(["resolved", "rejected", "rejected"]);
+    expect(calls.map((tracked) => tracked.state)).toEqual(["resolved", "rejected", "rejected"]);
   });
 });
 
@@ -313,9 +313,9 @@ test.each(bad)("checkBreaker rejects %j and names %s", (policy, field) => {
 });
 
 /** A simple reference implementation of the circuit breaker, for the property test below. */
-class Model {
+class ReferenceBreaker {
   state: "closed" | "open" | "half-open" = "closed";
-  inRow: number[] = [];
+  failureTimesMs: number[] = [];
   pauseMs: number;
   blockedUntilMs = 0;
   /** The IDs of the calls that started since the last state change. */
@@ -323,7 +323,7 @@ class Model {
   latestProbe = -1;
   readonly policy: Required<Pick<BreakerPolicy, "failures" | "resetMs" | "maxResetMs">> & { windowMs?: number };
 
-  constructor(policy: Model["policy"]) {
+  constructor(policy: ReferenceBreaker["policy"]) {
     this.policy = policy;
     this.pauseMs = policy.resetMs;
   }
@@ -339,23 +339,25 @@ class Model {
     return true;
   }
 
-  leave(call: number, how: "ok" | "down" | "stopped", nowMs: number): void {
+  leave(call: number, outcome: "ok" | "down" | "stopped", nowMs: number): void {
     if (!this.current.delete(call)) return;
     const { failures, windowMs, maxResetMs, resetMs } = this.policy;
     if (this.state === "half-open") {
-      if (how === "stopped" && call === this.latestProbe) this.blockedUntilMs = nowMs;
-      if (how === "down") this.open(nowMs, Math.min(this.pauseMs * 2, maxResetMs));
-      if (how === "ok") {
-        this.inRow = [];
+      if (outcome === "stopped" && call === this.latestProbe) this.blockedUntilMs = nowMs;
+      if (outcome === "down") this.open(nowMs, Math.min(this.pauseMs * 2, maxResetMs));
+      if (outcome === "ok") {
+        this.failureTimesMs = [];
         this.pauseMs = resetMs;
         this.become("closed");
       }
       return;
     }
-    if (how === "ok" && windowMs === undefined) this.inRow = [];
-    if (how !== "down") return;
-    this.inRow = [...this.inRow, nowMs].filter((atMs) => windowMs === undefined || nowMs - atMs < windowMs);
-    if (this.inRow.length >= failures) this.open(nowMs, this.pauseMs);
+    if (outcome === "ok" && windowMs === undefined) this.failureTimesMs = [];
+    if (outcome !== "down") return;
+    this.failureTimesMs = [...this.failureTimesMs, nowMs].filter(
+      (atMs) => windowMs === undefined || nowMs - atMs < windowMs,
+    );
+    if (this.failureTimesMs.length >= failures) this.open(nowMs, this.pauseMs);
   }
 
   open(nowMs: number, pauseMs: number): void {
@@ -364,7 +366,7 @@ class Model {
     this.become("open");
   }
 
-  become(state: Model["state"]): void {
+  become(state: ReferenceBreaker["state"]): void {
     this.state = state;
     this.current.clear();
   }
@@ -388,7 +390,7 @@ const action: fc.Arbitrary<Action> = fc.oneof(
   { arbitrary: fc.record({ kind: fc.constant("wait" as const), ms: fc.integer({ min: 1, max: 250 }) }), weight: 2 },
 );
 
-const figures = fc.record(
+const policies = fc.record(
   {
     failures: fc.integer({ min: 1, max: 3 }),
     resetMs: fc.constantFrom(50, 100),
@@ -400,15 +402,15 @@ const figures = fc.record(
 
 test("matches the reference model, allows one probe at a time and always recovers", async () => {
   await fc.assert(
-    fc.asyncProperty(figures, fc.array(action, { maxLength: 60, size: "max" }), async (policy, actions) => {
+    fc.asyncProperty(policies, fc.array(action, { maxLength: 60, size: "max" }), async (policy, actions) => {
       const { breakers, clock, ports } = setUp();
-      const model = new Model(policy);
+      const model = new ReferenceBreaker(policy);
       const running = new Map<number, Deferred<string>>();
       const probes = new Map<number, number>();
-      let made = 0;
+      let callCount = 0;
       const start = (): boolean => {
         const work = deferred<string>();
-        const number = made++;
+        const number = callCount++;
         let called = false;
         const begin = () => {
           called = true;
@@ -426,25 +428,25 @@ test("matches the reference model, allows one probe at a time and always recover
         }
         return true;
       };
-      const end = async (number: number, how: "ok" | "down" | "stopped") => {
+      const end = async (number: number, outcome: "ok" | "down" | "stopped") => {
         const work = running.get(number)!;
         running.delete(number);
-        if (how === "ok") work.resolve("ok");
-        else work.reject(how === "down" ? down : stopped);
+        if (outcome === "ok") work.resolve("ok");
+        else work.reject(outcome === "down" ? down : aborted);
         await settle();
-        model.leave(number, how, clock.monotonicMs());
+        model.leave(number, outcome, clock.monotonicMs());
       };
       for (const step of actions) {
         if (step.kind === "wait") await clock.advance(step.ms);
         else if (step.kind === "call") start();
         else if (running.size > 0) await end([...running.keys()][step.which % running.size]!, step.how);
         const status = breakers.states()[0];
-        if (status) expect(status).toEqual({ service: "s", state: model.state, failures: model.inRow.length });
+        if (status) expect(status).toEqual({ service: "s", state: model.state, failures: model.failureTimesMs.length });
       }
       // After the longest open period, one successful call closes the circuit even if others still hang.
       await clock.advance(policy.maxResetMs);
       expect(start()).toBe(true);
-      await end(made - 1, "ok");
+      await end(callCount - 1, "ok");
       expect(breakers.states()[0]?.state).toBe("closed");
     }),
     { numRuns: 300 },

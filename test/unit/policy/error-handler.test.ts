@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { toNodeErrorInfo } from "../../../src/policy/error-handler.ts";
 import { mentioning } from "../../support/error-matchers.ts";
 
-const of = (thrown: unknown) => toNodeErrorInfo("pay", thrown, 3, { amount: 5 }).error;
+const describeError = (thrown: unknown) => toNodeErrorInfo("pay", thrown, 3, { amount: 5 }).error;
 
 describe("toNodeErrorInfo", () => {
   test("includes the node, attempts, input and error details", () => {
@@ -42,15 +42,15 @@ describe("toNodeErrorInfo", () => {
     [
       "an AggregateError with many errors",
       new AggregateError(
-        Array.from({ length: 8 }, (_, at) => new Error(`e${at}`)),
+        Array.from({ length: 8 }, (_, index) => new Error(`e${index}`)),
         "all",
       ),
       expect.stringMatching(/^all\W+e0\W+e1\W+e2\W+e3\W+e4\D+3\D*$/),
     ],
   ];
   test.each(rows)("describes %s", (_name, thrown, message) => {
-    expect(of(thrown)).toEqual({ code: "NodeFailed", message });
-    expect(of(thrown).message).not.toMatch(/secret|state/);
+    expect(describeError(thrown)).toEqual({ code: "NodeFailed", message });
+    expect(describeError(thrown).message).not.toMatch(/secret|state/);
   });
 
   test("handles throwing getters, revoked proxies and circular errors", () => {
@@ -59,20 +59,20 @@ describe("toNodeErrorInfo", () => {
         throw new Error("getter failed");
       },
     });
-    expect(of(hostile)).toEqual({ code: "NodeFailed", message: "Error" });
+    expect(describeError(hostile)).toEqual({ code: "NodeFailed", message: "Error" });
     const { proxy, revoke } = Proxy.revocable(new Error("x"), {});
     revoke();
-    expect(of(proxy)).toEqual({ code: "NodeFailed", message: mentioning("object") });
+    expect(describeError(proxy)).toEqual({ code: "NodeFailed", message: mentioning("object") });
     const circular = new AggregateError([], "round");
     circular.errors.push(circular);
-    expect(of(circular)).toEqual({ code: "NodeFailed", message: "round (round)" });
+    expect(describeError(circular)).toEqual({ code: "NodeFailed", message: "round (round)" });
   });
 
   test("keeps the code and primitive details of an error from another copy of the package", () => {
     const details = { field: "x", state: { secret: 1 }, run: () => 1 };
     const thrown = { name: "AgentmaticError", code: "Timeout", message: "late", details };
-    expect(of(thrown)).toEqual({ code: "Timeout", message: "late", details: { field: "x" } });
-    expect(of({ name: "AgentmaticError", code: "Invented", message: "late" })).toEqual({
+    expect(describeError(thrown)).toEqual({ code: "Timeout", message: "late", details: { field: "x" } });
+    expect(describeError({ name: "AgentmaticError", code: "Invented", message: "late" })).toEqual({
       code: "NodeFailed",
       message: "late",
     });
@@ -89,13 +89,13 @@ describe("toNodeErrorInfo", () => {
           withSparseArray: true,
         }),
         (thrown) => {
-          const { code, message } = of(thrown);
+          const { code, message } = describeError(thrown);
           expect(typeof message).toBe("string");
           expect(message.length).toBeLessThanOrEqual(4_001);
           expect(code).toBe("NodeFailed");
         },
       ),
     );
-    expect(of(new Error("x".repeat(1e6))).message.length).toBe(4_001);
+    expect(describeError(new Error("x".repeat(1e6))).message.length).toBe(4_001);
   });
 });

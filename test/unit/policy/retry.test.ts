@@ -6,7 +6,7 @@ import { AgentmaticError, type ErrorCode, errorCodes } from "../../../src/errors
 import { checkRetry, type RetryPolicy, retryable, retryDelayMs, withRetry } from "../../../src/policy/retry.ts";
 import { settle, virtualPorts, watched } from "./clock.ts";
 
-const never = new AbortController().signal;
+const neverAborted = new AbortController().signal;
 const policies = fc.record(
   {
     initialInterval: fc.double({ min: 0, max: 86_400_000, noNaN: true }),
@@ -24,14 +24,14 @@ describe("retryDelayMs", () => {
     fc.assert(
       fc.property(policies, attempts, randoms, (policy, attempt, random) => {
         checkRetry("retryPolicy", policy);
-        const whole = retryDelayMs({ ...policy, jitter: false }, attempt, random);
+        const withoutJitter = retryDelayMs({ ...policy, jitter: false }, attempt, random);
         const wait = retryDelayMs(policy, attempt, random);
-        expect(whole).toBeLessThanOrEqual(policy.maxInterval ?? 128_000);
-        expect(whole).toBeGreaterThanOrEqual(0);
-        if (policy.jitter === false) expect(wait).toBe(whole);
+        expect(withoutJitter).toBeLessThanOrEqual(policy.maxInterval ?? 128_000);
+        expect(withoutJitter).toBeGreaterThanOrEqual(0);
+        if (policy.jitter === false) expect(wait).toBe(withoutJitter);
         else {
-          expect(wait).toBeGreaterThanOrEqual(whole / 2);
-          expect(wait).toBeLessThanOrEqual(whole);
+          expect(wait).toBeGreaterThanOrEqual(withoutJitter / 2);
+          expect(wait).toBeLessThanOrEqual(withoutJitter);
         }
       }),
     );
@@ -86,7 +86,7 @@ describe("checkRetry", () => {
     [{ retryOn: [""] }, "p.retryOn"],
   ];
   test.each(bad)("rejects %j and names %s", (policy, field) => {
-    const thrown = caught(() => checkRetry("p", policy));
+    const thrown = catchError(() => checkRetry("p", policy));
     expect(thrown).toMatchObject({ code: "InvalidArgument", details: { field } });
   });
 
@@ -96,7 +96,7 @@ describe("checkRetry", () => {
   });
 });
 
-class Http extends Error {
+class HttpError extends Error {
   readonly status: number;
   constructor(status: number) {
     super(`answered ${status}`);
@@ -109,19 +109,19 @@ function nodeFailed(cause: unknown): AgentmaticError {
 }
 
 describe("the default retry policy", () => {
-  const again: [string, unknown][] = [
+  const retried: [string, unknown][] = [
     ["a plain error", new Error("no answer")],
     ["a string", "no answer"],
     ["undefined", undefined],
     ["null", null],
     ["an object", { oops: true }],
-    ["500", new Http(500)],
+    ["500", new HttpError(500)],
     ["503", { statusCode: 503 }],
     ["axios 502", { name: "AxiosError", message: "m", response: { status: 502 } }],
-    ["408", new Http(408)],
-    ["409", new Http(409)],
-    ["425", new Http(425)],
-    ["429", new Http(429)],
+    ["408", new HttpError(408)],
+    ["409", new HttpError(409)],
+    ["425", new HttpError(425)],
+    ["429", new HttpError(429)],
     ["an AbortSignal timeout", new DOMException("late", "TimeoutError")],
     ["a network error in Node", new TypeError("fetch failed", { cause: new Error("ECONNREFUSED") })],
     ["a network error in Chromium", new TypeError("Failed to fetch")],
@@ -130,38 +130,38 @@ describe("the default retry policy", () => {
     ["a network error in Deno", new TypeError("error reading a body from connection")],
     ["a network error in Bun", Object.assign(new TypeError("getaddrinfo ENOTFOUND x"), { code: "ENOTFOUND" })],
     ["a truncated body in Node", new TypeError("terminated", { cause: new Error("other side closed") })],
-    ["an AggregateError with one retryable error", new AggregateError([new ReferenceError("x"), new Http(500)])],
-    ["a 500 in a subgraph", nodeFailed(nodeFailed(new Http(500)))],
+    ["an AggregateError with one retryable error", new AggregateError([new ReferenceError("x"), new HttpError(500)])],
+    ["a 500 in a subgraph", nodeFailed(nodeFailed(new HttpError(500)))],
     ["a frozen error", Object.freeze(new Error("frozen"))],
-    ["a getter that throws", hostile()],
-    ["a revoked proxy", revoked()],
+    ["a getter that throws", withThrowingGetters()],
+    ["a revoked proxy", revokedProxy()],
   ];
-  test.each(again)("retries %s", (_name, thrown) => {
+  test.each(retried)("retries %s", (_name, thrown) => {
     expect(retryable({}, thrown)).toBe(true);
     expect(retryable({}, nodeFailed(thrown))).toBe(true);
   });
 
-  const notAgain: [string, unknown][] = [
-    ["TypeError", caught(() => (undefined as unknown as { x: number }).x)],
+  const notRetried: [string, unknown][] = [
+    ["TypeError", catchError(() => (undefined as unknown as { x: number }).x)],
     ["a missing fetch function", new TypeError("fetch is not a function")],
     ["a TypeError that only mentions fetch", new TypeError("x.fetch is not a function")],
     ["a wrong argument", Object.assign(new TypeError("bad"), { code: "ERR_INVALID_ARG_TYPE" })],
     ["a bad URL", new TypeError("Failed to parse URL from nope", { cause: new TypeError("Invalid URL") })],
     ["ReferenceError", new ReferenceError("x is not defined")],
-    ["SyntaxError", caught(() => JSON.parse("{"))],
+    ["SyntaxError", catchError(() => JSON.parse("{"))],
     ["RangeError", new RangeError("Maximum call stack size exceeded")],
     ["a TypeError from another realm", { name: "TypeError", message: "x is not a function" }],
-    ["400", new Http(400)],
+    ["400", new HttpError(400)],
     ["401", { statusCode: 401 }],
     ["404", { response: { status: "404" } }],
-    ["422", new Http(422)],
-    ["an exhausted quota", Object.assign(new Http(429), { error: { code: "insufficient_quota" } })],
+    ["422", new HttpError(422)],
+    ["an exhausted quota", Object.assign(new HttpError(429), { error: { code: "insufficient_quota" } })],
     ["an abort", new DOMException("stopped", "AbortError")],
     ["an axios cancellation", Object.assign(new Error("canceled"), { name: "CanceledError" })],
-    ["an AggregateError without a retryable error", new AggregateError([new ReferenceError("x"), new Http(404)])],
+    ["an AggregateError without a retryable error", new AggregateError([new ReferenceError("x"), new HttpError(404)])],
     ["a TypeError in a subgraph", nodeFailed(nodeFailed(new TypeError("x is not a function")))],
   ];
-  test.each(notAgain)("does not retry %s", (_name, thrown) => {
+  test.each(notRetried)("does not retry %s", (_name, thrown) => {
     expect(retryable({}, thrown)).toBe(false);
     expect(retryable({}, nodeFailed(thrown))).toBe(false);
   });
@@ -227,27 +227,27 @@ describe("the default retry policy", () => {
 
 describe("retryOn", () => {
   test("as a function receives the unwrapped error and must return exactly true", () => {
-    const thrown = new Http(404);
-    const seen: unknown[] = [];
+    const thrown = new HttpError(404);
+    const observed: unknown[] = [];
     const retryOn = (error: unknown) => {
-      seen.push(error);
-      return (error as Http).status === 404;
+      observed.push(error);
+      return (error as HttpError).status === 404;
     };
     expect(retryable({ retryOn }, nodeFailed(nodeFailed(thrown)))).toBe(true);
-    expect(seen).toEqual([thrown]);
+    expect(observed).toEqual([thrown]);
     expect(retryable({ retryOn: () => "yes" as unknown as boolean }, thrown)).toBe(false);
   });
 
   test("as a list matches classes, codes and names", () => {
-    const policy: RetryPolicy = { retryOn: [Http, "Timeout", "ECONNRESET", "RateLimitError"] };
-    expect(retryable(policy, nodeFailed(new Http(404)))).toBe(true);
+    const policy: RetryPolicy = { retryOn: [HttpError, "Timeout", "ECONNRESET", "RateLimitError"] };
+    expect(retryable(policy, nodeFailed(new HttpError(404)))).toBe(true);
     expect(retryable(policy, new AgentmaticError("Timeout", "x"))).toBe(true);
     expect(retryable(policy, nodeFailed(Object.assign(new Error("x"), { code: "ECONNRESET" })))).toBe(true);
     expect(retryable(policy, Object.assign(new Error("x"), { name: "RateLimitError" }))).toBe(true);
     expect(retryable(policy, new AgentmaticError("CircuitOpen", "x"))).toBe(false);
     expect(retryable(policy, new Error("x"))).toBe(false);
     expect(retryable(policy, undefined)).toBe(false);
-    expect(retryable({ retryOn: [Http] }, revoked())).toBe(false);
+    expect(retryable({ retryOn: [HttpError] }, revokedProxy())).toBe(false);
     expect(retryable({ retryOn: [] }, new Error("x"))).toBe(false);
   });
 });
@@ -255,20 +255,20 @@ describe("retryOn", () => {
 describe("withRetry", () => {
   test("backs off between attempts and returns the first success", async () => {
     const { clock, ports, lines } = virtualPorts(() => 0.999_999);
-    const tries: [number, number][] = [];
+    const calls: [number, number][] = [];
     const run = async (attempt: number) => {
-      tries.push([attempt, clock.monotonicMs()]);
+      calls.push([attempt, clock.monotonicMs()]);
       if (attempt < 3) throw new Error("secret of the state");
       return "done";
     };
-    const seen = watched(withRetry([{ jitter: false }], run, { ports, signal: never, name: "pay" }));
+    const observed = watched(withRetry([{ jitter: false }], run, { ports, signal: neverAborted, name: "pay" }));
     await clock.advance(499);
-    expect(tries.length).toBe(1);
+    expect(calls.length).toBe(1);
     await clock.advance(1);
-    expect(tries.length).toBe(2);
+    expect(calls.length).toBe(2);
     await clock.advance(1_000);
-    expect(seen).toMatchObject({ state: "resolved", value: "done" });
-    expect(tries).toEqual([
+    expect(observed).toMatchObject({ state: "resolved", value: "done" });
+    expect(calls).toEqual([
       [1, 1_000],
       [2, 1_500],
       [3, 2_500],
@@ -302,9 +302,9 @@ describe("withRetry", () => {
           throw errors.at(-1);
         };
         const policy = { maxAttempts, initialInterval: 10, maxInterval: 10, logWarning: false };
-        const seen = watched(withRetry([policy], run, { ports, signal: never }));
+        const observed = watched(withRetry([policy], run, { ports, signal: neverAborted }));
         await clock.advance(10 * maxAttempts);
-        expect(seen).toEqual({ state: "rejected", reason: errors.at(-1) });
+        expect(observed).toEqual({ state: "rejected", reason: errors.at(-1) });
         expect(errors.length).toBe(maxAttempts);
         expect(lines).toEqual([]);
       }),
@@ -314,13 +314,15 @@ describe("withRetry", () => {
 
   test("retries a synchronous throw", async () => {
     const { ports } = virtualPorts();
-    let tries = 0;
+    let calls = 0;
     const run = (): Promise<number> => {
-      tries++;
-      if (tries < 3) throw new Error("not even a promise");
-      return Promise.resolve(tries);
+      calls++;
+      if (calls < 3) throw new Error("not even a promise");
+      return Promise.resolve(calls);
     };
-    await expect(withRetry([{ initialInterval: 0 }], run, { ports: real(ports), signal: never })).resolves.toBe(3);
+    await expect(
+      withRetry([{ initialInterval: 0 }], run, { ports: withImmediateTimers(ports), signal: neverAborted }),
+    ).resolves.toBe(3);
   });
 
   test("uses the first policy that matches the error", async () => {
@@ -336,20 +338,22 @@ describe("withRetry", () => {
       return attempt;
     };
     const timeout = new AgentmaticError("Timeout", "late");
-    const first = watched(withRetry(list, failing([timeout, timeout]), { ports, signal: never, onRetry }));
+    const first = watched(withRetry(list, failing([timeout, timeout]), { ports, signal: neverAborted, onRetry }));
     await clock.advance(10_000);
     // The second policy would allow another attempt, but the first one matches timeouts.
     expect(first).toMatchObject({ state: "rejected", reason: timeout });
-    const second = watched(withRetry(list, failing([timeout, new Error("x")]), { ports, signal: never, onRetry }));
+    const second = watched(
+      withRetry(list, failing([timeout, new Error("x")]), { ports, signal: neverAborted, onRetry }),
+    );
     await clock.advance(10_000);
     expect(second).toMatchObject({ state: "resolved", value: 3 });
     expect(waits).toEqual([10, 10, 1_000]);
-    await expect(withRetry([], failing([timeout]), { ports, signal: never })).rejects.toBe(timeout);
+    await expect(withRetry([], failing([timeout]), { ports, signal: neverAborted })).rejects.toBe(timeout);
   });
 
   test("honours retryAfterMs and Retry-After headers", async () => {
     const { clock, ports } = virtualPorts();
-    const asking: [unknown, number][] = [
+    const cases: [unknown, number][] = [
       [new AgentmaticError("CircuitOpen", "x", { retryAfterMs: 7_000 }), 7_000],
       [nodeFailed(Object.assign(new Error("x"), { retryAfterMs: 3_000 })), 3_000],
       [{ statusCode: 429, responseHeaders: { "retry-after": "4" } }, 4_000],
@@ -358,15 +362,15 @@ describe("withRetry", () => {
       [{ status: 429, headers: { "retry-after": "0" } }, 500],
       [new AgentmaticError("CircuitOpen", "x", { retryAfterMs: 3 }), 500],
     ];
-    for (const [thrown, waitMs] of asking) {
+    for (const [thrown, waitMs] of cases) {
       const waits: number[] = [];
       const onRetry = (_error: unknown, _attempt: number, delayMs: number) => waits.push(delayMs);
       const run = async (attempt: number) => {
         if (attempt === 1) throw thrown;
       };
-      const seen = watched(withRetry([{ jitter: false }], run, { ports, signal: never, onRetry }));
+      const observed = watched(withRetry([{ jitter: false }], run, { ports, signal: neverAborted, onRetry }));
       await clock.advance(waitMs);
-      expect([waits, seen.state]).toEqual([[waitMs], "resolved"]);
+      expect([waits, observed.state]).toEqual([[waitMs], "resolved"]);
     }
   });
 
@@ -376,19 +380,21 @@ describe("withRetry", () => {
     const fails = (thrown: unknown) => async () => {
       throw thrown;
     };
-    await expect(withRetry([{}], fails(days), { ports, signal: never })).rejects.toBe(days);
+    await expect(withRetry([{}], fails(days), { ports, signal: neverAborted })).rejects.toBe(days);
     const soon = new Error("x");
     const deadlineMs = clock.monotonicMs() + 499;
-    await expect(withRetry([{ jitter: false }], fails(soon), { ports, signal: never, deadlineMs })).rejects.toBe(soon);
+    await expect(withRetry([{ jitter: false }], fails(soon), { ports, signal: neverAborted, deadlineMs })).rejects.toBe(
+      soon,
+    );
     expect(clock.made).toBe(0);
   });
 
   test("stops waiting and retrying when aborted", async () => {
     const { clock, ports } = virtualPorts();
     const stop = new AbortController();
-    let tries = 0;
+    let calls = 0;
     const run = async () => {
-      tries++;
+      calls++;
       throw new Error("x");
     };
     const waiting = watched(withRetry([{}], run, { ports, signal: stop.signal }));
@@ -398,23 +404,23 @@ describe("withRetry", () => {
     await settle();
     expect(waiting).toEqual({ state: "rejected", reason });
     expect(clock.pending).toBe(0);
-    const own = new Error("x");
-    const later = withRetry([{}], () => Promise.reject(own), { ports, signal: stop.signal });
-    await expect(later).rejects.toBe(own);
-    expect(tries).toBe(1);
+    const nodeError = new Error("x");
+    const later = withRetry([{}], () => Promise.reject(nodeError), { ports, signal: stop.signal });
+    await expect(later).rejects.toBe(nodeError);
+    expect(calls).toBe(1);
   });
 
   test("rethrows a final error without consulting the policies", async () => {
     const { ports } = virtualPorts();
     const interrupt = new Error("the graph waits");
-    let asked = false;
+    let consulted = false;
     const retryOn = () => {
-      asked = true;
+      consulted = true;
       return true;
     };
-    const options = { ports, signal: never, final: (thrown: unknown) => thrown === interrupt };
+    const options = { ports, signal: neverAborted, final: (thrown: unknown) => thrown === interrupt };
     await expect(withRetry([{ retryOn }], () => Promise.reject(interrupt), options)).rejects.toBe(interrupt);
-    expect(asked).toBe(false);
+    expect(consulted).toBe(false);
   });
 
   test("rethrows the node's error if retryOn throws", async () => {
@@ -422,21 +428,25 @@ describe("withRetry", () => {
     const retryOn = () => {
       throw new Error("a mistake in retryOn");
     };
-    const own = new Error("the node's");
-    await expect(withRetry([{ retryOn }], () => Promise.reject(own), { ports, signal: never })).rejects.toBe(own);
+    const nodeError = new Error("the node's");
+    await expect(
+      withRetry([{ retryOn }], () => Promise.reject(nodeError), { ports, signal: neverAborted }),
+    ).rejects.toBe(nodeError);
     expect(lines).toMatchObject([{ level: "error" }]);
   });
 
   test("does not retry or leave an unhandled rejection if retryOn is async", async () => {
     const { ports, lines } = virtualPorts();
     const retryOn = (async () => Promise.reject(new Error("too late"))) as unknown as () => boolean;
-    const own = new Error("the node's");
-    await expect(withRetry([{ retryOn }], () => Promise.reject(own), { ports, signal: never })).rejects.toBe(own);
+    const nodeError = new Error("the node's");
+    await expect(
+      withRetry([{ retryOn }], () => Promise.reject(nodeError), { ports, signal: neverAborted }),
+    ).rejects.toBe(nodeError);
     expect(lines).toMatchObject([{ level: "error" }]);
   });
 });
 
-function real(ports: ReturnType<typeof virtualPorts>["ports"]): typeof ports {
+function withImmediateTimers(ports: ReturnType<typeof virtualPorts>["ports"]): typeof ports {
   const after = (_delayMs: number, run: () => void) => {
     queueMicrotask(run);
     return () => {};
@@ -444,7 +454,7 @@ function real(ports: ReturnType<typeof virtualPorts>["ports"]): typeof ports {
   return { ...ports, timers: { after } };
 }
 
-function caught(run: () => unknown): unknown {
+function catchError(run: () => unknown): unknown {
   try {
     run();
   } catch (thrown) {
@@ -453,7 +463,7 @@ function caught(run: () => unknown): unknown {
   throw new Error("Expected the call to throw");
 }
 
-function hostile(): object {
+function withThrowingGetters(): object {
   const fails = (): never => {
     throw new Error("getter failed");
   };
@@ -461,7 +471,7 @@ function hostile(): object {
   return Object.defineProperties({}, Object.fromEntries(names.map((name) => [name, { get: fails }])));
 }
 
-function revoked(): object {
+function revokedProxy(): object {
   const { proxy, revoke } = Proxy.revocable({}, {});
   revoke();
   return proxy;

@@ -15,7 +15,7 @@ afterEach(() => {
 });
 
 /** Creates an AbortController that counts its signal's listeners. */
-function counted(): { readonly controller: AbortController; readonly listeners: () => number } {
+function createCountingController(): { readonly controller: AbortController; readonly listeners: () => number } {
   const controller = new AbortController();
   const { signal } = controller;
   let listeners = 0;
@@ -34,7 +34,7 @@ function counted(): { readonly controller: AbortController; readonly listeners: 
 
 function setUp() {
   const { clock, ports } = virtualPorts();
-  const { controller, listeners } = counted();
+  const { controller, listeners } = createCountingController();
   return { clock, controller, listeners, options: { ports, signal: controller.signal, name: "pay" } };
 }
 
@@ -42,45 +42,45 @@ describe("runTimeout", () => {
   test("fails a hanging node at the limit and aborts its signal", async () => {
     const { clock, options, listeners } = setUp();
     let scope: TimeoutScope | undefined;
-    const seen = watched(
-      withTimeout({ runTimeout: 500 }, options, (given) => {
-        scope = given;
+    const outcome = watched(
+      withTimeout({ runTimeout: 500 }, options, (received) => {
+        scope = received;
         return new Promise(() => {});
       }),
     );
     await clock.advance(499);
-    expect([seen.state, scope?.signal.aborted]).toEqual(["pending", false]);
+    expect([outcome.state, scope?.signal.aborted]).toEqual(["pending", false]);
     scope?.heartbeat();
     await clock.advance(1);
-    expect(seen.reason).toMatchObject({
+    expect(outcome.reason).toMatchObject({
       code: "Timeout",
       message: mentioning('"pay"'),
       details: { kind: "run", limitMs: 500, elapsedMs: 500 },
     });
-    expect(scope?.signal.reason).toBe(seen.reason);
+    expect(scope?.signal.reason).toBe(outcome.reason);
     expect([clock.pending, listeners()]).toEqual([0, 0]);
   });
 
   test.each(["resolves", "rejects"])("cleans up after work that %s in time", async (how) => {
     const { clock, options, listeners } = setUp();
-    const own = new Error("its own");
-    const run = () => (how === "resolves" ? Promise.resolve("done") : Promise.reject(own));
-    const seen = watched(withTimeout({ runTimeout: 500, idleTimeout: 100 }, options, run));
+    const error = new Error("its own");
+    const run = () => (how === "resolves" ? Promise.resolve("done") : Promise.reject(error));
+    const outcome = watched(withTimeout({ runTimeout: 500, idleTimeout: 100 }, options, run));
     await settle();
-    expect(seen).toEqual(
-      how === "resolves" ? { state: "resolved", value: "done" } : { state: "rejected", reason: own },
+    expect(outcome).toEqual(
+      how === "resolves" ? { state: "resolved", value: "done" } : { state: "rejected", reason: error },
     );
     expect([clock.pending, listeners()]).toEqual([0, 0]);
   });
 
   test("cleans up after a synchronous throw", async () => {
     const { clock, options, listeners } = setUp();
-    const own = new Error("its own");
+    const error = new Error("its own");
     const run = (): Promise<void> => {
-      throw own;
+      throw error;
     };
-    await expect(withTimeout({ runTimeout: 500 }, options, run)).rejects.toBe(own);
-    await expect(withTimeout({}, options, run)).rejects.toBe(own);
+    await expect(withTimeout({ runTimeout: 500 }, options, run)).rejects.toBe(error);
+    await expect(withTimeout({}, options, run)).rejects.toBe(error);
     expect([clock.pending, listeners()]).toEqual([0, 0]);
   });
 
@@ -88,10 +88,10 @@ describe("runTimeout", () => {
     const { clock, options } = setUp();
     const late = deferred<string>();
     let scope: TimeoutScope | undefined;
-    const seen = watched(
-      withTimeout({ runTimeout: 50, idleTimeout: 30 }, options, (given) => {
-        scope = given;
-        given.signal.addEventListener("abort", () => late.reject(new Error("stopped")));
+    const outcome = watched(
+      withTimeout({ runTimeout: 50, idleTimeout: 30 }, options, (received) => {
+        scope = received;
+        received.signal.addEventListener("abort", () => late.reject(new Error("stopped")));
         return late.promise;
       }),
     );
@@ -100,7 +100,7 @@ describe("runTimeout", () => {
     scope?.heartbeat();
     scope?.progress();
     await clock.advance(1_000);
-    expect(seen).toMatchObject({ state: "rejected", reason: { code: "Timeout", details: { kind: "idle" } } });
+    expect(outcome).toMatchObject({ state: "rejected", reason: { code: "Timeout", details: { kind: "idle" } } });
     expect(clock.pending).toBe(0);
     expect(unhandled).toEqual([]);
   });
@@ -110,9 +110,9 @@ describe("idleTimeout", () => {
   test("fails an idle node and restarts on each heartbeat", async () => {
     const { clock, options } = setUp();
     let scope: TimeoutScope | undefined;
-    const seen = watched(
-      withTimeout({ idleTimeout: 100 }, options, (given) => {
-        scope = given;
+    const outcome = watched(
+      withTimeout({ idleTimeout: 100 }, options, (received) => {
+        scope = received;
         return new Promise(() => {});
       }),
     );
@@ -121,9 +121,9 @@ describe("idleTimeout", () => {
       scope?.heartbeat();
     }
     await clock.advance(99);
-    expect(seen.state).toBe("pending");
+    expect(outcome.state).toBe("pending");
     await clock.advance(1);
-    expect(seen.reason).toMatchObject({
+    expect(outcome.reason).toMatchObject({
       code: "Timeout",
       message: mentioning('"pay"'),
       details: { kind: "idle", limitMs: 100, elapsedMs: 1_090 },
@@ -136,16 +136,16 @@ describe("idleTimeout", () => {
   ] as const)("with refreshOn %s, a node that only streams is %s", async (refreshOn, state) => {
     const { clock, options } = setUp();
     let scope: TimeoutScope | undefined;
-    const seen = watched(
-      withTimeout({ idleTimeout: 100, refreshOn }, options, (given) => {
-        scope = given;
+    const outcome = watched(
+      withTimeout({ idleTimeout: 100, refreshOn }, options, (received) => {
+        scope = received;
         return new Promise(() => {});
       }),
     );
     await clock.advance(60);
     scope?.progress();
     await clock.advance(60);
-    expect(seen.state).toBe(state);
+    expect(outcome.state).toBe(state);
   });
 
   test("sets no timer per progress event, since a token stream has thousands", async () => {
@@ -171,8 +171,8 @@ describe("idleTimeout", () => {
           let scope: TimeoutScope | undefined;
           let endedMs: number | undefined;
           const policy = { idleTimeout: 100, ...(runTimeout === undefined ? {} : { runTimeout }) };
-          const work = withTimeout(policy, options, (given) => {
-            scope = given;
+          const work = withTimeout(policy, options, (received) => {
+            scope = received;
             return new Promise<never>(() => {});
           });
           const startMs = clock.monotonicMs();
@@ -205,9 +205,9 @@ describe("the run's signal", () => {
   test("rejects the attempt with its reason and aborts the node's signal", async () => {
     const { clock, controller, options, listeners } = setUp();
     let scope: TimeoutScope | undefined;
-    const seen = watched(
-      withTimeout({ runTimeout: 500, idleTimeout: 100 }, options, (given) => {
-        scope = given;
+    const outcome = watched(
+      withTimeout({ runTimeout: 500, idleTimeout: 100 }, options, (received) => {
+        scope = received;
         return new Promise(() => {});
       }),
     );
@@ -215,7 +215,7 @@ describe("the run's signal", () => {
     const reason = new Error("cancelled");
     controller.abort(reason);
     await settle();
-    expect(seen).toEqual({ state: "rejected", reason });
+    expect(outcome).toEqual({ state: "rejected", reason });
     expect(scope?.signal.reason).toBe(reason);
     expect([clock.pending, listeners()]).toEqual([0, 0]);
   });
@@ -235,12 +235,12 @@ describe("the run's signal", () => {
 
 test("sets no timer and passes the run's signal through if there is no limit", async () => {
   const { clock, options, listeners } = setUp();
-  const given = await withTimeout({ refreshOn: "auto" }, options, async (scope) => {
+  const received = await withTimeout({ refreshOn: "auto" }, options, async (scope) => {
     scope.heartbeat();
     scope.progress();
     return scope.signal;
   });
-  expect(given).toBe(options.signal);
+  expect(received).toBe(options.signal);
   expect([clock.made, listeners()]).toEqual([0, 0]);
 });
 
@@ -256,8 +256,8 @@ describe("readTimeout", () => {
     [{ idleTimeout: Number.POSITIVE_INFINITY }, "t.idleTimeout"],
     [{ refreshOn: "never" }, "t.refreshOn"],
   ];
-  test.each(bad)("rejects %j and names %s", (given, field) => {
-    expect(() => readTimeout("t", given as number)).toThrowError(
+  test.each(bad)("rejects %j and names %s", (received, field) => {
+    expect(() => readTimeout("t", received as number)).toThrowError(
       expect.objectContaining({ code: "InvalidArgument", details: { field } }),
     );
   });

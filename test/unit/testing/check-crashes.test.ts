@@ -26,7 +26,7 @@ function fanOut() {
 }
 
 /** Builds a graph with two interrupts, the second inside a subgraph. */
-function asking() {
+function interruptingGraph() {
   const inner = new StateGraph({ log: list() })
     .addNode("first", () => ({ log: ["inner"] }))
     .addNode("ask", (_s, ctx) => ({ log: [`b: ${ctx.interrupt<string>("b")}`] }))
@@ -59,24 +59,24 @@ describe("checkCrashes passes", () => {
   });
 
   test("nested interrupts, with answers as a list or a function", async () => {
-    const graph = asking().compile({ name: "ask" });
+    const graph = interruptingGraph().compile({ name: "ask" });
     const listed = await checkCrashes({ graph, input: { log: [] }, answers: ["one", "two"] });
     expect(listed.values).toEqual({ log: ["a: one", "inner", "b: two"] });
-    const asked: unknown[] = [];
-    const told = await checkCrashes({
+    const interruptValues: unknown[] = [];
+    const computed = await checkCrashes({
       graph,
       input: { log: [] },
       answers: ([question], round) => {
-        asked.push(question?.value);
+        interruptValues.push(question?.value);
         return { [question!.id]: `${question!.value}${round}` };
       },
     });
-    expect(told.values).toEqual({ log: ["a: a0", "inner", "b: b1"] });
-    expect(new Set(asked)).toEqual(new Set(["a", "b"]));
+    expect(computed.values).toEqual({ log: ["a: a0", "inner", "b: b1"] });
+    expect(new Set(interruptValues)).toEqual(new Set(["a", "b"]));
   });
 
   test("a thread that stays interrupted when the answers run out", async () => {
-    const report = await checkCrashes({ graph: asking().compile(), input: { log: [] }, answers: ["one"] });
+    const report = await checkCrashes({ graph: interruptingGraph().compile(), input: { log: [] }, answers: ["one"] });
     expect(report).toMatchObject({ status: "interrupted", values: { log: ["a: one"] } });
   });
 
@@ -123,7 +123,7 @@ describe("checkCrashes passes", () => {
 });
 
 const checkFailure = (graph: string, ...mentions: Mention[]) => errorWith("FailedPrecondition", { graph }, ...mentions);
-const failure = async (work: Promise<unknown>) => (await work.catch((thrown: unknown) => thrown)) as Error;
+const catchError = async (work: Promise<unknown>) => (await work.catch((thrown: unknown) => thrown)) as Error;
 
 describe("checkCrashes detects", () => {
   const effectful = (effect: (ctx: NodeContext) => void) =>
@@ -139,7 +139,7 @@ describe("checkCrashes detects", () => {
 
   test("a non-idempotent side effect, and names the crash point", async () => {
     let charges = 0;
-    const error = await failure(
+    const error = await catchError(
       checkCrashes({
         graph: effectful(() => charges++),
         input: {},
@@ -161,7 +161,7 @@ describe("checkCrashes detects", () => {
     const reset = () => {
       runs = 0;
     };
-    const error = await failure(checkCrashes({ graph, input: {}, reset }));
+    const error = await catchError(checkCrashes({ graph, input: {}, reset }));
     expect(error).toEqual(checkFailure("counts", "before", 2, "state.n"));
   });
 
@@ -170,7 +170,7 @@ describe("checkCrashes detects", () => {
       .addNode("now", (_s, ctx) => ({ at: ctx.ports.random.next(), n: 1 }))
       .addEdge(START, "now")
       .compile({ name: "luck" });
-    const error = await failure(checkCrashes({ graph, input: {} }));
+    const error = await catchError(checkCrashes({ graph, input: {} }));
     expect(error).toEqual(checkFailure("luck", "state.at", "ctx.ports"));
     const select = (values: unknown) => (values as { n: number }).n;
     expect(await checkCrashes({ graph, input: {}, select })).toMatchObject({ status: "succeeded", values: 1 });
@@ -187,7 +187,7 @@ describe("checkCrashes detects", () => {
     const reset = () => {
       runs = 0;
     };
-    const error = await failure(checkCrashes({ graph, input: 1, reset }));
+    const error = await catchError(checkCrashes({ graph, input: 1, reset }));
     expect(error).toEqual(checkFailure("order", "before", 3, "NodeFailed", "succeeded"));
   });
 
@@ -205,7 +205,7 @@ describe("checkCrashes detects", () => {
           },
         });
     };
-    const error = await failure(checkCrashes({ graph, input: {}, store: forgetful, ports: () => virtualPorts() }));
+    const error = await catchError(checkCrashes({ graph, input: {}, store: forgetful, ports: () => virtualPorts() }));
     expect(error).toEqual(checkFailure("fan", '"done"', "again"));
   });
 

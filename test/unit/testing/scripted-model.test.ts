@@ -7,9 +7,9 @@ import { invalidField, mentioning } from "../../support/error-matchers.ts";
 
 const user = { role: "user", content: [{ type: "text", text: "hello" }] } as const;
 const assistant = { role: "assistant", content: [{ type: "text", text: "…" }] } as const;
-const asked = (turns = 0): LanguageModelV4CallOptions => ({ prompt: [user, ...Array(turns).fill(assistant)] });
+const callAtTurn = (turns = 0): LanguageModelV4CallOptions => ({ prompt: [user, ...Array(turns).fill(assistant)] });
 
-async function parts(stream: ReadableStream<LanguageModelV4StreamPart>): Promise<LanguageModelV4StreamPart[]> {
+async function readParts(stream: ReadableStream<LanguageModelV4StreamPart>): Promise<LanguageModelV4StreamPart[]> {
   const all: LanguageModelV4StreamPart[] = [];
   for await (const part of stream) all.push(part);
   return all;
@@ -19,12 +19,12 @@ describe("a scripted model", () => {
   test("answers by turn, so a repeated call gets the same response", async () => {
     const model = scriptedModel(["first", toolCall("look", { at: 1 })]);
     for (let again = 0; again < 2; again++) {
-      expect(await model.doGenerate(asked(0))).toMatchObject({
+      expect(await model.doGenerate(callAtTurn(0))).toMatchObject({
         content: [{ type: "text", text: "first" }],
         finishReason: { unified: "stop" },
       });
     }
-    expect(await model.doGenerate(asked(1))).toMatchObject({
+    expect(await model.doGenerate(callAtTurn(1))).toMatchObject({
       content: [{ type: "tool-call", toolCallId: "call-2.1", toolName: "look", input: '{"at":1}' }],
       finishReason: { unified: "tool-calls" },
     });
@@ -37,20 +37,22 @@ describe("a scripted model", () => {
 
   test("answers by call index or from a function", async () => {
     const byCall = scriptedModel(["one", "two"], { by: "call" });
-    const texts = [await byCall.doGenerate(asked()), await byCall.doGenerate(asked())].map(({ content }) => content[0]);
+    const texts = [await byCall.doGenerate(callAtTurn()), await byCall.doGenerate(callAtTurn())].map(
+      ({ content }) => content[0],
+    );
     expect(texts).toMatchObject([{ text: "one" }, { text: "two" }]);
-    const told = scriptedModel(({ turn }, index) => `${turn} ${index}`);
-    expect(await told.doGenerate(asked(3))).toMatchObject({ content: [{ text: "3 0" }] });
+    const computed = scriptedModel(({ turn }, index) => `${turn} ${index}`);
+    expect(await computed.doGenerate(callAtTurn(3))).toMatchObject({ content: [{ text: "3 0" }] });
   });
 
   test("throws if it has no response or an invalid option", async () => {
     const model = scriptedModel(["one"]);
-    await expect(model.doGenerate(asked(1))).rejects.toMatchObject({
+    await expect(model.doGenerate(callAtTurn(1))).rejects.toMatchObject({
       message: mentioning('"scripted"', "turn 1", '"text":"…"'),
     });
     expect(() => scriptedModel(["one"], { chunkChars: 0 })).toThrow(invalidField("chunkChars"));
     const silent = scriptedModel(() => undefined as never);
-    await expect(silent.doGenerate(asked())).rejects.toThrow("turn 0");
+    await expect(silent.doGenerate(callAtTurn())).rejects.toThrow("turn 0");
   });
 
   test("throws scripted errors once or on every call", async () => {
@@ -58,20 +60,20 @@ describe("a scripted model", () => {
       { content: "there", errors: [rateLimited(2), new Error("broken")] },
       new Error("dead"),
     ]);
-    await expect(model.doGenerate(asked())).rejects.toMatchObject({
+    await expect(model.doGenerate(callAtTurn())).rejects.toMatchObject({
       statusCode: 429,
       responseHeaders: { "retry-after": "2" },
     });
-    await expect(model.doGenerate(asked())).rejects.toThrow("broken");
-    expect(await model.doGenerate(asked())).toMatchObject({ content: [{ text: "there" }] });
-    await expect(model.doGenerate(asked(1))).rejects.toThrow("dead");
-    await expect(model.doGenerate(asked(1))).rejects.toThrow("dead");
+    await expect(model.doGenerate(callAtTurn())).rejects.toThrow("broken");
+    expect(await model.doGenerate(callAtTurn())).toMatchObject({ content: [{ text: "there" }] });
+    await expect(model.doGenerate(callAtTurn(1))).rejects.toThrow("dead");
+    await expect(model.doGenerate(callAtTurn(1))).rejects.toThrow("dead");
   });
 
   test("reports usage", async () => {
     const model = scriptedModel(["a", { content: "b", usage: { outputTokens: 9 } }], { usage: { inputTokens: 5 } });
     const total = async (turn: number) => {
-      const { usage } = await model.doGenerate(asked(turn));
+      const { usage } = await model.doGenerate(callAtTurn(turn));
       return [usage.inputTokens.total, usage.outputTokens.total];
     };
     expect([await total(0), await total(1)]).toEqual([
@@ -83,14 +85,14 @@ describe("a scripted model", () => {
   test("streams chunks without splitting surrogate pairs", async () => {
     const model = scriptedModel(
       [
-        ["🙂🙂🙂", toolCall("t", "{}")].map((one) =>
-          typeof one === "string" ? ({ type: "text", text: one } as const) : one,
+        ["🙂🙂🙂", toolCall("t", "{}")].map((item) =>
+          typeof item === "string" ? ({ type: "text", text: item } as const) : item,
         ),
       ],
       { chunkChars: 2 },
     );
-    const { stream } = await model.doStream(asked());
-    const all = await parts(stream);
+    const { stream } = await model.doStream(callAtTurn());
+    const all = await readParts(stream);
     expect(all.map(({ type }) => type)).toEqual([
       "stream-start",
       "text-start",
@@ -108,7 +110,7 @@ describe("a scripted model", () => {
 
   test("fails a stream at breaksAfter", async () => {
     const reply = { content: "0123456789", breaksAfter: { chunks: 2, error: new Error("the line is dead") } };
-    const { stream } = await scriptedModel([reply], { chunkChars: 2 }).doStream(asked());
+    const { stream } = await scriptedModel([reply], { chunkChars: 2 }).doStream(callAtTurn());
     const seen: string[] = [];
     const reading = (async () => {
       for await (const part of stream) if (part.type === "text-delta") seen.push(part.delta);
@@ -121,7 +123,7 @@ describe("a scripted model", () => {
     const { clock, advance } = virtualPorts();
     const model = scriptedModel(["slow"], { delayMs: 1_000, timers: clock });
     const controller = new AbortController();
-    const answer = Promise.resolve(model.doGenerate({ ...asked(), abortSignal: controller.signal }));
+    const answer = Promise.resolve(model.doGenerate({ ...callAtTurn(), abortSignal: controller.signal }));
     answer.catch(() => undefined);
     await advance(500);
     controller.abort(new Error("enough"));

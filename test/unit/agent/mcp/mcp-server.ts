@@ -13,14 +13,14 @@ import {
 } from "@modelcontextprotocol/sdk/types.js";
 
 type Params = CallToolRequest["params"];
-export type Extra = { readonly signal: AbortSignal; readonly progress: () => Promise<void> };
-export type Handler = (params: Params, extra: Extra) => CallToolResult | Promise<CallToolResult>;
+export type CallContext = { readonly signal: AbortSignal; readonly progress: () => Promise<void> };
+export type CallHandler = (params: Params, extra: CallContext) => CallToolResult | Promise<CallToolResult>;
 
 export const anyObject: Tool["inputSchema"] = { type: "object", properties: {} };
 
-export interface Served {
+export interface TestServerOptions {
   readonly tools: readonly Tool[];
-  readonly onCall: Handler;
+  readonly onCall: CallHandler;
   /** The number of tools per page of `tools/list`. Default: all. */
   readonly pageSize?: number;
 }
@@ -29,7 +29,7 @@ export function text(value: string): CallToolResult {
   return { content: [{ type: "text", text: value }] };
 }
 
-export function mcpServer({ tools, onCall, pageSize = tools.length }: Served): Server {
+export function createMcpServer({ tools, onCall, pageSize = tools.length }: TestServerOptions): Server {
   const server = new Server({ name: "test", version: "1" }, { capabilities: { tools: {} } });
   server.setRequestHandler(ListToolsRequestSchema, ({ params }) => {
     const from = Number(params?.cursor ?? 0);
@@ -48,12 +48,14 @@ export function mcpServer({ tools, onCall, pageSize = tools.length }: Served): S
 }
 
 /** Serves over streamable HTTP on a free loopback port. */
-export async function serveHttp(served: Served): Promise<{ url: URL; forgetSessions(): void; close(): Promise<void> }> {
+export async function serveHttp(
+  options: TestServerOptions,
+): Promise<{ url: URL; forgetSessions(): void; close(): Promise<void> }> {
   const sessions = new Map<string, StreamableHTTPServerTransport>();
   const http: HttpServer = createServer(async (request, response) => {
     const known = sessions.get(String(request.headers["mcp-session-id"]));
     if (!known && request.headers["mcp-session-id"]) return void response.writeHead(404).end();
-    const transport = known ?? (await newSession(served, sessions));
+    const transport = known ?? (await newSession(options, sessions));
     await transport.handleRequest(request, response);
   });
   http.listen(0, "127.0.0.1");
@@ -71,7 +73,7 @@ export async function serveHttp(served: Served): Promise<{ url: URL; forgetSessi
 }
 
 async function newSession(
-  served: Served,
+  options: TestServerOptions,
   sessions: Map<string, StreamableHTTPServerTransport>,
 ): Promise<StreamableHTTPServerTransport> {
   const transport = new StreamableHTTPServerTransport({
@@ -79,6 +81,6 @@ async function newSession(
     onsessioninitialized: (id) => void sessions.set(id, transport),
   });
   // The SDK's types are incompatible with each other under exactOptionalPropertyTypes.
-  await mcpServer(served).connect(transport as Parameters<Server["connect"]>[0]);
+  await createMcpServer(options).connect(transport as Parameters<Server["connect"]>[0]);
   return transport;
 }

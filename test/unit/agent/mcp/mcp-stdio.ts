@@ -1,8 +1,8 @@
 /** An MCP server on stdio that tests start as a child process. */
 import { StdioServerTransport } from "@modelcontextprotocol/sdk/server/stdio.js";
-import { anyObject, mcpServer, text } from "./mcp-server.ts";
+import { anyObject, createMcpServer, text } from "./mcp-server.ts";
 
-const server = mcpServer({
+const server = createMcpServer({
   tools: [
     { name: "pid", description: "Returns the process ID", inputSchema: anyObject },
     { name: "die", description: "Ends the process", inputSchema: anyObject },

@@ -12,8 +12,8 @@ import type { Tool, ToolContext } from "../../../../src/agent/tools/tool.ts";
 import { Command, createReactAgent, type LanguageModel, MemorySaver } from "../../../../src/mod.ts";
 import { errorWith, invalidField, type Mention, mentioning } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";
-import { callOf, resultsOf, scripted } from "../model-helpers.ts";
-import { anyObject, mcpServer, type Served, serveHttp, text } from "./mcp-server.ts";
+import { lastToolResults, scripted, toolCallPart } from "../model-helpers.ts";
+import { anyObject, createMcpServer, serveHttp, type TestServerOptions, text } from "./mcp-server.ts";
 
 const closers: (() => Promise<unknown>)[] = [];
 
@@ -21,13 +21,13 @@ afterEach(async () => {
   for (const close of closers.splice(0).reverse()) await close();
 });
 
-const about = { name: "test", version: "1" };
+const clientInfo = { name: "test", version: "1" };
 
-async function inMemory(served: Served): Promise<Client> {
-  const [here, there] = InMemoryTransport.createLinkedPair();
-  const server = mcpServer(served);
-  const client = new Client(about);
-  await Promise.all([server.connect(there), client.connect(here)]);
+async function connectInMemory(options: TestServerOptions): Promise<Client> {
+  const [clientTransport, serverTransport] = InMemoryTransport.createLinkedPair();
+  const server = createMcpServer(options);
+  const client = new Client(clientInfo);
+  await Promise.all([server.connect(serverTransport), client.connect(clientTransport)]);
   closers.push(
     () => client.close(),
     () => server.close(),
@@ -36,15 +36,18 @@ async function inMemory(served: Served): Promise<Client> {
 }
 
 /** Describes a server with one tool, `work`, that always returns `result`. */
-function working(result: CallToolResult, more: Partial<ServerTool> = {}): Served {
-  return { tools: [{ name: "work", description: "Works", inputSchema: anyObject, ...more }], onCall: () => result };
+function serverReturning(result: CallToolResult, overrides: Partial<ServerTool> = {}): TestServerOptions {
+  return {
+    tools: [{ name: "work", description: "Works", inputSchema: anyObject, ...overrides }],
+    onCall: () => result,
+  };
 }
 
 /** Has an agent call `work` once, and returns the output that its model receives. */
-async function toldOf(client: McpClient, options?: McpToolsOptions): Promise<unknown> {
-  const llm = scripted([[callOf("1", "work", {})], "done"]);
+async function callWorkTool(client: McpClient, options?: McpToolsOptions): Promise<unknown> {
+  const llm = scripted([[toolCallPart("1", "work", {})], "done"]);
   await createReactAgent({ name: "a", llm, tools: await mcpTools(client, options) }).invoke(question);
-  return resultsOf(llm.calls[1]!.prompt)[0]?.output;
+  return lastToolResults(llm.calls[1]!.prompt)[0]?.output;
 }
 
 const question = { messages: { role: "user", content: "go" } } as const;
@@ -56,20 +59,20 @@ test("passes the server's schema to the model, and the idempotency key to the se
     required: ["a", "b"],
     $defs: { unused: { const: 1 } },
   };
-  const asked: unknown[] = [];
-  const client = await inMemory({
+  const received: unknown[] = [];
+  const client = await connectInMemory({
     tools: [{ name: "add", description: "Adds", inputSchema }],
     onCall: ({ name, arguments: input = {}, _meta }) => {
-      asked.push({ name, input, key: _meta?.["agentmatic/idempotencyKey"] });
+      received.push({ name, input, key: _meta?.["agentmatic/idempotencyKey"] });
       return text(String(Number(input.a) + Number(input.b)));
     },
   });
-  const llm = scripted([[callOf("c1", "add", { a: 2, b: 3 })], "5"]);
+  const llm = scripted([[toolCallPart("c1", "add", { a: 2, b: 3 })], "5"]);
   const graph = createReactAgent({ name: "a", llm, tools: await mcpTools(client), checkpointer: new MemorySaver() });
   await graph.invoke(question, { threadId: "t", runId: "r" });
   expect(llm.calls[0]!.tools).toEqual([{ type: "function", name: "add", description: "Adds", inputSchema }]);
-  expect(asked).toEqual([{ name: "add", input: { a: 2, b: 3 }, key: expect.stringMatching(/^t\/r\..*\/c1$/) }]);
-  expect(resultsOf(llm.calls[1]!.prompt)[0]?.output).toEqual({ type: "text", value: "5" });
+  expect(received).toEqual([{ name: "add", input: { a: 2, b: 3 }, key: expect.stringMatching(/^t\/r\..*\/c1$/) }]);
+  expect(lastToolResults(llm.calls[1]!.prompt)[0]?.output).toEqual({ type: "text", value: "5" });
 });
 
 test.each<[string, CallToolResult, unknown]>([
@@ -140,28 +143,32 @@ test.each<[string, CallToolResult, unknown]>([
     { type: "error-text", value: mentioning('"work"', 400_001, 400_000) },
   ],
 ])("converts a tool result: %s", async (_name, result, output) => {
-  expect(await toldOf(await inMemory(working(result)))).toEqual(output);
+  expect(await callWorkTool(await connectInMemory(serverReturning(result)))).toEqual(output);
 });
 
 test("converts an image result for a v3 model", async () => {
-  const client = await inMemory(working({ content: [{ type: "image", data: "AAEC", mimeType: "image/png" }] }));
-  const llm = scripted([[callOf("1", "work", {})], "done"]);
+  const client = await connectInMemory(
+    serverReturning({ content: [{ type: "image", data: "AAEC", mimeType: "image/png" }] }),
+  );
+  const llm = scripted([[toolCallPart("1", "work", {})], "done"]);
   const v3 = { ...llm, specificationVersion: "v3" } as unknown as LanguageModel;
   await createReactAgent({ name: "a", llm: v3, tools: await mcpTools(client) }).invoke(question);
-  expect(resultsOf(llm.calls[1]!.prompt)[0]?.output).toEqual({
+  expect(lastToolResults(llm.calls[1]!.prompt)[0]?.output).toEqual({
     type: "content",
     value: [{ type: "image-data", data: "AAEC", mediaType: "image/png" }],
   });
 });
 
 test("reports an approver's edited input alongside an image result", async () => {
-  const client = await inMemory(working({ content: [{ type: "image", data: "AAEC", mimeType: "image/png" }] }));
-  const llm = scripted([[callOf("1", "work", { a: 1 })], "done"]);
+  const client = await connectInMemory(
+    serverReturning({ content: [{ type: "image", data: "AAEC", mimeType: "image/png" }] }),
+  );
+  const llm = scripted([[toolCallPart("1", "work", { a: 1 })], "done"]);
   const tools = await mcpTools(client, { approval: true });
   const graph = createReactAgent({ name: "a", llm, tools, checkpointer: new MemorySaver() });
   await graph.invoke(question, { threadId: "t" });
   await graph.invoke(new Command({ resume: { approved: true, input: { a: 2 } } }), { threadId: "t" });
-  expect(resultsOf(llm.calls[1]!.prompt)[0]?.output).toEqual({
+  expect(lastToolResults(llm.calls[1]!.prompt)[0]?.output).toEqual({
     type: "content",
     value: [
       { type: "text", text: '{"editedInput":{"a":2}}' },
@@ -171,15 +178,18 @@ test("reports an approver's edited input alongside an image result", async () =>
 });
 
 test("reports non-object input, an unknown tool and a server error to the model", async () => {
-  const client = await inMemory({
-    ...working(text("")),
+  const client = await connectInMemory({
+    ...serverReturning(text("")),
     onCall: () => {
       throw new Error("the disk is full");
     },
   });
-  const llm = scripted([[callOf("1", "work", "[]"), callOf("2", "play", {}), callOf("3", "work", {})], "done"]);
+  const llm = scripted([
+    [toolCallPart("1", "work", "[]"), toolCallPart("2", "play", {}), toolCallPart("3", "work", {})],
+    "done",
+  ]);
   await createReactAgent({ name: "a", llm, tools: await mcpTools(client) }).invoke(question);
-  expect(resultsOf(llm.calls[1]!.prompt).map(({ output }) => output)).toEqual([
+  expect(lastToolResults(llm.calls[1]!.prompt).map(({ output }) => output)).toEqual([
     { type: "error-text", value: mentioning("input:") },
     { type: "error-text", value: mentioning('"play"', "work") },
     { type: "error-text", value: "MCP error -32603: the disk is full" },
@@ -188,29 +198,34 @@ test("reports non-object input, an unknown tool and a server error to the model"
 
 test("reads every page of the tool list and rejects an endless list", async () => {
   const tools = Array.from({ length: 7 }, (_, index) => ({ name: `t${index}`, inputSchema: anyObject }));
-  const client = await inMemory({ tools, onCall: () => text(""), pageSize: 3 });
+  const client = await connectInMemory({ tools, onCall: () => text(""), pageSize: 3 });
   const names = (await mcpTools(client)).map(({ name }) => name);
   expect(names).toEqual(tools.map(({ name }) => name));
-  const listing = (listTools: McpClient["listTools"]): McpClient => ({ listTools, callTool: async () => ({}) });
-  const circle = listing(async () => ({ tools: [], nextCursor: "x" }));
-  await expect(mcpTools(circle)).rejects.toMatchObject({
+  const clientWithListing = (listTools: McpClient["listTools"]): McpClient => ({
+    listTools,
+    callTool: async () => ({}),
+  });
+  const cyclic = clientWithListing(async () => ({ tools: [], nextCursor: "x" }));
+  await expect(mcpTools(cyclic)).rejects.toMatchObject({
     code: "ResourceExhausted",
     message: mentioning(2, "cursor"),
   });
-  const last = listing(async () => ({ tools: tools.slice(0, 1), nextCursor: null as never }));
+  const last = clientWithListing(async () => ({ tools: tools.slice(0, 1), nextCursor: null as never }));
   expect(await mcpTools(last)).toHaveLength(1);
   let pages = 0;
-  const endless = listing(async () => ({ tools: [], nextCursor: String(++pages) }));
+  const endless = clientWithListing(async () => ({ tools: [], nextCursor: String(++pages) }));
   await expect(mcpTools(endless)).rejects.toMatchObject({ code: "ResourceExhausted" });
   expect(pages).toBe(100);
   const many = Array.from({ length: 1_001 }, (_, index) => ({ name: `t${index}`, inputSchema: {} }));
-  await expect(mcpTools(listing(async () => ({ tools: many })))).rejects.toMatchObject({ code: "ResourceExhausted" });
-  expect(await mcpTools(listing(async () => ({ tools: many.slice(1) })))).toHaveLength(1_000);
+  await expect(mcpTools(clientWithListing(async () => ({ tools: many })))).rejects.toMatchObject({
+    code: "ResourceExhausted",
+  });
+  expect(await mcpTools(clientWithListing(async () => ({ tools: many.slice(1) })))).toHaveLength(1_000);
 });
 
 test("sanitizes tool names for the model and calls the server with the originals", async () => {
   const called: string[] = [];
-  const client = await inMemory({
+  const client = await connectInMemory({
     tools: ["files.read", "files/write"].map((name) => ({ name, inputSchema: anyObject })),
     onCall: ({ name }) => {
       called.push(name);
@@ -222,13 +237,13 @@ test("sanitizes tool names for the model and calls the server with the originals
     ["disk_files_read", "files.read"],
     ["disk_files_write", "files/write"],
   ]);
-  const llm = scripted([[callOf("1", "disk_files_read", {}), callOf("2", "disk_files_write", {})], "done"]);
+  const llm = scripted([[toolCallPart("1", "disk_files_read", {}), toolCallPart("2", "disk_files_write", {})], "done"]);
   await createReactAgent({ name: "a", llm, tools }).invoke(question);
   expect(called.sort()).toEqual(["files.read", "files/write"]);
 });
 
 test("rejects colliding sanitized names unless a prefix separates them", async () => {
-  const client = await inMemory({
+  const client = await connectInMemory({
     tools: ["a.b", "a/b", "c"].map((name) => ({ name, inputSchema: anyObject })),
     onCall: () => text(""),
   });
@@ -239,7 +254,7 @@ test("rejects colliding sanitized names unless a prefix separates them", async (
 });
 
 test("rejects invalid options, and task-only tools that are not filtered out", async () => {
-  const client = await inMemory({
+  const client = await connectInMemory({
     tools: [
       { name: "job", inputSchema: anyObject, execution: { taskSupport: "required" } },
       { name: "work", inputSchema: anyObject },
@@ -261,13 +276,13 @@ test("rejects invalid options, and task-only tools that are not filtered out", a
 });
 
 test("uses the default timeout if timeoutMs is undefined", async () => {
-  const client = await inMemory({ tools: [{ name: "work", inputSchema: anyObject }], onCall: () => text("") });
+  const client = await connectInMemory({ tools: [{ name: "work", inputSchema: anyObject }], onCall: () => text("") });
   expect(await mcpTools(client, { timeoutMs: undefined } as never)).toMatchObject([{ timeoutMs: 60_000 }]);
 });
 
 test("passes the server's tool annotations to the approval function", async () => {
   const done: string[] = [];
-  const client = await inMemory({
+  const client = await connectInMemory({
     tools: [
       { name: "look", inputSchema: anyObject, annotations: { readOnlyHint: true } },
       { name: "drop", inputSchema: anyObject, annotations: { destructiveHint: true } },
@@ -280,7 +295,7 @@ test("passes the server's tool annotations to the approval function", async () =
   const tools = await mcpTools(client, {
     approval: (_input, _context, { annotations }) => annotations?.readOnlyHint !== true,
   });
-  const llm = scripted([[callOf("1", "look", {}), callOf("2", "drop", { table: "x" })], "done"]);
+  const llm = scripted([[toolCallPart("1", "look", {}), toolCallPart("2", "drop", { table: "x" })], "done"]);
   const graph = createReactAgent({ name: "a", llm, tools, checkpointer: new MemorySaver() });
   const stopped = await graph.invoke(question, { threadId: "t" });
   expect(stopped.__interrupt__).toMatchObject([{ value: { type: "approval", tool: "drop", input: { table: "x" } } }]);
@@ -290,28 +305,28 @@ test("passes the server's tool annotations to the approval function", async () =
 });
 
 test("treats progress notifications as heartbeats and applies the retry policy", async () => {
-  let tries = 0;
-  const client = await inMemory({
-    ...working(text("")),
+  let attempts = 0;
+  const client = await connectInMemory({
+    ...serverReturning(text("")),
     onCall: async (_params, { progress }) => {
       for (let step = 0; step < 3; step++) await progress();
-      return ++tries < 3 ? { ...text("busy"), isError: true } : text("done");
+      return ++attempts < 3 ? { ...text("busy"), isError: true } : text("done");
     },
   });
-  let beats = 0;
+  let heartbeats = 0;
   const { signal } = new AbortController();
-  const context: Partial<ToolContext> = { signal, idempotencyKey: "k", heartbeat: () => void beats++ };
+  const context: Partial<ToolContext> = { signal, idempotencyKey: "k", heartbeat: () => void heartbeats++ };
   const [work] = (await mcpTools(client)) as [Tool];
   await expect(work.execute({} as never, context as ToolContext)).rejects.toThrow("busy");
-  expect(beats).toBe(3);
-  const output = await toldOf(client, { retryPolicy: { initialInterval: 1, logWarning: false } });
-  expect([output, tries]).toEqual([{ type: "text", value: "done" }, 3]);
+  expect(heartbeats).toBe(3);
+  const output = await callWorkTool(client, { retryPolicy: { initialInterval: 1, logWarning: false } });
+  expect([output, attempts]).toEqual([{ type: "text", value: "done" }, 3]);
 });
 
 test("on timeout, cancels the call on the server and reports the error to the model", async () => {
   let stopped = false;
-  const client = await inMemory({
-    ...working(text("")),
+  const client = await connectInMemory({
+    ...serverReturning(text("")),
     onCall: (_params, { signal }) =>
       new Promise(() => {
         signal.addEventListener("abort", () => {
@@ -319,7 +334,7 @@ test("on timeout, cancels the call on the server and reports the error to the mo
         });
       }),
   });
-  const output = await toldOf(client, { timeoutMs: 20 });
+  const output = await callWorkTool(client, { timeoutMs: 20 });
   expect(output).toMatchObject({
     type: "error-text",
     value: mentioning('"work"', 20),
@@ -327,26 +342,31 @@ test("on timeout, cancels the call on the server and reports the error to the mo
   await until(() => stopped, { what: "the server's signal to abort" });
 });
 
-async function stdio(): Promise<Client> {
+async function connectStdio(): Promise<Client> {
   const server = fileURLToPath(new URL("./mcp-stdio.ts", import.meta.url));
-  const client = new Client(about);
+  const client = new Client(clientInfo);
   await client.connect(new StdioClientTransport({ command: process.execPath, args: [server] }));
   closers.push(() => client.close());
   return client;
 }
 
 test("a call that kills a stdio server is not repeated, and the next call restarts the server", async () => {
-  const llm = scripted([[callOf("1", "pid", {})], [callOf("2", "die", {})], [callOf("3", "pid", {})], "alone"]);
-  const { messages } = await createReactAgent({ name: "a", llm, tools: await mcpTools(stdio) }).invoke(question);
-  expect(resultsOf(llm.calls[1]!.prompt)[0]?.output).toEqual({
+  const llm = scripted([
+    [toolCallPart("1", "pid", {})],
+    [toolCallPart("2", "die", {})],
+    [toolCallPart("3", "pid", {})],
+    "alone",
+  ]);
+  const { messages } = await createReactAgent({ name: "a", llm, tools: await mcpTools(connectStdio) }).invoke(question);
+  expect(lastToolResults(llm.calls[1]!.prompt)[0]?.output).toEqual({
     type: "text",
     value: expect.stringMatching(/^[0-9]+$/),
   });
-  expect(resultsOf(llm.calls[2]!.prompt)[0]?.output).toEqual({
+  expect(lastToolResults(llm.calls[2]!.prompt)[0]?.output).toEqual({
     type: "error-text",
     value: "MCP error -32000: Connection closed",
   });
-  expect(resultsOf(llm.calls[3]!.prompt)[0]?.output).toMatchObject({ type: "text" });
+  expect(lastToolResults(llm.calls[3]!.prompt)[0]?.output).toMatchObject({ type: "text" });
   expect(messages.at(-1)).toMatchObject({ content: [{ text: "alone" }] });
 });
 
@@ -354,7 +374,7 @@ const clients: [string, (url: URL) => Promise<McpClient>][] = [
   [
     "version 1 of the client",
     async (url) => {
-      const client = new Client(about);
+      const client = new Client(clientInfo);
       await client.connect(new StreamableHTTPClientTransport(url) as Parameters<Client["connect"]>[0]);
       closers.push(() => client.close());
       return client;
@@ -363,7 +383,7 @@ const clients: [string, (url: URL) => Promise<McpClient>][] = [
   [
     "version 2 of the client",
     async (url) => {
-      const client = new v2.Client(about);
+      const client = new v2.Client(clientInfo);
       await client.connect(new v2.StreamableHTTPClientTransport(url));
       closers.push(() => client.close());
       return client;
@@ -388,12 +408,14 @@ test.each(clients)("calls tools over HTTP and propagates cancellation to the ser
   closers.push(close);
   const tools = await mcpTools(await connect(url));
   expect(tools.map(({ name }) => name)).toEqual(["quick", "slow"]);
-  const llm = scripted([[callOf("1", "quick", {})], [callOf("2", "slow", {})], "done"]);
+  const llm = scripted([[toolCallPart("1", "quick", {})], [toolCallPart("2", "slow", {})], "done"]);
   const controller = new AbortController();
   const run = createReactAgent({ name: "a", llm, tools }).invoke(question, { signal: controller.signal, runId: "r" });
   run.catch(() => undefined);
   await until(() => started === 1, { what: "the slow call" });
-  expect(resultsOf(llm.calls[1]!.prompt)[0]?.output).toMatchObject({ value: expect.stringMatching(/^r\/.*\/1$/) });
+  expect(lastToolResults(llm.calls[1]!.prompt)[0]?.output).toMatchObject({
+    value: expect.stringMatching(/^r\/.*\/1$/),
+  });
   controller.abort();
   await expect(run).rejects.toMatchObject({ code: "Cancelled" });
   await until(() => stopped === 1, { what: "the server's signal to abort" });
@@ -402,7 +424,7 @@ test.each(clients)("calls tools over HTTP and propagates cancellation to the ser
 test.each(clients)(
   "a lost session is replaced once, or fails the run of a plain client: %s",
   async (_name, connect) => {
-    const { url, close, forgetSessions } = await serveHttp(working(text("7 left")));
+    const { url, close, forgetSessions } = await serveHttp(serverReturning(text("7 left")));
     closers.push(close);
     let connections = 0;
     const reconnecting = await mcpTools(() => {
@@ -411,9 +433,9 @@ test.each(clients)(
     });
     const plain = await mcpTools(await connect(url));
     forgetSessions();
-    const llm = scripted([[callOf("1", "work", {}), callOf("2", "work", {})], "done"]);
+    const llm = scripted([[toolCallPart("1", "work", {}), toolCallPart("2", "work", {})], "done"]);
     await createReactAgent({ name: "a", llm, tools: reconnecting }).invoke(question);
-    expect(resultsOf(llm.calls[1]!.prompt)).toMatchObject(Array(2).fill({ output: { value: "7 left" } }));
+    expect(lastToolResults(llm.calls[1]!.prompt)).toMatchObject(Array(2).fill({ output: { value: "7 left" } }));
     expect(connections).toBe(2);
     await expect(createReactAgent({ name: "a", llm, tools: plain }).invoke(question)).rejects.toMatchObject({
       code: "NodeFailed",
@@ -423,13 +445,13 @@ test.each(clients)(
 );
 
 test("structured content is passed on next to a different text", async () => {
-  const client = await inMemory(working({ ...text("Found one"), structuredContent: { id: 7 } }));
-  expect(await toldOf(client)).toEqual({ type: "text", value: 'Found one\n{"id":7}' });
+  const client = await connectInMemory(serverReturning({ ...text("Found one"), structuredContent: { id: 7 } }));
+  expect(await callWorkTool(client)).toEqual({ type: "text", value: 'Found one\n{"id":7}' });
 });
 
 test("the tool limit applies after the filter", async () => {
   const tools = Array.from({ length: 1_001 }, (_, index) => ({ name: `t${index}`, inputSchema: anyObject }));
-  const client = await inMemory({ tools, onCall: () => text("") });
+  const client = await connectInMemory({ tools, onCall: () => text("") });
   expect(await mcpTools(client, { filter: ["t1000"] })).toHaveLength(1);
   await expect(mcpTools(client)).rejects.toMatchObject({ code: "ResourceExhausted" });
 });

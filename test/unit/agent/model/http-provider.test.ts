@@ -55,15 +55,15 @@ for (const streamed of [false, true]) {
     const { server, agent } = await serve(twoTools);
     const price = { inputPerMillion: 10, outputPerMillion: 100, cachedInputPerMillion: 1 };
     const built = agent.tools([weather, clock]).system("Be brief.").price(price).checkpoint(new MemorySaver()).build();
-    let said = "";
+    let streamedText = "";
     const tools: unknown[] = [];
     if (streamed) {
       for await (const part of built.stream("Oslo?", { threadId: "t", streamMode: "messages" })) {
         const [chunk] = part as [{ type: string; delta: string; toolName: string }];
-        if (chunk.type === "text-delta") said += chunk.delta;
+        if (chunk.type === "text-delta") streamedText += chunk.delta;
         if (chunk.type === "tool-input-start") tools.push(chunk.toolName);
       }
-      expect(said).toBe("Let me look.It is 4 degrees, and noon.");
+      expect(streamedText).toBe("Let me look.It is 4 degrees, and noon.");
       expect(tools).toEqual(["weather", "clock"]);
     } else {
       expect((await built.invoke("Oslo?", { threadId: "t" })).text).toBe("It is 4 degrees, and noon.");
@@ -79,20 +79,22 @@ for (const streamed of [false, true]) {
       { tool_call_id: "c1", content: '{"city":"Oslo","degrees":4}' },
       { tool_call_id: "c2", content: "noon in Oslo" },
     ]);
-    expect(last.tools?.map((one) => one.function.name)).toEqual(["weather", "clock"]);
+    expect(last.tools?.map((offered) => offered.function.name)).toEqual(["weather", "clock"]);
   });
 }
 
 test("streams tokens before the response is complete", async () => {
-  const heard = Promise.withResolvers<void>();
-  const { agent } = await serve([{ text: "one two", between: (piece) => (piece === 1 ? heard.promise : undefined) }]);
+  const firstTokenReceived = Promise.withResolvers<void>();
+  const { agent } = await serve([
+    { text: "one two", between: (index) => (index === 1 ? firstTokenReceived.promise : undefined) },
+  ]);
   const words: string[] = [];
   for await (const part of agent.build().stream("go", { streamMode: "messages" })) {
     const [chunk, metadata] = part as [{ delta: string }, Record<string, unknown>];
     words.push(chunk.delta);
     expect(metadata).toMatchObject({ node: "agent", graph: "agent", model: "small" });
     // The server waits for this, so the test would hang if tokens were buffered.
-    heard.resolve();
+    firstTokenReceived.resolve();
   }
   expect(words).toEqual(["one ", "two"]);
 });
@@ -103,9 +105,9 @@ test("waits as long as the Retry-After headers ask", async () => {
     { status: 529, headers: { "retry-after": "0.04" } },
     { text: "at last" },
   ]);
-  const began = performance.now();
+  const startMs = performance.now();
   expect((await agent.build().invoke("go", { timeout: 60_000 })).text).toBe("at last");
-  expect(performance.now() - began).toBeGreaterThanOrEqual(79);
+  expect(performance.now() - startMs).toBeGreaterThanOrEqual(79);
   expect(server.requests).toHaveLength(3);
 });
 
@@ -210,7 +212,7 @@ for (const streamed of [false, true]) {
   test(`aborts the request of a cancelled run (streamed: ${streamed})`, async () => {
     const never = new Promise<never>(() => undefined);
     const { server, agent } = await serve([
-      streamed ? { text: "one two", between: (piece) => (piece === 1 ? never : undefined) } : { before: never },
+      streamed ? { text: "one two", between: (index) => (index === 1 ? never : undefined) } : { before: never },
     ]);
     const cancel = new AbortController();
     const built = agent.build();
@@ -243,8 +245,8 @@ test("sends the output schema to the provider and validation errors back to the 
     type: "json_schema",
     json_schema: { schema: { type: "object", required: ["city", "degrees"], additionalProperties: false } },
   });
-  const again = server.requests[2]!.body.messages;
-  expect(again.slice(-2)).toMatchObject([
+  const retryMessages = server.requests[2]!.body.messages;
+  expect(retryMessages.slice(-2)).toMatchObject([
     { role: "assistant", content: wrong.text },
     { role: "user", content: expect.stringMatching(/output\.degrees: .*number/) },
   ]);

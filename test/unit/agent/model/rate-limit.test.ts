@@ -8,7 +8,7 @@ import { scriptedModel } from "../../../../src/testing/model/scripted-model.ts";
 import { invalidField, type Mention, mentioning } from "../../../support/error-matchers.ts";
 
 /** Creates a context whose timers fire immediately and advance a virtual clock. */
-function virtual(options: { deadlineMs?: number; random?: number } = {}) {
+function createVirtualContext(options: { deadlineMs?: number; random?: number } = {}) {
   const time = { ms: 0, beats: 0 };
   const abort = new AbortController();
   const ports = {
@@ -37,8 +37,8 @@ function virtual(options: { deadlineMs?: number; random?: number } = {}) {
 }
 
 /** Calls a model that responds with the result of `run`, which receives the attempt number. */
-async function asked(
-  context: ReturnType<typeof virtual>["context"],
+async function callModel(
+  context: ReturnType<typeof createVirtualContext>["context"],
   rateLimit: RateLimitPolicy | false,
   run: (attempt: number) => Promise<string>,
 ): Promise<unknown> {
@@ -54,11 +54,11 @@ async function asked(
   return message.content;
 }
 
-const busy = (headers: Record<string, string> = {}, statusCode = 429, responseBody = "") =>
+const httpError = (headers: Record<string, string> = {}, statusCode = 429, responseBody = "") =>
   Object.assign(new Error("busy"), { statusCode, responseHeaders: headers, responseBody });
 
 /** Throws one of `errors` per attempt and then succeeds. Records the time of each attempt. */
-function failing(time: { ms: number }, errors: readonly unknown[]) {
+function failThenSucceed(time: { ms: number }, errors: readonly unknown[]) {
   const timesMs: number[] = [];
   const run = async (attempt: number): Promise<string> => {
     timesMs.push(time.ms);
@@ -69,11 +69,15 @@ function failing(time: { ms: number }, errors: readonly unknown[]) {
 }
 
 test("honours Retry-After as seconds, a date or milliseconds", async () => {
-  const { time, context } = virtual();
+  const { time, context } = createVirtualContext();
   const date = new Date(1_000_000 + 1_000 + 4_000).toUTCString();
-  const errors = [busy({ "Retry-After": "1" }), busy({ "retry-after": date }, 503), busy({ "retry-after-ms": "250" })];
-  const { timesMs, run } = failing(time, errors);
-  expect(await asked(context, {}, run)).toEqual([{ type: "text", text: "try 4" }]);
+  const errors = [
+    httpError({ "Retry-After": "1" }),
+    httpError({ "retry-after": date }, 503),
+    httpError({ "retry-after-ms": "250" }),
+  ];
+  const { timesMs, run } = failThenSucceed(time, errors);
+  expect(await callModel(context, {}, run)).toEqual([{ type: "text", text: "try 4" }]);
   expect(timesMs).toEqual([0, 1_000, 5_000, 5_250]);
   // Heartbeats during the wait keep an idle timeout from firing.
   expect(time.beats).toBeGreaterThan(10);
@@ -84,9 +88,14 @@ test("uses capped exponential backoff with jitter if there is no valid Retry-Aft
     [0, [0, 50, 150, 350, 600]],
     [1, [0, 100, 300, 700, 1_200]],
   ] as const) {
-    const { time, context } = virtual({ random });
-    const { timesMs, run } = failing(time, [busy(), busy({ "retry-after": "soon" }), busy(), busy()]);
-    await asked(context, { initialMs: 100, maxDelayMs: 500 }, run);
+    const { time, context } = createVirtualContext({ random });
+    const { timesMs, run } = failThenSucceed(time, [
+      httpError(),
+      httpError({ "retry-after": "soon" }),
+      httpError(),
+      httpError(),
+    ]);
+    await callModel(context, { initialMs: 100, maxDelayMs: 500 }, run);
     expect(timesMs).toEqual(expected);
   }
 });
@@ -97,39 +106,44 @@ test("fails immediately if a retry would exceed the deadline, maxWaitMs or maxTr
     [{ maxWaitMs: 12_000 }, undefined, 3, [2_000]],
     [{ maxTries: 2 }, undefined, 2, [2]],
   ];
-  for (const [policy, deadlineMs, tries, mentions] of cases) {
-    const { time, context } = virtual(deadlineMs === undefined ? {} : { deadlineMs });
-    const error = busy({ "retry-after": "5" });
-    const { timesMs, run } = failing(time, Array(9).fill(error));
-    await expect(asked(context, policy, run)).rejects.toMatchObject({
+  for (const [policy, deadlineMs, attempts, mentions] of cases) {
+    const { time, context } = createVirtualContext(deadlineMs === undefined ? {} : { deadlineMs });
+    const error = httpError({ "retry-after": "5" });
+    const { timesMs, run } = failThenSucceed(time, Array(9).fill(error));
+    await expect(callModel(context, policy, run)).rejects.toMatchObject({
       code: "ResourceExhausted",
       retryAfterMs: 5_000,
       message: mentioning(...mentions),
       details: { status: 429 },
       cause: error,
     });
-    expect(timesMs).toHaveLength(tries);
+    expect(timesMs).toHaveLength(attempts);
   }
 });
 
 test("does not retry other errors, an exhausted quota, or with rateLimit: false", async () => {
-  for (const error of [new Error("plain"), busy({}, 401), busy({}, 429, '{"code":"insufficient_quota"}'), "text"]) {
-    const { time, context } = virtual();
-    await expect(asked(context, {}, failing(time, [error]).run)).rejects.toBe(error);
+  for (const error of [
+    new Error("plain"),
+    httpError({}, 401),
+    httpError({}, 429, '{"code":"insufficient_quota"}'),
+    "text",
+  ]) {
+    const { time, context } = createVirtualContext();
+    await expect(callModel(context, {}, failThenSucceed(time, [error]).run)).rejects.toBe(error);
   }
-  const { time, context } = virtual();
-  const error = busy();
-  await expect(asked(context, false, failing(time, [error]).run)).rejects.toBe(error);
-  expect(parseRateLimitError(busy({}, 529), 0)).toEqual({ status: 529, retryAfterMs: 0 });
+  const { time, context } = createVirtualContext();
+  const error = httpError();
+  await expect(callModel(context, false, failThenSucceed(time, [error]).run)).rejects.toBe(error);
+  expect(parseRateLimitError(httpError({}, 529), 0)).toEqual({ status: 529, retryAfterMs: 0 });
 });
 
 test("stops retrying when aborted", async () => {
-  const { time, context, abort } = virtual();
+  const { time, context, abort } = createVirtualContext();
   const run = async (): Promise<never> => {
     if (time.ms > 5_000) abort.abort(new Error("stop"));
-    throw busy({ "retry-after": "3" });
+    throw httpError({ "retry-after": "3" });
   };
-  await expect(asked(context, { maxTries: 100 }, run)).rejects.toThrow("busy");
+  await expect(callModel(context, { maxTries: 100 }, run)).rejects.toThrow("busy");
   expect(time.ms).toBe(6_000);
 });
 

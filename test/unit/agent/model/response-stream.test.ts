@@ -2,9 +2,9 @@ import type { LanguageModelV4StreamPart } from "@ai-sdk/provider";
 import { expect, test } from "vitest";
 import { assembleResponse, toMessageChunk, toMessageChunks } from "../../../../src/agent/model/response-stream.ts";
 import { mentioning } from "../../../support/error-matchers.ts";
-import { callOf, resultOf } from "../model-helpers.ts";
+import { generateResult, toolCallPart } from "../model-helpers.ts";
 
-const { usage } = resultOf([]);
+const { usage } = generateResult([]);
 const finish: LanguageModelV4StreamPart = { type: "finish", usage, finishReason: { unified: "stop", raw: "stop" } };
 
 function streamOf(...parts: LanguageModelV4StreamPart[]): ReadableStream<LanguageModelV4StreamPart> {
@@ -35,14 +35,14 @@ test("assembles interleaved deltas by ID, in the order in which the parts starte
     { type: "tool-input-start", id: "c", toolName: "t" },
     { type: "tool-input-delta", id: "c", delta: '{"a":1}' },
     { type: "tool-input-end", id: "c" },
-    callOf("c", "t", { a: 1 }) as LanguageModelV4StreamPart,
+    toolCallPart("c", "t", { a: 1 }) as LanguageModelV4StreamPart,
     finish,
   ];
   expect(await assembleResponse(streamOf(...parts), { signal, onPart })).toEqual({
     content: [
       { type: "reasoning", text: "hm", providerMetadata: { test: { signature: "s" } } },
       { type: "text", text: "Hello" },
-      callOf("c", "t", { a: 1 }),
+      toolCallPart("c", "t", { a: 1 }),
     ],
     usage,
     finishReason: { unified: "stop", raw: "stop" },
@@ -57,8 +57,10 @@ test("fails if the stream ends early or contains an error part", async () => {
     code: "Unavailable",
     message: mentioning("stream"),
   });
-  const own = new Error("overloaded");
-  await expect(assembleResponse(streamOf(text, { type: "error", error: own }), { signal })).rejects.toBe(own);
+  const providerError = new Error("overloaded");
+  await expect(assembleResponse(streamOf(text, { type: "error", error: providerError }), { signal })).rejects.toBe(
+    providerError,
+  );
   for (const error of ["overloaded", { message: "overloaded" }]) {
     await expect(assembleResponse(streamOf({ type: "error", error }), { signal })).rejects.toMatchObject({
       code: "Unavailable",
@@ -75,12 +77,12 @@ test.each<[object | null, string]>([
   [{ type: "tool-call", toolCallId: "1", toolName: "t", input: {} }, "content[0].input"],
   [{ type: "finish", usage }, "finishReason"],
   [{ type: "finish", finishReason: { unified: "stop" } }, "usage"],
-])("rejects the malformed part %j and names the field", async (part, place) => {
+])("rejects the malformed part %j and names the field", async (part, field) => {
   const ends = (part as { type?: string } | null)?.type === "finish";
   const stream = streamOf(...([part, ...(ends ? [] : [finish])] as LanguageModelV4StreamPart[]));
   await expect(assembleResponse(stream, { signal })).rejects.toMatchObject({
     code: "Unavailable",
-    message: mentioning(place),
+    message: mentioning(field),
   });
 });
 
@@ -123,7 +125,7 @@ test("emits the same chunks for streamed and non-streamed responses", () => {
     id: "m",
     delta: "a",
   });
-  expect(toMessageChunks([{ type: "text", text: "a" }, callOf("c", "t", {})], "m")).toEqual([
+  expect(toMessageChunks([{ type: "text", text: "a" }, toolCallPart("c", "t", {})], "m")).toEqual([
     { type: "text-delta", id: "m", delta: "a" },
     { type: "tool-input-start", id: "m", toolCallId: "c", toolName: "t" },
     { type: "tool-input-delta", id: "m", toolCallId: "c", delta: "{}" },

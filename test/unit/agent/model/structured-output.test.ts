@@ -19,8 +19,8 @@ test("parses plain or fenced JSON and reports invalid output", async () => {
   expect(await read('```json\n{"n":5}\n```')).toEqual({ value: { n: 5 } });
   expect(await read("five")).toEqual({ problem: mentioning("output:", "JSON") });
   expect(await read('{"n":"five"}')).toEqual({ problem: expect.stringMatching(/^output\.n: /) });
-  const later = createStructuredOutput(z.object({ n: z.number() }).refine(async ({ n }) => n > 5, "too small"));
-  expect(await later.read('{"n":5}')).toEqual({ problem: "output: too small" });
+  const asynchronous = createStructuredOutput(z.object({ n: z.number() }).refine(async ({ n }) => n > 5, "too small"));
+  expect(await asynchronous.read('{"n":5}')).toEqual({ problem: "output: too small" });
 });
 
 test("adds additionalProperties: false to object schemas without changing literal values", async () => {
@@ -54,26 +54,26 @@ test("adds additionalProperties: false to object schemas without changing litera
 test("handles properties that are named like JSON Schema keywords", async () => {
   const inner = { type: "object", properties: {} };
   const given = { type: "object", properties: { default: inner, enum: inner } };
-  const shut = { ...inner, additionalProperties: false };
+  const closed = { ...inner, additionalProperties: false };
   expect((await createStructuredOutput(z.unknown(), given).format).responseFormat).toMatchObject({
-    schema: { properties: { default: shut, enum: shut } },
+    schema: { properties: { default: closed, enum: closed } },
   });
 });
 
 test("does not treat model output with an __overwrite__ key as an Overwrite", async () => {
-  const said = { __overwrite__: "evil" };
-  const go = { messages: { role: "user", content: "go" } } as const;
-  const options = { name: "a", llm: scripted([JSON.stringify(said)]), output: z.record(z.string(), z.string()) };
-  const kept = createReactAgent({ ...options, checkpointer: new MemorySaver() });
-  expect((await kept.invoke(go, { threadId: "t" })).output).toEqual(said);
-  expect((await kept.getState({ threadId: "t" }))?.values.output).toEqual(said);
-  const around = (output: Channel<unknown>) =>
+  const response = { __overwrite__: "evil" };
+  const input = { messages: { role: "user", content: "go" } } as const;
+  const options = { name: "a", llm: scripted([JSON.stringify(response)]), output: z.record(z.string(), z.string()) };
+  const persistent = createReactAgent({ ...options, checkpointer: new MemorySaver() });
+  expect((await persistent.invoke(input, { threadId: "t" })).output).toEqual(response);
+  expect((await persistent.getState({ threadId: "t" }))?.values.output).toEqual(response);
+  const runAsSubgraph = (output: Channel<unknown>) =>
     new StateGraph({ ...MessagesAnnotation.spec, output })
       .addNode("a", createReactAgent(options))
       .addEdge(START, "a")
       .compile()
-      .invoke(go);
-  expect((await around(Annotation<unknown>())).output).toEqual(said);
-  const list = Annotation<unknown>({ reducer: (all, one) => [all, one].flat(), default: () => [] });
-  await expect(around(list)).rejects.toThrow(/"output".*__overwrite__/);
+      .invoke(input);
+  expect((await runAsSubgraph(Annotation<unknown>())).output).toEqual(response);
+  const list = Annotation<unknown>({ reducer: (all, item) => [all, item].flat(), default: () => [] });
+  await expect(runAsSubgraph(list)).rejects.toThrow(/"output".*__overwrite__/);
 });

@@ -4,13 +4,13 @@ import { z } from "zod";
 import { createSupervisor } from "../../../../src/agent/supervisor/supervisor.ts";
 import { createReactAgent, tool } from "../../../../src/mod.ts";
 import { checkCrashes } from "../../../../src/testing/mod.ts";
-import { type Answer, callOf, scripted } from "../model-helpers.ts";
+import { type Answer, scripted, toolCallPart } from "../model-helpers.ts";
 
 /** Counts model and tool calls across all processes. */
-type Log = Map<string, number>;
+type CallCounts = Map<string, number>;
 
 /** Builds a supervisor of two agents with one tool each. One agent is under a nested supervisor. */
-function build(log: Log) {
+function build(log: CallCounts) {
   const count = (what: string) => log.set(what, (log.get(what) ?? 0) + 1);
   const model = (name: string, answers: readonly Answer[]) =>
     scripted(
@@ -27,20 +27,24 @@ function build(log: Log) {
         return `${name}'s work`;
       },
     });
-    return createReactAgent({ name, llm: model(name, [[callOf("w", "work", {})], `${name} is done`]), tools: [work] });
+    return createReactAgent({
+      name,
+      llm: model(name, [[toolCallPart("w", "work", {})], `${name} is done`]),
+      tools: [work],
+    });
   };
-  const hand = (name: string) => callOf(name, `transfer_to_${name}`, { task: `work, ${name}` });
+  const handOff = (name: string) => toolCallPart(name, `transfer_to_${name}`, { task: `work, ${name}` });
   const inner = createSupervisor({
     name: "inner",
-    llm: model("inner", [[hand("right")], "inner is done"]),
+    llm: model("inner", [[handOff("right")], "inner is done"]),
     agents: [agent("right")],
   });
-  const llm = model("outer", [[hand("left"), hand("inner")], "all is done"]);
+  const llm = model("outer", [[handOff("left"), handOff("inner")], "all is done"]);
   return createSupervisor({ name: "outer", llm, agents: [agent("left"), inner] });
 }
 
 test("produces the same state and usage after a crash at any write, without repeating stored work", async () => {
-  const log: Log = new Map();
+  const log: CallCounts = new Map();
   const logs: number[][] = [];
   const report = await checkCrashes({
     graph: () => build(log),
@@ -64,12 +68,12 @@ test("produces the same state and usage after a crash at any write, without repe
     ],
   });
   // Without a crash, each model call and tool call happens once.
-  const [alone, ...cut] = logs;
-  expect(alone).toEqual(Array(10).fill(1));
-  for (const counts of cut) {
+  const [baseline, ...crashed] = logs;
+  expect(baseline).toEqual(Array(10).fill(1));
+  for (const counts of crashed) {
     // At most one step of each of the two agents was in flight.
-    const again = counts.map((times) => times - 1);
-    expect(Math.max(...again)).toBeLessThanOrEqual(1);
-    expect(again.reduce((sum, times) => sum + times, 0)).toBeLessThanOrEqual(2);
+    const repeats = counts.map((times) => times - 1);
+    expect(Math.max(...repeats)).toBeLessThanOrEqual(1);
+    expect(repeats.reduce((sum, times) => sum + times, 0)).toBeLessThanOrEqual(2);
   }
 });

@@ -21,7 +21,7 @@ import {
 import { graphRefOf, servesVersion } from "../../../../src/run/graph-version.ts";
 import type { Runner } from "../../../../src/run/runner.ts";
 import { registerGraphs } from "../../../../src/worker/register-graphs.ts";
-import { callOf, scripted } from "../model-helpers.ts";
+import { scripted, toolCallPart } from "../model-helpers.ts";
 
 const input = { messages: { role: "user", content: "pay" } } as const;
 const thread = { threadId: "t" };
@@ -43,7 +43,7 @@ function createShop(before?: Execute) {
     await before?.(args, context);
     return await context.task("transfer", () => paid.push(args.sum));
   };
-  const llm = scripted([[callOf("c1", "pay", { sum: 50 })], "done"]);
+  const llm = scripted([[toolCallPart("c1", "pay", { sum: 50 })], "done"]);
   const release = (rule: Rule | "removed") =>
     createReactAgent({
       name: "shop",
@@ -99,7 +99,7 @@ describe.each(["always", "a function that asks"] as const)("an approval requeste
 
   test("binds inside a supervised agent", async () => {
     const { saver, paid, release } = createShop();
-    const llm = scripted([[callOf("s1", "transfer_to_shop", { task: "pay" })], "done"]);
+    const llm = scripted([[toolCallPart("s1", "transfer_to_shop", { task: "pay" })], "done"]);
     const team = (rule: Rule) => createSupervisor({ name: "team", llm, agents: [release(rule)], checkpointer: saver });
     await team(first).invoke(input, thread);
     await team("never").invoke(resume(false), thread);

@@ -6,9 +6,9 @@ import { Command, createReactAgent, interrupt, MemorySaver, type ToolContext, to
 import { sleep } from "../../../../src/ports.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { mentioning } from "../../../support/error-matchers.ts";
-import { callOf, resultsOf, scripted } from "../model-helpers.ts";
+import { lastToolResults, scripted, toolCallPart } from "../model-helpers.ts";
 
-const go = { messages: { role: "user", content: "go" } } as const;
+const userInput = { messages: { role: "user", content: "go" } } as const;
 const thread = { threadId: "t" };
 const input = z.object({});
 
@@ -18,8 +18,8 @@ beforeAll(() => install());
 function agentWith(execute: (context: ToolContext) => unknown) {
   const retryPolicy = { maxAttempts: 3, initialInterval: 0 };
   const order = tool({ name: "order", description: "Orders", input, retryPolicy, execute: (_, ctx) => execute(ctx) });
-  const llm = scripted([[callOf("1", "order", {})], "done"]);
-  const toolOutput = () => resultsOf(llm.calls[1]!.prompt)[0]?.output;
+  const llm = scripted([[toolCallPart("1", "order", {})], "done"]);
+  const toolOutput = () => lastToolResults(llm.calls[1]!.prompt)[0]?.output;
   return {
     agent: createReactAgent({ name: "shop", llm, tools: [order], checkpointer: new MemorySaver() }),
     toolOutput,
@@ -27,14 +27,14 @@ function agentWith(execute: (context: ToolContext) => unknown) {
 }
 
 /** Creates an agent that charges once per run and records the idempotency key. */
-function charging(keys: string[]) {
+function createChargingAgent(keys: string[]) {
   const charge = tool({
     name: "charge",
     description: "Charges",
     input,
     execute: (_, ctx) => keys.push(ctx.idempotencyKey),
   });
-  const llm = scripted([[callOf("c", "charge", {})], "charged"]);
+  const llm = scripted([[toolCallPart("c", "charge", {})], "charged"]);
   return createReactAgent({ name: "bank", llm, tools: [charge] });
 }
 
@@ -50,36 +50,36 @@ test("does not repeat finished tasks or answered interrupts on retry", async () 
     });
     return ctx.interrupt("all well?");
   });
-  expect((await agent.invoke(go, thread)).__interrupt__).toMatchObject([{ value: "to whom?" }]);
-  const asked = await agent.invoke(new Command({ resume: "Ann" }), thread);
-  expect(asked.__interrupt__).toMatchObject([{ value: "all well?" }]);
+  expect((await agent.invoke(userInput, thread)).__interrupt__).toMatchObject([{ value: "to whom?" }]);
+  const interrupted = await agent.invoke(new Command({ resume: "Ann" }), thread);
+  expect(interrupted.__interrupt__).toMatchObject([{ value: "all well?" }]);
   await agent.invoke(new Command({ resume: "yes" }), thread);
   expect(toolOutput()).toEqual({ type: "text", value: "yes" });
   expect(done).toEqual(["charged", "mailed Ann"]);
 });
 
 test("does not repeat an answered global interrupt() on retry", async () => {
-  let tries = 0;
+  let attempts = 0;
   const { agent, toolOutput } = agentWith(() => {
     const answer = interrupt("sure?");
-    if (++tries < 3) throw new Error("not yet");
+    if (++attempts < 3) throw new Error("not yet");
     return answer;
   });
-  await agent.invoke(go, thread);
+  await agent.invoke(userInput, thread);
   await agent.invoke(new Command({ resume: "yes" }), thread);
-  expect([tries, toolOutput()]).toEqual([3, { type: "text", value: "yes" }]);
+  expect([attempts, toolOutput()]).toEqual([3, { type: "text", value: "yes" }]);
 });
 
 test("gives a nested agent the same idempotency keys on each attempt", async () => {
   const keys: string[] = [];
-  const bank = charging(keys);
-  let tries = 0;
+  const bank = createChargingAgent(keys);
+  let attempts = 0;
   const { agent, toolOutput } = agentWith(async (ctx) => {
-    await ctx.invoke(bank, go);
-    if (++tries < 3) throw new Error("not yet");
+    await ctx.invoke(bank, userInput);
+    if (++attempts < 3) throw new Error("not yet");
     return "paid";
   });
-  await agent.invoke(go, thread);
+  await agent.invoke(userInput, thread);
   expect(toolOutput()).toEqual({ type: "text", value: "paid" });
   // As in a retried node, a subgraph that finished in an earlier attempt runs again.
   expect([keys.length, new Set(keys).size]).toEqual([3, 1]);
@@ -87,14 +87,14 @@ test("gives a nested agent the same idempotency keys on each attempt", async () 
 
 test("on resume, does not rerun a nested agent that finished in the interrupted attempt", async () => {
   const keys: string[] = [];
-  const bank = charging(keys);
-  let tries = 0;
+  const bank = createChargingAgent(keys);
+  let attempts = 0;
   const { agent, toolOutput } = agentWith(async (ctx) => {
-    await ctx.invoke(bank, go);
-    if (++tries === 1) throw new Error("not yet");
+    await ctx.invoke(bank, userInput);
+    if (++attempts === 1) throw new Error("not yet");
     return ctx.interrupt("is that all?");
   });
-  await agent.invoke(go, thread);
+  await agent.invoke(userInput, thread);
   await agent.invoke(new Command({ resume: "yes" }), thread);
   expect(toolOutput()).toEqual({ type: "text", value: "yes" });
   expect([keys.length, new Set(keys).size]).toEqual([2, 1]);
@@ -104,9 +104,9 @@ test("prevents leftover work of a failed attempt from starting tasks", async () 
   const done: string[] = [];
   const failed = Promise.withResolvers<void>();
   let late: Promise<unknown> = Promise.resolve();
-  let tries = 0;
+  let attempts = 0;
   const { agent } = agentWith(async (ctx) => {
-    if (++tries > 1) {
+    if (++attempts > 1) {
       failed.resolve();
       await ctx.task("first", () => done.push("second try"));
       await late;
@@ -115,7 +115,7 @@ test("prevents leftover work of a failed attempt from starting tasks", async () 
     late = failed.promise.then(() => ctx.task("first", () => done.push("first try"))).catch(() => undefined);
     throw new Error("not yet");
   });
-  await agent.invoke(go, thread);
+  await agent.invoke(userInput, thread);
   expect(done).toEqual(["second try"]);
 });
 
@@ -131,24 +131,24 @@ test("stops a nested agent when the tool times out", async () => {
       effects.push(ports.clock.monotonicMs());
     },
   });
-  const busy = scripted(Array.from({ length: 20 }, (_, turn) => [callOf(`${turn}`, "act", {})]));
+  const busy = scripted(Array.from({ length: 20 }, (_, turn) => [toolCallPart(`${turn}`, "act", {})]));
   const inner = createReactAgent({ name: "inner", llm: busy, tools: [act], maxSteps: 60 });
   const ask = tool({
     name: "ask",
     description: "Asks another agent",
     input,
     timeoutMs: 220,
-    execute: (_, ctx) => ctx.invoke(inner, go),
+    execute: (_, ctx) => ctx.invoke(inner, userInput),
   });
-  let toldMs = 0;
-  const llm = scripted([[callOf("1", "ask", {})], "sorry"], async ({ prompt }) => {
-    if (resultsOf(prompt).length === 0) return;
-    toldMs = ports.clock.monotonicMs();
+  let reportedAtMs = 0;
+  const llm = scripted([[toolCallPart("1", "ask", {})], "sorry"], async ({ prompt }) => {
+    if (lastToolResults(prompt).length === 0) return;
+    reportedAtMs = ports.clock.monotonicMs();
     await sleep(ports.timers, 1_000);
   });
-  await ports.settle(createReactAgent({ name: "outer", llm, tools: [ask], ports }).invoke(go));
-  expect(resultsOf(llm.calls[1]!.prompt)).toMatchObject([{ output: { value: mentioning("ask", 220) } }]);
+  await ports.settle(createReactAgent({ name: "outer", llm, tools: [ask], ports }).invoke(userInput));
+  expect(lastToolResults(llm.calls[1]!.prompt)).toMatchObject([{ output: { value: mentioning("ask", 220) } }]);
   expect(effects).toHaveLength(4);
   expect(busy.calls).toHaveLength(5);
-  expect(Math.max(...effects)).toBeLessThan(toldMs);
+  expect(Math.max(...effects)).toBeLessThan(reportedAtMs);
 });

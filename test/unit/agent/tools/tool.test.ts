@@ -6,7 +6,7 @@ import { type StandardSchema, tool } from "../../../../src/mod.ts";
 import { errorWith, invalidField, type Mention, mentioning } from "../../../support/error-matchers.ts";
 
 /** A Standard Schema that validates but cannot be converted to JSON Schema. */
-const plain: StandardSchema<unknown, { n: number }> = {
+const validateOnlySchema: StandardSchema<unknown, { n: number }> = {
   "~standard": {
     version: 1,
     vendor: "hand",
@@ -20,13 +20,13 @@ const plain: StandardSchema<unknown, { n: number }> = {
 };
 
 test("requires jsonSchema for a schema without JSON Schema support", async () => {
-  const options = { name: "t", description: "d", input: plain, execute: ({ n }: { n: number }) => n };
+  const options = { name: "t", description: "d", input: validateOnlySchema, execute: ({ n }: { n: number }) => n };
   expect(() => tool(options)).toThrow(invalidField('tool "t": jsonSchema', "hand"));
-  const made = tool({ ...options, jsonSchema: { type: "object", properties: { n: { type: "number" } } } });
-  expect(made.jsonSchema).toEqual({ type: "object", properties: { n: { type: "number" } } });
-  expect(await made.read({ n: 1 })).toEqual({ n: 2 });
+  const created = tool({ ...options, jsonSchema: { type: "object", properties: { n: { type: "number" } } } });
+  expect(created.jsonSchema).toEqual({ type: "object", properties: { n: { type: "number" } } });
+  expect(await created.read({ n: 1 })).toEqual({ n: 2 });
   const issue = "input.n[0]: must be a number";
-  await expect(made.read({})).rejects.toMatchObject({
+  await expect(created.read({})).rejects.toMatchObject({
     code: "InvalidArgument",
     // Ten of the twelve issues are listed, and the other two are counted.
     message: mentioning(Array(10).fill(issue).join("; "), 2),
@@ -34,27 +34,27 @@ test("requires jsonSchema for a schema without JSON Schema support", async () =>
 });
 
 test("derives JSON Schema from zod and requires jsonSchema if the conversion fails", async () => {
-  const made = tool({
+  const created = tool({
     name: "t",
     description: "d",
     input: z.object({ n: z.number().default(3) }),
     execute: ({ n }) => n,
   });
   // The schema fills in defaults, so the model may omit the field.
-  expect(made.jsonSchema).toMatchObject({ type: "object", properties: { n: { type: "number", default: 3 } } });
-  expect(made.jsonSchema).not.toHaveProperty("required");
-  expect(made.read({})).toEqual({ n: 3 });
+  expect(created.jsonSchema).toMatchObject({ type: "object", properties: { n: { type: "number", default: 3 } } });
+  expect(created.jsonSchema).not.toHaveProperty("required");
+  expect(created.read({})).toEqual({ n: 3 });
   expect(() => tool({ name: "t", description: "d", input: z.object({ at: z.date() }), execute: () => 0 })).toThrow(
     invalidField('tool "t": jsonSchema', "zod"),
   );
-  const given = tool({
+  const explicit = tool({
     name: "t",
     description: "d",
     input: z.object({ at: z.coerce.date() }),
     jsonSchema: z.toJSONSchema(z.object({ at: z.iso.datetime() })),
     execute: ({ at }) => at.getTime(),
   });
-  expect(given.read({ at: "1970-01-01T00:00:01Z" })).toEqual({ at: new Date(1_000) });
+  expect(explicit.read({ at: "1970-01-01T00:00:01Z" })).toEqual({ at: new Date(1_000) });
 });
 
 test("rejects an invalid definition and names the tool and field", () => {

@@ -12,7 +12,7 @@ import {
 } from "../../../../src/agent/usage/usage-and-budget.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 
-const told = (input: number | undefined, output: number | undefined, cached?: number) => ({
+const providerUsage = (input: number | undefined, output: number | undefined, cached?: number) => ({
   inputTokens: { total: input, noCache: undefined, cacheRead: cached, cacheWrite: undefined },
   outputTokens: { total: output, text: undefined, reasoning: undefined },
 });
@@ -20,7 +20,7 @@ const run = (runId: string, ticket = 0) => ({ runId, threadId: "t", ...(ticket >
 const price = { inputPerMillion: 2, outputPerMillion: 8, cachedInputPerMillion: 0.5 };
 
 test("computes a call's cost, with a separate price for cached tokens", () => {
-  expect(usageOfCall(run("r"), told(1_000_000, 500_000, 400_000), price)).toEqual({
+  expect(usageOfCall(run("r"), providerUsage(1_000_000, 500_000, 400_000), price)).toEqual({
     runId: "r",
     calls: 1,
     inputTokens: 1_000_000,
@@ -28,27 +28,27 @@ test("computes a call's cost, with a separate price for cached tokens", () => {
     cost: 0.6 * 2 + 0.4 * 0.5 + 0.5 * 8,
     lastInputTokens: 1_000_000,
   });
-  expect(usageOfCall(run("r"), told(10, 5), undefined).cost).toBe(0);
+  expect(usageOfCall(run("r"), providerUsage(10, 5), undefined).cost).toBe(0);
   // Cached tokens are capped at the input tokens if a provider reports more.
-  expect(usageOfCall(run("r"), told(10, 0, 99), price).cost).toBeCloseTo((10 * 0.5) / 1e6, 15);
+  expect(usageOfCall(run("r"), providerUsage(10, 0, 99), price).cost).toBeCloseTo((10 * 0.5) / 1e6, 15);
 });
 
 test("sums usage within a run and resets it for a new run", () => {
-  const one = usageOfCall(run("r"), told(10, 5), price);
-  const two = addUsage(addUsage(noUsage(""), one), usageOfCall(run("r"), told(20, 1), price));
-  expect(two).toMatchObject({ calls: 2, inputTokens: 30, outputTokens: 6, lastInputTokens: 20 });
-  expect(addUsage(two, usageOfCall(run("s"), told(1, 1), price))).toMatchObject({
+  const first = usageOfCall(run("r"), providerUsage(10, 5), price);
+  const sum = addUsage(addUsage(noUsage(""), first), usageOfCall(run("r"), providerUsage(20, 1), price));
+  expect(sum).toMatchObject({ calls: 2, inputTokens: 30, outputTokens: 6, lastInputTokens: 20 });
+  expect(addUsage(sum, usageOfCall(run("s"), providerUsage(1, 1), price))).toMatchObject({
     runId: "s",
     calls: 1,
     inputTokens: 1,
   });
-  expect(usageSince(two, one)).toMatchObject({ calls: 1, inputTokens: 20, outputTokens: 1, lastInputTokens: 0 });
-  expect(() => addUsage(two, { runId: "r" } as never)).toThrow(invalidField("usage"));
+  expect(usageSince(sum, first)).toMatchObject({ calls: 1, inputTokens: 20, outputTokens: 1, lastInputTokens: 0 });
+  expect(() => addUsage(sum, { runId: "r" } as never)).toThrow(invalidField("usage"));
 });
 
 test("keeps the later run's usage regardless of the order of updates", () => {
-  const earlier = usageOfCall(run("r", 1), told(10, 5), price);
-  const later = usageOfCall(run("s", 2), told(1, 1), price);
+  const earlier = usageOfCall(run("r", 1), providerUsage(10, 5), price);
+  const later = usageOfCall(run("s", 2), providerUsage(1, 1), price);
   expect(addUsage(later, earlier)).toBe(later);
   expect(addUsage(earlier, later)).toBe(later);
   // Tickets restart in a copied thread.
@@ -86,9 +86,9 @@ test("a run's budget overrides the agent's field by field", () => {
 });
 
 test("rejects a budget if the model does not report usage", () => {
-  expect(() => checkUsageReported(told(1, 1))).not.toThrow();
-  for (const silent of [told(undefined, 1), told(1, undefined)]) {
-    expect(() => checkUsageReported(silent)).toThrow(errorWith("FailedPrecondition", {}, "includeUsage"));
+  expect(() => checkUsageReported(providerUsage(1, 1))).not.toThrow();
+  for (const incomplete of [providerUsage(undefined, 1), providerUsage(1, undefined)]) {
+    expect(() => checkUsageReported(incomplete)).toThrow(errorWith("FailedPrecondition", {}, "includeUsage"));
   }
 });
 

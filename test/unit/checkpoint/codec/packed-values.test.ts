@@ -77,7 +77,7 @@ test("lengths near four gigabytes do not wrap around", () => {
 test("rejects an unknown format, a duplicate name and invalid UTF-8", () => {
   expect(codeOf(() => unpackValues(bytes(2)))).toBe("FailedPrecondition");
   expect(codeOf(() => unpackValues(bytes(0)))).toBe("DataLoss");
-  const one = packValues({ a: bytes(1) });
-  expect(codeOf(() => unpackValues(new Uint8Array([...one, ...one.subarray(1)])))).toBe("DataLoss");
+  const single = packValues({ a: bytes(1) });
+  expect(codeOf(() => unpackValues(new Uint8Array([...single, ...single.subarray(1)])))).toBe("DataLoss");
   expect(codeOf(() => unpackValues(bytes(1, 1, 0, 0, 0, 0, 0, 0, 0, 0xff)))).toBe("DataLoss");
 });

@@ -16,7 +16,7 @@ const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes.subarray(1));
 const stored = (json: string) => new Uint8Array([formatNumber, ...new TextEncoder().encode(json)]);
 const roundTrip = (value: unknown) => decodeValue(encodeValue(value));
 
-function refusalOf(run: () => unknown): AgentmaticError {
+function catchError(run: () => unknown): AgentmaticError {
   try {
     run();
   } catch (error) {
@@ -62,7 +62,7 @@ describe("the encoding", () => {
   });
 
   test("of an unknown format is rejected with both format numbers", () => {
-    const error = refusalOf(() => decodeValue(new Uint8Array([7, 123, 125])));
+    const error = catchError(() => decodeValue(new Uint8Array([7, 123, 125])));
     expect(error.code).toBe("FailedPrecondition");
     expect(error.details).toMatchObject({ format: 7, reads: 1 });
   });
@@ -86,7 +86,7 @@ describe("the encoding", () => {
     ["a malformed URL", stored('{"$am":["url","nowhere"]}')],
     ["excessive nesting", stored(`${"[".repeat(5000)}{"$am":["undefined"]}${"]".repeat(5000)}`)],
   ])("is reported as DataLoss if it contains %s", (_, bytes) => {
-    expect(refusalOf(() => decodeValue(bytes)).code).toBe("DataLoss");
+    expect(catchError(() => decodeValue(bytes)).code).toBe("DataLoss");
   });
 });
 
@@ -127,18 +127,23 @@ describe("round-trips values that JSON would lose", () => {
     const error = Object.assign(new RangeError("far", { cause: { at: new Date(3), of: new Error("root") } }), {
       code: 5n,
     });
-    const back = roundTrip(error) as RangeError & { code: bigint; cause: { at: Date; of: Error } };
-    expect(back).toBeInstanceOf(RangeError);
-    expect([back.name, back.message, back.code, back.cause.at]).toEqual(["RangeError", "far", 5n, new Date(3)]);
-    expect(back.cause.of.message).toBe("root");
-    expect(back.stack).toBe("RangeError: far");
-    expect(Object.keys(back)).toEqual(["code"]);
+    const decoded = roundTrip(error) as RangeError & { code: bigint; cause: { at: Date; of: Error } };
+    expect(decoded).toBeInstanceOf(RangeError);
+    expect([decoded.name, decoded.message, decoded.code, decoded.cause.at]).toEqual([
+      "RangeError",
+      "far",
+      5n,
+      new Date(3),
+    ]);
+    expect(decoded.cause.of.message).toBe("root");
+    expect(decoded.stack).toBe("RangeError: far");
+    expect(Object.keys(decoded)).toEqual(["code"]);
   });
 
   test("the name and fields of custom error classes", () => {
-    const back = roundTrip(new AgentmaticError("FencedOut", "stop", { details: { epoch: 3 } }));
-    expect(AgentmaticError.is(back, "FencedOut")).toBe(true);
-    expect(AgentmaticError.from(back)).toMatchObject({ code: "FencedOut", message: "stop" });
+    const decoded = roundTrip(new AgentmaticError("FencedOut", "stop", { details: { epoch: 3 } }));
+    expect(AgentmaticError.is(decoded, "FencedOut")).toBe(true);
+    expect(AgentmaticError.from(decoded)).toMatchObject({ code: "FencedOut", message: "stop" });
     expect(roundTrip(new DOMException("gone", "AbortError"))).toMatchObject({ name: "AbortError", message: "gone" });
     expect((roundTrip(new AggregateError([new Error("a")], "all")) as AggregateError).errors[0].message).toBe("a");
   });
@@ -157,11 +162,11 @@ describe("round-trips values that JSON would lose", () => {
     for (const json of ['{"__proto__":{"polluted":1}}', '{"__proto__":{"polluted":1},"d":0}']) {
       const value = JSON.parse(json);
       if ("d" in value) value.d = new Date(1);
-      const back = roundTrip({ plain: value, tagged: Object.assign(JSON.parse(json), { $am: 1 }) }) as Record<
+      const decoded = roundTrip({ plain: value, tagged: Object.assign(JSON.parse(json), { $am: 1 }) }) as Record<
         string,
         object
       >;
-      for (const object of Object.values(back)) {
+      for (const object of Object.values(decoded)) {
         expect(Object.getPrototypeOf(object)).toBe(Object.prototype);
         expect(Object.hasOwn(object, "__proto__")).toBe(true);
         expect("polluted" in object).toBe(false);
@@ -226,7 +231,7 @@ describe("rejects unserializable values with their path", () => {
     ],
     ["long regular expression", at(new RegExp("a".repeat(5000))), "messages[3].createdAt", /4096/],
   ])("%s", (_, value, path, problem) => {
-    const error = refusalOf(() => encodeValue(value));
+    const error = catchError(() => encodeValue(value));
     expect(error.code).toBe("StateNotSerializable");
     expect(error.details).toEqual({ path });
     expect(error.message.startsWith(`${path}: `)).toBe(true);
@@ -248,39 +253,41 @@ describe("rejects unserializable values with their path", () => {
     };
     const failing = Object.defineProperty(new Error("e"), "name", { get: () => ++ran });
     for (const value of [getter, setter])
-      expect(refusalOf(() => encodeValue({ x: value })).details).toEqual({ path: "x.a" });
-    expect(refusalOf(() => encodeValue(failing)).details).toEqual({ path: "name" });
+      expect(catchError(() => encodeValue({ x: value })).details).toEqual({ path: "x.a" });
+    expect(catchError(() => encodeValue(failing)).details).toEqual({ path: "name" });
     expect(ran).toBe(0);
   });
 
   test("starting at the root path that the caller gives", () => {
-    expect(refusalOf(() => encodeValue([() => 1], "state.tools")).details).toEqual({ path: "state.tools[0]" });
-    expect(refusalOf(() => encodeValue(() => 1)).message).toMatch(/^value: /);
+    expect(catchError(() => encodeValue([() => 1], "state.tools")).details).toEqual({ path: "state.tools[0]" });
+    expect(catchError(() => encodeValue(() => 1)).message).toMatch(/^value: /);
   });
 
   test("nesting beyond the depth limit", () => {
     expect(roundTrip(nested(maxValueDepth - 1))).toEqual(nested(maxValueDepth - 1));
     const sets = (depth: number): unknown => (depth === 0 ? undefined : new Set([sets(depth - 1)]));
     expect(roundTrip(sets(maxValueDepth))).toEqual(sets(maxValueDepth));
-    const error = refusalOf(() => encodeValue(nested(maxValueDepth)));
+    const error = catchError(() => encodeValue(nested(maxValueDepth)));
     expect(error.message).toEqual(mentioning(maxValueDepth));
     expect(error.message.length).toBeLessThan(400);
   });
 
   test("values beyond the default or configured size limit", () => {
     expect(encodeValue("x".repeat(97), "", { maxBytes: 100 }).length).toBe(100);
-    expect(refusalOf(() => encodeValue("x".repeat(98), "a", { maxBytes: 100 })).message).toMatch(/^a: .*100/);
+    expect(catchError(() => encodeValue("x".repeat(98), "a", { maxBytes: 100 })).message).toMatch(/^a: .*100/);
     // Multi-byte characters exceed the limit only after UTF-8 encoding.
-    expect(refusalOf(() => encodeValue("é".repeat(60), "a", { maxBytes: 100 })).code).toBe("StateNotSerializable");
-    expect(refusalOf(() => encodeValue(["x".repeat(maxEncodedValueBytes)])).code).toBe("StateNotSerializable");
-    expect(refusalOf(() => encodeValue(new Uint8Array(maxEncodedValueBytes))).code).toBe("StateNotSerializable");
-    expect(refusalOf(() => encodeValue(new Array(maxEncodedValueBytes + 1).fill(0))).code).toBe("StateNotSerializable");
+    expect(catchError(() => encodeValue("é".repeat(60), "a", { maxBytes: 100 })).code).toBe("StateNotSerializable");
+    expect(catchError(() => encodeValue(["x".repeat(maxEncodedValueBytes)])).code).toBe("StateNotSerializable");
+    expect(catchError(() => encodeValue(new Uint8Array(maxEncodedValueBytes))).code).toBe("StateNotSerializable");
+    expect(catchError(() => encodeValue(new Array(maxEncodedValueBytes + 1).fill(0))).code).toBe(
+      "StateNotSerializable",
+    );
   });
 
   test("shared references that expand exponentially", () => {
     let value: unknown = "x";
     for (let level = 0; level < 60; level++) value = [value, value];
-    expect(refusalOf(() => encodeValue(value, "", { maxBytes: 100_000 })).message).toEqual(mentioning(100_000));
+    expect(catchError(() => encodeValue(value, "", { maxBytes: 100_000 })).message).toEqual(mentioning(100_000));
   });
 });
 
@@ -323,13 +330,13 @@ describe("properties", () => {
     fc.assert(
       fc.property(any, (value) => {
         const bytes = encodeValue(value);
-        const back = decodeValue(bytes);
-        expect(encodeValue(back)).toEqual(bytes);
-        if (isDeepStrictEqual(back, value)) return;
+        const decoded = decodeValue(bytes);
+        expect(encodeValue(decoded)).toEqual(bytes);
+        if (isDeepStrictEqual(decoded, value)) return;
         // In Bun 1.4.5, isDeepStrictEqual fails on maps with several equal keys, and toStrictEqual on a "constructor"
         // key.
-        if ("Bun" in globalThis) expect(back).toEqual(value);
-        else expect(back).toStrictEqual(value);
+        if ("Bun" in globalThis) expect(decoded).toEqual(value);
+        else expect(decoded).toStrictEqual(value);
       }),
       { numRuns: 2000 },
     );
@@ -367,9 +374,9 @@ describe("properties", () => {
     fc.assert(
       fc.property(damage, ([value, at, byte, cut]) => {
         const bytes = encodeValue(value);
-        const place = 1 + (at % Math.max(1, bytes.length - 1));
-        const broken = cut ? bytes.slice(0, place) : bytes.slice();
-        if (!cut && place < broken.length) broken[place] = byte;
+        const offset = 1 + (at % Math.max(1, bytes.length - 1));
+        const broken = cut ? bytes.slice(0, offset) : bytes.slice();
+        if (!cut && offset < broken.length) broken[offset] = byte;
         try {
           decodeValue(broken);
           return true;

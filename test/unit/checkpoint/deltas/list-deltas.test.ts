@@ -7,31 +7,35 @@ type Item = { readonly at: number };
 describe("a splice between two lists", () => {
   it("turns the old list into the new one and includes rewritten items", () =>
     replayable((random) => {
-      const below = (bound: number) => Math.floor(random() * bound);
-      let made = 0;
+      const randomInt = (bound: number) => Math.floor(random() * bound);
+      let splices = 0;
       for (let round = 0; round < 2_000; round++) {
-        const before: Item[] = Array.from({ length: below(60) }, (_, at) => ({ at }));
+        const before: Item[] = Array.from({ length: randomInt(60) }, (_, at) => ({ at }));
         const after = before.slice();
-        after.splice(below(after.length + 1), below(4), ...Array.from({ length: below(4) }, (_, at) => ({ at: -at })));
+        after.splice(
+          randomInt(after.length + 1),
+          randomInt(4),
+          ...Array.from({ length: randomInt(4) }, (_, at) => ({ at: -at })),
+        );
         const written = new Set<Item>(after.filter(({ at }) => at <= 0 && random() < 0.5));
-        for (let count = random() < 0.3 ? 12 : below(3); count > 0 && after.length > 0; count--)
-          written.add(after[below(after.length)]!);
+        for (let count = random() < 0.3 ? 12 : randomInt(3); count > 0 && after.length > 0; count--)
+          written.add(after[randomInt(after.length)]!);
         const splice = spliceBetween(before, after, written);
         if (!splice) continue;
-        made++;
+        splices++;
         const list: unknown[] = before.slice();
         applySplice(list, splice);
         expect(list.length).toBe(after.length);
         expect(list.every((item, at) => item === after[at])).toBe(true);
         const [start, , added] = splice;
-        const kept = after.filter((_, at) => at < start || at >= start + added.length);
-        expect(kept.some((item) => written.has(item))).toBe(false);
+        const unchanged = after.filter((_, at) => at < start || at >= start + added.length);
+        expect(unchanged.some((item) => written.has(item))).toBe(false);
         // The splice is minimal: it starts with an unchanged item only if that item was rewritten.
         if (added.length > 0 && start < before.length && before[start] === added[0]) {
           expect(written.has(added[0] as Item)).toBe(true);
         }
       }
-      expect(made).toBeGreaterThan(500);
+      expect(splices).toBeGreaterThan(500);
     }));
 
   it("compares items with Object.is", () => {

@@ -6,23 +6,23 @@ import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 const executions = new Map<string, number>();
 
-function ran<T>(taskId: string, update: T): T {
+function recordExecution<T>(taskId: string, update: T): T {
   executions.set(taskId, (executions.get(taskId) ?? 0) + 1);
   return update;
 }
 
 const graph = new StateGraph({ log: list(), items: Annotation<string[]>(), total: Annotation<number>() })
-  .addNode("split", (_s, ctx) => ran(ctx.taskId, { items: ["x", "y", "z"], log: ["split"] }))
-  .addNode("left", async (_s, ctx) => ran(ctx.taskId, { log: ["left"] }))
+  .addNode("split", (_s, ctx) => recordExecution(ctx.taskId, { items: ["x", "y", "z"], log: ["split"] }))
+  .addNode("left", async (_s, ctx) => recordExecution(ctx.taskId, { log: ["left"] }))
   .addNode("right", async (_s, ctx) => {
     await Promise.resolve();
-    return ran(ctx.taskId, { log: ["right"] });
+    return recordExecution(ctx.taskId, { log: ["right"] });
   })
   .addNode<string>("work", async (item, ctx) => {
     for (let i = 0; i < item.charCodeAt(0) - 119; i++) await new Promise((resolve) => setTimeout(resolve, 1));
-    return ran(ctx.taskId, { log: [item] });
+    return recordExecution(ctx.taskId, { log: [item] });
   })
-  .addNode("join", (s, ctx) => ran(ctx.taskId, { total: s.log.length }))
+  .addNode("join", (s, ctx) => recordExecution(ctx.taskId, { total: s.log.length }))
   .addEdge(START, "split")
   .addEdge("split", "left")
   .addEdge("split", "right")
@@ -31,7 +31,7 @@ const graph = new StateGraph({ log: list(), items: Annotation<string[]>(), total
   .compile({ name: "crash" });
 
 test("produces the same state and checkpoints after a crash at any write, without rerunning stored tasks", async () => {
-  const most: number[] = [];
+  const maxExecutions: number[] = [];
   const report = await checkCrashes({
     graph,
     input: { log: ["in"] },
@@ -39,7 +39,7 @@ test("produces the same state and checkpoints after a crash at any write, withou
     effects: () => {
       // Only tasks of the superstep that crashed may have run twice.
       const twice = [...executions].filter(([, count]) => count > 1);
-      most.push(Math.max(...executions.values()));
+      maxExecutions.push(Math.max(...executions.values()));
       return {
         tasks: [...executions.keys()].sort(),
         supersteps: new Set(twice.map(([id]) => id.split("|")[0])).size <= 1,
@@ -49,7 +49,7 @@ test("produces the same state and checkpoints after a crash at any write, withou
   expect(report.values).toMatchObject({ log: ["in", "split", "left", "right", "x", "y", "z"], total: 4 });
   expect(report).toMatchObject({ status: "succeeded", checkpoints: 4, tasks: 7 });
   expect(report.cuts).toBeGreaterThanOrEqual(8);
-  expect(Math.max(...most)).toBe(2);
+  expect(Math.max(...maxExecutions)).toBe(2);
 });
 
 test.each([

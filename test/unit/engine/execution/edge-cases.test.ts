@@ -9,7 +9,7 @@ import { until } from "../../../support/wait.ts";
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
 /** Wraps a saver and replaces one method. */
-function changed<K extends keyof Saver>(saver: MemorySaver, key: K, method: Saver[K]): Saver {
+function withMethod<K extends keyof Saver>(saver: MemorySaver, key: K, method: Saver[K]): Saver {
   return new Proxy<Saver>(saver, {
     get(target, name) {
       if (name === key) return method;
@@ -34,12 +34,12 @@ test("fails the run without retrying if a superstep has too many tasks", async (
 });
 
 test("does not rerun a finished task whose writes are in flight when a sibling fails", async () => {
-  let tries = 0;
+  let attempts = 0;
   const memory = new MemorySaver();
-  const under = Promise.withResolvers<void>();
-  const saver = changed(memory, "putWrites", async (batch) => {
-    under.resolve();
-    if (tries++ === 0) throw new AgentmaticError("Unavailable", "once");
+  const writeStarted = Promise.withResolvers<void>();
+  const saver = withMethod(memory, "putWrites", async (batch) => {
+    writeStarted.resolve();
+    if (attempts++ === 0) throw new AgentmaticError("Unavailable", "once");
     return await memory.putWrites(batch);
   });
   let quick = 0;
@@ -50,7 +50,7 @@ test("does not rerun a finished task whose writes are in flight when a sibling f
       return { log: ["quick"] };
     })
     .addNode("slow", async () => {
-      await under.promise;
+      await writeStarted.promise;
       await Promise.resolve();
       if (fails) throw new Error("no");
       return { log: ["slow"] };
@@ -65,7 +65,7 @@ test("does not rerun a finished task whose writes are in flight when a sibling f
 });
 
 /** Builds a graph whose conditional edge at `from` interrupts to get its target. */
-function asksWhere(from: string) {
+function graphWithInterruptingEdge(from: string) {
   const graph = new StateGraph({ log: list() })
     .addNode("a", () => ({ log: ["a"] }))
     .addNode("b", () => ({ log: ["b"] }));
@@ -74,44 +74,46 @@ function asksWhere(from: string) {
 }
 
 test("rejects an interrupt in the root graph's START edge and stores nothing", async () => {
-  const graph = asksWhere(START).compile({ name: "lost", checkpointer: new MemorySaver() });
-  const refused = {
+  const graph = graphWithInterruptingEdge(START).compile({ name: "lost", checkpointer: new MemorySaver() });
+  const unsupported = {
     code: "Unsupported",
     details: { node: START },
     message: mentioning('"lost"', "interrupt"),
   };
-  await expect(graph.invoke({ log: ["in"] }, { threadId: "t" })).rejects.toMatchObject(refused);
-  await expect(graph.updateState({ threadId: "t" }, { log: ["in"] }, START)).rejects.toMatchObject(refused);
-  await expect(asksWhere(START).compile({ name: "lost" }).invoke({})).rejects.toMatchObject(refused);
+  await expect(graph.invoke({ log: ["in"] }, { threadId: "t" })).rejects.toMatchObject(unsupported);
+  await expect(graph.updateState({ threadId: "t" }, { log: ["in"] }, START)).rejects.toMatchObject(unsupported);
+  await expect(graphWithInterruptingEdge(START).compile({ name: "lost" }).invoke({})).rejects.toMatchObject(
+    unsupported,
+  );
   expect(await graph.getState({ threadId: "t" })).toBeUndefined();
 });
 
 test("rejects updateState as a node whose conditional edge interrupts, and keeps the pending interrupt", async () => {
-  const graph = asksWhere("a").compile({ name: "lost", checkpointer: new MemorySaver() });
+  const graph = graphWithInterruptingEdge("a").compile({ name: "lost", checkpointer: new MemorySaver() });
   const thread = { threadId: "t" };
   await graph.invoke({}, thread);
-  const refused = {
+  const unsupported = {
     code: "Unsupported",
     details: { node: "a" },
     message: mentioning('"lost"', "asNode"),
   };
-  await expect(graph.updateState(thread, { log: ["edit"] }, "a")).rejects.toMatchObject(refused);
+  await expect(graph.updateState(thread, { log: ["edit"] }, "a")).rejects.toMatchObject(unsupported);
   expect((await graph.invoke(new Command({ resume: "b" }), thread)).log).toEqual(["a", "b"]);
 });
 
 test("allows an interrupt in a subgraph's START edge, separately for each call", async () => {
-  const inner = asksWhere(START).compile({ name: "inner" });
+  const inner = graphWithInterruptingEdge(START).compile({ name: "inner" });
   const graph = new StateGraph({ log: list() })
     .addNode("calls", async (_s, ctx) => {
-      const [one, two] = await Promise.all([inner.invoke({ log: ["1"] }, ctx), inner.invoke({ log: ["2"] }, ctx)]);
-      return { log: [...one.log, ...two.log] };
+      const [first, second] = await Promise.all([inner.invoke({ log: ["1"] }, ctx), inner.invoke({ log: ["2"] }, ctx)]);
+      return { log: [...first.log, ...second.log] };
     })
     .addEdge(START, "calls")
     .compile({ checkpointer: new MemorySaver() });
   const thread = { threadId: "t" };
-  const { __interrupt__: asked = [] } = (await graph.invoke({}, thread)) as { __interrupt__?: { id: string }[] };
-  expect(asked).toHaveLength(2);
-  const resume = { [asked[0]!.id]: "a", [asked[1]!.id]: "b" };
+  const { __interrupt__: pending = [] } = (await graph.invoke({}, thread)) as { __interrupt__?: { id: string }[] };
+  expect(pending).toHaveLength(2);
+  const resume = { [pending[0]!.id]: "a", [pending[1]!.id]: "b" };
   expect((await graph.invoke(new Command({ resume }), thread)).log).toEqual(["1", "a", "2", "b"]);
 });
 
@@ -133,11 +135,11 @@ test("cancels a run whose conditional START edge hangs", async () => {
 
 test("cancels a run that is blocked by stream backpressure", async () => {
   const abort = new AbortController();
-  const spoken = Promise.withResolvers<void>();
+  const emitted = Promise.withResolvers<void>();
   const graph = new StateGraph({ log: list() })
     .addNode("talk", (_s, ctx) => {
       for (let i = 0; i < 1_100; i++) ctx.stream(i);
-      spoken.resolve();
+      emitted.resolve();
       return { log: ["talk"] };
     })
     .addNode("next", () => ({ log: ["next"] }))
@@ -145,7 +147,7 @@ test("cancels a run that is blocked by stream backpressure", async () => {
     .addEdge("talk", "next")
     .compile({ checkpointer: new MemorySaver() });
   const handle = await graph.start({}, { threadId: "t", signal: abort.signal }, ["custom"]);
-  await spoken.promise;
+  await emitted.promise;
   await until(async () => (await graph.getState({ threadId: "t" }))?.next[0] === "next", {
     what: "the first superstep to be committed",
   });
@@ -208,7 +210,7 @@ test("fails the run and names the channel if a reducer throws, even a retryable 
   expect((await saver.getRun("r"))?.state.status).toBe("failed");
 });
 
-function asking() {
+function interruptingGraph() {
   return new StateGraph({ log: list() })
     .addNode("ask", (_s, ctx) => ({ log: [ctx.interrupt<string>("well?")] }))
     .addEdge(START, "ask")
@@ -216,11 +218,11 @@ function asking() {
 }
 
 test("resumes a fork of an interrupted checkpoint with a different value", async () => {
-  const graph = asking();
+  const graph = interruptingGraph();
   await graph.invoke({}, { threadId: "t" });
-  const asked = await graph.getState({ threadId: "t" });
+  const pending = await graph.getState({ threadId: "t" });
   expect((await graph.invoke(new Command({ resume: "yes" }), { threadId: "t" })).log).toEqual(["yes"]);
-  const fork = { threadId: "t", checkpointId: asked!.checkpointId };
+  const fork = { threadId: "t", checkpointId: pending!.checkpointId };
   expect((await graph.invoke(new Command({ resume: "no" }), fork)).log).toEqual(["no"]);
 });
 
@@ -246,7 +248,7 @@ test("reruns every task of a fork's first superstep", async () => {
 });
 
 test("applies an update that is sent with a resume value", async () => {
-  const graph = asking();
+  const graph = interruptingGraph();
   await graph.invoke({}, { threadId: "t" });
   const answer = new Command({ resume: "yes", update: { log: ["noted"] } });
   expect((await graph.invoke(answer, { threadId: "t" })).log).toEqual(["noted", "yes"]);
@@ -285,7 +287,7 @@ test("rejects input that is not a plain object before admitting the run", async 
 test("shares a lease renewal among the tasks of a superstep after a process pause", async () => {
   let renewals = 0;
   const memory = new MemorySaver();
-  const saver = changed(memory, "renew", async (batch) => {
+  const saver = withMethod(memory, "renew", async (batch) => {
     renewals++;
     await new Promise((resolve) => setTimeout(resolve, 5));
     return await memory.renew(batch);
@@ -373,7 +375,7 @@ test.each(["sync", "async"] as const)("lets a node catch a subgraph's serializat
         const result = inner.invoke({ value }, context);
         log.push(
           await result.then(
-            ({ value: kept }) => String(kept),
+            ({ value: output }) => String(output),
             (thrown: AgentmaticError) => thrown.code,
           ),
         );

@@ -2,19 +2,19 @@ import { expect, test } from "vitest";
 import { Annotation, END, type Ports, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
 
 // Sets up a graph that loops `steps` times and advances a fake clock by `stepMs` per step.
-function rounds(steps: number, stepMs: number) {
-  const seen = { clockReads: 0, yields: 0 };
+function setUpLoop(steps: number, stepMs: number) {
+  const counts = { clockReads: 0, yields: 0 };
   let nowMs = 0;
   const clock = {
     ...systemPorts.clock,
     monotonicMs() {
-      seen.clockReads++;
+      counts.clockReads++;
       return nowMs;
     },
   };
   const timers: Ports["timers"] = {
     after(delayMs, run) {
-      seen.yields++;
+      counts.yields++;
       return systemPorts.timers.after(delayMs, run);
     },
   };
@@ -26,29 +26,29 @@ function rounds(steps: number, stepMs: number) {
     .addEdge(START, "step")
     .addConditionalEdges("step", ({ count }) => (count < steps ? "step" : END))
     .compile({ ports: { ...systemPorts, clock, timers } });
-  return { seen, run: () => graph.invoke({ count: 0 }, { maxSteps: steps }) };
+  return { seen: counts, run: () => graph.invoke({ count: 0 }, { maxSteps: steps }) };
 }
 
 test("a long run yields to the event loop periodically", async () => {
-  const { seen, run } = rounds(320, 1);
+  const { seen: counts, run } = setUpLoop(320, 1);
   let others = 0;
   const other = setInterval(() => others++, 0);
   await run();
   clearInterval(other);
   // The run takes 320 ms and yields at most once per 20 ms.
-  expect(seen.yields).toBeGreaterThan(1);
-  expect(seen.yields).toBeLessThanOrEqual(320 / 20);
+  expect(counts.yields).toBeGreaterThan(1);
+  expect(counts.yields).toBeLessThanOrEqual(320 / 20);
   expect(others).toBeGreaterThan(0);
 });
 
 test("a run of fast steps does not yield", async () => {
-  const { seen, run } = rounds(320, 0.05);
+  const { seen: counts, run } = setUpLoop(320, 0.05);
   await run();
-  expect(seen.yields).toBe(0);
+  expect(counts.yields).toBe(0);
 });
 
 test("a short run does not read the clock", async () => {
-  const { seen, run } = rounds(20, 1);
+  const { seen: counts, run } = setUpLoop(20, 1);
   await run();
-  expect(seen.clockReads).toBe(0);
+  expect(counts.clockReads).toBe(0);
 });

@@ -25,7 +25,7 @@ const plan: Plan = new StateGraph({ go: Annotation<boolean>() })
   .addEdge(START, "c")
   .plan({ name: "fan-out" });
 
-async function execute(lease: HeldLease, stop: CancellationScope = new CancellationScope()) {
+async function execute(lease: HeldLease, scope: CancellationScope = new CancellationScope()) {
   started.length = 0;
   const saver = new MemorySaver();
   const graph = { name: plan.name, version: plan.version };
@@ -33,8 +33,8 @@ async function execute(lease: HeldLease, stop: CancellationScope = new Cancellat
   const spec = makeSpec(fields, systemPorts);
   await saver.admit({ spec, coordinator: null, whenBusy: "reject" });
   const claim = await saver.claim({ runId: spec.runId, threadId: "t", attempt: 1, owner: "w", nonce: "n".repeat(22) });
-  const quiet = { wants: () => false, emit: () => {}, cancellation: stop, draining: () => false };
-  return executeRun({ plan, saver, documents: saver, claim, lease, ports: systemPorts, ...quiet });
+  const hooks = { wants: () => false, emit: () => {}, cancellation: scope, draining: () => false };
+  return executeRun({ plan, saver, documents: saver, claim, lease, ports: systemPorts, ...hooks });
 }
 
 test("P5: starts no more tasks if the lease is lost in the middle of a superstep", async () => {
@@ -49,9 +49,9 @@ test("P5: starts no more tasks if the lease is lost in the middle of a superstep
 });
 
 test("P5: starts no task once the lease is known to be lost", async () => {
-  const stop = new CancellationScope();
+  const scope = new CancellationScope();
   const lost = new AgentmaticError("FencedOut", "another owner");
-  const end = await execute({ check: async () => stop.stop(lost), lost, release: () => {} }, stop);
+  const end = await execute({ check: async () => scope.stop(lost), lost, release: () => {} }, scope);
   expect(started).toEqual([]);
   expect(end).toMatchObject({ status: "queued", error: { code: "FencedOut" } });
 });

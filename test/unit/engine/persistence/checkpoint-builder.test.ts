@@ -8,15 +8,15 @@ interface Item {
   text: string;
 }
 
-const long = "x".repeat(40);
+const padding = "x".repeat(40);
 
 type Change = (list: Item[], random: () => number) => Item[];
 
 /** Ways to change a list. The stored state must reflect both copies and in-place mutations. */
 const changes: Record<string, Change> = {
-  append: (list, random) => [...list, { id: Math.floor(random() * 1e9), text: long }],
+  append: (list, random) => [...list, { id: Math.floor(random() * 1e9), text: padding }],
   push: (list, random) => {
-    list.push({ id: Math.floor(random() * 1e9), text: long });
+    list.push({ id: Math.floor(random() * 1e9), text: padding });
     return list;
   },
   drop: (list, random) => list.filter((_item, index) => index !== Math.floor(random() * list.length)),
@@ -30,21 +30,21 @@ const changes: Record<string, Change> = {
 };
 const names = Object.keys(changes);
 
-interface Said {
+interface TestMessage {
   id: string;
   text: string;
 }
 
 /** Returns a random messages update. Most append, and a few also mutate the list that the node received. */
-function say(given: readonly Said[], n: number, random: () => number): MessagesOf<Said> {
-  const one = { id: `new-${n}`, text: long };
+function randomMessagesUpdate(given: readonly TestMessage[], n: number, random: () => number): MessagesOf<TestMessage> {
+  const added = { id: `new-${n}`, text: padding };
   const old = given[Math.floor(random() * given.length)]!;
-  const way = random();
-  if (way < 0.05) (given as Said[]).push({ id: `pushed-${n}`, text: "in place" });
-  if (way < 0.7) return one;
-  if (way < 0.8) return [one, { ...one, id: `more-${n}` }];
-  if (way < 0.9) return { ...old, text: `${n}` };
-  return way < 0.95 ? [removeMessage(old.id), one] : Object.assign(old, { text: `in place ${n}` });
+  const roll = random();
+  if (roll < 0.05) (given as TestMessage[]).push({ id: `pushed-${n}`, text: "in place" });
+  if (roll < 0.7) return added;
+  if (roll < 0.8) return [added, { ...added, id: `more-${n}` }];
+  if (roll < 0.9) return { ...old, text: `${n}` };
+  return roll < 0.95 ? [removeMessage(old.id), added] : Object.assign(old, { text: `in place ${n}` });
 }
 
 async function compareWithStore(steps: number, random: () => number, before = 80): Promise<void> {
@@ -53,10 +53,10 @@ async function compareWithStore(steps: number, random: () => number, before = 80
     n: Annotation<number>,
     list: Annotation<Item[], { change: string }>({
       reducer: (list, { change }) => changes[change]!(list, random),
-      default: () => Array.from({ length: 80 }, (_, id) => ({ id, text: long })),
+      default: () => Array.from({ length: 80 }, (_, id) => ({ id, text: padding })),
     }),
     whole: Annotation<Item[]>,
-    messages: messagesChannel<Said>(),
+    messages: messagesChannel<TestMessage>(),
     byId: Annotation<Item[], Item | Item[]>({
       reducer: (list, update) => {
         const next = [...list];
@@ -67,31 +67,31 @@ async function compareWithStore(steps: number, random: () => number, before = 80
         }
         return next;
       },
-      default: () => Array.from({ length: 80 }, (_, id) => ({ id, text: long })),
+      default: () => Array.from({ length: 80 }, (_, id) => ({ id, text: padding })),
     }),
   })
     .addNode("change", (state) => {
       seen.push(structuredClone({ ...state, messages: state.messages.slice() }));
       const { whole, byId, n } = state;
       // The node mutates items of its state and returns them as updates.
-      const some = byId[Math.floor(random() * byId.length)]!;
-      some.text = `${n} ${random()}`;
+      const mutated = byId[Math.floor(random() * byId.length)]!;
+      mutated.text = `${n} ${random()}`;
       whole[Math.floor(random() * whole.length)]!.text = `${random()}`;
       const change = names[Math.floor(random() * names.length)]!;
-      const messages = say(state.messages, n, random);
+      const messages = randomMessagesUpdate(state.messages, n, random);
       return {
         n: n + 1,
         list: { change },
         messages,
         whole,
-        byId: random() < 0.5 ? some : [some, { id: 1_000 + n, text: long }],
+        byId: random() < 0.5 ? mutated : [mutated, { id: 1_000 + n, text: padding }],
       };
     })
     .addEdge(START, "change")
     .addConditionalEdges("change", ({ n }) => (n < steps ? "change" : END), ["change", END])
     .compile({ checkpointer: new MemorySaver(), maxSteps: steps + 5 });
-  const whole = Array.from({ length: 80 }, (_, id) => ({ id, text: long }));
-  const messages = Array.from({ length: before }, (_, id) => ({ id: `${id}`, text: long }));
+  const whole = Array.from({ length: 80 }, (_, id) => ({ id, text: padding }));
+  const messages = Array.from({ length: before }, (_, id) => ({ id: `${id}`, text: padding }));
   const result = await graph.invoke({ n: 0, whole, messages }, { threadId: "t" });
   const stored: unknown[] = [];
   for await (const { values } of graph.getStateHistory({ threadId: "t" })) stored.unshift(values);
@@ -112,18 +112,18 @@ test("lists stored as deltas match the state that nodes saw, including in-place 
 });
 
 test("each node gets its own snapshot of a long conversation", async () => {
-  const states: { messages: readonly Said[] }[] = [];
-  const graph = new StateGraph({ messages: messagesChannel<Said>() })
+  const states: { messages: readonly TestMessage[] }[] = [];
+  const graph = new StateGraph({ messages: messagesChannel<TestMessage>() })
     .addNode("say", (state) => {
       states.push(state);
       if (states.length === 3) expect(state.messages).toHaveLength(5_002);
-      if (states.length === 5) (state as { messages: readonly Said[] }).messages = [];
-      return { messages: { id: `new-${states.length}`, text: long } };
+      if (states.length === 5) (state as { messages: readonly TestMessage[] }).messages = [];
+      return { messages: { id: `new-${states.length}`, text: padding } };
     })
     .addEdge(START, "say")
     .addConditionalEdges("say", () => (states.length < 6 ? "say" : END), ["say", END])
     .compile({ checkpointer: new MemorySaver() });
-  const messages = Array.from({ length: 5_000 }, (_, id) => ({ id: `${id}`, text: long }));
+  const messages = Array.from({ length: 5_000 }, (_, id) => ({ id: `${id}`, text: padding }));
   const result = await graph.invoke({ messages }, { threadId: "t" });
   expect(states.map((state) => state.messages.length)).toEqual([5_000, 5_001, 5_002, 5_003, 0, 5_005]);
   expect(Object.getOwnPropertyDescriptor(result, "messages")?.value).toHaveLength(5_006);
@@ -133,33 +133,33 @@ test("each node gets its own snapshot of a long conversation", async () => {
 test.each([
   ["the default limit", undefined, 1_024],
   ["the saver's piecesPerRead", 16, 16],
-])("merges the deltas of 5,000 appends to stay within %s", async (_, piecesPerRead, most) => {
+])("merges the deltas of 5,000 appends to stay within %s", async (_, piecesPerRead, maxDeltas) => {
   const saver = Object.assign(new MemorySaver(), piecesPerRead === undefined ? {} : { piecesPerRead });
   const list = Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
   const graph = new StateGraph({ list })
-    .addNode("append", ({ list: { length } }) => ({ list: [`${length} ${long}`] }))
+    .addNode("append", ({ list: { length } }) => ({ list: [`${length} ${padding}`] }))
     .addEdge(START, "append")
     .addConditionalEdges("append", (state) => (state.list.length < 5_000 ? "append" : END), ["append", END])
     .compile({ checkpointer: saver, maxSteps: 6_000 });
   await graph.invoke({}, { threadId: "t" });
   const stored = await saver.get("t", "");
   expect((await graph.getState({ threadId: "t" }))?.values.list).toHaveLength(5_000);
-  expect(stored?.checkpoint.pieces.list?.length).toBeLessThanOrEqual(most);
+  expect(stored?.checkpoint.pieces.list?.length).toBeLessThanOrEqual(maxDeltas);
 });
 
 test("stores a message that a node replaced in place before an interrupt", async () => {
-  const graph = new StateGraph({ messages: messagesChannel<Said>() })
-    .addNode("add", () => ({ messages: { id: "first", text: long } }))
+  const graph = new StateGraph({ messages: messagesChannel<TestMessage>() })
+    .addNode("add", () => ({ messages: { id: "first", text: padding } }))
     .addNode("redact", ({ messages }) => {
-      (messages as Said[])[0] = { id: "0", text: "redacted" };
-      return { messages: { id: "second", text: long } };
+      (messages as TestMessage[])[0] = { id: "0", text: "redacted" };
+      return { messages: { id: "second", text: padding } };
     })
     .addNode("ask", (_, { interrupt }) => interrupt("goes on?"))
     .addEdge(START, "add")
     .addEdge("add", "redact")
     .addEdge("redact", "ask")
     .compile({ checkpointer: new MemorySaver() });
-  const messages = Array.from({ length: 5_000 }, (_, id) => ({ id: `${id}`, text: long }));
+  const messages = Array.from({ length: 5_000 }, (_, id) => ({ id: `${id}`, text: padding }));
   await graph.invoke({ messages }, { threadId: "t" });
   const state = await graph.getState({ threadId: "t" });
   expect(state?.values.messages[0]?.text).toBe("redacted");
@@ -169,13 +169,13 @@ test("supports channels named after Object.prototype members", async () => {
   const log = Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
   const names = ["constructor", "toString", "hasOwnProperty"];
   const graph = new StateGraph(Object.fromEntries(names.map((name) => [name, log])))
-    .addNode("write", () => Object.fromEntries(names.map((name) => [name, [long]])))
+    .addNode("write", () => Object.fromEntries(names.map((name) => [name, [padding]])))
     .addEdge(START, "write")
     .compile({ checkpointer: new MemorySaver() });
   const thread = { threadId: "t" };
   for (let runs = 1; runs <= 80; runs++) await graph.invoke({}, { ...thread, runId: `r${runs}` });
   const { values } = (await graph.getState(thread))!;
-  for (const name of names) expect(values[name]).toEqual(Array(80).fill(long));
+  for (const name of names) expect(values[name]).toEqual(Array(80).fill(padding));
   expect(await graph.invoke({}, { ...thread, runId: "r80" })).toEqual(values);
 });
 
@@ -210,7 +210,7 @@ test.each(["sync", "exit"] as const)(
       .addNode("keep", () => ({}))
       .addEdge(START, "keep")
       .compile({ name: "inner", checkpointer: true });
-    let given: Item[] = Array.from({ length: 80 }, (_, id) => ({ id, text: long }));
+    let given: Item[] = Array.from({ length: 80 }, (_, id) => ({ id, text: padding }));
     const graph = new StateGraph({ n: Annotation<number>(), last: Annotation<string>() })
       .addNode("call", async ({ n }, context) => {
         if (given.length === 1) given[0]!.text = `changed at ${n}`;

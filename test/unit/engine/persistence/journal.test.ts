@@ -13,11 +13,11 @@ const entry = { ns: "", build: () => ({ writes: [] }) };
 /**
  * Creates a store that responds on the next event-loop turn and returns `Conflict` unless a commit extends its head.
  */
-function laterStore(refuses: (seq: number) => boolean = () => false) {
+function createAsyncStore(rejects: (seq: number) => boolean = () => false) {
   let head: string | null = null;
   const committed: number[] = [];
-  const judge = ({ expectedHead, commitId, seq }: Commit): WriteResult => {
-    if (refuses(seq)) return { ok: false, error: new AgentmaticError("InvalidArgument", "too big") };
+  const apply = ({ expectedHead, commitId, seq }: Commit): WriteResult => {
+    if (rejects(seq)) return { ok: false, error: new AgentmaticError("InvalidArgument", "too big") };
     if (expectedHead !== head) return { ok: false, error: new AgentmaticError("Conflict", "unexpected head") };
     head = commitId;
     committed.push(seq);
@@ -25,7 +25,7 @@ function laterStore(refuses: (seq: number) => boolean = () => false) {
   };
   const commit = async (batch: readonly Commit[]) => {
     await new Promise((resolve) => setImmediate(resolve));
-    return batch.map(judge);
+    return batch.map(apply);
   };
   return { committed, saver: { kind: "later", commit } as unknown as Saver };
 }
@@ -33,20 +33,20 @@ function laterStore(refuses: (seq: number) => boolean = () => false) {
 const journalOn = (saver: Saver) => new StoreJournal({ saver, claim, ports: systemPorts });
 
 it("sends concurrent commits in sequence, each based on the previous one", async () => {
-  const { committed, saver } = laterStore();
+  const { committed, saver } = createAsyncStore();
   const journal = journalOn(saver);
-  const first = [journal.commit(entry), journal.commit(entry), journal.commit(entry)];
-  expect(await first[0]).toBe(1);
+  const commits = [journal.commit(entry), journal.commit(entry), journal.commit(entry)];
+  expect(await commits[0]).toBe(1);
   // This commit is issued while earlier ones are still queued.
-  first.push(journal.commit(entry));
-  expect(await Promise.all(first)).toEqual([1, 2, 3, 4]);
+  commits.push(journal.commit(entry));
+  expect(await Promise.all(commits)).toEqual([1, 2, 3, 4]);
   expect(await journal.finish(entry)).toBe(5);
   expect(committed).toEqual([1, 2, 3, 4, 5]);
 });
 
 it("can finish the run after the store rejects a commit", async () => {
   let isBig = true;
-  const { committed, saver } = laterStore(() => isBig);
+  const { committed, saver } = createAsyncStore(() => isBig);
   const journal = journalOn(saver);
   await expect(journal.commit(entry)).rejects.toThrow();
   isBig = false;

@@ -9,7 +9,7 @@ test("leaves no timer that keeps the process alive after the last run", async ()
       return () => void waiting.delete(run);
     },
   };
-  const pass = () => {
+  const fireImmediateTimers = () => {
     for (const [run, delayMs] of waiting) if (delayMs === 0 && waiting.delete(run)) run();
   };
   const release = Promise.withResolvers<void>();
@@ -22,13 +22,13 @@ test("leaves no timer that keeps the process alive after the last run", async ()
     .compile({ checkpointer: new MemorySaver(), ports: { ...systemPorts, timers } });
   const slow = graph.invoke({ n: 1 }, { threadId: "slow" });
   await graph.invoke({ n: 0 }, { threadId: "fast" });
-  pass();
+  fireImmediateTimers();
   expect(waiting.size).toBe(1);
   release.resolve();
   await slow;
-  pass();
+  fireImmediateTimers();
   expect(waiting.size).toBe(0);
   await graph.invoke({ n: 0 }, { threadId: "again" });
-  pass();
+  fireImmediateTimers();
   expect(waiting.size).toBe(0);
 });

@@ -14,20 +14,20 @@ const calls = ["admit", "claim", "renew", "commit", "putWrites", "get", "getRun"
 type Call = (typeof calls)[number];
 
 const state = { log: Annotation<string[]>({ reducer: (log, more) => [...log, ...more], default: () => [] }) };
-const at = { threadId: "t" };
+const thread = { threadId: "t" };
 const durabilities = ["sync", "async", "exit"] as const;
 
-function stage(region = "") {
+function setUp(region = "") {
   const ports = virtualPorts();
   const store = new MemorySaver({ region });
   let outage = { untilMs: 0, only: calls as readonly Call[], code: "Unavailable" as ErrorCode };
   const failing = calls.map((call) => [
     call,
-    async (...given: never[]) => {
+    async (...args: never[]) => {
       if (ports.clock.monotonicMs() < outage.untilMs && outage.only.includes(call)) {
         throw new AgentmaticError(outage.code, "simulated outage");
       }
-      return await (store[call] as (...given: never[]) => unknown)(...given);
+      return await (store[call] as (...args: never[]) => unknown)(...args);
     },
   ]);
   const ran: string[] = [];
@@ -49,16 +49,16 @@ function stage(region = "") {
   };
 }
 
-function single(node: (state: unknown, context: NodeContext) => unknown) {
+function singleNodeGraph(node: (state: unknown, context: NodeContext) => unknown) {
   return new StateGraph(state).addNode("a", node as never).addEdge(START, "a");
 }
 
 describe.each(durabilities)("with durability %s", (durability) => {
-  const config = { ...at, runId: "r", durability };
+  const config = { ...thread, runId: "r", durability };
 
   it.each([14_000, 60_000])("a node cannot catch a %i ms outage as a task failure", async (outageMs) => {
-    const { ports, options, startOutage, node, ran } = stage();
-    const graph = single(async (_, context) => {
+    const { ports, options, startOutage, node, ran } = setUp();
+    const graph = singleNodeGraph(async (_, context) => {
       if (ran.push("a") === 1) startOutage(outageMs);
       await sleep(ports.timers, 8_000);
       return await context.task("charge", node("paid")).catch(async () => {
@@ -74,9 +74,9 @@ describe.each(durabilities)("with durability %s", (durability) => {
   });
 
   it.each(["Unavailable", "PermissionDenied"] as const)("no node runs twice during 14 s of %s errors", async (code) => {
-    const { ports, options, startOutage, node, ran } = stage();
-    const inner = single(node("inner")).compile({ checkpointer: true });
-    const graph = single(() => {
+    const { ports, options, startOutage, node, ran } = setUp();
+    const inner = singleNodeGraph(node("inner")).compile({ checkpointer: true });
+    const graph = singleNodeGraph(() => {
       startOutage(14_000, calls, code);
       return node("a", 8_000)();
     })
@@ -93,13 +93,13 @@ describe.each(durabilities)("with durability %s", (durability) => {
   });
 
   const big = "x".repeat(5_000);
-  type Node = ReturnType<typeof stage>["node"];
+  type Node = ReturnType<typeof setUp>["node"];
 
   it.each([
     [
       "the last result",
       (node: Node) =>
-        single(node("a"))
+        singleNodeGraph(node("a"))
           .addNode("b", node("b", 5, big))
           .addEdge("a", "b"),
       /log/,
@@ -107,7 +107,7 @@ describe.each(durabilities)("with durability %s", (durability) => {
     [
       "an earlier result",
       (node: Node) =>
-        single(node("a", 5, big))
+        singleNodeGraph(node("a", 5, big))
           .addNode("b", node("b"))
           .addEdge("a", "b"),
       /log/,
@@ -115,14 +115,14 @@ describe.each(durabilities)("with durability %s", (durability) => {
     [
       "one of two parallel results",
       (node: Node) =>
-        single(node("a", 5, big))
+        singleNodeGraph(node("a", 5, big))
           .addNode("b", node("b", 50))
           .addEdge(START, "b"),
       /bytes/,
     ],
-    ["an error", () => single(() => Promise.reject(new Error(big))), /"a".*xxx/],
+    ["an error", () => singleNodeGraph(() => Promise.reject(new Error(big))), /"a".*xxx/],
   ])("a run fails and releases its thread if %s is too large for the store", async (_, make, message) => {
-    const { ports, store, node } = stage();
+    const { ports, store, node } = setUp();
     const graph = make(node).compile({ checkpointer: limited(store, { maxValueBytes: 1_000 }), ports });
     await expect(ports.settle(graph.invoke({}, config))).rejects.toThrow(message);
     const { status, outcome } = (await store.getRun("r"))!.state;
@@ -132,7 +132,7 @@ describe.each(durabilities)("with durability %s", (durability) => {
 });
 
 it("a rollback retries a failed read", async () => {
-  const { ports, store, options, node } = stage();
+  const { ports, store, options, node } = setUp();
   let failures = 1;
   const checkpointer = overrideMethods<Saver>(store, {
     async listRuns(query) {
@@ -141,17 +141,17 @@ it("a rollback retries a failed read", async () => {
       return await store.listRuns(query);
     },
   });
-  const graph = single(node("a", 1_000)).compile({ ...options, checkpointer });
-  const old = graph.invoke({ log: ["old"] }, at).catch((error: AgentmaticError) => error.code);
+  const graph = singleNodeGraph(node("a", 1_000)).compile({ ...options, checkpointer });
+  const old = graph.invoke({ log: ["old"] }, thread).catch((error: AgentmaticError) => error.code);
   await ports.advance(100);
-  const result = await ports.settle(graph.invoke({ log: ["new"] }, { ...at, whenBusy: "rollback" }));
+  const result = await ports.settle(graph.invoke({ log: ["new"] }, { ...thread, whenBusy: "rollback" }));
   expect([result, await old, failures]).toEqual([{ log: ["new", "a"] }, "Cancelled", -1]);
 });
 
 it("a thread copy retries a failed read", async () => {
-  const { ports, options, startOutage, node } = stage();
-  const graph = single(node("a")).compile(options);
-  await ports.settle(graph.invoke({}, { ...at, runId: "r" }));
+  const { ports, options, startOutage, node } = setUp();
+  const graph = singleNodeGraph(node("a")).compile(options);
+  await ports.settle(graph.invoke({}, { ...thread, runId: "r" }));
   startOutage(1_000, ["get"]);
   const { plan } = graph;
   const input = encodeValue({ kind: "copy", threadId: "t", checkpointId: "r.1" });
@@ -164,7 +164,7 @@ it("a thread copy retries a failed read", async () => {
 it.each([1_000, 40_000])(
   "an accepted run survives %i ms of failed reads of the thread's residency rule",
   async (outageMs) => {
-    const { ports, store, options, startOutage, node } = stage("eu");
+    const { ports, store, options, startOutage, node } = setUp("eu");
     let isNext = false;
     const checkpointer = overrideMethods<Saver>(options.checkpointer, {
       admit(admission) {
@@ -173,10 +173,10 @@ it.each([1_000, 40_000])(
         return store.admit(admission);
       },
     });
-    const graph = single(node("a")).compile({ ...options, checkpointer });
-    await ports.settle(graph.invoke({}, at));
+    const graph = singleNodeGraph(node("a")).compile({ ...options, checkpointer });
+    await ports.settle(graph.invoke({}, thread));
     isNext = true;
-    const again = () => ports.settle(graph.invoke({}, { ...at, runId: "r" }));
+    const again = () => ports.settle(graph.invoke({}, { ...thread, runId: "r" }));
     if (outageMs > 30_000) {
       await expect(again()).rejects.toMatchObject({ code: "Unavailable", details: { runId: "r" } });
       await ports.advance(outageMs);
@@ -186,30 +186,30 @@ it.each([1_000, 40_000])(
 );
 
 it("a brief store authentication error does not fail a node with a shared limit", async () => {
-  const { ports, options, startOutage, node } = stage();
+  const { ports, options, startOutage, node } = setUp();
   const graph = new StateGraph(state)
     .addNode("a", node("a"), { sharedLimit: { name: "outage", requests: { perMinute: 6_000 } } })
     .addEdge(START, "a")
     .compile(options);
   startOutage(1_000, ["getDocument"], "Unauthenticated");
-  expect(await ports.settle(graph.invoke({}, at))).toEqual({ log: ["a"] });
+  expect(await ports.settle(graph.invoke({}, thread))).toEqual({ log: ["a"] });
 });
 
 it("a persistent store permission error fails the call but leaves the run recoverable", async () => {
-  const { ports, options, startOutage, node } = stage();
+  const { ports, options, startOutage, node } = setUp();
   const graph = new StateGraph(state)
     .addNode("a", node("a"), { sharedLimit: { name: "refused", requests: { perMinute: 6_000 } } })
     .addEdge(START, "a")
     .compile(options);
   startOutage(3_600_000, ["getDocument"], "PermissionDenied");
-  const call = () => ports.settle(graph.invoke({}, { ...at, runId: "r" }), { limitMs: 60_000 });
+  const call = () => ports.settle(graph.invoke({}, { ...thread, runId: "r" }), { limitMs: 60_000 });
   await expect(call()).rejects.toMatchObject({ code: "PermissionDenied" });
   startOutage(0);
   expect(await call()).toEqual({ log: ["a"] });
 });
 
 it("an abort reason during a shared-limit wait is not mistaken for a store error", async () => {
-  const { ports, options, node } = stage();
+  const { ports, options, node } = setUp();
   const sharedLimit = { name: "aborted", requests: { perMinute: 1, burst: 1 } };
   const inner = new StateGraph(state)
     .addNode("a", node("a"), { sharedLimit })
@@ -217,18 +217,18 @@ it("an abort reason during a shared-limit wait is not mistaken for a store error
     .addEdge(START, "a")
     .addEdge("a", "b")
     .compile();
-  const graph = single(async (_, context) => {
+  const graph = singleNodeGraph(async (_, context) => {
     const abort = new AbortController();
     ports.timers.after(500, () => abort.abort(new AgentmaticError("PermissionDenied", "the CRM denied access")));
     return await inner.invoke({}, { ...context, signal: abort.signal }).catch(async () => await node("fallback")());
   }).compile(options);
-  expect(await ports.settle(graph.invoke({}, at))).toEqual({ log: ["fallback"] });
+  expect(await ports.settle(graph.invoke({}, thread))).toEqual({ log: ["fallback"] });
 });
 
 it("a queued call survives an outage without taking over the active run", async () => {
-  const { ports, options, startOutage, node, ran } = stage();
-  const graph = single(node("a", 8_000)).compile(options);
-  const both = Promise.all([graph.invoke({ log: ["1"] }, at), graph.invoke({ log: ["2"] }, at)]);
+  const { ports, options, startOutage, node, ran } = setUp();
+  const graph = singleNodeGraph(node("a", 8_000)).compile(options);
+  const both = Promise.all([graph.invoke({ log: ["1"] }, thread), graph.invoke({ log: ["2"] }, thread)]);
   await ports.advance(200);
   startOutage(20_000);
   expect((await ports.settle(both))[1]).toEqual({ log: ["1", "a", "2", "a"] });
@@ -236,46 +236,49 @@ it("a queued call survives an outage without taking over the active run", async 
 });
 
 it.each(["listRuns", "claim"] as const)("a queued call survives an outage of only %s", async (call) => {
-  const { ports, options, startOutage, node } = stage();
-  const graph = single(node("a", 1_000)).compile(options);
-  const both = Promise.all([graph.invoke({ log: ["1"] }, at), graph.invoke({ log: ["2"] }, at)]);
+  const { ports, options, startOutage, node } = setUp();
+  const graph = singleNodeGraph(node("a", 1_000)).compile(options);
+  const both = Promise.all([graph.invoke({ log: ["1"] }, thread), graph.invoke({ log: ["2"] }, thread)]);
   await ports.advance(200);
   startOutage(2_000, [call]);
   expect((await ports.settle(both))[1]).toEqual({ log: ["1", "a", "2", "a"] });
 });
 
 it("cancelling a run stops the retries of its lease renewal", async () => {
-  const { ports, options, startOutage, node } = stage();
+  const { ports, options, startOutage, node } = setUp();
   const cancel = new AbortController();
-  const graph = single(node("a", 8_000)).addNode("b", node("b")).addEdge("a", "b").compile(options);
+  const graph = singleNodeGraph(node("a", 8_000)).addNode("b", node("b")).addEdge("a", "b").compile(options);
   startOutage(60_000, ["renew"]);
   ports.timers.after(9_000, () => cancel.abort());
-  const call = graph.invoke({}, { ...at, signal: cancel.signal });
+  const call = graph.invoke({}, { ...thread, signal: cancel.signal });
   await expect(ports.settle(call)).rejects.toMatchObject({ code: "Cancelled" });
   expect(await ports.runUntilIdle({ limitMs: 2_000 })).toBe(true);
 });
 
 it("a call that gives up reports its runId, so that a retry does not create a second run", async () => {
-  const { ports, options, startOutage, node, ran } = stage();
-  const graph = single(() => {
+  const { ports, options, startOutage, node, ran } = setUp();
+  const graph = singleNodeGraph(() => {
     if (ran.length === 0) startOutage(40_000);
     return node("a")();
   }).compile(options);
-  const error = await ports.settle(graph.invoke({ log: ["in"] }, at)).catch((thrown: unknown) => thrown);
+  const error = await ports.settle(graph.invoke({ log: ["in"] }, thread)).catch((thrown: unknown) => thrown);
   expect(error).toEqual(errorWith("Unavailable", { runId: expect.any(String) }, "simulated outage"));
   await ports.advance(40_000);
   const runId = String((error as AgentmaticError).details.runId);
-  expect(await ports.settle(graph.invoke({ log: ["in"] }, { ...at, runId }))).toEqual({ log: ["in", "a"] });
+  expect(await ports.settle(graph.invoke({ log: ["in"] }, { ...thread, runId }))).toEqual({ log: ["in", "a"] });
 });
 
 it("a call reports its runId if the admission response is lost", async () => {
-  const { store, options, node } = stage();
+  const { store, options, node } = setUp();
   const admit: Saver["admit"] = async (admission) => {
     await store.admit(admission);
     throw new AgentmaticError("Unavailable", "no answer");
   };
-  const graph = single(node("a")).compile({ ...options, checkpointer: overrideMethods<Saver>(store, { admit }) });
-  const error = await graph.invoke({}, at).catch((thrown: unknown) => thrown);
+  const graph = singleNodeGraph(node("a")).compile({
+    ...options,
+    checkpointer: overrideMethods<Saver>(store, { admit }),
+  });
+  const error = await graph.invoke({}, thread).catch((thrown: unknown) => thrown);
   const [run] = await store.listRuns({ limit: 1 });
   expect(error).toMatchObject({ code: "Unavailable", details: { runId: run!.spec.runId } });
 });

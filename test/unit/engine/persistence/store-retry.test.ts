@@ -3,9 +3,9 @@ import { AgentmaticError, type ErrorCode } from "../../../../src/errors.ts";
 import { Annotation, type Commit, MemorySaver, START, StateGraph, type WriteResult } from "../../../../src/mod.ts";
 
 /** Applies the first commit but reports it as failed. */
-class HesitantSaver extends MemorySaver {
+class LostAckSaver extends MemorySaver {
   readonly #code: ErrorCode;
-  hesitations = 1;
+  failuresLeft = 1;
 
   constructor(code: ErrorCode) {
     super();
@@ -14,7 +14,7 @@ class HesitantSaver extends MemorySaver {
 
   override async commit(commits: readonly Commit[]): Promise<readonly WriteResult[]> {
     const results = await super.commit(commits);
-    if (this.hesitations-- <= 0) return results;
+    if (this.failuresLeft-- <= 0) return results;
     return results.map(() => ({ ok: false, error: new AgentmaticError(this.#code, "the store is slow today") }));
   }
 }
@@ -23,13 +23,13 @@ class HesitantSaver extends MemorySaver {
 it.each(["Unavailable", "DeadlineExceeded", "ResourceExhausted"] as const)(
   "retries a commit that returns %s without failing the run",
   async (code) => {
-    const checkpointer = new HesitantSaver(code);
+    const checkpointer = new LostAckSaver(code);
     const graph = new StateGraph({ n: Annotation<number>() })
       .addNode("add", ({ n }) => ({ n: n + 1 }))
       .addEdge(START, "add")
       .compile({ name: "slow", checkpointer });
     expect(await graph.invoke({ n: 1 }, { threadId: "t" })).toEqual({ n: 2 });
-    expect(checkpointer.hesitations).toBeLessThan(0);
+    expect(checkpointer.failuresLeft).toBeLessThan(0);
   },
 );
 

@@ -3,14 +3,14 @@ import { expect, test } from "vitest";
 import { z } from "zod";
 import { createReactAgent, type Nestable, type NodeContext, START, StateGraph, tool } from "../../../../src/mod.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
-import { callOf, scripted } from "../../agent/model-helpers.ts";
+import { scripted, toolCallPart } from "../../agent/model-helpers.ts";
 
-const slow = { name: "slow", requests: { perMinute: 6, burst: 1 } };
+const slowLimit = { name: "slow", requests: { perMinute: 6, burst: 1 } };
 const retryPolicy = { initialInterval: 5_000, jitter: false };
-const tries = { maxAttempts: 3, ...retryPolicy };
+const threeAttempts = { maxAttempts: 3, ...retryPolicy };
 
 /** Returns a function that fails on its first two calls. */
-function shaky(): () => void {
+function failTwice(): () => void {
   let calls = 0;
   return () => {
     if (++calls < 3) throw new Error("not yet");
@@ -27,15 +27,15 @@ function graphOf(options: object, run: () => void = () => undefined): Nestable {
 }
 
 function agentOf(): Nestable {
-  const options = { name: "shaky", description: "Fails twice", input: z.object({}), retryPolicy: tries };
-  const llm = scripted([[callOf("1", "shaky", {})], "done"]);
-  return createReactAgent({ name: "inner", llm, tools: [tool({ ...options, execute: shaky() })] });
+  const options = { name: "shaky", description: "Fails twice", input: z.object({}), retryPolicy: threeAttempts };
+  const llm = scripted([[toolCallPart("1", "shaky", {})], "done"]);
+  return createReactAgent({ name: "inner", llm, tools: [tool({ ...options, execute: failTwice() })] });
 }
 
 test.each<[string, (ctx: NodeContext) => Promise<unknown>]>([
-  ["a shared rate limit", (ctx) => ctx.invoke(graphOf({ sharedLimit: slow }), {})],
-  ["a node retry", (ctx) => ctx.invoke(graphOf({ retryPolicy: tries }, shaky()), {})],
-  ["a durable call retry", (ctx) => ctx.task({ name: "shaky", retryPolicy: tries }, shaky())],
+  ["a shared rate limit", (ctx) => ctx.invoke(graphOf({ sharedLimit: slowLimit }), {})],
+  ["a node retry", (ctx) => ctx.invoke(graphOf({ retryPolicy: threeAttempts }, failTwice()), {})],
+  ["a durable call retry", (ctx) => ctx.task({ name: "shaky", retryPolicy: threeAttempts }, failTwice())],
   ["a tool retry", (ctx) => ctx.invoke(agentOf(), { messages: { role: "user", content: "go" } })],
 ])("the idle timeout does not fire while waiting for %s", async (_what, wait) => {
   const ports = virtualPorts();

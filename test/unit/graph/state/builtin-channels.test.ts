@@ -8,7 +8,7 @@ import { errorWith, mentioning } from "../../../support/error-matchers.ts";
 type Update = Readonly<Record<string, unknown>>;
 
 /** Runs one node per update in sequence. Returns the state that each node saw, and the final state. */
-async function line(spec: ChannelSpec, input: Update, ...updates: Update[]) {
+async function runSequence(spec: ChannelSpec, input: Update, ...updates: Update[]) {
   const seen: Update[] = [];
   const graph = new StateGraph<ChannelSpec>(spec);
   updates.forEach((update, index) => {
@@ -23,7 +23,7 @@ async function line(spec: ChannelSpec, input: Update, ...updates: Update[]) {
 }
 
 /** Applies two updates in one superstep and returns the state that the next node sees. */
-async function both(spec: ChannelSpec, a: Update, b: Update) {
+async function runParallel(spec: ChannelSpec, a: Update, b: Update) {
   let seen: Update | undefined;
   const graph = new StateGraph<ChannelSpec>(spec)
     .addNode("a", () => a)
@@ -43,38 +43,45 @@ const log = Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () 
 
 describe("ephemeral", () => {
   test("keeps a value for one superstep", async () => {
-    const { seen, end } = await line({ x: ephemeral<number>(), log }, { x: 1 }, { x: 2 }, { log: ["a"] }, {});
+    const { seen, end } = await runSequence({ x: ephemeral<number>(), log }, { x: 1 }, { x: 2 }, { log: ["a"] }, {});
     expect(seen).toEqual([{ x: 1, log: [] }, { x: 2, log: [] }, { log: ["a"] }]);
     expect(end).toEqual({ log: ["a"] });
   });
 
   test("returns to its default if nothing was written", async () => {
-    const { seen, end } = await line({ x: ephemeral<number>({ default: () => 0 }), log }, {}, { x: 2 }, {}, {});
+    const { seen, end } = await runSequence({ x: ephemeral<number>({ default: () => 0 }), log }, {}, { x: 2 }, {}, {});
     expect(seen.map(({ x }) => x)).toEqual([0, 2, 0]);
     expect(end.x).toBe(0);
   });
 
   test("rejects concurrent writes, or keeps the last one with guard: false", async () => {
-    await expect(both({ x: ephemeral<number>() }, { x: 1 }, { x: 2 })).rejects.toMatchObject({
+    await expect(runParallel({ x: ephemeral<number>() }, { x: 1 }, { x: 2 })).rejects.toMatchObject({
       code: "InvalidGraph",
       details: { channel: "x" },
       message: mentioning('"graph"', 2, "guard"),
     });
-    expect(await both({ x: ephemeral<number>({ guard: false }) }, { x: 1 }, { x: 2 })).toEqual({ x: 2 });
+    expect(await runParallel({ x: ephemeral<number>({ guard: false }) }, { x: 1 }, { x: 2 })).toEqual({ x: 2 });
   });
 });
 
 describe("anyValue", () => {
   test("keeps the last concurrent write in path order for one superstep", async () => {
-    expect(await both({ x: anyValue<number>() }, { x: 1 }, { x: 2 })).toEqual({ x: 2 });
-    const { seen } = await line({ x: anyValue<number>(), log }, { x: 1 }, {}, { log: [] });
+    expect(await runParallel({ x: anyValue<number>() }, { x: 1 }, { x: 2 })).toEqual({ x: 2 });
+    const { seen } = await runSequence({ x: anyValue<number>(), log }, { x: 1 }, {}, { log: [] });
     expect(seen.map(({ x }) => x)).toEqual([1, undefined]);
   });
 });
 
 describe("untracked", () => {
   test("keeps its value through the run", async () => {
-    const { seen, end } = await line({ x: untracked<number>({ default: () => 7 }), log }, {}, {}, { x: 2 }, {}, {});
+    const { seen, end } = await runSequence(
+      { x: untracked<number>({ default: () => 7 }), log },
+      {},
+      {},
+      { x: 2 },
+      {},
+      {},
+    );
     expect(seen.map(({ x }) => x)).toEqual([7, 7, 2, 2]);
     expect(end.x).toBe(2);
   });
@@ -97,42 +104,48 @@ describe("untracked", () => {
   });
 
   test("rejects concurrent writes unless guard is false", async () => {
-    await expect(both({ x: untracked<number>() }, { x: 1 }, { x: 2 })).rejects.toThrow(
+    await expect(runParallel({ x: untracked<number>() }, { x: 1 }, { x: 2 })).rejects.toThrow(
       errorWith("InvalidGraph", { channel: "x" }, 2, "guard"),
     );
-    expect(await both({ x: untracked<number>({ guard: false }) }, { x: 1 }, { x: 2 })).toEqual({ x: 2 });
+    expect(await runParallel({ x: untracked<number>({ guard: false }) }, { x: 1 }, { x: 2 })).toEqual({ x: 2 });
   });
 });
 
 describe("topic", () => {
   test("collects the values and lists written in one superstep", async () => {
-    expect(await both({ x: topic<number>() }, { x: 1 }, { x: [2, 3] })).toEqual({ x: [1, 2, 3] });
-    const { seen, end } = await line({ x: topic<number>(), log }, { x: 1 }, { x: [2, 3] }, {}, { x: [] });
+    expect(await runParallel({ x: topic<number>() }, { x: 1 }, { x: [2, 3] })).toEqual({ x: [1, 2, 3] });
+    const { seen, end } = await runSequence({ x: topic<number>(), log }, { x: 1 }, { x: [2, 3] }, {}, { x: [] });
     expect(seen.map(({ x }) => x)).toEqual([[1], [2, 3], undefined]);
     expect(end).toEqual({ log: [] });
   });
 
   test("accumulates", async () => {
-    const { seen } = await line({ x: topic<number>({ accumulate: true }), log }, { x: 1 }, { x: [2, 1] }, {}, {});
+    const { seen } = await runSequence(
+      { x: topic<number>({ accumulate: true }), log },
+      { x: 1 },
+      { x: [2, 1] },
+      {},
+      {},
+    );
     expect(seen.map(({ x }) => x)).toEqual([[1], [1, 2, 1], [1, 2, 1]]);
   });
 
   test("removes duplicates with unique: true", async () => {
     const spec = { x: topic<number>({ accumulate: true, unique: true }) };
-    const { seen, end } = await line(spec, { x: [1, 1] }, { x: [2, 1] }, { x: 3 });
+    const { seen, end } = await runSequence(spec, { x: [1, 1] }, { x: [2, 1] }, { x: 3 });
     expect(seen.map(({ x }) => x)).toEqual([[1], [1, 2]]);
     expect(end.x).toEqual([1, 2, 3]);
   });
 
   test("returns to its default if nothing was written", async () => {
-    const { seen } = await line({ x: topic<number>({ default: () => [] }), log }, {}, { x: 1 }, {}, {});
+    const { seen } = await runSequence({ x: topic<number>({ default: () => [] }), log }, {}, { x: 1 }, {}, {});
     expect(seen.map(({ x }) => x)).toEqual([[], [1], []]);
   });
 });
 
 describe("barrier", () => {
   test("completes once all names are written and then resets", async () => {
-    const { seen } = await line(
+    const { seen } = await runSequence(
       { done: barrier(["b", "a"]) },
       {},
       { done: "b" },
@@ -157,14 +170,21 @@ describe("barrier", () => {
   });
 
   test("resets to its default", async () => {
-    const { seen } = await line({ done: barrier(["a"], { default: () => [] }), log }, {}, { done: "a" }, {}, {}, {});
+    const { seen } = await runSequence(
+      { done: barrier(["a"], { default: () => [] }), log },
+      {},
+      { done: "a" },
+      {},
+      {},
+      {},
+    );
     expect(seen.map(({ done }) => done)).toEqual([[], ["a"], [], []]);
   });
 
   test("accepts two names in one superstep and rejects unknown names", async () => {
     const spec = { done: barrier(["a", "b"]) };
-    expect(await both(spec, { done: "a" }, { done: "b" })).toEqual({ done: ["a", "b"] });
-    await expect(both(spec, { done: "a" }, { done: "c" })).rejects.toThrow(
+    expect(await runParallel(spec, { done: "a" }, { done: "b" })).toEqual({ done: ["a", "b"] });
+    await expect(runParallel(spec, { done: "a" }, { done: "c" })).rejects.toThrow(
       errorWith("InvalidGraph", { channel: "done" }, '"c"', "a, b"),
     );
   });
@@ -177,13 +197,13 @@ describe("Overwrite", () => {
     ["class", new Overwrite(1)],
     ["plain", { __overwrite__: 1 }],
   ])("replaces the reduced value (%s form)", async (_form, update) => {
-    const { end } = await line({ n: sum() }, { n: 5 }, { n: update }, { n: 2 });
+    const { end } = await runSequence({ n: sum() }, { n: 5 }, { n: update }, { n: 2 });
     expect(end).toEqual({ n: 3 });
   });
 
   test("is not recognized in an object with extra keys", async () => {
-    const objects = Annotation<object[], object>({ reducer: (all, one) => [...all, one], default: () => [] });
-    const { end } = await line({ all: objects }, {}, { all: { __overwrite__: 1, more: true } });
+    const objects = Annotation<object[], object>({ reducer: (all, item) => [...all, item], default: () => [] });
+    const { end } = await runSequence({ all: objects }, {}, { all: { __overwrite__: 1, more: true } });
     expect(end).toEqual({ all: [{ __overwrite__: 1, more: true }] });
   });
 });
@@ -217,7 +237,7 @@ test("a default that throws names graph and channel", async () => {
       throw new Error("no default today");
     },
   });
-  await expect(line({ n: failing }, {}, {})).rejects.toMatchObject({
+  await expect(runSequence({ n: failing }, {}, {})).rejects.toMatchObject({
     code: "InvalidGraph",
     details: { channel: "n" },
     message: mentioning('"graph"', "no default today"),

@@ -1,5 +1,4 @@
 import fc from "fast-check";
-import { invalidField, mentioning } from "../../../support/error-matchers.ts";
 import { describe, expect, test } from "vitest";
 import {
   addMessages,
@@ -13,6 +12,7 @@ import {
   type WithId,
 } from "../../../../src/graph/state/messages-channel.ts";
 import { decodeValue, encodeValue, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { invalidField, mentioning } from "../../../support/error-matchers.ts";
 
 interface Line extends WithId {
   readonly text: string;
@@ -93,7 +93,7 @@ describe("messagesReducer", () => {
 });
 
 /** A reference implementation of the reducer that shares no ID index between lists. */
-function plainly(
+function referenceReduce(
   current: readonly Line[],
   update: readonly (Line | { readonly __remove__: string })[],
 ): readonly Line[] {
@@ -101,9 +101,9 @@ function plainly(
   for (const entry of update) {
     if (isRemoval(entry)) next = next.filter(({ id }) => id !== entry.__remove__);
     else {
-      const at = entry.id === undefined ? -1 : next.findIndex(({ id }) => id === entry.id);
-      if (at < 0) next.push(entry as Line);
-      else next[at] = entry as Line;
+      const index = entry.id === undefined ? -1 : next.findIndex(({ id }) => id === entry.id);
+      if (index < 0) next.push(entry as Line);
+      else next[index] = entry as Line;
     }
   }
   return next;
@@ -123,9 +123,11 @@ test("lists that branch from a common ancestor stay independent", () => {
       for (const { from, update, remove } of steps) {
         const base = lists[from % lists.length]!;
         const known = remove !== undefined && base.some((message) => message.id === remove);
-        const all = known ? [new RemoveMessage({ id: remove }), ...update.filter((one) => one.id !== remove)] : update;
+        const all = known
+          ? [new RemoveMessage({ id: remove }), ...update.filter((entry) => entry.id !== remove)]
+          : update;
         const next = reduce(base, all as Line[]);
-        expect(next).toEqual(plainly(base, all as Line[]));
+        expect(next).toEqual(referenceReduce(base, all as Line[]));
         lists.push(next);
       }
     }),

@@ -1,10 +1,10 @@
 /** Checks the ways to define a graph's state, input, output and context. */
 import { describe, expect, test } from "vitest";
-import { errorWith } from "../../../support/error-matchers.ts";
 import { z } from "zod";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
 import { StateSchema } from "../../../../src/graph/state/state-schema.ts";
 import { MemorySaver, type Plan, START, StateGraph } from "../../../../src/mod.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 
 const n = Annotation<number>();
 const log = Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
@@ -35,9 +35,9 @@ describe("the StateGraph constructor", () => {
 
   test("accepts input, output and context in either argument", () => {
     const context = z.object({ user: z.string() });
-    const beside = planOf({ n, log }, { input: ["n"], output: { log }, context });
-    const within = planOf({ state: { n, log }, input: ["n"], output: { log }, context });
-    for (const plan of [beside, within]) {
+    const asSecondArgument = planOf({ n, log }, { input: ["n"], output: { log }, context });
+    const asFirstArgument = planOf({ state: { n, log }, input: ["n"], output: { log }, context });
+    for (const plan of [asSecondArgument, asFirstArgument]) {
       expect(plan).toMatchObject({ input: ["n"], output: ["log"] });
       expect(plan.contextSchema).toBe(context);
       expect(plan.inputSchema).toBeUndefined();

@@ -17,7 +17,10 @@ import { errorWith, invalidField, mentioning } from "../../../support/error-matc
 const Turn = z.object({ role: z.string(), content: z.string() });
 
 /** A graph of one node that returns `update`. */
-function one<I extends StateSchema<never> | ConstructorParameters<typeof StateGraph>[0]>(init: I, update: unknown) {
+function graphReturning<I extends StateSchema<never> | ConstructorParameters<typeof StateGraph>[0]>(
+  init: I,
+  update: unknown,
+) {
   return new StateGraph(init as never)
     .addNode("n", () => update as never)
     .addEdge(START, "n")
@@ -109,7 +112,7 @@ describe("graph input", () => {
   });
 
   test("is converted by its schemas", async () => {
-    const graph = one(new StateSchema({ n: z.coerce.number(), at: z.string().trim() }), {});
+    const graph = graphReturning(new StateSchema({ n: z.coerce.number(), at: z.string().trim() }), {});
     expect(await graph.invoke({ n: "5", at: " x " })).toEqual({ n: 5, at: "x" });
   });
 
@@ -131,8 +134,8 @@ describe("graph input", () => {
     "is the only place for object refinements, so a refined %s schema is rejected",
     (field) => {
       const plain = z.object({ a: z.number(), b: z.number().refine((b) => b > 0) });
-      expect(() => one({ state: plain, [field]: plain } as never, {})).not.toThrow();
-      expect(() => one({ state: plain, [field]: plain.refine(({ a, b }) => a < b) } as never, {})).toThrow(
+      expect(() => graphReturning({ state: plain, [field]: plain } as never, {})).not.toThrow();
+      expect(() => graphReturning({ state: plain, [field]: plain.refine(({ a, b }) => a < b) } as never, {})).toThrow(
         expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(`^${field}: .*refine`) }),
       );
     },
@@ -153,7 +156,7 @@ describe("a node's update", () => {
 
   test("is rejected with the graph, node and path if invalid", async () => {
     const bad = { messages: [{ role: "a", content: "b" }, {}, {}, { role: "a", content: 1 }].slice(3) };
-    await expect(one(State, bad).invoke({})).rejects.toMatchObject({
+    await expect(graphReturning(State, bad).invoke({})).rejects.toMatchObject({
       code: "NodeFailed",
       message: mentioning('"g"', "messages[0].content", "expected string"),
       details: { node: "n", channel: "messages", path: "messages[0].content" },
@@ -161,23 +164,23 @@ describe("a node's update", () => {
   });
 
   test("is converted, and checked before the state is touched", async () => {
-    const graph = one(new StateSchema({ n: z.coerce.number() }), { n: "7" });
+    const graph = graphReturning(new StateSchema({ n: z.coerce.number() }), { n: "7" });
     expect(await graph.invoke({})).toEqual({ n: 7 });
-    await expect(one(State, { n: "7" }).invoke({ n: 1 })).rejects.toThrow(
+    await expect(graphReturning(State, { n: "7" }).invoke({ n: 1 })).rejects.toThrow(
       errorWith("NodeFailed", { node: "n", path: "n" }),
     );
   });
 
   test("replaces the reduced value if it is an Overwrite", async () => {
-    const graph = one(State, { messages: new Overwrite([{ role: "r", content: "only" }]) });
+    const graph = graphReturning(State, { messages: new Overwrite([{ role: "r", content: "only" }]) });
     const { messages } = (await graph.invoke({ messages: [{ role: "a", content: "b" }] })) as never;
     expect(messages).toEqual([{ role: "r", content: "only" }]);
   });
 
   test("is validated by asynchronous schemas", async () => {
     const slow = z.string().refine(async (text) => text === "good", "is not good");
-    expect(await one(new StateSchema({ s: slow }), { s: "good" }).invoke({})).toEqual({ s: "good" });
-    await expect(one(new StateSchema({ s: slow }), { s: "bad" }).invoke({})).rejects.toThrow(
+    expect(await graphReturning(new StateSchema({ s: slow }), { s: "good" }).invoke({})).toEqual({ s: "good" });
+    await expect(graphReturning(new StateSchema({ s: slow }), { s: "bad" }).invoke({})).rejects.toThrow(
       errorWith("NodeFailed", { node: "n", path: "s" }, "is not good"),
     );
   });
@@ -196,14 +199,14 @@ describe("an object schema as state", () => {
   });
 
   test("with valibot-style entries yields a channel per entry", () => {
-    const schema = { ...fake(() => ({ value: {} })), entries: { a: z.string(), b: z.number().default(1) } };
+    const schema = { ...fakeSchema(() => ({ value: {} })), entries: { a: z.string(), b: z.number().default(1) } };
     const graph = new StateGraph(schema).addNode("n", () => ({})).addEdge(START, "n");
     expect([...graph.plan().channels.keys()]).toEqual(["a", "b"]);
     expect(graph.plan().channels.get("b")?.initial?.()).toBe(1);
   });
 
   test("with JSON Schema support yields a channel per property", async () => {
-    const schema = described({ a: { type: "string" }, n: { type: "number", default: 2 } }, (value) => {
+    const schema = fakeSchemaWithJson({ a: { type: "string" }, n: { type: "number", default: 2 } }, (value) => {
       const { a, n } = value as { a?: unknown; n?: unknown };
       const issues = [
         ...(typeof a === "string" ? [] : [{ message: "expected text", path: ["a"] }]),
@@ -211,16 +214,16 @@ describe("an object schema as state", () => {
       ];
       return issues.length > 0 ? { issues } : { value };
     });
-    const graph = one(schema, { a: "b" });
+    const graph = graphReturning(schema, { a: "b" });
     expect(await graph.invoke({})).toEqual({ a: "b", n: 2 });
     await expect(graph.invoke({ n: "x" })).rejects.toThrow(/^input\.n: expected a number$/);
-    await expect(one(schema, { a: 5 }).invoke({})).rejects.toThrow(
+    await expect(graphReturning(schema, { a: 5 }).invoke({})).rejects.toThrow(
       errorWith("NodeFailed", { node: "n", path: "a" }, "expected text"),
     );
   });
 
   test("without discoverable fields is rejected with a hint to use StateSchema", () => {
-    const make = () => new StateGraph(fake(() => ({ value: {} })));
+    const make = () => new StateGraph(fakeSchema(() => ({ value: {} })));
     expect(make).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field: "state" } }));
     expect(make).toThrow(/new StateSchema/);
     expect(() => new StateGraph(z.record(z.string(), z.number()))).toThrow(/new StateSchema/);
@@ -239,11 +242,11 @@ describe("a schema that misbehaves", () => {
     ["returns nothing", () => undefined as never, errorWith("InvalidArgument", {}, "place.x", "validate()")],
     ["returns an empty issue list", () => ({ issues: [] }), invalidField("place.x")],
   ] as const)("causes an InvalidArgument error if it %s", (_what, check, error) => {
-    expect(() => checkUpdate(fake(check), 1, "place.x")).toThrow(error);
+    expect(() => checkUpdate(fakeSchema(check), 1, "place.x")).toThrow(error);
   });
 
   test("causes an InvalidArgument error if it rejects", async () => {
-    const schema = fake(async () => {
+    const schema = fakeSchema(async () => {
       throw new Error("late");
     });
     await expect(checkUpdate(schema, 1, "x")).rejects.toThrow(errorWith("InvalidArgument", {}, "x:", "late"));
@@ -253,7 +256,7 @@ describe("a schema that misbehaves", () => {
     const issues = Array.from({ length: 13 }, (_, index) => ({ message: "no", path: [index] }));
     expect(() =>
       checkUpdate(
-        fake(() => ({ issues })),
+        fakeSchema(() => ({ issues })),
         1,
         "x",
       ),
@@ -265,7 +268,7 @@ test("validates synchronously if the schema is synchronous", async () => {
   expect(checkUpdate(z.coerce.number(), "5", "x")).toBe(5);
   expect(
     checkUpdate(
-      fake(async () => ({ value: 6 })),
+      fakeSchema(async () => ({ value: 6 })),
       "5",
       "x",
     ),
@@ -273,11 +276,13 @@ test("validates synchronously if the schema is synchronous", async () => {
   expect(await validate(z.number(), 5)).toBe(5);
 });
 
-function fake(check: (value: unknown) => StandardResult<unknown> | Promise<StandardResult<unknown>>): StandardSchema {
+function fakeSchema(
+  check: (value: unknown) => StandardResult<unknown> | Promise<StandardResult<unknown>>,
+): StandardSchema {
   return { "~standard": { version: 1, vendor: "fake", validate: check } };
 }
 
-function described(properties: object, check: (value: unknown) => StandardResult<unknown>): StandardSchema {
+function fakeSchemaWithJson(properties: object, check: (value: unknown) => StandardResult<unknown>): StandardSchema {
   const jsonSchema = { input: () => ({ type: "object", properties }) };
-  return { "~standard": { ...fake(check)["~standard"], jsonSchema } };
+  return { "~standard": { ...fakeSchema(check)["~standard"], jsonSchema } };
 }

@@ -15,14 +15,14 @@ interface Member {
 }
 
 /** Adds a process with a random clock offset. */
-function join(world: SimCluster, name: string): Member {
-  const proc = new SimProcess(world.sim, name);
-  const offMs = world.sim.between(-1e7, 1e7);
-  const clock = { monotonicMs: () => world.sim.nowMs + offMs, wallMs: () => world.sim.nowMs - offMs };
-  return { proc, limits: new LimitRegistry(), documents: world.saver(proc), ports: { ...proc.ports, clock } };
+function addProcess(cluster: SimCluster, name: string): Member {
+  const proc = new SimProcess(cluster.sim, name);
+  const offsetMs = cluster.sim.between(-1e7, 1e7);
+  const clock = { monotonicMs: () => cluster.sim.nowMs + offsetMs, wallMs: () => cluster.sim.nowMs - offsetMs };
+  return { proc, limits: new LimitRegistry(), documents: cluster.saver(proc), ports: { ...proc.ports, clock } };
 }
 
-const never = new AbortController().signal;
+const neverAborted = new AbortController().signal;
 
 const cases = [
   { perMinute: 600, burst: 60 },
@@ -36,18 +36,18 @@ test.each(cases)(
   async (rate) => {
     await replayable(async (random) => {
       const sim = new Simulator(random);
-      const world = new SimCluster(sim);
+      const cluster = new SimCluster(sim);
       // A tenth of the store's responses are delayed or lost.
-      world.faults = 0.1;
+      cluster.faults = 0.1;
       let writes = 0;
-      world.onCall = (_proc, key) => {
+      cluster.onCall = (_proc, key) => {
         if (key === "putDocument") writes++;
       };
       const timesMs: number[] = [];
       const policy = { name: "model", requests: rate, maxWaitMs: 3_600_000 };
       const call = async ({ proc, limits, documents, ports }: Member): Promise<void> => {
         while (proc.alive) {
-          await limits.take(policy, documents, ports, { signal: never });
+          await limits.take(policy, documents, ports, { signal: neverAborted });
           if (proc.alive) timesMs.push(sim.nowMs);
           await proc.turn();
           if (sim.chance(0.05)) await sim.sleep(sim.between(0, 20_000));
@@ -55,7 +55,7 @@ test.each(cases)(
       };
       const members: Member[] = [];
       const enter = () => {
-        const member = join(world, `p${members.length}`);
+        const member = addProcess(cluster, `p${members.length}`);
         members.push(member);
         for (let i = 0; i < 30; i++) void call(member);
       };
@@ -90,27 +90,31 @@ test.each(cases)(
 );
 
 /** Sets up a simulation without faults. */
-function quiet(): { sim: Simulator; world: SimCluster; acquire: (member: Member, more?: object) => Promise<number> } {
+function setUp(): {
+  sim: Simulator;
+  world: SimCluster;
+  acquire: (member: Member, overrides?: object) => Promise<number>;
+} {
   const sim = new Simulator(() => 0.5);
-  const world = new SimCluster(sim);
+  const cluster = new SimCluster(sim);
   const policy = { name: "crm", requests: { perMinute: 60, burst: 6 } };
-  const acquire = async ({ limits, documents, ports }: Member, more = {}) => {
-    await limits.take(policy, documents, ports, { signal: never, ...more });
+  const acquire = async ({ limits, documents, ports }: Member, overrides = {}) => {
+    await limits.take(policy, documents, ports, { signal: neverAborted, ...overrides });
     return sim.nowMs;
   };
-  return { sim, world, acquire };
+  return { sim, world: cluster, acquire };
 }
 
 test("does not spend a delayed reservation on top of what other processes took meanwhile", async () => {
-  const { sim, world, acquire } = quiet();
-  const [slow, other] = [join(world, "slow"), join(world, "other")];
+  const { sim, world: cluster, acquire } = setUp();
+  const [slow, other] = [addProcess(cluster, "slow"), addProcess(cluster, "other")];
   const timesMs: number[] = [];
-  const count = (asked: Promise<number>) => void asked.then((atMs) => timesMs.push(atMs));
-  world.onCall = (proc, key) => {
+  const count = (granted: Promise<number>) => void granted.then((atMs) => timesMs.push(atMs));
+  cluster.onCall = (proc, key) => {
     // The process pauses after writing its reservation, before it sees the response.
     if (proc !== slow.proc || key !== "putDocument") return;
     sim.after(1, () => proc.pause());
-    world.onCall = () => {};
+    cluster.onCall = () => {};
   };
   for (let i = 0; i < 4; i++) count(acquire(slow));
   // The other process sees that reservation, and the bucket refills before the slow one resumes.
@@ -125,16 +129,16 @@ test("does not spend a delayed reservation on top of what other processes took m
 });
 
 test("rejects a call immediately with retryAfterMs if it cannot be admitted before its deadline", async () => {
-  const { sim, world, acquire } = quiet();
-  const member = join(world, "p");
+  const { sim, world: cluster, acquire } = setUp();
+  const member = addProcess(cluster, "p");
   const nowMs = () => member.ports.clock.monotonicMs();
   let done = 0;
   for (let i = 0; i < 20; i++) void acquire(member).then(() => done++);
   await sim.run(() => done === 5, 10_000);
   const started = sim.nowMs;
-  let told: unknown;
+  let rejection: unknown;
   acquire(member, { deadlineMs: nowMs() + 5_000 }).catch((thrown: unknown) => {
-    told = thrown;
+    rejection = thrown;
   });
   const abort = new AbortController();
   let aborted: unknown;
@@ -142,11 +146,11 @@ test("rejects a call immediately with retryAfterMs if it cannot be admitted befo
     aborted = thrown;
   });
   abort.abort(new Error("enough"));
-  await sim.run(() => told !== undefined && aborted !== undefined, 10_000);
+  await sim.run(() => rejection !== undefined && aborted !== undefined, 10_000);
   expect(aborted).toEqual(new Error("enough"));
   expect(sim.nowMs - started).toBeLessThan(1_000);
-  expect(told).toMatchObject({ code: "ResourceExhausted", details: { limit: "crm" } });
-  const { retryAfterMs } = told as { retryAfterMs: number };
+  expect(rejection).toMatchObject({ code: "ResourceExhausted", details: { limit: "crm" } });
+  const { retryAfterMs } = rejection as { retryAfterMs: number };
   expect(retryAfterMs).toBeGreaterThan(10_000);
   expect(retryAfterMs).toBeLessThan(20_000);
   await sim.run(() => done === 20, 60_000);
@@ -155,15 +159,15 @@ test("rejects a call immediately with retryAfterMs if it cannot be admitted befo
 
 test("charges actual token usage to later calls, across processes", async () => {
   const sim = new Simulator(() => 0.5);
-  const world = new SimCluster(sim);
+  const cluster = new SimCluster(sim);
   const policy = { name: "gpt", tokens: { perMinute: 60_000 } };
-  const members = [join(world, "a"), join(world, "b")];
+  const members = [addProcess(cluster, "a"), addProcess(cluster, "b")];
   let used = 0;
   const work = async ({ limits, documents, ports }: Member, tokens: number) => {
     for (;;) {
-      const pass = await limits.take(policy, documents, ports, { signal: never });
+      const permit = await limits.take(policy, documents, ports, { signal: neverAborted });
       await sim.sleep(500);
-      pass.used(tokens);
+      permit.used(tokens);
       used += tokens;
     }
   };
@@ -175,9 +179,9 @@ test("charges actual token usage to later calls, across processes", async () => 
 });
 
 test("rejects conflicting and invalid limit definitions", async () => {
-  const { world } = quiet();
-  const { limits, documents, ports } = join(world, "p");
-  const acquire = (policy: object) => limits.take(policy as never, documents, ports, { signal: never });
+  const { world: cluster } = setUp();
+  const { limits, documents, ports } = addProcess(cluster, "p");
+  const acquire = (policy: object) => limits.take(policy as never, documents, ports, { signal: neverAborted });
   const first = acquire({ name: "x", requests: { perMinute: 5 } });
   await expect(acquire({ name: "x", requests: { perMinute: 6 } })).rejects.toMatchObject({
     code: "FailedPrecondition",
@@ -186,6 +190,6 @@ test("rejects conflicting and invalid limit definitions", async () => {
   await expect(acquire({ name: "y", requests: { perMinute: 0 } })).rejects.toThrow(
     invalidField("limit.requests.perMinute"),
   );
-  await world.sim.run(() => false, 100);
+  await cluster.sim.run(() => false, 100);
   await first;
 });
