@@ -1,7 +1,7 @@
 /** A drain with a store: from the boundary where a run stopped it is gone on with. */
 import { describe, expect, it } from "vitest";
 import { Annotation, MemorySaver, RunControl, START, StateGraph } from "../../../src/mod.ts";
-import { settle } from "../../unit/policy/clock.ts";
+import { settle } from "../../unit/policy/async-helpers.ts";
 import { listChannel, thread } from "./helpers.ts";
 
 describe("drain, with a store", () => {

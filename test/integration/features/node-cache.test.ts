@@ -16,7 +16,7 @@ import {
   systemPorts,
   untracked,
 } from "../../../src/mod.ts";
-import { settle, virtualPorts, watched } from "../../unit/policy/clock.ts";
+import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
 import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
 const cachePolicy = true;

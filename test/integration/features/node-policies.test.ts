@@ -17,7 +17,7 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 import { until } from "../../support/wait.ts";
-import { settle, virtualPorts, watched } from "../../unit/policy/clock.ts";
+import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
 import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
 /** Ports whose time stands still but in `advance`. */

@@ -14,7 +14,7 @@ import {
   StateGraph,
   systemPorts,
 } from "../../../src/mod.ts";
-import { settle, virtualPorts, watched } from "../../unit/policy/clock.ts";
+import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
 import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
 
 beforeAll(install);

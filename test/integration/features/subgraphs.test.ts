@@ -16,7 +16,7 @@ import {
 } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { until } from "../../support/wait.ts";
-import { settle, virtualPorts, watched } from "../../unit/policy/clock.ts";
+import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
 import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
 
 /** Appends its name, once for each name given. */

@@ -9,7 +9,7 @@ import {
   getOrCompute,
   InMemoryCache,
 } from "../../../src/policy/cache.ts";
-import { deferred, settle, VirtualClock, virtualPorts, watched } from "./clock.ts";
+import { deferred, settle, VirtualClock, virtualPorts, watched } from "./async-helpers.ts";
 
 const bytes = (text: string) => new TextEncoder().encode(text);
 const text = (value: Uint8Array | undefined) => value && new TextDecoder().decode(value);

@@ -9,7 +9,7 @@ import {
   maxServices,
 } from "../../../src/policy/circuit-breaker.ts";
 import { mentioning } from "../../support/error-matchers.ts";
-import { type Deferred, deferred, settle, virtualPorts, watched } from "./clock.ts";
+import { type Deferred, deferred, settle, virtualPorts, watched } from "./async-helpers.ts";
 
 const down = new Error("down");
 const aborted = new DOMException("stopped", "AbortError");

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { AgentmaticError, type ErrorCode, errorCodes } from "../../../src/errors.ts";
 import { checkRetry, type RetryPolicy, retryable, retryDelayMs, withRetry } from "../../../src/policy/retry.ts";
-import { settle, virtualPorts, watched } from "./clock.ts";
+import { settle, virtualPorts, watched } from "./async-helpers.ts";
 
 const neverAborted = new AbortController().signal;
 const policies = fc.record(

@@ -2,7 +2,7 @@ import fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { readTimeout, type TimeoutScope, withTimeout } from "../../../src/policy/timeout.ts";
 import { mentioning } from "../../support/error-matchers.ts";
-import { deferred, settle, virtualPorts, watched } from "./clock.ts";
+import { deferred, settle, virtualPorts, watched } from "./async-helpers.ts";
 
 const unhandled: unknown[] = [];
 const onUnhandled = (reason: unknown) => unhandled.push(reason);
