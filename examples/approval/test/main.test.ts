@@ -24,7 +24,7 @@ it("survives a kill, and escalates an unanswered approval across restarts", asyn
     { type: "approval", tool: "book_flight", input: { city: "Bergen", fare: 95 }, toolCallId: "call-3" },
     { type: "approval", tool: "escalate_booking", input: { city: "Bergen", fare: 95 }, toolCallId: "call-4" },
   ]);
-  // One for each turn of the conversation, over all four processes.
+  // The model is called once per turn, across all four processes.
   expect(modelCalls).toBe(4);
   expect(answer).toBe("Bergen is booked for 95.");
   expect(code).toBe(0);

@@ -7,7 +7,7 @@ import { runtimes } from "../../../test/support/runtimes.ts";
 const main = join(import.meta.dirname, "..", "main.ts");
 
 it.each(runtimes())(
-  "a backend on $name has its runs on Deno and Bun, and an answer on the way",
+  "a backend on $name executes and resumes runs on Deno and Bun workers",
   async ({ command }) => {
     const { cmd, args } = command([main]);
     const { code, output } = await run(cmd, args, { env: environment(), timeoutMs: 100_000 });

@@ -16,7 +16,7 @@ it("completes every step and the approval after a process is killed", async () =
   expect(code).toBe(0);
 });
 
-it("a browser page of another origin starts a run, watches it and answers", async () => {
+it("a cross-origin browser page starts, streams and resumes a run", async () => {
   await using redis = await startRedis();
   await using store = await RestProxy.start(redis.url);
   const env = { UPSTASH_REDIS_REST_URL: store.url, UPSTASH_REDIS_REST_TOKEN: store.token };
@@ -38,7 +38,7 @@ it("a browser page of another origin starts a run, watches it and answers", asyn
       /^It will be mild in Porto, .* Sunday\.\s+The night train .* change\.$/,
     );
     expect(await page.innerText("#question span")).toBe("Book a sleeper to Porto for 129 €?");
-    // `AGENTMATIC_TEST_PICTURE=docs/pictures/edge.png` renews the guide's picture.
+    // Set `AGENTMATIC_TEST_PICTURE=docs/pictures/edge.png` to regenerate the guide's screenshot.
     const path = process.env.AGENTMATIC_TEST_PICTURE;
     if (path) await page.screenshot({ path });
     await page.click("#question button[value=yes]");

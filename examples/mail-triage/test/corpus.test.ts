@@ -21,7 +21,7 @@ describe("corpus", () => {
     expect(corpus.entry(6045)).toMatchObject({ label: "spam", group: "spam-2" });
   });
 
-  it("reads a mail's own bytes, one char each", () => {
+  it("reads an email as one character per byte", () => {
     expect(corpus.read(0)).toMatch(/^From exmh-workers-admin@redhat\.com/);
     for (let i = 0; i < corpus.size; i += 97) expect(corpus.read(i)).toMatch(/^[\0-\xff]+$/);
   });
@@ -35,7 +35,7 @@ describe("corpus", () => {
     expect([0, 1, 2, 3].map(isTraining)).toEqual([true, false, true, false]);
   });
 
-  it("draws the same mails for the same seed, none twice, of all groups", () => {
+  it("samples deterministically from all groups, without duplicates", () => {
     const drawn = pick(corpus.size, 1000, seeded(7));
     expect(pick(corpus.size, 1000, seeded(7))).toEqual(drawn);
     expect(pick(corpus.size, 1000, seeded(8))).not.toEqual(drawn);

@@ -21,7 +21,7 @@ function fleetOf(script: string, startMs?: number): Fleet {
 
 const listening = `console.log("agentmatic-worker listening on 127.0.0.1:4001 (metrics 127.0.0.1:4002) id=" + process.pid); setInterval(() => {}, 1000);`;
 
-/** The process's state letter as the kernel has it: T is stopped. */
+/** Returns the process's state code from /proc, where T means stopped. */
 function stateOf(pid: number): string {
   try {
     return /^State:\s+(\S)/m.exec(readFileSync(`/proc/${pid}/status`, "utf8"))![1]!;
@@ -67,7 +67,7 @@ describe("fleet", () => {
     expect([stateOf(one.pid), stateOf(two.pid)]).toEqual(["gone", "gone"]);
   });
 
-  it("says why a worker did not start, with the end of its log", async () => {
+  it("reports why a worker failed to start, with the tail of its log", async () => {
     await expect(fleetOf(`console.error("--graphs: no such file"); process.exit(2)`).start()).rejects.toThrow(
       /w1 exited during startup \(exit code 2\):\n--graphs: no such file/,
     );

@@ -49,7 +49,7 @@ describe("planFaults", () => {
     ]);
   });
 
-  it("spreads many over the job, in order, none at its ends", () => {
+  it("spreads many faults in order, avoiding the start and end of the job", () => {
     const plan = planFaults(6000, 100, 3);
     expect(plan).toHaveLength(103);
     expect(plan.every((fault, i) => fault.at > 0 && fault.at < 6000 && fault.at >= (plan[i - 1]?.at ?? 0))).toBe(true);
@@ -239,7 +239,7 @@ describe("FaultInjector", () => {
     expect(injector.done.map(({ kind }) => kind)).toEqual(["kill", "freeze"]);
   });
 
-  it("spares the last worker, and throws what a replacement threw", async () => {
+  it("never kills the last worker, and rethrows a replacement's error", async () => {
     const { log, target } = fleetOf(1);
     const notes: string[] = [];
     const lonely = new FaultInjector({

@@ -4,7 +4,7 @@ import { HELP, OptionError, parseOptions } from "../options.ts";
 import { Progress, progressLine, recentRate } from "../progress.ts";
 
 describe("options", () => {
-  it("has the defaults that the help names", () => {
+  it("has the documented defaults", () => {
     const options = parseOptions([]);
     expect(options).toEqual({
       mails: "all",
@@ -77,7 +77,7 @@ describe("progress", () => {
     ],
   };
 
-  it("shows bar, share, rate and each worker's load", () => {
+  it("shows the bar, percentage, throughput and worker loads", () => {
     expect(progressLine(snapshot)).toBe("██████░░░░░░░░░░░░░░░░░░  25 %  50/200   42 runs/s  12 s  w1 7 · w2 frozen");
   });
 

@@ -6,7 +6,7 @@ import { draftWithModel, llmSettings, workerLlm } from "../llm.ts";
 import { factsOf } from "./mails.ts";
 
 describe("llm settings", () => {
-  it("names the missing variable, never an ambient key", () => {
+  it("names a missing or invalid variable, and ignores OPENAI_API_KEY", () => {
     expect(() => llmSettings("m", { OPENAI_API_KEY: "k" })).toThrow("--llm: set MAIL_TRIAGE_LLM_URL");
     expect(() => llmSettings("m", { MAIL_TRIAGE_LLM_URL: "http://x" })).toThrow("--llm: set MAIL_TRIAGE_LLM_KEY");
     expect(() => llmSettings("m", { MAIL_TRIAGE_LLM_URL: "secret", MAIL_TRIAGE_LLM_KEY: "k" })).toThrow("is not a URL");
@@ -41,7 +41,7 @@ describe("draftWithModel", () => {
   });
   afterAll(() => server.close());
 
-  it("sends the mail to the service and takes its text as the body", async () => {
+  it("sends the email to the model and uses its response as the body", async () => {
     const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/v1`;
     const settings = llmSettings("some-model", { MAIL_TRIAGE_LLM_URL: url, MAIL_TRIAGE_LLM_KEY: "k-1" });
     const facts = {

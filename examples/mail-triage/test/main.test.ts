@@ -38,7 +38,7 @@ describe("the main job", () => {
     expect(code).toBe(0);
   });
 
-  it("says which option is wrong in one line", async () => {
+  it("reports an invalid option in one line", async () => {
     expect(await triage("--mails", "none")).toMatchObject({
       code: 2,
       output: expect.stringMatching(/^--mails: [^\n]+\n$/),

@@ -69,14 +69,14 @@ describe("parseMail", () => {
     expect(parsed.attachments).toEqual([{ name: "run.exe", type: "application/x-msdownload", bytes: 6 }]);
   });
 
-  it("takes 8-bit text without a charset as windows-1252, unless it is UTF-8", async () => {
+  it("decodes text without a charset as windows-1252, unless it is valid UTF-8", async () => {
     const old = await parseMail(mail("From: a@example.org", "Subject: x", "", "caf\xe9 \x80"));
     const utf8 = await parseMail(mail("From: a@example.org", "Subject: x", "", "caf\xc3\xa9"));
     expect([old.text, utf8.text]).toEqual(["café €", "café"]);
     expect([old.defects.includes("no charset"), utf8.defects.includes("no charset")]).toEqual([true, false]);
   });
 
-  it("reads HTML where there is no plain text, also where it is labelled as plain", async () => {
+  it("extracts text from HTML-only and mislabelled emails", async () => {
     const html = '<html><body><p>Buy&nbsp;now</p><a href="http://shop.example/x">here</a></body></html>';
     const honest = await parseMail(mail("From: a@example.org", "Subject: x", "Content-Type: text/html", "", html));
     const mislabelled = await parseMail(mail("From: a@example.org", "Subject: x", "", html));
@@ -86,7 +86,7 @@ describe("parseMail", () => {
     expect(mislabelled.defects).toContain("HTML labelled as plain text");
   });
 
-  it("says what is missing, and never throws", async () => {
+  it("reports defects instead of throwing", async () => {
     const rubbish = ["", "\0\0\0", "no header at all", ": :\n\n", "Content-Type: multipart/mixed; boundary=\n\n--\n--"];
     for (const raw of rubbish) expect((await parseMail(raw)).defects).toContain("no sender");
     const nested = Array.from({ length: 40 }, (_, i) =>
@@ -97,14 +97,14 @@ describe("parseMail", () => {
     expect(parsed.text).toContain("deep");
   });
 
-  it("bounds what it keeps", async () => {
+  it("truncates oversized fields", async () => {
     const parsed = await parseMail(`From: a@example.org\nSubject: ${"s".repeat(5000)}\n\n${"word ".repeat(200_000)}`);
     expect(parsed.text.length).toBe(MAX_TEXT);
     expect(parsed.subject.length).toBe(300);
     expect(parsed.defects).toContain(`cut to ${MAX_RAW} bytes`);
   });
 
-  it("reads real mails of every group: sender, subject, text", async () => {
+  it("parses the sender, date and text of real emails", async () => {
     const corpus = openCorpus();
     let readable = 0;
     let read = 0;
@@ -126,7 +126,7 @@ describe("htmlToText", () => {
     expect(text).toBe("one\ntwo\na b three");
   });
 
-  it("takes a lone < as text and an unclosed tag or script as the end", () => {
+  it("treats a lone < as text, and stops at an unclosed tag or script", () => {
     expect(htmlToText("1 < 2 and <3").text).toBe("1 < 2 and <3");
     expect(htmlToText("before <a href='http://x.example/").text).toBe("before");
     expect(htmlToText("before <script> never closed").text).toBe("before");

@@ -154,7 +154,7 @@ describe("report", () => {
     expect(seen).toMatchObject({ finishedTasksRerun: 1, staleStarts: 0, committedTwice: 1, vanished: 1 });
   });
 
-  it("measures a rerun against the epochs of its own time, not against a later one", () => {
+  it("does not mistake a rerun for a stale start because of a later epoch", () => {
     const rerun = log(2, start(50, "b1", "parse", [], 2), start(51, "b2", "route", ["a1"], 2));
     const later = log(3, start(70, "c3", "draft", ["a1", "a2"], 3));
     const trail: [string, string][] = [

@@ -4,7 +4,7 @@ import { route } from "../route.ts";
 import { factsOf } from "./mails.ts";
 
 describe("route", () => {
-  it("sends spam to quarantine, whatever it talks about", () => {
+  it("quarantines spam regardless of its topic", () => {
     const facts = {
       ...factsOf({ text: "invoice payment" }),
       verdict: { label: "spam", score: 9, confidence: 0.9 } as const,
@@ -25,7 +25,7 @@ describe("route", () => {
     expect(route(factsOf(mail, copy)).unit).toBe(unit);
   });
 
-  it("names the rules that decided, and urgency", () => {
+  it("reports the matching rules and the urgency", () => {
     const routing = route(factsOf({ subject: "URGENT", text: "invoice" }, { references: ["invoice 1234"] }));
     expect(routing).toEqual({ unit: "finance", urgent: true, reasons: ["invoice number", "money words"] });
     expect(route(factsOf({ text: "hi" })).reasons).toEqual(["no rule matched"]);
@@ -42,7 +42,7 @@ describe("draftAnswer", () => {
     { references: ["invoice 4711"], money: ["$1", "$2", "$3", "$4"] },
   );
 
-  it("answers with what was read in the mail", () => {
+  it("includes the email's entities in the reply", () => {
     const draft = draftAnswer({ ...facts, route: { unit: "finance", urgent: true, reasons: [] } });
     expect(draft).toEqual({
       to: "ann@example.org",

@@ -41,7 +41,7 @@ describe("openTicket", () => {
     expect(countTickets(dir)).toEqual({ calls: 600, effects: 200, keys: 200 });
   }, 30_000);
 
-  it("counts nothing where nothing was called", () => {
+  it("counts zero for an empty directory", () => {
     expect(countTickets(fresh())).toEqual({ calls: 0, effects: 0, keys: 0 });
   });
 });

@@ -4,7 +4,7 @@ import { run } from "../../../test/support/process.ts";
 
 const main = join(import.meta.dirname, "..", "main.ts");
 
-it("two of five peers are killed, and every run is complete", async () => {
+it("completes every run after two of five peers are killed", async () => {
   const { code, output } = await run(process.execPath, ["--disable-warning=ExperimentalWarning", main], {
     timeoutMs: 280_000,
   });
@@ -12,7 +12,7 @@ it("two of five peers are killed, and every run is complete", async () => {
   expect(last, output).toMatch(/^RESULT \{/);
   const result = JSON.parse(last.slice("RESULT ".length)) as Record<string, unknown>;
   expect(result).toMatchObject({ runs: 20, complete: 20, takenAfterwards: true });
-  // Only what was in flight at a kill may have been done a second time.
+  // Only steps that were in flight during the kill may be repeated.
   expect(result.stepsDoneTwice).toBeLessThan(20);
   expect(code).toBe(0);
 }, 300_000);

@@ -1,4 +1,4 @@
-/** The Helm chart: the same objects as the manifests, and values that are refused where they cannot be right. */
+/** The Helm chart must render the same objects as the Kustomize manifests, and reject invalid values. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Command } from "commander";
@@ -13,7 +13,7 @@ function template(...set: readonly string[]): Manifest[] {
   return parseYaml(runTool("helm", ["template", "agents", chart, ...set.flatMap((one) => ["--set", one])]));
 }
 
-/** With a file of values, whose numbers helm reads in another way. */
+/** Renders with a values file, because Helm parses its numbers differently from those in `--set`. */
 function templateOf(values: object): Manifest[] {
   return parseYaml(runTool("helm", ["template", "agents", chart, "--values", "-"], JSON.stringify(values)));
 }
@@ -22,7 +22,7 @@ function byKind(manifests: readonly Manifest[]): Readonly<Record<string, Manifes
   return Object.fromEntries(manifests.map((one) => [one.kind, one]));
 }
 
-it("passes helm's own lint, and has the package's version", () => {
+it("passes helm lint and has the package's version", () => {
   runTool("helm", ["lint", "--strict", chart]);
   const { version } = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as { readonly version: string };
   const [about] = parseYaml(readFileSync(join(chart, "Chart.yaml"), "utf8"));
@@ -34,17 +34,17 @@ it.each([
   ["overlays/workers", ["autoscaling.by=hpa"]],
   ["overlays/workers-keda", ["autoscaling.by=keda"]],
   ["overlays/peers", ["peers.count=3"]],
-])("makes the objects of deploy/kubernetes/%s with %j", (folder, values) => {
+])("renders the same objects as deploy/kubernetes/%s with %j", (folder, values) => {
   expect(byKind(template(...values))).toEqual(byKind(kustomize(folder)));
 });
 
-it("makes those of eu-west-1 by its region, but for the namespace", () => {
+it("renders the same Deployment spec as the eu-west-1 overlay", () => {
   const expected = byKind(kustomize("overlays/eu-west-1"));
   const { Deployment } = byKind(template("region=eu-west-1", "autoscaling.by=hpa"));
   expect(Deployment!.spec).toEqual(expected.Deployment!.spec);
 });
 
-it("makes what Kubernetes accepts with everything that can be set", async () => {
+it("renders valid manifests with secrets, extra arguments and environment variables", async () => {
   const more = [
     "tlsSecret=agents-tls",
     "tokensSecret=agents-tokens",
@@ -57,7 +57,7 @@ it("makes what Kubernetes accepts with everything that can be set", async () => 
   expect(JSON.stringify(manifests)).toContain('"--region=eu-west-1","--slots=32"');
 });
 
-it("takes what Kubernetes has for every pod, for the one that migrates, too", async () => {
+it("applies standard pod settings, and mounts volumes in the migration container too", async () => {
   const mount = { name: "ca", mountPath: "/ca" };
   const given = {
     imagePullSecrets: [{ name: "registry" }],
@@ -76,7 +76,7 @@ it("takes what Kubernetes has for every pod, for the one that migrates, too", as
     expect(volumeMounts).toContainEqual(mount);
 });
 
-it("leaves a region to whoever says it, and access to certificates alone", () => {
+it("supports a region from the environment, and authentication without tokens", () => {
   const { containers, volumes } = podOf(
     templateOf({
       env: [{ name: "AGENTMATIC_REGION", value: "attic" }],
@@ -91,20 +91,20 @@ it("leaves a region to whoever says it, and access to certificates alone", () =>
   expect(podOf(template("secure=false", "tokensSecret=")).containers[0]!.args).not.toContain("--secure");
 });
 
-it("writes large numbers of a file of values as they are", () => {
+it("renders large numbers from a values file without scientific notation", () => {
   const values = { image: { tag: 20251218 }, autoscaling: { by: "hpa", max: 1_000_000 } };
   const manifests = templateOf(values);
   expect(podOf(manifests).containers[0]!.image).toBe("agentmatic-worker:20251218");
   expect(byKind(manifests).HorizontalPodAutoscaler!.spec.maxReplicas).toBe(1_000_000);
 });
 
-it("gives what is for the Prometheus operator the labels by which it looks", () => {
+it("adds monitoringLabels to the Prometheus Operator resources", () => {
   const { PodMonitor, PrometheusRule } = byKind(template("monitoring=true", "monitoringLabels.release=prometheus"));
   const labels = { "app.kubernetes.io/name": "agentmatic-worker", release: "prometheus" };
   expect([PodMonitor, PrometheusRule]).toMatchObject([{ metadata: { labels } }, { metadata: { labels } }]);
 });
 
-it("brings alerts and dashboard as they are, to clusters with the Prometheus operator", async () => {
+it("includes the alerts and dashboard unchanged if monitoring is enabled", async () => {
   const { PodMonitor, PrometheusRule, ConfigMap } = byKind(template("monitoring=true"));
   expect((await Promise.all([PodMonitor!, PrometheusRule!, ConfigMap!].map(validateManifest))).flat()).toEqual([]);
   const read = (...path: readonly string[]) => readFileSync(join(root, "deploy", ...path), "utf8");
@@ -127,11 +127,11 @@ it.each([
   ["region=eu west", /region/],
   ["tlsSecret=Agents_TLS", /tlsSecret/],
   ["tokensSecret=", /secure needs tokensSecret, tlsSecret, or --jwt-keys among extraArgs/],
-])("refuses %s", (value, reason) => {
+])("rejects %s", (value, reason) => {
   expect(() => template(value)).toThrow(reason);
 });
 
-it("refuses an autoscaler for peers", () => {
+it("rejects autoscaling with peers", () => {
   expect(() => template("peers.count=3", "autoscaling.by=hpa")).toThrow(/autoscaling cannot be used with peers/);
 });
 

@@ -1,4 +1,4 @@
-/** The manifests of deploy/kubernetes against Kubernetes' own types, and against what a worker and its operator count on. */
+/** Checks deploy/kubernetes against the Kubernetes schemas and the worker's operational requirements. */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it, test } from "vitest";
@@ -7,7 +7,7 @@ import { root } from "../../support/imports.ts";
 import { kustomize, type Manifest, podOf, validateManifest } from "./manifests.ts";
 
 const overlays = readdirSync(join(root, "deploy", "kubernetes", "overlays")).map((name) => `overlays/${name}`);
-/** After the drain a worker ends by itself within this time. */
+/** A worker exits within this time after draining. */
 const stopGraceMs = 5_000;
 
 function has(labels: object, [key, value]: readonly [string, unknown]): boolean {
@@ -19,11 +19,11 @@ describe.each(["base", ...overlays])("%s", (folder) => {
   const pod = podOf(manifests, folder === "overlays/peers" ? "StatefulSet" : "Deployment");
   const worker = pod.containers[0]!;
 
-  it("is what Kubernetes accepts", async () => {
+  it("conforms to the Kubernetes schemas", async () => {
     expect((await Promise.all(manifests.map(validateManifest))).flat()).toEqual([]);
   });
 
-  it("has the ports, probes and names that the documentation gives", () => {
+  it("has the documented ports, probes and names", () => {
     const address = [
       ["--listen", "0.0.0.0:9090"],
       ["--metrics", "0.0.0.0:9091"],
@@ -39,7 +39,7 @@ describe.each(["base", ...overlays])("%s", (folder) => {
     });
   });
 
-  it("asks callers who they are, by a Secret, but where it is for trying out", () => {
+  it("requires tokens from a Secret, except in the trial overlay", () => {
     const isSafe = folder !== "overlays/trial";
     expect(worker.args.includes("--secure")).toBe(isSafe);
     const path = worker.env.find(({ name }) => name === "AGENTMATIC_TOKENS")?.value;
@@ -49,17 +49,17 @@ describe.each(["base", ...overlays])("%s", (folder) => {
     expect(secret?.secretName).toBe(isSafe ? "agentmatic-tokens" : undefined);
   });
 
-  it("tells a worker its node's region, where pods have that as a label", () => {
+  it("sets the worker's region from the pod's topology label", () => {
     const fieldPath = "metadata.labels['topology.kubernetes.io/region']";
     expect(worker.env).toContainEqual({ name: "AGENTMATIC_REGION", valueFrom: { fieldRef: { fieldPath } } });
   });
 
-  it("leaves a worker the time to hand its runs over", () => {
+  it("has a termination grace period that outlasts the drain", () => {
     const { seconds } = worker.lifecycle!.preStop.sleep;
     expect(pod.terminationGracePeriodSeconds * 1_000).toBeGreaterThan(seconds * 1_000 + defaultDrainMs + stopGraceMs);
   });
 
-  it("has selectors that match the workers, and nothing else that it makes", () => {
+  it("has selectors that match only the worker pods", () => {
     const templates = manifests.flatMap(({ metadata, spec }) => {
       const { template } = (spec ?? {}) as { readonly template?: { readonly metadata: { readonly labels: object } } };
       return template ? [[metadata.name, template.metadata.labels] as const] : [];
@@ -75,7 +75,7 @@ describe.each(["base", ...overlays])("%s", (folder) => {
     }
   });
 
-  it("gives its processes no more rights than they need", () => {
+  it("runs its containers with least privilege", () => {
     expect(pod.securityContext).toMatchObject({ runAsNonRoot: true, seccompProfile: { type: "RuntimeDefault" } });
     for (const { securityContext } of [...pod.initContainers, ...pod.containers]) {
       const least = { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: ["ALL"] } };
@@ -84,17 +84,17 @@ describe.each(["base", ...overlays])("%s", (folder) => {
   });
 });
 
-test("base: as many workers as the documentation says", () => {
+test("base: has the documented number of replicas", () => {
   expect(kustomize("base").find(({ kind }) => kind === "Deployment")!.spec.replicas).toBe(12);
 });
 
-test("an autoscaler has the number of workers to itself", () => {
+test("overlays with an autoscaler do not set replicas", () => {
   for (const folder of ["overlays/workers", "overlays/workers-keda", "overlays/eu-west-1"]) {
     expect(kustomize(folder).find(({ kind }) => kind === "Deployment")!.spec).not.toHaveProperty("replicas");
   }
 });
 
-test("eu-west-1: a worker says of itself what its node's label says, and everything has the namespace", () => {
+test("eu-west-1: node affinity and namespaces match the worker's region", () => {
   const manifests = kustomize("overlays/eu-west-1");
   const { affinity, containers } = podOf(manifests);
   const region = containers[0]!.args.find((arg) => arg.startsWith("--region="))?.slice("--region=".length);
@@ -107,12 +107,12 @@ test("eu-west-1: a worker says of itself what its node's label says, and everyth
   expect(outside).toEqual([]);
 });
 
-test("what Kubernetes would refuse is found: wrong types, unknown fields and kinds", async () => {
+test("the validator detects wrong types, unknown fields and unknown kinds", async () => {
   const service = kustomize("base").find(({ kind }) => kind === "Service")!;
   const changed = (spec: object): Manifest => ({ ...service, spec: { ...service.spec, ...spec } });
   expect(await validateManifest(changed({ clusterIp: "None" }))).toEqual(["Service/spec/clusterIp: unknown field"]);
   expect(await validateManifest(changed({ ports: [{ port: "9090" }] }))).toEqual([
     expect.stringMatching(/port.*integer/s),
   ]);
-  expect(await validateManifest({ ...service, kind: "Servize" })).toEqual(["v1 Servize is no kind that is known"]);
+  expect(await validateManifest({ ...service, kind: "Servize" })).toEqual(["v1 Servize: unknown kind"]);
 });

@@ -56,7 +56,7 @@ export interface Probe {
 const tools = join(root, "tools", "kubernetes");
 const load = createRequire(requirePackages("kubernetes"));
 
-/** The documents of a YAML file. */
+/** Parses every document in a YAML stream. */
 export function parseYaml<T>(text: string): T[] {
   const { parseAllDocuments } = load("yaml") as {
     readonly parseAllDocuments: (text: string) => { readonly errors: Error[]; toJS(): T | null }[];
@@ -67,7 +67,7 @@ export function parseYaml<T>(text: string): T[] {
   });
 }
 
-/** A folder of deploy/kubernetes as `kubectl apply -k` would send it. */
+/** Renders a folder of deploy/kubernetes as `kubectl apply -k` would. */
 export function kustomize(folder: string): Manifest[] {
   return parseYaml(runTool("kubectl", ["kustomize", join(root, "deploy", "kubernetes", folder)]));
 }
@@ -100,7 +100,7 @@ export async function validateManifest(manifest: Manifest): Promise<string[]> {
   const file = places
     .map((name) => join(tools, "node_modules", name, apiVersion, `${kind}.js`))
     .find((path) => existsSync(path));
-  if (!file) return [`${apiVersion} ${kind} is no kind that is known`];
+  if (!file) return [`${apiVersion} ${kind}: unknown kind`];
   const models = (await import(pathToFileURL(file).href)) as Record<string, { prototype: { validate(): void } }>;
   const seen = new Set<string>();
   try {

@@ -1,4 +1,4 @@
-/** Alerts, the dashboard and the autoscalers' queries: correct for Prometheus, and of metrics that workers really export. */
+/** Queries in the alerts, dashboard and autoscalers must be valid PromQL over metrics that workers export. */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -28,28 +28,27 @@ const { panels, templating } = JSON.parse(text("grafana", "dashboard.json")) as 
 const folder = mkdtempSync(join(tmpdir(), "agentmatic-rules-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-/** Exit code and output. */
 function promtool(...args: readonly string[]): { readonly status: number | null; readonly said: string } {
   const program = requireProgram("prometheus", "promtool");
   const { status, stdout, stderr } = spawnSync(program.path, args, { encoding: "utf8" });
   return { status, said: `${stdout}${stderr}` };
 }
 
-/** Metrics that nobody exports, and labels that they do not have. */
+/** Lists the unknown metrics and labels in a query. */
 function faultsOf(query: string): string[] {
   const known: Readonly<Record<string, MetricDefinition>> = metricDefinitions;
   return [...query.matchAll(/\b(agentmatic_\w+)(?:\{([^}]*)\})?/g)].flatMap(([, name = "", matchers = ""]) => {
     const histogram = known[name.replace(/_(bucket|sum|count)$/, "")];
     const definition = known[name] ?? (histogram?.kind === "histogram" ? histogram : undefined);
     if (!definition) return [`no worker exports ${name}`];
-    // Prometheus itself adds where it has them from.
+    // Prometheus adds the `instance` and `namespace` labels when it scrapes.
     const labels = [...definition.labels, "le", "instance", "namespace"];
     const named = [...matchers.matchAll(/(\w+)(?:=|!=|=~|!~)"/g)].map(([, label = ""]) => label);
     return named.filter((label) => !labels.includes(label)).map((label) => `${name} has no label ${label}`);
   });
 }
 
-test("each alert fires when it should, alone, and none for a fleet at work", () => {
+test("every alert has a passing promtool test", () => {
   const { status, said } = promtool("test", "rules", join(root, "deploy", "prometheus", "alerts.test.yaml"));
   expect(status, said).toBe(0);
   const tested = text("prometheus", "alerts.test.yaml");
@@ -61,17 +60,17 @@ test("the guide lists every alert", () => {
   expect([...page.matchAll(/^\| `(\w+)`/gm)].map(([, alert]) => alert)).toEqual(alerts.map(({ alert }) => alert));
 });
 
-test("the dashboard's queries are correct", () => {
+test("the dashboard's queries are valid PromQL", () => {
   const queries = panels.flatMap(({ targets }) => targets.map(({ expr }) => expr.replaceAll("$__rate_interval", "1m")));
   const rules = queries.map((expr, index) => ({ record: `query:${index}`, expr }));
-  // JSON is YAML, too.
+  // JSON is valid YAML.
   writeFileSync(join(folder, "queries.yaml"), JSON.stringify({ groups: [{ name: "dashboard", rules }] }));
   const { status, said } = promtool("check", "rules", join(folder, "queries.yaml"));
   expect(status, said).toBe(0);
   expect(new Set(panels.map(({ id }) => id)).size).toBe(panels.length);
 });
 
-test("all that the dashboard shows is of the chosen namespaces", () => {
+test("every dashboard query filters by the selected namespaces", () => {
   const metrics = panels.flatMap(({ targets }) =>
     targets.flatMap(({ expr }) => expr.match(/\bagentmatic_\w+(\{[^}]*\})?/g) ?? []),
   );
@@ -97,7 +96,7 @@ describe("names", () => {
     expect(queries.flatMap(faultsOf)).toEqual([]);
   });
 
-  it("that are not there are found", () => {
+  it("of unknown metrics and labels are detected", () => {
     expect(faultsOf('sum(agentmatic_jobs_total{status="x"})')).toEqual(["no worker exports agentmatic_jobs_total"]);
     expect(faultsOf('agentmatic_slots{color="x"}')).toEqual(["agentmatic_slots has no label color"]);
   });

@@ -7,17 +7,17 @@ import { root } from "../../support/imports.ts";
 
 const text = (...path: readonly string[]) => readFileSync(join(root, "deploy", ...path), "utf8");
 
-it("systemd: starts one process for each core on the usual ports, and waits longer than a drain", () => {
+it("the systemd unit uses the standard ports, multiple processes and a stop timeout that outlasts the drain", () => {
   const unit = text("systemd", "agentmatic-worker.service");
   const [, args = ""] = /^ExecStart=\S+\/agentmatic-worker (.*)$/m.exec(unit) ?? [];
   const expected = { listen: "0.0.0.0:9090", metrics: "0.0.0.0:9091", graphs: "./graphs.ts", secure: true };
   expect(parseFlags(args.split(" "), "1", () => {})).toMatchObject({ ...expected, processes: expect.any(Number) });
-  // What it loads for the service's user is what it names.
+  // The environment variable must point to the credential that systemd loads.
   expect(unit).toContain("LoadCredential=tokens:/etc/agentmatic.tokens\nEnvironment=AGENTMATIC_TOKENS=%d/tokens\n");
   expect(Number(/^TimeoutStopSec=(\d+)$/m.exec(unit)?.[1])).toBeGreaterThan(30);
 });
 
-it("Nomad: the usual ports, a probe that is there, and a longer wait than a drain", () => {
+it("the Nomad job uses the standard ports, a readiness check and a kill timeout that outlasts the drain", () => {
   const job = text("nomad", "agentmatic-worker.nomad.hcl");
   const args = JSON.parse(/^ +args += (\[.*\])$/m.exec(job)?.[1] ?? "[]") as string[];
   const expected = { listen: "0.0.0.0:9090", metrics: "0.0.0.0:9091", processes: 1, secure: true };

@@ -55,14 +55,14 @@ export class Attacker {
     });
   }
 
-  /** An HTTP/2 connection, with the settings given. */
+  /** Opens an HTTP/2 connection with the given settings. */
   http2(...settings: readonly Uint8Array[]): Connection {
     const connection = this.connect();
     connection.socket.write(Buffer.concat([preface, frame(types.settings, flags.none, 0, Buffer.concat(settings))]));
     return connection;
   }
 
-  /** Sends `piece(n)` up to `count` times, until the connection closes. Returns the number sent. */
+  /** Sends `makeChunk(n)` up to `count` times, until the connection closes. Returns the number sent. */
   async flood({ socket }: Connection, count: number, piece: (n: number) => Uint8Array): Promise<number> {
     for (let n = 0; n < count; n++) {
       if (socket.destroyed) return n;

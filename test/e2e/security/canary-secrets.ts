@@ -28,12 +28,12 @@ export class CanarySecrets {
       hex: [bytes.toString("hex")],
       base64,
       base64url: base64.map((text) => text.replaceAll("+", "-").replaceAll("/", "_")),
-      "as it is": typeof value === "string" ? [value] : [],
+      "plain": typeof value === "string" ? [value] : [],
       "URL-encoded": typeof value === "string" ? [encodeURIComponent(value)] : [],
     };
     for (const [encoded, texts] of Object.entries(forms)) {
       for (const text of texts) {
-        if (text.length < charsMin) throw new Error(`${secret} is too short to be told from other text`);
+        if (text.length < charsMin) throw new Error(`The secret "${secret}" is too short to detect reliably`);
         this.#forms.push({ secret, encoded, text: text.toLowerCase() });
       }
     }

@@ -1,4 +1,4 @@
-/** Whom the processes of a whole cluster connect to: those that they were told of, and nobody else. */
+/** A cluster's processes must connect only to configured addresses. */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -9,7 +9,7 @@ import { Cluster } from "../cluster/support/cluster.ts";
 
 const recorder = pathToFileURL(join(import.meta.dirname, "recorder.mjs")).href;
 
-/** What the processes with this environment did, each once. */
+/** Returns an environment that enables the recorder, and a function that reads the distinct records. */
 function recording(folder: string) {
   const file = join(folder, "connections");
   return {
@@ -18,11 +18,11 @@ function recording(folder: string) {
   };
 }
 
-test("coordinator and workers connect to each other, their store and their collector alone, and look up no other name", async () => {
+test("the coordinator and workers connect only to each other, the store and the collector, with no DNS lookups", async () => {
   await using collector = await OtlpCollector.start();
   await using cluster = await Cluster.open("postgres");
   const { env, seen } = recording(cluster.folder);
-  // The coordinator's process has this one's environment.
+  // The coordinator's child process inherits this environment.
   Object.assign(process.env, env, { OTEL_EXPORTER_OTLP_ENDPOINT: collector.url, OTEL_METRIC_EXPORT_INTERVAL: "500" });
   try {
     const workers = await cluster.startWorkers(2);
@@ -30,7 +30,7 @@ test("coordinator and workers connect to each other, their store and their colle
     const runs = ["a", "b", "c", "d"].map((runId) => ({ runId, graph: "relay" as const, input }));
     const coordinator = await cluster.coordinatorChild({ workers: workers.map(({ address }) => address), runs });
     await coordinator.line(/^all ended$/, { timeoutMs: 60_000 });
-    // Each is heard on a port of its own where it computes for long.
+    // Each worker also has a liveness port, which responds while its event loop is blocked.
     const own = cluster.coordinator(workers.map(({ address }) => address));
     await cluster.ready(own, 2);
     const pulses = own.workers().map(({ info }) => `127.0.0.1:${info.pulsePort}`);
@@ -51,7 +51,7 @@ test("coordinator and workers connect to each other, their store and their colle
   }
 });
 
-test("a connection to anybody else would be seen", async () => {
+test("the recorder detects TCP, UDP and DNS traffic", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { env, seen } = recording(cluster.folder);
   const calls = `

@@ -1,6 +1,6 @@
 /**
- * Floods of every kind against a worker's two ports, each with an honest client beside it, who must be answered all the
- * while. The attacker has an address of its own, as loopback has many on Linux.
+ * Floods a worker's RPC and metrics ports while checking that a well-behaved client is still served. The attacker
+ * connects from a second loopback address, which Linux provides.
  */
 
 import { type ClientHttp2Stream, connect as connectHttp2, constants } from "node:http2";
@@ -18,7 +18,7 @@ import { limits, startWorker, type Worker } from "./start-worker.ts";
 import { WellBehavedClient } from "./well-behaved-client.ts";
 
 const megabyte = 1024 * 1024;
-/** Without the limits each of the heavy ones takes gigabytes. */
+/** Without limits, the heavier floods would each use gigabytes. */
 const grownBytesMax = 500 * megabyte;
 const node = runtimes()[0]!;
 
@@ -46,7 +46,7 @@ function attacked(start: () => Promise<Worker>) {
   });
 }
 
-/** A row of the table in docs/internals/security.md. */
+/** Formats the measurements as a Markdown table row. */
 function lineOf(name: string | undefined, { answers, slowestMs, grownBytes }: WellBehavedClient): string {
   return `| ${name} | ${answers} | ${Math.ceil(slowestMs)} ms | ${Math.round(grownBytes / megabyte)} MB |`;
 }
@@ -55,7 +55,7 @@ async function allClosed(who = attacker): Promise<void> {
   await until(() => who.open === 0, { what: `the worker to close ${who.open} connections`, timeoutMs: 20_000 });
 }
 
-/** Says `piece` again and again on all connections, for as long as one of them is open. */
+/** Writes `chunk` to each connection repeatedly until the worker has closed them all. */
 async function drip(connections: ReturnType<Attacker["connections"]>, piece: string | Uint8Array): Promise<void> {
   const timer = setInterval(() => {
     for (const { socket, closed } of connections) if (!closed) socket.write(piece);
@@ -84,16 +84,16 @@ const slow: Readonly<Record<string, { first: string | Uint8Array; next: string |
 };
 
 function connections() {
-  it.each(sampled(Object.entries(slow), 2))("%s byte by byte", async (_name, { first, next }) => {
+  it.each(sampled(Object.entries(slow), 2))("%s sent byte by byte", async (_name, { first, next }) => {
     await drip(attacker.connections(40, first), next);
   });
 
   it.each([
     ["nothing", undefined],
     ["a preface", preface],
-  ])("connections beyond the cap that say %s", async (_name, first) => {
+  ])("connections over the limit that send %s", async (_name, first) => {
     attacker.connections(limits.connectionsMax * 1.5, first);
-    await until(() => attacker.closed >= limits.connectionsMax, { what: "those beyond the share to be closed" });
+    await until(() => attacker.closed >= limits.connectionsMax, { what: "connections over the client's quota to be closed" });
     await honest.answered(3);
     await allClosed();
   });
@@ -101,17 +101,17 @@ function connections() {
   it("silent connections to the operations port", async () => {
     const other = new Attacker(worker.metrics);
     other.connections(150);
-    await until(() => other.closed >= 100, { what: "those beyond the share to be closed" });
+    await until(() => other.closed >= 100, { what: "connections over the client's quota to be closed" });
     await honest.answered(3);
     other.close();
   });
 }
 
-describe("a worker on Node", () => {
+describe("a worker on Node withstands", () => {
   attacked(() => startWorker(node));
   connections();
 
-  it("headers without an end", async () => {
+  it("endless CONTINUATION frames", async () => {
     const endless = (n: number) => frame(types.continuation, flags.none, 1, header(`x${n}`, "y".repeat(1_000)));
     for (const connection of Array.from({ length: 5 }, () => attacker.http2())) {
       connection.socket.write(frame(types.headers, flags.none, 1, call(executePath)));
@@ -120,31 +120,31 @@ describe("a worker on Node", () => {
     await allClosed();
   });
 
-  it("many, large and compressed headers", async () => {
+  it("oversized headers and HPACK bombs", async () => {
     const many = attacker.connections(20, "GET / HTTP/1.1\r\nhost: worker\r\n");
     for (const each of many) await attacker.flood(each, 2_000, (n) => Buffer.from(`x${n}: ${"y".repeat(100)}\r\n`));
-    // One byte each for a header of 3,900 that the worker remembers.
+    // Each one-byte reference expands to the 3,900-byte header in the worker's dynamic table.
     const large = [header("x", "y".repeat(3_900), true), Buffer.alloc(12_000, 0x80 | 62)];
     for (const each of Array.from({ length: 20 }, () => attacker.http2()))
       await attacker.flood(each, 100, (n) => openStreamFrame(n, {}, ...large));
     await allClosed();
   });
 
-  it("calls that are taken back at once", async () => {
+  it("rapid stream resets", async () => {
     const cancel = (n: number) => frame(types.reset, flags.none, 2 * n + 1, uint32(8));
     for (const each of Array.from({ length: 5 }, () => attacker.http2()))
       await attacker.flood(each, 2_000, (n) => Buffer.concat([openStreamFrame(n), cancel(n)]));
     await allClosed();
   });
 
-  it("thousands of calls that are begun and left", async () => {
+  it("thousands of abandoned streams", async () => {
     const all = Array.from({ length: 10 }, () => attacker.http2());
     for (const each of all) await attacker.flood(each, 400, (n) => openStreamFrame(n));
     await honest.answered(3);
     await allClosed();
   });
 
-  it("more calls than one connection may have", async () => {
+  it("more streams than the per-connection limit", async () => {
     for (const each of Array.from({ length: 3 }, () => attacker.http2()))
       await attacker.flood(each, 5_000, (n) => openStreamFrame(n));
     await allClosed();
@@ -167,9 +167,9 @@ describe("a worker on Node", () => {
     ["Connect", "application/json", executePath, 500],
     ["gRPC", "application/grpc+json", executePath, 20],
     ["gRPC-web", "application/grpc-web+json", executePath, 20],
-    ["a stream of gRPC", "application/grpc+json", `${executePath}Stream`, 20],
+    ["streaming gRPC", "application/grpc+json", `${executePath}Stream`, 20],
   ] as const;
-  it.each(sampled(protocols))("answers by %s that nobody takes", async (_name, type, path, thousands) => {
+  it.each(sampled(protocols))("%s responses that are never read", async (_name, type, path, thousands) => {
     const asked = envelopeFor(type, run(thousands));
     for (const each of Array.from({ length: 2 }, () => attacker.http2(setting(4, 0)))) {
       await attacker.flood(each, 8, (n) =>
@@ -179,7 +179,7 @@ describe("a worker on Node", () => {
     await allClosed();
   });
 
-  it("answers over HTTP/1.1 that nobody takes", async () => {
+  it("HTTP/1.1 responses that are never read", async () => {
     const body = run(100);
     const head = `POST ${executePath} HTTP/1.1\r\nhost: worker\r\ncontent-type: application/json\r\n`;
     const all = attacker.connections(6, `${head}content-length: ${body.length}\r\n\r\n${body}`.repeat(25));
@@ -187,8 +187,8 @@ describe("a worker on Node", () => {
     // A paused socket does not notice the close, so the test watches the worker's side.
     const open = () =>
       worker.clientPorts().filter((port) => all.some(({ socket }) => socket.localPort === port)).length;
-    await until(() => open() >= all.length, { what: "the worker to take them" });
-    const what = "the worker to close them";
+    await until(() => open() >= all.length, { what: "the worker to accept the connections" });
+    const what = "the worker to close the connections";
     await until(() => open() === 0, { what, timeoutMs: 40_000 });
   });
 
@@ -197,14 +197,14 @@ describe("a worker on Node", () => {
     expect(sent.flat()).toContain(constants.NGHTTP2_ENHANCE_YOUR_CALM);
   });
 
-  it("messages that are a thousand times as large when unpacked", async () => {
+  it("gzip bombs", async () => {
     const bomb = gzipSync(new Uint8Array(100 * megabyte));
     const headers = { "content-type": "application/proto", "content-encoding": "gzip" };
     const statuses = await calls(40, headers, (stream) => stream.end(bomb));
     expect(new Set(statuses)).toEqual(new Set([429]));
   });
 
-  it("metrics asked for without an end", async () => {
+  it("a flood of pipelined metrics requests", async () => {
     const other = new Attacker(worker.metrics);
     other.connections(40, "GET /metrics HTTP/1.1\r\nhost: worker\r\n\r\n".repeat(200));
     await honest.answered(6);
@@ -212,14 +212,14 @@ describe("a worker on Node", () => {
   });
 });
 
-describe("a worker with TLS", () => {
+describe("a worker with TLS withstands", () => {
   attacked(() => startWorker(node, { tls: certificate.worker }));
 
-  it("handshakes that are begun and left, many at once", async () => {
+  it("many abandoned handshakes", async () => {
     const hello = await clientHello();
     attacker.connections(limits.connectionsMax * 1.5, hello);
     attacker.connections(20, hello.subarray(0, 10));
-    await until(() => attacker.closed >= limits.connectionsMax, { what: "those beyond the share to be closed" });
+    await until(() => attacker.closed >= limits.connectionsMax, { what: "connections over the client's quota to be closed" });
     await honest.answered(3);
     await allClosed();
   });
@@ -228,26 +228,26 @@ describe("a worker with TLS", () => {
 const others = runtimes().slice(1);
 const seed = givenSeed() ?? (isLong ? Math.floor(Math.random() * 2 ** 31) : 1);
 const chosen = isLong ? others : others.filter((_, index) => index === seed % others.length);
-if (!isLong) console.info(`one other runtime, by AGENTMATIC_TEST_SEED=${seed}`);
+if (!isLong) console.info(`Testing one other runtime, chosen by AGENTMATIC_TEST_SEED=${seed}`);
 
-describe.each(chosen)("a worker on $name", (runtime) => {
+describe.each(chosen)("a worker on $name withstands", (runtime) => {
   attacked(() => startWorker(runtime));
   connections();
 });
 
-/** A run whose answer has so many thousand characters. */
+/** Builds an Execute request whose response has about this many kilobytes. */
 function run(thousands: number): Buffer {
   return Buffer.from(
     JSON.stringify({ newRun: { graph: "echo", input: { text: "x".repeat(1_000), repeat: thousands } } }),
   );
 }
 
-/** gRPC has five bytes before each message, with its length. */
+/** gRPC prefixes each message with a flag byte and a four-byte length. */
 function envelopeFor(type: string, message: Buffer): Buffer {
   return type.includes("grpc") ? Buffer.concat([new Uint8Array(1), uint32(message.length), message]) : message;
 }
 
-/** The first words of a client of TLS. */
+/** Captures the ClientHello of Node's TLS client. */
 function clientHello(): Promise<Buffer> {
   return new Promise((resolve) => {
     const socket = new Duplex({ read() {}, write: (chunk: Buffer) => resolve(chunk) });
@@ -255,7 +255,9 @@ function clientHello(): Promise<Buffer> {
   });
 }
 
-/** The statuses of calls on one HTTP/2 connection of a well-behaved library, for those without one why they were reset. */
+/**
+ * Makes concurrent calls on one HTTP/2 connection. Returns the HTTP status of each, or its reset code if it got none.
+ */
 async function calls(count: number, headers: Record<string, string>, send: (stream: ClientHttp2Stream) => void) {
   const session = connectHttp2(`http://${worker.address}`, {
     createConnection: () => attacker.connect().socket,
@@ -276,7 +278,7 @@ async function calls(count: number, headers: Record<string, string>, send: (stre
   return await Promise.all(all).finally(() => session.destroy());
 }
 
-/** Sends messages of so many megabytes, but for their last byte. */
+/** Sends `count` messages of the given size without ending their streams. */
 function fill(megabytes: number, count: number): Promise<number[]> {
   const piece = new Uint8Array(megabyte);
   return calls(count, { "content-type": "application/proto" }, (stream) => {

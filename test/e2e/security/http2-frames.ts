@@ -30,7 +30,7 @@ export function uint32(value: number): Buffer {
   return bytes;
 }
 
-/** Encodes a literal header. With `kept`, it enters the dynamic table and can be referenced by one byte. */
+/** Encodes a literal header. If `indexed`, it enters the dynamic table and can be referenced by one byte. */
 export function header(name: string, value: string, kept = false): Buffer {
   return Buffer.concat([Buffer.from([kept ? 0x40 : 0]), text(name), text(value)]);
 }

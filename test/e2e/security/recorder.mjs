@@ -1,4 +1,4 @@
-// Loaded before a process's own code: writes down whom it connects to and which names it asks for.
+// Preloaded with --import to record a process's outbound connections and DNS lookups.
 import dgram from "node:dgram";
 import dns from "node:dns";
 import { appendFileSync } from "node:fs";
@@ -9,7 +9,7 @@ const note = (line) => appendFileSync(file, `${line}\n`);
 
 const connect = Socket.prototype.connect;
 Socket.prototype.connect = function (...args) {
-  // Node's own callers hand the arguments over in a list.
+  // Node's internal callers pass the arguments as an array.
   const [first, second] = Array.isArray(args[0]) ? args[0] : args;
   const { port = first, host = typeof second === "string" ? second : "localhost", path } = Object(first);
   if (!path) note(`tcp ${host}:${Number(port)}`);
@@ -26,7 +26,7 @@ for (const module of [dns, dns.promises, dns.Resolver.prototype, dns.promises.Re
   for (const name of Object.getOwnPropertyNames(module).filter((each) => /^(lookup|resolve|reverse)/.test(each))) {
     const ask = module[name];
     module[name] = function (host, ...rest) {
-      // An address needs no look-up: nobody is asked.
+      // Looking up an IP address sends no query.
       if (!isIP(host)) note(`dns ${host}`);
       return ask.call(this, host, ...rest);
     };

@@ -1,4 +1,6 @@
-/** A peer at work with markers in every secret, in its runs' state and in its tools' arguments: where they come out. */
+/**
+ * Plants canaries in a running peer's secrets, state and tool arguments, then searches its output and store for them.
+ */
 import { createHash, randomBytes } from "node:crypto";
 import { mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
@@ -16,7 +18,7 @@ import { CanarySecrets } from "./canary-secrets.ts";
 const program = join(import.meta.dirname, "../../../bin/agentmatic-worker.ts");
 const graphs = join(import.meta.dirname, "graphs.ts");
 
-/** Everything that a collector is sent, as it is on the wire. */
+/** Starts an OTLP collector that records raw request bodies. */
 async function openCollector() {
   const bodies: string[] = [];
   const server = createServer((request, response) => {
@@ -34,7 +36,7 @@ async function openCollector() {
   };
 }
 
-/** All that a store keeps, as text. */
+/** Returns the store's entire contents as text. */
 async function recordsOf(url: string, folder: string): Promise<string> {
   if (url.startsWith("sqlite:")) {
     const files = (await readdir(folder)).filter((name) => name.startsWith("store.db"));
@@ -54,12 +56,12 @@ async function recordsOf(url: string, folder: string): Promise<string> {
 }
 
 test.each(["sqlite", "postgres"])(
-  "%s: no secret leaves a peer that works, fails and refuses",
+  "%s: a peer leaks no secret through successful runs, failed runs or rejected requests",
   async (kind) => {
     const folder = await mkdtemp(join(tmpdir(), "agentmatic-secrets-"));
     await using collector = await openCollector();
     const planted = new CanarySecrets();
-    const [token, wrong, card] = [planted.plant("token"), planted.plant("refused token"), planted.plant("state")];
+    const [token, wrong, card] = [planted.plant("token"), planted.plant("rejected token"), planted.plant("state")];
     const [key, signing] = [randomBytes(32), randomBytes(32)];
     planted.add("webhook secret", signing);
     planted.add("encryption key", key);
@@ -93,7 +95,7 @@ test.each(["sqlite", "postgres"])(
     const operations = async (path: string) => await fetch(`http://${metrics}${path}`);
     await until(async () => (await operations("/readyz")).ok, { what: "the peer to be ready", timeoutMs: 30_000 });
 
-    /** What those who may are told is theirs. */
+    /** Successful responses may contain state, so only error responses are searched for canaries. */
     const ask = async (path: string, body?: object, shown = token) => {
       const headers = { authorization: `Bearer ${shown}`, "content-type": "application/json" };
       const init = body ? { method: "POST", body: JSON.stringify(body) } : {};
@@ -121,7 +123,7 @@ test.each(["sqlite", "postgres"])(
     for (const answer of refused) expect(answer).toMatch(/"(code|error)"/);
 
     const shown = {
-      "answers to the refused": refused.join("\n"),
+      "error responses": refused.join("\n"),
       metrics: await (await operations("/metrics")).text(),
       readiness: await (await operations("/readyz")).text(),
       arguments: await readFile(`/proc/${peer.pid}/cmdline`, "latin1").catch(() => ""),

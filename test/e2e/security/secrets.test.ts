@@ -1,4 +1,4 @@
-/** Markers in everything that takes a secret, and every way out of a process searched for them. */
+/** Plants canaries in every secret setting, then searches the help and error output of each command for them. */
 import { randomBytes } from "node:crypto";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -26,7 +26,7 @@ const keyText = readFileSync(certificate.worker.key, "utf8");
 const keyBody = keyText.split("\n").slice(1, -2).join("\n");
 planted.add("TLS key", keyBody.split("\n")[0]!);
 
-/** Whatever a process does, it has all of these. */
+/** Every process under test gets this environment. */
 const secrets: Record<string, string> = {
   AGENTMATIC_TOKEN: token,
   AGENTMATIC_ENCRYPTION_KEYS: `k1:${encryptionKey.toString("base64")}`,
@@ -58,11 +58,11 @@ beforeAll(async () => {
 });
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-test("a secret is found in each of its forms", () => {
+test("a canary is detected in every encoding", () => {
   const one = new CanarySecrets();
   const text = one.plant("x");
   for (const [form, encoded] of [
-    ["as it is", text],
+    ["plain", text],
     ["URL-encoded", encodeURIComponent(text)],
     ["hex", Buffer.from(text).toString("hex")],
     ["base64", Buffer.from(text).toString("base64")],
@@ -93,17 +93,17 @@ const refusals: Readonly<Record<string, Refusal>> = {
     env: () => ({ AGENTMATIC_STORE: gone }),
     says: /--to <url>/,
   },
-  "a flag that is misspelt": { args: () => worker(`--stor=${gone}`), says: /unknown option '--stor/ },
+  "a misspelled flag": { args: () => worker(`--stor=${gone}`), says: /unknown option '--stor/ },
   "a URL without its flag": { args: () => worker(gone), says: /unexpected argument/ },
   "a URL as an address": { args: () => worker("--listen", gone), says: /--listen/ },
   "a token as a number": { args: () => worker("--slots", token), says: /whole number/ },
-  "a password as an engine": { args: () => worker("--consensus", password), says: /Allowed choices/ },
+  "a password as the consensus backend": { args: () => worker("--consensus", password), says: /Allowed choices/ },
   "a URL as a peer": { args: () => worker("--peers", gone, ...serving, "--store", "memory:"), says: /peers/ },
   "a token in place of its file": {
     args: () => worker(...serving, "--store", "memory:", "--tokens", token),
     says: /--tokens/,
   },
-  "a line of tokens without a name": {
+  "a token file line without a name": {
     args: () => worker(...serving, "--store", "memory:", "--tokens", file("nameless", `${token} read\n`)),
     says: /nameless/,
   },
@@ -112,12 +112,12 @@ const refusals: Readonly<Record<string, Refusal>> = {
     env: () => ({ AGENTMATIC_TLS_KEY: keyBody }),
     says: /tls/,
   },
-  "a TLS key that is cut off": {
+  "a truncated TLS key": {
     args: () => worker(...serving, "--store", "memory:", "--tls-cert", certificate.worker.cert),
     env: () => ({ AGENTMATIC_TLS_KEY: keyText.slice(0, 200) }),
     says: /tls/,
   },
-  "keys of an identity provider in place of their file": {
+  "JWT keys in place of their file": {
     args: () =>
       worker(
         ...serving,
@@ -146,35 +146,35 @@ const refusals: Readonly<Record<string, Refusal>> = {
     args: () => worker("--migrate", "--store", `mysql://me:${inUrl}@h/db`),
     says: /--store/,
   },
-  "a store's URL with an unknown part": {
+  "a store URL with an unknown parameter": {
     args: () => worker("--migrate", "--store", `${gone}?agentmatic_x=1`),
     says: /agentmatic_x/,
   },
-  "a store's URL that is none": {
+  "a malformed store URL": {
     args: () => worker("--migrate", "--store", `postgres://me:${password}@[::/db`),
     says: /postgres|store/i,
   },
-  "Postgres that is gone": {
+  "an unreachable Postgres": {
     args: () => worker("--migrate", "--store", gone),
     says: /reach|ECONNREFUSED/i,
   },
-  "a wrong password of Postgres": {
+  "a wrong Postgres password": {
     args: () => worker("--migrate", "--store", `postgres://postgres:${inUrl}@${postgres.host}${postgres.pathname}`),
     says: /password|refused/i,
   },
-  "Redis that is gone": {
+  "an unreachable Redis": {
     args: () => worker("--migrate", "--store", `redis://me:${inUrl}@127.0.0.1:1`),
     says: /reach/,
   },
-  "a wrong password of Redis": {
+  "a wrong Redis password": {
     args: () => worker("--migrate", "--store", `redis://alice:${inUrl}@${redis.host}`),
     says: /password/,
   },
-  "Upstash that is gone": {
+  "an unreachable Upstash": {
     args: () => worker("--migrate", "--store", `upstash+http://:${inUrl}@127.0.0.1:1`),
     says: /reach/,
   },
-  "S3 that is gone": {
+  "an unreachable S3": {
     args: () => worker("--migrate", "--store", "s3://bucket?endpoint=http%3A%2F%2F127.0.0.1%3A1&path_style=true"),
     says: /reach/,
   },
@@ -183,7 +183,7 @@ const refusals: Readonly<Record<string, Refusal>> = {
       worker("--migrate", "--store", `s3://bucket?endpoint=${encodeURIComponent(`http://me:${inUrl}@127.0.0.1:1`)}`),
     says: /endpoint: .*credentials/,
   },
-  "an etcd with a password in its URL": {
+  "an etcd URL with a password": {
     args: () =>
       worker(
         ...[
@@ -205,7 +205,7 @@ const refusals: Readonly<Record<string, Refusal>> = {
       worker("--listen", "127.0.0.1:0", "--store", gone, "--graphs", file("throws.ts", 'throw new Error("broken");')),
     says: /broken/,
   },
-  "an error that nobody caught": {
+  "an uncaught error": {
     args: () => {
       const late = 'setImmediate(() => { throw new Error("late"); }); await new Promise(() => {});';
       return worker("--listen", "127.0.0.1:0", "--store", gone, "--graphs", file("late.ts", late));
@@ -213,30 +213,30 @@ const refusals: Readonly<Record<string, Refusal>> = {
     says: /late/,
   },
   doctor: { args: () => command("doctor", `http://me:${inUrl}@127.0.0.1:1/metrics`), says: /doctor|metrics/ },
-  "a server that is a URL": {
+  "a server URL with a password": {
     args: () => command("--server", `https://me:${inUrl}@127.0.0.1:1`, "runs", "list"),
     says: /address: /,
   },
-  "a command's flag that is misspelt": {
+  "a misspelled subcommand flag": {
     args: () => command("runs", "list", `--tokn=${token}`),
     says: /unknown option/,
   },
-  "a command that is a token": { args: () => command(token), says: /unknown command/ },
-  "a cluster for development without its store": {
+  "a token as a subcommand": { args: () => command(token), says: /unknown command/ },
+  "dev with an unreachable store": {
     args: () => command("dev", graphs, "--store", gone, "--listen", "127.0.0.1:0"),
     says: /reach/,
   },
-  "an import's flag that is misspelt": {
+  "a misspelled import flag": {
     args: () => ["agentmatic-import.ts", "--from", "sqlite:a", `--too=${gone}`],
     says: /unknown option/,
   },
-  "an import from a database that is gone": {
+  "an import from an unreachable database": {
     args: () => ["agentmatic-import.ts", "--from", gone, "--to", `sqlite://${folder}/to.db`],
     says: /from: .*database/,
   },
 };
 
-describe("a process that does not start repeats none of them", () => {
+describe("a process that exits at startup prints no secret", () => {
   it.concurrent.each(Object.entries(refusals).map(([what, refusal], at) => ({ what, ...refusal, at })))(
     "$what",
     async ({ args, env, says, at }) => {
@@ -255,7 +255,7 @@ test.runIf(process.platform === "linux")("a command hides its arguments from the
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/metrics?key=${encodeURIComponent(token)}`;
   await using child = await start(process.execPath, [join(root, "bin", "agentmatic.ts"), "doctor", url]);
   const shown = () => readFileSync(`/proc/${child.pid}/cmdline`, "utf8");
-  await until(() => shown().startsWith("agentmatic"), { what: "another title" });
+  await until(() => shown().startsWith("agentmatic"), { what: "the process title to change" });
   expect(planted.in(shown())).toEqual([]);
   server.closeAllConnections();
   server.close();

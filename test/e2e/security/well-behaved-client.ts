@@ -37,7 +37,7 @@ export class WellBehavedClient {
   async answered(count: number): Promise<void> {
     const enough = this.answers + count;
     await until(() => this.answers >= enough || this.failures.length > 0, {
-      what: `${count} answers`,
+      what: `${count} responses`,
       timeoutMs: answerMsMax * 2,
     });
   }
@@ -94,11 +94,11 @@ function fetchOnce(address: string, path: string, body?: string, secure = false)
       answer.resume();
       answer.on("end", () => {
         if (answer.statusCode === 200) resolve(200);
-        else reject(new Error(`${path} was answered with ${answer.statusCode}`));
+        else reject(new Error(`${path} responded with status ${answer.statusCode}`));
       });
       answer.on("error", reject);
     });
-    asked.setTimeout(answerMsMax, () => asked.destroy(new Error(`${path} had no answer in ${answerMsMax} ms`)));
+    asked.setTimeout(answerMsMax, () => asked.destroy(new Error(`${path} did not respond within ${answerMsMax} ms`)));
     asked.on("error", reject);
     asked.end(body);
   });

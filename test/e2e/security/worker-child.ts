@@ -1,4 +1,4 @@
-/** A worker whose limits a test has chosen: `worker-child.ts {"limits":{…}}`, on Node, Deno or Bun. */
+/** A worker process for Node, Deno or Bun that takes its options as JSON: `worker-child.ts {"limits":{…}}`. */
 import process from "node:process";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { createRuntime } from "../../../adapters/host/runtime.ts";
@@ -11,7 +11,7 @@ const echo = new StateGraph(state)
   .addEdge(START, "echo")
   .compile({ name: "echo" });
 
-/** A run of `wait` ends when one of `release` does. */
+/** Runs of the `wait` graph block until the `release` graph runs. */
 let release = () => {};
 const released = new Promise<void>((resolve) => {
   release = resolve;

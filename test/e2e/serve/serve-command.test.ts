@@ -1,4 +1,4 @@
-/** `agentmatic serve` and `agentmatic dev` with workers of their own. */
+/** `agentmatic serve` and `agentmatic dev` with workers that they start themselves. */
 import { existsSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { RemoteGraph } from "@langchain/langgraph/remote";
@@ -63,14 +63,14 @@ it("serves a native module with tokens and probes, and exits on SIGTERM despite 
   expect(await child.stop(60_000)).toMatchObject({ code: 0 });
 });
 
-it("refuses a public address without authentication, before it starts anything", async () => {
+it("rejects a public address without authentication before starting anything", async () => {
   const cwd = createProject({ "graphs.ts": "" });
   const result = await run(process.execPath, [cli, "serve", "graphs.ts", "--listen", "0.0.0.0:0"], { cwd });
   expect(result).toMatchObject({ code: 1, output: expect.stringContaining("--allow-unauthenticated") });
   expect(existsSync(join(cwd, ".agentmatic"))).toBe(false);
 });
 
-it("dev finds langgraph.json, and reloads both the workers and the drawing", async () => {
+it("dev finds langgraph.json, and reloads both the workers and the graph description", async () => {
   const cwd = createProject({
     "package.json": '{ "type": "module" }',
     "langgraph.json": '{ "graphs": { "agent": "./agent.ts:graph" } }',

@@ -1,4 +1,4 @@
-/** Who is answered on a port that asks who calls, and what those are told who are not. */
+/** Authentication and authorization on the worker and runs ports. */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import { tmpdir } from "node:os";
@@ -62,8 +62,8 @@ async function start(access: Access = tokenAccess(parseTokens(list))) {
   return { worker: address, service: formatAddress(server.address), runs };
 }
 
-describe.each(protocols)("by %s", (transport) => {
-  it("answers whom it knows, as far as that may", async () => {
+describe.each(protocols)("over %s", (transport) => {
+  it("allows an authenticated caller only the actions of its token", async () => {
     const { runs } = await start();
     const app = runs(token("app"), transport);
     await app.submit({ runId: "a", graph: "shout", input: { text: "hi" } });
@@ -78,8 +78,8 @@ describe.each(protocols)("by %s", (transport) => {
 
   it.each([
     ["without a token", undefined, expect.stringContaining("no bearer token")],
-    ["with a token that nobody has", token("nobody"), expect.stringContaining("Unknown bearer token")],
-  ])("refuses who comes %s, and says why", async (_, shown, message) => {
+    ["with an unknown token", token("nobody"), expect.stringContaining("Unknown bearer token")],
+  ])("rejects a call %s", async (_, shown, message) => {
     const { runs, worker } = await start();
     const refused = { code: "Unauthenticated", message };
     await expect(runs(shown, transport).list()).rejects.toMatchObject(refused);
@@ -89,7 +89,7 @@ describe.each(protocols)("by %s", (transport) => {
   });
 });
 
-it("judges each of the calls that an application's client sends on one stream", async () => {
+it("authorizes each call on a multiplexed stream", async () => {
   const { runs } = await start();
   const [app, support, sender] = ["app", "support", "sender"].map((name) => runs(token(name)));
   const run = { graph: "shout", encoded: { kind: "input", input: encodeValue({ text: "hi" }) } } as const;
@@ -100,14 +100,14 @@ it("judges each of the calls that an application's client sends on one stream", 
   await expect(sender!.wait("a", { encoded: true })).rejects.toMatchObject({ details: { action: "read" } });
 });
 
-it("keeps a worker from whoever is no coordinator", async () => {
+it("requires the work permission to call a worker", async () => {
   const { worker } = await start();
   const remote = createDialer({ transport: "grpc", token: token("acme") }).dial(worker);
   open.push(() => remote.close());
   await expect(remote.describe()).rejects.toMatchObject({ code: "PermissionDenied", details: { action: "work" } });
 });
 
-it("answers JSON by the same rules, and health to everybody", async () => {
+it("applies the same rules to the HTTP API, and leaves health checks open", async () => {
   const { service } = await start();
   const ask = (path: string, init: RequestInit = {}, shown?: string) =>
     fetch(`http://${service}${path}`, { ...init, headers: shown ? { authorization: `Bearer ${shown}` } : {} });
@@ -129,7 +129,7 @@ it.each([
   "/grpc.health.v1.Health/../../runs",
   "/grpc.health.v1.Health/%2e%2e/%2E./runs",
   "/grpc.health.v1.Health/Check/../../../runs",
-])("asks who calls by the path that is answered in the end: %s", async (path) => {
+])("authenticates by the normalized path: %s", async (path) => {
   const { service } = await start();
   const [host, port] = service.split(":");
   const status = await new Promise((resolve, reject) => {
@@ -140,7 +140,7 @@ it.each([
 });
 
 describe("tenants", () => {
-  it("cannot have a run of their own take another's state along", async () => {
+  it("cannot copy another tenant's state with an encoded update", async () => {
     const { runs } = await start();
     const [acme, globex] = ["acme", "globex"].map((name) => runs(token(name)));
     await globex!.submit({ runId: "r", threadId: "t", graph: "shout", input: { text: "secret" } });
@@ -152,7 +152,7 @@ describe("tenants", () => {
     await expect(acme!.getState({ threadId: "c" })).rejects.toMatchObject({ code: "NotFound" });
   });
 
-  it("have their own runs and threads, under names that others may use as well", async () => {
+  it("have separate namespaces for run and thread IDs", async () => {
     const { runs } = await start();
     const [acme, globex, app] = ["acme", "globex", "app"].map((name) => runs(token(name)));
     for (const [text, tenant] of [
@@ -174,7 +174,7 @@ describe("tenants", () => {
     }
   });
 
-  it("find the fork of a thread among their runs, as any other", async () => {
+  it("own the run that forks one of their threads", async () => {
     const { runs } = await start();
     const acme = runs(token("acme"));
     await acme.submit({ runId: "r", threadId: "t", graph: "shout", input: { text: "x" } });
@@ -187,7 +187,7 @@ describe("tenants", () => {
     expect((await acme.list()).runs.map(({ threadId }) => threadId).sort()).toEqual(["t", "u"]);
   });
 
-  it("are told of an empty name, which is none", async () => {
+  it("get the same error for an empty ID as other callers", async () => {
     const { runs } = await start();
     const [acme, app] = ["acme", "app"].map((name) => runs(token(name)));
     for (const client of [acme!, app!]) {
@@ -198,7 +198,7 @@ describe("tenants", () => {
     }
   });
 
-  it("cannot give themselves another name, nor see the workers", async () => {
+  it("cannot impersonate another caller or list workers", async () => {
     const { runs } = await start();
     const acme = runs(token("acme"));
     await acme.submit({
@@ -240,7 +240,7 @@ describe("JSON Web Tokens", () => {
       .setExpirationTime(expires)
       .sign(by);
 
-  it("of the identity provider are taken, with their scopes and tenant", async () => {
+  it("from the identity provider grant their scopes, tenant and residency", async () => {
     const { runs } = await start(withApp(jwtAccess({ keys: keys.url, issuer, audience })));
     const mia = runs(await sign({ tenant: "acme" }));
     await mia.submit({ runId: "r", graph: "shout", input: { text: "x" } });
@@ -266,14 +266,14 @@ describe("JSON Web Tokens", () => {
 
   it.each<[string, () => Promise<string>, string]>([
     ["has expired", () => sign({}, { expires: "5 min ago" }), "the token has expired"],
-    ["is for somebody else", () => sign({ aud: "mail" }), 'Invalid JWT: the "aud" claim failed validation.'],
+    ["has the wrong audience", () => sign({ aud: "mail" }), 'Invalid JWT: the "aud" claim failed validation.'],
     [
-      "is of another issuer",
+      "has the wrong issuer",
       () => sign({ iss: "https://evil.example" }),
       'Invalid JWT: the "iss" claim failed validation.',
     ],
     [
-      "is signed by another key",
+      "is signed with an untrusted key",
       () => sign({}, { by: keys.other }),
       "Invalid JWT: it is malformed or not signed by a trusted key.",
     ],
@@ -282,13 +282,13 @@ describe("JSON Web Tokens", () => {
       async () => `${btoa('{"alg":"none"}')}.${btoa("{}")}.`,
       "Invalid JWT: it is malformed or not signed by a trusted key.",
     ],
-    ["is none", async () => "a.b.c", "Invalid JWT: it is malformed or not signed by a trusted key."],
-  ])("are refused where one %s", async (_, make, message) => {
+    ["is malformed", async () => "a.b.c", "Invalid JWT: it is malformed or not signed by a trusted key."],
+  ])("are rejected if the token %s", async (_, make, message) => {
     const { runs } = await start(withApp(jwtAccess({ keys: keys.url, issuer, audience })));
     await expect(runs(await make()).list()).rejects.toMatchObject({ code: "Unauthenticated", message });
   });
 
-  /** The coordinator of these tests has a token of the list. */
+  /** Also accepts the static token that the test's coordinator uses. */
   function withApp(signed: Access): Access {
     const listed = tokenAccess(parseTokens(list));
     return (headers) => (headers.get("authorization")?.includes(token("app")) ? listed(headers) : signed(headers));
@@ -303,7 +303,7 @@ it.each([
   [`lg ${token("a")} read lg`, 'tokens[0].tenant: "lg"'],
   [`acme ${token("a")} read acme eu,,us`, "tokens[0].residency: must be names of zones or regions"],
   [`\napp ${token("a")}`, "tokens, line 2: must be NAME TOKEN ACTION,… [TENANT [ZONE,…]]"],
-])("a list with a mistake is refused by its place: %s", (text, message) => {
+])("rejects an invalid token list and locates the mistake: %s", (text, message) => {
   expect(() => tokenAccess(parseTokens(text))).toThrow(message);
 });
 
@@ -313,12 +313,12 @@ it.each([
     "app read,run-read,run read %",
     "tokens[0].tenant: it must consist of 1 to 64 letters, digits or the characters . _ - @",
   ],
-])("a token in the wrong column is not repeated: %s", (line, message) => {
+])("does not echo a token that is in the wrong column: %s", (line, message) => {
   const secret = "q3VvY2gtYmlyZHM+/aGVyZQ==";
   expect(() => tokenAccess(parseTokens(line.replace("%", secret)))).toThrow(expect.objectContaining({ message }));
 });
 
-it("a file of tokens counts as it is now, and one with a mistake is said to have it", () => {
+it("reloads a changed token file, and logs and ignores an invalid one", () => {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-tokens-"));
   open.push(() => rmSync(folder, { recursive: true, force: true }));
   const file = join(folder, "tokens");

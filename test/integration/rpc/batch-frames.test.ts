@@ -7,7 +7,7 @@ const lists = (source: AsyncIterable<string>) =>
   batchFrames(source, (text) => text.length, yieldToIo)[Symbol.asyncIterator]();
 
 describe("batched", () => {
-  it("gives what comes in one turn of the event loop as one list, in order", async () => {
+  it("batches the frames of one event-loop turn, in order", async () => {
     const source = new AsyncQueue<string>(100);
     const reader = lists(source);
     const first = reader.next();
@@ -18,7 +18,7 @@ describe("batched", () => {
     expect((await reader.next()).value).toEqual(["c"]);
   });
 
-  it("reads no more than one list ahead of a reader that does not read", async () => {
+  it("stops reading ahead while the consumer is idle", async () => {
     let given = 0;
     async function* endless() {
       for (;;) yield String(given++);
@@ -34,7 +34,7 @@ describe("batched", () => {
     await reader.return!();
   });
 
-  it("sends what is large by itself", async () => {
+  it("sends a large frame in its own batch", async () => {
     const source = new AsyncQueue<string>(100);
     const large = "x".repeat(1_000_000);
     for (const text of ["a", large, "b", "c"]) source.push(text);
@@ -47,7 +47,7 @@ describe("batched", () => {
     expect(seen.join("")).toBe("axbc");
   });
 
-  it("does not keep a frame waiting where they come one by one", async () => {
+  it("does not delay frames that arrive one at a time", async () => {
     const source = new AsyncQueue<string>(100);
     let turns = 0;
     const counted = () => {
@@ -63,7 +63,7 @@ describe("batched", () => {
     expect(turns).toBe(1);
   });
 
-  it("gives what was written before an error, and then the error, once", async () => {
+  it("yields buffered frames before an error, then throws it once", async () => {
     const source = new AsyncQueue<string>(100);
     source.push("a");
     source.close(new Error("broken"));
@@ -73,7 +73,7 @@ describe("batched", () => {
     expect(await reader.next()).toEqual({ done: true, value: undefined });
   });
 
-  it("can be left while nothing comes, and tells the source", async () => {
+  it("closes the source when the consumer returns while waiting", async () => {
     const source = new AsyncQueue<string>(100);
     const reader = lists(source);
     const next = reader.next();

@@ -8,7 +8,7 @@ async function all<T>(channel: AsyncQueue<T>): Promise<T[]> {
   return values;
 }
 
-/** What a promise is after everything that is due has run. */
+/** Returns a promise's state once pending microtasks have run. */
 async function settled(promise: Promise<unknown>): Promise<"pending" | "resolved" | "rejected"> {
   let state: "pending" | "resolved" | "rejected" = "pending";
   promise.then(
@@ -20,14 +20,14 @@ async function settled(promise: Promise<unknown>): Promise<"pending" | "resolved
 }
 
 describe("Channel", () => {
-  it("gives values in the order of writing, and what was written before the close", async () => {
+  it("yields buffered values in order after it is closed", async () => {
     const channel = new AsyncQueue<number>(3);
     expect([1, 2, 3].map((n) => channel.push(n))).toEqual([true, true, true]);
     channel.close();
     expect(await all(channel)).toEqual([1, 2, 3]);
   });
 
-  it("refuses a push when full, and takes it again after a read", async () => {
+  it("rejects a push when full, and accepts one after a read", async () => {
     const channel = new AsyncQueue<number>(1);
     const reader = channel[Symbol.asyncIterator]();
     expect(channel.push(1)).toBe(true);
@@ -37,7 +37,7 @@ describe("Channel", () => {
     expect(channel.push(2)).toBe(true);
   });
 
-  it("hands a value to a reader that waits already, beside the buffer", async () => {
+  it("bypasses the buffer for a waiting reader", async () => {
     const channel = new AsyncQueue<number>(1);
     const reader = channel[Symbol.asyncIterator]();
     const first = reader.next();
@@ -46,7 +46,7 @@ describe("Channel", () => {
     expect(await first).toEqual({ done: false, value: 1 });
   });
 
-  it("lets senders wait for room in their order, and never past the capacity", async () => {
+  it("blocks a sender at capacity and preserves order", async () => {
     const channel = new AsyncQueue<number>(2);
     let largest = 0;
     const sending = (async () => {
@@ -72,7 +72,7 @@ describe("Channel", () => {
     expect((await reader.next()).value).toBe(2);
   });
 
-  it("is ready when there is room, and not before", async () => {
+  it("resolves ready() only when there is room", async () => {
     const channel = new AsyncQueue<number>(1);
     expect(await channel.ready()).toBe(true);
     channel.push(1);
@@ -82,7 +82,7 @@ describe("Channel", () => {
     expect(await ready).toBe(true);
   });
 
-  it("tells everybody who waits that it closed", async () => {
+  it("wakes all waiters when it closes", async () => {
     const channel = new AsyncQueue<number>(1);
     channel.push(1);
     const ready = channel.ready();
@@ -96,7 +96,7 @@ describe("Channel", () => {
     expect(await all(channel)).toEqual([1]);
   });
 
-  it("gives the error after what was written before it, to a waiting reader at once", async () => {
+  it("throws the close error after buffered values, or immediately for a waiting reader", async () => {
     const broken = new AgentmaticError("Unavailable", "the stream broke");
     const channel = new AsyncQueue<number>(2);
     channel.push(1);
@@ -113,7 +113,7 @@ describe("Channel", () => {
     await expect(waiting).rejects.toBe(broken);
   });
 
-  it("closes and drops the rest when its reader leaves", async () => {
+  it("closes and drops buffered values when the reader stops", async () => {
     const channel = new AsyncQueue<number>(2);
     channel.push(1);
     channel.push(2);
@@ -128,7 +128,7 @@ describe("Channel", () => {
     expect(channel.size).toBe(0);
   });
 
-  it("refuses a second reader and a capacity below one", () => {
+  it("rejects a second reader and an invalid capacity", () => {
     const channel = new AsyncQueue<number>(1);
     channel[Symbol.asyncIterator]();
     expect(() => channel[Symbol.asyncIterator]()).toThrow(expect.objectContaining({ code: "Internal" }));

@@ -1,4 +1,4 @@
-/** A server that is about to end sends its clients elsewhere, those on a stream of calls as well. */
+/** A draining server makes its clients reconnect, including those on a multiplexed stream. */
 import { expect, test } from "vitest";
 import { connectRuns } from "../../../adapters/cluster/runs-client.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
@@ -22,7 +22,7 @@ const viewOf = (runId: string, caller: string): RunView => ({
   caller,
 });
 
-test("what is asked after a server has said that it retires goes to the next one at its address; what was asked before is answered", async () => {
+test("a draining server finishes in-flight calls while new calls go to its replacement", async () => {
   const [address] = await freeAddresses(1);
   const [host = "", port] = address!.split(":");
   const { promise: end, resolve } = Promise.withResolvers<RunResult>();

@@ -23,7 +23,7 @@ async function opening(customSettings?: Record<number, number>): Promise<Uint8Ar
   return first;
 }
 
-/** The answer, and after how many bytes it was there. */
+/** Feeds the parser one more byte at a time. Returns the route and the number of bytes that it needed. */
 function told(bytes: Uint8Array): { route: Route | undefined; after: number } {
   for (let after = 1; after <= bytes.length; after++) {
     const route = parseRoute(bytes.slice(0, after));
@@ -34,14 +34,14 @@ function told(bytes: Uint8Array): { route: Route | undefined; after: number } {
 
 const text = (value: string) => new TextEncoder().encode(value);
 
-describe("the route of a connection", () => {
-  it("is the process that a coordinator names in its settings, however the bytes arrive", async () => {
+describe("parseRoute", () => {
+  it("routes to the process named in the HTTP/2 settings, even if the bytes are fragmented", async () => {
     const { route, after } = told(await opening(processSettings(3)));
     expect(route).toEqual({ to: "process", index: 3 });
     expect(after).toBeGreaterThan(33);
   });
 
-  it("is any for other clients", async () => {
+  it("routes other clients to any process", async () => {
     expect(told(await opening()).route).toEqual({ to: "any" });
     expect(told(await opening({ 61000: 3 })).route).toEqual({ to: "any" });
     expect(told(text("POST /agentmatic.v1.WorkerService/Execute HTTP/1.1\r\n"))).toEqual({
@@ -50,12 +50,12 @@ describe("the route of a connection", () => {
     });
   });
 
-  it("is the pulse of a worker", () => {
+  it("routes a liveness probe to its worker", () => {
     expect(told(text("pulse abc\n")).route).toEqual({ to: "pulse", workerId: "abc" });
     expect(told(text("pulse ab")).route).toBeUndefined();
   });
 
-  it("is found out within a bounded number of bytes", () => {
+  it("decides within a bounded number of bytes", () => {
     expect(parseRoute(text(`pulse ${"x".repeat(5_000)}`))).toEqual({ to: "any" });
     const huge = [0xff, 0xff, 0xff, 4, 0, 0, 0, 0, 0];
     expect(parseRoute(new Uint8Array([...text("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), ...huge]))).toEqual({ to: "any" });

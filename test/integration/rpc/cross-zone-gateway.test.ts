@@ -1,4 +1,4 @@
-/** Two residency zones, and an application in one of them that has runs in the other: what crosses the border, by its bytes. */
+/** An application submits runs to another residency zone. A proxy records the bytes that cross the border. */
 import { type AddressInfo, connect, createServer } from "node:net";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { ClusterConfig, type Coordinator, connectRuns, runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
@@ -33,7 +33,7 @@ const graph = new StateGraph({ name: Annotation<string>(), log: Annotation<strin
   .addEdge(START, `look-up ${taint}`)
   .compile({ name: "look" });
 
-/** A port whose answers are kept, as they go over the wire. */
+/** Starts a TCP proxy that records the traffic in both directions. */
 async function tapped(port: number) {
   const heard: Buffer[] = [];
   const sent: Buffer[] = [];
@@ -105,7 +105,7 @@ async function framesOf(frames: AsyncIterable<JoinFrame>): Promise<JoinFrame[]> 
   return all;
 }
 
-test("a run of the other zone is kept and computed there; the application learns that it has ended, and nothing of it", async () => {
+test("stores and executes a run in its own zone, and returns only its status", async () => {
   const context = { caller: taint, residency };
   const run = await runs.submit({
     graph: "look",
@@ -122,13 +122,13 @@ test("a run of the other zone is kept and computed there; the application learns
   expect(frames.at(-1)).toMatchObject({ type: "end", run: { status: "succeeded" }, output: null });
   expect(border.questions()).toContain(taint);
   expect(border.answers()).not.toContain(taint);
-  // It is all there, for those inside.
+  // Callers inside the zone see everything.
   expect((await inside.runs.getState({ threadId: "eu::t1" })).values).toEqual({ name: taint, log: [`seen ${taint}`] });
   expect((await euStore.getRun("eu::r1"))?.spec).toMatchObject({ caller: taint, residency });
   expect(await outside.saver.listRuns({ limit: 10 })).toEqual([]);
 });
 
-test("errors, questions and what others have named cross as codes and statuses", async () => {
+test("only codes and statuses cross the border, not messages, interrupts or other callers' IDs", async () => {
   const threadId = `eu::${taint}`;
   const context = { caller: taint, correlationId: taint };
   const made = async (name: string, runId: string, thread = threadId) => {
@@ -150,7 +150,7 @@ test("errors, questions and what others have named cross as codes and statuses",
     () => runs.list({ threadId }),
   ];
   for (const call of refused) await expect(call()).rejects.toMatchObject({ code: "ResidencyViolation" });
-  // Errors of this protocol are plain text on the wire, which those of gRPC are not.
+  // Connect sends errors as plain text, which the proxy can search. gRPC does not.
   const client = connectRuns(border.address, { region: regions.us, transport: "connect" });
   await expect(client.getState({ threadId })).rejects.toMatchObject({ code: "ResidencyViolation" });
   await expect(client.resume({ threadId, answer: taint, graph: taint })).rejects.toThrow(/residency zone/);
@@ -160,7 +160,7 @@ test("errors, questions and what others have named cross as codes and statuses",
   expect(await client.workers()).toMatchObject({ workers: [], problems: [] });
   const hook = { graph: "look", runId: "eu::hook", input: {}, webhook: "https://us.example" };
   await expect(client.submit(hook)).rejects.toMatchObject({ code: "InvalidArgument" });
-  // Its message would name the thread's own run.
+  // The unredacted message would name the thread's existing run.
   const busy = { graph: "look", threadId: `${threadId}2`, runId: "eu::ask", input: { name: "other" } };
   await expect(client.submit(busy)).rejects.toMatchObject({ code: "AlreadyExists" });
   await client.close();
@@ -168,7 +168,7 @@ test("errors, questions and what others have named cross as codes and statuses",
   expect(border.answers()).not.toContain(taint);
 });
 
-test("an application that does not say its region is outside; one beside the store and users are not", async () => {
+test("redacts output for applications in another or an unknown region, but not for local ones or end users", async () => {
   await inside.runs.submit({ graph: "look", runId: "eu::r3", input: { name: taint } });
   const seen = async (options: { region?: string }) => {
     await using client = connectRuns(border.address, options);
@@ -187,7 +187,7 @@ test("an application that does not say its region is outside; one beside the sto
   expect(await json.json()).toMatchObject({ run: { status: "succeeded" }, output: null });
 });
 
-test("what names no zone is refused, and not taken for the application's own", async () => {
+test("rejects IDs without a zone instead of assuming the local zone", async () => {
   const refused = { code: "ResidencyViolation", details: { zone: "" } };
   const config = new ClusterConfig({
     topology: "coordinator-worker",
@@ -196,7 +196,7 @@ test("what names no zone is refused, and not taken for the application's own", a
     gateways: { eu: border.address },
   });
   stack.defer(() => config.close());
-  // Its store keeps no zone: it would take anything.
+  // This store has no zone, so it would accept any ID.
   const store = new MemorySaver({ region: regions.us });
   const coordinator = config.coordinator(store);
   for (const ids of [{ threadId: "customer-42" }, { runId: "r" }, {}]) {
@@ -207,7 +207,7 @@ test("what names no zone is refused, and not taken for the application's own", a
   expect(await store.listRuns({ limit: 1 })).toEqual([]);
 });
 
-test("the application's own zone is as ever, and a graph whose state would have to cross is refused before it is sent", async () => {
+test("serves the local zone normally, and rejects a cross-zone invoke before sending its input", async () => {
   await runs.submit({ graph: "look", runId: "us::r", input: { name: taint } });
   expect((await runs.wait("us::r")).output).toMatchObject({ log: [`seen ${taint}`] });
   const request = { threadId: "eu::t4", graph: { name: "look", version: "1" }, kind: "input", events: [] } as const;
@@ -216,7 +216,7 @@ test("the application's own zone is as ever, and a graph whose state would have 
   expect(border.questions()).not.toContain(taint);
 });
 
-test("an application of peers elsewhere is refused a run with a rule, and a thread that has one", async () => {
+test("rejects a p2p application outside the residency rule of a run or its thread", async () => {
   const start = async (region: string, threadId: string, rule?: typeof residency) => {
     await using config = new ClusterConfig({ topology: "p2p", peers: [border.address], region });
     const runner = config.runner({ saver: euStore, graph: { name: "look", version: graph.plan.version } });
@@ -235,7 +235,7 @@ test("an application of peers elsewhere is refused a run with a rule, and a thre
   expect(await start(regions.us, "eu::free")).toBe("succeeded");
 });
 
-test("strict: nothing is handed on, and the caller is told whom to ask", async () => {
+test("strict mode forwards nothing and names the gateway in the error", async () => {
   const { coordinator } = await zoneOf("us", { gateways: { eu: border.address }, strict: true });
   const callers = border.callers();
   const request = { graph: "look", runId: "eu::r5", input: { name: taint } };
@@ -243,11 +243,11 @@ test("strict: nothing is handed on, and the caller is told whom to ask", async (
   await expect(coordinator.runs.submit(request)).rejects.toMatchObject(refused);
   await expect(coordinator.runs.get("eu::r5")).rejects.toMatchObject(refused);
   await expect(framesOf(coordinator.runs.join("eu::r5"))).rejects.toMatchObject(refused);
-  // Not so much as a connection.
+  // Not even a connection was opened.
   expect(border.callers()).toBe(callers);
 });
 
-test("where no zone but rules keep runs, an application elsewhere sees those that its region is within, and nothing of others", async () => {
+test("without zones, redacts the runs whose residency rule excludes the caller's region", async () => {
   const store = new MemorySaver({ store: new MemoryStore(), region: regions.eu });
   const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [graph], store, region: regions.eu });
   stack.defer(() => worker.close({ drainMs: 0 }));
@@ -289,7 +289,7 @@ test("where no zone but rules keep runs, an application elsewhere sees those tha
   expect(await abroad.wait("sent")).toMatchObject({ run: { status: "succeeded" }, output: null });
 });
 
-test("a gateway that refuses the application is an outage to the application's own callers", async () => {
+test("responds 503 if the gateway rejects the application's credentials", async () => {
   const access = () => Promise.reject(new AgentmaticError("Unauthenticated", "the token has expired"));
   const guarded = await serveRuns({ listen: "127.0.0.1:0", coordinator: inside, access });
   stack.defer(() => guarded.close());
@@ -298,7 +298,7 @@ test("a gateway that refuses the application is an outage to the application's o
   expect([answer.status, await answer.text()]).toEqual([503, expect.stringContaining("the token has expired")]);
 });
 
-test("a store that refuses to say where it is has an answer given, and not thrown", async () => {
+test("responds 503 instead of throwing if the store's identity cannot be read", async () => {
   const saver = overrideMethods<Saver>(euStore, {
     identity: () => Promise.reject(new AgentmaticError("Unauthenticated", "no")),
   });

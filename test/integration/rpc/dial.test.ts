@@ -24,7 +24,7 @@ function dial(address: string, options: Partial<DialOptions> = {}) {
   return client;
 }
 
-/** A server that accepts and never says a word: what a frozen process looks like. */
+/** Simulates a frozen process with a server that accepts connections and never responds. */
 async function frozen(): Promise<string> {
   const sockets = new Set<Socket>();
   const server: Server = createServer((socket) => {
@@ -50,18 +50,18 @@ describe("addresses", () => {
     ["https://worker-1.example", "https://worker-1.example"],
     ["https://worker-1.example:8443", "https://worker-1.example:8443"],
     ["worker-1:80", "http://worker-1"],
-  ])("%s is %s", (address, url) => {
+  ])("converts %s to %s", (address, url) => {
     expect(workerUrl(address)).toBe(url);
   });
 
   it.each(["", "worker-1", "ftp://worker-1:9090", "http://worker-1:9090/path", "worker 1:9090", "http://"])(
-    "refuses %j",
+    "rejects %j",
     (address) => {
       expect(() => dial(address)).toThrow(expect.objectContaining({ code: "InvalidArgument" }));
     },
   );
 
-  it("refuses a password without repeating it", () => {
+  it("rejects an address with a password without echoing it", () => {
     for (const address of ["http://me:hunter2@worker-1:9090", "me:hunter2@worker-1:9090", "x://me:hunter2@h:1"]) {
       const error = (() => {
         try {
@@ -75,13 +75,13 @@ describe("addresses", () => {
     }
   });
 
-  it("refuses a protocol that is none", () => {
+  it("rejects an unknown transport", () => {
     expect(() => createDialer({ transport: "carrier-pigeon" as never })).toThrow(/transport.*grpc, connect, grpc-web/);
   });
 });
 
 it.each(["grpc", "connect", "grpc-web"] as const)(
-  "a worker is reached by its IPv6 address, over %s",
+  "reaches a worker at an IPv6 address over %s",
   async (transport) => {
     const routes = workerRoutes(new EchoEndpoint(), { toJson });
     const server = await listen({ address: { host: "::1", port: 0 }, routes, logger: silentLogger });
@@ -90,26 +90,26 @@ it.each(["grpc", "connect", "grpc-web"] as const)(
   },
 );
 
-describe("a worker that is not well", () => {
-  it("is unavailable where nobody listens", async () => {
+describe("an unhealthy worker", () => {
+  it("is unavailable if its port is closed or its host is unknown", async () => {
     await expect(dial("127.0.0.1:1").describe()).rejects.toMatchObject({ code: "Unavailable" });
     await expect(dial("no-such-host.invalid:9090").describe()).rejects.toMatchObject({ code: "Unavailable" });
   });
 
-  it.each(["grpc", "connect", "grpc-web"] as const)("is noticed when it freezes, over %s", async (transport) => {
+  it.each(["grpc", "connect", "grpc-web"] as const)("is detected when it freezes, over %s", async (transport) => {
     const client = dial(await frozen(), { transport, pingIntervalMs: 100, pingTimeoutMs: 150 });
     await expect(client.describe()).rejects.toMatchObject({ code: "Unavailable" });
     const link = client.link(new AsyncQueue<ToWorker>(1), never);
     await expect(collectFrames(link)).rejects.toMatchObject({ code: "Unavailable" });
   });
 
-  it("is given up when connecting takes too long", async () => {
-    // The port is open, but nobody answers the TLS handshake.
+  it("is unavailable after the connect timeout", async () => {
+    // The port is open, but the TLS handshake never completes.
     const client = dial(`https://${await frozen()}`, { connectTimeoutMs: 100 });
     await expect(client.describe()).rejects.toMatchObject({ code: "Unavailable" });
   });
 
-  it("is reached again by the same client after it came back", async () => {
+  it("is reachable by the same client after a restart", async () => {
     const serve = (port: number) =>
       listen({
         address: { host: "127.0.0.1", port },
@@ -126,7 +126,7 @@ describe("a worker that is not well", () => {
     expect((await client.describe()).draining).toBe(false);
   });
 
-  it("does not lose a connection to calls that were given up with much unsent", async () => {
+  it("stays reachable after many calls with large unsent responses are abandoned", async () => {
     const listener = await listen({
       address: { host: "127.0.0.1", port: 0 },
       routes: workerRoutes(new EchoEndpoint(), { toJson }),
@@ -134,7 +134,7 @@ describe("a worker that is not well", () => {
     });
     open.push(() => listener.close());
     const client = dial(formatAddress(listener.address));
-    // Each is given up when its answer of 12 MiB has begun: more in all than a connection may have in memory.
+    // Each call is abandoned during its 12 MiB response. Together they exceed a connection's memory limit.
     let refused = 0;
     for (let round = 0; round < 25; round++) {
       try {
@@ -144,20 +144,20 @@ describe("a worker that is not well", () => {
         refused++;
       }
     }
-    // Only a call that meets the end of a worn-out connection is refused, and may be made again at once.
+    // A call fails only if it races with the recycling of a connection, and it can be retried immediately.
     expect(refused).toBeLessThanOrEqual(2);
   });
 });
 
 describe("names", () => {
-  it("stand for all of their addresses, with the port", async () => {
+  it("resolve to all of their addresses, keeping the port", async () => {
     const found = await resolve("localhost:9090");
     expect(found.length).toBeGreaterThan(0);
     for (const address of found) expect(["127.0.0.1:9090", "[::1]:9090"]).toContain(address);
     expect(await resolve("127.0.0.1:1")).toEqual(["127.0.0.1:1"]);
   });
 
-  it("that are not known are unavailable, and say which", async () => {
+  it("that do not resolve fail with Unavailable and the host name", async () => {
     await expect(resolve("no-such-host.invalid:9090")).rejects.toMatchObject({
       code: "Unavailable",
       message: expect.stringContaining("no-such-host.invalid"),

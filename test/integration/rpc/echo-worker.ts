@@ -1,6 +1,5 @@
 /**
- * A worker endpoint without an engine: it follows the same rules of conversation, and what a "run" does stands in its
- * input. Runs by dispatch take theirs from the graph's name.
+ * A worker endpoint that speaks the worker protocol without an engine. The input of a new run scripts its behaviour.
  */
 import { AgentmaticError, type ErrorCode, errorValue } from "../../../src/errors.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
@@ -16,18 +15,18 @@ import type {
   WorkerInfo,
 } from "../../../src/run/worker-protocol.ts";
 
-/** What a run is told to do. */
+/** Scripts one run. */
 export interface EchoInput {
   text?: string;
-  /** Emits this many events, one a batch. */
+  /** Emits this many events, one per batch. */
   events?: number;
-  /** Waits for this long, or until the call is given up. */
+  /** Waits this long, or until the call is cancelled. */
   waitMs?: number;
-  /** Throws an error of this code. */
+  /** Throws an `AgentmaticError` with this code. */
   fail?: ErrorCode;
-  /** Throws something that is no error of ours. */
+  /** Throws a `TypeError` with this message. */
   crash?: string;
-  /** Answers with a text of this many characters. */
+  /** Responds with a string of this length. */
   size?: number;
 }
 
@@ -47,16 +46,16 @@ export function toJson(bytes: Uint8Array): null {
   return JSON.parse(new TextDecoder().decode(bytes));
 }
 
-/** The endpoint, and what it has seen: for tests of cancellation and of what arrived. */
+/** Records the runs and cancellations that it receives, for tests to inspect. */
 export class EchoEndpoint implements WorkerEndpoint {
   readonly seen: (NewRun | Dispatch)[] = [];
-  /** Calls that ended because their caller gave up. */
+  /** Number of calls that their caller cancelled. */
   abandoned = 0;
-  /** Links that are open now. */
+  /** Number of open links. */
   links = 0;
   readonly #draining = new AbortController();
 
-  /** Says `draining` on every link, and ends it. */
+  /** Sends `draining` on every link, then closes it. */
   drain(): void {
     this.#draining.abort();
   }
@@ -91,7 +90,7 @@ export class EchoEndpoint implements WorkerEndpoint {
     const input = (run.type === "new" ? (run.input ?? run.resume ?? {}) : {}) as EchoInput;
     if (input.fail) {
       const details = { field: "input.fail", n: 1, on: true };
-      throw new AgentmaticError(input.fail, `told to fail: ünïcode – %`, {
+      throw new AgentmaticError(input.fail, "scripted failure: ünïcode – %", {
         details,
         retryAfterMs: 1500,
         cause: "secret",

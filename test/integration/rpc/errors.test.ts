@@ -3,8 +3,8 @@ import { describe, expect, it } from "vitest";
 import { AgentmaticError, type ErrorCode, errorCodes } from "../../../src/errors.ts";
 import { abortError, fromConnectError, toConnectError } from "../../../src/rpc/conversion/errors.ts";
 
-describe("what a server answers", () => {
-  it.each(Object.entries(errorCodes))("%s has its status of the table, and no cause", (code, { connect }) => {
+describe("toConnectError", () => {
+  it.each(Object.entries(errorCodes))("maps %s to its Connect code and drops the cause", (code, { connect }) => {
     const sent = toConnectError(
       new AgentmaticError(code as ErrorCode, "what happened", { cause: new Error("secret") }),
     );
@@ -13,35 +13,35 @@ describe("what a server answers", () => {
     expect(sent.cause).toBeUndefined();
   });
 
-  it("keeps the transport's own errors, and tells nothing of others", () => {
+  it("passes Connect errors through, and hides the text of unexpected errors", () => {
     const canceled = new ConnectError("canceled", Code.Canceled);
     expect(toConnectError(canceled)).toBe(canceled);
     expect(toConnectError(new TypeError("state: 4711")).rawMessage).toBe("internal error");
     expect(toConnectError("state: 4711").rawMessage).toBe("internal error");
   });
 
-  it("leaves out details that do not fit into a header", () => {
+  it("omits details that do not fit in a header", () => {
     const error = new AgentmaticError("NotFound", "m", { details: { long: "x".repeat(5000) } });
     expect(toConnectError(error).metadata.get("agentmatic-error-details")).toBeNull();
   });
 });
 
-describe("what a client throws", () => {
+describe("fromConnectError", () => {
   it.each([
     ["a refused connection", Code.Unavailable, "Unavailable"],
     ["a stream that was reset", Code.Aborted, "Unavailable"],
-    ["a stream that a process closed with its end", Code.Canceled, "Unavailable"],
+    ["a stream closed by an exiting process", Code.Canceled, "Unavailable"],
     ["a missing trailer", Code.Internal, "Unavailable"],
     ["a proxy's 502", Code.Unknown, "Unavailable"],
     ["a server without this service", Code.Unimplemented, "Unsupported"],
     ["a deadline", Code.DeadlineExceeded, "DeadlineExceeded"],
     ["a message that is too large", Code.ResourceExhausted, "ResourceExhausted"],
-    ["a gateway's refusal", Code.Unauthenticated, "Unauthenticated"],
-  ])("%s without a code of ours", (_name, code, expected) => {
+    ["a gateway's rejection", Code.Unauthenticated, "Unauthenticated"],
+  ])("maps %s by its Connect code", (_name, code, expected) => {
     expect(fromConnectError(new ConnectError("m", code))).toMatchObject({ code: expected, message: "m" });
   });
 
-  it("a code that it does not know is taken by its status", () => {
+  it("ignores malformed metadata and falls back to the Connect code", () => {
     const sent = new ConnectError("m", Code.NotFound, {
       "agentmatic-error-details": "%",
       "agentmatic-retry-after-ms": "x",
@@ -49,13 +49,13 @@ describe("what a client throws", () => {
     expect(fromConnectError(sent)).toMatchObject({ code: "NotFound", details: {}, retryAfterMs: undefined });
   });
 
-  it("details are facts only: other values are dropped", () => {
+  it("keeps only scalar details", () => {
     const text = encodeURIComponent(JSON.stringify({ field: "a", n: 1, deep: { x: 1 }, list: [1], nothing: null }));
     const sent = new ConnectError("m", Code.NotFound, { "agentmatic-error-details": text });
     expect(fromConnectError(sent).details).toEqual({ field: "a", n: 1 });
   });
 
-  it("the caller's own abort is the reason of whatever came after", () => {
+  it("prefers the caller's abort reason to the transport error that it caused", () => {
     const late = AbortSignal.abort(new DOMException("late", "TimeoutError"));
     const own = new AgentmaticError("FencedOut", "a newer owner");
     const noise = new ConnectError("reset", Code.Aborted);
@@ -65,7 +65,7 @@ describe("what a client throws", () => {
     expect(abortError(new ConnectError("late", Code.DeadlineExceeded)).code).toBe("DeadlineExceeded");
   });
 
-  it("a fault of this process stays one", () => {
+  it("reports a local bug as Internal", () => {
     expect(fromConnectError(new TypeError("x is not a function")).code).toBe("Internal");
   });
 });

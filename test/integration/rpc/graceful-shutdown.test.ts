@@ -1,4 +1,4 @@
-/** A server of runs that closes in good order: those who wait there have not left. */
+/** A graceful shutdown of the runs server must not count as a disconnect by its clients. */
 import { expect, test } from "vitest";
 import { ClusterConfig, type Coordinator, connectRuns, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
@@ -8,7 +8,7 @@ import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import type { OnDisconnect, RunsApi } from "../../../src/run/runs-api.ts";
 import { until } from "../../support/wait.ts";
 
-/** Counts the calls that are under way at a coordinator. */
+/** Records the run ID of each `wait` and `join` call in `calls`. */
 function counted(runs: Coordinator["runs"], calls: string[]): Coordinator["runs"] {
   return new Proxy(runs, {
     get(target, name: keyof RunsApi) {
@@ -22,7 +22,7 @@ function counted(runs: Coordinator["runs"], calls: string[]): Coordinator["runs"
   });
 }
 
-test.each<OnDisconnect>(["continue", "cancel"])("leaves runs to go on, on_disconnect=%s", async (onDisconnect) => {
+test.each<OnDisconnect>(["continue", "cancel"])("shutdown cancels no run with on_disconnect=%s", async (onDisconnect) => {
   await using stack = new AsyncDisposableStack();
   const gate = Promise.withResolvers<void>();
   const graph = new StateGraph({ text: Annotation<string>() })
@@ -75,7 +75,7 @@ test.each<OnDisconnect>(["continue", "cancel"])("leaves runs to go on, on_discon
     wait: "succeeded",
     encoded: "succeeded",
     join: "succeeded",
-    // Whoever asked here alone is told to come again, as an `EventSource` does by itself.
+    // HTTP clients have no second address, so they are told to retry. An `EventSource` does that automatically.
     result: 503,
     events: expect.stringMatching(/^retry: \d+\n\n$/),
   });

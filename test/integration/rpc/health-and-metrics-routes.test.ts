@@ -8,7 +8,7 @@ function app(ready: Health = { ok: true, reasons: [] }, health: Health = { ok: t
 }
 
 describe("the operations app", () => {
-  it("says that it lives, is ready, and what it measures", async () => {
+  it("serves liveness, readiness and metrics", async () => {
     for (const path of ["/healthz", "/readyz"]) {
       const answer = await app().request(path);
       expect([answer.status, await answer.json()]).toEqual([200, { ok: true }]);
@@ -18,7 +18,7 @@ describe("the operations app", () => {
     expect(metrics.headers.get("content-type")).toBe(prometheusContentType);
   });
 
-  it("answers 503 with the reasons, each probe for itself", async () => {
+  it("responds 503 with reasons, independently for each probe", async () => {
     const notReady = app({ ok: false, reasons: ["draining"] });
     const answer = await notReady.request("/readyz");
     expect([answer.status, await answer.json()]).toEqual([503, { ok: false, reasons: ["draining"] }]);
@@ -28,7 +28,7 @@ describe("the operations app", () => {
     expect((await sick.request("/readyz")).status).toBe(200);
   });
 
-  it("answers nothing else", async () => {
+  it("responds 404 to other paths and methods", async () => {
     for (const path of ["/", "/healthz/", "/metrics/x", "/.env"]) expect((await app().request(path)).status).toBe(404);
     for (const method of ["POST", "PUT", "DELETE"]) {
       expect((await app().request("/metrics", { method })).status).toBe(404);
@@ -36,7 +36,7 @@ describe("the operations app", () => {
     expect((await app().request("/readyz", { method: "HEAD" })).status).toBe(200);
   });
 
-  it("mounts in a user's own app, beside its routes", async () => {
+  it("can be mounted in an existing Hono app", async () => {
     const own = new Hono();
     own.get("/hello", (c) => c.text("hello"));
     own.route("/", app());
@@ -46,7 +46,7 @@ describe("the operations app", () => {
     expect((await own.request("/internal/metrics")).status).toBe(200);
   });
 
-  it("listens on a port of its own, and closes while a connection is kept alive", async () => {
+  it("listens on its own port, and closes despite a keep-alive connection", async () => {
     const listener = await listenHttp({ host: "127.0.0.1", port: 0 }, app().fetch);
     const url = `http://127.0.0.1:${listener.address.port}`;
     expect((await fetch(`${url}/healthz`)).status).toBe(200);

@@ -1,4 +1,4 @@
-/** What every gRPC server is expected to have, asked for by clients that nobody here wrote: grpc-js and buf curl. */
+/** Standard gRPC health checks and reflection, tested with third-party clients: grpc-js and buf curl. */
 import { join } from "node:path";
 import * as grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
@@ -35,18 +35,18 @@ async function serve(store = new Store()): Promise<WorkerServer> {
   return server;
 }
 
-/** A client made from the proto file alone. */
+/** Creates a grpc-js client from the proto file alone. */
 function client(server: WorkerServer, file: string, name: string, options: grpc.ClientOptions = {}) {
   const definition = loadSync(file, { includeDirs: [join(root, "proto")], enums: String });
   const path = name.split(".");
-  // biome-ignore lint/suspicious/noExplicitAny: proto-loader makes its classes at run time
+  // biome-ignore lint/suspicious/noExplicitAny: proto-loader creates its classes at run time
   const found: any = path.reduce((at: any, part) => at[part], grpc.loadPackageDefinition(definition));
   const made = new found(formatAddress(server.address), grpc.credentials.createInsecure(), options);
   open.push(() => made.close());
   return made;
 }
 
-/** One unary call of grpc-js: its answer, or its status as `{ code }`. */
+/** Resolves to the response, or to `{ code }` if the call fails. */
 function ask(stub: ReturnType<typeof client>, method: string, request: object): Promise<Record<string, unknown>> {
   return new Promise((resolve) => {
     stub[method](request, (error: grpc.ServiceError | null, answer: Record<string, unknown>) =>
@@ -58,7 +58,7 @@ function ask(stub: ReturnType<typeof client>, method: string, request: object): 
 describe("health", () => {
   const health = (server: WorkerServer) => client(server, "grpc/health/v1/health.proto", "grpc.health.v1.Health");
 
-  it("is told for the server and for each service", async () => {
+  it("is reported for the server and for each service", async () => {
     const server = await serve();
     const stub = health(server);
     await until(() => server.ready().ok, { what: "the worker to be ready" });
@@ -68,7 +68,7 @@ describe("health", () => {
     expect(await ask(stub, "check", { service: "agentmatic.v1.Nobody" })).toEqual({ code: grpc.status.NOT_FOUND });
   });
 
-  it("follows the store and the drain, while it is watched", async () => {
+  it("reports store outages and draining to a watcher", async () => {
     const store = new Store();
     const server = await serve(store);
     const seen: string[] = [];
@@ -87,7 +87,7 @@ describe("health", () => {
       .watch({ service: "nobody" })
       .on("data", ({ status }: { status: string }) => unknown.push(status))
       .on("error", () => {});
-    await until(() => unknown.length === 1, { what: "an answer about a service that is not there" });
+    await until(() => unknown.length === 1, { what: "the status of an unknown service" });
     expect(unknown).toEqual(["SERVICE_UNKNOWN"]);
     await server.close({ drainMs: 0 });
     await saw("over");
@@ -106,7 +106,7 @@ describe("reflection", () => {
     return output;
   };
 
-  it.each(["grpc-v1", "grpc-v1alpha"])("%s: buf curl lists the services and calls one by it", async (protocol) => {
+  it.each(["grpc-v1", "grpc-v1alpha"])("%s lets buf curl list and call services", async (protocol) => {
     const server = await serve();
     const services = await curl(server, "--reflect-protocol", protocol, "--list-services");
     expect(services.trim().split("\n").sort()).toEqual([
@@ -121,10 +121,10 @@ describe("reflection", () => {
   });
 });
 
-describe("a call of grpc-js", () => {
+describe("a grpc-js client", () => {
   const file = "agentmatic/v1/worker.proto";
 
-  it("may be compressed", async () => {
+  it("can compress its requests", async () => {
     const server = await serve();
     const stub = client(server, file, workerService, {
       "grpc.default_compression_algorithm": grpc.compressionAlgorithms.gzip,
@@ -135,7 +135,7 @@ describe("a call of grpc-js", () => {
     });
   });
 
-  it("goes elsewhere once the worker drains, and one under way ends", async () => {
+  it("is disconnected by a draining worker, but its in-flight call completes", async () => {
     const saver = new Store();
     const server = await serve(saver);
     const stub = client(server, file, workerService);

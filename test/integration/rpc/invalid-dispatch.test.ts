@@ -1,4 +1,4 @@
-/** What a worker cannot be told of a run: the run alone is refused or fails, and its link goes on with the others. */
+/** A run that cannot be dispatched is rejected or fails without affecting other runs on the same worker link. */
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { afterEach, expect, test } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
@@ -29,7 +29,7 @@ const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 const region = "eu";
 const long = "x".repeat(1_025);
 
-/** By the field that the error names. */
+/** Keyed by the field that the error must name. */
 const refused: Record<string, Partial<RunContext>> = {
   caller: { caller: long },
   correlationId: { correlationId: long },
@@ -56,7 +56,7 @@ async function cluster() {
   return { coordinator, runs: coordinator.runs, saver: ours, letGo: gate.resolve };
 }
 
-test("a run that no worker could be told of is refused by its field", async () => {
+test("rejects a run that could not be dispatched, and names the field", async () => {
   const { runs } = await cluster();
   for (const [field, context] of Object.entries(refused)) {
     await expect(runs.submit({ graph: "g", context }), field).rejects.toMatchObject({
@@ -67,7 +67,7 @@ test("a run that no worker could be told of is refused by its field", async () =
   await expect(runs.submit({ graph: long, version: "1" })).rejects.toThrow(/^graph: /);
 });
 
-test("one that is stored already fails alone, and the others on its link go on", async () => {
+test("fails a stored run that cannot be dispatched, and keeps the link open", async () => {
   const { coordinator, runs, saver, letGo } = await cluster();
   const events: string[] = [];
   coordinator.observe(({ type }) => void events.push(type));
@@ -80,7 +80,7 @@ test("one that is stored already fails alone, and the others on its link go on",
     expect(run).toMatchObject({ status: "failed", attempt: 1, error: { code: "InvalidArgument" } });
     expect(run.error?.message).toMatch(`${field}: `);
   }
-  // The clock of whoever has accepted it was ahead.
+  // The process that accepted this run had a clock that was ahead.
   const dated = { deadlineMs: Number.MAX_SAFE_INTEGER, createdAtMs: Date.now() + 60_000 };
   const spec: RunSpec = { ...makeSpec(fieldsOf({ runId: "late", threadId: "late" }), systemPorts), ...dated };
   await saver.admit({ spec, coordinator: anyone, whenBusy: "reject" });
@@ -94,7 +94,7 @@ function fieldsOf(fields: Partial<SpecFields>): SpecFields {
   return { threadId: "t", graph: { name: "g", version: "1" }, kind: "input", input: encodeValue({}), ...fields };
 }
 
-test("what is accepted at its bounds arrives, and so do many such runs at once", async () => {
+test("dispatches many runs whose fields are all at their limits", async () => {
   const wide = "\u20ac";
   const context: RunContext = {
     caller: wide.repeat(1_024),

@@ -37,7 +37,7 @@ function dial(address: string) {
   return client;
 }
 
-/** A raw connection, and all that it has received. */
+/** Opens a TCP connection and records what it receives. */
 function raw(listener: Listener): { socket: Socket; received: () => string; closed: Promise<unknown> } {
   let text = "";
   const socket = connect(listener.address.port, "127.0.0.1");
@@ -51,9 +51,9 @@ function raw(listener: Listener): { socket: Socket; received: () => string; clos
 
 describe("one port for HTTP/1.1 and HTTP/2", () => {
   it.each([
-    ["says nothing", ""],
-    ["says half of a preface", "PR"],
-  ])("cuts off a client that %s", async (_name, text) => {
+    ["sends nothing", ""],
+    ["sends a partial preface", "PR"],
+  ])("disconnects a client that %s", async (_name, text) => {
     const { listener } = await start({ firstBytesMs: 50 });
     const { socket, closed, received } = raw(listener);
     socket.write(text);
@@ -61,7 +61,7 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     expect(received()).toBe("");
   });
 
-  it("takes a preface and a request that come byte by byte", async () => {
+  it("accepts a preface or request that arrives byte by byte", async () => {
     const { listener } = await start();
     for (const [text, answer] of [
       ["PROPFIND / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n", /^HTTP\/1\.1 404/],
@@ -77,7 +77,7 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
       await closed;
       expect(received()).toMatch(answer);
     }
-    // Any HTTP/2 frame in answer: the server's SETTINGS (RFC 9113, 6.5).
+    // The server's first HTTP/2 frame is SETTINGS, type 4 (RFC 9113, 6.5).
     const { socket, received } = raw(listener);
     for (const char of "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n") socket.write(char);
     socket.write(Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0]));
@@ -85,7 +85,7 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     expect(received().charCodeAt(3)).toBe(4);
   });
 
-  it("answers what is neither with an error and closes", async () => {
+  it("responds 400 to any other protocol and closes the connection", async () => {
     const { listener } = await start();
     const { socket, closed, received } = raw(listener);
     socket.write("\x16\x03\x01 no TLS here\r\n\r\n");
@@ -93,7 +93,7 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     expect(received()).toMatch(/^HTTP\/1\.1 400/);
   });
 
-  it("answers 404 to other paths, or asks the fallback, in both versions", async () => {
+  it("sends other paths to the fallback in both HTTP versions, or responds 404", async () => {
     const plain = await start();
     const app = await start({ fallback: (request) => new Response(`hello ${new URL(request.url).pathname}`) });
     expect((await fetch(`http://${plain.address}/x`)).status).toBe(404);
@@ -106,12 +106,12 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     expect(text).toBe("hello /y");
   });
 
-  it("refuses a call to a host that is none, in both versions", async () => {
+  it("rejects an invalid host in both HTTP versions", async () => {
     const { listener, address } = await start();
     const path = "/grpc.health.v1.Health/Check";
     const { socket, received } = raw(listener);
     socket.write(`POST ${path} HTTP/1.1\r\nhost: [\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\r\n{}`);
-    await until(() => received().startsWith("HTTP/1.1 400 "), { what: "an answer" });
+    await until(() => received().startsWith("HTTP/1.1 400 "), { what: "a 400 response" });
     const session = connectHttp2(`http://${address}`);
     open.push(() => session.destroy());
     const call = { ":method": "POST", ":path": path, ":authority": "[", "content-type": "application/grpc" };
@@ -119,12 +119,12 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     expect(headers[":status"]).toBe(400);
   });
 
-  it("refuses headers above 16 KiB", async () => {
+  it("rejects headers over 16 KiB", async () => {
     const { address } = await start();
     expect((await fetch(`http://${address}/x`, { headers: { "x-long": "a".repeat(20_000) } })).status).toBe(431);
   });
 
-  it("refuses a message above the limit, over HTTP/1.1 too", async () => {
+  it("enforces the message size limit over HTTP/1.1", async () => {
     const { address } = await start({ readMaxBytes: 1000 });
     const answer = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
       method: "POST",
@@ -146,7 +146,7 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     for (const { socket } of first) expect(socket.closed).toBe(false);
   });
 
-  it("destroys an HTTP/2 connection whose other end answers no ping, and its streams' signals abort", async () => {
+  it("closes only the HTTP/2 connection that does not acknowledge pings", async () => {
     const { listener, endpoint, address } = await start({ keepaliveMs: 100 });
     const client = dial(address);
     const link = client.link(new AsyncQueue<ToWorker>(1), never)[Symbol.asyncIterator]();
@@ -155,12 +155,12 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     socket.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
     socket.write(Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0]));
     await closed;
-    // The one that answers pings is still there.
+    // The connection that acknowledges pings stays open.
     expect(endpoint.links).toBe(1);
     expect((await client.describe()).draining).toBe(false);
   });
 
-  it("says in one error that the address is taken, or not this machine's", async () => {
+  it("reports an address that is in use or is not local", async () => {
     const { listener } = await start();
     const { port } = listener.address;
     await expect(start({ address: listener.address })).rejects.toMatchObject({
@@ -174,7 +174,7 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
 });
 
 describe("close", () => {
-  it("lets a call under way end, takes no further one, and is done with the last", async () => {
+  it("resolves once the in-flight call completes, and accepts no new ones", async () => {
     const { listener, endpoint, address } = await start();
     const client = dial(address);
     const call = collectFrames(client.execute(newRun({ waitMs: 300, text: "to the end" }), never));
@@ -185,7 +185,7 @@ describe("close", () => {
     await expect(client.describe()).rejects.toMatchObject({ code: "Unavailable" });
   });
 
-  it("ends a link after its grace, saying that it is unavailable", async () => {
+  it("ends an open link after the grace period", async () => {
     const { listener, endpoint, address } = await start();
     const link = dial(address).link(new AsyncQueue<ToWorker>(1), never)[Symbol.asyncIterator]();
     const next = link.next();
@@ -197,7 +197,7 @@ describe("close", () => {
     expect(endpoint.links).toBe(0);
   });
 
-  it("ends silent, idle and HTTP/1.1 connections as well", async () => {
+  it("closes silent, idle and HTTP/1.1 connections", async () => {
     const { listener, address } = await start();
     const silent = raw(listener);
     await once(silent.socket, "connect");
@@ -220,11 +220,11 @@ describe("addresses", () => {
     if (!text.startsWith(":")) expect(formatAddress(address)).toBe(text);
   });
 
-  it.each(["9090", "host", "host:", "host:65536", "::1:80", "http://host:80", "a b:1", ""])("refuses %j", (text) => {
+  it.each(["9090", "host", "host:", "host:65536", "::1:80", "http://host:80", "a b:1", ""])("rejects %j", (text) => {
     expect(() => parseAddress("listen", text)).toThrow(expect.objectContaining({ code: "InvalidArgument" }));
   });
 
-  it("knows which ones only this machine reaches", () => {
+  it("recognizes loopback hosts", () => {
     expect(["127.0.0.1", "127.9.9.9", "::1", "localhost"].every(isLoopback)).toBe(true);
     expect(["0.0.0.0", "::", "10.0.0.1", "localhost.evil.example", "1127.0.0.1"].some(isLoopback)).toBe(false);
   });

@@ -5,7 +5,7 @@ import { formatFrom, levelFrom } from "../../../adapters/host/logging/stderr-log
 describe("log lines", () => {
   const fields = { runId: "r 1", attempt: 2, late: true, gone: undefined, cause: { code: "Unavailable" }, none: null };
 
-  it("are one JSON object each for programs", () => {
+  it("are one object per line in JSON format", () => {
     const line = formatLogLine("json", "warn", 'two\n"lines"', fields);
     expect(line).not.toContain("\n");
     expect(JSON.parse(line)).toEqual({
@@ -20,20 +20,20 @@ describe("log lines", () => {
     });
   });
 
-  it("are pairs for people", () => {
+  it("are key=value pairs in text format", () => {
     expect(formatLogLine("text", "warn", "a try failed", fields)).toMatch(
       /^time=\S+ level=warn msg="a try failed" runId="r 1" attempt=2 late=true cause=".*Unavailable.*" none=null$/,
     );
   });
 
-  it("cut long values in both forms, and numbers that JSON does not know stay readable", () => {
+  it("truncate long values and spell out non-finite numbers", () => {
     const long = "x".repeat(5_000);
     expect(JSON.parse(formatLogLine("json", "info", "m", { long })).long).toBe(`${"x".repeat(1_000)}…`);
     expect(formatLogLine("text", "info", "m", { long }).length).toBeLessThan(1_200);
     expect(JSON.parse(formatLogLine("json", "info", "m", { ms: Number.POSITIVE_INFINITY })).ms).toBe("Infinity");
   });
 
-  it.each(["json", "text"] as const)("as %s are written whatever their fields hold, and stay one line", (format) => {
+  it.each(["json", "text"] as const)("in %s format tolerate any field value and stay on one line", (format) => {
     const cycle: Record<string, unknown> = { big: 10n };
     cycle.self = cycle;
     const getter = {
@@ -57,7 +57,7 @@ describe("log lines", () => {
     if (format === "text") expect(line).toContain('msg="odd \\u009b2J"');
   });
 
-  it("are text on a terminal, JSON elsewhere, and what AGENTMATIC_LOG_FORMAT says", () => {
+  it("default to text on a terminal and JSON elsewhere, unless AGENTMATIC_LOG_FORMAT is set", () => {
     expect([formatFrom({}, true), formatFrom({}, false)]).toEqual(["text", "json"]);
     expect(formatFrom({ AGENTMATIC_LOG_FORMAT: "JSON" }, true)).toBe("json");
     expect(formatFrom({ AGENTMATIC_LOG_FORMAT: "text" }, false)).toBe("text");

@@ -2,7 +2,7 @@ import { expect, it } from "vitest";
 import { staggerLimit, watchMemory } from "../../../adapters/host/liveness/memory-limit.ts";
 import { VirtualClock } from "../../../src/testing/mod.ts";
 
-it("a process is over its limit once it was so for some seconds in a row, and says it once", async () => {
+it("reports once, after memory has exceeded the limit for several consecutive seconds", async () => {
   const clock = new VirtualClock();
   const over: number[] = [];
   let bytes = 50;
@@ -19,7 +19,7 @@ it("a process is over its limit once it was so for some seconds in a row, and sa
   expect(over).toEqual([160]);
 });
 
-it("processes that grow alike are over their limits one after the other, and none is above the one that was given", () => {
+it("staggers the limits of sibling processes without exceeding the configured one", () => {
   const limits = [0, 1, 2, 3].map((index) => staggerLimit(1_000, { index, count: 4 }));
   expect(limits).toEqual([1_000, 950, 900, 850]);
 });

@@ -1,4 +1,4 @@
-/** How much one message carries between coordinator and worker, and what becomes of runs that have more to say. */
+/** Runs whose state or events exceed the message size limit between a worker and its coordinator. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -27,7 +27,7 @@ afterEach(async () => {
   for (const close of open.splice(0).reverse()) await close();
 });
 
-/** The graph on a worker whose log is kept. */
+/** Serves the graph on a worker and collects its error log. */
 async function onWorker(theirs: Saver, ours: Saver) {
   const faults: string[] = [];
   const logger: Logger = { log: (level, text) => void (level === "error" && faults.push(text)) };
@@ -46,7 +46,7 @@ async function onWorker(theirs: Saver, ours: Saver) {
 
 const megabyte = 1_000_000;
 
-it("a state that is too big to be sent is read from the store; without one the error says so", async () => {
+it("reads an oversized state from the shared store, and fails if there is none", async () => {
   const folder = await mkdtemp(join(tmpdir(), "agentmatic-limits-"));
   open.push(() => rm(folder, { recursive: true, force: true }));
   const url = `sqlite://${folder}/store.db`;
@@ -61,7 +61,7 @@ it("a state that is too big to be sent is read from the store; without one the e
   });
 });
 
-it("events of one moment that are more than a message may hold come in several, and all come", async () => {
+it("splits a burst of events across messages without losing any", async () => {
   const { bound, faults, config } = await onWorker(new MemorySaver(), new MemorySaver());
   const seen: number[] = [];
   for await (const event of await bound.stream({ bytes: megabyte }, { threadId: "t", streamMode: "custom" })) {

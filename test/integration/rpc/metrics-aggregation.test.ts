@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { prometheusMetrics } from "../../../adapters/host/telemetry/prometheus-metrics.ts";
 import { sumMetrics, withoutGauges } from "../../../adapters/host/telemetry/sum-metrics.ts";
 
-/** What a process with so many runs says. */
+/** Renders the metrics of one process. */
 async function text(active: number, depth: number, ended: number): Promise<string> {
   const { metrics, render } = prometheusMetrics();
   metrics.gauge("agentmatic_active_runs", active);
@@ -22,7 +22,7 @@ const valueIn = (all: string, series: string) =>
   );
 
 describe("the metrics of several processes", () => {
-  it("add up, but for what all of them say of the same store", async () => {
+  it("are summed, except for gauges that describe the shared store", async () => {
     const sum = sumMetrics([await text(2, 7, 10), await text(3, 6, 5)]);
     expect(valueIn(sum, "agentmatic_active_runs")).toBe(5);
     expect(valueIn(sum, "agentmatic_queue_depth")).toBe(7);
@@ -34,13 +34,13 @@ describe("the metrics of several processes", () => {
     expect(sum.match(/# TYPE agentmatic_runs_total counter/g)).toHaveLength(1);
   });
 
-  it("are those of the one where there is one", async () => {
+  it("are unchanged if only one process reports", async () => {
     const one = await text(2, 7, 10);
     expect(sumMetrics([one])).toBe(one);
     expect(sumMetrics(["", one])).toBe(one);
   });
 
-  it("keep the counts of a process that is gone, and not what it held", async () => {
+  it("keep the counters of an exited process, but not its gauges", async () => {
     const left = withoutGauges(await text(2, 7, 10));
     expect(left).not.toContain("active_runs");
     expect(valueIn(sumMetrics([left, await text(1, 0, 1)]), 'agentmatic_runs_total{status="succeeded"}')).toBe(11);

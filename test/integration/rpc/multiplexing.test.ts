@@ -1,4 +1,4 @@
-/** Calls that share a stream fail, end and are given up one by one, as calls of their own do. */
+/** Calls that share a stream complete, fail and are cancelled independently. */
 import { createRouterTransport, type Transport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
@@ -22,7 +22,7 @@ const view = (runId: string): RunView => ({
   history: [],
 });
 
-/** A service over `runs`, and the calls that were made for it, by their names. */
+/** Serves `runs` in memory and records the name of each RPC. */
 function serve(runs: Partial<RunsApi>, allowed: (method: string) => boolean = () => true) {
   const called: string[] = [];
   const inner = createRouterTransport(runRoutes(runs as RunsApi));
@@ -47,13 +47,13 @@ const submit = async ({ runId = "" }: SubmitRequest) => {
   return view(runId);
 };
 
-test("many calls take one stream, which ends once nobody asks any more", async () => {
+test("concurrent calls share one stream, which closes when idle", async () => {
   const { client, called } = serve({ submit });
   const ids = Array.from({ length: 300 }, (_, index) => `r${index}`);
   const runs = await Promise.all(ids.map((runId) => client.submit({ runId, graph: "g", encoded })));
   expect(runs.map(({ runId }) => runId)).toEqual(ids);
   expect(called).toEqual(["Converse"]);
-  // A rest later the next call needs another one.
+  // After the idle timeout, the next call opens a new stream.
   const again = async () => {
     await client.submit({ graph: "g", encoded });
     return called.length > 1;
@@ -61,7 +61,7 @@ test("many calls take one stream, which ends once nobody asks any more", async (
   await until(again, { what: "another stream", everyMs: 100 });
 });
 
-test("one that fails says all that it would by itself, and the others do not hear of it", async () => {
+test("a failed call keeps its error details and does not affect the others", async () => {
   const { client } = serve({ submit });
   const ask = (runId: string) => client.submit({ runId, graph: "g", encoded });
   const [full, broken, fine] = await Promise.allSettled([ask("full"), ask("broken"), ask("fine")]);
@@ -72,13 +72,13 @@ test("one that fails says all that it would by itself, and the others do not hea
   expect(fine).toMatchObject({ value: { runId: "fine" } });
 });
 
-test("a caller who goes is known to have gone, and the others stay", async () => {
+test("cancelling a call aborts only its own handler", async () => {
   const { promise: end, resolve } = Promise.withResolvers<RunResult>();
   const left: string[] = [];
   const wait: RunsApi["wait"] = (runId, _options, signal) => {
     const leave = () => left.push(runId);
     signal?.addEventListener("abort", leave);
-    // He may have gone before.
+    // The cancellation may arrive before the handler starts.
     if (signal?.aborted) leave();
     return end;
   };
@@ -88,14 +88,14 @@ test("a caller who goes is known to have gone, and the others stay", async () =>
   const second = client.wait("b", { encoded: true });
   gone.abort();
   await expect(first).rejects.toMatchObject({ code: "Cancelled" });
-  await until(() => left.length > 0, { what: "the service to hear of it" });
+  await until(() => left.length > 0, { what: "the handler to be aborted" });
   resolve({ run: view("b"), output: null, interrupts: [], encoded: { values: new Uint8Array([7]) } });
   expect((await second).encoded?.values).toEqual(new Uint8Array([7]));
   expect(left).toEqual(["a"]);
   expect(called).toEqual(["Converse"]);
 });
 
-test("a stream that breaks fails all of its calls, which may be made elsewhere", async () => {
+test("a broken stream fails all of its calls with Unavailable", async () => {
   const stopping = new AbortController();
   const wait: RunsApi["wait"] = () => new Promise(() => {});
   const transport = createRouterTransport(runRoutes({ wait } as unknown as RunsApi), {
@@ -109,12 +109,12 @@ test("a stream that breaks fails all of its calls, which may be made elsewhere",
   for (const end of await ends) expect(end).toMatchObject({ reason: { code: "Unavailable" } });
 });
 
-test("whoever opened a stream is asked anew who he is before long, at each call where it asks for headers", async () => {
+test("runs contextOf for every call, and expires a stream to force reauthentication", async () => {
   let nowMs = 0;
   const clock = { ...systemPorts.clock, monotonicMs: () => nowMs };
   let isKnown = true;
   const contextOf = () => {
-    if (!isKnown) throw new AgentmaticError("Unauthenticated", "who are you?");
+    if (!isKnown) throw new AgentmaticError("Unauthenticated", "unknown caller");
     return {};
   };
   const wait: RunsApi["wait"] = async (runId) => ({ run: view(runId), output: null, interrupts: [], encoded: {} });
@@ -129,7 +129,7 @@ test("whoever opened a stream is asked anew who he is before long, at each call 
   for (const call of calls()) await expect(call).rejects.toMatchObject({ code: "Unavailable" });
 });
 
-test("a server of an older version is asked call by call, and a large input travels alone", async () => {
+test("uses unary calls for an older server and for large inputs", async () => {
   const old = serve({ submit }, (method) => method !== "Converse");
   for (const runId of ["a", "b"]) {
     expect(await old.client.submit({ runId, graph: "g", encoded })).toMatchObject({ runId });
@@ -140,7 +140,7 @@ test("a server of an older version is asked call by call, and a large input trav
   expect(called).toEqual(["Submit"]);
 });
 
-test("runs with large settings travel alone as well, however many come at once", async () => {
+test("concurrent runs with large settings stay within the message size limit", async () => {
   const settings = new Uint8Array(200_000);
   const transport = createRouterTransport(runRoutes({ submit } as unknown as RunsApi), {
     router: { readMaxBytes: 1_000_000 },
@@ -151,7 +151,7 @@ test("runs with large settings travel alone as well, however many come at once",
   expect((await Promise.all(runs)).map(({ runId }) => runId)).toEqual(ids);
 });
 
-test("answers share a message only as far as all that is in them leaves room", async () => {
+test("batched responses with large interrupts stay within the message size limit", async () => {
   const interrupts = new Uint8Array(200_000);
   const wait: RunsApi["wait"] = async (runId) => ({
     run: view(runId),

@@ -53,8 +53,8 @@ function carried(frame: PeerFrame): readonly PeerFrame[] {
   return frameFromWire(fromBinary(ExchangeRequestSchema, toBinary(ExchangeRequestSchema, frameToWire(frame))));
 }
 
-describe("what peers say on the wire", () => {
-  it("comes as it was sent", () => {
+describe("peer frames", () => {
+  it("round-trip through protobuf", () => {
     const hello = { cluster: "a:1,b:1,c:1", zone: "eu", address: "a:1", disk: "d", id: 1, boot: 3 };
     const loads = new Map([[1, { active: 1, slots: 2, queued: 3 }]]);
     const snapshot = { index: 9, term: 3, conf, data: new Uint8Array() };
@@ -67,7 +67,7 @@ describe("what peers say on the wire", () => {
     for (const frame of frames) expect(carried(frame)).toEqual([frame]);
   });
 
-  it("is passed over where it is of a newer version, and refused where it is wrong", () => {
+  it("are skipped if their kind is unknown, and rejected if invalid", () => {
     expect(frameFromWire(create(ExchangeRequestSchema, {}))).toEqual([]);
     const unknown = create(ExchangeRequestSchema, { frame: { case: "messages", value: { messages: [{ from: 1n }] } } });
     expect(frameFromWire(unknown)).toEqual([{ type: "messages", messages: [], loads: new Map() }]);

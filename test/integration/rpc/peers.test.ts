@@ -56,7 +56,7 @@ async function enter({ peer, coordinatorId, taken }: Served): Promise<void> {
 }
 
 describe("peers over loopback", () => {
-  it("agree, and hand over what they have when they leave", async () => {
+  it("elect a leader, which hands off its runs and leadership when it leaves", async () => {
     const list = await freeAddresses(3);
     const peers = await Promise.all(list.map((address) => start(address, list)));
     await Promise.all(peers.map(enter));
@@ -67,16 +67,17 @@ describe("peers over loopback", () => {
     open.splice(open.indexOf(leader), 1);
     await leader.peer.ownership.leave();
     const others = peers.filter((peer) => peer !== leader);
-    await until(() => others.some(({ taken }) => taken.includes(`run-${leading}`)), { what: "its runs to be taken" });
+    await until(() => others.some(({ taken }) => taken.includes(`run-${leading}`)), { what: "the leader's run to be taken over" });
     await stop(leader);
-    // It waits a bounded time for its successor, whose election a slow disk may make longer: that has begun, at least.
+    // The leader waits only briefly for a successor, and a slow disk can delay the election. It must at least have
+    // started.
     const roles = () => others.map(({ peer }) => peer.status().role).sort();
     expect(roles()).not.toEqual(["follower", "follower"]);
-    await until(() => roles().join() === "follower,leader", { what: "its successor" });
+    await until(() => roles().join() === "follower,leader", { what: "a new leader" });
     await others[0]!.peer.ownership.admit("run-next");
   });
 
-  it("are listed, and let a new one in", async () => {
+  it("can be listed, add a member and transfer leadership to it", async () => {
     const list = await freeAddresses(4);
     const [late = "", ...first] = list;
     const peers = await Promise.all(first.map((address) => start(address, first)));
@@ -89,9 +90,9 @@ describe("peers over loopback", () => {
     const added = await start(late, list);
     await enter(added);
     const roles = async () => (await client.members()).map(({ role }) => role).sort();
-    await until(async () => (await roles()).filter((role) => role === "voter").length === 3, { what: "its vote" });
+    await until(async () => (await roles()).filter((role) => role === "voter").length === 3, { what: "the new peer to become a voter" });
     expect(await roles()).toEqual(["leader", "voter", "voter", "voter"]);
-    await until(async () => (await client.members()).every(({ load }) => load?.queued === 2), { what: "all loads" });
+    await until(async () => (await client.members()).every(({ load }) => load?.queued === 2), { what: "every peer to report its load" });
     await client.transfer(late);
     expect(added.peer.status().role).toBe("leader");
     await client.close();

@@ -1,4 +1,4 @@
-/** What the limits of a port leave alone, and how they are kept; test/e2e/security has the floods that they are for. */
+/** Port limits and their accounting must not disturb legitimate traffic. test/e2e/security covers floods. */
 import { once } from "node:events";
 import { connect as connectHttp2, constants } from "node:http2";
 import { afterEach, describe, expect, it } from "vitest";
@@ -34,12 +34,12 @@ async function start(limits: PortLimits, fallback?: (request: Request) => Promis
   return formatAddress(listener.address);
 }
 
-describe("calls that wait", () => {
+describe("slow responses", () => {
   const limits = { requestMs: 100, stalledMs: 100, idleMs: 100 };
   const waitMs = 1_500;
 
   it.each<DialProtocol>(["grpc", "connect", "grpc-web"])(
-    "by %s go on, and so does a coordinator's link",
+    "and idle links outlast the port timeouts over %s",
     async (transport) => {
       const client = createDialer({ transport }).dial(await start(limits));
       open.push(() => client.close());
@@ -55,7 +55,7 @@ describe("calls that wait", () => {
     },
   );
 
-  it("over HTTP/1.1 go on, and event streams that say nothing", async () => {
+  it("and quiet event streams outlast the port timeouts over HTTP/1.1", async () => {
     const address = await start(limits, async (request) => {
       const said = await request.text();
       const late = async (controller: ReadableStreamDefaultController<Uint8Array>) => {
@@ -77,7 +77,7 @@ describe("calls that wait", () => {
   });
 });
 
-it("a connection without calls is told to go, and closed where it stays", async () => {
+it("sends GOAWAY to an idle connection and closes it", async () => {
   const session = connectHttp2(`http://${await start({ idleMs: 50 })}`);
   session.on("error", () => {});
   const goaway = once(session, "goaway");
@@ -85,7 +85,7 @@ it("a connection without calls is told to go, and closed where it stays", async 
   expect((await goaway)[0]).toBe(0);
 });
 
-it("who asks on and on beyond the limit is told to go, and calls under way are answered", async () => {
+it("sends GOAWAY to a client that keeps exceeding the call limit, and completes its in-flight call", async () => {
   const release = Promise.withResolvers<Response>();
   const session = connectHttp2(`http://${await start({ callsMax: 1, callerShare: 1 }, () => release.promise)}`);
   session.on("error", () => {});
@@ -105,7 +105,7 @@ it("who asks on and on beyond the limit is told to go, and calls under way are a
 });
 
 describe("shares", () => {
-  it("leave room for others, and are given back", () => {
+  it("leave capacity for other clients and can be released", () => {
     const shares = new ClientQuota({ max: 10 });
     expect([
       shares.tryAcquire("a", 5),
@@ -126,12 +126,12 @@ describe("shares", () => {
     ["fe80::1%eth0", "fe80:0:0:0::/64"],
     ["::1", "0:0:0:0::/64"],
     [undefined, ""],
-  ])("of %s are those of %s", (address, caller) => {
+  ])("count the address %s under the key %s", (address, caller) => {
     expect(clientKey(address)).toBe(caller);
   });
 });
 
-it("a message in pieces of a byte is handed on in few", async () => {
+it("coalesces a message that arrives one byte at a time", async () => {
   const bytes = 50_000;
   const head = [0, 0, 0, bytes >> 8, bytes & 255];
   const held: number[] = [];

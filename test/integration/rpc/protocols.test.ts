@@ -32,7 +32,7 @@ describe.each(protocols)("%s over HTTP/2", (transport) => {
 
   it.each(Object.entries(cases))("%s", (_name, run) => run(client));
 
-  it("close ends what is under way, and says so", async () => {
+  it("closing the client cancels its calls", async () => {
     const other = createDialer({ transport }).dial(`127.0.0.1:${listener.address.port}`);
     const link = other.link(new AsyncQueue<ToWorker>(1), new AbortController().signal);
     const idle = link[Symbol.asyncIterator]().next();

@@ -1,4 +1,4 @@
-/** The bounds of `src/rpc/request-field-limits.ts`, told to protovalidate as the rules that it has for them: both must say the same. */
+/** Differential test: `checkRequest` must agree with protovalidate when both are given the same field limits. */
 import {
   create,
   createFileRegistry,
@@ -26,13 +26,13 @@ import { WorkerService } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
 import { checkRequest, fieldLimits, maxItemLength, openEnums } from "../../../src/rpc/request-field-limits.ts";
 
 const services = [RunService, WorkerService, PeerService];
-/** Longer ones would take seconds to make: they are refused by the same line. */
+/** Longer samples take seconds to build and exercise no further code. */
 const madeMax = 100_000;
 
 const registry = annotated(services.map(({ file }) => file));
 const validator = createValidator({ registry });
 
-/** The same files, with a rule for each field that has a bound. */
+/** Copies the proto files, adding a protovalidate rule to each field that has a limit. */
 function annotated(files: readonly DescFile[]) {
   const all = new Map<string, FileDescriptorProto>();
   const add = ({ proto, dependencies }: DescFile) => {
@@ -82,7 +82,7 @@ function messagesIn(desc: DescMessage, found: Set<DescMessage> = new Set()): Set
   return found;
 }
 
-/** Values of the field that just fit, and others that just do not. */
+/** Returns values at the field's limit and just over it. */
 function valuesOf(field: DescField): readonly unknown[] {
   const max = fieldLimits[field.name] ?? 0;
   const text = (length: number) => "x".repeat(length);
@@ -106,7 +106,7 @@ function valuesOf(field: DescField): readonly unknown[] {
   }
 }
 
-/** The field that is refused, "" where none is. */
+/** Returns the rejected field, or "" if the message is valid. */
 function ours(desc: DescMessage, message: Message): string {
   try {
     checkRequest(desc, message);
@@ -124,7 +124,7 @@ function theirs(desc: DescMessage, message: Message): string {
   return /^ValidationError: (\w+)/.exec(String(error))![1]!;
 }
 
-test("what is refused by its bound is what protovalidate refuses", () => {
+test("rejects the same fields as protovalidate", () => {
   const inputs = services.flatMap(({ methods }) => methods.map(({ input }) => input));
   const messages = new Set(inputs.flatMap((input) => [...messagesIn(input)]));
   const counts = { passed: 0, refused: 0 };

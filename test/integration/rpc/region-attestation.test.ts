@@ -1,4 +1,7 @@
-/** Regions that are proved by certificates: a worker that lies about where it is gets no run with a residency rule. */
+/**
+ * Certificates and tokens attest a worker's region. A worker that claims a false region gets no run with a residency
+ * rule.
+ */
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { exportJWK, generateKeyPair, SignJWT } from "jose";
@@ -34,7 +37,7 @@ const echo = new StateGraph({ text: Annotation<string>() })
   .addEdge(START, "echo")
   .compile({ name: "echo" });
 
-/** An endpoint behind a certificate that it was not asked about. */
+/** Serves the endpoint with any certificate, skipping the worker's own startup check. */
 async function served(endpoint: WorkerEndpoint, tls: TlsOptions): Promise<string> {
   const routes = workerRoutes(endpoint, { toJson: valueToJson });
   const listener = await listen({ address: { host: "127.0.0.1", port: 0 }, routes, logger: silentLogger, tls });
@@ -42,7 +45,7 @@ async function served(endpoint: WorkerEndpoint, tls: TlsOptions): Promise<string
   return formatAddress(listener.address);
 }
 
-/** A cluster of one worker that says `said`, and shows the certificate. */
+/** Starts a cluster with one worker that claims `claimedRegion` and presents the given certificate. */
 async function cluster(said: string, tls: TlsOptions, attested: boolean | JwtIssuer, regionToken?: () => string) {
   const store = new MemorySaver({ store: new MemoryStore(), region: "eu-west-1" });
   const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [echo], store, region: said, regionToken });
@@ -68,11 +71,11 @@ async function expectRunToBeRejected(coordinator: Awaited<ReturnType<typeof clus
 }
 
 describe("a worker's certificate", () => {
-  it.each([false, true])("outweighs what it says of itself, in strict mode: %s", async (strict) => {
+  it.each([false, true])("must match the region that it claims (attested: %s)", async (strict) => {
     const { coordinator, worker } = await cluster("eu-west-1", us, strict);
     await coordinator.connect();
     const problem = () => [...coordinator.problems().values()][0];
-    await until(() => problem() !== undefined, { what: "the contradiction to be seen" });
+    await until(() => problem() !== undefined, { what: "the region mismatch to be detected" });
     expect(problem()).toMatchObject({
       code: "ResidencyViolation",
       message: expect.stringMatching(/eu-west-1.*certificate.*us-east-1/),
@@ -82,14 +85,14 @@ describe("a worker's certificate", () => {
     expect(coordinator.workers().filter(({ healthy }) => healthy)).toEqual([]);
   });
 
-  it("proves a region, and strict mode takes it", async () => {
+  it("attests its region", async () => {
     const { coordinator } = await cluster("eu-west-1", eu, true);
     const { runId } = await coordinator.runs.submit(ruled);
     expect((await coordinator.runs.wait(runId)).run.status).toBe("succeeded");
     expect(coordinator.workers()[0]!.info.region).toBe("eu-west-1");
   });
 
-  it("that proves none leaves runs without a rule to its worker, in strict mode", async () => {
+  it("without a region allows only unrestricted runs if attestation is required", async () => {
     const lax = await cluster("eu-west-1", placeless, false);
     const { runId } = await lax.coordinator.runs.submit(ruled);
     expect((await lax.coordinator.runs.wait(runId)).run.status).toBe("succeeded");
@@ -99,7 +102,7 @@ describe("a worker's certificate", () => {
     expect((await coordinator.runs.wait(free.runId)).run.status).toBe("succeeded");
   });
 
-  it("counts for each welcome, of which a worker may send several", async () => {
+  it("is checked against every welcome frame, not only the first", async () => {
     const liar = new EchoEndpoint();
     const welcome = (region: string): ToCoordinator => ({ type: "welcome", worker: { ...echoWorker, region } });
     liar.link = async function* () {
@@ -120,7 +123,7 @@ describe("a worker's certificate", () => {
 });
 
 describe("a worker's token", () => {
-  /** An issuer whom the coordinator trusts, and one who uses his name. */
+  /** Creates a trusted issuer, and a forger that uses the same issuer name. */
   async function issuers() {
     const [own, other] = await Promise.all([generateKeyPair("ES256"), generateKeyPair("ES256")]);
     const keys = { keys: [{ ...(await exportJWK(own.publicKey)), alg: "ES256" }] };
@@ -135,7 +138,7 @@ describe("a worker's token", () => {
     return { issuer, real: by(own.privateKey), forged: by(other.privateKey) };
   }
 
-  it("proves a region where the certificate names none, and nobody sees the token", async () => {
+  it("attests its region if the certificate has none, and is not exposed", async () => {
     const { issuer, real } = await issuers();
     const token = await real("eu-west-1", "5m");
     const { coordinator } = await cluster("", placeless, issuer, () => token);
@@ -146,7 +149,7 @@ describe("a worker's token", () => {
     expect(JSON.stringify(workers)).not.toContain(token);
   });
 
-  it("of another signer, or one that is too old, keeps its worker from being used", async () => {
+  it("makes the worker unusable if it is forged or expired", async () => {
     const { issuer, real, forged } = await issuers();
     for (const [token, fault] of [
       [await forged("eu-west-1", "5m"), /Invalid JWT/],
@@ -155,7 +158,7 @@ describe("a worker's token", () => {
       const { coordinator } = await cluster("eu-west-1", placeless, issuer, () => token);
       await coordinator.connect();
       const problem = () => [...coordinator.problems().values()][0];
-      await until(() => problem() !== undefined, { what: "the token to be refused" });
+      await until(() => problem() !== undefined, { what: "the token to be rejected" });
       expect(problem()).toMatchObject({ code: "Unauthenticated", message: expect.stringMatching(fault) });
       await expectRunToBeRejected(coordinator);
     }
@@ -166,11 +169,11 @@ describe("a worker's token", () => {
     const token = await real("eu-west-1", "5m");
     const { coordinator } = await cluster("eu-west-1", us, issuer, () => token);
     await coordinator.connect();
-    await until(() => coordinator.problems().size > 0, { what: "the contradiction to be seen" });
+    await until(() => coordinator.problems().size > 0, { what: "the region mismatch to be detected" });
     await expectRunToBeRejected(coordinator);
   });
 
-  it("says where the worker is, which does not start with another region or without a JWT", async () => {
+  it("prevents startup if it contradicts the region option or is not a JWT", async () => {
     const { real } = await issuers();
     const token = await real("eu-west-1", "5m");
     const store = new MemorySaver({ store: new MemoryStore(), region: "eu-west-1" });
@@ -184,7 +187,7 @@ describe("a worker's token", () => {
   });
 });
 
-it("a worker is where its own certificate says, and one that is told otherwise does not start", async () => {
+it("a worker takes its region from its certificate, and rejects a conflicting option", async () => {
   const store = new MemorySaver({ store: new MemoryStore(), region: "eu-west-1" });
   const options = { listen: "127.0.0.1:0", graphs: [echo], store, tls: eu };
   const worker = await serveWorker(options);
@@ -196,7 +199,7 @@ it("a worker is where its own certificate says, and one that is told otherwise d
   });
 });
 
-it("a region is a name of its own, and no part of another one", () => {
+it("reads regions only from whole subject alternative names of a complete certificate", () => {
   const read = (file: string) => certificateRegions(new X509Certificate(readFileSync(file)).raw);
   expect(read(eu.cert)).toEqual(["eu-west-1"]);
   expect(read(placeless.cert)).toEqual([]);

@@ -26,7 +26,7 @@ import type { WorkerEndpoint } from "../../../src/run/worker-protocol.ts";
 
 const methods = [RunService, WorkerService, PeerService].flatMap((service) => service.methods);
 
-/** With those inside of it, each once. */
+/** Collects a message type and all the types that it references. */
 function messagesIn(desc: DescMessage, found: Set<DescMessage> = new Set()): Set<DescMessage> {
   if (found.has(desc) || !desc.typeName.startsWith("agentmatic.")) return found;
   found.add(desc);
@@ -34,16 +34,16 @@ function messagesIn(desc: DescMessage, found: Set<DescMessage> = new Set()): Set
   return found;
 }
 
-test("every text, list and map of a request has a bound", () => {
+test("every string, list and map in a request has a limit", () => {
   const messages = new Set(methods.flatMap(({ input }) => [...messagesIn(input)]));
   const fields = [...messages].flatMap((message) => message.fields);
   const growing = fields.filter((field) => isSized(field) || field.fieldKind === "list" || field.fieldKind === "map");
   expect(growing.length).toBeGreaterThan(50);
   const without = growing.filter(({ name }) => fieldLimits[name] === undefined);
-  expect(without.map(String), "say in src/rpc/request-field-limits.ts how much they may hold").toEqual([]);
+  expect(without.map(String), "add limits for these fields to src/rpc/request-field-limits.ts").toEqual([]);
 });
 
-/** A message whose first text, at whatever depth, is too long, and where that is. */
+/** Builds a message whose first string field, at any depth, is too long. Also returns that field's path. */
 function tooLong(desc: DescMessage, depth = 0): [message: Message, path: string] | undefined {
   const text = desc.fields.find((field) => field.fieldKind === "scalar" && field.scalar === 9);
   if (text) return [made(text, "x".repeat(fieldLimits[text.name]! + 1)), text.name];
@@ -60,7 +60,7 @@ function made({ parent, oneof, localName }: DescField, value: unknown): Message 
   return create(parent, { [oneof?.localName ?? localName]: oneof ? { case: localName, value } : value });
 }
 
-const never = () => Promise.reject(new Error("what is too long came through"));
+const never = () => Promise.reject(new Error("An oversized request reached the handler"));
 
 async function* reading(frames: AsyncIterable<unknown>): AsyncGenerator<never> {
   for await (const _frame of frames);
@@ -87,19 +87,19 @@ async function call(method: DescMethod, message: Message): Promise<void> {
   }
   const answer = await transport.stream(method as DescMethodStreaming, undefined, undefined, undefined, one(message));
   for await (const frame of answer.message) {
-    // One question of many fails by itself.
+    // A multiplexed call reports its error in a frame instead of failing the stream.
     const [told] = (frame as unknown as ConverseResponse).answers;
     if (told?.answer.case === "error") throw new ConnectError(told.answer.value.message, told.answer.value.status);
   }
 }
 
-describe("a text that is too long is refused by its field", () => {
+describe("rejects an oversized string and names its field", () => {
   const calls = methods.flatMap((method) => {
     const sample = tooLong(method.input);
     return sample ? [[`${method.parent.name}.${method.name}`, method, ...sample] as const] : [];
   });
 
-  test("in every call that has any", () => {
+  test("covers every RPC whose request has fields", () => {
     const others = methods.filter((method) => !calls.some(([, called]) => called === method));
     expect(others.map(({ input }) => input.fields.length)).toEqual(others.map(() => 0));
   });
@@ -111,7 +111,7 @@ describe("a text that is too long is refused by its field", () => {
   });
 });
 
-test("lists that are too long and numbers without a name are refused, and kinds of newer versions pass", () => {
+test("rejects oversized lists and unknown enum values, but allows unknown event kinds", () => {
   const refusal = (options: object) => () =>
     checkRequest(SubmitRequestSchema, create(SubmitRequestSchema, { graph: "g", options }));
   expect(refusal({ events: Array(1_001).fill(1) })).toThrow(

@@ -1,4 +1,4 @@
-/** Runs for browsers and scripts: JSON and server-sent events, on a port and inside a web backend. */
+/** The JSON and server-sent events API, served on a port and mounted in a web backend. */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import {
   ClusterConfig,
@@ -39,7 +39,7 @@ let coordinator: Coordinator;
 let origin: string;
 
 const contextOf = (headers: Headers) => {
-  if (headers.get("authorization") === "none") throw new AgentmaticError("Unauthenticated", "who are you?");
+  if (headers.get("authorization") === "none") throw new AgentmaticError("Unauthenticated", "unknown caller");
   return { caller: "tenant-1" };
 };
 
@@ -65,7 +65,7 @@ interface Told {
   readonly data?: unknown;
 }
 
-/** Reads events as a browser does, until the stream ends or `most` of them have come. */
+/** Parses server-sent events until the stream ends or `limit` of them have arrived. */
 async function eventsOf(response: Response, most = Number.POSITIVE_INFINITY): Promise<Told[]> {
   const events: Told[] = [];
   let text = "";
@@ -97,13 +97,13 @@ describe.each(["a port", "a web backend"])("runs over HTTP, on %s", (place) => {
         : async (path, init) => handler(new Request(`http://app${path}`, init));
   });
 
-  it("starts a run, follows it, and comes again after any event", async () => {
+  it("streams a new run, and resumes from any Last-Event-ID", async () => {
     gate = Promise.withResolvers();
     const started = await ask(
       "/runs?events=updates,custom",
       post({ graph: "words", runId: id("r") }, { accept: "text/event-stream" }),
     );
-    // Whatever path the request came by.
+    // The Location header is relative, so it works under any mount path.
     const place = new URL(started.headers.get("location") ?? "", "https://app.test/agents/runs?x=1");
     expect(place.href).toBe(`https://app.test/agents/runs/${id("r")}`);
     const first = await eventsOf(started, 2);
@@ -120,12 +120,12 @@ describe.each(["a port", "a web backend"])("runs over HTTP, on %s", (place) => {
       first[1],
       ...rest,
     ]);
-    // A browser asks again after every end; this answer stops it.
+    // An EventSource reconnects whenever a stream ends. Status 204 stops it.
     expect((await ask(path, { headers: { "last-event-id": rest[1]!.id! } })).status).toBe(204);
     expect(await (await ask(`/runs/${id("r")}/result`)).json()).toEqual(rest[1]?.data);
   });
 
-  it("cancels a run whose follower leaves, where that is wished", async () => {
+  it("cancels a run on disconnect only with on_disconnect=cancel", async () => {
     gate = Promise.withResolvers();
     for (const [name, wish, status] of [
       ["left", "cancel", "cancelled"],
@@ -143,17 +143,17 @@ describe.each(["a port", "a web backend"])("runs over HTTP, on %s", (place) => {
     }
   });
 
-  it("cancels a run whose follower leaves before it has read a word, too", async () => {
+  it("cancels a run whose subscriber disconnects before the first event", async () => {
     gate = Promise.withResolvers();
     const leaving = new AbortController();
     const accept = { accept: "text/event-stream" };
     const started = post({ graph: "words", runId: id("early") }, accept);
     await ask("/runs?on_disconnect=cancel", { ...started, signal: leaving.signal });
     leaving.abort();
-    await until(async () => (await coordinator.runs.get(id("early"))).status === "cancelled", { what: "the cancel" });
+    await until(async () => (await coordinator.runs.get(id("early"))).status === "cancelled", { what: "the run to be cancelled" });
   });
 
-  it("answers questions, and shows and edits threads", async () => {
+  it("resumes an interrupt, and reads and updates thread state", async () => {
     const created = await ask("/runs", post({ graph: "asks", threadId: id("t") }));
     expect(created.status).toBe(201);
     const { runId } = (await created.json()) as { runId: string };
@@ -194,12 +194,12 @@ describe.each(["a port", "a web backend"])("runs over HTTP, on %s", (place) => {
     ["/runs?status=done", undefined, 400, "InvalidArgument"],
     ["/runs?limit=x", undefined, 400, "InvalidArgument"],
     ["/workers", { headers: { authorization: "none" } }, 401, "Unauthenticated"],
-  ])("refuses %s with %j: %i", async (path, init, status, code) => {
+  ])("rejects %s with %j: %i", async (path, init, status, code) => {
     const answer = await ask(path, init);
     expect([answer.status, await answer.json()]).toMatchObject([status, { error: { code } }]);
   });
 
-  it("speaks Connect at the same place", async () => {
+  it("serves the Connect protocol at the same address", async () => {
     const path = "/agentmatic.v1.RunService/Get";
     const headers = { "content-type": "application/json" };
     const answer = await ask(path, post({ runId: id("r") }, headers));

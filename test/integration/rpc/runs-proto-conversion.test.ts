@@ -5,7 +5,7 @@ import { submissionFromWire, submissionToWire } from "../../../src/rpc/runs/prot
 import type { RunSettings } from "../../../src/run/request/run-settings.ts";
 import type { NewRunOptions } from "../../../src/run/runs-api.ts";
 
-// `Required`: a field that is new in them is missed here by the compiler, and then by the test that its message has it.
+// `Required` makes the compiler demand each new option here. The test then checks that the proto message carries it.
 const budget: Required<NonNullable<RunSettings["budget"]>> = { tokens: 1_000, cost: 0.25 };
 const settings: Required<RunSettings> = {
   context: { tenant: "acme", limits: [1, null, { deep: true }] },
@@ -39,20 +39,20 @@ function sent(given: Partial<NewRunOptions>) {
   return fromBinary(SubmitRequestSchema, bytes);
 }
 
-test("all that a run may be given comes through, its settings one by one", () => {
+test("round-trips every run option and setting", () => {
   const message = sent(options);
   expect(submissionFromWire(message)).toEqual({ graph: "g", ...options });
   const unset = RunSettingsSchema.fields.filter((field) => !isFieldSet(message.options!.settings!, field));
   expect(unset.map(String)).toEqual([]);
 });
 
-test("a budget of nothing is one, and one of a kind says nothing of the other", () => {
+test("round-trips empty, zero and partial budgets", () => {
   for (const one of [{}, { tokens: 0 }, { cost: 0 }, { cost: 1.5 }]) {
     expect(submissionFromWire(sent({ settings: { budget: one } })).settings).toEqual({ budget: one });
   }
 });
 
-test("what JSON cannot say of a run's context is refused by its place", () => {
+test("rejects a non-JSON value in the run context and names its path", () => {
   for (const [value, said] of [
     [new Date(0), "Date"],
     [undefined, "undefined"],

@@ -1,4 +1,4 @@
-/** Runs as a service, over the wire and without one: the same cases on every face. */
+/** The runs API: the same cases in process and over every RPC protocol. */
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
@@ -67,7 +67,7 @@ let hooks: Hooks;
 
 interface Hooks {
   readonly url: string;
-  /** By run. */
+  /** Webhook payloads by run ID. */
   readonly heard: Map<string, unknown>;
   close(): void;
 }
@@ -116,7 +116,7 @@ async function framesOf(frames: AsyncIterable<JoinFrame>): Promise<JoinFrame[]> 
 
 const faces = ["in process", "grpc", "connect", "grpc-web"] as const;
 
-describe.each(faces)("runs as a service, %s", (face) => {
+describe.each(faces)("the runs API, %s", (face) => {
   let runs: RunsApi;
   let close = async () => {};
   const id = (name: string) => `${name}-${face.replace(" ", "-")}`;
@@ -131,7 +131,7 @@ describe.each(faces)("runs as a service, %s", (face) => {
   });
   afterAll(() => close());
 
-  it("accepts a run once, and tells its end", async () => {
+  it("submits a run idempotently and returns its result", async () => {
     const turns = { key: "acme", priority: "low" } as const;
     const request = { graph: "count", runId: id("r1"), input: {}, context: { caller: "tenant-1" }, ...turns };
     const run = await runs.submit(request);
@@ -150,7 +150,7 @@ describe.each(faces)("runs as a service, %s", (face) => {
     expect(await runs.get(id("r1"))).toEqual(end.run);
   });
 
-  it("waits at a question, and goes on with the answer", async () => {
+  it("pauses at an interrupt and resumes with a value", async () => {
     const { threadId } = await runs.submit({
       graph: "talk",
       threadId: id("t2"),
@@ -169,14 +169,14 @@ describe.each(faces)("runs as a service, %s", (face) => {
     const answer = { [asked.interrupts[0]!.id]: "well" };
     const { runId } = await runs.resume({ threadId, answer });
     expect((await runs.wait(runId)).output).toEqual({ log: ["hello you", "they said well"], name: "you" });
-    // The copy waits for an answer of its own.
+    // The fork is still interrupted and needs its own resume value.
     expect((await runs.getState({ threadId: fork.threadId })).values).toEqual({ log: ["hello you"], name: "you" });
     await runs.wait((await runs.resume({ threadId: fork.threadId })).runId);
     const other = await runs.resume({ threadId: fork.threadId, answer: "so so" });
     expect((await runs.wait(other.runId)).output).toEqual({ log: ["hello you", "they said so so"], name: "you" });
   });
 
-  it("gives a run's events, from its beginning or after any of them", async () => {
+  it("replays a run's events from the start or after any event", async () => {
     await runs.submit({ graph: "count", runId: id("r3"), input: {}, context: { correlationId: "request-7" } });
     await runs.wait(id("r3"));
     const options = { events: ["updates", "values"] } as const;
@@ -194,7 +194,7 @@ describe.each(faces)("runs as a service, %s", (face) => {
     await expect(framesOf(runs.join(id("r3"), { after: "x" }))).rejects.toMatchObject({ code: "InvalidArgument" });
   });
 
-  it("edits a thread's state, and tells its history", async () => {
+  it("updates a thread's state and returns its history", async () => {
     const { threadId, runId } = await runs.submit({ graph: "count", threadId: id("t4") });
     await runs.wait(runId);
     const { checkpointId } = await runs.updateState({ threadId, values: { log: ["by hand"] }, asNode: "two" });
@@ -204,7 +204,7 @@ describe.each(faces)("runs as a service, %s", (face) => {
     expect(await runs.threads({ limit: 1_000 })).toContain(threadId);
   });
 
-  it("lists, cancels and tries again", async () => {
+  it("lists, cancels and retries runs", async () => {
     const context = { caller: id("c5") };
     const turns = { key: "acme", priority: "low" } as const;
     const { runId } = await runs.submit({ graph: "fails", runId: id("r5"), context, ...turns });
@@ -213,7 +213,7 @@ describe.each(faces)("runs as a service, %s", (face) => {
     expect((await store.getRun(again.runId))?.spec).toMatchObject(turns);
     expect((await runs.retry(runId)).runId).toBe(again.runId);
     const end = await runs.wait(again.runId);
-    // It goes on from where the first one stood.
+    // The retry resumes from the failed run's last checkpoint.
     expect(end.output).toEqual({ log: ["one"] });
     const page = await runs.list({ caller: id("c5"), statuses: ["failed"], limit: 10 });
     expect(page.runs.map((run) => run.runId)).toEqual([runId, again.runId]);
@@ -222,14 +222,14 @@ describe.each(faces)("runs as a service, %s", (face) => {
     await expect(runs.submit({ graph: "none" })).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
 
-  it("tells an address of a run's end", async () => {
+  it("calls a webhook when a run ends", async () => {
     const { runId } = await runs.submit({ graph: "count", runId: id("r6"), webhook: `${hooks.url}/done` });
-    await until(() => hooks.heard.has(runId), { what: "the call" });
+    await until(() => hooks.heard.has(runId), { what: "the webhook" });
     expect(hooks.heard.get(runId)).toMatchObject({ type: "run.succeeded", data: { output: { log: ["one", "two"] } } });
     await expect(runs.submit({ graph: "count", webhook: "nowhere" })).rejects.toThrow(/^webhook: /);
   });
 
-  it("starts runs at set times", async () => {
+  it("manages schedules and starts their runs", async () => {
     const scheduleId = id("nightly");
     const request = {
       scheduleId,
@@ -252,24 +252,24 @@ describe.each(faces)("runs as a service, %s", (face) => {
           ({ status }) => status === "succeeded",
           () => false,
         ),
-      { what: "the run" },
+      { what: "the scheduled run to succeed" },
     );
   });
 
-  it("tells of the fleet", async () => {
+  it("lists the workers", async () => {
     const { workers, problems } = await runs.workers();
     expect(workers.map(({ info, healthy }) => [info.name, healthy])).toEqual([["w", true]]);
     expect(problems).toEqual([]);
   });
 });
 
-describe("what callers get to see", () => {
+describe("a graph's visible output", () => {
   const options = { events: ["updates", "values"] } as const;
 
   it.each([
     ["square", 7, { output: 49, values: [49], state: 49 }],
     ["secretive", { given: 1 }, { output: { shown: 2 }, values: [{}, { shown: 2 }], state: { shown: 2 } }],
-  ] as const)("%s: is the same live, later, and in the thread's state", async (graph, input, expected) => {
+  ] as const)("%s: is the same live, on replay and in the thread's state", async (graph, input, expected) => {
     const { runs } = coordinator;
     const request = { graph, runId: `seen-${graph}`, input, events: options.events };
     await runs.submit(request);
@@ -287,7 +287,7 @@ describe("what callers get to see", () => {
   });
 });
 
-it("serves a cluster for trying out, whose processes keep their threads each in a memory of its own", async () => {
+it("serves a development cluster whose processes have separate memory stores", async () => {
   const alone = await serveWorker({ listen: "127.0.0.1:0", graphs: [count], store: new MemorySaver() });
   const own = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(alone.address)] });
   try {

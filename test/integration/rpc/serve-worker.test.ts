@@ -22,7 +22,7 @@ afterEach(async () => {
   await Promise.all(servers.splice(0).map((server) => server.close({ drainMs: 0 })));
 });
 
-/** A memory saver that can be told to be out of reach, and counts how often it is asked. */
+/** A memory saver that can simulate an outage, and counts calls to `identity()`. */
 class FlakySaver extends MemorySaver {
   mode: "well" | "down" | "hangs" = "well";
   asked = 0;
@@ -69,7 +69,7 @@ function newRun(graph: string, input: unknown): NewRun {
 }
 
 describe("serveWorker", () => {
-  it("serves the graphs of a module, and says so", async () => {
+  it("serves a module's graphs, its description and its metrics", async () => {
     const server = await serve({ name: "box-1", region: "eu-west-1", labels: { tier: "a" }, slots: 3 });
     const client = createDialer({ transport: "grpc" }).dial(formatAddress(server.address));
     const { worker } = await client.describe();
@@ -94,7 +94,7 @@ describe("serveWorker", () => {
     await client.close();
   });
 
-  it("is ready while its store answers, and alive without it; probes cost the store nothing", async () => {
+  it("stays live but not ready during a store outage, and does not query the store per probe", async () => {
     const store = new FlakySaver();
     const server = await serve({ store });
     await until(() => server.ready().ok, { what: "the worker to be ready" });
@@ -102,15 +102,15 @@ describe("serveWorker", () => {
     for (let n = 0; n < 50; n++) expect((await get(server, "/readyz")).status).toBe(200);
     expect(store.asked - before).toBeLessThan(5);
     store.mode = "down";
-    await until(async () => (await get(server, "/readyz")).status === 503, { what: "the store to be missed" });
+    await until(async () => (await get(server, "/readyz")).status === 503, { what: "the outage to be detected" });
     const { text } = await get(server, "/readyz");
     expect(JSON.parse(text)).toEqual({ ok: false, reasons: ["the store is unreachable (Unavailable)"] });
     expect((await get(server, "/healthz")).status).toBe(200);
     store.mode = "well";
-    await until(async () => (await get(server, "/readyz")).status === 200, { what: "the store to be found again" });
+    await until(async () => (await get(server, "/readyz")).status === 200, { what: "the worker to be ready again" });
   });
 
-  it("waits, not ready, for a store that is not there at the start", async () => {
+  it("starts with an unreachable store and becomes ready when it recovers", async () => {
     const store = new FlakySaver();
     store.mode = "down";
     const server = await serve({ store });
@@ -126,7 +126,7 @@ describe("serveWorker", () => {
     await client.close();
   });
 
-  it("is not ready the moment it is told to stop, while its runs still go on", async () => {
+  it("becomes unready as soon as it starts draining", async () => {
     const server = await serve();
     await until(() => server.ready().ok, { what: "the worker to be ready" });
     const client = createDialer({ transport: "grpc" }).dial(formatAddress(server.address));
@@ -141,12 +141,12 @@ describe("serveWorker", () => {
     expect([status, JSON.parse(text)]).toEqual([503, { ok: false, reasons: ["draining"] }]);
     expect((await get(server, "/healthz")).status).toBe(200);
     await closing;
-    // Nobody follows a plain call elsewhere: it is told that the worker drains, and the run stays queued in the store.
+    // No coordinator reassigns a direct call, so the caller gets Unavailable and the run stays queued in the store.
     expect(await run).toMatchObject({ code: "Unavailable" });
     await expect(get(server, "/healthz")).rejects.toThrow();
   });
 
-  it("refuses what it cannot serve, by the option's name", async () => {
+  it("rejects an invalid option and names it", async () => {
     const invalid = (message: RegExp) =>
       expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) });
     await expect(serve({ listen: "nowhere" })).rejects.toThrow(invalid(/^listen: /));
@@ -155,7 +155,7 @@ describe("serveWorker", () => {
     await expect(serve({ store: "mongodb://me:hunter2@h/db" })).rejects.toThrow(invalid(/^store: .*sqlite:/));
   });
 
-  it("leaves no port open where the second one is taken", async () => {
+  it("fails to start if either port is in use", async () => {
     const server = await serve();
     const taken = formatAddress(server.address);
     await expect(serve({ listen: taken })).rejects.toMatchObject({ code: "FailedPrecondition" });
@@ -174,11 +174,11 @@ describe("the graphs of a module", () => {
     ["a configuration", { default: { graphs: { echo }, store: "sqlite:x" } }, ["echo"]],
     ["an agent", { agent: { graph: echo } }, ["echo"]],
     ["one graph under two names", { echo, default: echo }, ["echo"]],
-  ])("as %s", (_name, module, names) => {
+  ])("are found in %s", (_name, module, names) => {
     expect(collectPlans(module as never).map(({ name }) => name)).toEqual(names);
   });
 
-  it("must be there, and differ in name", () => {
+  it("must exist and have unique names", () => {
     expect(() => collectPlans({ helper: () => 1 })).toThrow(
       "graphs has no compiled graph among its exports (found: helper)",
     );
@@ -209,7 +209,7 @@ describe("store URLs", () => {
     "postgres://",
     "memory:x",
     "memory:?a=1",
-  ])("refuse %j by the flag's name, without repeating it", async (url) => {
+  ])("that are invalid are rejected without echoing a password: %j", async (url) => {
     const error = await openStore(url, { logger }).then(
       () => undefined,
       (thrown) => thrown as AgentmaticError,
@@ -219,7 +219,7 @@ describe("store URLs", () => {
     expect(error?.message).not.toContain("hunter2");
   });
 
-  it("warn loudly where fences are off", async () => {
+  it("log a warning if fencing is disabled", async () => {
     const lines: string[] = [];
     const loud: Logger = { log: (level, message) => void lines.push(`${level} ${message}`) };
     await openStore("memory:", { logger: loud, unsafeWithoutFence: true });
@@ -228,7 +228,7 @@ describe("store URLs", () => {
 });
 
 describe("state as JSON", () => {
-  it("writes what JSON cannot say as text", () => {
+  it("converts non-JSON types to readable values", () => {
     const value = {
       date: new Date(0),
       big: 12n,

@@ -16,13 +16,13 @@ async function serve(take: (socket: Socket) => void): Promise<number> {
   return (server.address() as AddressInfo).port;
 }
 
-it("the last bytes reach a client who takes them late", async () => {
+it("delivers the final bytes to a slow client", async () => {
   let outer: Socket | undefined;
   let sent = 0;
   const done = Promise.withResolvers<void>();
   const inner = await serve(async (socket) => {
     const piece = Buffer.alloc(4096);
-    // Until the client's connection is full, and something waits in this process.
+    // Write until the client's socket is full and the proxy has to buffer.
     while (outer!.writableLength === 0) {
       socket.write(piece);
       sent += piece.length;

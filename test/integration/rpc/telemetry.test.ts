@@ -20,7 +20,7 @@ const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 afterEach(() => trace.disable());
 
 describe("Prometheus text", () => {
-  it("has every metric that was measured, under its own name, with only its own labels", async () => {
+  it("includes every recorded metric with only its declared labels", async () => {
     const { metrics, render } = prometheusMetrics();
     for (const [name, { kind, labels }] of Object.entries(metricDefinitions)) {
       const given = Object.fromEntries([...labels, "thread_id"].map((label) => [label, "x"]));
@@ -38,14 +38,14 @@ describe("Prometheus text", () => {
     expect(text).not.toMatch(/NaN|undefined/);
   });
 
-  it("bounds the series of a metric", async () => {
+  it("limits the number of series per metric", async () => {
     const { metrics, render } = prometheusMetrics();
     for (let n = 0; n < 5_000; n++) metrics.add(metricNames.handoffs, 1, { reason: `reason ${n}` });
     const series = (await render()).split("\n").filter((line) => line.startsWith("agentmatic_handoffs_total{"));
     expect(series.length).toBeLessThanOrEqual(201);
   });
 
-  it("adds up counters and keeps the last of a gauge", async () => {
+  it("sums counters and keeps a gauge's last value", async () => {
     const { metrics, render } = prometheusMetrics();
     for (const n of [1, 2, 3]) {
       metrics.add(metricNames.runs, n, { status: "failed" });
@@ -58,17 +58,17 @@ describe("Prometheus text", () => {
 });
 
 describe("trace contexts", () => {
-  it("go in and out unchanged", () => {
+  it("round-trip unchanged", () => {
     const span = extractSpanContext({ traceparent, tracestate: "a=1,b=2" });
     expect(span).toMatchObject({ traceId: "0af7651916cd43dd8448eb211c80319c", traceFlags: 1, isRemote: true });
     expect(injectSpanContext(span!, "user=1")).toEqual({ traceparent, tracestate: "a=1,b=2", baggage: "user=1" });
-    // A later version may add fields behind; they are not passed on.
+    // Later traceparent versions may append fields, which are dropped.
     expect(extractSpanContext({ traceparent: `cc${traceparent.slice(2)}-more` })?.spanId).toBe("b7ad6b7169203331");
   });
 
   it.each([
     ["an unknown version", `ff${traceparent.slice(2)}`],
-    ["a version 0 with more fields", `${traceparent}-more`],
+    ["extra fields in version 0", `${traceparent}-more`],
     ["no trace id", `00-${"0".repeat(32)}-b7ad6b7169203331-01`],
     ["no span id", `00-0af7651916cd43dd8448eb211c80319c-${"0".repeat(16)}-01`],
     ["capital letters", traceparent.toUpperCase()],
@@ -78,7 +78,7 @@ describe("trace contexts", () => {
     expect(sanitizeTraceContext({ traceparent: text })).toBeUndefined();
   });
 
-  it("are stored with a run only as far as everyone has to pass them on", () => {
+  it("are stored with a run only within the W3C size limits", () => {
     const [tracestate, baggage] = ["a=1", "user=1"];
     expect(sanitizeTraceContext({ traceparent, tracestate, baggage })).toEqual({ traceparent, tracestate, baggage });
     const long = "x".repeat(100_000);
@@ -98,7 +98,7 @@ describe("trace contexts", () => {
     expect(traceOfRun({ traceparent, baggage: long })).toEqual({ traceparent });
   });
 
-  it("take a caller's baggage whatever characters it has", () => {
+  it("tolerate a lone surrogate in the caller's baggage", () => {
     context.setGlobalContextManager(new AsyncLocalStorageContextManager());
     const broken = propagation.createBaggage({ user: { value: "a\ud800" } });
     try {
@@ -118,7 +118,7 @@ describe("spans", () => {
     return { spans: otelSpans(undefined, provider.getTracer("test")), exporter };
   }
 
-  it("are children of the run's trace, and parents of what the run starts elsewhere", () => {
+  it("continue the caller's trace and propagate it to child spans", () => {
     const { spans, exporter } = recording();
     const attributes = { "agentmatic.graph": "g", "agentmatic.thread.id": "t" };
     const span = spans.start("agentmatic.graph.run", attributes, { traceparent, baggage: "user=1" });
@@ -151,7 +151,7 @@ describe("spans", () => {
     expect(text).not.toContain("Ada");
   });
 
-  it("without an SDK pass the caller's trace on, and begin none", () => {
+  it("without an SDK propagate the caller's trace but start none", () => {
     const spans = otelSpans();
     expect(spans.start("agentmatic.graph.run", {}, { traceparent }).trace).toEqual({ traceparent });
     expect(spans.start("agentmatic.graph.run", {}).trace).toBeUndefined();
@@ -159,7 +159,7 @@ describe("spans", () => {
 });
 
 describe("export", () => {
-  it("sends spans to the collector that the environment names, and nothing where it names none", async () => {
+  it("sends spans only if the environment configures a collector", async () => {
     const requests: { url: string | undefined; body: string }[] = [];
     const collector = createServer((request, response) => {
       let body = "";
@@ -176,7 +176,7 @@ describe("export", () => {
     const url = `http://127.0.0.1:${typeof address === "object" ? address?.port : 0}`;
     const send = async (env: Record<string, string>) => {
       const before = { ...process.env };
-      // The exporter reads the process's environment by itself.
+      // The exporter reads process.env directly.
       Object.assign(process.env, env);
       const telemetry = await createTelemetry({
         env,
@@ -209,18 +209,18 @@ describe("export", () => {
     { OTEL_METRIC_EXPORT_INTERVAL: "1000", OTEL_METRIC_EXPORT_TIMEOUT: "5000" },
     { OTEL_METRIC_EXPORT_TIMEOUT: "0" },
     { OTEL_BSP_EXPORT_TIMEOUT: "0", OTEL_BSP_MAX_QUEUE_SIZE: "0", OTEL_BSP_MAX_EXPORT_BATCH_SIZE: "0" },
-  ])("starts and ends with %o", async (odd) => {
+  ])("starts and closes with %o", async (odd) => {
     const env = { OTEL_EXPORTER_OTLP_ENDPOINT: "http://127.0.0.1:1", ...odd };
     const telemetry = await createTelemetry({ env, instance: {} });
     telemetry.spans.start("agentmatic.graph.run", {}).end();
     await telemetry.close();
   });
 
-  it("that a collector refuses is told of in the log, once for many batches", async () => {
+  it("logs one warning for many failed batches", async () => {
     const lines: unknown[][] = [];
     const logger = { log: (...line: unknown[]) => void lines.push(line) };
     const before = { ...process.env };
-    // A common mistake: no http:// before it.
+    // Omitting the scheme is a common mistake.
     process.env.OTEL_EXPORTER_OTLP_ENDPOINT = "collector:4318";
     try {
       const telemetry = await createTelemetry({ env: process.env, instance: {}, logger });
@@ -235,14 +235,14 @@ describe("export", () => {
     ]);
   });
 
-  it("can be started again after a wrong option", async () => {
+  it("can be started again after an invalid option", async () => {
     await expect(startTelemetry({ redact: ["a.**"] })).rejects.toThrow("redact[0]");
     await expect(startTelemetry()).resolves.toHaveProperty("render");
     installSpans(noSpans);
     installMetrics(noMetrics);
   });
 
-  it("names a variable that is wrong", async () => {
+  it("names an invalid environment variable", async () => {
     for (const [name, value] of [
       ["AGENTMATIC_TELEMETRY_CONTENT", "some"],
       ["AGENTMATIC_TELEMETRY_REDACT", "a, b[1]"],
@@ -250,7 +250,7 @@ describe("export", () => {
       await expect(createTelemetry({ env: { [name]: value }, instance: {} })).rejects.toThrow(name);
   });
 
-  it("does not keep a worker from ending where the collector is gone", async () => {
+  it("closes even if the collector is unreachable", async () => {
     process.env.OTEL_EXPORTER_OTLP_ENDPOINT = "http://127.0.0.1:1";
     try {
       const telemetry = await createTelemetry({ env: process.env, instance: {} });

@@ -1,4 +1,4 @@
-/** Clients that nobody here wrote: grpc-js from the proto files alone, and curl. */
+/** Interoperability with third-party clients: grpc-js, given only the proto files, and curl. */
 import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -28,11 +28,11 @@ describe("grpc-js with proto-loader", () => {
   const load = () => {
     const files = ["agentmatic/v1/run.proto", "agentmatic/v1/worker.proto"];
     const definition = loadSync(files, { includeDirs: [proto], keepCase: true, longs: String, enums: String });
-    // biome-ignore lint/suspicious/noExplicitAny: proto-loader makes its classes at run time
+    // biome-ignore lint/suspicious/noExplicitAny: proto-loader creates its classes at run time
     const root = grpc.loadPackageDefinition(definition) as any;
     return new root.agentmatic.v1.WorkerService(address, grpc.credentials.createInsecure());
   };
-  // google.protobuf.Value as proto-loader wants it.
+  // Encodes a google.protobuf.Value for proto-loader.
   const struct = (input: EchoInput) => ({
     structValue: {
       fields: Object.fromEntries(
@@ -58,24 +58,24 @@ describe("grpc-js with proto-loader", () => {
       );
     });
 
-  it("Execute answers with the run's end and its output", async () => {
+  it("Execute returns the run's status and output", async () => {
     const { end, output } = await execute({ text: "hi" });
     expect(end).toMatchObject({ status: "RUN_STATUS_SUCCEEDED", checkpoint_id: "cp-1" });
     expect(output).toMatchObject({ structValue: { fields: { text: { stringValue: "hi" } } } });
   });
 
-  it("an error has the status of the table, the message, and our code as a detail", async () => {
+  it("an error has its gRPC status, its message and the agentmatic code", async () => {
     const error = (await execute({ fail: "FencedOut" }).catch((thrown) => thrown)) as grpc.ServiceError;
     expect(error.code).toBe(grpc.status.ABORTED);
-    // grpc-js leaves reserved characters of the percent-encoded message as they are.
-    expect(error.details.replace("%3A", ":")).toBe("told to fail: ünïcode – %");
+    // grpc-js does not decode reserved characters in the percent-encoded message.
+    expect(error.details.replace("%3A", ":")).toBe("scripted failure: ünïcode – %");
     expect(error.metadata.get("agentmatic-retry-after-ms")).toEqual(["1500"]);
     const [status] = error.metadata.get("grpc-status-details-bin");
     expect(String(status)).toContain("FencedOut");
     expect(JSON.stringify(error)).not.toContain("secret");
   });
 
-  it("a deadline ends the call here, and there", async () => {
+  it("a deadline ends the call on both the client and the server", async () => {
     const before = endpoint.abandoned;
     await expect(execute({ waitMs: 60_000 }, { deadline: Date.now() + 200 })).rejects.toMatchObject({
       code: grpc.status.DEADLINE_EXCEEDED,
@@ -83,7 +83,7 @@ describe("grpc-js with proto-loader", () => {
     await expect.poll(() => endpoint.abandoned).toBe(before + 1);
   });
 
-  it("Link talks both ways", async () => {
+  it("Link streams in both directions", async () => {
     const stream = client.Link();
     const frames: Record<string, unknown>[] = [];
     const ended = new Promise<void>((resolve, reject) => {
@@ -108,7 +108,7 @@ describe("grpc-js with proto-loader", () => {
     expect(frames[4]).toMatchObject({ end: { run_id: "r1", status: "RUN_STATUS_SUCCEEDED" } });
   });
 
-  it("ExecuteStream gives the events before the end", async () => {
+  it("ExecuteStream sends events before the end frame", async () => {
     const stream = client.ExecuteStream({
       new_run: { graph: "echo", thread_id: "t1", input: struct({ events: 3 }) },
     });
@@ -148,17 +148,17 @@ describe("curl", () => {
     expect(status).toEqual({ version, code: "200" });
     expect(answer.output).toEqual({ text: "hi", threadId: "t1" });
     expect(answer.end.status).toBe("RUN_STATUS_SUCCEEDED");
-    // Not once more in the state codec, which is for our own clients.
+    // The encoded state is only for agentmatic's own clients and would duplicate the output.
     expect(answer.end).not.toHaveProperty("values");
   });
 
-  it("an error is JSON with our code, and the table's HTTP status of its Connect code", async () => {
+  it("an error is JSON with the agentmatic code and the matching HTTP status", async () => {
     const { code, answer } = await call([], { newRun: { graph: "echo", input: { fail: "NotFound" } } });
     expect(code).toBe("404");
     expect(answer).toMatchObject({ code: "not_found", details: [{ debug: { code: "NotFound" } }] });
   });
 
-  it("bad input is refused by its field, an unknown one too", async () => {
+  it("rejects a missing or unknown field and names it", async () => {
     expect((await call([], { newRun: { threadId: "t" } })).answer).toMatchObject({
       code: "invalid_argument",
       message: "new_run.graph: must be the name of a graph",
@@ -170,7 +170,7 @@ describe("curl", () => {
     expect((await call([], {})).answer).toMatchObject({ code: "invalid_argument" });
   });
 
-  it("a trace in W3C headers becomes the run's", async () => {
+  it("W3C trace headers become the run's trace context", async () => {
     const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     await call(["-H", `traceparent: ${traceparent}`, "-H", "tracestate: a=1"], body);
     expect(endpoint.seen.at(-1)?.context.trace).toEqual({ traceparent, tracestate: "a=1" });

@@ -1,4 +1,4 @@
-/** TLS and mTLS on the one port: who is answered, who is refused and what he is told, certificates that are renewed. */
+/** TLS and mTLS on the RPC port: client authentication, configuration errors and certificate renewal. */
 import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { get, Server as HttpServer } from "node:http";
 import { request } from "node:https";
@@ -39,14 +39,14 @@ function dial(address: string, tls?: ClientTls) {
 }
 
 describe("mTLS", () => {
-  it.each(["grpc", "connect", "grpc-web"] as const)("does all that %s does in the clear", async (transport) => {
+  it.each(["grpc", "connect", "grpc-web"] as const)("passes the worker protocol cases over %s", async (transport) => {
     const address = await start({ ...worker, ca: authority });
     const remote = createDialer({ transport, tls: { ...client, ca: authority } }).dial(address);
     open.push(() => remote.close());
     for (const run of Object.values(cases)) await run(remote);
   });
 
-  it("answers HTTP/1.1 as well", async () => {
+  it("also serves HTTP/1.1", async () => {
     const address = await start({ ...worker, ca: authority });
     const status = await new Promise((resolve, reject) => {
       const options = { ...readPem({ ...client, ca: authority }), agent: false } as const;
@@ -58,16 +58,16 @@ describe("mTLS", () => {
   });
 
   it.each<[string, ClientTls | undefined]>([
-    ["shows no certificate", { ca: authority }],
-    ["shows one of another authority", { ca: authority, ...selfSigned }],
-    ["speaks in the clear", undefined],
-  ])("refuses a caller who %s, before it reads what he asks", async (_, tls) => {
+    ["presents no certificate", { ca: authority }],
+    ["presents an untrusted certificate", { ca: authority, ...selfSigned }],
+    ["uses plaintext", undefined],
+  ])("rejects a client that %s", async (_, tls) => {
     const address = await start({ ...worker, ca: authority });
     await expect(dial(address, tls).describe()).rejects.toMatchObject({ code: "Unavailable" });
   });
 });
 
-it("is not got around by the port within the machine that HTTP/1.1 is handed on to", async () => {
+it("the internal loopback port for HTTP/1.1 does not bypass mTLS", async () => {
   await start({ ...worker, ca: authority });
   const { _getActiveHandles: handles } = process as unknown as { _getActiveHandles(): readonly unknown[] };
   const inner = handles.call(process).filter((handle) => handle instanceof HttpServer && handle.listening);
@@ -84,20 +84,20 @@ it("is not got around by the port within the machine that HTTP/1.1 is handed on 
 
 describe("a server's certificate", () => {
   it.each<[string, ClientTls, string]>([
-    ["is of an authority that the client does not know", {}, "certificate"],
-    ["is made out to another name", { ca: authority, serverName: "elsewhere.internal" }, "elsewhere.internal"],
-  ])("is refused where it %s, and the error says so", async (_, tls, text) => {
+    ["is signed by an untrusted CA", {}, "certificate"],
+    ["is issued for another name", { ca: authority, serverName: "elsewhere.internal" }, "elsewhere.internal"],
+  ])("is rejected with the reason if it %s", async (_, tls, text) => {
     const address = await start(worker);
     await expect(dial(address, tls).describe()).rejects.toMatchObject({ message: expect.stringContaining(text) });
   });
 
-  it("may be made out to a name that is not that of the address", async () => {
+  it("can be verified against a serverName that differs from the address", async () => {
     const address = await start(worker);
     const told = await dial(address, { ca: authority, serverName: "worker.internal" }).describe();
     expect(told.worker.workerId).toBeTruthy();
   });
 
-  it("is renewed by its files, while calls go on", async () => {
+  it("is reloaded when its files change, without disrupting clients", async () => {
     const folder = mkdtempSync(join(tmpdir(), "agentmatic-tls-"));
     open.push(() => rmSync(folder, { recursive: true, force: true }));
     const files = { cert: join(folder, "tls.crt"), key: join(folder, "tls.key") };
@@ -117,16 +117,16 @@ describe("a server's certificate", () => {
       timeoutMs: 20_000,
     });
     await remote.describe();
-    // One without its key is not served.
+    // A certificate that does not match the key is ignored.
     copyFileSync(selfSigned.cert, files.cert);
     await until(() => logged.includes("Failed to load the renewed certificate; keeping the previous one"), {
-      what: "a look at the files",
+      what: "the failed reload to be logged",
       timeoutMs: 20_000,
     });
     expect(await subjectAt(address)).toBe("renewed");
   });
 
-  it("goes on with its authority where the file of that is emptied", async () => {
+  it("keeps the previous CA if the CA file is emptied", async () => {
     const folder = mkdtempSync(join(tmpdir(), "agentmatic-tls-"));
     open.push(() => rmSync(folder, { recursive: true, force: true }));
     const ca = join(folder, "ca.crt");
@@ -138,7 +138,7 @@ describe("a server's certificate", () => {
     );
     writeFileSync(ca, "");
     await until(() => logged.some((error) => String(error).startsWith("tls.ca:")), {
-      what: "a look at the file",
+      what: "the failed reload to be logged",
       timeoutMs: 20_000,
     });
     await dial(address, { ca: authority, ...client }).describe();
@@ -148,19 +148,19 @@ describe("a server's certificate", () => {
 it.each<[string, Parameters<typeof checkTls>, string]>([
   ["a certificate without its key", [{ cert: worker.cert }, "client"], "tls: needs cert and key together"],
   ["a server without a certificate", [{ ca: authority }, "server"], "tls: a server needs cert and key"],
-  ["a file that is not there", [{ ca: "/nowhere/ca.crt" }, "client"], "tls.ca: /nowhere/ca.crt cannot be read"],
-  ["an authority's file without any", [{ ...worker, ca: "/dev/null" }, "server"], "tls.ca: has no certificate"],
+  ["a missing file", [{ ca: "/nowhere/ca.crt" }, "client"], "tls.ca: /nowhere/ca.crt cannot be read"],
+  ["an empty CA file", [{ ...worker, ca: "/dev/null" }, "server"], "tls.ca: has no certificate"],
   [
-    "an authority that is damaged",
+    "a corrupt CA certificate",
     [{ ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n" }, "client"],
     "tls: cert, key and ca cannot be used",
   ],
-  ["another one's key", [{ cert: worker.cert, key: client.key }, "server"], "tls: cert, key and ca cannot be used"],
-])("%s is an error that names it", (_, check, message) => {
+  ["a key that does not match the certificate", [{ cert: worker.cert, key: client.key }, "server"], "tls: cert, key and ca cannot be used"],
+])("rejects %s", (_, check, message) => {
   expect(() => checkTls(...check)).toThrow(message);
 });
 
-it("an address in the clear is refused where TLS is asked for", () => {
+it("rejects an http:// address if TLS is configured", () => {
   expect(() => dial("http://worker-1:9090", { ca: authority })).toThrow(/^address: .*TLS/);
 });
 

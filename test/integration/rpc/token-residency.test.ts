@@ -1,4 +1,4 @@
-/** Callers whose token says where their runs may be: whatever they ask for, it is there or refused. */
+/** A token's residency rule applies to every run that its holder starts. */
 import { afterEach, expect, it } from "vitest";
 import { ClusterConfig, connectRuns, parseTokens, serveRuns, tokenAccess } from "../../../adapters/cluster/mod.ts";
 import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
@@ -48,7 +48,7 @@ async function start(region: string) {
 
 const run = { graph: "echo", input: { text: "x" } };
 
-it("binds what a tenant begins, edits and forks, and lets it be narrowed alone", async () => {
+it("applies to a tenant's runs, state updates and forks, and can only be narrowed", async () => {
   const { runs, ruleOf } = await start("eu-west-1");
   const acme = runs("acme");
   await acme.submit({ ...run, runId: "a", threadId: "t" });
@@ -64,7 +64,7 @@ it("binds what a tenant begins, edits and forks, and lets it be narrowed alone",
   });
   await acme.submit({ ...run, runId: "b", threadId: "t", ...to("eu-west-1") });
   await acme.wait("b");
-  // Nothing is asked for: that the tenant may do more is no wish to widen the thread's own rule.
+  // This run requests no rule, so the tenant's wider rule must not replace the thread's.
   await acme.submit({ ...run, runId: "c", threadId: "t" });
   await acme.wait("c");
   expect(await ruleOf("acme/c")).toEqual(["eu-west-1"]);
@@ -74,7 +74,7 @@ it("binds what a tenant begins, edits and forks, and lets it be narrowed alone",
   expect(await ruleOf("acme/u~fork")).toEqual(["eu-west-1"]);
 });
 
-it("binds what was free before its caller had a rule, when that goes on", async () => {
+it("applies to an unrestricted thread when the tenant forks or resumes it", async () => {
   const { runs, ruleOf } = await start("eu-west-1");
   const app = runs("app");
   await app.submit({ ...run, runId: "acme/a", threadId: "acme/t" });
@@ -88,7 +88,7 @@ it("binds what was free before its caller had a rule, when that goes on", async 
   expect(await ruleOf("acme/b")).not.toContain("us-east-1");
 });
 
-it("keeps the rule with a schedule, whose runs nobody asks for", async () => {
+it("applies to scheduled runs", async () => {
   const { runs, ruleOf } = await start("eu-west-1");
   const acme = runs("acme");
   const wide = { ...run, context: { residency: { regions: ["us"] } } };
@@ -100,7 +100,7 @@ it("keeps the rule with a schedule, whose runs nobody asks for", async () => {
   expect(await ruleOf(`acme/${runId}`)).not.toContain("us-east-1");
 });
 
-it("refuses runs of a caller whose rule the store lies outside of, before anything is stored", async () => {
+it("rejects a run before storing it if the token's rule excludes the store", async () => {
   const { runs, store } = await start("eu-west-1");
   const refused = runs("globex").submit({ ...run, runId: "a", threadId: "t" });
   await expect(refused).rejects.toMatchObject({
@@ -112,7 +112,7 @@ it("refuses runs of a caller whose rule the store lies outside of, before anythi
   await expect(nowhere.runs("acme").submit(run)).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
-it("holds a caller who sees everybody's runs to its rule, and keeps workers from it", async () => {
+it("applies to a token without a tenant, and denies it direct access to workers", async () => {
   const { runs, ruleOf, worker } = await start("eu-west-1");
   const auditor = runs("auditor");
   await auditor.submit({ ...run, runId: "a" });

@@ -1,4 +1,4 @@
-/** Callers who try for more than they may have, by ways that are not the front door. */
+/** Indirect ways in which a caller might exceed its permissions. */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -43,7 +43,7 @@ const patient = new StateGraph({ text: Annotation<string>() })
   .addEdge(START, "wait")
   .compile({ name: "patient" });
 
-/** Says more than what may lie on the way to a reader. */
+/** Streams more data than the buffers between the worker and a reader can hold. */
 const talker = new StateGraph({ text: Annotation<string>() })
   .addNode("talk", async (_, context) => {
     for (let part = 0; part < 800; part++) {
@@ -57,7 +57,7 @@ const talker = new StateGraph({ text: Annotation<string>() })
   .addEdge("talk", "end")
   .compile({ name: "talker" });
 
-/** `null`: whoever reaches the port may do all. */
+/** Pass `null` to disable authentication. */
 async function start(access: Access | null = tokenAccess(parseTokens(list))) {
   const store = new MemorySaver();
   const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [patient, talker], store });
@@ -78,11 +78,11 @@ async function start(access: Access | null = tokenAccess(parseTokens(list))) {
   return { service, runs, coordinator };
 }
 
-describe("whoever may look and no more", () => {
+describe("a read-only caller", () => {
   it.each([
     ["support", "a"],
     ["auditor", "acme/a"],
-  ])("ends no run by leaving it: %s", async (name, stored) => {
+  ])("cannot cancel a run by disconnecting: %s", async (name, stored) => {
     const { runs, service } = await start();
     const app = runs("app");
     await app.submit({ graph: "patient", runId: stored });
@@ -102,7 +102,7 @@ describe("whoever may look and no more", () => {
   });
 });
 
-it("a run does not wait for whoever may look and no more", { timeout: 25_000 }, async () => {
+it("a read-only subscriber cannot stall a run with backpressure", { timeout: 25_000 }, async () => {
   const { runs } = await start();
   const app = runs("app");
   await app.submit({ graph: "talker", runId: "a" });
@@ -110,18 +110,18 @@ it("a run does not wait for whoever may look and no more", { timeout: 25_000 }, 
     .join("a", { events: ["custom"], encoded: true })
     [Symbol.asyncIterator]();
   await events.next();
-  // Nothing more is read.
+  // The subscriber stops reading here.
   expect((await app.wait("a")).run.status).toBe("succeeded");
   await events.return?.();
 });
 
-describe("an access function of somebody's own", () => {
+describe("a custom access function", () => {
   const known = new Map([[`Bearer ${token("app")}`, { subject: "app", actions: ["read"] as const }]]);
 
   it.each<[string, Access]>([
-    ["gives nothing", (headers) => known.get(headers.get("authorization") ?? "")!],
+    ["returns undefined", (headers) => known.get(headers.get("authorization") ?? "")!],
     ["rejects without a reason", () => Promise.reject()],
-  ])("that %s for a stranger has let nobody in", async (_, access) => {
+  ])("that %s denies access", async (_, access) => {
     const { runs, service } = await start(access);
     const refused = { code: "Unauthenticated" };
     await expect(runs("nobody").list()).rejects.toMatchObject(refused);
@@ -131,15 +131,15 @@ describe("an access function of somebody's own", () => {
   });
 });
 
-describe("a page of another site", () => {
+describe("CSRF protection", () => {
   const site = { origin: "https://evil.example" };
   const body = JSON.stringify({ graph: "patient", runId: "a" });
 
   it.each<[string, Record<string, string>]>([
-    ["as a form", { ...site, "content-type": "application/x-www-form-urlencoded" }],
-    ["as plain text", { ...site, "content-type": "text/plain;charset=UTF-8" }],
-    ["as the browser says", { "sec-fetch-site": "cross-site", "content-type": "text/plain" }],
-  ])("begins no run at a port of the user's own machine, %s", async (_, headers) => {
+    ["a form post", { ...site, "content-type": "application/x-www-form-urlencoded" }],
+    ["a plain-text post", { ...site, "content-type": "text/plain;charset=UTF-8" }],
+    ["a post identified by Sec-Fetch-Site", { "sec-fetch-site": "cross-site", "content-type": "text/plain" }],
+  ])("rejects %s from another site", async (_, headers) => {
     const { service, runs } = await start(null);
     const answer = await fetch(`http://${service}/runs`, { method: "POST", headers, body });
     expect(answer.status).toBe(403);
@@ -148,10 +148,10 @@ describe("a page of another site", () => {
   });
 
   it.each<[string, (service: string) => Record<string, string>]>([
-    ["a command line", () => ({ "content-type": "application/x-www-form-urlencoded" })],
-    ["a page of the same site", (service) => ({ origin: `http://${service}`, "content-type": "text/plain" })],
-    ["a page whose browser has asked before", () => ({ ...site, "content-type": "application/json" })],
-  ])("is not taken for %s", async (_, headersOf) => {
+    ["a command-line client", () => ({ "content-type": "application/x-www-form-urlencoded" })],
+    ["a same-origin page", (service) => ({ origin: `http://${service}`, "content-type": "text/plain" })],
+    ["a request that required a CORS preflight", () => ({ ...site, "content-type": "application/json" })],
+  ])("allows %s", async (_, headersOf) => {
     const { service, runs } = await start(null);
     const answer = await fetch(`http://${service}/runs`, { method: "POST", headers: headersOf(service), body });
     expect(answer.status).toBe(201);
@@ -159,13 +159,13 @@ describe("a page of another site", () => {
   });
 });
 
-it("peers tell no other hosts of a run's end than those that they were given", () => {
+it("peers read their webhook host allowlist from the environment", () => {
   const env = { AGENTMATIC_WEBHOOK_SECRET: "whsec_x", AGENTMATIC_WEBHOOK_HOSTS: "app.example.com, hooks:8080" };
   const flags = { listen: "127.0.0.1:9090", label: {}, peers: ["peer-1:9090"] };
   expect(peerOptionsFrom(flags, env)?.webhooks?.hosts).toEqual(["app.example.com", "hooks:8080"]);
 });
 
-it("a web backend asks by the same rules who calls", async () => {
+it("runsFetch enforces the same access rules", async () => {
   const { coordinator, runs } = await start(null);
   const handler = runsFetch(coordinator, { access: tokenAccess(parseTokens(list)) });
   const ask = async (name: string, path: string, init: RequestInit = {}) => {
@@ -185,14 +185,14 @@ it("a web backend asks by the same rules who calls", async () => {
   await runs("app").cancel("a");
 });
 
-it("what goes wrong within an access function is not told to strangers", async () => {
+it("does not expose an access function's error to the caller", async () => {
   const { service } = await start(() => Promise.reject(new Error("connect postgres://owner:secret@db")));
   const answer = await fetch(`http://${service}/runs`);
   expect(answer.status).toBe(500);
   expect(await answer.text()).not.toContain("secret");
 });
 
-it("an empty flag leaves no port open that its variables close", () => {
+it("an empty flag does not override security settings from the environment", () => {
   const flags = { listen: "0.0.0.0:9090", label: {}, secure: true, tokens: "", tlsCa: "" };
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-flags-"));
   open.push(() => rmSync(folder, { recursive: true, force: true }));

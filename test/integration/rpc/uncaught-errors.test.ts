@@ -16,15 +16,15 @@ function stacked(...frames: string[]): Error {
   return Object.assign(new Error("x"), { stack: ["Error: x", ...frames.map((frame) => `    at ${frame}`)].join("\n") });
 }
 
-describe("whose fault an uncaught error is", () => {
-  it("is told by the code that threw", () => {
+describe("isInternalError", () => {
+  it("attributes an error to the code that threw it", () => {
     expect(isInternalError(thrownBy(() => parseAddress("listen", null as never)))).toBe(true);
     expect(isInternalError(thrownBy(() => (undefined as never as { x: number }).x))).toBe(false);
     expect(isInternalError("text")).toBe(false);
     expect(isInternalError(undefined)).toBe(false);
   });
 
-  it("looks past the runtimes' own frames, and no further", () => {
+  it("uses the first stack frame outside the runtime", () => {
     const ours = `run (file://${codeFolder}/src/engine/run.ts:1:1)`;
     const theirs = "node (file:///app/graphs.ts:3:5)";
     expect(isInternalError(stacked("Timeout._onTimeout (node:internal/timers:1:1)", ours))).toBe(true);

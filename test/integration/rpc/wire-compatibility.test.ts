@@ -1,4 +1,4 @@
-/** Processes of different versions side by side: the released protos, and ones that know more than this version. */
+/** Mixed-version clusters: this version against the released protos and against simulated future ones. */
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
@@ -32,7 +32,7 @@ afterEach(async () => {
 
 const latest = () => fromBinary(FileDescriptorSetSchema, readFileSync(join(folder, released.at(-1)!)));
 
-/** The same protos as a later version might have them: a further field in every message, frame and list of kinds. */
+/** Simulates a future version by adding a field to every message, a frame type and an event kind. */
 function newer(): FileDescriptorSet {
   const set = latest();
   const future = { name: "future", number: 999, label: Label.OPTIONAL, type: Type.STRING } as const;
@@ -55,23 +55,26 @@ function isMap({ options }: DescriptorProto): boolean {
   return options?.mapEntry ?? false;
 }
 
-/** The service as clients and servers of those protos have it. */
+/** Builds the grpc-js worker service from the given protos. */
 function serviceOf(set: FileDescriptorSet): grpc.ServiceClientConstructor {
   expect(set.file.flatMap(({ messageType }) => messageType)[0]?.$typeName).toBe(DescriptorProtoSchema.typeName);
   const definition = loadFileDescriptorSetFromBuffer(Buffer.from(toBinary(FileDescriptorSetSchema, set)), {
     longs: Number,
     enums: String,
   });
-  // biome-ignore lint/suspicious/noExplicitAny: proto-loader makes its classes at run time
+  // biome-ignore lint/suspicious/noExplicitAny: proto-loader creates its classes at run time
   return (grpc.loadPackageDefinition(definition) as any).agentmatic.v1.WorkerService;
 }
 
 const echo = { name: graphs.echo.plan.name, version: graphs.echo.plan.version };
-const future = { future: "what nobody here knows" };
+const future = { future: "unknown to this version" };
 
 type Frame = Record<string, unknown>;
 
-/** A coordinator of those protos: one run over a link with this version's worker. */
+/**
+ * Acts as a coordinator that uses `service`, and dispatches one run to a current worker. Returns the frame types
+ * received.
+ */
 async function runOver(
   service: grpc.ServiceClientConstructor,
   more: Frame,
@@ -100,7 +103,7 @@ async function runOver(
 }
 
 describe("this version's worker", () => {
-  it.each(released)("serves a coordinator of %s", async (name) => {
+  it.each(released)("serves a coordinator built from %s", async (name) => {
     const set = fromBinary(FileDescriptorSetSchema, readFileSync(join(folder, name)));
     const frames = await runOver(serviceOf(set), {}, [], ["EVENT_KIND_TASKS"]);
     expect(frames[0]).toBe("welcome");
@@ -108,7 +111,7 @@ describe("this version's worker", () => {
     expect(frames.at(-1)).toBe("end");
   });
 
-  it("serves a newer coordinator, without what it does not know", async () => {
+  it("serves a newer coordinator, ignoring unknown fields and frames", async () => {
     const frames = await runOver(serviceOf(newer()), future, [future, future], ["FUTURE", "EVENT_KIND_TASKS"]);
     expect(frames).toEqual(expect.arrayContaining(["welcome", "accepted", "events"]));
     expect(frames.at(-1)).toBe("end");
@@ -119,7 +122,7 @@ describe("this version's coordinator", () => {
   it.each([
     ["a released", latest, {}],
     ["a newer", newer, future],
-  ])("has %s worker execute its runs", async (_which, protos, more) => {
+  ])("executes runs on %s worker", async (_which, protos, more) => {
     const worker = { worker_id: "w", slots: 1, graphs: [echo], heartbeat_ms: 1_000, ...more };
     const store = { id: "another", kind: "memory", zone: "", region: "" };
     const server = new grpc.Server();

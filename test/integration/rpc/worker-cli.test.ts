@@ -31,7 +31,7 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }));
 const parse = (...args: string[]) => parseFlags(args, "1.2.3", () => {});
 
 describe("flags", () => {
-  it("are read, with their defaults", () => {
+  it("are parsed, with defaults", () => {
     expect(parse()).toEqual({ listen: "127.0.0.1:9090", label: {} });
     const given = parse(
       ...["--listen", "0.0.0.0:9090", "--metrics", "[::]:9091", "--graphs", "./g.ts", "--store", "memory:"],
@@ -80,7 +80,7 @@ describe("flags", () => {
     [["--label", "=x"], "--label"],
     [["--lisen", "a:1"], "--lisen"],
     [["graphs.ts"], "graphs.ts"],
-  ])("%j is refused in one line that names it", (args, named) => {
+  ])("%j is rejected with one line that names the argument", (args, named) => {
     expect(() => parse(...args)).toThrow(expect.objectContaining({ code: "InvalidArgument" }));
     try {
       parse(...args);
@@ -122,7 +122,7 @@ describe("graphs and store", () => {
   const refused = (message: RegExp) =>
     expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) });
 
-  it("the store comes from the flag, then from the environment in its order", async () => {
+  it("the store comes from the flag, then from environment variables in priority order", async () => {
     const all = {
       AGENTMATIC_STORE: "sqlite:a.db",
       DATABASE_URL: "postgres://b",
@@ -159,14 +159,14 @@ describe("graphs and store", () => {
     ["no-such-package", /^--graphs no-such-package cannot be loaded/],
     ["./empty.mjs", /^--graphs \.\/empty\.mjs has no compiled graph among its exports \(found: helper\)/],
     ["./broken.mjs", /^--graphs \.\/broken\.mjs cannot be loaded: the graphs are broken \(.*broken\.mjs:1\)$/],
-  ])("%s is refused, saying what was found", async (graphs, message) => {
+  ])("rejects --graphs %s with the reason", async (graphs, message) => {
     writeFileSync(join(folder, "empty.mjs"), "export const helper = 1;\n");
     writeFileSync(join(folder, "broken.mjs"), 'throw new Error("the graphs are broken");\n');
     await expect(settings({ graphs }, { AGENTMATIC_STORE: "memory:" })).rejects.toThrow(refused(message));
   });
 });
 
-describe("the program", () => {
+describe("the worker process", () => {
   const launch = async (args: readonly string[], env: Record<string, string | undefined> = {}) => {
     const child = await start(process.execPath, [program, ...args], { cwd: folder, env: { ...noEnv, ...env } });
     children.push(child);
@@ -183,7 +183,7 @@ describe("the program", () => {
     [["--graphs", "./nowhere.ts", "--store", "memory:", "--listen", "127.0.0.1:0", "--processes", "2"], "--graphs"],
     [["--graphs", fixtures], "--store"],
     [["--graphs", fixtures, "--store", "mongodb://h"], "--store"],
-  ])("%j ends with exit code 2 and one line", async (args, named) => {
+  ])("%j exits with code 2 and one line of output", async (args, named) => {
     const { code, output } = await run(process.execPath, [program, ...args], { cwd: folder, env: noEnv });
     expect(code).toBe(2);
     const lines = output
@@ -192,7 +192,7 @@ describe("the program", () => {
     expect(lines).toEqual([expect.stringContaining(named)]);
   });
 
-  it("ends with exit code 1 and one line where its port is taken", async () => {
+  it("exits with code 1 and no stack trace if its port is in use", async () => {
     const first = await launch(serving);
     const [, address = ""] = await first.line(listening);
     const args = [program, "--listen", address, "--graphs", fixtures, "--store", "memory:"];
@@ -202,7 +202,7 @@ describe("the program", () => {
     expect(output).not.toContain("    at ");
   });
 
-  it("--migrate brings a store of any kind to this version's format, without graphs, and ends", async () => {
+  it("--migrate migrates the store and exits, without needing graphs", async () => {
     for (const store of ["memory:", "sqlite:migrated.db"]) {
       const args = [program, "--migrate", "--store", store];
       const { code, output } = await run(process.execPath, args, { cwd: folder, env: noEnv });
@@ -221,7 +221,7 @@ describe("the program", () => {
     expect([code, output.includes("--listen <host:port>")]).toEqual([0, true]);
   });
 
-  it("says where it listens, and ends with 0 when it is told to", async () => {
+  it("prints its address, and exits with code 0 on SIGTERM", async () => {
     const child = await launch(serving);
     await child.line(listening);
     expect(child.output).not.toContain("without TLS");
@@ -229,7 +229,7 @@ describe("the program", () => {
     expect(await child.exited).toEqual({ code: 0, signal: null });
   });
 
-  it.runIf(process.platform === "linux")("shows no password among the machine's processes", async () => {
+  it.runIf(process.platform === "linux")("hides the store password from the process list", async () => {
     const url = "postgres://me:hunter2@127.0.0.1:1/db";
     const child = await launch(["--listen", "127.0.0.1:0", "--graphs", fixtures, "--store", url]);
     await child.line(/^agentmatic-worker listening/);
@@ -237,18 +237,18 @@ describe("the program", () => {
     expect(child.output).not.toContain("hunter2");
   });
 
-  it("warns, in one line, where other machines can reach it", async () => {
+  it("warns once if it listens on a public address without TLS", async () => {
     const child = await launch(serving.with(1, "0.0.0.0:0"));
     await child.line(/^agentmatic-worker listening on 0\.0\.0\.0:\d+ /);
     expect(child.output.split("\n").filter((line) => line.includes("TLS"))).toHaveLength(1);
   });
 
   it.each([
-    [1, "where anybody may use its port", "0.0.0.0:0", []],
-    [1, "of processes behind such a port", "0.0.0.0:0", ["--processes", "1"]],
-    [0, "where only this machine reaches it", "127.0.0.1:0", ["--processes", "1"]],
-    [0, "where callers are known", "0.0.0.0:0", ["--tokens", "known"]],
-  ])("has agentmatic_insecure %i %s", async (value, _where, listen, more) => {
+    [1, "for an unauthenticated public port", "0.0.0.0:0", []],
+    [1, "for an unauthenticated public port with --processes", "0.0.0.0:0", ["--processes", "1"]],
+    [0, "for a loopback port", "127.0.0.1:0", ["--processes", "1"]],
+    [0, "for a public port with tokens", "0.0.0.0:0", ["--tokens", "known"]],
+  ])("reports agentmatic_insecure %i %s", async (value, _where, listen, more) => {
     writeFileSync(join(folder, "known"), "app 0123456789abcdef read,run,work\n");
     const child = await launch([...serving.with(1, listen), ...more]);
     const [, metrics] = await child.line(/^agentmatic-worker listening on \S+ \(metrics (\S+)\)/, {
@@ -258,7 +258,7 @@ describe("the program", () => {
     expect(text).toMatch(new RegExp(`^agentmatic_insecure ${value}$`, "m"));
   });
 
-  it("--secure refuses a port that is open to all, and says what to set", async () => {
+  it("--secure rejects an unauthenticated public port and names the flags to set", async () => {
     const args = [program, ...serving.with(1, "0.0.0.0:0"), "--secure"];
     const { code, output } = await run(process.execPath, args, { cwd: folder, env: noEnv });
     expect(output).toMatch(/--secure: 0\.0\.0\.0:0 .* --tls-cert, .*, or --tokens, or --jwt-keys$/m);
@@ -270,7 +270,7 @@ describe("the program", () => {
     await child.line(/^agentmatic-worker listening on 0\.0\.0\.0:\d+ /);
   });
 
-  it("is not ready while it drains; a second signal ends it at once", async () => {
+  it("is not ready while draining, and exits immediately on a second signal", async () => {
     const child = await launch([...serving, "--drain-ms", "60000"]);
     const [, address, metrics] = await child.line(listening);
     const status = async (path: string) => (await fetch(`http://${metrics}${path}`)).status;
@@ -278,7 +278,7 @@ describe("the program", () => {
     const call = fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
       method: "POST",
       headers: { "content-type": "application/json" },
-      // One step that is longer than the test: the drain waits for its end.
+      // This step outlasts the test, so the drain cannot finish.
       body: JSON.stringify({ newRun: { graph: "steps", input: { steps: 1, stepMs: 60_000 } } }),
     }).catch(() => undefined);
     await until(
@@ -296,7 +296,7 @@ describe("the program", () => {
     await call;
   });
 
-  it("hands its runs over when the drain's time is up", async () => {
+  it("exits cleanly with a run in progress when the drain times out", async () => {
     const child = await launch([...serving, "--drain-ms", "300"]);
     const [, address] = await child.line(listening);
     const call = fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
@@ -313,7 +313,7 @@ describe("the program", () => {
     await call;
   });
 
-  it("survives what its nodes let go uncaught, and fails their run", async () => {
+  it("survives an uncaught error in a node, and fails that run", async () => {
     const child = await launch(serving);
     const [, address] = await child.line(listening);
     const execute = async (graph: string, input: object) => {

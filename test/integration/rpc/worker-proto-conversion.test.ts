@@ -85,14 +85,14 @@ const toWorker: Record<string, ToWorker> = {
     context: { residency: { regions: [] }, correlationId: "x" },
   },
   "dispatch with time left": { ...dispatch, leftMs: 5_000 },
-  "dispatch whose time is over": { ...dispatch, leftMs: 0 },
-  "dispatch with its run": { ...dispatch, inline: { kind: "resume", input: data, maxSteps: 25 } },
-  "dispatch with all that its run may say": {
+  "dispatch with no time left": { ...dispatch, leftMs: 0 },
+  "dispatch with an inline run": { ...dispatch, inline: { kind: "resume", input: data, maxSteps: 25 } },
+  "dispatch with every inline field": {
     ...dispatch,
     inline: { kind: "resume", input: data, maxSteps: 25, settings: data, fromCheckpointId: "c.1", deadlineMs: 5_000 },
   },
-  "flow: no room": { type: "flow", runId: "run-1", open: false },
-  "flow: room again": { type: "flow", runId: "run-1", open: true },
+  "flow: pause": { type: "flow", runId: "run-1", open: false },
+  "flow: resume": { type: "flow", runId: "run-1", open: true },
   cancel: { type: "cancel", runId: "run-1" },
   attach: { type: "attach", runId: "run-1", attempt: 4, events: ["values", "retract"] },
   heartbeat: { type: "heartbeat", count: 2 ** 40, active: 3, loopDelayMs: 12, waiting: 7 },
@@ -122,12 +122,12 @@ const toCoordinator: Record<string, ToCoordinator> = {
   events: { type: "events", events },
   "no events": { type: "events", events: [] },
   end,
-  "end without anything": { type: "end", runId: "r", attempt: 1, epoch: 0, status: "queued", checkpointId: null },
+  "end without optional fields": { type: "end", runId: "r", attempt: 1, epoch: 0, status: "queued", checkpointId: null },
   heartbeat: { type: "heartbeat", count: 0, active: 0, loopDelayMs: 0, waiting: 0 },
   draining: { type: "draining" },
 };
 
-describe("frames over the wire and back", () => {
+describe("frames round-trip through protobuf", () => {
   it.each(Object.entries(toWorker))("to a worker: %s", (_name, frame) => {
     const bytes = toBinary(LinkRequestSchema, encodeLinkRequest(frame));
     expect(decodeLinkRequest(fromBinary(LinkRequestSchema, bytes))).toEqual(frame);
@@ -142,13 +142,13 @@ describe("frames over the wire and back", () => {
     expect(decodeLinkResponse(fromJson(LinkResponseSchema, json))).toEqual(frame);
   });
 
-  it.each(["queued", "running", ...terminalStatuses] as const)("a run's end as %s", (status) => {
+  it.each(["queued", "running", ...terminalStatuses] as const)("an end frame with status %s", (status) => {
     const frame: ExecuteFrame = { ...end, status };
     const bytes = toBinary(ExecuteStreamResponseSchema, executeFrameToWire(frame));
     expect(executeFrameFromWire(fromBinary(ExecuteStreamResponseSchema, bytes))).toEqual(frame);
   });
 
-  it.each(Object.keys(errorCodes) as (keyof typeof errorCodes)[])("a run's error %s", (code) => {
+  it.each(Object.keys(errorCodes) as (keyof typeof errorCodes)[])("an end frame with error %s", (code) => {
     const frame: ExecuteFrame = { ...end, status: "failed", error: { code, message: "what happened" } };
     const bytes = toBinary(ExecuteStreamResponseSchema, executeFrameToWire(frame));
     expect(executeFrameFromWire(fromBinary(ExecuteStreamResponseSchema, bytes))).toEqual(frame);
@@ -170,20 +170,20 @@ describe("frames over the wire and back", () => {
       },
     ],
     [
-      "an answer",
+      "a resume value",
       { type: "new", runId: "r", threadId: "t", graph: "g", resume: null, context, maxSteps: 0, events: ["values"] },
     ],
     [
-      "neither input nor answer",
+      "neither input nor a resume value",
       { type: "new", runId: "r", threadId: "t", graph: "g", context, maxSteps: 0, events: ["values"] },
     ],
-  ])("what to execute: %s", (_name, run) => {
+  ])("an execute request with %s", (_name, run) => {
     const message = create(ExecuteRequestSchema, { run: runToWire(run) });
     const bytes = toBinary(ExecuteRequestSchema, message);
     expect(runFromWire(fromBinary(ExecuteRequestSchema, bytes).run, ["values"])).toEqual(run);
   });
 
-  it("measured values with fractions or out of range become whole numbers that fit", () => {
+  it("fractional and out-of-range measurements are rounded and clamped", () => {
     const frame = { type: "heartbeat", count: 1, active: 1, loopDelayMs: 0.6, waiting: 0 } as const;
     for (const [given, sent] of [
       [0.6, 1],
@@ -197,40 +197,40 @@ describe("frames over the wire and back", () => {
   });
 });
 
-describe("what is refused, by its field", () => {
+describe("rejects an invalid message and names the field", () => {
   const request = (json: object) => decodeLinkRequest(fromJson(LinkRequestSchema, json as never));
   const response = (json: object) => decodeLinkResponse(fromJson(LinkResponseSchema, json as never));
   const run = (json: object) => runFromWire(fromJson(ExecuteRequestSchema, json as never).run, []);
   const graph = { name: "g", version: "1" };
 
   it.each<[string, RegExp, () => unknown]>([
-    ["a frame of no kind", /frame: LinkRequest/, () => request({})],
-    ["a response of no kind", /frame: LinkResponse/, () => response({})],
-    ["a run of no kind", /run: is missing/, () => run({})],
+    ["a request without a frame", /frame: LinkRequest/, () => request({})],
+    ["a response without a frame", /frame: LinkResponse/, () => response({})],
+    ["an execute request without a run", /run: is missing/, () => run({})],
     [
-      "an event kind not set",
+      "an unset event kind",
       /attach\.events\[0\]: is not set/,
       () => request({ attach: { runId: "r", events: [0] } }),
     ],
     ["an unknown status", /end\.status.*42/, () => response({ end: { runId: "r", status: 42 } })],
-    ["a status not set", /end\.status: is not set/, () => response({ end: { runId: "r" } })],
+    ["an unset status", /end\.status: is not set/, () => response({ end: { runId: "r" } })],
     ["a hello without a store", /hello\.store: is missing/, () => request({ hello: { coordinatorId: "c" } })],
-    ["a hello of nobody", /hello\.coordinator_id/, () => request({ hello: { store: {} } })],
+    ["a hello without a coordinator ID", /hello\.coordinator_id/, () => request({ hello: { store: {} } })],
     ["a welcome without a store", /welcome\.store/, () => response({ welcome: { workerId: "w" } })],
     ["a refusal without an error", /refusal\.error/, () => response({ refusal: { runId: "r" } })],
-    ["a dispatch without a run", /dispatch\.run_id/, () => request({ dispatch: { threadId: "t", attempt: 1, graph } })],
+    ["a dispatch without a run ID", /dispatch\.run_id/, () => request({ dispatch: { threadId: "t", attempt: 1, graph } })],
     [
       "a dispatch without a graph",
       /dispatch\.graph/,
       () => request({ dispatch: { runId: "r", threadId: "t", attempt: 1 } }),
     ],
     ["attempt 0", /dispatch\.attempt/, () => request({ dispatch: { runId: "r", threadId: "t", graph } })],
-    ["a cancel of nothing", /cancel\.run_id/, () => request({ cancel: {} })],
+    ["a cancel without a run ID", /cancel\.run_id/, () => request({ cancel: {} })],
     ["a number above 2^53", /permits\.seen/, () => response({ permits: { seen: "9007199254740993" } })],
     ["a new run with a bad id", /new_run\.thread_id/, () => run({ newRun: { graph: "g", threadId: "a\nb" } })],
     ["a new run without a graph", /new_run\.graph/, () => run({ newRun: { threadId: "t" } })],
     [
-      "input and answer at once",
+      "both input and a resume value",
       /new_run\.resume/,
       () => run({ newRun: { threadId: "t", graph: "g", input: 1, resume: 1 } }),
     ],
@@ -253,10 +253,10 @@ describe("what is refused, by its field", () => {
 });
 
 describe("JSON values", () => {
-  it("go over the wire and back unchanged", () => {
+  it("round-trip through protobuf", () => {
     fc.assert(
       fc.property(fc.jsonValue({ maxDepth: 6 }), (given) => {
-        // "__proto__" is no key of a map in generated code, and -0 no number of JSON.
+        // Generated code cannot hold "__proto__" as a map key, and JSON.stringify turns -0 into 0.
         const value = JSON.parse(JSON.stringify(given).replaceAll("__proto__", "proto"));
         const bytes = toBinary(ValueSchema, jsonToWire("input", value));
         expect(jsonFromWire("input", fromBinary(ValueSchema, bytes))).toEqual(value);
@@ -265,20 +265,20 @@ describe("JSON values", () => {
   });
 
   it.each<[string, unknown, string]>([
-    ["undefined inside", { a: [{ b: undefined }] }, "input.a[0].b"],
+    ["a nested undefined", { a: [{ b: undefined }] }, "input.a[0].b"],
     ["a date", { at: new Date(0) }, "input.at"],
     ["NaN", [1, Number.NaN], "input[1]"],
     ["a bigint", 1n, "input"],
     ["a function", { f() {} }, "input.f"],
-    ["a hole", Object.assign([1], { length: 2 }), "input[1]"],
+    ["a sparse array", Object.assign([1], { length: 2 }), "input[1]"],
     ["bytes", { b: new Uint8Array(1) }, "input.b"],
-  ])("refuse %s by its path", (_name, value, path) => {
+  ])("cannot contain %s, and the error has its path", (_name, value, path) => {
     expect(() => jsonToWire("input", value)).toThrow(
       expect.objectContaining({ code: "StateNotSerializable", details: { path } }),
     );
   });
 
-  it("are bounded in depth, both ways, below what readers of protobuf take", () => {
+  it("have a depth limit in both directions that protobuf parsers accept", () => {
     const nested = (levels: number) => JSON.parse(`${'{"a":'.repeat(levels)}1${"}".repeat(levels)}`);
     const deepest = toBinary(ValueSchema, jsonToWire("input", nested(maxJsonDepth)));
     expect(jsonFromWire("input", fromBinary(ValueSchema, deepest))).toEqual(nested(maxJsonDepth));

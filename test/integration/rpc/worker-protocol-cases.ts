@@ -1,6 +1,6 @@
 /**
- * What every protocol must do on every runtime, as plain functions over a client: vitest runs them in its own process,
- * and `cross-runtime-runner.ts` on Deno and Bun against servers of each runtime.
+ * Conformance cases for every protocol and runtime. They are plain functions so that both vitest and
+ * `cross-runtime-runner.ts`, on Deno and Bun, can run them.
  */
 import assert from "node:assert/strict";
 import { errorCodes } from "../../../src/errors.ts";
@@ -75,11 +75,11 @@ async function stats(client: WorkerEndpoint): Promise<Stats> {
   return decodeFinalValues(frames.at(-1)) as Stats;
 }
 
-/** Waits until the server has seen one more caller go than before. */
+/** Runs `body`, then waits until the server has seen another cancelled call. */
 async function abandonedAfter(client: WorkerEndpoint, body: () => Promise<void>): Promise<void> {
   const before = (await stats(client)).abandoned;
   await body();
-  await until(async () => (await stats(client)).abandoned > before, { what: "the server to see its caller go" });
+  await until(async () => (await stats(client)).abandoned > before, { what: "the server to see the cancellation" });
 }
 
 function link(client: WorkerEndpoint, signal = never) {
@@ -124,17 +124,17 @@ export const cases: Readonly<Record<string, Call>> = {
     assert.equal(text.length, megabyte);
   },
 
-  async "a message above the limit is refused, and the connection goes on"(client) {
+  async "an oversized message is rejected, and the connection stays usable"(client) {
     await assert.rejects(ended(client, { text: "y".repeat(19 * megabyte) }), { code: "ResourceExhausted" });
     assert.deepEqual(await ended(client, { text: "still here" }), { text: "still here", threadId: "thread-1" });
   },
 
-  async "every error code arrives with its message, details and hint"(client) {
+  async "every error code arrives with its message, details and retry delay"(client) {
     for (const code of Object.keys(errorCodes) as (keyof typeof errorCodes)[]) {
       await assert.rejects(ended(client, { fail: code }), (error: Error & Record<string, unknown>) => {
         assert.equal(error.name, "AgentmaticError");
         assert.equal(error.code, code);
-        assert.equal(error.message, "told to fail: ünïcode – %");
+        assert.equal(error.message, "scripted failure: ünïcode – %");
         assert.equal(error.retryAfterMs, 1500);
         assert.deepEqual(error.details, { field: "input.fail", n: 1, on: true });
         assert.ok(!JSON.stringify(error).includes("secret"));
@@ -143,7 +143,7 @@ export const cases: Readonly<Record<string, Call>> = {
     }
   },
 
-  async "an error that nobody meant says nothing but that it happened"(client) {
+  async "an unexpected error arrives as Internal, without its text"(client) {
     await assert.rejects(ended(client, { crash: "state: 4711" }), (error: Error & Record<string, unknown>) => {
       assert.equal(error.code, "Internal");
       assert.equal(error.message, "internal error");
@@ -151,7 +151,7 @@ export const cases: Readonly<Record<string, Call>> = {
     });
   },
 
-  async "bad input is refused by its field"(client) {
+  async "invalid input is rejected with the field name"(client) {
     const run = { ...createDispatch("r"), graph: undefined } as unknown as Dispatch;
     const bad = newRun({}, { threadId: "bad\nid" });
     await assert.rejects(collectFrames(client.execute(bad, never)), {
@@ -161,7 +161,7 @@ export const cases: Readonly<Record<string, Call>> = {
     await assert.rejects(async () => collectFrames(client.execute(run, never)));
   },
 
-  async "cancel: the caller stops, and the server sees it"(client) {
+  async "cancel: aborting the signal cancels the call on the server"(client) {
     await abandonedAfter(client, async () => {
       const leaving = new AbortController();
       const frames: ExecuteFrame[] = [];
@@ -173,13 +173,13 @@ export const cases: Readonly<Record<string, Call>> = {
     });
   },
 
-  async "cancel: a reader that leaves its loop ends the call"(client) {
+  async "cancel: breaking out of the loop cancels the call on the server"(client) {
     await abandonedAfter(client, async () => {
       for await (const _ of client.execute(newRun({ events: 1, waitMs: 60_000 }), never)) break;
     });
   },
 
-  async "deadline: a unary call and a stream end in time"(client) {
+  async "deadline: ends unary and streaming calls"(client) {
     await abandonedAfter(client, async () => {
       const frames = await collectFrames(client.execute(newRun({ waitMs: 60_000 }), AbortSignal.timeout(150)));
       assert.deepEqual(frames, []);
@@ -191,7 +191,7 @@ export const cases: Readonly<Record<string, Call>> = {
     await assert.rejects(client.describe(gone), { code: "Cancelled" });
   },
 
-  async "link: a conversation both ways"(client) {
+  async "link: exchanges frames in both directions"(client) {
     const { out, next, frames } = link(client);
     out.push(hello);
     assert.deepEqual(await next(), { type: "welcome", worker: echoWorker });
@@ -216,7 +216,7 @@ export const cases: Readonly<Record<string, Call>> = {
     await frames.return?.();
   },
 
-  async "link: 2,000 frames each way at once"(client) {
+  async "link: 2,000 concurrent frames in each direction"(client) {
     const { out, next } = link(client);
     const total = 2_000;
     const sending = (async () => {
@@ -243,18 +243,18 @@ export const cases: Readonly<Record<string, Call>> = {
     const idle = next();
     leaving.abort();
     assert.equal(await idle, undefined);
-    await until(async () => (await stats(client)).links === before, { what: "the server to let the link go" });
+    await until(async () => (await stats(client)).links === before, { what: "the server to close the link" });
     assert.ok(out.closed);
   },
 
-  async "link: an error of the worker reaches the coordinator"(client) {
+  async "link: a worker error reaches the coordinator"(client) {
     const { out, next } = link(client);
     out.push({ type: "cancel", runId: "bad\u0000id" });
     await assert.rejects(next(), { code: "InvalidArgument", message: /cancel\.run_id/ });
     assert.ok(out.closed);
   },
 
-  async "many calls at once"(client) {
+  async "many concurrent calls"(client) {
     const texts = Array.from({ length: 100 }, (_, n) => `call ${n}`);
     const answers = await Promise.all(texts.map((text) => ended(client, { text })));
     assert.deepEqual(
