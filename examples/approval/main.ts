@@ -66,12 +66,12 @@ try {
 /** Starts one stage. `ended` resolves with its stdout, or rejects if it fails for any reason but SIGKILL. */
 function start(
   number: number,
-  what: "ask" | "wait" | "answer",
-  own: Setting,
+  stage: "ask" | "wait" | "answer",
+  stageSetting: Setting,
 ): { child: ChildProcess; ended: Promise<string> } {
   const program = join(import.meta.dirname, "process.ts");
-  const child = spawn(process.execPath, ["--disable-warning=ExperimentalWarning", program, String(number), what], {
-    env: { ...process.env, TRAVEL: JSON.stringify(own) },
+  const child = spawn(process.execPath, ["--disable-warning=ExperimentalWarning", program, String(number), stage], {
+    env: { ...process.env, TRAVEL: JSON.stringify(stageSetting) },
     stdio: ["ignore", "pipe", "inherit"],
   });
   children.push(child);

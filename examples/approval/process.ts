@@ -6,7 +6,7 @@ import { makeAgent } from "./agent.ts";
 import { Journal } from "./journal.ts";
 import { question, runId, type Setting, threadId } from "./setting.ts";
 
-const [number, what] = process.argv.slice(2);
+const [number, stage] = process.argv.slice(2);
 const { modelUrl, store, journal, hangingCity } = JSON.parse(process.env.TRAVEL ?? "{}") as Setting;
 
 const saver = new SqliteSaver({ path: store });
@@ -19,8 +19,8 @@ console.log(JSON.stringify({ text, asks: asks.map(({ value }) => value) }));
 
 async function runStage(): Promise<{ text?: string; __interrupt__?: readonly { value: unknown }[] }> {
   // With the same run ID, a second process continues the run that the first one began.
-  if (what === "ask") return await agent.invoke(question, { threadId, runId });
-  if (what === "answer") return await agent.invoke(new Command({ resume: { approved: true } }), { threadId });
+  if (stage === "ask") return await agent.invoke(question, { threadId, runId });
+  if (stage === "answer") return await agent.invoke(new Command({ resume: { approved: true } }), { threadId });
   // A server calls this at startup. It fires the deadlines that earlier processes stored.
   await agent.graph.startTimers();
   for (;;) {

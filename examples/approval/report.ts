@@ -37,9 +37,9 @@ export function report(
 function rowsOf(entries: readonly Entry[]): readonly Row[] {
   const names = [...new Set(entries.map(nameOf))];
   return names.map((call) => {
-    const own = entries.filter((entry) => nameOf(entry) === call);
-    const of = (event: Entry["event"]) => own.filter((entry) => entry.event === event).map((entry) => entry.process);
-    return { call, started: of("started"), finished: of("finished"), keys: [...new Set(own.map(({ key }) => key))] };
+    const callEntries = entries.filter((entry) => nameOf(entry) === call);
+    const processesThat = (event: Entry["event"]) => callEntries.filter((entry) => entry.event === event).map((entry) => entry.process);
+    return { call, started: processesThat("started"), finished: processesThat("finished"), keys: [...new Set(callEntries.map(({ key }) => key))] };
   });
 }
 

@@ -66,7 +66,7 @@ export class Cluster implements FaultTarget {
 
   /** Starts the workers and connects to them. If that fails, it kills the ones that started. */
   static async start(settings: ClusterSettings): Promise<Cluster> {
-    const fleet = fleetOf(settings);
+    const fleet = createFleet(settings);
     let cluster: Cluster | undefined;
     try {
       const workers = await Promise.all(Array.from({ length: settings.workers }, () => fleet.start()));
@@ -171,7 +171,7 @@ export class Cluster implements FaultTarget {
   }
 }
 
-function fleetOf({ store, unfenced, folder, env }: ClusterSettings): Fleet {
+function createFleet({ store, unfenced, folder, env }: ClusterSettings): Fleet {
   const worker = fileURLToPath(import.meta.resolve("agentmatic/worker"));
   const listen = ["--listen", "127.0.0.1:0", "--metrics", "127.0.0.1:0"];
   const graphs = join(import.meta.dirname, "graphs.ts");

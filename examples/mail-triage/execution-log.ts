@@ -80,8 +80,8 @@ export class ExecutionLog {
   start(context: TaskContext, seen: readonly TrailEntry[]): string {
     const exec = `${this.#proc}-${++this.#count}`;
     const { runId, threadId, taskId, checkpointId, step, node, attempt, epoch } = context;
-    const place = { runId, threadId, taskId, checkpointId, step, node, attempt, epoch };
-    this.#append({ kind: "start", t: monotonicMs(), exec, ...place, seen: seen.map((each) => each.exec) });
+    const location = { runId, threadId, taskId, checkpointId, step, node, attempt, epoch };
+    this.#append({ kind: "start", t: monotonicMs(), exec, ...location, seen: seen.map((each) => each.exec) });
     return exec;
   }
 

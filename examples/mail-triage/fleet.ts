@@ -71,7 +71,7 @@ export class Fleet {
       const member: Member = { worker, child, exited, state: "up" };
       this.#members.set(name, member);
       void exited.then(() => {
-        if (member.state !== "dead" && !this.#closing) this.#unexpectedExit.reject(ended(member, logFile));
+        if (member.state !== "dead" && !this.#closing) this.#unexpectedExit.reject(unexpectedExitError(member, logFile));
         member.state = "dead";
       });
       return worker;
@@ -160,7 +160,7 @@ export class Fleet {
   }
 }
 
-function ended({ worker, child }: Member, logFile: string): Error {
+function unexpectedExitError({ worker, child }: Member, logFile: string): Error {
   return new Error(
     `worker ${worker.name} exited unexpectedly (${child.signalCode ?? child.exitCode})${tailOf(logFile)}`,
   );

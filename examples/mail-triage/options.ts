@@ -102,10 +102,10 @@ function read(args: readonly string[]) {
   }
 }
 
-function parseInteger(name: string, value: string, least: number, most: number, more = ""): number {
+function parseInteger(name: string, value: string, min: number, max: number, hint = ""): number {
   const number = /^\d{1,10}$/.test(value) ? Number(value) : Number.NaN;
-  if (number >= least && number <= most) return number;
-  throw new OptionError(`${name}: "${value}" is not a whole number from ${least} to ${most}${more}`);
+  if (number >= min && number <= max) return number;
+  throw new OptionError(`${name}: "${value}" is not a whole number from ${min} to ${max}${hint}`);
 }
 
 function storeUrl(value: string): string {

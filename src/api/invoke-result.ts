@@ -41,7 +41,7 @@ export function decodeRunResult<S extends ChannelSpec, Output = StateOf<S>>(
   if (live) return toInvokeResult(plan, { status: status as InvokeOutcome["status"], ...live });
   if (!bytes && !end.outputOmitted) {
     const text = `Run ${end.runId} ended with status "${status}", but its state is too large to send and exists only in the worker's memory. Give the workers a shared store.`;
-    throw new AgentmaticError("ResourceExhausted", text);
+    throw new AgentmaticError("ResourceExhausted", text, { details: { reason: "no-shared-store" } });
   }
   // A result loaded from the store has every channel, so it must be narrowed to the output channels.
   const values = bytes ? (decodeValue(bytes) as Values) : {};

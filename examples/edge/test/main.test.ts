@@ -25,9 +25,9 @@ it("a cross-origin browser page starts, streams and resumes a run", async () => 
   const browser = await openBrowser();
   try {
     const page = await browser.newPage({ viewport: { width: 680, height: 320 } });
-    const complaints: string[] = [];
-    page.on("pageerror", ({ message }) => complaints.push(message));
-    page.on("console", (message) => complaints.push(message.text()));
+    const browserLog: string[] = [];
+    page.on("pageerror", ({ message }) => browserLog.push(message));
+    page.on("console", (message) => browserLog.push(message.text()));
     await page.goto(site.url);
     await page.fill("input", "Porto");
     await page.click("form button");
@@ -44,7 +44,7 @@ it("a cross-origin browser page starts, streams and resumes a run", async () => 
     await page.click("#question button[value=yes]");
     await page.waitForSelector("#end:not(:empty)");
     expect(await page.innerText("#end")).toBe("Booked.");
-    expect(complaints).toEqual([]);
+    expect(browserLog).toEqual([]);
   } finally {
     await browser.close();
   }

@@ -10,7 +10,7 @@ import { mailWith } from "./mails.ts";
 const folder = mkdtempSync(join(tmpdir(), "mail-triage-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 
-function small() {
+function trainSmallModel() {
   const trainer = new Trainer();
   for (const word of ["viagra", "casino", "winner"])
     trainer.add(mailWith({ text: `cheap ${word} click here` }), "spam");
@@ -21,34 +21,34 @@ function small() {
 
 describe("classifier", () => {
   it("learns from words", () => {
-    expect(classify(small(), mailWith({ text: "cheap casino" }))).toMatchObject({ label: "spam" });
-    expect(classify(small(), mailWith({ text: "the kernel patch" }))).toMatchObject({ label: "ham" });
+    expect(classify(trainSmallModel(), mailWith({ text: "cheap casino" }))).toMatchObject({ label: "spam" });
+    expect(classify(trainSmallModel(), mailWith({ text: "the kernel patch" }))).toMatchObject({ label: "ham" });
   });
 
   it("ignores unseen words", () => {
-    const model = small();
+    const model = trainSmallModel();
     const unseen = classify(model, mailWith({ text: "zebra" })).score;
     expect(classify(model, mailWith({ text: "zebra giraffe okapi" })).score).toBe(unseen);
   });
 
   it("does not look at the sender", () => {
-    const model = small();
-    const mine = classify(model, mailWith({ from: { name: "x", address: "x@spam.example" }, text: "casino" }));
-    expect(classify(model, mailWith({ text: "casino" }))).toEqual(mine);
+    const model = trainSmallModel();
+    const withSender = classify(model, mailWith({ from: { name: "x", address: "x@spam.example" }, text: "casino" }));
+    expect(classify(model, mailWith({ text: "casino" }))).toEqual(withSender);
   });
 
   it("needs both classes", () => {
     const trainer = new Trainer();
     trainer.add(mailWith(), "ham");
-    expect(() => trainer.finish()).toThrow("1 ham and 0 spam");
+    expect(() => trainer.finish()).toThrow(/1 ham.*0 spam/);
   });
 
   it("round-trips through a file, and rejects other files", () => {
     const path = join(folder, "model");
-    saveModel(small(), path);
-    expect(loadModel(path)).toEqual(small());
+    saveModel(trainSmallModel(), path);
+    expect(loadModel(path)).toEqual(trainSmallModel());
     writeFileSync(join(folder, "other"), "no model");
-    expect(() => loadModel(join(folder, "other"))).toThrow("is not a model");
+    expect(() => loadModel(join(folder, "other"))).toThrow(join(folder, "other"));
   });
 
   it("is over 95% accurate on held-out emails", async () => {
@@ -59,12 +59,12 @@ describe("classifier", () => {
       trainer.add(await parseMail(corpus.read(i)), corpus.entry(i).label);
     }
     const model = trainer.finish();
-    let right = 0;
-    let asked = 0;
+    let correct = 0;
+    let total = 0;
     for (let i = 1; i < corpus.size; i += 6) {
-      right += Number(classify(model, await parseMail(corpus.read(i))).label === corpus.entry(i).label);
-      asked++;
+      correct += Number(classify(model, await parseMail(corpus.read(i))).label === corpus.entry(i).label);
+      total++;
     }
-    expect(right / asked).toBeGreaterThan(0.95);
+    expect(correct / total).toBeGreaterThan(0.95);
   }, 60_000);
 });

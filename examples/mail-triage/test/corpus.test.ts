@@ -27,7 +27,7 @@ describe("corpus", () => {
   });
 
   it("rejects an index out of range", () => {
-    expect(() => corpus.entry(6046)).toThrow("mail 6046 is outside 0..6045");
+    expect(() => corpus.entry(6046)).toThrow(/6046.*6045/);
     expect(() => corpus.read(-1)).toThrow(RangeError);
   });
 

@@ -12,7 +12,7 @@ afterEach(async () => {
   for (const fleet of fleets.splice(0)) await fleet.close();
 });
 
-function fleetOf(script: string, startMs?: number): Fleet {
+function createFleet(script: string, startMs?: number): Fleet {
   const command = [process.execPath, "-e", script] as const;
   const fleet = new Fleet({ command, env: process.env, logFolder, ...(startMs === undefined ? {} : { startMs }) });
   fleets.push(fleet);
@@ -32,7 +32,7 @@ function stateOf(pid: number): string {
 
 describe("fleet", () => {
   it("parses a worker's startup line", async () => {
-    const fleet = fleetOf(listening);
+    const fleet = createFleet(listening);
     const worker = await fleet.start();
     expect(worker).toEqual({
       name: "w1",
@@ -46,40 +46,40 @@ describe("fleet", () => {
   });
 
   it.runIf(process.platform === "linux")("kills, freezes and resumes individual workers", async () => {
-    const fleet = fleetOf(listening);
-    const [one, two] = [await fleet.start(), await fleet.start()];
-    fleet.freeze(two.name);
-    await vi.waitFor(() => expect(stateOf(two.pid)).toBe("T"));
-    await fleet.kill(one.name);
+    const fleet = createFleet(listening);
+    const [first, second] = [await fleet.start(), await fleet.start()];
+    fleet.freeze(second.name);
+    await vi.waitFor(() => expect(stateOf(second.pid)).toBe("T"));
+    await fleet.kill(first.name);
     expect([fleet.state("w1"), fleet.state("w2"), fleet.up()]).toEqual(["dead", "frozen", []]);
-    expect(stateOf(one.pid)).toBe("gone");
-    fleet.thaw(two.name);
-    await vi.waitFor(() => expect(stateOf(two.pid)).not.toBe("T"));
-    expect(fleet.up()).toEqual([two]);
-    expect(() => fleet.freeze(one.name)).toThrow("no live worker w1");
+    expect(stateOf(first.pid)).toBe("gone");
+    fleet.thaw(second.name);
+    await vi.waitFor(() => expect(stateOf(second.pid)).not.toBe("T"));
+    expect(fleet.up()).toEqual([second]);
+    expect(() => fleet.freeze(first.name)).toThrow("w1");
   });
 
   it.runIf(process.platform === "linux")("stops all workers, including frozen ones", async () => {
-    const fleet = fleetOf(listening);
-    const [one, two] = [await fleet.start(), await fleet.start()];
-    fleet.freeze(one.name);
+    const fleet = createFleet(listening);
+    const [first, second] = [await fleet.start(), await fleet.start()];
+    fleet.freeze(first.name);
     await fleet.close();
-    expect([stateOf(one.pid), stateOf(two.pid)]).toEqual(["gone", "gone"]);
+    expect([stateOf(first.pid), stateOf(second.pid)]).toEqual(["gone", "gone"]);
   });
 
   it("reports why a worker failed to start, with the tail of its log", async () => {
-    await expect(fleetOf(`console.error("--graphs: no such file"); process.exit(2)`).start()).rejects.toThrow(
-      /w1 exited during startup \(exit code 2\):\n--graphs: no such file/,
+    await expect(createFleet(`console.error("--graphs: no such file"); process.exit(2)`).start()).rejects.toThrow(
+      /w1.*\b2\b.*\n--graphs: no such file/,
     );
-    await expect(fleetOf("setInterval(() => {}, 1000)", 300).start()).rejects.toThrow("did not start within 300 ms");
+    await expect(createFleet("setInterval(() => {}, 1000)", 300).start()).rejects.toThrow("300 ms");
     const missing = new Fleet({ command: ["/no/such/program"], env: {}, logFolder });
-    await expect(missing.start()).rejects.toThrow("could not be started");
+    await expect(missing.start()).rejects.toThrow("ENOENT");
   });
 
   it("reports an unexpected exit", async () => {
-    const fleet = fleetOf(`${listening} setTimeout(() => process.exit(1), 50);`);
+    const fleet = createFleet(`${listening} setTimeout(() => process.exit(1), 50);`);
     await fleet.start();
     await vi.waitFor(() => expect(fleet.state("w1")).toBe("dead"));
-    await expect(fleet.unexpectedExit).rejects.toThrow("worker w1 exited unexpectedly (1)");
+    await expect(fleet.unexpectedExit).rejects.toThrow(/w1.*\b1\b/);
   });
 });

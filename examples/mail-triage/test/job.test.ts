@@ -9,18 +9,18 @@ import { resultLine, summary } from "../summary.ts";
 describe("runJob", () => {
   it("limits concurrency, and distinguishes rejected from failed runs", async () => {
     let active = 0;
-    let most = 0;
+    let peak = 0;
     const ended: number[] = [];
-    const rooms: number[] = [];
+    const startCounts: number[] = [];
     const result = await runJob({
       mails: Array.from({ length: 50 }, (_, i) => i),
       inFlight: 4,
       waitToStart: async (started) => {
-        rooms.push(started);
+        startCounts.push(started);
       },
       start: async (index) => {
         if (index === 7) throw new Error("queue full");
-        most = Math.max(most, ++active);
+        peak = Math.max(peak, ++active);
         const end = new Promise((resolve) => setImmediate(resolve)).then(() => {
           active--;
           if (index === 9) throw new Error("lost");
@@ -29,8 +29,8 @@ describe("runJob", () => {
       },
       onEnd: (count) => ended.push(count),
     });
-    expect(most).toBe(4);
-    expect(rooms).toEqual(Array.from({ length: 50 }, (_, i) => i));
+    expect(peak).toBe(4);
+    expect(startCounts).toEqual(Array.from({ length: 50 }, (_, i) => i));
     expect(ended).toEqual(Array.from({ length: 50 }, (_, i) => i + 1));
     expect(result.accepted).toHaveLength(49);
     expect(result.accepted).not.toContain(7);
@@ -58,7 +58,7 @@ describe("planFaults", () => {
 });
 
 describe("FaultInjector", () => {
-  function fleetOf(count: number) {
+  function createFakeFleet(count: number) {
     const log: string[] = [];
     const idle = new Set<string>();
     const blocking = new Set<string>();
@@ -70,8 +70,8 @@ describe("FaultInjector", () => {
       metrics: "",
       id: "",
     });
-    let made = 0;
-    const add = () => workers.set(`w${++made}`, "up");
+    let created = 0;
+    const add = () => workers.set(`w${++created}`, "up");
     for (let i = 0; i < count; i++) add();
     const up = () => [...workers].filter(([, state]) => state === "up").map(([name]) => worker(name));
     const target = {
@@ -105,7 +105,7 @@ describe("FaultInjector", () => {
   ] as const;
 
   it("injects due faults one at a time", async () => {
-    const { log, target } = fleetOf(3);
+    const { log, target } = createFakeFleet(3);
     const injector = new FaultInjector({
       plan,
       target,
@@ -130,7 +130,7 @@ describe("FaultInjector", () => {
   });
 
   it("resumes a frozen worker when the job ends", async () => {
-    const { log, target } = fleetOf(2);
+    const { log, target } = createFakeFleet(2);
     const injector = new FaultInjector({
       plan: plan.slice(1),
       target,
@@ -148,7 +148,7 @@ describe("FaultInjector", () => {
   });
 
   it("waits for a worker with active runs", async () => {
-    const { log, target, idle } = fleetOf(3);
+    const { log, target, idle } = createFakeFleet(3);
     for (const name of ["w1", "w2", "w3"]) idle.add(name);
     const injector = new FaultInjector({
       plan: plan.slice(0, 1),
@@ -167,7 +167,7 @@ describe("FaultInjector", () => {
   });
 
   it("waits for the warm-up runs to finish", async () => {
-    const { log, target } = fleetOf(2);
+    const { log, target } = createFakeFleet(2);
     const injector = new FaultInjector({
       plan: plan.slice(0, 1),
       target,
@@ -187,7 +187,7 @@ describe("FaultInjector", () => {
   });
 
   it("holds the job back while a replacement starts", async () => {
-    const { log, target } = fleetOf(3);
+    const { log, target } = createFakeFleet(3);
     const replaced = Promise.withResolvers<void>();
     const slow = { ...target, replace: () => replaced.promise.then(target.replace) };
     const many = [2, 4, 6, 8].map((at) => ({ kind: "kill" as const, at }));
@@ -215,7 +215,7 @@ describe("FaultInjector", () => {
   });
 
   it("kills a frozen worker that holds the store's lock, and freezes another one", async () => {
-    const { log, target, blocking } = fleetOf(3);
+    const { log, target, blocking } = createFakeFleet(3);
     for (const name of ["w1", "w2", "w3"]) blocking.add(name);
     const freezeOnly = [{ kind: "freeze" as const, at: 0 }];
     const injector = new FaultInjector({
@@ -240,9 +240,9 @@ describe("FaultInjector", () => {
   });
 
   it("never kills the last worker, and rethrows a replacement's error", async () => {
-    const { log, target } = fleetOf(1);
+    const { log, target } = createFakeFleet(1);
     const notes: string[] = [];
-    const lonely = new FaultInjector({
+    const singleWorker = new FaultInjector({
       plan,
       target,
       random: seeded(1),
@@ -251,11 +251,11 @@ describe("FaultInjector", () => {
       jitterMs: 0,
       warmRuns: 0,
     });
-    lonely.advance(2);
-    await expect.poll(() => notes).toEqual([expect.stringContaining("fewer than two workers")]);
-    await lonely.finish();
+    singleWorker.advance(2);
+    await expect.poll(() => notes).toHaveLength(1);
+    await singleWorker.finish();
     expect(log).toEqual([]);
-    const broken = { ...fleetOf(2).target, replace: () => Promise.reject(new Error("no port")) };
+    const broken = { ...createFakeFleet(2).target, replace: () => Promise.reject(new Error("no port")) };
     const injector = new FaultInjector({
       plan,
       target: broken,
@@ -315,9 +315,9 @@ describe("summary", () => {
     const line = resultLine(facts);
     expect(line).toMatch(/^RESULT \{[^\n]*\}$/);
     const result = JSON.parse(line.slice("RESULT ".length));
-    const promised =
+    const leadingFields =
       "accepted, finished, lost, committedTwice, finishedTasksRerun, handoffs, handoffP50Ms, handoffP99Ms, runsPerSecond, stepsPerSecond, accuracy, store, seconds";
-    expect(Object.keys(result).slice(0, 13).join(", ")).toBe(promised);
+    expect(Object.keys(result).slice(0, 13).join(", ")).toBe(leadingFields);
     expect(result).toMatchObject({
       ...report,
       store: "sqlite",

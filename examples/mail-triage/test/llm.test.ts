@@ -7,9 +7,9 @@ import { factsOf } from "./mails.ts";
 
 describe("llm settings", () => {
   it("names a missing or invalid variable, and ignores OPENAI_API_KEY", () => {
-    expect(() => llmSettings("m", { OPENAI_API_KEY: "k" })).toThrow("--llm: set MAIL_TRIAGE_LLM_URL");
-    expect(() => llmSettings("m", { MAIL_TRIAGE_LLM_URL: "http://x" })).toThrow("--llm: set MAIL_TRIAGE_LLM_KEY");
-    expect(() => llmSettings("m", { MAIL_TRIAGE_LLM_URL: "secret", MAIL_TRIAGE_LLM_KEY: "k" })).toThrow("is not a URL");
+    expect(() => llmSettings("m", { OPENAI_API_KEY: "k" })).toThrow("MAIL_TRIAGE_LLM_URL");
+    expect(() => llmSettings("m", { MAIL_TRIAGE_LLM_URL: "http://x" })).toThrow("MAIL_TRIAGE_LLM_KEY");
+    expect(() => llmSettings("m", { MAIL_TRIAGE_LLM_URL: "secret", MAIL_TRIAGE_LLM_KEY: "k" })).toThrow("MAIL_TRIAGE_LLM_URL");
     expect(workerLlm({ MAIL_TRIAGE_LLM_URL: "http://x", MAIL_TRIAGE_LLM_KEY: "k" })).toBeUndefined();
   });
 });
@@ -62,8 +62,9 @@ describe("draftWithModel", () => {
   });
 
   it("stops when the run is cancelled", async () => {
-    const settings = { model: "m", url: "http://127.0.0.1:9/v1", key: "k" };
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/v1`;
+const settings = { model: "m", url, key: "k" };
     const facts = { ...factsOf({}), route: { unit: "office", urgent: false, reasons: [] } as const };
-    await expect(draftWithModel(facts, settings, AbortSignal.abort(new Error("cancelled")))).rejects.toThrow();
+    await expect(draftWithModel(facts, settings, AbortSignal.abort(new Error("cancelled")))).rejects.toThrow("cancelled");
   });
 });

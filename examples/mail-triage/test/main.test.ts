@@ -16,15 +16,15 @@ function resultOf(output: string): Record<string, unknown> {
   return JSON.parse(last.slice("RESULT ".length)) as Record<string, unknown>;
 }
 
-const kept = { lost: 0, committedTwice: 0, finishedTasksRerun: 0, vanished: 0 };
+const noViolations = { lost: 0, committedTwice: 0, finishedTasksRerun: 0, vanished: 0 };
 
 describe("the main job", () => {
   it("loses no runs on SQLite while workers are killed and frozen", async () => {
     const { code, output } = await triage("--mails", "600", "--kills", "2", "--freezes", "1");
     expect(output).toMatch(/SIGKILL/);
-    expect(output).toMatch(/with SIGSTOP/);
+    expect(output).toMatch(/SIGSTOP/);
     const result = resultOf(output);
-    expect(result).toMatchObject({ ...kept, accepted: 600, finished: 600, store: "sqlite" });
+    expect(result).toMatchObject({ ...noViolations, accepted: 600, finished: 600, store: "sqlite" });
     expect(result.killHandoffs).toBeGreaterThan(0);
     expect(result.ticketEffects).toBe(result.tickets);
     expect(code).toBe(0);
@@ -33,7 +33,7 @@ describe("the main job", () => {
   it("loses no runs on Postgres", async () => {
     const store = await createDatabase();
     const { code, output } = await triage("--mails", "300", "--workers", "2", "--freezes", "0", "--store", store);
-    expect(resultOf(output)).toMatchObject({ ...kept, accepted: 300, finished: 300, store: "postgres" });
+    expect(resultOf(output)).toMatchObject({ ...noViolations, accepted: 300, finished: 300, store: "postgres" });
     expect(output).not.toContain(new URL(store).password);
     expect(code).toBe(0);
   });

@@ -78,9 +78,9 @@ describe("parseMail", () => {
 
   it("extracts text from HTML-only and mislabelled emails", async () => {
     const html = '<html><body><p>Buy&nbsp;now</p><a href="http://shop.example/x">here</a></body></html>';
-    const honest = await parseMail(mail("From: a@example.org", "Subject: x", "Content-Type: text/html", "", html));
+    const labelled = await parseMail(mail("From: a@example.org", "Subject: x", "Content-Type: text/html", "", html));
     const mislabelled = await parseMail(mail("From: a@example.org", "Subject: x", "", html));
-    for (const parsed of [honest, mislabelled]) {
+    for (const parsed of [labelled, mislabelled]) {
       expect(parsed).toMatchObject({ text: "Buy now\nhere", links: ["http://shop.example/x"], htmlOnly: true });
     }
     expect(mislabelled.defects).toContain("HTML labelled as plain text");

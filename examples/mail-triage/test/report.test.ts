@@ -8,8 +8,8 @@ function log(pid: number, ...lines: LogLine[]): LogLine[] {
 }
 
 function start(t: number, exec: string, task: string, seen: string[] = [], epoch = 1, runId = "r1"): StartLine {
-  const place = { runId, threadId: `thread of ${runId}`, taskId: `${runId}|${task}`, checkpointId: "c", step: 1 };
-  return { kind: "start", t, exec, ...place, node: task, attempt: epoch, epoch, seen };
+  const location = { runId, threadId: `thread of ${runId}`, taskId: `${runId}|${task}`, checkpointId: "c", step: 1 };
+  return { kind: "start", t, exec, ...location, node: task, attempt: epoch, epoch, seen };
 }
 
 function evidence(
@@ -28,20 +28,20 @@ function evidence(
   };
 }
 
-const whole: [string, string][] = [
+const fullTrail: [string, string][] = [
   ["parse", "a1"],
   ["route", "a2"],
   ["draft", "a3"],
 ];
 const clean = [start(1, "a1", "parse"), start(2, "a2", "route", ["a1"]), start(3, "a3", "draft", ["a1", "a2"])];
-const none = { lost: 0, committedTwice: 0, finishedTasksRerun: 0, staleStarts: 0, vanished: 0, repeatedInFlight: 0 };
+const noViolations = { lost: 0, committedTwice: 0, finishedTasksRerun: 0, staleStarts: 0, vanished: 0, repeatedInFlight: 0 };
 
 describe("report", () => {
   it("reports no violations for a run without faults", () => {
-    expect(report(evidence([log(1, ...clean)], whole))).toEqual({
+    expect(report(evidence([log(1, ...clean)], fullTrail))).toEqual({
       accepted: 1,
       finished: 1,
-      ...none,
+      ...noViolations,
       handoffs: 0,
       handoffP50Ms: null,
       handoffP99Ms: null,
@@ -64,7 +64,7 @@ describe("report", () => {
       ["route", "b2"],
       ["draft", "b3"],
     ];
-    expect(report(evidence([first, second], trail))).toMatchObject({ ...none, repeatedInFlight: 1 });
+    expect(report(evidence([first, second], trail))).toMatchObject({ ...noViolations, repeatedInFlight: 1 });
   });
 
   it("counts runs that were accepted and did not succeed as lost", () => {
@@ -111,9 +111,9 @@ describe("report", () => {
   });
 
   it("detects one execution applied twice", () => {
-    expect(report(evidence([log(1, ...clean)], [...whole, ["route", "a2"]]))).toMatchObject({ committedTwice: 1 });
+    expect(report(evidence([log(1, ...clean)], [...fullTrail, ["route", "a2"]]))).toMatchObject({ committedTwice: 1 });
     const twice = log(1, ...clean.slice(0, 2), start(3, "a3", "draft", ["a1", "a1", "a2"]));
-    expect(report(evidence([twice], whole))).toMatchObject({ committedTwice: 1 });
+    expect(report(evidence([twice], fullTrail))).toMatchObject({ committedTwice: 1 });
   });
 
   it("detects a finished task run again by a new owner", () => {
@@ -139,7 +139,7 @@ describe("report", () => {
       ["route", "b2"],
       ["draft", "b3"],
     ];
-    expect(report(evidence([zombie, owner], trail))).toMatchObject({ ...none, repeatedInFlight: 1, staleStarts: 1 });
+    expect(report(evidence([zombie, owner], trail))).toMatchObject({ ...noViolations, repeatedInFlight: 1, staleStarts: 1 });
     // Without fencing, its writes are committed.
     const seen = report(
       evidence(
@@ -171,7 +171,7 @@ describe("report", () => {
 
   it("distinguishes tasks with the same name in different runs", () => {
     const other = [start(5, "x1", "parse", [], 1, "r2")];
-    expect(report(evidence([log(1, ...clean), log(2, ...other)], whole))).toMatchObject(none);
+    expect(report(evidence([log(1, ...clean), log(2, ...other)], fullTrail))).toMatchObject(noViolations);
   });
 
   it("measures held-out mails only", () => {
@@ -190,7 +190,7 @@ describe("hand-offs", () => {
 
   it("are timed from the fault to the first start on another worker", () => {
     const other = log(2, start(260, "b2", "route", ["a1"], 2), start(270, "b3", "draft", ["a1", "b2"], 2));
-    const result = report(evidence([log(1, ...clean.slice(0, 2)), other], whole, { faults: [kill] }));
+    const result = report(evidence([log(1, ...clean.slice(0, 2)), other], fullTrail, { faults: [kill] }));
     expect(result).toMatchObject({
       handoffs: 1,
       handoffP50Ms: 250,
@@ -203,7 +203,7 @@ describe("hand-offs", () => {
   it("exclude finished runs and other workers' runs", () => {
     const finishedBefore = log(1, ...clean);
     const elsewhere = log(2, start(5, "x1", "parse", [], 1, "r2"), start(15, "x2", "route", ["x1"], 1, "r2"));
-    const result = report(evidence([finishedBefore, elsewhere], whole, { faults: [kill] }));
+    const result = report(evidence([finishedBefore, elsewhere], fullTrail, { faults: [kill] }));
     expect(result.handoffs).toBe(0);
   });
 
@@ -212,7 +212,7 @@ describe("hand-offs", () => {
     const lost: Fault = { kind: "kill", pid: 1, t: 900 };
     const first = log(1, ...clean.slice(0, 2), start(510, "a3", "draft", ["a1", "a2"]));
     const second = log(2, start(1000, "b3", "draft", ["a1", "a2"], 2));
-    const result = report(evidence([first, second], whole, { faults: [freeze, lost] }));
+    const result = report(evidence([first, second], fullTrail, { faults: [freeze, lost] }));
     expect(result).toMatchObject({ handoffs: 1, freezeHandoffs: 0, killHandoffs: 1, killP99Ms: 100 });
   });
 
@@ -220,7 +220,7 @@ describe("hand-offs", () => {
     const freeze: Fault = { kind: "freeze", pid: 1, t: 2.5, until: 5000 };
     const first = log(1, ...clean.slice(0, 2), start(5001, "a3", "draft", ["a1", "a2"]));
     const second = log(2, start(3502.5, "b2", "route", ["a1"], 2));
-    const result = report(evidence([first, second], whole, { faults: [freeze] }));
+    const result = report(evidence([first, second], fullTrail, { faults: [freeze] }));
     expect(result).toMatchObject({ freezeHandoffs: 1, freezeP99Ms: 3500 });
   });
 });

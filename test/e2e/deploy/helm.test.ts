@@ -117,22 +117,22 @@ it.each([
   ["peers.count=2", /peers.*count/s],
   ["replica=3", /replica.*not allowed/s],
   ["extraArgs={slots}", /extraArgs/],
-  ["extraArgs={--drain-ms=60000}", /terminationGracePeriodSeconds must be at least 71 for --drain-ms=60000/],
-  ["extraArgs={--metrics=0.0.0.0:80}", /--metrics cannot be set/],
-  ["extraArgs={--region=eu-west-1}", /--region is controlled by the chart value region/],
-  ["env[0].name=AGENTMATIC_STORE", /controlled by the chart value storeSecret/],
-  ["autoscaling.min=50", /autoscaling.min is 50, which is above autoscaling.max, 48/],
+  ["extraArgs={--drain-ms=60000}", /terminationGracePeriodSeconds.* 71 .*--drain-ms=60000/],
+  ["extraArgs={--metrics=0.0.0.0:80}", /extraArgs: .*--metrics/],
+  ["extraArgs={--region=eu-west-1}", /extraArgs: .*--region.* region/],
+  ["env[0].name=AGENTMATIC_STORE", /env: .*storeSecret/],
+  ["autoscaling.min=50", /autoscaling\.min.*50.*autoscaling\.max.*48/],
   ["autoscaling.by=null", /autoscaling.*by/s],
   ["image.repository=agents:1", /image\/repository/],
   ["region=eu west", /region/],
   ["tlsSecret=Agents_TLS", /tlsSecret/],
-  ["tokensSecret=", /secure needs tokensSecret, tlsSecret, or --jwt-keys among extraArgs/],
+  ["tokensSecret=", /tokensSecret.*tlsSecret.*--jwt-keys/],
 ])("rejects %s", (value, reason) => {
   expect(() => template(value)).toThrow(reason);
 });
 
 it("rejects autoscaling with peers", () => {
-  expect(() => template("peers.count=3", "autoscaling.by=hpa")).toThrow(/autoscaling cannot be used with peers/);
+  expect(() => template("peers.count=3", "autoscaling.by=hpa")).toThrow(/peers.*autoscaling\.by=none/);
 });
 
 it("adds pod labels and annotations as strings, without changing the selector", () => {

@@ -28,10 +28,10 @@ const { panels, templating } = JSON.parse(text("grafana", "dashboard.json")) as 
 const folder = mkdtempSync(join(tmpdir(), "agentmatic-rules-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-function promtool(...args: readonly string[]): { readonly status: number | null; readonly said: string } {
+function promtool(...args: readonly string[]): { readonly status: number | null; readonly output: string } {
   const program = requireProgram("prometheus", "promtool");
   const { status, stdout, stderr } = spawnSync(program.path, args, { encoding: "utf8" });
-  return { status, said: `${stdout}${stderr}` };
+  return { status, output: `${stdout}${stderr}` };
 }
 
 /** Lists the unknown metrics and labels in a query. */
@@ -49,8 +49,8 @@ function faultsOf(query: string): string[] {
 }
 
 test("every alert has a passing promtool test", () => {
-  const { status, said } = promtool("test", "rules", join(root, "deploy", "prometheus", "alerts.test.yaml"));
-  expect(status, said).toBe(0);
+  const { status, output } = promtool("test", "rules", join(root, "deploy", "prometheus", "alerts.test.yaml"));
+  expect(status, output).toBe(0);
   const tested = text("prometheus", "alerts.test.yaml");
   expect(alerts.filter(({ alert }) => !tested.includes(`alertname="${alert}"`))).toEqual([]);
 });
@@ -65,8 +65,8 @@ test("the dashboard's queries are valid PromQL", () => {
   const rules = queries.map((expr, index) => ({ record: `query:${index}`, expr }));
   // JSON is valid YAML.
   writeFileSync(join(folder, "queries.yaml"), JSON.stringify({ groups: [{ name: "dashboard", rules }] }));
-  const { status, said } = promtool("check", "rules", join(folder, "queries.yaml"));
-  expect(status, said).toBe(0);
+  const { status, output } = promtool("check", "rules", join(folder, "queries.yaml"));
+  expect(status, output).toBe(0);
   expect(new Set(panels.map(({ id }) => id)).size).toBe(panels.length);
 });
 
@@ -78,7 +78,7 @@ test("every dashboard query filters by the selected namespaces", () => {
   expect(templating.list.map(({ name }) => name)).toEqual(["datasource", "namespace"]);
 });
 
-describe("names", () => {
+describe("metric names", () => {
   const keda = kustomize("overlays/workers-keda").find(({ kind }) => kind === "ScaledObject")!;
   it.each([
     ["alerts", alerts.map(({ expr }) => expr)],
@@ -96,7 +96,7 @@ describe("names", () => {
     expect(queries.flatMap(faultsOf)).toEqual([]);
   });
 
-  it("of unknown metrics and labels are detected", () => {
+  it("the check detects unknown metrics and labels", () => {
     expect(faultsOf('sum(agentmatic_jobs_total{status="x"})')).toEqual(["no worker exports agentmatic_jobs_total"]);
     expect(faultsOf('agentmatic_slots{color="x"}')).toEqual(["agentmatic_slots has no label color"]);
   });

@@ -10,10 +10,10 @@ export interface Connection {
   readonly socket: Socket;
   readonly closed: boolean;
   /** The tail of the data received from the worker, as latin1. */
-  readonly heard: string;
+  readonly received: string;
 }
 
-const heardCharsMax = 100_000;
+const maxReceivedChars = 100_000;
 
 export class Attacker {
   readonly #port: number;
@@ -33,14 +33,14 @@ export class Attacker {
 
   connect(): Connection {
     const socket = connect({ port: this.#port, host: "127.0.0.1", localAddress: "127.0.0.2" });
-    const connection = { socket, closed: false, heard: "" };
+    const connection = { socket, closed: false, received: "" };
     socket.setTimeout(lingerMs, () => socket.destroy());
     socket.on("error", () => {});
     socket.on("close", () => {
       connection.closed = true;
     });
     socket.on("data", (chunk) => {
-      connection.heard = (connection.heard + chunk.toString("latin1")).slice(-heardCharsMax);
+      connection.received = (connection.received + chunk.toString("latin1")).slice(-maxReceivedChars);
     });
     this.#all.push(connection);
     return connection;

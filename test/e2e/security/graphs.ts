@@ -19,13 +19,13 @@ const model = scriptedModel(({ prompt }, index) => {
 
 export const clerk = createReactAgent({ name: "clerk", llm: model, tools: [charge] });
 
-export const torn = new StateGraph({ card: Annotation<string>() })
+export const failing = new StateGraph({ card: Annotation<string>() })
   .addNode(
-    "fall",
+    "decline",
     ({ card }) => {
       throw new Error(`${card} was refused`);
     },
     { retryPolicy: { maxAttempts: 2, initialInterval: 1 } },
   )
-  .addEdge(START, "fall")
-  .compile({ name: "torn" });
+  .addEdge(START, "decline")
+  .compile({ name: "failing" });

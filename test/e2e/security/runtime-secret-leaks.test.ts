@@ -104,10 +104,11 @@ test.each(["sqlite", "postgres"])(
     const webhook = `http://127.0.0.1:1/hook?key=${encodeURIComponent(planted.plant("webhook's key"))}`;
     const messages = [{ role: "user", content: `Use card ${card}.` }];
     await ask("/runs", { graph: "clerk", runId: "good", threadId: "t1", input: { messages }, webhook });
-    await ask("/runs", { graph: "torn", runId: "bad", threadId: "t2", input: { card } });
+    await ask("/runs", { graph: "failing", runId: "bad", threadId: "t2", input: { card } });
     expect(await ask("/runs/good/result")).toContain(`charged ${card}`);
     expect(await ask("/runs/bad/result")).toContain("NodeFailed");
-    await peer.line(/Webhook delivery failed/, { timeoutMs: 30_000 });
+    // Waits for the log line of the first failed webhook delivery.
+await peer.line(/\btries"?[:=]1\b/, { timeoutMs: 30_000 });
 
     const jwt = [{ alg: "HS256" }, { sub: wrong }].map((part) =>
       Buffer.from(JSON.stringify(part)).toString("base64url"),
@@ -115,7 +116,7 @@ test.each(["sqlite", "postgres"])(
     const refused = [
       await ask("/runs", undefined, wrong),
       await ask("/runs/good", undefined, `${jwt.join(".")}.${createHash("sha256").update(wrong).digest("base64url")}`),
-      await ask("/agentmatic.v1.WorkerService/Execute", { newRun: { graph: "torn" } }, wrong),
+      await ask("/agentmatic.v1.WorkerService/Execute", { newRun: { graph: "failing" } }, wrong),
       await ask("/agentmatic.v1.WorkerService/Execute", { newRun: { graph: 7, input: { card } } }),
       await ask("/runs", { graph: "nobody's", input: { card } }),
       await ask("/runs", { graph: "clerk", threadId: { card } }),

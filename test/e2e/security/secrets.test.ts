@@ -78,7 +78,7 @@ test("a canary is detected in every encoding", () => {
 interface Refusal {
   readonly args: () => readonly string[];
   readonly env?: () => Record<string, string>;
-  readonly says: RegExp;
+  readonly expected: RegExp;
 }
 
 const worker = (...args: readonly string[]) => ["agentmatic-worker.ts", ...args];
@@ -87,35 +87,35 @@ const command = (...args: readonly string[]) => ["agentmatic.ts", ...args];
 const gone = `postgres://me:${inUrl}@127.0.0.1:1/db`;
 
 const refusals: Readonly<Record<string, Refusal>> = {
-  help: { args: () => worker("--help"), says: /--tokens <file>/ },
+  help: { args: () => worker("--help"), expected: /--tokens <file>/ },
   "import help with a store in the environment": {
     args: () => ["agentmatic-import.ts", "--help"],
     env: () => ({ AGENTMATIC_STORE: gone }),
-    says: /--to <url>/,
+    expected: /--to <url>/,
   },
-  "a misspelled flag": { args: () => worker(`--stor=${gone}`), says: /unknown option '--stor/ },
-  "a URL without its flag": { args: () => worker(gone), says: /unexpected argument/ },
-  "a URL as an address": { args: () => worker("--listen", gone), says: /--listen/ },
-  "a token as a number": { args: () => worker("--slots", token), says: /whole number/ },
-  "a password as the consensus backend": { args: () => worker("--consensus", password), says: /Allowed choices/ },
-  "a URL as a peer": { args: () => worker("--peers", gone, ...serving, "--store", "memory:"), says: /peers/ },
+  "a misspelled flag": { args: () => worker(`--stor=${gone}`), expected: /unknown option '--stor/ },
+  "a URL without its flag": { args: () => worker(gone), expected: /argument.*--help/ },
+  "a URL as an address": { args: () => worker("--listen", gone), expected: /--listen/ },
+  "a token as a number": { args: () => worker("--slots", token), expected: /--slots/ },
+  "a password as the consensus backend": { args: () => worker("--consensus", password), expected: /Allowed choices/ },
+  "a URL as a peer": { args: () => worker("--peers", gone, ...serving, "--store", "memory:"), expected: /peers/ },
   "a token in place of its file": {
     args: () => worker(...serving, "--store", "memory:", "--tokens", token),
-    says: /--tokens/,
+    expected: /--tokens/,
   },
   "a token file line without a name": {
     args: () => worker(...serving, "--store", "memory:", "--tokens", file("nameless", `${token} read\n`)),
-    says: /nameless/,
+    expected: /nameless/,
   },
   "a TLS key in place of its file": {
     args: () => worker(...serving, "--store", "memory:", "--tls-cert", certificate.worker.cert),
     env: () => ({ AGENTMATIC_TLS_KEY: keyBody }),
-    says: /tls/,
+    expected: /tls/,
   },
   "a truncated TLS key": {
     args: () => worker(...serving, "--store", "memory:", "--tls-cert", certificate.worker.cert),
     env: () => ({ AGENTMATIC_TLS_KEY: keyText.slice(0, 200) }),
-    says: /tls/,
+    expected: /tls/,
   },
   "JWT keys in place of their file": {
     args: () =>
@@ -130,58 +130,58 @@ const refusals: Readonly<Record<string, Refusal>> = {
         "--jwt-audience",
         "a",
       ),
-    says: /--jwt-keys/,
+    expected: /--jwt-keys/,
   },
   "an encryption key without an id": {
     args: () => worker(...serving, "--store", "memory:"),
     env: () => ({ AGENTMATIC_ENCRYPTION_KEYS: encryptionKey.toString("base64") }),
-    says: /AGENTMATIC_ENCRYPTION_KEYS/,
+    expected: /AGENTMATIC_ENCRYPTION_KEYS/,
   },
   "an encryption key that is too long": {
     args: () => worker(...serving, "--store", "memory:"),
     env: () => ({ AGENTMATIC_ENCRYPTION_KEYS: `k1:${encryptionKey.toString("base64").slice(0, -1)}AAAA` }),
-    says: /AGENTMATIC_ENCRYPTION_KEYS/,
+    expected: /AGENTMATIC_ENCRYPTION_KEYS/,
   },
   "a store of an unknown kind": {
     args: () => worker("--migrate", "--store", `mysql://me:${inUrl}@h/db`),
-    says: /--store/,
+    expected: /--store/,
   },
   "a store URL with an unknown parameter": {
     args: () => worker("--migrate", "--store", `${gone}?agentmatic_x=1`),
-    says: /agentmatic_x/,
+    expected: /agentmatic_x/,
   },
   "a malformed store URL": {
     args: () => worker("--migrate", "--store", `postgres://me:${password}@[::/db`),
-    says: /postgres|store/i,
+    expected: /postgres|store/i,
   },
   "an unreachable Postgres": {
     args: () => worker("--migrate", "--store", gone),
-    says: /reach|ECONNREFUSED/i,
+    expected: /reach|ECONNREFUSED/i,
   },
   "a wrong Postgres password": {
     args: () => worker("--migrate", "--store", `postgres://postgres:${inUrl}@${postgres.host}${postgres.pathname}`),
-    says: /password|refused/i,
+    expected: /password|refused/i,
   },
   "an unreachable Redis": {
     args: () => worker("--migrate", "--store", `redis://me:${inUrl}@127.0.0.1:1`),
-    says: /reach/,
+    expected: /reach/,
   },
   "a wrong Redis password": {
     args: () => worker("--migrate", "--store", `redis://alice:${inUrl}@${redis.host}`),
-    says: /password/,
+    expected: /password/,
   },
   "an unreachable Upstash": {
     args: () => worker("--migrate", "--store", `upstash+http://:${inUrl}@127.0.0.1:1`),
-    says: /reach/,
+    expected: /reach/,
   },
   "an unreachable S3": {
     args: () => worker("--migrate", "--store", "s3://bucket?endpoint=http%3A%2F%2F127.0.0.1%3A1&path_style=true"),
-    says: /reach/,
+    expected: /reach/,
   },
   "S3 with a key in its endpoint": {
     args: () =>
       worker("--migrate", "--store", `s3://bucket?endpoint=${encodeURIComponent(`http://me:${inUrl}@127.0.0.1:1`)}`),
-    says: /endpoint: .*credentials/,
+    expected: /endpoint: .*AWS_ACCESS_KEY_ID/,
   },
   "an etcd URL with a password": {
     args: () =>
@@ -198,52 +198,52 @@ const refusals: Readonly<Record<string, Refusal>> = {
         ],
         ...["--consensus", "etcd", "--etcd", `http://root:${inUrl}@127.0.0.1:1`],
       ),
-    says: /etcd/,
+    expected: /etcd/,
   },
   "graphs that throw while they load": {
     args: () =>
       worker("--listen", "127.0.0.1:0", "--store", gone, "--graphs", file("throws.ts", 'throw new Error("broken");')),
-    says: /broken/,
+    expected: /broken/,
   },
   "an uncaught error": {
     args: () => {
       const late = 'setImmediate(() => { throw new Error("late"); }); await new Promise(() => {});';
       return worker("--listen", "127.0.0.1:0", "--store", gone, "--graphs", file("late.ts", late));
     },
-    says: /late/,
+    expected: /late/,
   },
-  doctor: { args: () => command("doctor", `http://me:${inUrl}@127.0.0.1:1/metrics`), says: /doctor|metrics/ },
+  doctor: { args: () => command("doctor", `http://me:${inUrl}@127.0.0.1:1/metrics`), expected: /doctor|metrics/ },
   "a server URL with a password": {
     args: () => command("--server", `https://me:${inUrl}@127.0.0.1:1`, "runs", "list"),
-    says: /address: /,
+    expected: /address: /,
   },
   "a misspelled subcommand flag": {
     args: () => command("runs", "list", `--tokn=${token}`),
-    says: /unknown option/,
+    expected: /unknown option/,
   },
-  "a token as a subcommand": { args: () => command(token), says: /unknown command/ },
+  "a token as a subcommand": { args: () => command(token), expected: /unknown command/ },
   "dev with an unreachable store": {
     args: () => command("dev", graphs, "--store", gone, "--listen", "127.0.0.1:0"),
-    says: /reach/,
+    expected: /reach/,
   },
   "a misspelled import flag": {
     args: () => ["agentmatic-import.ts", "--from", "sqlite:a", `--too=${gone}`],
-    says: /unknown option/,
+    expected: /unknown option/,
   },
   "an import from an unreachable database": {
     args: () => ["agentmatic-import.ts", "--from", gone, "--to", `sqlite://${folder}/to.db`],
-    says: /from: .*database/,
+    expected: /from: .*database/,
   },
 };
 
 describe("a process that exits at startup prints no secret", () => {
-  it.concurrent.each(Object.entries(refusals).map(([what, refusal], at) => ({ what, ...refusal, at })))(
+  it.concurrent.each(Object.entries(refusals).map(([what, refusal], index) => ({ what, ...refusal, index })))(
     "$what",
-    async ({ args, env, says, at }) => {
+    async ({ args, env, expected, index }) => {
       const [program = "", ...rest] = args();
-      const own = { ...secrets, AGENTMATIC_LOG_FORMAT: at % 2 ? "json" : "text", ...env?.() };
+      const own = { ...secrets, AGENTMATIC_LOG_FORMAT: index % 2 ? "json" : "text", ...env?.() };
       const { output } = await run(process.execPath, [join(root, "bin", program), ...rest], { cwd: folder, env: own });
-      expect(output).toMatch(says);
+      expect(output).toMatch(expected);
       expect(planted.in(output), output).toEqual([]);
     },
   );

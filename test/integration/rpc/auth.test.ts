@@ -77,11 +77,11 @@ describe.each(protocols)("over %s", (transport) => {
   });
 
   it.each([
-    ["without a token", undefined, expect.stringContaining("no bearer token")],
-    ["with an unknown token", token("nobody"), expect.stringContaining("Unknown bearer token")],
-  ])("rejects a call %s", async (_, shown, message) => {
+    ["without a token", undefined, "missing-token"],
+    ["with an unknown token", token("nobody"), "unknown-token"],
+  ])("rejects a call %s", async (_, shown, reason) => {
     const { runs, worker } = await start();
-    const refused = { code: "Unauthenticated", message };
+    const refused = { code: "Unauthenticated", details: { reason } };
     await expect(runs(shown, transport).list()).rejects.toMatchObject(refused);
     const remote = createDialer({ transport, token: shown }).dial(worker);
     open.push(() => remote.close());
@@ -115,7 +115,7 @@ it("applies the same rules to the HTTP API, and leaves health checks open", asyn
   expect(refused.status).toBe(401);
   expect(refused.headers.get("www-authenticate")).toBe("Bearer");
   expect(await refused.json()).toMatchObject({
-    error: { code: "Unauthenticated", message: expect.stringContaining("no bearer token") },
+    error: { code: "Unauthenticated", details: { reason: "missing-token" } },
   });
   expect((await ask("/runs", {}, token("support"))).status).toBe(200);
   const posted = { method: "POST", body: JSON.stringify({ graph: "shout" }) };
@@ -191,10 +191,8 @@ describe("tenants", () => {
     const { runs } = await start();
     const [acme, app] = ["acme", "app"].map((name) => runs(token(name)));
     for (const client of [acme!, app!]) {
-      await expect(client.get("")).rejects.toMatchObject({ message: "runId: must be a non-empty string" });
-      await expect(client.getState({ threadId: "" })).rejects.toMatchObject({
-        message: "threadId: must be a non-empty string",
-      });
+      await expect(client.get("")).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "runId" } });
+      await expect(client.getState({ threadId: "" })).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "threadId" } });
     }
   });
 
@@ -217,7 +215,7 @@ describe("tenants", () => {
 describe("JSON Web Tokens", () => {
   const issuer = "https://login.example";
   const audience = "agentmatic";
-  let keys: { own: CryptoKey; other: CryptoKey; url: string };
+  let keys: { trusted: CryptoKey; untrusted: CryptoKey; url: string };
 
   beforeAll(async () => {
     const [own, other] = await Promise.all([generateKeyPair("ES256"), generateKeyPair("ES256")]);
@@ -225,20 +223,20 @@ describe("JSON Web Tokens", () => {
     const server = createServer((_, response) => response.setHeader("content-type", "application/json").end(body));
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const { port } = server.address() as { port: number };
-    keys = { own: own.privateKey, other: other.privateKey, url: `http://127.0.0.1:${port}/keys` };
+    keys = { trusted: own.privateKey, untrusted: other.privateKey, url: `http://127.0.0.1:${port}/keys` };
     close = () => server.close();
   });
   let close = () => {};
   afterAll(() => void close());
 
-  const sign = (claims: JWTPayload, { by = keys.own, expires = "5 min" } = {}) =>
+  const sign = (claims: JWTPayload, { key = keys.trusted, expires = "5 min" } = {}) =>
     new SignJWT({ scope: "openid agentmatic:read agentmatic:run", ...claims })
       .setProtectedHeader({ alg: "ES256", kid: "1" })
       .setSubject("mia")
       .setIssuer(String(claims.iss ?? issuer))
       .setAudience(String(claims.aud ?? audience))
       .setExpirationTime(expires)
-      .sign(by);
+      .sign(key);
 
   it("from the identity provider grant their scopes, tenant and residency", async () => {
     const { runs } = await start(withApp(jwtAccess({ keys: keys.url, issuer, audience })));
@@ -264,28 +262,28 @@ describe("JSON Web Tokens", () => {
     expect(await jwtAccess({ keys: keys.url, issuer, audience })(headers)).toMatchObject({ actions });
   });
 
-  it.each<[string, () => Promise<string>, string]>([
-    ["has expired", () => sign({}, { expires: "5 min ago" }), "the token has expired"],
-    ["has the wrong audience", () => sign({ aud: "mail" }), 'Invalid JWT: the "aud" claim failed validation.'],
+  it.each<[string, () => Promise<string>, object]>([
+    ["has expired", () => sign({}, { expires: "5 min ago" }), { reason: "expired-token" }],
+    ["has the wrong audience", () => sign({ aud: "mail" }), { reason: "invalid-claim", claim: "aud" }],
     [
       "has the wrong issuer",
       () => sign({ iss: "https://evil.example" }),
-      'Invalid JWT: the "iss" claim failed validation.',
+      { reason: "invalid-claim", claim: "iss" },
     ],
     [
       "is signed with an untrusted key",
-      () => sign({}, { by: keys.other }),
-      "Invalid JWT: it is malformed or not signed by a trusted key.",
+      () => sign({}, { key: keys.untrusted }),
+      { reason: "invalid-token" },
     ],
     [
       "is not signed",
       async () => `${btoa('{"alg":"none"}')}.${btoa("{}")}.`,
-      "Invalid JWT: it is malformed or not signed by a trusted key.",
+      { reason: "invalid-token" },
     ],
-    ["is malformed", async () => "a.b.c", "Invalid JWT: it is malformed or not signed by a trusted key."],
-  ])("are rejected if the token %s", async (_, make, message) => {
+    ["is malformed", async () => "a.b.c", { reason: "invalid-token" }],
+  ])("are rejected if the token %s", async (_, make, details) => {
     const { runs } = await start(withApp(jwtAccess({ keys: keys.url, issuer, audience })));
-    await expect(runs(await make()).list()).rejects.toMatchObject({ code: "Unauthenticated", message });
+    await expect(runs(await make()).list()).rejects.toMatchObject({ code: "Unauthenticated", details });
   });
 
   /** Also accepts the static token that the test's coordinator uses. */
@@ -296,26 +294,28 @@ describe("JSON Web Tokens", () => {
 });
 
 it.each([
-  ["app short read", "tokens[0]: must have at least 16 characters"],
-  [`app ${token("a")} fly`, 'tokens, line 1: "fly" is not one of read, run, work, admin'],
-  [`app ${token("a")} read\nacme ${token("a")} read acme`, "tokens[1]: is the same as tokens[0]"],
-  [`acme ${token("a")} read ac/me`, 'tokens[0].tenant: "ac/me"'],
-  [`lg ${token("a")} read lg`, 'tokens[0].tenant: "lg"'],
-  [`acme ${token("a")} read acme eu,,us`, "tokens[0].residency: must be names of zones or regions"],
-  [`\napp ${token("a")}`, "tokens, line 2: must be NAME TOKEN ACTION,… [TENANT [ZONE,…]]"],
-])("rejects an invalid token list and locates the mistake: %s", (text, message) => {
-  expect(() => tokenAccess(parseTokens(text))).toThrow(message);
+  ["app short read", "tokens[0]", "16"],
+  [`app ${token("a")} fly`, "tokens, line 1", "fly"],
+  [`app ${token("a")} read\nacme ${token("a")} read acme`, "tokens[1]", "tokens[0]"],
+  [`acme ${token("a")} read ac/me`, "tokens[0].tenant", "ac/me"],
+  [`lg ${token("a")} read lg`, "tokens[0].tenant", "lg"],
+  [`acme ${token("a")} read acme eu,,us`, "tokens[0].residency", "residency"],
+  [`\napp ${token("a")}`, "tokens, line 2", "NAME TOKEN ACTION"],
+])("rejects an invalid token list and locates the mistake: %s", (text, field, mention) => {
+const load = () => tokenAccess(parseTokens(text));
+expect(load).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field } }));
+expect(load).toThrow(mention);
 });
 
 it.each([
-  ["app read,run %", "tokens, line 1: the action is not one of read, run, work, admin"],
+  ["app read,run %", "tokens, line 1"],
   [
     "app read,run-read,run read %",
-    "tokens[0].tenant: it must consist of 1 to 64 letters, digits or the characters . _ - @",
+    "tokens[0].tenant",
   ],
-])("does not echo a token that is in the wrong column: %s", (line, message) => {
+])("does not echo a token that is in the wrong column: %s", (line, field) => {
   const secret = "q3VvY2gtYmlyZHM+/aGVyZQ==";
-  expect(() => tokenAccess(parseTokens(line.replace("%", secret)))).toThrow(expect.objectContaining({ message }));
+  expect(() => tokenAccess(parseTokens(line.replace("%", secret)))).toThrow(expect.objectContaining({ details: { field }, message: expect.not.stringContaining(secret.slice(0, 6)) }));
 });
 
 it("reloads a changed token file, and logs and ignores an invalid one", () => {
@@ -331,5 +331,5 @@ it("reloads a changed token file, and logs and ignores an invalid one", () => {
   expect(ask("a")).toThrow(expect.objectContaining({ code: "Unauthenticated" }));
   writeFileSync(file, `carol ${token("c")} reed`);
   for (const _ of [1, 2]) expect(ask("b")()).toMatchObject({ subject: "bob" });
-  expect(lines).toMatchObject([{ level: "error", fields: { error: expect.stringContaining('"reed" is not one of') } }]);
+  expect(lines).toMatchObject([{ level: "error", fields: { error: expect.stringContaining("reed") } }]);
 });

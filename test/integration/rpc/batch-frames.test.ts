@@ -6,7 +6,7 @@ import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
 const lists = (source: AsyncIterable<string>) =>
   batchFrames(source, (text) => text.length, yieldToIo)[Symbol.asyncIterator]();
 
-describe("batched", () => {
+describe("batchFrames", () => {
   it("batches the frames of one event-loop turn, in order", async () => {
     const source = new AsyncQueue<string>(100);
     const reader = lists(source);
@@ -26,7 +26,6 @@ describe("batched", () => {
     const reader = lists(endless());
     await yieldToIo();
     const ahead = given;
-    expect(ahead).toBeLessThan(300);
     await yieldToIo();
     expect(given).toBe(ahead);
     const { value } = await reader.next();

@@ -19,7 +19,7 @@ async function settled(promise: Promise<unknown>): Promise<"pending" | "resolved
   return state;
 }
 
-describe("Channel", () => {
+describe("AsyncQueue", () => {
   it("yields buffered values in order after it is closed", async () => {
     const channel = new AsyncQueue<number>(3);
     expect([1, 2, 3].map((n) => channel.push(n))).toEqual([true, true, true]);
@@ -117,13 +117,14 @@ describe("Channel", () => {
     const channel = new AsyncQueue<number>(2);
     channel.push(1);
     channel.push(2);
-    const sending = channel.send(3);
-    const left = expect(sending).rejects.toMatchObject({ code: "Cancelled" });
+    // The single read below makes room for the first send, but not for the second.
+const admitted = channel.send(3);
+const cancelled = expect(channel.send(4)).rejects.toMatchObject({ code: "Cancelled" });
     for await (const value of channel) {
       expect(value).toBe(1);
       break;
     }
-    await left.catch(() => {});
+    await Promise.all([admitted, cancelled]);
     expect(channel.closed).toBe(true);
     expect(channel.size).toBe(0);
   });
@@ -132,6 +133,6 @@ describe("Channel", () => {
     const channel = new AsyncQueue<number>(1);
     channel[Symbol.asyncIterator]();
     expect(() => channel[Symbol.asyncIterator]()).toThrow(expect.objectContaining({ code: "Internal" }));
-    for (const capacity of [0, -1, 1.5, Number.NaN]) expect(() => new AsyncQueue(capacity)).toThrow(/capacity/);
+    for (const capacity of [0, -1, 1.5, Number.NaN]) expect(() => new AsyncQueue(capacity)).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field: "capacity" } }));
   });
 });

@@ -1,6 +1,7 @@
 /** An application submits runs to another residency zone. A proxy records the bytes that cross the border. */
 import { type AddressInfo, connect, createServer } from "node:net";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import { collect } from "../../support/collect.ts";
 import { ClusterConfig, type Coordinator, connectRuns, runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
@@ -25,7 +26,7 @@ const residency = { regions: [regions.eu] };
 
 const graph = new StateGraph({ name: Annotation<string>(), log: Annotation<string[]>() })
   .addNode(`look-up ${taint}`, ({ name }, ctx) => {
-    ctx.stream({ heard: name });
+    ctx.stream({ name });
     if (name.startsWith("bad")) throw new Error(`${name} is unknown`);
     if (name.startsWith("ask")) interrupt({ question: `are you ${name}?` });
     return { log: [`seen ${name}`] };
@@ -35,14 +36,14 @@ const graph = new StateGraph({ name: Annotation<string>(), log: Annotation<strin
 
 /** Starts a TCP proxy that records the traffic in both directions. */
 async function tapped(port: number) {
-  const heard: Buffer[] = [];
+  const received: Buffer[] = [];
   const sent: Buffer[] = [];
-  let callers = 0;
+  let connections = 0;
   const server = createServer((client) => {
-    callers++;
+    connections++;
     const inner = connect(port, "127.0.0.1");
     client.on("data", (bytes: Buffer) => sent.push(bytes)).on("error", () => {});
-    inner.on("data", (bytes: Buffer) => heard.push(bytes)).on("error", () => {});
+    inner.on("data", (bytes: Buffer) => received.push(bytes)).on("error", () => {});
     client.pipe(inner);
     inner.pipe(client);
   });
@@ -50,11 +51,11 @@ async function tapped(port: number) {
   const text = (pieces: readonly Buffer[]) => Buffer.concat(pieces).toString("latin1");
   return {
     address: `127.0.0.1:${(server.address() as AddressInfo).port}`,
-    heard,
+    received,
     sent,
-    callers: () => callers,
-    answers: () => text(heard),
-    questions: () => text(sent),
+    connections: () => connections,
+    responseText: () => text(received),
+    requestText: () => text(sent),
     close: () => void server.close(),
   };
 }
@@ -95,15 +96,11 @@ beforeAll(async () => {
 });
 afterAll(() => stack.disposeAsync());
 beforeEach(() => {
-  border.heard.length = 0;
+  border.received.length = 0;
   border.sent.length = 0;
 });
 
-async function framesOf(frames: AsyncIterable<JoinFrame>): Promise<JoinFrame[]> {
-  const all: JoinFrame[] = [];
-  for await (const frame of frames) all.push(frame);
-  return all;
-}
+
 
 test("stores and executes a run in its own zone, and returns only its status", async () => {
   const context = { caller: taint, residency };
@@ -117,11 +114,11 @@ test("stores and executes a run in its own zone, and returns only its status", a
   expect(run).toMatchObject({ runId: "eu::r1", threadId: "eu::t1", graph: { name: "look" }, history: [] });
   const ended = await runs.wait("eu::r1");
   expect(ended).toMatchObject({ run: { status: "succeeded" }, output: null, interrupts: [] });
-  const frames = await framesOf(runs.join("eu::r1"));
+  const frames = await collect(runs.join("eu::r1"));
   expect(frames.length).toBeGreaterThan(1);
   expect(frames.at(-1)).toMatchObject({ type: "end", run: { status: "succeeded" }, output: null });
-  expect(border.questions()).toContain(taint);
-  expect(border.answers()).not.toContain(taint);
+  expect(border.requestText()).toContain(taint);
+  expect(border.responseText()).not.toContain(taint);
   // Callers inside the zone see everything.
   expect((await inside.runs.getState({ threadId: "eu::t1" })).values).toEqual({ name: taint, log: [`seen ${taint}`] });
   expect((await euStore.getRun("eu::r1"))?.spec).toMatchObject({ caller: taint, residency });
@@ -140,8 +137,8 @@ test("only codes and statuses cross the border, not messages, interrupts or othe
 
   expect(await runs.get("eu::bad")).toMatchObject({ threadId: "", status: "failed", error: { code: "NodeFailed" } });
   expect(await runs.wait("eu::ask")).toMatchObject({ run: { status: "interrupted" }, interrupts: [] });
-  await framesOf(runs.join("eu::bad"));
-  await framesOf(runs.join("eu::ask", { events: ["values", "updates", "custom", "tasks", "checkpoints"] }));
+  await collect(runs.join("eu::bad"));
+  await collect(runs.join("eu::ask", { events: ["values", "updates", "custom", "tasks", "checkpoints"] }));
   expect(await runs.cancel("eu::ask")).toMatchObject({ status: "interrupted" });
   expect((await runs.retry("eu::bad")).runId).toBe("eu::bad~retry");
   const refused: (() => Promise<unknown>)[] = [
@@ -153,19 +150,19 @@ test("only codes and statuses cross the border, not messages, interrupts or othe
   // Connect sends errors as plain text, which the proxy can search. gRPC does not.
   const client = connectRuns(border.address, { region: regions.us, transport: "connect" });
   await expect(client.getState({ threadId })).rejects.toMatchObject({ code: "ResidencyViolation" });
-  await expect(client.resume({ threadId, answer: taint, graph: taint })).rejects.toThrow(/residency zone/);
+  await expect(client.resume({ threadId, answer: taint, graph: taint })).rejects.toMatchObject({ code: "FailedPrecondition", message: expect.not.stringContaining(taint) });
   for (const call of [() => client.threads(), () => client.list(), () => client.schedules()]) {
     await expect(call()).rejects.toMatchObject({ code: "ResidencyViolation" });
   }
   expect(await client.workers()).toMatchObject({ workers: [], problems: [] });
-  const hook = { graph: "look", runId: "eu::hook", input: {}, webhook: "https://us.example" };
+  const hook = { graph: "look", runId: "eu::hook", input: {}, webhook: `http://${border.address}/hook` };
   await expect(client.submit(hook)).rejects.toMatchObject({ code: "InvalidArgument" });
   // The unredacted message would name the thread's existing run.
   const busy = { graph: "look", threadId: `${threadId}2`, runId: "eu::ask", input: { name: "other" } };
   await expect(client.submit(busy)).rejects.toMatchObject({ code: "AlreadyExists" });
   await client.close();
-  expect(border.heard.length).toBeGreaterThan(10);
-  expect(border.answers()).not.toContain(taint);
+  expect(border.received.length).toBeGreaterThan(10);
+  expect(border.responseText()).not.toContain(taint);
 });
 
 test("redacts output for applications in another or an unknown region, but not for local ones or end users", async () => {
@@ -213,7 +210,7 @@ test("serves the local zone normally, and rejects a cross-zone invoke before sen
   const request = { threadId: "eu::t4", graph: { name: "look", version: "1" }, kind: "input", events: [] } as const;
   const input = encodeValue({ name: taint });
   await expect(outside.start({ ...request, input })).rejects.toThrow(border.address);
-  expect(border.questions()).not.toContain(taint);
+  expect(border.requestText()).not.toContain(taint);
 });
 
 test("rejects a p2p application outside the residency rule of a run or its thread", async () => {
@@ -226,25 +223,25 @@ test("rejects a p2p application outside the residency rule of a run or its threa
     const { end } = await runner.start({ threadId, graph: served, kind: "input", input, context, events: [] });
     return (await end).status;
   };
-  const refused = /this application is in us-east-1, outside/;
-  await expect(start(regions.us, "eu::ruled", residency)).rejects.toThrow(refused);
+  const refused = { code: "ResidencyViolation", details: { gate: "admission" }, message: expect.stringContaining(regions.us) };
+  await expect(start(regions.us, "eu::ruled", residency)).rejects.toMatchObject(refused);
   expect(await start(regions.eu, "eu::ruled", residency)).toBe("succeeded");
   border.sent.length = 0;
-  await expect(start(regions.us, "eu::ruled")).rejects.toThrow(refused);
-  expect(border.questions()).not.toContain(taint);
+  await expect(start(regions.us, "eu::ruled")).rejects.toMatchObject(refused);
+  expect(border.requestText()).not.toContain(taint);
   expect(await start(regions.us, "eu::free")).toBe("succeeded");
 });
 
 test("strict mode forwards nothing and names the gateway in the error", async () => {
   const { coordinator } = await zoneOf("us", { gateways: { eu: border.address }, strict: true });
-  const callers = border.callers();
+  const connections = border.connections();
   const request = { graph: "look", runId: "eu::r5", input: { name: taint } };
   const refused = { code: "ResidencyViolation", details: { zone: "eu", gateway: border.address } };
   await expect(coordinator.runs.submit(request)).rejects.toMatchObject(refused);
   await expect(coordinator.runs.get("eu::r5")).rejects.toMatchObject(refused);
-  await expect(framesOf(coordinator.runs.join("eu::r5"))).rejects.toMatchObject(refused);
+  await expect(collect(coordinator.runs.join("eu::r5"))).rejects.toMatchObject(refused);
   // Not even a connection was opened.
-  expect(border.callers()).toBe(callers);
+  expect(border.connections()).toBe(connections);
 });
 
 test("without zones, redacts the runs whose residency rule excludes the caller's region", async () => {
@@ -276,7 +273,7 @@ test("without zones, redacts the runs whose residency rule excludes the caller's
     expect((await runs.wait("free")).output).toMatchObject({ name: taint });
     expect(await runs.getState({ threadId: "free" })).toMatchObject({ values: { name: taint } });
     expect(await runs.wait("ruled")).toMatchObject({ run: { status: "succeeded" }, output: null });
-    expect(JSON.stringify(await framesOf(runs.join("ruled")))).not.toContain(taint);
+    expect(JSON.stringify(await collect(runs.join("ruled")))).not.toContain(taint);
     await expect(runs.getState({ threadId: "ruled" })).rejects.toMatchObject({ code: "ResidencyViolation" });
     const listed = (await runs.list()).runs.map(({ runId, graph: { name } }) => [runId, name]);
     expect(listed).toEqual([

@@ -149,7 +149,7 @@ describe("an unhealthy worker", () => {
   });
 });
 
-describe("names", () => {
+describe("host names", () => {
   it("resolve to all of their addresses, keeping the port", async () => {
     const found = await resolve("localhost:9090");
     expect(found.length).toBeGreaterThan(0);

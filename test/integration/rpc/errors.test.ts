@@ -16,8 +16,11 @@ describe("toConnectError", () => {
   it("passes Connect errors through, and hides the text of unexpected errors", () => {
     const canceled = new ConnectError("canceled", Code.Canceled);
     expect(toConnectError(canceled)).toBe(canceled);
-    expect(toConnectError(new TypeError("state: 4711")).rawMessage).toBe("internal error");
-    expect(toConnectError("state: 4711").rawMessage).toBe("internal error");
+    for (const thrown of [new TypeError("state: 4711"), "state: 4711"]) {
+const { code, rawMessage } = toConnectError(thrown);
+expect(code).toBe(Code.Internal);
+expect(rawMessage).not.toContain("4711");
+}
   });
 
   it("omits details that do not fit in a header", () => {

@@ -53,7 +53,7 @@ async function cluster() {
   open.push(() => config.close());
   const ours = saver();
   const coordinator = config.coordinator(ours);
-  return { coordinator, runs: coordinator.runs, saver: ours, letGo: gate.resolve };
+  return { coordinator, runs: coordinator.runs, saver: ours, release: gate.resolve };
 }
 
 test("rejects a run that could not be dispatched, and names the field", async () => {
@@ -61,14 +61,14 @@ test("rejects a run that could not be dispatched, and names the field", async ()
   for (const [field, context] of Object.entries(refused)) {
     await expect(runs.submit({ graph: "g", context }), field).rejects.toMatchObject({
       code: "InvalidArgument",
-      message: expect.stringMatching(`^${field}: `),
+      details: { field },
     });
   }
-  await expect(runs.submit({ graph: long, version: "1" })).rejects.toThrow(/^graph: /);
+  await expect(runs.submit({ graph: long, version: "1" })).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "graph" } });
 });
 
 test("fails a stored run that cannot be dispatched, and keeps the link open", async () => {
-  const { coordinator, runs, saver, letGo } = await cluster();
+  const { coordinator, runs, saver, release } = await cluster();
   const events: string[] = [];
   coordinator.observe(({ type }) => void events.push(type));
   await runs.submit({ graph: "g", runId: "slow" });
@@ -85,7 +85,7 @@ test("fails a stored run that cannot be dispatched, and keeps the link open", as
   const spec: RunSpec = { ...makeSpec(fieldsOf({ runId: "late", threadId: "late" }), systemPorts), ...dated };
   await saver.admit({ spec, coordinator: anyone, whenBusy: "reject" });
   expect((await runs.wait("late")).run).toMatchObject({ status: "succeeded", attempt: 1 });
-  letGo();
+  release();
   expect((await runs.wait("slow")).run).toMatchObject({ status: "succeeded", attempt: 1 });
   expect(events).toEqual(["worker-up"]);
 });

@@ -160,15 +160,20 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     expect((await client.describe()).draining).toBe(false);
   });
 
-  it("reports an address that is in use or is not local", async () => {
+  it("reports an address that is in use", async () => {
     const { listener } = await start();
     const { port } = listener.address;
     await expect(start({ address: listener.address })).rejects.toMatchObject({
       code: "FailedPrecondition",
-      message: `cannot listen on 127.0.0.1:${port}: the address is already in use`,
-    });
+      message: expect.stringContaining(`127.0.0.1:${port}`),
+cause: { code: "EADDRINUSE" },
+});
+});
+
+it("reports an address that is not local", async () => {
     await expect(start({ address: { host: "203.0.113.1", port: 0 } })).rejects.toMatchObject({
-      message: "cannot listen on 203.0.113.1:0: the address does not belong to this machine",
+      message: expect.stringContaining("203.0.113.1:0"),
+cause: { code: "EADDRNOTAVAIL" },
     });
   });
 });

@@ -3,7 +3,7 @@ import { formatLogLine } from "../../../adapters/host/logging/format-log-line.ts
 import { formatFrom, levelFrom } from "../../../adapters/host/logging/stderr-logger.ts";
 
 describe("log lines", () => {
-  const fields = { runId: "r 1", attempt: 2, late: true, gone: undefined, cause: { code: "Unavailable" }, none: null };
+  const fields = { runId: "r 1", attempt: 2, late: true, missing: undefined, cause: { code: "Unavailable" }, none: null };
 
   it("are one object per line in JSON format", () => {
     const line = formatLogLine("json", "warn", 'two\n"lines"', fields);
@@ -45,7 +45,7 @@ describe("log lines", () => {
       cycle,
       getter,
       silent: { toJSON() {} },
-      error: new Error("told"),
+      error: new Error("boom"),
       "a\nlevel=error": 1,
       level: "debug",
     };
@@ -53,7 +53,7 @@ describe("log lines", () => {
     expect(line).not.toContain("\n");
     expect(line).toMatch(/level"?[=:]"?warn/);
     expect(line).not.toContain("debug");
-    for (const part of ["10", "unreadable", "told"]) expect(line).toContain(part);
+    for (const part of ["10", "unreadable", "boom"]) expect(line).toContain(part);
     if (format === "text") expect(line).toContain('msg="odd \\u009b2J"');
   });
 

@@ -29,8 +29,8 @@ afterEach(async () => {
 
 /** Serves the graph on a worker and collects its error log. */
 async function onWorker(theirs: Saver, ours: Saver) {
-  const faults: string[] = [];
-  const logger: Logger = { log: (level, text) => void (level === "error" && faults.push(text)) };
+  const errorLog: string[] = [];
+  const logger: Logger = { log: (level, text) => void (level === "error" && errorLog.push(text)) };
   const runtime = { ...node, ports: { ...node.ports, logger } };
   const name = "big";
   const server = await serveWorker(runtime, {
@@ -41,7 +41,7 @@ async function onWorker(theirs: Saver, ours: Saver) {
   open.push(() => server.close({ drainMs: 0 }));
   const config = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(server.address)] });
   open.push(() => config.close());
-  return { bound: graph.compile({ name, checkpointer: ours, cluster: config }), faults, config };
+  return { clustered: graph.compile({ name, checkpointer: ours, cluster: config }), errorLog, config };
 }
 
 const megabyte = 1_000_000;
@@ -52,22 +52,22 @@ it("reads an oversized state from the shared store, and fails if there is none",
   const url = `sqlite://${folder}/store.db`;
   const shared = await onWorker(SqliteSaver.fromUrl(url), SqliteSaver.fromUrl(url));
   const bytes = 9 * megabyte;
-  const { a, b } = await shared.bound.invoke({ bytes }, { threadId: "t" });
+  const { a, b } = await shared.clustered.invoke({ bytes }, { threadId: "t" });
   expect([a.length, b.length]).toEqual([bytes, bytes]);
   const apart = await onWorker(new MemorySaver(), new MemorySaver());
-  await expect(apart.bound.invoke({ bytes }, { threadId: "t" })).rejects.toMatchObject({
+  await expect(apart.clustered.invoke({ bytes }, { threadId: "t" })).rejects.toMatchObject({
     code: "ResourceExhausted",
-    message: expect.stringContaining("shared store"),
+    details: { reason: "no-shared-store" },
   });
 });
 
 it("splits a burst of events across messages without losing any", async () => {
-  const { bound, faults, config } = await onWorker(new MemorySaver(), new MemorySaver());
+  const { clustered, errorLog, config } = await onWorker(new MemorySaver(), new MemorySaver());
   const seen: number[] = [];
-  for await (const event of await bound.stream({ bytes: megabyte }, { threadId: "t", streamMode: "custom" })) {
+  for await (const event of await clustered.stream({ bytes: megabyte }, { threadId: "t", streamMode: "custom" })) {
     seen.push((event as { n: number }).n);
   }
   expect(seen).toEqual(Array.from({ length: 24 }, (_, n) => n));
   await config.close();
-  expect(faults).toEqual([]);
+  expect(errorLog).toEqual([]);
 });

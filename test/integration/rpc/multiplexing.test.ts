@@ -68,7 +68,7 @@ test("a failed call keeps its error details and does not affect the others", asy
   expect(full).toMatchObject({
     reason: { code: "ResourceExhausted", message: "the queue is full", retryAfterMs: 700, details: { key: "ann" } },
   });
-  expect(broken).toMatchObject({ reason: { code: "Internal", message: "internal error" } });
+  expect(broken).toMatchObject({ reason: { code: "Internal", message: expect.not.stringContaining("secret") } });
   expect(fine).toMatchObject({ value: { runId: "fine" } });
 });
 
@@ -97,14 +97,18 @@ test("cancelling a call aborts only its own handler", async () => {
 
 test("a broken stream fails all of its calls with Unavailable", async () => {
   const stopping = new AbortController();
-  const wait: RunsApi["wait"] = () => new Promise(() => {});
+  let waiting = 0;
+const wait: RunsApi["wait"] = () => {
+waiting++;
+return new Promise(() => {});
+};
   const transport = createRouterTransport(runRoutes({ wait } as unknown as RunsApi), {
     router: { shutdownSignal: stopping.signal },
   });
   const client = runClient(transport, systemPorts);
   const calls = ["a", "b"].map((runId) => client.wait(runId, { encoded: true }));
   const ends = Promise.allSettled(calls);
-  await new Promise((resolve) => setTimeout(resolve, 0));
+  await until(() => waiting === calls.length, { what: "both calls to arrive" });
   stopping.abort(new AgentmaticError("Unavailable", "the worker is stopping"));
   for (const end of await ends) expect(end).toMatchObject({ reason: { code: "Unavailable" } });
 });

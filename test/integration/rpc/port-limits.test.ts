@@ -104,7 +104,7 @@ it("sends GOAWAY to a client that keeps exceeding the call limit, and completes 
   expect((await answered)[0][":status"]).toBe(200);
 });
 
-describe("shares", () => {
+describe("client quotas", () => {
   it("leave capacity for other clients and can be released", () => {
     const shares = new ClientQuota({ max: 10 });
     expect([
@@ -149,7 +149,7 @@ it("coalesces a message that arrives one byte at a time", async () => {
   const asked = { httpVersion: "2.0", url: "", method: "POST", header, body: body(), signal: never };
   const pieces: Uint8Array[] = [];
   for await (const piece of limitRpcBody(asked, call, "unary").body as AsyncIterable<Uint8Array>) pieces.push(piece);
-  expect(pieces.length).toBeLessThan(12);
+  expect(pieces.length).toBeLessThan(bytes / 100);
   const all = Buffer.concat(pieces);
   expect(all.length).toBe(2 * (bytes + head.length));
   expect(all.every((byte, n) => byte === ([...head][n % (bytes + 5)] ?? ((n % (bytes + 5)) - 5) % 251))).toBe(true);

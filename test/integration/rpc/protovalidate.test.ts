@@ -20,6 +20,7 @@ import {
 import { createValidator } from "@bufbuild/protovalidate";
 import * as rules from "@bufbuild/protovalidate/gen/buf/validate/validate_pb.js";
 import { expect, test } from "vitest";
+import { AgentmaticError } from "../../../src/errors.ts";
 import { PeerService } from "../../../src/rpc/gen/agentmatic/v1/raft_pb.ts";
 import { RunService } from "../../../src/rpc/gen/agentmatic/v1/service_pb.ts";
 import { WorkerService } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
@@ -112,7 +113,7 @@ function ours(desc: DescMessage, message: Message): string {
     checkRequest(desc, message);
     return "";
   } catch (thrown) {
-    return /^\w+/.exec(String((thrown as Error).message))![0];
+    return /^\w+/.exec(String(AgentmaticError.from(thrown).details.field))![0];
   }
 }
 
@@ -127,19 +128,19 @@ function theirs(desc: DescMessage, message: Message): string {
 test("rejects the same fields as protovalidate", () => {
   const inputs = services.flatMap(({ methods }) => methods.map(({ input }) => input));
   const messages = new Set(inputs.flatMap((input) => [...messagesIn(input)]));
-  const counts = { passed: 0, refused: 0 };
+  const counts = { passed: 0, rejected: 0 };
   for (const desc of messages) {
     for (const field of desc.fields) {
       for (const value of valuesOf(field)) {
         const { oneof, localName } = field;
         const given = { [oneof?.localName ?? localName]: oneof ? { case: localName, value } : value };
         const message = create(desc, given);
-        const refused = ours(desc, message);
-        expect(refused, `${field}`).toBe(theirs(desc, message));
-        counts[refused === "" ? "passed" : "refused"]++;
+        const rejected = ours(desc, message);
+        expect(rejected, `${field}`).toBe(theirs(desc, message));
+        counts[rejected === "" ? "passed" : "rejected"]++;
       }
     }
   }
   expect(counts.passed).toBeGreaterThan(50);
-  expect(counts.refused).toBeGreaterThan(50);
+  expect(counts.rejected).toBeGreaterThan(50);
 });

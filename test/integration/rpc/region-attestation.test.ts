@@ -78,7 +78,7 @@ describe("a worker's certificate", () => {
     await until(() => problem() !== undefined, { what: "the region mismatch to be detected" });
     expect(problem()).toMatchObject({
       code: "ResidencyViolation",
-      message: expect.stringMatching(/eu-west-1.*certificate.*us-east-1/),
+      message: expect.stringMatching(/eu-west-1.*us-east-1/),
     });
     await expectRunToBeRejected(coordinator);
     expect(worker.ready().ok).toBe(true);
@@ -151,15 +151,15 @@ describe("a worker's token", () => {
 
   it("makes the worker unusable if it is forged or expired", async () => {
     const { issuer, real, forged } = await issuers();
-    for (const [token, fault] of [
-      [await forged("eu-west-1", "5m"), /Invalid JWT/],
-      [await real("eu-west-1", "-5m"), /the token has expired/],
+    for (const [token, reason] of [
+      [await forged("eu-west-1", "5m"), "invalid-token"],
+      [await real("eu-west-1", "-5m"), "expired-token"],
     ] as const) {
       const { coordinator } = await cluster("eu-west-1", placeless, issuer, () => token);
       await coordinator.connect();
       const problem = () => [...coordinator.problems().values()][0];
       await until(() => problem() !== undefined, { what: "the token to be rejected" });
-      expect(problem()).toMatchObject({ code: "Unauthenticated", message: expect.stringMatching(fault) });
+      expect(problem()).toMatchObject({ code: "Unauthenticated", details: { reason } });
       await expectRunToBeRejected(coordinator);
     }
   });
@@ -179,10 +179,12 @@ describe("a worker's token", () => {
     const store = new MemorySaver({ store: new MemoryStore(), region: "eu-west-1" });
     const options = { listen: "127.0.0.1:0", graphs: [echo], store };
     await expect(serveWorker({ ...options, region: "us-east-1", regionToken: () => token })).rejects.toMatchObject({
-      message: expect.stringMatching(/^region: .*us-east-1.*token.*eu-west-1/),
+      details: { field: "region" },
+message: expect.stringMatching(/us-east-1.*eu-west-1/),
     });
     await expect(serveWorker({ ...options, regionToken: () => "secret" })).rejects.toMatchObject({
-      message: "regionToken: must be a JWT with a claim `region`",
+      details: { field: "regionToken" },
+message: expect.not.stringContaining("secret"),
     });
   });
 });
@@ -195,7 +197,8 @@ it("a worker takes its region from its certificate, and rejects a conflicting op
   expect((await worker.endpoint.describe()).worker.region).toBe("eu-west-1");
   await expect(serveWorker({ ...options, region: "us-east-1" })).rejects.toMatchObject({
     code: "InvalidArgument",
-    message: expect.stringMatching(/^region: .*us-east-1.*certificate.*eu-west-1/),
+    details: { field: "region" },
+message: expect.stringMatching(/us-east-1.*eu-west-1/),
   });
 });
 

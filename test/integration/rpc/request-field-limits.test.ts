@@ -115,11 +115,11 @@ test("rejects oversized lists and unknown enum values, but allows unknown event 
   const refusal = (options: object) => () =>
     checkRequest(SubmitRequestSchema, create(SubmitRequestSchema, { graph: "g", options }));
   expect(refusal({ events: Array(1_001).fill(1) })).toThrow(
-    "options.events: has a length of 1001, which exceeds the limit of 1000",
+    expect.objectContaining({ code: "InvalidArgument", details: { field: "options.events" } }),
   );
   expect(refusal({ settings: { interruptBefore: ["a", "x".repeat(2_000)] } })).toThrow(
-    "options.settings.interrupt_before[1]: has a length of 2000",
+    expect.objectContaining({ code: "InvalidArgument", details: { field: "options.settings.interrupt_before[1]" } }),
   );
-  expect(refusal({ whenBusy: 99 })).toThrow("options.when_busy: has the unknown value 99");
+  expect(refusal({ whenBusy: 99 })).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field: "options.when_busy" } }));
   expect(refusal({ events: [99] })).not.toThrow();
 });

@@ -62,7 +62,8 @@ test("rejects a non-JSON value in the run context and names its path", () => {
     expect(() => sent({ settings: { context: { given: { at: value } } } })).toThrow(
       expect.objectContaining({
         code: "StateNotSerializable",
-        message: expect.stringMatching(`^settings.context.given.at is .*${said}`),
+        details: { path: "settings.context.given.at" },
+message: expect.stringContaining(said),
       }),
     );
   }

@@ -3,6 +3,7 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { collect } from "../../support/collect.ts";
 import {
   ClusterConfig,
   type Coordinator,
@@ -68,18 +69,18 @@ let hooks: Hooks;
 interface Hooks {
   readonly url: string;
   /** Webhook payloads by run ID. */
-  readonly heard: Map<string, unknown>;
+  readonly payloads: Map<string, unknown>;
   close(): void;
 }
 
 async function listenForHooks(): Promise<Hooks> {
-  const heard = new Map<string, unknown>();
+  const payloads = new Map<string, unknown>();
   const listener = createServer(async (request, response) => {
-    heard.set(String(request.headers["webhook-id"]), JSON.parse(await text(request)));
+    payloads.set(String(request.headers["webhook-id"]), JSON.parse(await text(request)));
     response.end();
   });
   await new Promise<void>((resolve) => listener.listen(0, "127.0.0.1", resolve));
-  return { url: `http://127.0.0.1:${(listener.address() as AddressInfo).port}`, heard, close: () => listener.close() };
+  return { url: `http://127.0.0.1:${(listener.address() as AddressInfo).port}`, payloads, close: () => listener.close() };
 }
 
 beforeAll(async () => {
@@ -108,11 +109,7 @@ afterAll(async () => {
   await worker.close({ drainMs: 0 });
 });
 
-async function framesOf(frames: AsyncIterable<JoinFrame>): Promise<JoinFrame[]> {
-  const all: JoinFrame[] = [];
-  for await (const frame of frames) all.push(frame);
-  return all;
-}
+
 
 const faces = ["in process", "grpc", "connect", "grpc-web"] as const;
 
@@ -138,9 +135,9 @@ describe.each(faces)("the runs API, %s", (face) => {
     expect(run).toMatchObject({ runId: id("r1"), threadId: id("r1"), graph: { name: "count" }, caller: "tenant-1" });
     expect((await runs.submit(request)).createdAtMs).toBe(run.createdAtMs);
     expect((await store.getRun(run.runId))?.spec).toMatchObject(turns);
-    await expect(runs.submit({ graph: "count", priority: "urgent" as never })).rejects.toThrow(/^priority: /);
+    await expect(runs.submit({ graph: "count", priority: "urgent" as never })).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "priority" } });
     const settings = { budget: { tokens: -1 } };
-    await expect(runs.submit({ graph: "count", settings })).rejects.toThrow(/^budget.tokens: /);
+    await expect(runs.submit({ graph: "count", settings })).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "budget.tokens" } });
     await expect(runs.submit({ ...request, input: { log: ["other"] } })).rejects.toMatchObject({
       code: "AlreadyExists",
     });
@@ -180,7 +177,7 @@ describe.each(faces)("the runs API, %s", (face) => {
     await runs.submit({ graph: "count", runId: id("r3"), input: {}, context: { correlationId: "request-7" } });
     await runs.wait(id("r3"));
     const options = { events: ["updates", "values"] } as const;
-    const all = await framesOf(runs.join(id("r3"), options));
+    const all = await collect(runs.join(id("r3"), options));
     expect(all.flatMap((frame) => (frame.type === "event" && frame.kind === "updates" ? [frame.node] : []))).toEqual([
       "one",
       "two",
@@ -189,9 +186,9 @@ describe.each(faces)("the runs API, %s", (face) => {
     for (const [index, frame] of all.entries()) {
       if (frame.type === "end") continue;
       expect(frame.correlationId).toBe("request-7");
-      expect(await framesOf(runs.join(id("r3"), { ...options, after: frame.id }))).toEqual(all.slice(index + 1));
+      expect(await collect(runs.join(id("r3"), { ...options, after: frame.id }))).toEqual(all.slice(index + 1));
     }
-    await expect(framesOf(runs.join(id("r3"), { after: "x" }))).rejects.toMatchObject({ code: "InvalidArgument" });
+    await expect(collect(runs.join(id("r3"), { after: "x" }))).rejects.toMatchObject({ code: "InvalidArgument" });
   });
 
   it("updates a thread's state and returns its history", async () => {
@@ -224,9 +221,9 @@ describe.each(faces)("the runs API, %s", (face) => {
 
   it("calls a webhook when a run ends", async () => {
     const { runId } = await runs.submit({ graph: "count", runId: id("r6"), webhook: `${hooks.url}/done` });
-    await until(() => hooks.heard.has(runId), { what: "the webhook" });
-    expect(hooks.heard.get(runId)).toMatchObject({ type: "run.succeeded", data: { output: { log: ["one", "two"] } } });
-    await expect(runs.submit({ graph: "count", webhook: "nowhere" })).rejects.toThrow(/^webhook: /);
+    await until(() => hooks.payloads.has(runId), { what: "the webhook" });
+    expect(hooks.payloads.get(runId)).toMatchObject({ type: "run.succeeded", data: { output: { log: ["one", "two"] } } });
+    await expect(runs.submit({ graph: "count", webhook: "nowhere" })).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "webhook" } });
   });
 
   it("manages schedules and starts their runs", async () => {
@@ -273,9 +270,9 @@ describe("a graph's visible output", () => {
     const { runs } = coordinator;
     const request = { graph, runId: `seen-${graph}`, input, events: options.events };
     await runs.submit(request);
-    const live = await framesOf(runs.join(request.runId, options));
+    const live = await collect(runs.join(request.runId, options));
     const fresh = new RunsService(coordinator);
-    const later = await framesOf(fresh.join(request.runId, options));
+    const later = await collect(fresh.join(request.runId, options));
     fresh.close();
     const told = (frames: readonly JoinFrame[]) =>
       frames.map((frame) => (frame.type === "end" ? frame.output : [frame.kind, frame.seq, frame.data]));

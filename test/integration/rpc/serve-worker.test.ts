@@ -24,11 +24,11 @@ afterEach(async () => {
 
 /** A memory saver that can simulate an outage, and counts calls to `identity()`. */
 class FlakySaver extends MemorySaver {
-  mode: "well" | "down" | "hangs" = "well";
-  asked = 0;
+  mode: "up" | "down" | "hangs" = "up";
+  identityCalls = 0;
 
   override async identity(): Promise<StoreIdentity> {
-    this.asked++;
+    this.identityCalls++;
     if (this.mode === "down")
       throw new AgentmaticError("Unavailable", "connect to db.internal:5432 with hunter2 failed");
     if (this.mode === "hangs") await new Promise(() => {});
@@ -98,15 +98,16 @@ describe("serveWorker", () => {
     const store = new FlakySaver();
     const server = await serve({ store });
     await until(() => server.ready().ok, { what: "the worker to be ready" });
-    const before = store.asked;
+    const before = store.identityCalls;
     for (let n = 0; n < 50; n++) expect((await get(server, "/readyz")).status).toBe(200);
-    expect(store.asked - before).toBeLessThan(5);
+    expect(store.identityCalls - before).toBeLessThan(5);
     store.mode = "down";
     await until(async () => (await get(server, "/readyz")).status === 503, { what: "the outage to be detected" });
     const { text } = await get(server, "/readyz");
-    expect(JSON.parse(text)).toEqual({ ok: false, reasons: ["the store is unreachable (Unavailable)"] });
+    expect(JSON.parse(text)).toEqual({ ok: false, reasons: [expect.stringContaining("Unavailable")] });
+expect(text).not.toContain("hunter2");
     expect((await get(server, "/healthz")).status).toBe(200);
-    store.mode = "well";
+    store.mode = "up";
     await until(async () => (await get(server, "/readyz")).status === 200, { what: "the worker to be ready again" });
   });
 
@@ -120,7 +121,7 @@ describe("serveWorker", () => {
     expect(JSON.parse(text).reasons).toContain("starting");
     const client = createDialer({ transport: "grpc" }).dial(formatAddress(server.address));
     await expect(client.describe()).rejects.toMatchObject({ code: "Unavailable" });
-    store.mode = "well";
+    store.mode = "up";
     await until(async () => (await get(server, "/readyz")).status === 200, { what: "the worker to be ready" });
     expect((await client.describe()).worker.workerId).toBe(server.id);
     await client.close();
@@ -147,12 +148,11 @@ describe("serveWorker", () => {
   });
 
   it("rejects an invalid option and names it", async () => {
-    const invalid = (message: RegExp) =>
-      expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) });
-    await expect(serve({ listen: "nowhere" })).rejects.toThrow(invalid(/^listen: /));
-    await expect(serve({ metrics: "127.0.0.1:99999" })).rejects.toThrow(invalid(/^metrics: .*65535/));
-    await expect(serve({ graphs: {} })).rejects.toThrow(invalid(/^graphs has no compiled graph/));
-    await expect(serve({ store: "mongodb://me:hunter2@h/db" })).rejects.toThrow(invalid(/^store: .*sqlite:/));
+    const invalid = (field: string, mention = field) => ({ code: "InvalidArgument", details: { field }, message: expect.stringContaining(mention) });
+await expect(serve({ listen: "nowhere" })).rejects.toMatchObject(invalid("listen"));
+await expect(serve({ metrics: "127.0.0.1:99999" })).rejects.toMatchObject(invalid("metrics", "65535"));
+await expect(serve({ graphs: {} })).rejects.toMatchObject(invalid("graphs"));
+await expect(serve({ store: "mongodb:" })).rejects.toMatchObject(invalid("store", "sqlite:"));
   });
 
   it("fails to start if either port is in use", async () => {
@@ -180,10 +180,10 @@ describe("the graphs of a module", () => {
 
   it("must exist and have unique names", () => {
     expect(() => collectPlans({ helper: () => 1 })).toThrow(
-      "graphs has no compiled graph among its exports (found: helper)",
+      expect.objectContaining({ details: { field: "graphs" }, message: expect.stringContaining("helper") }),
     );
     const other = { plan: { ...echo.plan } };
-    expect(() => collectPlans({ echo, other }, "--graphs x.ts")).toThrow('--graphs x.ts has two graphs named "echo"');
+    expect(() => collectPlans({ echo, other }, "--graphs x.ts")).toThrow(expect.objectContaining({ details: { field: "--graphs x.ts" }, message: expect.stringContaining('"echo"') }));
   });
 });
 
@@ -223,7 +223,7 @@ describe("store URLs", () => {
     const lines: string[] = [];
     const loud: Logger = { log: (level, message) => void lines.push(`${level} ${message}`) };
     await openStore("memory:", { logger: loud, unsafeWithoutFence: true });
-    expect(lines).toEqual([expect.stringMatching(/^warn AGENTMATIC_UNSAFE_NO_FENCE/)]);
+    expect(lines).toEqual([expect.stringMatching(/^warn .*AGENTMATIC_UNSAFE_NO_FENCE/)]);
   });
 });
 

@@ -231,7 +231,7 @@ describe("export", () => {
       process.env = before;
     }
     expect(lines).toEqual([
-      ["warn", expect.stringContaining("collector"), expect.objectContaining({ code: "ERR_INVALID_PROTOCOL" })],
+      ["warn", expect.any(String), expect.objectContaining({ code: "ERR_INVALID_PROTOCOL" })],
     ]);
   });
 

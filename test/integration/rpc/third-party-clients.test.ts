@@ -161,7 +161,7 @@ describe("curl", () => {
   it("rejects a missing or unknown field and names it", async () => {
     expect((await call([], { newRun: { threadId: "t" } })).answer).toMatchObject({
       code: "invalid_argument",
-      message: "new_run.graph: must be the name of a graph",
+      message: expect.stringContaining("new_run.graph"),
     });
     expect((await call([], { newRun: { graf: "echo" } })).answer).toMatchObject({
       code: "invalid_argument",

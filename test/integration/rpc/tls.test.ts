@@ -106,8 +106,8 @@ describe("a server's certificate", () => {
       copyFileSync(from.key, files.key);
     };
     put(worker);
-    const logged: string[] = [];
-    const address = await start(files, { log: (_level, message) => void logged.push(message) });
+    const levels: string[] = [];
+    const address = await start(files, { log: (level) => void levels.push(level) });
     const remote = dial(address, { ca: authority });
     await remote.describe();
     expect(await subjectAt(address)).toBe("worker");
@@ -118,8 +118,9 @@ describe("a server's certificate", () => {
     });
     await remote.describe();
     // A certificate that does not match the key is ignored.
-    copyFileSync(selfSigned.cert, files.cert);
-    await until(() => logged.includes("Failed to load the renewed certificate; keeping the previous one"), {
+    levels.length = 0;
+copyFileSync(selfSigned.cert, files.cert);
+    await until(() => levels.includes("warn"), {
       what: "the failed reload to be logged",
       timeoutMs: 20_000,
     });
@@ -145,19 +146,18 @@ describe("a server's certificate", () => {
   });
 });
 
-it.each<[string, Parameters<typeof checkTls>, string]>([
-  ["a certificate without its key", [{ cert: worker.cert }, "client"], "tls: needs cert and key together"],
-  ["a server without a certificate", [{ ca: authority }, "server"], "tls: a server needs cert and key"],
-  ["a missing file", [{ ca: "/nowhere/ca.crt" }, "client"], "tls.ca: /nowhere/ca.crt cannot be read"],
-  ["an empty CA file", [{ ...worker, ca: "/dev/null" }, "server"], "tls.ca: has no certificate"],
+it.each<[string, Parameters<typeof checkTls>, string, string]>([
+  ["a certificate without its key", [{ cert: worker.cert }, "client"], "tls", "key"],
+  ["a server without a certificate", [{ ca: authority }, "server"], "tls", "server"],
+  ["a missing file", [{ ca: "/nowhere/ca.crt" }, "client"], "tls.ca", "/nowhere/ca.crt"],
+  ["an empty CA file", [{ ...worker, ca: "/dev/null" }, "server"], "tls.ca", "PEM"],
   [
     "a corrupt CA certificate",
-    [{ ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n" }, "client"],
-    "tls: cert, key and ca cannot be used",
+    [{ ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n" }, "client"], "tls", "asn1",
   ],
-  ["a key that does not match the certificate", [{ cert: worker.cert, key: client.key }, "server"], "tls: cert, key and ca cannot be used"],
-])("rejects %s", (_, check, message) => {
-  expect(() => checkTls(...check)).toThrow(message);
+  ["a key that does not match the certificate", [{ cert: worker.cert, key: client.key }, "server"], "tls", "match"],
+])("rejects %s", (_, args, field, mention) => {
+expect(() => checkTls(...args)).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field }, message: expect.stringContaining(mention) }));
 });
 
 it("rejects an http:// address if TLS is configured", () => {

@@ -60,7 +60,7 @@ it("applies to a tenant's runs, state updates and forks, and can only be narrowe
   const wide = acme.submit({ ...run, threadId: "other", ...to("eu", "us-east-1") });
   await expect(wide).rejects.toMatchObject({
     code: "ResidencyViolation",
-    message: expect.stringMatching(/the caller is bound to .*us-east-1/),
+    message: expect.stringMatching(/caller.*us-east-1/),
   });
   await acme.submit({ ...run, runId: "b", threadId: "t", ...to("eu-west-1") });
   await acme.wait("b");
@@ -105,7 +105,8 @@ it("rejects a run before storing it if the token's rule excludes the store", asy
   const refused = runs("globex").submit({ ...run, runId: "a", threadId: "t" });
   await expect(refused).rejects.toMatchObject({
     code: "ResidencyViolation",
-    message: expect.stringContaining("is in eu-west-1, outside of us"),
+    details: { gate: "admission" },
+message: expect.stringContaining("eu-west-1"),
   });
   expect(await store.getRun("globex/a")).toBeUndefined();
   const nowhere = await start("");

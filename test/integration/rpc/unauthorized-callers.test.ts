@@ -32,7 +32,7 @@ afterEach(async () => {
   for (const close of open.splice(0).reverse()) await close();
 });
 
-const patient = new StateGraph({ text: Annotation<string>() })
+const blocking = new StateGraph({ text: Annotation<string>() })
   .addNode(
     "wait",
     (_, { signal }) =>
@@ -41,10 +41,10 @@ const patient = new StateGraph({ text: Annotation<string>() })
       }),
   )
   .addEdge(START, "wait")
-  .compile({ name: "patient" });
+  .compile({ name: "blocking" });
 
 /** Streams more data than the buffers between the worker and a reader can hold. */
-const talker = new StateGraph({ text: Annotation<string>() })
+const streaming = new StateGraph({ text: Annotation<string>() })
   .addNode("talk", async (_, context) => {
     for (let part = 0; part < 800; part++) {
       context.stream("x".repeat(16_384));
@@ -55,12 +55,12 @@ const talker = new StateGraph({ text: Annotation<string>() })
   .addNode("end", () => ({ text: "over" }))
   .addEdge(START, "talk")
   .addEdge("talk", "end")
-  .compile({ name: "talker" });
+  .compile({ name: "streaming" });
 
 /** Pass `null` to disable authentication. */
 async function start(access: Access | null = tokenAccess(parseTokens(list))) {
   const store = new MemorySaver();
-  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [patient, talker], store });
+  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [blocking, streaming], store });
   const config = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(worker.address)] });
   const coordinator = config.coordinator(store);
   const server = await serveRuns({ listen: "127.0.0.1:0", coordinator, ...(access ? { access } : {}) });
@@ -85,7 +85,7 @@ describe("a read-only caller", () => {
   ])("cannot cancel a run by disconnecting: %s", async (name, stored) => {
     const { runs, service } = await start();
     const app = runs("app");
-    await app.submit({ graph: "patient", runId: stored });
+    await app.submit({ graph: "blocking", runId: stored });
     const reader = runs(name);
     expect((await reader.get("a")).status).not.toBe("cancelled");
     const refused = { code: "PermissionDenied", details: { action: "run" } };
@@ -105,7 +105,7 @@ describe("a read-only caller", () => {
 it("a read-only subscriber cannot stall a run with backpressure", { timeout: 25_000 }, async () => {
   const { runs } = await start();
   const app = runs("app");
-  await app.submit({ graph: "talker", runId: "a" });
+  await app.submit({ graph: "streaming", runId: "a" });
   const events = runs("support")
     .join("a", { events: ["custom"], encoded: true })
     [Symbol.asyncIterator]();
@@ -133,7 +133,7 @@ describe("a custom access function", () => {
 
 describe("CSRF protection", () => {
   const site = { origin: "https://evil.example" };
-  const body = JSON.stringify({ graph: "patient", runId: "a" });
+  const body = JSON.stringify({ graph: "blocking", runId: "a" });
 
   it.each<[string, Record<string, string>]>([
     ["a form post", { ...site, "content-type": "application/x-www-form-urlencoded" }],
@@ -173,7 +173,7 @@ it("runsFetch enforces the same access rules", async () => {
     return await handler(new Request(`http://app${path}`, { ...init, headers }));
   };
   const post = (body: unknown) => ({ method: "POST", body: JSON.stringify(body) });
-  expect((await ask("app", "/runs", post({ graph: "patient", runId: "a" }))).status).toBe(201);
+  expect((await ask("app", "/runs", post({ graph: "blocking", runId: "a" }))).status).toBe(201);
   expect((await ask("nobody", "/runs/a")).status).toBe(401);
   expect((await ask("support", "/runs/a")).status).toBe(200);
   expect((await ask("support", "/runs/a", { method: "DELETE" })).status).toBe(403);

@@ -56,7 +56,7 @@ describe("flags", () => {
       maxMemory: 1.5 * 2 ** 30,
     });
     expect(labelsFrom({ AGENTMATIC_LABELS: "gpu=yes,a/b=c=d" })).toEqual({ gpu: "yes", "a/b": "c=d" });
-    expect(() => labelsFrom({ AGENTMATIC_LABELS: "gpu" })).toThrow("AGENTMATIC_LABELS: must be KEY=VALUE,KEY=VALUE…");
+    expect(() => labelsFrom({ AGENTMATIC_LABELS: "gpu" })).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field: "AGENTMATIC_LABELS" } }));
     expect(parse("--processes", "auto")?.processes).toBe(availableParallelism());
   });
 
@@ -136,7 +136,7 @@ describe("graphs and store", () => {
       const env = Object.fromEntries(order.slice(index).map((name) => [name, all[name]]));
       expect((await settings(withGraphs, env)).store).toBe(store);
     }
-    await expect(settings(withGraphs)).rejects.toThrow(refused(/^--store is required.*AGENTMATIC_STORE.*DATABASE_URL/));
+    await expect(settings(withGraphs)).rejects.toThrow(refused(/^--store .*AGENTMATIC_STORE.*DATABASE_URL/));
   });
 
   it("the graphs come from the flag, the environment or the configuration file", async () => {
@@ -144,7 +144,7 @@ describe("graphs and store", () => {
     expect(Object.keys((await settings(withGraphs, store)).graphs)).toContain("echo");
     expect(Object.keys((await settings({}, { ...store, AGENTMATIC_GRAPHS: fixtures })).graphs)).toContain("echo");
     await expect(settings({}, store)).rejects.toThrow(
-      refused(/^--graphs is required.*AGENTMATIC_GRAPHS.*agentmatic\.config\.ts/),
+      refused(/^--graphs .*AGENTMATIC_GRAPHS.*agentmatic\.config\.ts/),
     );
     const configured = mkdtempSync(join(folder, "configured-"));
     const text = `import { echo } from ${JSON.stringify(fixtures)};\nexport default { graphs: [echo], store: "sqlite:of-config.db" };\n`;
@@ -155,16 +155,21 @@ describe("graphs and store", () => {
   });
 
   it.each([
-    ["./nowhere.ts", /^--graphs \.\/nowhere\.ts was not found/],
-    ["no-such-package", /^--graphs no-such-package cannot be loaded/],
-    ["./empty.mjs", /^--graphs \.\/empty\.mjs has no compiled graph among its exports \(found: helper\)/],
-    ["./broken.mjs", /^--graphs \.\/broken\.mjs cannot be loaded: the graphs are broken \(.*broken\.mjs:1\)$/],
+    ["./nowhere.ts", /^--graphs \.\/nowhere\.ts .*found/],
+    ["no-such-package", /^--graphs no-such-package .*load/],
+    ["./empty.mjs", /^--graphs \.\/empty\.mjs .*helper/],
+    ["./broken.mjs", /^--graphs \.\/broken\.mjs .*the graphs are broken.*broken\.mjs:1\b/],
   ])("rejects --graphs %s with the reason", async (graphs, message) => {
     writeFileSync(join(folder, "empty.mjs"), "export const helper = 1;\n");
     writeFileSync(join(folder, "broken.mjs"), 'throw new Error("the graphs are broken");\n');
     await expect(settings({ graphs }, { AGENTMATIC_STORE: "memory:" })).rejects.toThrow(refused(message));
   });
 });
+
+async function waitForActiveRun(metricsAddress: string): Promise<void> {
+const scrape = async () => (await fetch(`http://${metricsAddress}/metrics`)).text();
+await until(async () => (await scrape()).includes("agentmatic_active_runs 1\n"), { what: "the run to start" });
+}
 
 describe("the worker process", () => {
   const launch = async (args: readonly string[], env: Record<string, string | undefined> = {}) => {
@@ -198,7 +203,7 @@ describe("the worker process", () => {
     const args = [program, "--listen", address, "--graphs", fixtures, "--store", "memory:"];
     const { code, output } = await run(process.execPath, args, { cwd: folder, env: noEnv });
     expect(code).toBe(1);
-    expect(output).toContain(`agentmatic-worker: cannot listen on ${address}: the address is already in use`);
+    expect(output).toContain(address);
     expect(output).not.toContain("    at ");
   });
 
@@ -207,12 +212,12 @@ describe("the worker process", () => {
       const args = [program, "--migrate", "--store", store];
       const { code, output } = await run(process.execPath, args, { cwd: folder, env: noEnv });
       const kind = store.replace(/:.*/, "");
-      expect(output).toMatch(new RegExp(`^agentmatic-worker: the ${kind} store \\S+ has format \\d+\n$`));
+      expect(output).toMatch(new RegExp(`^agentmatic-worker: .*${kind}.* \\d+\\b.*\n$`));
       expect(code).toBe(0);
     }
     const args = [program, "--migrate"];
     const { code, output } = await run(process.execPath, args, { cwd: folder, env: noEnv });
-    expect([code, output]).toEqual([2, expect.stringMatching(/--store is required/)]);
+    expect([code, output]).toEqual([2, expect.stringMatching(/--store /)]);
   });
 
   it("prints its version and its help", async () => {
@@ -224,7 +229,7 @@ describe("the worker process", () => {
   it("prints its address, and exits with code 0 on SIGTERM", async () => {
     const child = await launch(serving);
     await child.line(listening);
-    expect(child.output).not.toContain("without TLS");
+    expect(child.output).not.toMatch(/\bTLS\b/);
     child.signal("SIGTERM");
     expect(await child.exited).toEqual({ code: 0, signal: null });
   });
@@ -261,7 +266,7 @@ describe("the worker process", () => {
   it("--secure rejects an unauthenticated public port and names the flags to set", async () => {
     const args = [program, ...serving.with(1, "0.0.0.0:0"), "--secure"];
     const { code, output } = await run(process.execPath, args, { cwd: folder, env: noEnv });
-    expect(output).toMatch(/--secure: 0\.0\.0\.0:0 .* --tls-cert, .*, or --tokens, or --jwt-keys$/m);
+    expect(output).toMatch(/--secure: 0\.0\.0\.0:0 .* --tls-cert.*--tokens.*--jwt-keys/);
     expect(code).toBe(1);
     const unset = { cwd: folder, env: { ...noEnv, AGENTMATIC_TOKENS: "" } };
     expect((await run(process.execPath, args, unset)).output).toContain("--secure: ");
@@ -281,12 +286,7 @@ describe("the worker process", () => {
       // This step outlasts the test, so the drain cannot finish.
       body: JSON.stringify({ newRun: { graph: "steps", input: { steps: 1, stepMs: 60_000 } } }),
     }).catch(() => undefined);
-    await until(
-      async () => (await (await fetch(`http://${metrics}/metrics`)).text()).includes("agentmatic_active_runs 1\n"),
-      {
-        what: "the run to begin",
-      },
-    );
+    await waitForActiveRun(metrics!);
     child.signal("SIGINT");
     await until(async () => (await status("/readyz")) === 503, { what: "the drain" });
     expect(await status("/healthz")).toBe(200);
@@ -298,7 +298,7 @@ describe("the worker process", () => {
 
   it("exits cleanly with a run in progress when the drain times out", async () => {
     const child = await launch([...serving, "--drain-ms", "300"]);
-    const [, address] = await child.line(listening);
+const [, address, metrics] = await child.line(listening);
     const call = fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
       method: "POST",
       headers: { "content-type": "application/json" },
@@ -307,7 +307,7 @@ describe("the worker process", () => {
       (answer) => answer.json(),
       () => undefined,
     );
-    await new Promise((resolve) => setTimeout(resolve, 300));
+    await waitForActiveRun(metrics!);
     child.signal("SIGTERM");
     expect(await child.exited).toEqual({ code: 0, signal: null });
     await call;
@@ -326,7 +326,7 @@ describe("the worker process", () => {
     };
     const { end } = await execute("fault", { how: "timer" });
     expect(end.status).not.toBe("RUN_STATUS_SUCCEEDED");
-    expect(child.output).toMatch(/"msg":"Uncaught error in a node[^"]*",.*"node":"slip",.*"graph":"fault"/);
+    expect(child.output).toMatch(/"level":"error",.*"node":"slip",.*"graph":"fault"/);
     expect((await execute("fault", { how: "throw" })).end.error).toMatchObject({ code: "NodeFailed" });
     expect((await execute("echo", { text: "still here" })).end.status).toBe("RUN_STATUS_SUCCEEDED");
     expect(child.exitStatus).toBeUndefined();

@@ -204,17 +204,17 @@ describe("rejects an invalid message and names the field", () => {
   const graph = { name: "g", version: "1" };
 
   it.each<[string, RegExp, () => unknown]>([
-    ["a request without a frame", /frame: LinkRequest/, () => request({})],
-    ["a response without a frame", /frame: LinkResponse/, () => response({})],
-    ["an execute request without a run", /run: is missing/, () => run({})],
+    ["a request without a frame", /frame: .*LinkRequest/, () => request({})],
+    ["a response without a frame", /frame: .*LinkResponse/, () => response({})],
+    ["an execute request without a run", /^run:/, () => run({})],
     [
       "an unset event kind",
-      /attach\.events\[0\]: is not set/,
+      /attach\.events\[0\]:/,
       () => request({ attach: { runId: "r", events: [0] } }),
     ],
     ["an unknown status", /end\.status.*42/, () => response({ end: { runId: "r", status: 42 } })],
-    ["an unset status", /end\.status: is not set/, () => response({ end: { runId: "r" } })],
-    ["a hello without a store", /hello\.store: is missing/, () => request({ hello: { coordinatorId: "c" } })],
+    ["an unset status", /end\.status:/, () => response({ end: { runId: "r" } })],
+    ["a hello without a store", /hello\.store:/, () => request({ hello: { coordinatorId: "c" } })],
     ["a hello without a coordinator ID", /hello\.coordinator_id/, () => request({ hello: { store: {} } })],
     ["a welcome without a store", /welcome\.store/, () => response({ welcome: { workerId: "w" } })],
     ["a refusal without an error", /refusal\.error/, () => response({ refusal: { runId: "r" } })],
@@ -237,7 +237,7 @@ describe("rejects an invalid message and names the field", () => {
     ["a value without a kind", /new_run\.input/, () => run2({ kind: { case: undefined } })],
     [
       "a value that is not finite",
-      /new_run\.input is NaN|new_run\.input: is NaN/,
+      /new_run\.input.*NaN/,
       () => run2({ kind: { case: "numberValue", value: Number.NaN } }),
     ],
   ])("%s", (_name, message, body) => {
@@ -280,10 +280,11 @@ describe("JSON values", () => {
 
   it("have a depth limit in both directions that protobuf parsers accept", () => {
     const nested = (levels: number) => JSON.parse(`${'{"a":'.repeat(levels)}1${"}".repeat(levels)}`);
-    const deepest = toBinary(ValueSchema, jsonToWire("input", nested(maxJsonDepth)));
+    const path = `input${".a".repeat(maxJsonDepth + 1)}`;
+const deepest = toBinary(ValueSchema, jsonToWire("input", nested(maxJsonDepth)));
     expect(jsonFromWire("input", fromBinary(ValueSchema, deepest))).toEqual(nested(maxJsonDepth));
-    expect(() => jsonToWire("input", nested(maxJsonDepth + 1))).toThrow(/deeper/);
+    expect(() => jsonToWire("input", nested(maxJsonDepth + 1))).toThrow(expect.objectContaining({ code: "StateNotSerializable", details: { path } }));
     const deeper = fromJson(ValueSchema, nested(maxJsonDepth + 1));
-    expect(() => jsonFromWire("input", deeper)).toThrow(/deeper/);
+    expect(() => jsonFromWire("input", deeper)).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field: path } }));
   });
 });

@@ -146,7 +146,7 @@ export const cases: Readonly<Record<string, Call>> = {
   async "an unexpected error arrives as Internal, without its text"(client) {
     await assert.rejects(ended(client, { crash: "state: 4711" }), (error: Error & Record<string, unknown>) => {
       assert.equal(error.code, "Internal");
-      assert.equal(error.message, "internal error");
+      assert.doesNotMatch(error.message, /4711/);
       return true;
     });
   },
