@@ -38,8 +38,14 @@ function rowsOf(entries: readonly Entry[]): readonly Row[] {
   const names = [...new Set(entries.map(nameOf))];
   return names.map((call) => {
     const callEntries = entries.filter((entry) => nameOf(entry) === call);
-    const processesThat = (event: Entry["event"]) => callEntries.filter((entry) => entry.event === event).map((entry) => entry.process);
-    return { call, started: processesThat("started"), finished: processesThat("finished"), keys: [...new Set(callEntries.map(({ key }) => key))] };
+    const processesThat = (event: Entry["event"]) =>
+      callEntries.filter((entry) => entry.event === event).map((entry) => entry.process);
+    return {
+      call,
+      started: processesThat("started"),
+      finished: processesThat("finished"),
+      keys: [...new Set(callEntries.map(({ key }) => key))],
+    };
   });
 }
 

@@ -71,7 +71,8 @@ export class Fleet {
       const member: Member = { worker, child, exited, state: "up" };
       this.#members.set(name, member);
       void exited.then(() => {
-        if (member.state !== "dead" && !this.#closing) this.#unexpectedExit.reject(unexpectedExitError(member, logFile));
+        if (member.state !== "dead" && !this.#closing)
+          this.#unexpectedExit.reject(unexpectedExitError(member, logFile));
         member.state = "dead";
       });
       return worker;

@@ -198,7 +198,10 @@ function accuracy(evidence: Evidence): Pick<Report, "accuracy" | "measured"> {
   const heldOut = evidence.accepted.filter(({ truth }) => truth !== null);
   const classified = heldOut.filter(({ runId }) => (evidence.outcomes.get(runId)?.label ?? null) !== null);
   const correct = classified.filter(({ runId, truth }) => evidence.outcomes.get(runId)?.label === truth).length;
-  return { accuracy: classified.length === 0 ? null : round(correct / classified.length, 4), measured: classified.length };
+  return {
+    accuracy: classified.length === 0 ? null : round(correct / classified.length, 4),
+    measured: classified.length,
+  };
 }
 
 /** Returns the nearest-rank percentile, or null if there are no values. */

@@ -22,7 +22,7 @@ try {
   inside.push(await startWorker("eu-west-1", eu), await startWorker("eu-north-1", eu));
   outside.push(await startWorker("us-east-1", us));
   const addresses = inside.map(({ address }) => address);
-  const gateway = await start(join(import.meta.dirname, "inside.ts"), eu, ...addresses);
+  const gateway = await start(join(import.meta.dirname, "gateway.ts"), eu, ...addresses);
   inside.push(gateway);
 
   const config = new ClusterConfig({

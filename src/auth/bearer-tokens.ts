@@ -41,7 +41,8 @@ export function tokenAccess(tokens: readonly Token[]): Access {
     if (!found)
       throw new AgentmaticError(
         "Unauthenticated",
-        "Unknown bearer token. Check that it is in the server's token list.", { details: { reason: "unknown-token" } },
+        "Unknown bearer token. Check that it is in the server's token list.",
+        { details: { reason: "unknown-token" } },
       );
     return found;
   };

@@ -92,7 +92,8 @@ export function readBearerToken(headers: Headers): string {
   if (token === undefined)
     throw new AgentmaticError(
       "Unauthenticated",
-      "The request has no bearer token. Send one in the Authorization header.", { details: { reason: "missing-token" } },
+      "The request has no bearer token. Send one in the Authorization header.",
+      { details: { reason: "missing-token" } },
     );
   return token;
 }

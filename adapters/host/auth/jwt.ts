@@ -121,19 +121,20 @@ function parseResidencyClaim(claim: string, zones: unknown): readonly string[] {
 
 /** Maps `jose` errors to error codes. A failure to fetch the keys is not the caller's fault, so it is `Unavailable`. */
 function toAuthError(thrown: unknown): AgentmaticError {
-  if (thrown instanceof errors.JWTExpired) return new AgentmaticError("Unauthenticated", "the token has expired", { details: { reason: "expired-token" } });
+  if (thrown instanceof errors.JWTExpired)
+    return new AgentmaticError("Unauthenticated", "the token has expired", { details: { reason: "expired-token" } });
   if (thrown instanceof errors.JWTClaimValidationFailed) {
-const details = { reason: "invalid-claim", claim: thrown.claim };
-return new AgentmaticError("Unauthenticated", `Invalid JWT: the "${thrown.claim}" claim failed validation.`, { details });
-}
-const tokenErrors = [
-    errors.JWTInvalid,
-    errors.JWSInvalid,
-    errors.JWSSignatureVerificationFailed,
-  ];
+    const details = { reason: "invalid-claim", claim: thrown.claim };
+    return new AgentmaticError("Unauthenticated", `Invalid JWT: the "${thrown.claim}" claim failed validation.`, {
+      details,
+    });
+  }
+  const tokenErrors = [errors.JWTInvalid, errors.JWSInvalid, errors.JWSSignatureVerificationFailed];
   const keyErrors = [errors.JOSEAlgNotAllowed, errors.JWKSNoMatchingKey, errors.JOSENotSupported];
   if ([...tokenErrors, ...keyErrors].some((kind) => thrown instanceof kind)) {
-    return new AgentmaticError("Unauthenticated", "Invalid JWT: it is malformed or not signed by a trusted key.", { details: { reason: "invalid-token" } });
+    return new AgentmaticError("Unauthenticated", "Invalid JWT: it is malformed or not signed by a trusted key.", {
+      details: { reason: "invalid-token" },
+    });
   }
   return new AgentmaticError(
     "Unavailable",

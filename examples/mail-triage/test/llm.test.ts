@@ -9,7 +9,9 @@ describe("llm settings", () => {
   it("names a missing or invalid variable, and ignores OPENAI_API_KEY", () => {
     expect(() => llmSettings("m", { OPENAI_API_KEY: "k" })).toThrow("MAIL_TRIAGE_LLM_URL");
     expect(() => llmSettings("m", { MAIL_TRIAGE_LLM_URL: "http://x" })).toThrow("MAIL_TRIAGE_LLM_KEY");
-    expect(() => llmSettings("m", { MAIL_TRIAGE_LLM_URL: "secret", MAIL_TRIAGE_LLM_KEY: "k" })).toThrow("MAIL_TRIAGE_LLM_URL");
+    expect(() => llmSettings("m", { MAIL_TRIAGE_LLM_URL: "secret", MAIL_TRIAGE_LLM_KEY: "k" })).toThrow(
+      "MAIL_TRIAGE_LLM_URL",
+    );
     expect(workerLlm({ MAIL_TRIAGE_LLM_URL: "http://x", MAIL_TRIAGE_LLM_KEY: "k" })).toBeUndefined();
   });
 });
@@ -63,8 +65,10 @@ describe("draftWithModel", () => {
 
   it("stops when the run is cancelled", async () => {
     const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/v1`;
-const settings = { model: "m", url, key: "k" };
+    const settings = { model: "m", url, key: "k" };
     const facts = { ...factsOf({}), route: { unit: "office", urgent: false, reasons: [] } as const };
-    await expect(draftWithModel(facts, settings, AbortSignal.abort(new Error("cancelled")))).rejects.toThrow("cancelled");
+    await expect(draftWithModel(facts, settings, AbortSignal.abort(new Error("cancelled")))).rejects.toThrow(
+      "cancelled",
+    );
   });
 });

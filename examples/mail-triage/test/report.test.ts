@@ -34,7 +34,14 @@ const fullTrail: [string, string][] = [
   ["draft", "a3"],
 ];
 const clean = [start(1, "a1", "parse"), start(2, "a2", "route", ["a1"]), start(3, "a3", "draft", ["a1", "a2"])];
-const noViolations = { lost: 0, committedTwice: 0, finishedTasksRerun: 0, staleStarts: 0, vanished: 0, repeatedInFlight: 0 };
+const noViolations = {
+  lost: 0,
+  committedTwice: 0,
+  finishedTasksRerun: 0,
+  staleStarts: 0,
+  vanished: 0,
+  repeatedInFlight: 0,
+};
 
 describe("report", () => {
   it("reports no violations for a run without faults", () => {
@@ -139,7 +146,11 @@ describe("report", () => {
       ["route", "b2"],
       ["draft", "b3"],
     ];
-    expect(report(evidence([zombie, owner], trail))).toMatchObject({ ...noViolations, repeatedInFlight: 1, staleStarts: 1 });
+    expect(report(evidence([zombie, owner], trail))).toMatchObject({
+      ...noViolations,
+      repeatedInFlight: 1,
+      staleStarts: 1,
+    });
     // Without fencing, its writes are committed.
     const seen = report(
       evidence(

@@ -10,23 +10,23 @@ import { kustomize, type Manifest, parseYaml, podOf, runTool, validateManifest }
 const chart = join(root, "deploy", "helm", "agentmatic");
 
 function template(...set: readonly string[]): Manifest[] {
-  return parseYaml(runTool("helm", ["template", "agents", chart, ...set.flatMap((one) => ["--set", one])]));
+  return parseYaml(runTool("helm", ["template", "agents", chart, ...set.flatMap((entry) => ["--set", entry])]));
 }
 
 /** Renders with a values file, because Helm parses its numbers differently from those in `--set`. */
-function templateOf(values: object): Manifest[] {
+function templateWithValues(values: object): Manifest[] {
   return parseYaml(runTool("helm", ["template", "agents", chart, "--values", "-"], JSON.stringify(values)));
 }
 
 function byKind(manifests: readonly Manifest[]): Readonly<Record<string, Manifest>> {
-  return Object.fromEntries(manifests.map((one) => [one.kind, one]));
+  return Object.fromEntries(manifests.map((entry) => [entry.kind, entry]));
 }
 
 it("passes helm lint and has the package's version", () => {
   runTool("helm", ["lint", "--strict", chart]);
   const { version } = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as { readonly version: string };
-  const [about] = parseYaml(readFileSync(join(chart, "Chart.yaml"), "utf8"));
-  expect(about).toMatchObject({ version, appVersion: version });
+  const [chartMetadata] = parseYaml(readFileSync(join(chart, "Chart.yaml"), "utf8"));
+  expect(chartMetadata).toMatchObject({ version, appVersion: version });
 });
 
 it.each([
@@ -67,7 +67,7 @@ it("applies standard pod settings, and mounts volumes in the migration container
     priorityClassName: "high",
   };
   const volumes = [{ name: "ca", configMap: { name: "ca" } }];
-  const { StatefulSet } = byKind(templateOf({ ...given, volumes, volumeMounts: [mount], peers: { count: 5 } }));
+  const { StatefulSet } = byKind(templateWithValues({ ...given, volumes, volumeMounts: [mount], peers: { count: 5 } }));
   expect(await validateManifest(StatefulSet!)).toEqual([]);
   const spec = podOf([StatefulSet!], "StatefulSet");
   expect(spec).toMatchObject(given);
@@ -78,7 +78,7 @@ it("applies standard pod settings, and mounts volumes in the migration container
 
 it("supports a region from the environment, and authentication without tokens", () => {
   const { containers, volumes } = podOf(
-    templateOf({
+    templateWithValues({
       env: [{ name: "AGENTMATIC_REGION", value: "attic" }],
       tokensSecret: "",
       tlsSecret: "agents-tls",
@@ -93,7 +93,7 @@ it("supports a region from the environment, and authentication without tokens", 
 
 it("renders large numbers from a values file without scientific notation", () => {
   const values = { image: { tag: 20251218 }, autoscaling: { by: "hpa", max: 1_000_000 } };
-  const manifests = templateOf(values);
+  const manifests = templateWithValues(values);
   expect(podOf(manifests).containers[0]!.image).toBe("agentmatic-worker:20251218");
   expect(byKind(manifests).HorizontalPodAutoscaler!.spec.maxReplicas).toBe(1_000_000);
 });
@@ -141,7 +141,7 @@ it("adds pod labels and annotations as strings, without changing the selector", 
     podLabels: { identity: true },
     podAnnotations: { "prometheus.io/scrape": false, config: '{"a":1}' },
   };
-  expect(byKind(templateOf(values)).Deployment!.spec).toMatchObject({
+  expect(byKind(templateWithValues(values)).Deployment!.spec).toMatchObject({
     selector: expect.objectContaining({ matchLabels: name }),
     template: {
       metadata: {
@@ -150,7 +150,7 @@ it("adds pod labels and annotations as strings, without changing the selector", 
       },
     },
   });
-  expect(() => templateOf({ podLabels: { "app.kubernetes.io/name": "other" } })).toThrow(/podLabels/);
+  expect(() => templateWithValues({ podLabels: { "app.kubernetes.io/name": "other" } })).toThrow(/podLabels/);
 });
 
 it("adds servers that reach the workers and stay in their region", async () => {

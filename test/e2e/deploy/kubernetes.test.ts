@@ -10,8 +10,8 @@ const overlays = readdirSync(join(root, "deploy", "kubernetes", "overlays")).map
 /** A worker exits within this time after draining. */
 const stopGraceMs = 5_000;
 
-function has(labels: object, [key, value]: readonly [string, unknown]): boolean {
-  return Object.entries(labels).some(([name, own]) => name === key && own === value);
+function hasLabel(labels: object, [key, value]: readonly [string, unknown]): boolean {
+  return Object.entries(labels).some(([name, actual]) => name === key && actual === value);
 }
 
 describe.each(["base", ...overlays])("%s", (folder) => {
@@ -40,13 +40,13 @@ describe.each(["base", ...overlays])("%s", (folder) => {
   });
 
   it("requires tokens from a Secret, except in the trial overlay", () => {
-    const isSafe = folder !== "overlays/trial";
-    expect(worker.args.includes("--secure")).toBe(isSafe);
+    const isSecure = folder !== "overlays/trial";
+    expect(worker.args.includes("--secure")).toBe(isSecure);
     const path = worker.env.find(({ name }) => name === "AGENTMATIC_TOKENS")?.value;
-    expect(path).toBe(isSafe ? "/access/tokens" : undefined);
+    expect(path).toBe(isSecure ? "/access/tokens" : undefined);
     const mount = worker.volumeMounts!.find(({ mountPath }) => path?.startsWith(`${mountPath}/`));
     const { secret } = pod.volumes.find(({ name }) => name === mount?.name) ?? {};
-    expect(secret?.secretName).toBe(isSafe ? "agentmatic-tokens" : undefined);
+    expect(secret?.secretName).toBe(isSecure ? "agentmatic-tokens" : undefined);
   });
 
   it("sets the worker's region from the pod's topology label", () => {
@@ -70,7 +70,7 @@ describe.each(["base", ...overlays])("%s", (folder) => {
       .map(([, labels = ""]) => JSON.parse(labels) as object);
     expect(selected.length).toBeGreaterThan(5);
     for (const labels of selected) {
-      const matched = templates.filter(([, own]) => Object.entries(labels).every((pair) => has(own, pair)));
+      const matched = templates.filter(([, actual]) => Object.entries(labels).every((pair) => hasLabel(actual, pair)));
       expect(matched.map(([name]) => name)).toEqual(["agentmatic-worker"]);
     }
   });
@@ -78,8 +78,12 @@ describe.each(["base", ...overlays])("%s", (folder) => {
   it("runs its containers with least privilege", () => {
     expect(pod.securityContext).toMatchObject({ runAsNonRoot: true, seccompProfile: { type: "RuntimeDefault" } });
     for (const { securityContext } of [...pod.initContainers, ...pod.containers]) {
-      const least = { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: ["ALL"] } };
-      expect(securityContext).toEqual(least);
+      const leastPrivilege = {
+        allowPrivilegeEscalation: false,
+        readOnlyRootFilesystem: true,
+        capabilities: { drop: ["ALL"] },
+      };
+      expect(securityContext).toEqual(leastPrivilege);
     }
   });
 });

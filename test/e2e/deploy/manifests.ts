@@ -85,8 +85,8 @@ export function runTool(name: "kubectl" | "helm", args: readonly string[], input
 }
 
 export function podOf(manifests: readonly Manifest[], kind = "Deployment", name = "agentmatic-worker"): PodSpec {
-  const found = manifests.find((one) => one.kind === kind && one.metadata.name === name);
-  if (!found) throw new Error(`no ${kind} ${name} among ${manifests.map((one) => one.kind).join(", ")}`);
+  const found = manifests.find((manifest) => manifest.kind === kind && manifest.metadata.name === name);
+  if (!found) throw new Error(`no ${kind} ${name} among ${manifests.map((manifest) => manifest.kind).join(", ")}`);
   return (found.spec.template as { readonly spec: PodSpec }).spec;
 }
 
@@ -96,35 +96,35 @@ export function podOf(manifests: readonly Manifest[], kind = "Deployment", name 
  */
 export async function validateManifest(manifest: Manifest): Promise<string[]> {
   const { apiVersion, kind } = manifest;
-  const places = ["kubernetes-models", "@kubernetes-models/keda", "@kubernetes-models/prometheus-operator"];
-  const file = places
+  const packages = ["kubernetes-models", "@kubernetes-models/keda", "@kubernetes-models/prometheus-operator"];
+  const file = packages
     .map((name) => join(tools, "node_modules", name, apiVersion, `${kind}.js`))
     .find((path) => existsSync(path));
   if (!file) return [`${apiVersion} ${kind}: unknown kind`];
   const models = (await import(pathToFileURL(file).href)) as Record<string, { prototype: { validate(): void } }>;
   const seen = new Set<string>();
   try {
-    models[kind]!.prototype.validate.call(watched(manifest, "", seen));
+    models[kind]!.prototype.validate.call(trackReads(manifest, "", seen));
   } catch (thrown) {
     return [`${kind}: ${(thrown as Error).message}`];
   }
-  return unseen(manifest, "", seen).map((path) => `${kind}${path}: unknown field`);
+  return unreadPaths(manifest, "", seen).map((path) => `${kind}${path}: unknown field`);
 }
 
-function watched<T extends object>(value: T, path: string, seen: Set<string>): T {
+function trackReads<T extends object>(value: T, path: string, seen: Set<string>): T {
   return new Proxy(value, {
     get: (target, key) => {
       const inner: unknown = Reflect.get(target, key);
       if (typeof key !== "string") return inner;
       seen.add(`${path}/${key}`);
-      return typeof inner === "object" && inner !== null ? watched(inner, `${path}/${key}`, seen) : inner;
+      return typeof inner === "object" && inner !== null ? trackReads(inner, `${path}/${key}`, seen) : inner;
     },
   });
 }
 
-function unseen(value: unknown, path: string, seen: ReadonlySet<string>): string[] {
+function unreadPaths(value: unknown, path: string, seen: ReadonlySet<string>): string[] {
   if (typeof value !== "object" || value === null) return [];
   return Object.entries(value).flatMap(([key, inner]) =>
-    seen.has(`${path}/${key}`) ? unseen(inner, `${path}/${key}`, seen) : [`${path}/${key}`],
+    seen.has(`${path}/${key}`) ? unreadPaths(inner, `${path}/${key}`, seen) : [`${path}/${key}`],
   );
 }

@@ -22,9 +22,9 @@ interface Dashboard {
   }[];
 }
 
-const text = (...path: readonly string[]) => readFileSync(join(root, "deploy", ...path), "utf8");
-const alerts = parseYaml<Rules>(text("prometheus", "alerts.yaml"))[0]!.groups.flatMap(({ rules }) => rules);
-const { panels, templating } = JSON.parse(text("grafana", "dashboard.json")) as Dashboard;
+const readDeployFile = (...path: readonly string[]) => readFileSync(join(root, "deploy", ...path), "utf8");
+const alerts = parseYaml<Rules>(readDeployFile("prometheus", "alerts.yaml"))[0]!.groups.flatMap(({ rules }) => rules);
+const { panels, templating } = JSON.parse(readDeployFile("grafana", "dashboard.json")) as Dashboard;
 const folder = mkdtempSync(join(tmpdir(), "agentmatic-rules-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
@@ -35,7 +35,7 @@ function promtool(...args: readonly string[]): { readonly status: number | null;
 }
 
 /** Lists the unknown metrics and labels in a query. */
-function faultsOf(query: string): string[] {
+function findUnknownNames(query: string): string[] {
   const known: Readonly<Record<string, MetricDefinition>> = metricDefinitions;
   return [...query.matchAll(/\b(agentmatic_\w+)(?:\{([^}]*)\})?/g)].flatMap(([, name = "", matchers = ""]) => {
     const histogram = known[name.replace(/_(bucket|sum|count)$/, "")];
@@ -51,7 +51,7 @@ function faultsOf(query: string): string[] {
 test("every alert has a passing promtool test", () => {
   const { status, output } = promtool("test", "rules", join(root, "deploy", "prometheus", "alerts.test.yaml"));
   expect(status, output).toBe(0);
-  const tested = text("prometheus", "alerts.test.yaml");
+  const tested = readDeployFile("prometheus", "alerts.test.yaml");
   expect(alerts.filter(({ alert }) => !tested.includes(`alertname="${alert}"`))).toEqual([]);
 });
 
@@ -85,7 +85,7 @@ describe("metric names", () => {
     ["the dashboard", panels.flatMap(({ targets }) => targets.map(({ expr }) => expr))],
     [
       "prometheus-adapter's rule",
-      [text("kubernetes", "components", "hpa", "prometheus-adapter.yaml").replace(/ as: .*/, "")],
+      [readDeployFile("kubernetes", "components", "hpa", "prometheus-adapter.yaml").replace(/ as: .*/, "")],
     ],
     [
       "KEDA's trigger",
@@ -93,11 +93,13 @@ describe("metric names", () => {
     ],
   ])("%s: only metrics and labels that workers export", (_what, queries) => {
     expect(queries.join()).toContain("agentmatic_queue_depth");
-    expect(queries.flatMap(faultsOf)).toEqual([]);
+    expect(queries.flatMap(findUnknownNames)).toEqual([]);
   });
 
   it("the check detects unknown metrics and labels", () => {
-    expect(faultsOf('sum(agentmatic_jobs_total{status="x"})')).toEqual(["no worker exports agentmatic_jobs_total"]);
-    expect(faultsOf('agentmatic_slots{color="x"}')).toEqual(["agentmatic_slots has no label color"]);
+    expect(findUnknownNames('sum(agentmatic_jobs_total{status="x"})')).toEqual([
+      "no worker exports agentmatic_jobs_total",
+    ]);
+    expect(findUnknownNames('agentmatic_slots{color="x"}')).toEqual(["agentmatic_slots has no label color"]);
   });
 });

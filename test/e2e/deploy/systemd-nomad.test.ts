@@ -5,10 +5,10 @@ import { expect, it } from "vitest";
 import { parseFlags } from "../../../bin/worker-cli/flags.ts";
 import { root } from "../../support/imports.ts";
 
-const text = (...path: readonly string[]) => readFileSync(join(root, "deploy", ...path), "utf8");
+const readDeployFile = (...path: readonly string[]) => readFileSync(join(root, "deploy", ...path), "utf8");
 
 it("the systemd unit uses the standard ports, multiple processes and a stop timeout that outlasts the drain", () => {
-  const unit = text("systemd", "agentmatic-worker.service");
+  const unit = readDeployFile("systemd", "agentmatic-worker.service");
   const [, args = ""] = /^ExecStart=\S+\/agentmatic-worker (.*)$/m.exec(unit) ?? [];
   const expected = { listen: "0.0.0.0:9090", metrics: "0.0.0.0:9091", graphs: "./graphs.ts", secure: true };
   expect(parseFlags(args.split(" "), "1", () => {})).toMatchObject({ ...expected, processes: expect.any(Number) });
@@ -18,7 +18,7 @@ it("the systemd unit uses the standard ports, multiple processes and a stop time
 });
 
 it("the Nomad job uses the standard ports, a readiness check and a kill timeout that outlasts the drain", () => {
-  const job = text("nomad", "agentmatic-worker.nomad.hcl");
+  const job = readDeployFile("nomad", "agentmatic-worker.nomad.hcl");
   const args = JSON.parse(/^ +args += (\[.*\])$/m.exec(job)?.[1] ?? "[]") as string[];
   const expected = { listen: "0.0.0.0:9090", metrics: "0.0.0.0:9091", processes: 1, secure: true };
   expect(parseFlags(args, "1", () => {})).toMatchObject(expected);

@@ -1,6 +1,6 @@
 /** A hostile client on a second loopback address. Its connections are limited in number and end with the test. */
 import { connect, type Socket } from "node:net";
-import { call, flags, frame, header, preface, types } from "./http2-frames.ts";
+import { flags, frame, header, postHeaders, preface, types } from "./http2-frames.ts";
 
 export const executePath = "/agentmatic.v1.WorkerService/Execute";
 /** Longer than a test lasts. */
@@ -63,10 +63,10 @@ export class Attacker {
   }
 
   /** Sends `makeChunk(n)` up to `count` times, until the connection closes. Returns the number sent. */
-  async flood({ socket }: Connection, count: number, piece: (n: number) => Uint8Array): Promise<number> {
+  async flood({ socket }: Connection, count: number, makeChunk: (n: number) => Uint8Array): Promise<number> {
     for (let n = 0; n < count; n++) {
       if (socket.destroyed) return n;
-      if (!socket.write(piece(n))) await drained(socket);
+      if (!socket.write(makeChunk(n))) await waitForDrain(socket);
       // Yields to the well-behaved client, which shares this process.
       if (n % 20 === 0) await new Promise((resolve) => setImmediate(resolve));
     }
@@ -84,11 +84,11 @@ export function openStreamFrame(
   { type = "application/proto", path = executePath } = {},
   ...more: Buffer[]
 ): Buffer {
-  const headers = call(path, header("content-type", type), ...more);
+  const headers = postHeaders(path, header("content-type", type), ...more);
   return frame(types.headers, flags.endHeaders, 2 * n + 1, headers);
 }
 
-function drained(socket: Socket): Promise<void> {
+function waitForDrain(socket: Socket): Promise<void> {
   return new Promise((resolve) => {
     const done = () => {
       socket.off("drain", done);

@@ -8,7 +8,7 @@ interface Form {
 }
 
 /** Shorter strings could match by chance. */
-const charsMin = 12;
+const minLength = 12;
 
 export class CanarySecrets {
   readonly #forms: Form[] = [];
@@ -28,19 +28,19 @@ export class CanarySecrets {
       hex: [bytes.toString("hex")],
       base64,
       base64url: base64.map((text) => text.replaceAll("+", "-").replaceAll("/", "_")),
-      "plain": typeof value === "string" ? [value] : [],
+      plain: typeof value === "string" ? [value] : [],
       "URL-encoded": typeof value === "string" ? [encodeURIComponent(value)] : [],
     };
     for (const [encoded, texts] of Object.entries(forms)) {
       for (const text of texts) {
-        if (text.length < charsMin) throw new Error(`The secret "${secret}" is too short to detect reliably`);
+        if (text.length < minLength) throw new Error(`The secret "${secret}" is too short to detect reliably`);
         this.#forms.push({ secret, encoded, text: text.toLowerCase() });
       }
     }
   }
 
   /** Lists the secrets found in `text`, such as `store password (base64)`. */
-  in(text: string): string[] {
+  findIn(text: string): string[] {
     const searched = text.toLowerCase();
     const found = this.#forms.filter((form) => searched.includes(form.text));
     return [...new Set(found.map(({ secret, encoded }) => `${secret} (${encoded})`))];

@@ -7,10 +7,10 @@ import { OtlpCollector } from "../../support/otlp-collector.ts";
 import { run } from "../../support/process.ts";
 import { Cluster } from "../cluster/support/cluster.ts";
 
-const recorder = pathToFileURL(join(import.meta.dirname, "recorder.mjs")).href;
+const recorder = pathToFileURL(join(import.meta.dirname, "connection-recorder.mjs")).href;
 
 /** Returns an environment that enables the recorder, and a function that reads the distinct records. */
-function recording(folder: string) {
+function recordConnections(folder: string) {
   const file = join(folder, "connections");
   return {
     env: { NODE_OPTIONS: `--import=${recorder}`, AGENTMATIC_TEST_CONNECTIONS: file },
@@ -21,7 +21,7 @@ function recording(folder: string) {
 test("the coordinator and workers connect only to each other, the store and the collector, with no DNS lookups", async () => {
   await using collector = await OtlpCollector.start();
   await using cluster = await Cluster.open("postgres");
-  const { env, seen } = recording(cluster.folder);
+  const { env, seen } = recordConnections(cluster.folder);
   // The coordinator's child process inherits this environment.
   Object.assign(process.env, env, { OTEL_EXPORTER_OTLP_ENDPOINT: collector.url, OTEL_METRIC_EXPORT_INTERVAL: "500" });
   try {
@@ -31,9 +31,9 @@ test("the coordinator and workers connect only to each other, the store and the 
     const coordinator = await cluster.coordinatorChild({ workers: workers.map(({ address }) => address), runs });
     await coordinator.line(/^all ended$/, { timeoutMs: 60_000 });
     // Each worker also has a liveness port, which responds while its event loop is blocked.
-    const own = cluster.coordinator(workers.map(({ address }) => address));
-    await cluster.ready(own, 2);
-    const pulses = own.workers().map(({ info }) => `127.0.0.1:${info.pulsePort}`);
+    const localCoordinator = cluster.coordinator(workers.map(({ address }) => address));
+    await cluster.ready(localCoordinator, 2);
+    const livenessAddresses = localCoordinator.workers().map(({ info }) => `127.0.0.1:${info.pulsePort}`);
     for (const { child } of workers) {
       child.signal("SIGTERM");
       await child.exited;
@@ -43,7 +43,7 @@ test("the coordinator and workers connect only to each other, the store and the 
       new URL(collector.url).host,
       ...workers.map(({ address }) => address),
     ];
-    const others = (await seen()).filter((line) => !pulses.includes(line.slice("tcp ".length)));
+    const others = (await seen()).filter((line) => !livenessAddresses.includes(line.slice("tcp ".length)));
     expect(others).toEqual(configured.map((address) => `tcp ${address}`).sort());
   } finally {
     for (const name of [...Object.keys(env), "OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_METRIC_EXPORT_INTERVAL"])
@@ -53,7 +53,7 @@ test("the coordinator and workers connect only to each other, the store and the 
 
 test("the recorder detects TCP, UDP and DNS traffic", async () => {
   await using cluster = await Cluster.open("sqlite");
-  const { env, seen } = recording(cluster.folder);
+  const { env, seen } = recordConnections(cluster.folder);
   const calls = `
     import { resolve4 } from "node:dns/promises";
     import { connect } from "node:http2";

@@ -13,61 +13,61 @@ import { givenSeed, isLong, sampled } from "../../support/seed.ts";
 import { certificate } from "../../support/tls.ts";
 import { until } from "../../support/wait.ts";
 import { Attacker, executePath, openStreamFrame } from "./attacker.ts";
-import { call, flags, frame, header, preface, setting, types, uint32 } from "./http2-frames.ts";
+import { flags, frame, header, postHeaders, preface, setting, types, uint32 } from "./http2-frames.ts";
 import { limits, startWorker, type Worker } from "./start-worker.ts";
 import { WellBehavedClient } from "./well-behaved-client.ts";
 
 const megabyte = 1024 * 1024;
 /** Without limits, the heavier floods would each use gigabytes. */
-const grownBytesMax = 500 * megabyte;
+const maxMemoryGrowthBytes = 500 * megabyte;
 const node = runtimes()[0]!;
 
 let worker: Worker;
-let honest: WellBehavedClient;
+let client: WellBehavedClient;
 let attacker: Attacker;
 
-function attacked(start: () => Promise<Worker>) {
+function useWorkerUnderAttack(start: () => Promise<Worker>) {
   beforeAll(async () => {
     worker = await start();
   });
   afterAll(() => worker.child.kill());
   beforeEach(() => {
-    honest = new WellBehavedClient(worker);
+    client = new WellBehavedClient(worker);
     attacker = new Attacker(worker.address);
   });
   afterEach(async () => {
-    await honest.answered(3);
-    await honest.stop();
+    await client.waitForResponses(3);
+    await client.stop();
     attacker.close();
-    console.info(lineOf(expect.getState().currentTestName, honest));
-    expect(honest.failures).toEqual([]);
-    expect(honest.grownBytes).toBeLessThan(grownBytesMax);
+    console.info(formatRow(expect.getState().currentTestName, client));
+    expect(client.failures).toEqual([]);
+    expect(client.memoryGrowthBytes).toBeLessThan(maxMemoryGrowthBytes);
     expect(worker.child.exitStatus).toBeUndefined();
   });
 }
 
 /** Formats the measurements as a Markdown table row. */
-function lineOf(name: string | undefined, { answers, slowestMs, grownBytes }: WellBehavedClient): string {
-  return `| ${name} | ${answers} | ${Math.ceil(slowestMs)} ms | ${Math.round(grownBytes / megabyte)} MB |`;
+function formatRow(name: string | undefined, { responses, slowestMs, memoryGrowthBytes }: WellBehavedClient): string {
+  return `| ${name} | ${responses} | ${Math.ceil(slowestMs)} ms | ${Math.round(memoryGrowthBytes / megabyte)} MB |`;
 }
 
-async function allClosed(who = attacker): Promise<void> {
-  await until(() => who.open === 0, { what: `the worker to close ${who.open} connections`, timeoutMs: 20_000 });
+async function waitUntilAllClosed(source = attacker): Promise<void> {
+  await until(() => source.open === 0, { what: `the worker to close ${source.open} connections`, timeoutMs: 20_000 });
 }
 
 /** Writes `chunk` to each connection repeatedly until the worker has closed them all. */
-async function drip(connections: ReturnType<Attacker["connections"]>, piece: string | Uint8Array): Promise<void> {
+async function drip(connections: ReturnType<Attacker["connections"]>, chunk: string | Uint8Array): Promise<void> {
   const timer = setInterval(() => {
-    for (const { socket, closed } of connections) if (!closed) socket.write(piece);
+    for (const { socket, closed } of connections) if (!closed) socket.write(chunk);
   }, 100);
   try {
-    await allClosed();
+    await waitUntilAllClosed();
   } finally {
     clearInterval(timer);
   }
 }
 
-const slow: Readonly<Record<string, { first: string | Uint8Array; next: string | Uint8Array }>> = {
+const slowRequests: Readonly<Record<string, { first: string | Uint8Array; next: string | Uint8Array }>> = {
   "HTTP/1.1 headers": { first: "POST /x HTTP/1.1\r\nhost: worker\r\n", next: "a: b\r\n" },
   "an HTTP/1.1 body": {
     first: `POST ${executePath} HTTP/1.1\r\nhost: worker\r\ncontent-type: application/json\r\ncontent-length: 100000\r\n\r\n`,
@@ -83,8 +83,8 @@ const slow: Readonly<Record<string, { first: string | Uint8Array; next: string |
   },
 };
 
-function connections() {
-  it.each(sampled(Object.entries(slow), 2))("%s sent byte by byte", async (_name, { first, next }) => {
+function testConnectionFloods() {
+  it.each(sampled(Object.entries(slowRequests), 2))("%s sent byte by byte", async (_name, { first, next }) => {
     await drip(attacker.connections(40, first), next);
   });
 
@@ -93,74 +93,77 @@ function connections() {
     ["a preface", preface],
   ])("connections over the limit that send %s", async (_name, first) => {
     attacker.connections(limits.connectionsMax * 1.5, first);
-    await until(() => attacker.closed >= limits.connectionsMax, { what: "connections over the client's quota to be closed" });
-    await honest.answered(3);
-    await allClosed();
+    await until(() => attacker.closed >= limits.connectionsMax, {
+      what: "connections over the client's quota to be closed",
+    });
+    await client.waitForResponses(3);
+    await waitUntilAllClosed();
   });
 
   it("silent connections to the operations port", async () => {
     const other = new Attacker(worker.metrics);
     other.connections(150);
     await until(() => other.closed >= 100, { what: "connections over the client's quota to be closed" });
-    await honest.answered(3);
+    await client.waitForResponses(3);
     other.close();
   });
 }
 
 describe("a worker on Node withstands", () => {
-  attacked(() => startWorker(node));
-  connections();
+  useWorkerUnderAttack(() => startWorker(node));
+  testConnectionFloods();
 
   it("endless CONTINUATION frames", async () => {
     const endless = (n: number) => frame(types.continuation, flags.none, 1, header(`x${n}`, "y".repeat(1_000)));
     for (const connection of Array.from({ length: 5 }, () => attacker.http2())) {
-      connection.socket.write(frame(types.headers, flags.none, 1, call(executePath)));
+      connection.socket.write(frame(types.headers, flags.none, 1, postHeaders(executePath)));
       expect(await attacker.flood(connection, 20_000, endless)).toBeLessThan(20_000);
     }
-    await allClosed();
+    await waitUntilAllClosed();
   });
 
   it("oversized headers and HPACK bombs", async () => {
     const many = attacker.connections(20, "GET / HTTP/1.1\r\nhost: worker\r\n");
-    for (const each of many) await attacker.flood(each, 2_000, (n) => Buffer.from(`x${n}: ${"y".repeat(100)}\r\n`));
+    for (const connection of many)
+      await attacker.flood(connection, 2_000, (n) => Buffer.from(`x${n}: ${"y".repeat(100)}\r\n`));
     // Each one-byte reference expands to the 3,900-byte header in the worker's dynamic table.
     const large = [header("x", "y".repeat(3_900), true), Buffer.alloc(12_000, 0x80 | 62)];
-    for (const each of Array.from({ length: 20 }, () => attacker.http2()))
-      await attacker.flood(each, 100, (n) => openStreamFrame(n, {}, ...large));
-    await allClosed();
+    for (const connection of Array.from({ length: 20 }, () => attacker.http2()))
+      await attacker.flood(connection, 100, (n) => openStreamFrame(n, {}, ...large));
+    await waitUntilAllClosed();
   });
 
   it("rapid stream resets", async () => {
     const cancel = (n: number) => frame(types.reset, flags.none, 2 * n + 1, uint32(8));
-    for (const each of Array.from({ length: 5 }, () => attacker.http2()))
-      await attacker.flood(each, 2_000, (n) => Buffer.concat([openStreamFrame(n), cancel(n)]));
-    await allClosed();
+    for (const connection of Array.from({ length: 5 }, () => attacker.http2()))
+      await attacker.flood(connection, 2_000, (n) => Buffer.concat([openStreamFrame(n), cancel(n)]));
+    await waitUntilAllClosed();
   });
 
   it("thousands of abandoned streams", async () => {
     const all = Array.from({ length: 10 }, () => attacker.http2());
-    for (const each of all) await attacker.flood(each, 400, (n) => openStreamFrame(n));
-    await honest.answered(3);
-    await allClosed();
+    for (const connection of all) await attacker.flood(connection, 400, (n) => openStreamFrame(n));
+    await client.waitForResponses(3);
+    await waitUntilAllClosed();
   });
 
   it("more streams than the per-connection limit", async () => {
-    for (const each of Array.from({ length: 3 }, () => attacker.http2()))
-      await attacker.flood(each, 5_000, (n) => openStreamFrame(n));
-    await allClosed();
+    for (const connection of Array.from({ length: 3 }, () => attacker.http2()))
+      await attacker.flood(connection, 5_000, (n) => openStreamFrame(n));
+    await waitUntilAllClosed();
   });
 
   it.each([
     ["SETTINGS", frame(types.settings, flags.none, 0)],
     ["PING", frame(types.ping, flags.none, 0, new Uint8Array(8))],
     ["empty DATA", frame(types.data, flags.none, 1)],
-  ])("a flood of %s", async (_name, one) => {
-    const hundred = Buffer.concat(Array.from({ length: 100 }, () => one));
-    for (const each of Array.from({ length: 4 }, () => attacker.http2())) {
-      each.socket.write(openStreamFrame(0));
-      await attacker.flood(each, 1_000, () => hundred);
+  ])("a flood of %s", async (_name, floodFrame) => {
+    const hundred = Buffer.concat(Array.from({ length: 100 }, () => floodFrame));
+    for (const connection of Array.from({ length: 4 }, () => attacker.http2())) {
+      connection.socket.write(openStreamFrame(0));
+      await attacker.flood(connection, 1_000, () => hundred);
     }
-    await allClosed();
+    await waitUntilAllClosed();
   });
 
   const protocols = [
@@ -169,18 +172,18 @@ describe("a worker on Node withstands", () => {
     ["gRPC-web", "application/grpc-web+json", executePath, 20],
     ["streaming gRPC", "application/grpc+json", `${executePath}Stream`, 20],
   ] as const;
-  it.each(sampled(protocols))("%s responses that are never read", async (_name, type, path, thousands) => {
-    const asked = envelopeFor(type, run(thousands));
-    for (const each of Array.from({ length: 2 }, () => attacker.http2(setting(4, 0)))) {
-      await attacker.flood(each, 8, (n) =>
-        Buffer.concat([openStreamFrame(n, { type, path }), frame(types.data, flags.endStream, 2 * n + 1, asked)]),
+  it.each(sampled(protocols))("%s responses that are never read", async (_name, type, path, kilobytes) => {
+    const request = envelopeFor(type, executeRequest(kilobytes));
+    for (const connection of Array.from({ length: 2 }, () => attacker.http2(setting(4, 0)))) {
+      await attacker.flood(connection, 8, (n) =>
+        Buffer.concat([openStreamFrame(n, { type, path }), frame(types.data, flags.endStream, 2 * n + 1, request)]),
       );
     }
-    await allClosed();
+    await waitUntilAllClosed();
   });
 
   it("HTTP/1.1 responses that are never read", async () => {
-    const body = run(100);
+    const body = executeRequest(100);
     const head = `POST ${executePath} HTTP/1.1\r\nhost: worker\r\ncontent-type: application/json\r\n`;
     const all = attacker.connections(6, `${head}content-length: ${body.length}\r\n\r\n${body}`.repeat(25));
     for (const { socket } of all) socket.pause();
@@ -193,35 +196,37 @@ describe("a worker on Node withstands", () => {
   });
 
   it("large messages that never end", async () => {
-    const sent = await Promise.all(Array.from({ length: 2 }, () => fill(3, 5)));
+    const sent = await Promise.all(Array.from({ length: 2 }, () => sendUnfinishedMessages(3, 5)));
     expect(sent.flat()).toContain(constants.NGHTTP2_ENHANCE_YOUR_CALM);
   });
 
   it("gzip bombs", async () => {
     const bomb = gzipSync(new Uint8Array(100 * megabyte));
     const headers = { "content-type": "application/proto", "content-encoding": "gzip" };
-    const statuses = await calls(40, headers, (stream) => stream.end(bomb));
+    const statuses = await sendCalls(40, headers, (stream) => stream.end(bomb));
     expect(new Set(statuses)).toEqual(new Set([429]));
   });
 
   it("a flood of pipelined metrics requests", async () => {
     const other = new Attacker(worker.metrics);
     other.connections(40, "GET /metrics HTTP/1.1\r\nhost: worker\r\n\r\n".repeat(200));
-    await honest.answered(6);
+    await client.waitForResponses(6);
     other.close();
   });
 });
 
 describe("a worker with TLS withstands", () => {
-  attacked(() => startWorker(node, { tls: certificate.worker }));
+  useWorkerUnderAttack(() => startWorker(node, { tls: certificate.worker }));
 
   it("many abandoned handshakes", async () => {
     const hello = await clientHello();
     attacker.connections(limits.connectionsMax * 1.5, hello);
     attacker.connections(20, hello.subarray(0, 10));
-    await until(() => attacker.closed >= limits.connectionsMax, { what: "connections over the client's quota to be closed" });
-    await honest.answered(3);
-    await allClosed();
+    await until(() => attacker.closed >= limits.connectionsMax, {
+      what: "connections over the client's quota to be closed",
+    });
+    await client.waitForResponses(3);
+    await waitUntilAllClosed();
   });
 });
 
@@ -231,14 +236,14 @@ const chosen = isLong ? others : others.filter((_, index) => index === seed % ot
 if (!isLong) console.info(`Testing one other runtime, chosen by AGENTMATIC_TEST_SEED=${seed}`);
 
 describe.each(chosen)("a worker on $name withstands", (runtime) => {
-  attacked(() => startWorker(runtime));
-  connections();
+  useWorkerUnderAttack(() => startWorker(runtime));
+  testConnectionFloods();
 });
 
 /** Builds an Execute request whose response has about this many kilobytes. */
-function run(thousands: number): Buffer {
+function executeRequest(kilobytes: number): Buffer {
   return Buffer.from(
-    JSON.stringify({ newRun: { graph: "echo", input: { text: "x".repeat(1_000), repeat: thousands } } }),
+    JSON.stringify({ newRun: { graph: "echo", input: { text: "x".repeat(1_000), repeat: kilobytes } } }),
   );
 }
 
@@ -258,7 +263,7 @@ function clientHello(): Promise<Buffer> {
 /**
  * Makes concurrent calls on one HTTP/2 connection. Returns the HTTP status of each, or its reset code if it got none.
  */
-async function calls(count: number, headers: Record<string, string>, send: (stream: ClientHttp2Stream) => void) {
+async function sendCalls(count: number, headers: Record<string, string>, send: (stream: ClientHttp2Stream) => void) {
   const session = connectHttp2(`http://${worker.address}`, {
     createConnection: () => attacker.connect().socket,
   });
@@ -266,8 +271,8 @@ async function calls(count: number, headers: Record<string, string>, send: (stre
   const all = Array.from({ length: count }, async () => {
     const stream = session.request({ ":method": "POST", ":path": executePath, ...headers });
     let status = 0;
-    stream.on("response", (answer) => {
-      status = answer[":status"] ?? 0;
+    stream.on("response", (response) => {
+      status = response[":status"] ?? 0;
     });
     stream.on("error", () => {});
     stream.resume();
@@ -279,9 +284,9 @@ async function calls(count: number, headers: Record<string, string>, send: (stre
 }
 
 /** Sends `count` messages of the given size without ending their streams. */
-function fill(megabytes: number, count: number): Promise<number[]> {
-  const piece = new Uint8Array(megabyte);
-  return calls(count, { "content-type": "application/proto" }, (stream) => {
-    for (let n = 0; n < megabytes; n++) stream.write(piece);
+function sendUnfinishedMessages(megabytes: number, count: number): Promise<number[]> {
+  const chunk = new Uint8Array(megabyte);
+  return sendCalls(count, { "content-type": "application/proto" }, (stream) => {
+    for (let n = 0; n < megabytes; n++) stream.write(chunk);
   });
 }

@@ -31,22 +31,22 @@ export function uint32(value: number): Buffer {
 }
 
 /** Encodes a literal header. If `indexed`, it enters the dynamic table and can be referenced by one byte. */
-export function header(name: string, value: string, kept = false): Buffer {
-  return Buffer.concat([Buffer.from([kept ? 0x40 : 0]), text(name), text(value)]);
+export function header(name: string, value: string, indexed = false): Buffer {
+  return Buffer.concat([Buffer.from([indexed ? 0x40 : 0]), encodeString(name), encodeString(value)]);
 }
 
 /** Encodes a POST request's pseudo-headers, followed by `more`. */
-export function call(path: string, ...more: readonly Buffer[]): Buffer {
+export function postHeaders(path: string, ...more: readonly Buffer[]): Buffer {
   const method = Buffer.from([0x83, 0x86]); // POST, http
   return Buffer.concat([method, header(":path", path), header(":authority", "worker"), ...more]);
 }
 
-function text(value: string): Buffer {
-  return Buffer.concat([length(value.length), Buffer.from(value, "latin1")]);
+function encodeString(value: string): Buffer {
+  return Buffer.concat([encodeLength(value.length), Buffer.from(value, "latin1")]);
 }
 
 /** Encodes an integer with a 7-bit prefix (RFC 7541, section 5.1). */
-function length(value: number): Buffer {
+function encodeLength(value: number): Buffer {
   if (value < 127) return Buffer.from([value]);
   const bytes = [127];
   let rest = value - 127;

@@ -37,7 +37,7 @@ async function openCollector() {
 }
 
 /** Returns the store's entire contents as text. */
-async function recordsOf(url: string, folder: string): Promise<string> {
+async function dumpStore(url: string, folder: string): Promise<string> {
   if (url.startsWith("sqlite:")) {
     const files = (await readdir(folder)).filter((name) => name.startsWith("store.db"));
     return (await Promise.all(files.map((name) => readFile(join(folder, name), "latin1")))).join("");
@@ -60,17 +60,17 @@ test.each(["sqlite", "postgres"])(
   async (kind) => {
     const folder = await mkdtemp(join(tmpdir(), "agentmatic-secrets-"));
     await using collector = await openCollector();
-    const planted = new CanarySecrets();
-    const [token, wrong, card] = [planted.plant("token"), planted.plant("rejected token"), planted.plant("state")];
+    const canaries = new CanarySecrets();
+    const [token, wrong, card] = [canaries.plant("token"), canaries.plant("rejected token"), canaries.plant("state")];
     const [key, signing] = [randomBytes(32), randomBytes(32)];
-    planted.add("webhook secret", signing);
-    planted.add("encryption key", key);
+    canaries.add("webhook secret", signing);
+    canaries.add("encryption key", key);
     const store = kind === "sqlite" ? `sqlite://${folder}/store.db` : await createDatabase();
     const { password } = new URL(store);
-    if (password) planted.add("store password", decodeURIComponent(password));
+    if (password) canaries.add("store password", decodeURIComponent(password));
     await writeFile(
       join(folder, "tokens"),
-      `app ${token} read,run,work,admin\nviewer ${planted.plant("viewer's token")} read\n`,
+      `app ${token} read,run,work,admin\nviewer ${canaries.plant("viewer's token")} read\n`,
     );
     const [listen = ""] = await freeAddresses(1);
     const env = {
@@ -82,7 +82,7 @@ test.each(["sqlite", "postgres"])(
       AGENTMATIC_LOG: "debug",
       AGENTMATIC_LOG_FORMAT: kind === "sqlite" ? "json" : "text",
       OTEL_EXPORTER_OTLP_ENDPOINT: collector.url,
-      OTEL_EXPORTER_OTLP_HEADERS: `authorization=${encodeURIComponent(`Bearer ${planted.plant("OTLP header")}`)}`,
+      OTEL_EXPORTER_OTLP_HEADERS: `authorization=${encodeURIComponent(`Bearer ${canaries.plant("OTLP header")}`)}`,
       NODE_NO_WARNINGS: "1",
       NODE_COMPILE_CACHE: join(tmpdir(), "agentmatic-compile-cache"),
     };
@@ -96,35 +96,35 @@ test.each(["sqlite", "postgres"])(
     await until(async () => (await operations("/readyz")).ok, { what: "the peer to be ready", timeoutMs: 30_000 });
 
     /** Successful responses may contain state, so only error responses are searched for canaries. */
-    const ask = async (path: string, body?: object, shown = token) => {
-      const headers = { authorization: `Bearer ${shown}`, "content-type": "application/json" };
+    const send = async (path: string, body?: object, bearerToken = token) => {
+      const headers = { authorization: `Bearer ${bearerToken}`, "content-type": "application/json" };
       const init = body ? { method: "POST", body: JSON.stringify(body) } : {};
       return await (await fetch(`http://${listen}${path}`, { headers, ...init })).text();
     };
-    const webhook = `http://127.0.0.1:1/hook?key=${encodeURIComponent(planted.plant("webhook's key"))}`;
+    const webhook = `http://127.0.0.1:1/hook?key=${encodeURIComponent(canaries.plant("webhook's key"))}`;
     const messages = [{ role: "user", content: `Use card ${card}.` }];
-    await ask("/runs", { graph: "clerk", runId: "good", threadId: "t1", input: { messages }, webhook });
-    await ask("/runs", { graph: "failing", runId: "bad", threadId: "t2", input: { card } });
-    expect(await ask("/runs/good/result")).toContain(`charged ${card}`);
-    expect(await ask("/runs/bad/result")).toContain("NodeFailed");
+    await send("/runs", { graph: "clerk", runId: "good", threadId: "t1", input: { messages }, webhook });
+    await send("/runs", { graph: "failing", runId: "bad", threadId: "t2", input: { card } });
+    expect(await send("/runs/good/result")).toContain(`charged ${card}`);
+    expect(await send("/runs/bad/result")).toContain("NodeFailed");
     // Waits for the log line of the first failed webhook delivery.
-await peer.line(/\btries"?[:=]1\b/, { timeoutMs: 30_000 });
+    await peer.line(/\btries"?[:=]1\b/, { timeoutMs: 30_000 });
 
     const jwt = [{ alg: "HS256" }, { sub: wrong }].map((part) =>
       Buffer.from(JSON.stringify(part)).toString("base64url"),
     );
-    const refused = [
-      await ask("/runs", undefined, wrong),
-      await ask("/runs/good", undefined, `${jwt.join(".")}.${createHash("sha256").update(wrong).digest("base64url")}`),
-      await ask("/agentmatic.v1.WorkerService/Execute", { newRun: { graph: "failing" } }, wrong),
-      await ask("/agentmatic.v1.WorkerService/Execute", { newRun: { graph: 7, input: { card } } }),
-      await ask("/runs", { graph: "nobody's", input: { card } }),
-      await ask("/runs", { graph: "clerk", threadId: { card } }),
+    const errorResponses = [
+      await send("/runs", undefined, wrong),
+      await send("/runs/good", undefined, `${jwt.join(".")}.${createHash("sha256").update(wrong).digest("base64url")}`),
+      await send("/agentmatic.v1.WorkerService/Execute", { newRun: { graph: "failing" } }, wrong),
+      await send("/agentmatic.v1.WorkerService/Execute", { newRun: { graph: 7, input: { card } } }),
+      await send("/runs", { graph: "nobody's", input: { card } }),
+      await send("/runs", { graph: "clerk", threadId: { card } }),
     ];
-    for (const answer of refused) expect(answer).toMatch(/"(code|error)"/);
+    for (const response of errorResponses) expect(response).toMatch(/"(code|error)"/);
 
-    const shown = {
-      "error responses": refused.join("\n"),
+    const exposed = {
+      "error responses": errorResponses.join("\n"),
       metrics: await (await operations("/metrics")).text(),
       readiness: await (await operations("/readyz")).text(),
       arguments: await readFile(`/proc/${peer.pid}/cmdline`, "latin1").catch(() => ""),
@@ -143,10 +143,10 @@ await peer.line(/\btries"?[:=]1\b/, { timeoutMs: 30_000 });
     peer.signal("SIGTERM");
     expect(await peer.exited, peer.output).toEqual({ code: 0, signal: null });
     expect(collector.text()).toContain("agentmatic.tool.call");
-    const records = await recordsOf(store, folder);
+    const records = await dumpStore(store, folder);
     expect(records).toContain("good");
-    const everything = { ...shown, output: migrated.output + peer.output, telemetry: collector.text(), records };
-    const found = Object.entries(everything).map(([where, text]) => [where, planted.in(text)]);
+    const everything = { ...exposed, output: migrated.output + peer.output, telemetry: collector.text(), records };
+    const found = Object.entries(everything).map(([where, text]) => [where, canaries.findIn(text)]);
     expect(found).toEqual(Object.keys(everything).map((where) => [where, []]));
     await rm(folder, { recursive: true, force: true });
   },

@@ -16,29 +16,29 @@ import { CanarySecrets } from "./canary-secrets.ts";
 const root = join(import.meta.dirname, "../../..");
 const graphs = join(root, "test", "fixtures", "graphs.ts");
 const folder = mkdtempSync(join(tmpdir(), "agentmatic-secrets-"));
-const planted = new CanarySecrets();
-const password = planted.plant("store password");
-const token = planted.plant("token");
-const inUrl = encodeURIComponent(password);
+const canaries = new CanarySecrets();
+const password = canaries.plant("store password");
+const token = canaries.plant("token");
+const encodedPassword = encodeURIComponent(password);
 const encryptionKey = randomBytes(32);
-planted.add("encryption key", encryptionKey);
+canaries.add("encryption key", encryptionKey);
 const keyText = readFileSync(certificate.worker.key, "utf8");
 const keyBody = keyText.split("\n").slice(1, -2).join("\n");
-planted.add("TLS key", keyBody.split("\n")[0]!);
+canaries.add("TLS key", keyBody.split("\n")[0]!);
 
 /** Every process under test gets this environment. */
 const secrets: Record<string, string> = {
   AGENTMATIC_TOKEN: token,
   AGENTMATIC_ENCRYPTION_KEYS: `k1:${encryptionKey.toString("base64")}`,
-  AGENTMATIC_WEBHOOK_SECRET: planted.plant("webhook secret"),
+  AGENTMATIC_WEBHOOK_SECRET: canaries.plant("webhook secret"),
   AGENTMATIC_ETCD_USER: "root",
-  AGENTMATIC_ETCD_PASSWORD: planted.plant("etcd password"),
+  AGENTMATIC_ETCD_PASSWORD: canaries.plant("etcd password"),
   AWS_ACCESS_KEY_ID: "reader",
-  AWS_SECRET_ACCESS_KEY: planted.plant("S3 key"),
-  AWS_SESSION_TOKEN: planted.plant("S3 session"),
-  PGPASSWORD: planted.plant("PGPASSWORD"),
-  UPSTASH_REDIS_REST_TOKEN: planted.plant("Upstash token"),
-  OTEL_EXPORTER_OTLP_HEADERS: `authorization=${encodeURIComponent(`Bearer ${planted.plant("OTLP header")}`)}`,
+  AWS_SECRET_ACCESS_KEY: canaries.plant("S3 key"),
+  AWS_SESSION_TOKEN: canaries.plant("S3 session"),
+  PGPASSWORD: canaries.plant("PGPASSWORD"),
+  UPSTASH_REDIS_REST_TOKEN: canaries.plant("Upstash token"),
+  OTEL_EXPORTER_OTLP_HEADERS: `authorization=${encodeURIComponent(`Bearer ${canaries.plant("OTLP header")}`)}`,
   AGENTMATIC_LOG: "debug",
   NODE_NO_WARNINGS: "1",
   NODE_COMPILE_CACHE: join(tmpdir(), "agentmatic-compile-cache"),
@@ -59,8 +59,8 @@ beforeAll(async () => {
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 test("a canary is detected in every encoding", () => {
-  const one = new CanarySecrets();
-  const text = one.plant("x");
+  const detector = new CanarySecrets();
+  const text = detector.plant("x");
   for (const [form, encoded] of [
     ["plain", text],
     ["URL-encoded", encodeURIComponent(text)],
@@ -70,12 +70,12 @@ test("a canary is detected in every encoding", () => {
     ["base64", Buffer.from(`user:${text} `).toString("base64")],
     ["base64url", Buffer.from(`${text}, and more`).toString("base64url")],
   ] as const) {
-    expect(one.in(`before ${encoded} behind`), encoded).toContain(`x (${form})`);
+    expect(detector.findIn(`before ${encoded} behind`), encoded).toContain(`x (${form})`);
   }
-  expect(one.in("nothing of it")).toEqual([]);
+  expect(detector.findIn("nothing of it")).toEqual([]);
 });
 
-interface Refusal {
+interface StartupCase {
   readonly args: () => readonly string[];
   readonly env?: () => Record<string, string>;
   readonly expected: RegExp;
@@ -84,21 +84,24 @@ interface Refusal {
 const worker = (...args: readonly string[]) => ["agentmatic-worker.ts", ...args];
 const serving = ["--graphs", graphs, "--listen", "127.0.0.1:0"];
 const command = (...args: readonly string[]) => ["agentmatic.ts", ...args];
-const gone = `postgres://me:${inUrl}@127.0.0.1:1/db`;
+const unreachableUrl = `postgres://me:${encodedPassword}@127.0.0.1:1/db`;
 
-const refusals: Readonly<Record<string, Refusal>> = {
+const startupCases: Readonly<Record<string, StartupCase>> = {
   help: { args: () => worker("--help"), expected: /--tokens <file>/ },
   "import help with a store in the environment": {
     args: () => ["agentmatic-import.ts", "--help"],
-    env: () => ({ AGENTMATIC_STORE: gone }),
+    env: () => ({ AGENTMATIC_STORE: unreachableUrl }),
     expected: /--to <url>/,
   },
-  "a misspelled flag": { args: () => worker(`--stor=${gone}`), expected: /unknown option '--stor/ },
-  "a URL without its flag": { args: () => worker(gone), expected: /argument.*--help/ },
-  "a URL as an address": { args: () => worker("--listen", gone), expected: /--listen/ },
+  "a misspelled flag": { args: () => worker(`--stor=${unreachableUrl}`), expected: /unknown option '--stor/ },
+  "a URL without its flag": { args: () => worker(unreachableUrl), expected: /argument.*--help/ },
+  "a URL as an address": { args: () => worker("--listen", unreachableUrl), expected: /--listen/ },
   "a token as a number": { args: () => worker("--slots", token), expected: /--slots/ },
   "a password as the consensus backend": { args: () => worker("--consensus", password), expected: /Allowed choices/ },
-  "a URL as a peer": { args: () => worker("--peers", gone, ...serving, "--store", "memory:"), expected: /peers/ },
+  "a URL as a peer": {
+    args: () => worker("--peers", unreachableUrl, ...serving, "--store", "memory:"),
+    expected: /peers/,
+  },
   "a token in place of its file": {
     args: () => worker(...serving, "--store", "memory:", "--tokens", token),
     expected: /--tokens/,
@@ -143,11 +146,11 @@ const refusals: Readonly<Record<string, Refusal>> = {
     expected: /AGENTMATIC_ENCRYPTION_KEYS/,
   },
   "a store of an unknown kind": {
-    args: () => worker("--migrate", "--store", `mysql://me:${inUrl}@h/db`),
+    args: () => worker("--migrate", "--store", `mysql://me:${encodedPassword}@h/db`),
     expected: /--store/,
   },
   "a store URL with an unknown parameter": {
-    args: () => worker("--migrate", "--store", `${gone}?agentmatic_x=1`),
+    args: () => worker("--migrate", "--store", `${unreachableUrl}?agentmatic_x=1`),
     expected: /agentmatic_x/,
   },
   "a malformed store URL": {
@@ -155,23 +158,24 @@ const refusals: Readonly<Record<string, Refusal>> = {
     expected: /postgres|store/i,
   },
   "an unreachable Postgres": {
-    args: () => worker("--migrate", "--store", gone),
+    args: () => worker("--migrate", "--store", unreachableUrl),
     expected: /reach|ECONNREFUSED/i,
   },
   "a wrong Postgres password": {
-    args: () => worker("--migrate", "--store", `postgres://postgres:${inUrl}@${postgres.host}${postgres.pathname}`),
+    args: () =>
+      worker("--migrate", "--store", `postgres://postgres:${encodedPassword}@${postgres.host}${postgres.pathname}`),
     expected: /password|refused/i,
   },
   "an unreachable Redis": {
-    args: () => worker("--migrate", "--store", `redis://me:${inUrl}@127.0.0.1:1`),
+    args: () => worker("--migrate", "--store", `redis://me:${encodedPassword}@127.0.0.1:1`),
     expected: /reach/,
   },
   "a wrong Redis password": {
-    args: () => worker("--migrate", "--store", `redis://alice:${inUrl}@${redis.host}`),
+    args: () => worker("--migrate", "--store", `redis://alice:${encodedPassword}@${redis.host}`),
     expected: /password/,
   },
   "an unreachable Upstash": {
-    args: () => worker("--migrate", "--store", `upstash+http://:${inUrl}@127.0.0.1:1`),
+    args: () => worker("--migrate", "--store", `upstash+http://:${encodedPassword}@127.0.0.1:1`),
     expected: /reach/,
   },
   "an unreachable S3": {
@@ -180,7 +184,11 @@ const refusals: Readonly<Record<string, Refusal>> = {
   },
   "S3 with a key in its endpoint": {
     args: () =>
-      worker("--migrate", "--store", `s3://bucket?endpoint=${encodeURIComponent(`http://me:${inUrl}@127.0.0.1:1`)}`),
+      worker(
+        "--migrate",
+        "--store",
+        `s3://bucket?endpoint=${encodeURIComponent(`http://me:${encodedPassword}@127.0.0.1:1`)}`,
+      ),
     expected: /endpoint: .*AWS_ACCESS_KEY_ID/,
   },
   "an etcd URL with a password": {
@@ -196,25 +204,35 @@ const refusals: Readonly<Record<string, Refusal>> = {
           "--peers",
           "127.0.0.1:9",
         ],
-        ...["--consensus", "etcd", "--etcd", `http://root:${inUrl}@127.0.0.1:1`],
+        ...["--consensus", "etcd", "--etcd", `http://root:${encodedPassword}@127.0.0.1:1`],
       ),
     expected: /etcd/,
   },
   "graphs that throw while they load": {
     args: () =>
-      worker("--listen", "127.0.0.1:0", "--store", gone, "--graphs", file("throws.ts", 'throw new Error("broken");')),
+      worker(
+        "--listen",
+        "127.0.0.1:0",
+        "--store",
+        unreachableUrl,
+        "--graphs",
+        file("throws.ts", 'throw new Error("broken");'),
+      ),
     expected: /broken/,
   },
   "an uncaught error": {
     args: () => {
       const late = 'setImmediate(() => { throw new Error("late"); }); await new Promise(() => {});';
-      return worker("--listen", "127.0.0.1:0", "--store", gone, "--graphs", file("late.ts", late));
+      return worker("--listen", "127.0.0.1:0", "--store", unreachableUrl, "--graphs", file("late.ts", late));
     },
     expected: /late/,
   },
-  doctor: { args: () => command("doctor", `http://me:${inUrl}@127.0.0.1:1/metrics`), expected: /doctor|metrics/ },
+  doctor: {
+    args: () => command("doctor", `http://me:${encodedPassword}@127.0.0.1:1/metrics`),
+    expected: /doctor|metrics/,
+  },
   "a server URL with a password": {
-    args: () => command("--server", `https://me:${inUrl}@127.0.0.1:1`, "runs", "list"),
+    args: () => command("--server", `https://me:${encodedPassword}@127.0.0.1:1`, "runs", "list"),
     expected: /address: /,
   },
   "a misspelled subcommand flag": {
@@ -223,30 +241,32 @@ const refusals: Readonly<Record<string, Refusal>> = {
   },
   "a token as a subcommand": { args: () => command(token), expected: /unknown command/ },
   "dev with an unreachable store": {
-    args: () => command("dev", graphs, "--store", gone, "--listen", "127.0.0.1:0"),
+    args: () => command("dev", graphs, "--store", unreachableUrl, "--listen", "127.0.0.1:0"),
     expected: /reach/,
   },
   "a misspelled import flag": {
-    args: () => ["agentmatic-import.ts", "--from", "sqlite:a", `--too=${gone}`],
+    args: () => ["agentmatic-import.ts", "--from", "sqlite:a", `--too=${unreachableUrl}`],
     expected: /unknown option/,
   },
   "an import from an unreachable database": {
-    args: () => ["agentmatic-import.ts", "--from", gone, "--to", `sqlite://${folder}/to.db`],
+    args: () => ["agentmatic-import.ts", "--from", unreachableUrl, "--to", `sqlite://${folder}/to.db`],
     expected: /from: .*database/,
   },
 };
 
 describe("a process that exits at startup prints no secret", () => {
-  it.concurrent.each(Object.entries(refusals).map(([what, refusal], index) => ({ what, ...refusal, index })))(
-    "$what",
-    async ({ args, env, expected, index }) => {
-      const [program = "", ...rest] = args();
-      const own = { ...secrets, AGENTMATIC_LOG_FORMAT: index % 2 ? "json" : "text", ...env?.() };
-      const { output } = await run(process.execPath, [join(root, "bin", program), ...rest], { cwd: folder, env: own });
-      expect(output).toMatch(expected);
-      expect(planted.in(output), output).toEqual([]);
-    },
-  );
+  it.concurrent.each(
+    Object.entries(startupCases).map(([what, startupCase], index) => ({ what, ...startupCase, index })),
+  )("$what", async ({ args, env, expected, index }) => {
+    const [program = "", ...rest] = args();
+    const childEnv = { ...secrets, AGENTMATIC_LOG_FORMAT: index % 2 ? "json" : "text", ...env?.() };
+    const { output } = await run(process.execPath, [join(root, "bin", program), ...rest], {
+      cwd: folder,
+      env: childEnv,
+    });
+    expect(output).toMatch(expected);
+    expect(canaries.findIn(output), output).toEqual([]);
+  });
 });
 
 test.runIf(process.platform === "linux")("a command hides its arguments from the machine's other users", async () => {
@@ -254,9 +274,9 @@ test.runIf(process.platform === "linux")("a command hides its arguments from the
   await new Promise<void>((done) => server.listen(0, "127.0.0.1", done));
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/metrics?key=${encodeURIComponent(token)}`;
   await using child = await start(process.execPath, [join(root, "bin", "agentmatic.ts"), "doctor", url]);
-  const shown = () => readFileSync(`/proc/${child.pid}/cmdline`, "utf8");
-  await until(() => shown().startsWith("agentmatic"), { what: "the process title to change" });
-  expect(planted.in(shown())).toEqual([]);
+  const commandLine = () => readFileSync(`/proc/${child.pid}/cmdline`, "utf8");
+  await until(() => commandLine().startsWith("agentmatic"), { what: "the process title to change" });
+  expect(canaries.findIn(commandLine())).toEqual([]);
   server.closeAllConnections();
   server.close();
 });

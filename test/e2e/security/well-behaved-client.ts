@@ -9,62 +9,67 @@ import { executePath } from "./attacker.ts";
 import type { Worker } from "./start-worker.ts";
 
 /** Far above the normal latency, to allow for loaded machines. */
-const answerMsMax = 15_000;
+const responseTimeoutMs = 15_000;
 const pauseMs = 10;
 const run = JSON.stringify({ newRun: { graph: "echo", input: { text: "a" } } });
 
 export class WellBehavedClient {
   readonly failures: string[] = [];
-  answers = 0;
+  responses = 0;
   slowestMs = 0;
   /** The worker's peak memory growth, in bytes. */
-  grownBytes = 0;
+  memoryGrowthBytes = 0;
   readonly #worker: Worker;
-  readonly #beginBytes: number;
-  readonly #kept;
-  readonly #going: Promise<void>;
+  readonly #initialBytes: number;
+  readonly #persistentClient;
+  readonly #loop: Promise<void>;
   #stopped = false;
 
   constructor(worker: Worker) {
     this.#worker = worker;
-    this.#beginBytes = residentBytes(worker.child.pid);
+    this.#initialBytes = residentBytes(worker.child.pid);
     const tls = worker.secure ? { ca: certificate.authority } : undefined;
-    this.#kept = createDialer({ transport: "grpc", pingTimeoutMs: answerMsMax, tls }).dial(worker.address);
-    this.#going = this.#go();
+    this.#persistentClient = createDialer({ transport: "grpc", pingTimeoutMs: responseTimeoutMs, tls }).dial(
+      worker.address,
+    );
+    this.#loop = this.#sendRequests();
   }
 
   /** Waits for `count` more responses, or for a failure. */
-  async answered(count: number): Promise<void> {
-    const enough = this.answers + count;
-    await until(() => this.answers >= enough || this.failures.length > 0, {
+  async waitForResponses(count: number): Promise<void> {
+    const enough = this.responses + count;
+    await until(() => this.responses >= enough || this.failures.length > 0, {
       what: `${count} responses`,
-      timeoutMs: answerMsMax * 2,
+      timeoutMs: responseTimeoutMs * 2,
     });
   }
 
   async stop(): Promise<void> {
     this.#stopped = true;
-    await this.#going;
-    await this.#kept.close();
+    await this.#loop;
+    await this.#persistentClient.close();
   }
 
-  async #go(): Promise<void> {
+  async #sendRequests(): Promise<void> {
     const { address, metrics, secure } = this.#worker;
-    const ways = [
+    const probes = [
       () => fetchOnce(address, executePath, run, secure),
-      () => this.#kept.describe(AbortSignal.timeout(answerMsMax)),
+      () => this.#persistentClient.describe(AbortSignal.timeout(responseTimeoutMs)),
       () => fetchOnce(metrics, "/readyz"),
     ];
     for (let n = 0; !this.#stopped; n++) {
       const beganMs = performance.now();
       try {
-        await asked(ways[n % ways.length]!);
-        this.answers++;
+        await retryRefusedStream(probes[n % probes.length]!);
+        this.responses++;
         this.slowestMs = Math.max(this.slowestMs, performance.now() - beganMs);
       } catch (thrown) {
-        this.failures.push(`${n % ways.length}: ${thrown instanceof Error ? thrown.message : thrown}`);
+        this.failures.push(`${n % probes.length}: ${thrown instanceof Error ? thrown.message : thrown}`);
       }
-      this.grownBytes = Math.max(this.grownBytes, residentBytes(this.#worker.child.pid) - this.#beginBytes);
+      this.memoryGrowthBytes = Math.max(
+        this.memoryGrowthBytes,
+        residentBytes(this.#worker.child.pid) - this.#initialBytes,
+      );
       await new Promise((resolve) => setTimeout(resolve, pauseMs));
     }
   }
@@ -74,12 +79,12 @@ export class WellBehavedClient {
  * Retries a refused stream once, as any client would (RFC 9113, section 8.7). The server may close an idle connection
  * just as it is reused.
  */
-async function asked(way: () => Promise<unknown>): Promise<void> {
+async function retryRefusedStream(send: () => Promise<unknown>): Promise<void> {
   try {
-    await way();
+    await send();
   } catch (thrown) {
     if (!(thrown instanceof Error && thrown.message.includes("NGHTTP2_REFUSED_STREAM"))) throw thrown;
-    await way();
+    await send();
   }
 }
 
@@ -90,17 +95,19 @@ function fetchOnce(address: string, path: string, body?: string, secure = false)
     const method = body === undefined ? "GET" : "POST";
     const options = { host, port, path, method, headers, agent: false };
     const ca = secure ? readFileSync(certificate.authority) : undefined;
-    const asked = (secure ? requestSecurely : request)({ ...options, ...(ca ? { ca } : {}) }, (answer) => {
-      answer.resume();
-      answer.on("end", () => {
-        if (answer.statusCode === 200) resolve(200);
-        else reject(new Error(`${path} responded with status ${answer.statusCode}`));
+    const outgoing = (secure ? requestSecurely : request)({ ...options, ...(ca ? { ca } : {}) }, (response) => {
+      response.resume();
+      response.on("end", () => {
+        if (response.statusCode === 200) resolve(200);
+        else reject(new Error(`${path} responded with status ${response.statusCode}`));
       });
-      answer.on("error", reject);
+      response.on("error", reject);
     });
-    asked.setTimeout(answerMsMax, () => asked.destroy(new Error(`${path} did not respond within ${answerMsMax} ms`)));
-    asked.on("error", reject);
-    asked.end(body);
+    outgoing.setTimeout(responseTimeoutMs, () =>
+      outgoing.destroy(new Error(`${path} did not respond within ${responseTimeoutMs} ms`)),
+    );
+    outgoing.on("error", reject);
+    outgoing.end(body);
   });
 }
 

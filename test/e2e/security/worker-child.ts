@@ -28,14 +28,14 @@ const releasing = new StateGraph(state)
   .addEdge(START, "release")
   .compile({ name: "release" });
 
-const own = JSON.parse(process.argv[2] ?? "{}") as Partial<ServeWorkerOptions>;
+const overrides = JSON.parse(process.argv[2] ?? "{}") as Partial<ServeWorkerOptions>;
 const name = "Deno" in globalThis ? "deno" : "Bun" in globalThis ? "bun" : "node";
 const server = await serveWorker(createRuntime(name, ""), {
   listen: "127.0.0.1:0",
   metrics: "127.0.0.1:0",
   graphs: [echo, waiting, releasing],
   store: new MemorySaver(),
-  ...own,
+  ...overrides,
 });
 process.on("SIGINT", () => process.exit(0));
 console.log(`listening on ${formatAddress(server.address)} ${formatAddress(server.metricsAddress!)}`);

@@ -7,7 +7,7 @@ import { expect, it, vi } from "vitest";
 import { root } from "../../support/imports.ts";
 import { run } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
-import { cli, patience, preparedBy, projectConfig, startServer } from "./support/processes.ts";
+import { cli, preparedBy, projectConfig, startServer, startupTimeout } from "./support/processes.ts";
 
 vi.setConfig({ testTimeout: 240_000 });
 
@@ -87,7 +87,7 @@ it("dev finds langgraph.json, and reloads both the workers and the graph descrip
   const nodes = async () => (await client.assistants.getGraph("agent")).nodes.map(({ id }) => id);
   expect(await nodes()).toContain("before");
   writeFileSync(join(cwd, "name.ts"), 'export const name = "after";');
-  await child.line(/^reloaded/, patience);
+  await child.line(/^reloaded/, startupTimeout);
   expect(await nodes()).toContain("after");
   expect(await client.runs.wait(null, "agent", { input: { name: "" } })).toEqual({ name: "after" });
 });

@@ -24,7 +24,7 @@ import { virtualPorts } from "../../../src/testing/mod.ts";
 
 const protocols: readonly DialProtocol[] = ["grpc", "connect", "grpc-web"];
 const token = (name: string) => `${name}-0123456789abcdef`;
-const list = `
+const tokenList = `
 # name    token                          may              tenant
 app       ${token("app")}                read,run,work
 support   ${token("support")}            read
@@ -32,10 +32,10 @@ sender    ${token("sender")}             run
 acme      ${token("acme")}               read,run         acme
 globex    ${token("globex")}             read,run         globex
 `;
-const open: (() => Promise<unknown> | unknown)[] = [];
+const cleanups: (() => Promise<unknown> | unknown)[] = [];
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 const shout = new StateGraph({ text: Annotation<string>(), loud: Annotation<string>() })
@@ -43,20 +43,20 @@ const shout = new StateGraph({ text: Annotation<string>(), loud: Annotation<stri
   .addEdge(START, "shout")
   .compile({ name: "shout" });
 
-async function start(access: Access = tokenAccess(parseTokens(list))) {
+async function start(access: Access = tokenAccess(parseTokens(tokenList))) {
   const store = new MemorySaver();
   const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [shout], store, access });
   const address = formatAddress(worker.address);
   const config = new ClusterConfig({ topology: "coordinator-worker", workers: [address], token: token("app") });
   const server = await serveRuns({ listen: "127.0.0.1:0", coordinator: config.coordinator(store), access });
-  open.push(
+  cleanups.push(
     () => worker.close({ drainMs: 0 }),
     () => config.close(),
     () => server.close(),
   );
-  const runs = (shown?: string, transport: DialProtocol = "grpc") => {
-    const client = connectRuns(formatAddress(server.address), { transport, token: shown });
-    open.push(() => client.close());
+  const runs = (bearerToken?: string, transport: DialProtocol = "grpc") => {
+    const client = connectRuns(formatAddress(server.address), { transport, token: bearerToken });
+    cleanups.push(() => client.close());
     return client;
   };
   return { worker: address, service: formatAddress(server.address), runs };
@@ -79,13 +79,13 @@ describe.each(protocols)("over %s", (transport) => {
   it.each([
     ["without a token", undefined, "missing-token"],
     ["with an unknown token", token("nobody"), "unknown-token"],
-  ])("rejects a call %s", async (_, shown, reason) => {
+  ])("rejects a call %s", async (_, bearerToken, reason) => {
     const { runs, worker } = await start();
-    const refused = { code: "Unauthenticated", details: { reason } };
-    await expect(runs(shown, transport).list()).rejects.toMatchObject(refused);
-    const remote = createDialer({ transport, token: shown }).dial(worker);
-    open.push(() => remote.close());
-    await expect(remote.describe()).rejects.toMatchObject(refused);
+    const rejection = { code: "Unauthenticated", details: { reason } };
+    await expect(runs(bearerToken, transport).list()).rejects.toMatchObject(rejection);
+    const remote = createDialer({ transport, token: bearerToken }).dial(worker);
+    cleanups.push(() => remote.close());
+    await expect(remote.describe()).rejects.toMatchObject(rejection);
   });
 });
 
@@ -103,24 +103,27 @@ it("authorizes each call on a multiplexed stream", async () => {
 it("requires the work permission to call a worker", async () => {
   const { worker } = await start();
   const remote = createDialer({ transport: "grpc", token: token("acme") }).dial(worker);
-  open.push(() => remote.close());
+  cleanups.push(() => remote.close());
   await expect(remote.describe()).rejects.toMatchObject({ code: "PermissionDenied", details: { action: "work" } });
 });
 
 it("applies the same rules to the HTTP API, and leaves health checks open", async () => {
   const { service } = await start();
-  const ask = (path: string, init: RequestInit = {}, shown?: string) =>
-    fetch(`http://${service}${path}`, { ...init, headers: shown ? { authorization: `Bearer ${shown}` } : {} });
-  const refused = await ask("/runs");
-  expect(refused.status).toBe(401);
-  expect(refused.headers.get("www-authenticate")).toBe("Bearer");
-  expect(await refused.json()).toMatchObject({
+  const send = (path: string, init: RequestInit = {}, bearerToken?: string) =>
+    fetch(`http://${service}${path}`, {
+      ...init,
+      headers: bearerToken ? { authorization: `Bearer ${bearerToken}` } : {},
+    });
+  const rejection = await send("/runs");
+  expect(rejection.status).toBe(401);
+  expect(rejection.headers.get("www-authenticate")).toBe("Bearer");
+  expect(await rejection.json()).toMatchObject({
     error: { code: "Unauthenticated", details: { reason: "missing-token" } },
   });
-  expect((await ask("/runs", {}, token("support"))).status).toBe(200);
+  expect((await send("/runs", {}, token("support"))).status).toBe(200);
   const posted = { method: "POST", body: JSON.stringify({ graph: "shout" }) };
-  expect((await ask("/runs", posted, token("support"))).status).toBe(403);
-  expect((await ask("/runs", posted, token("app"))).status).toBe(201);
+  expect((await send("/runs", posted, token("support"))).status).toBe(403);
+  expect((await send("/runs", posted, token("app"))).status).toBe(201);
   const health = { method: "POST", headers: { "content-type": "application/json" }, body: "{}" };
   expect((await fetch(`http://${service}/grpc.health.v1.Health/Check`, health)).status).toBe(200);
 });
@@ -133,7 +136,7 @@ it.each([
   const { service } = await start();
   const [host, port] = service.split(":");
   const status = await new Promise((resolve, reject) => {
-    const sent = request({ host, port, path }, (answer) => resolve(answer.resume().statusCode));
+    const sent = request({ host, port, path }, (response) => resolve(response.resume().statusCode));
     sent.on("error", reject).end();
   });
   expect(status).toBe(401);
@@ -192,7 +195,10 @@ describe("tenants", () => {
     const [acme, app] = ["acme", "app"].map((name) => runs(token(name)));
     for (const client of [acme!, app!]) {
       await expect(client.get("")).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "runId" } });
-      await expect(client.getState({ threadId: "" })).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "threadId" } });
+      await expect(client.getState({ threadId: "" })).rejects.toMatchObject({
+        code: "InvalidArgument",
+        details: { field: "threadId" },
+      });
     }
   });
 
@@ -218,12 +224,12 @@ describe("JSON Web Tokens", () => {
   let keys: { trusted: CryptoKey; untrusted: CryptoKey; url: string };
 
   beforeAll(async () => {
-    const [own, other] = await Promise.all([generateKeyPair("ES256"), generateKeyPair("ES256")]);
-    const body = JSON.stringify({ keys: [{ ...(await exportJWK(own.publicKey)), kid: "1", alg: "ES256" }] });
+    const [trusted, untrusted] = await Promise.all([generateKeyPair("ES256"), generateKeyPair("ES256")]);
+    const body = JSON.stringify({ keys: [{ ...(await exportJWK(trusted.publicKey)), kid: "1", alg: "ES256" }] });
     const server = createServer((_, response) => response.setHeader("content-type", "application/json").end(body));
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const { port } = server.address() as { port: number };
-    keys = { trusted: own.privateKey, untrusted: other.privateKey, url: `http://127.0.0.1:${port}/keys` };
+    keys = { trusted: trusted.privateKey, untrusted: untrusted.privateKey, url: `http://127.0.0.1:${port}/keys` };
     close = () => server.close();
   });
   let close = () => {};
@@ -239,12 +245,12 @@ describe("JSON Web Tokens", () => {
       .sign(key);
 
   it("from the identity provider grant their scopes, tenant and residency", async () => {
-    const { runs } = await start(withApp(jwtAccess({ keys: keys.url, issuer, audience })));
+    const { runs } = await start(withAppToken(jwtAccess({ keys: keys.url, issuer, audience })));
     const mia = runs(await sign({ tenant: "acme" }));
     await mia.submit({ runId: "r", graph: "shout", input: { text: "x" } });
     expect(await mia.get("r")).toMatchObject({ caller: "acme" });
-    const nowhere = runs(await sign({ residency: ["eu"] })).submit({ graph: "shout" });
-    await expect(nowhere).rejects.toMatchObject({ code: "ResidencyViolation" });
+    const outsideRegion = runs(await sign({ residency: ["eu"] })).submit({ graph: "shout" });
+    await expect(outsideRegion).rejects.toMatchObject({ code: "ResidencyViolation" });
     await expect(runs(await sign({ residency: [] })).list()).rejects.toMatchObject({ code: "Unauthenticated" });
     await expect(runs(await sign({ scope: "agentmatic:read" })).submit({ graph: "shout" })).rejects.toMatchObject({
       code: "PermissionDenied",
@@ -265,30 +271,18 @@ describe("JSON Web Tokens", () => {
   it.each<[string, () => Promise<string>, object]>([
     ["has expired", () => sign({}, { expires: "5 min ago" }), { reason: "expired-token" }],
     ["has the wrong audience", () => sign({ aud: "mail" }), { reason: "invalid-claim", claim: "aud" }],
-    [
-      "has the wrong issuer",
-      () => sign({ iss: "https://evil.example" }),
-      { reason: "invalid-claim", claim: "iss" },
-    ],
-    [
-      "is signed with an untrusted key",
-      () => sign({}, { key: keys.untrusted }),
-      { reason: "invalid-token" },
-    ],
-    [
-      "is not signed",
-      async () => `${btoa('{"alg":"none"}')}.${btoa("{}")}.`,
-      { reason: "invalid-token" },
-    ],
+    ["has the wrong issuer", () => sign({ iss: "https://evil.example" }), { reason: "invalid-claim", claim: "iss" }],
+    ["is signed with an untrusted key", () => sign({}, { key: keys.untrusted }), { reason: "invalid-token" }],
+    ["is not signed", async () => `${btoa('{"alg":"none"}')}.${btoa("{}")}.`, { reason: "invalid-token" }],
     ["is malformed", async () => "a.b.c", { reason: "invalid-token" }],
-  ])("are rejected if the token %s", async (_, make, details) => {
-    const { runs } = await start(withApp(jwtAccess({ keys: keys.url, issuer, audience })));
-    await expect(runs(await make()).list()).rejects.toMatchObject({ code: "Unauthenticated", details });
+  ])("are rejected if the token %s", async (_, createToken, details) => {
+    const { runs } = await start(withAppToken(jwtAccess({ keys: keys.url, issuer, audience })));
+    await expect(runs(await createToken()).list()).rejects.toMatchObject({ code: "Unauthenticated", details });
   });
 
   /** Also accepts the static token that the test's coordinator uses. */
-  function withApp(signed: Access): Access {
-    const listed = tokenAccess(parseTokens(list));
+  function withAppToken(signed: Access): Access {
+    const listed = tokenAccess(parseTokens(tokenList));
     return (headers) => (headers.get("authorization")?.includes(token("app")) ? listed(headers) : signed(headers));
   }
 });
@@ -302,34 +296,33 @@ it.each([
   [`acme ${token("a")} read acme eu,,us`, "tokens[0].residency", "residency"],
   [`\napp ${token("a")}`, "tokens, line 2", "NAME TOKEN ACTION"],
 ])("rejects an invalid token list and locates the mistake: %s", (text, field, mention) => {
-const load = () => tokenAccess(parseTokens(text));
-expect(load).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field } }));
-expect(load).toThrow(mention);
+  const load = () => tokenAccess(parseTokens(text));
+  expect(load).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field } }));
+  expect(load).toThrow(mention);
 });
 
 it.each([
   ["app read,run %", "tokens, line 1"],
-  [
-    "app read,run-read,run read %",
-    "tokens[0].tenant",
-  ],
+  ["app read,run-read,run read %", "tokens[0].tenant"],
 ])("does not echo a token that is in the wrong column: %s", (line, field) => {
   const secret = "q3VvY2gtYmlyZHM+/aGVyZQ==";
-  expect(() => tokenAccess(parseTokens(line.replace("%", secret)))).toThrow(expect.objectContaining({ details: { field }, message: expect.not.stringContaining(secret.slice(0, 6)) }));
+  expect(() => tokenAccess(parseTokens(line.replace("%", secret)))).toThrow(
+    expect.objectContaining({ details: { field }, message: expect.not.stringContaining(secret.slice(0, 6)) }),
+  );
 });
 
 it("reloads a changed token file, and logs and ignores an invalid one", () => {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-tokens-"));
-  open.push(() => rmSync(folder, { recursive: true, force: true }));
+  cleanups.push(() => rmSync(folder, { recursive: true, force: true }));
   const file = join(folder, "tokens");
   const { lines, logger } = virtualPorts();
   writeFileSync(file, `a ${token("a")} read`);
   const access = tokenFileAccess(file, logger);
-  const ask = (name: string) => () => access(new Headers({ authorization: `Bearer ${token(name)}` }));
-  expect(ask("a")()).toMatchObject({ subject: "a" });
+  const send = (name: string) => () => access(new Headers({ authorization: `Bearer ${token(name)}` }));
+  expect(send("a")()).toMatchObject({ subject: "a" });
   writeFileSync(file, `bob ${token("b")} read`);
-  expect(ask("a")).toThrow(expect.objectContaining({ code: "Unauthenticated" }));
+  expect(send("a")).toThrow(expect.objectContaining({ code: "Unauthenticated" }));
   writeFileSync(file, `carol ${token("c")} reed`);
-  for (const _ of [1, 2]) expect(ask("b")()).toMatchObject({ subject: "bob" });
+  for (const _ of [1, 2]) expect(send("b")()).toMatchObject({ subject: "bob" });
   expect(lines).toMatchObject([{ level: "error", fields: { error: expect.stringContaining("reed") } }]);
 });

@@ -3,13 +3,13 @@ import { yieldToIo } from "../../../adapters/host/server/yield-to-io.ts";
 import { batchFrames } from "../../../src/rpc/streams/batch-frames.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
 
-const lists = (source: AsyncIterable<string>) =>
+const readBatches = (source: AsyncIterable<string>) =>
   batchFrames(source, (text) => text.length, yieldToIo)[Symbol.asyncIterator]();
 
 describe("batchFrames", () => {
   it("batches the frames of one event-loop turn, in order", async () => {
     const source = new AsyncQueue<string>(100);
-    const reader = lists(source);
+    const reader = readBatches(source);
     const first = reader.next();
     source.push("a");
     void Promise.resolve().then(() => source.push("b"));
@@ -19,15 +19,15 @@ describe("batchFrames", () => {
   });
 
   it("stops reading ahead while the consumer is idle", async () => {
-    let given = 0;
+    let produced = 0;
     async function* endless() {
-      for (;;) yield String(given++);
+      for (;;) yield String(produced++);
     }
-    const reader = lists(endless());
+    const reader = readBatches(endless());
     await yieldToIo();
-    const ahead = given;
+    const ahead = produced;
     await yieldToIo();
-    expect(given).toBe(ahead);
+    expect(produced).toBe(ahead);
     const { value } = await reader.next();
     expect(value).toEqual(Array.from({ length: value!.length }, (_, n) => String(n)));
     await reader.return!();
@@ -39,8 +39,8 @@ describe("batchFrames", () => {
     for (const text of ["a", large, "b", "c"]) source.push(text);
     source.close();
     const seen: string[] = [];
-    for await (const list of batchFrames(source, (text) => text.length, yieldToIo)) {
-      seen.push(list.map((text) => text.slice(0, 1)).join(""));
+    for await (const batch of batchFrames(source, (text) => text.length, yieldToIo)) {
+      seen.push(batch.map((text) => text.slice(0, 1)).join(""));
     }
     expect(seen).toContain("x");
     expect(seen.join("")).toBe("axbc");
@@ -49,11 +49,11 @@ describe("batchFrames", () => {
   it("does not delay frames that arrive one at a time", async () => {
     const source = new AsyncQueue<string>(100);
     let turns = 0;
-    const counted = () => {
+    const countingYield = () => {
       turns++;
       return yieldToIo();
     };
-    const reader = batchFrames(source, (text: string) => text.length, counted)[Symbol.asyncIterator]();
+    const reader = batchFrames(source, (text: string) => text.length, countingYield)[Symbol.asyncIterator]();
     for (const text of ["a", "b", "c"]) {
       const next = reader.next();
       source.push(text);
@@ -66,7 +66,7 @@ describe("batchFrames", () => {
     const source = new AsyncQueue<string>(100);
     source.push("a");
     source.close(new Error("broken"));
-    const reader = lists(source);
+    const reader = readBatches(source);
     expect((await reader.next()).value).toEqual(["a"]);
     await expect(reader.next()).rejects.toThrow("broken");
     expect(await reader.next()).toEqual({ done: true, value: undefined });
@@ -74,7 +74,7 @@ describe("batchFrames", () => {
 
   it("closes the source when the consumer returns while waiting", async () => {
     const source = new AsyncQueue<string>(100);
-    const reader = lists(source);
+    const reader = readBatches(source);
     const next = reader.next();
     await reader.return!();
     expect(await next).toEqual({ done: true, value: undefined });

@@ -4,7 +4,7 @@ import { describe, expect, it } from "vitest";
 import { parseRoute, processSettings, type Route } from "../../../adapters/host/processes/connection-route.ts";
 
 /** The first bytes that Node's own HTTP/2 client sends. */
-async function opening(customSettings?: Record<number, number>): Promise<Uint8Array> {
+async function captureClientPreface(customSettings?: Record<number, number>): Promise<Uint8Array> {
   const { promise, resolve } = Promise.withResolvers<Uint8Array>();
   const server = createServer((socket) => {
     socket.on("error", () => {});
@@ -24,7 +24,7 @@ async function opening(customSettings?: Record<number, number>): Promise<Uint8Ar
 }
 
 /** Feeds the parser one more byte at a time. Returns the route and the number of bytes that it needed. */
-function told(bytes: Uint8Array): { route: Route | undefined; after: number } {
+function parseIncrementally(bytes: Uint8Array): { route: Route | undefined; after: number } {
   for (let after = 1; after <= bytes.length; after++) {
     const route = parseRoute(bytes.slice(0, after));
     if (route) return { route, after };
@@ -32,32 +32,32 @@ function told(bytes: Uint8Array): { route: Route | undefined; after: number } {
   return { route: undefined, after: bytes.length };
 }
 
-const text = (value: string) => new TextEncoder().encode(value);
+const encode = (value: string) => new TextEncoder().encode(value);
 
 describe("parseRoute", () => {
   it("routes to the process named in the HTTP/2 settings, even if the bytes are fragmented", async () => {
-    const { route, after } = told(await opening(processSettings(3)));
+    const { route, after } = parseIncrementally(await captureClientPreface(processSettings(3)));
     expect(route).toEqual({ to: "process", index: 3 });
     expect(after).toBeGreaterThan(33);
   });
 
   it("routes other clients to any process", async () => {
-    expect(told(await opening()).route).toEqual({ to: "any" });
-    expect(told(await opening({ 61000: 3 })).route).toEqual({ to: "any" });
-    expect(told(text("POST /agentmatic.v1.WorkerService/Execute HTTP/1.1\r\n"))).toEqual({
+    expect(parseIncrementally(await captureClientPreface()).route).toEqual({ to: "any" });
+    expect(parseIncrementally(await captureClientPreface({ 61000: 3 })).route).toEqual({ to: "any" });
+    expect(parseIncrementally(encode("POST /agentmatic.v1.WorkerService/Execute HTTP/1.1\r\n"))).toEqual({
       route: { to: "any" },
       after: 2,
     });
   });
 
   it("routes a liveness probe to its worker", () => {
-    expect(told(text("pulse abc\n")).route).toEqual({ to: "pulse", workerId: "abc" });
-    expect(told(text("pulse ab")).route).toBeUndefined();
+    expect(parseIncrementally(encode("pulse abc\n")).route).toEqual({ to: "pulse", workerId: "abc" });
+    expect(parseIncrementally(encode("pulse ab")).route).toBeUndefined();
   });
 
   it("decides within a bounded number of bytes", () => {
-    expect(parseRoute(text(`pulse ${"x".repeat(5_000)}`))).toEqual({ to: "any" });
+    expect(parseRoute(encode(`pulse ${"x".repeat(5_000)}`))).toEqual({ to: "any" });
     const huge = [0xff, 0xff, 0xff, 4, 0, 0, 0, 0, 0];
-    expect(parseRoute(new Uint8Array([...text("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), ...huge]))).toEqual({ to: "any" });
+    expect(parseRoute(new Uint8Array([...encode("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), ...huge]))).toEqual({ to: "any" });
   });
 });

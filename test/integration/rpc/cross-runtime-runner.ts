@@ -37,7 +37,7 @@ async function callAll(): Promise<void> {
     const client = createDialer({ transport, tls: secure ? { ...caller, ca } : undefined }).dial(address);
     for (const [name, run] of Object.entries(cases)) {
       try {
-        await Promise.race([run(client), late()]);
+        await Promise.race([run(client), rejectOnTimeout()]);
         passed++;
       } catch (thrown) {
         failed++;
@@ -50,7 +50,7 @@ async function callAll(): Promise<void> {
   process.exit(failed === 0 ? 0 : 1);
 }
 
-function late(): Promise<never> {
+function rejectOnTimeout(): Promise<never> {
   return new Promise((_, reject) => {
     setTimeout(() => reject(new Error(`took longer than ${caseTimeoutMs} ms`)), caseTimeoutMs).unref();
   });

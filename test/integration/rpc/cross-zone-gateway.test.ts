@@ -1,7 +1,6 @@
 /** An application submits runs to another residency zone. A proxy records the bytes that cross the border. */
 import { type AddressInfo, connect, createServer } from "node:net";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { collect } from "../../support/collect.ts";
 import { ClusterConfig, type Coordinator, connectRuns, runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
@@ -17,8 +16,9 @@ import {
   StateGraph,
 } from "../../../src/mod.ts";
 import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs.ts";
-import type { JoinFrame, RunsApi } from "../../../src/run/runs-api.ts";
+import type { RunsApi } from "../../../src/run/runs-api.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
+import { collect } from "../../support/collect.ts";
 
 const taint = "Ada-Lovelace";
 const regions = { eu: "eu-west-1", us: "us-east-1" } as const;
@@ -35,7 +35,7 @@ const graph = new StateGraph({ name: Annotation<string>(), log: Annotation<strin
   .compile({ name: "look" });
 
 /** Starts a TCP proxy that records the traffic in both directions. */
-async function tapped(port: number) {
+async function startRecordingProxy(port: number) {
   const received: Buffer[] = [];
   const sent: Buffer[] = [];
   let connections = 0;
@@ -48,7 +48,7 @@ async function tapped(port: number) {
     inner.pipe(client);
   });
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  const text = (pieces: readonly Buffer[]) => Buffer.concat(pieces).toString("latin1");
+  const text = (chunks: readonly Buffer[]) => Buffer.concat(chunks).toString("latin1");
   return {
     address: `127.0.0.1:${(server.address() as AddressInfo).port}`,
     received,
@@ -63,11 +63,11 @@ async function tapped(port: number) {
 const stack = new AsyncDisposableStack();
 let inside: Coordinator;
 let outside: Coordinator;
-let border: Awaited<ReturnType<typeof tapped>>;
+let border: Awaited<ReturnType<typeof startRecordingProxy>>;
 let runs: RunsApi;
 let euStore: MemorySaver;
 
-async function zoneOf(
+async function startZone(
   zone: keyof typeof regions,
   options: { gateways?: Record<string, string>; strict?: boolean } = {},
 ) {
@@ -84,14 +84,14 @@ async function zoneOf(
 }
 
 beforeAll(async () => {
-  const eu = await zoneOf("eu");
+  const eu = await startZone("eu");
   inside = eu.coordinator;
   euStore = eu.store;
   const server = await serveRuns({ listen: "127.0.0.1:0", coordinator: inside });
   stack.defer(() => server.close());
-  border = await tapped(server.address.port);
+  border = await startRecordingProxy(server.address.port);
   stack.defer(() => border.close());
-  outside = (await zoneOf("us", { gateways: { eu: border.address } })).coordinator;
+  outside = (await startZone("us", { gateways: { eu: border.address } })).coordinator;
   runs = outside.runs;
 });
 afterAll(() => stack.disposeAsync());
@@ -99,8 +99,6 @@ beforeEach(() => {
   border.received.length = 0;
   border.sent.length = 0;
 });
-
-
 
 test("stores and executes a run in its own zone, and returns only its status", async () => {
   const context = { caller: taint, residency };
@@ -128,12 +126,12 @@ test("stores and executes a run in its own zone, and returns only its status", a
 test("only codes and statuses cross the border, not messages, interrupts or other callers' IDs", async () => {
   const threadId = `eu::${taint}`;
   const context = { caller: taint, correlationId: taint };
-  const made = async (name: string, runId: string, thread = threadId) => {
+  const executeInside = async (name: string, runId: string, thread = threadId) => {
     await inside.runs.submit({ graph: "look", runId, threadId: thread, input: { name }, context });
     await inside.runs.wait(runId);
   };
-  await made(`bad ${taint}`, "eu::bad");
-  await made(`ask ${taint}`, "eu::ask", `${threadId}2`);
+  await executeInside(`bad ${taint}`, "eu::bad");
+  await executeInside(`ask ${taint}`, "eu::ask", `${threadId}2`);
 
   expect(await runs.get("eu::bad")).toMatchObject({ threadId: "", status: "failed", error: { code: "NodeFailed" } });
   expect(await runs.wait("eu::ask")).toMatchObject({ run: { status: "interrupted" }, interrupts: [] });
@@ -141,16 +139,19 @@ test("only codes and statuses cross the border, not messages, interrupts or othe
   await collect(runs.join("eu::ask", { events: ["values", "updates", "custom", "tasks", "checkpoints"] }));
   expect(await runs.cancel("eu::ask")).toMatchObject({ status: "interrupted" });
   expect((await runs.retry("eu::bad")).runId).toBe("eu::bad~retry");
-  const refused: (() => Promise<unknown>)[] = [
+  const rejected: (() => Promise<unknown>)[] = [
     () => runs.getState({ threadId }),
     () => runs.getHistory({ threadId }),
     () => runs.list({ threadId }),
   ];
-  for (const call of refused) await expect(call()).rejects.toMatchObject({ code: "ResidencyViolation" });
+  for (const call of rejected) await expect(call()).rejects.toMatchObject({ code: "ResidencyViolation" });
   // Connect sends errors as plain text, which the proxy can search. gRPC does not.
   const client = connectRuns(border.address, { region: regions.us, transport: "connect" });
   await expect(client.getState({ threadId })).rejects.toMatchObject({ code: "ResidencyViolation" });
-  await expect(client.resume({ threadId, answer: taint, graph: taint })).rejects.toMatchObject({ code: "FailedPrecondition", message: expect.not.stringContaining(taint) });
+  await expect(client.resume({ threadId, answer: taint, graph: taint })).rejects.toMatchObject({
+    code: "FailedPrecondition",
+    message: expect.not.stringContaining(taint),
+  });
   for (const call of [() => client.threads(), () => client.list(), () => client.schedules()]) {
     await expect(call()).rejects.toMatchObject({ code: "ResidencyViolation" });
   }
@@ -167,25 +168,25 @@ test("only codes and statuses cross the border, not messages, interrupts or othe
 
 test("redacts output for applications in another or an unknown region, but not for local ones or end users", async () => {
   await inside.runs.submit({ graph: "look", runId: "eu::r3", input: { name: taint } });
-  const seen = async (options: { region?: string }) => {
+  const outputFor = async (options: { region?: string }) => {
     await using client = connectRuns(border.address, options);
     return (await client.wait("eu::r3")).output;
   };
-  expect(await seen({ region: "" })).toBeNull();
-  expect(await seen({ region: "eu-central-1" })).toBeNull();
-  expect(await seen({ region: regions.eu })).toMatchObject({ name: taint });
-  expect(await seen({})).toMatchObject({ name: taint });
-  const answer = runsFetch(inside);
-  const ask = async (headers: Record<string, string>) =>
-    await (await answer(new Request("http://runs/runs/eu::r3/result", { headers }))).text();
-  expect(await ask({ [regionHeader]: "us-east-1" })).not.toContain(taint);
-  expect(await ask({})).toContain(taint);
+  expect(await outputFor({ region: "" })).toBeNull();
+  expect(await outputFor({ region: "eu-central-1" })).toBeNull();
+  expect(await outputFor({ region: regions.eu })).toMatchObject({ name: taint });
+  expect(await outputFor({})).toMatchObject({ name: taint });
+  const reply = runsFetch(inside);
+  const fetchResult = async (headers: Record<string, string>) =>
+    await (await reply(new Request("http://runs/runs/eu::r3/result", { headers }))).text();
+  expect(await fetchResult({ [regionHeader]: "us-east-1" })).not.toContain(taint);
+  expect(await fetchResult({})).toContain(taint);
   const json = await fetch(`http://${border.address}/runs/eu::r3/result`, { headers: { [regionHeader]: "unknown" } });
   expect(await json.json()).toMatchObject({ run: { status: "succeeded" }, output: null });
 });
 
 test("rejects IDs without a zone instead of assuming the local zone", async () => {
-  const refused = { code: "ResidencyViolation", details: { zone: "" } };
+  const rejected = { code: "ResidencyViolation", details: { zone: "" } };
   const config = new ClusterConfig({
     topology: "coordinator-worker",
     workers: ["127.0.0.1:1"],
@@ -198,7 +199,7 @@ test("rejects IDs without a zone instead of assuming the local zone", async () =
   const coordinator = config.coordinator(store);
   for (const ids of [{ threadId: "customer-42" }, { runId: "r" }, {}]) {
     await expect(coordinator.runs.submit({ graph: "look", ...ids, input: { name: taint } })).rejects.toMatchObject(
-      refused,
+      rejected,
     );
   }
   expect(await store.listRuns({ limit: 1 })).toEqual([]);
@@ -223,23 +224,27 @@ test("rejects a p2p application outside the residency rule of a run or its threa
     const { end } = await runner.start({ threadId, graph: served, kind: "input", input, context, events: [] });
     return (await end).status;
   };
-  const refused = { code: "ResidencyViolation", details: { gate: "admission" }, message: expect.stringContaining(regions.us) };
-  await expect(start(regions.us, "eu::ruled", residency)).rejects.toMatchObject(refused);
+  const rejected = {
+    code: "ResidencyViolation",
+    details: { gate: "admission" },
+    message: expect.stringContaining(regions.us),
+  };
+  await expect(start(regions.us, "eu::ruled", residency)).rejects.toMatchObject(rejected);
   expect(await start(regions.eu, "eu::ruled", residency)).toBe("succeeded");
   border.sent.length = 0;
-  await expect(start(regions.us, "eu::ruled")).rejects.toMatchObject(refused);
+  await expect(start(regions.us, "eu::ruled")).rejects.toMatchObject(rejected);
   expect(border.requestText()).not.toContain(taint);
   expect(await start(regions.us, "eu::free")).toBe("succeeded");
 });
 
 test("strict mode forwards nothing and names the gateway in the error", async () => {
-  const { coordinator } = await zoneOf("us", { gateways: { eu: border.address }, strict: true });
+  const { coordinator } = await startZone("us", { gateways: { eu: border.address }, strict: true });
   const connections = border.connections();
   const request = { graph: "look", runId: "eu::r5", input: { name: taint } };
-  const refused = { code: "ResidencyViolation", details: { zone: "eu", gateway: border.address } };
-  await expect(coordinator.runs.submit(request)).rejects.toMatchObject(refused);
-  await expect(coordinator.runs.get("eu::r5")).rejects.toMatchObject(refused);
-  await expect(collect(coordinator.runs.join("eu::r5"))).rejects.toMatchObject(refused);
+  const rejected = { code: "ResidencyViolation", details: { zone: "eu", gateway: border.address } };
+  await expect(coordinator.runs.submit(request)).rejects.toMatchObject(rejected);
+  await expect(coordinator.runs.get("eu::r5")).rejects.toMatchObject(rejected);
+  await expect(collect(coordinator.runs.join("eu::r5"))).rejects.toMatchObject(rejected);
   // Not even a connection was opened.
   expect(border.connections()).toBe(connections);
 });
@@ -253,12 +258,12 @@ test("without zones, redacts the runs whose residency rule excludes the caller's
   stack.defer(() => config.close());
   const server = await serveRuns({ listen: "127.0.0.1:0", coordinator: config.coordinator(store) });
   stack.defer(() => server.close());
-  const from = (region: string) => {
+  const connectFrom = (region: string) => {
     const client = connectRuns(formatAddress(server.address), { region });
     stack.defer(() => client.close());
     return client;
   };
-  const [inZone, abroad, nowhere] = [from("eu-north-1"), from(regions.us), from("")];
+  const [inZone, outsideZone, unknownRegion] = [connectFrom("eu-north-1"), connectFrom(regions.us), connectFrom("")];
   const input = { name: taint };
   await inZone.submit({
     graph: "look",
@@ -267,9 +272,9 @@ test("without zones, redacts the runs whose residency rule excludes the caller's
     input,
     context: { residency: { regions: ["eu"] } },
   });
-  await abroad.submit({ graph: "look", runId: "free", threadId: "free", input });
+  await outsideZone.submit({ graph: "look", runId: "free", threadId: "free", input });
   expect((await inZone.wait("ruled")).output).toMatchObject({ name: taint });
-  for (const runs of [abroad, nowhere]) {
+  for (const runs of [outsideZone, unknownRegion]) {
     expect((await runs.wait("free")).output).toMatchObject({ name: taint });
     expect(await runs.getState({ threadId: "free" })).toMatchObject({ values: { name: taint } });
     expect(await runs.wait("ruled")).toMatchObject({ run: { status: "succeeded" }, output: null });
@@ -281,25 +286,25 @@ test("without zones, redacts the runs whose residency rule excludes the caller's
       ["ruled", ""],
     ]);
   }
-  const own = { graph: "look", runId: "sent", input, context: { residency: { regions: [regions.eu] } } };
-  expect(await abroad.submit(own)).toMatchObject({ runId: "sent", correlationId: "" });
-  expect(await abroad.wait("sent")).toMatchObject({ run: { status: "succeeded" }, output: null });
+  const restrictedRun = { graph: "look", runId: "sent", input, context: { residency: { regions: [regions.eu] } } };
+  expect(await outsideZone.submit(restrictedRun)).toMatchObject({ runId: "sent", correlationId: "" });
+  expect(await outsideZone.wait("sent")).toMatchObject({ run: { status: "succeeded" }, output: null });
 });
 
 test("responds 503 if the gateway rejects the application's credentials", async () => {
   const access = () => Promise.reject(new AgentmaticError("Unauthenticated", "the token has expired"));
   const guarded = await serveRuns({ listen: "127.0.0.1:0", coordinator: inside, access });
   stack.defer(() => guarded.close());
-  const { coordinator } = await zoneOf("us", { gateways: { eu: formatAddress(guarded.address) } });
-  const answer = await runsFetch(coordinator)(new Request("http://runs/runs/eu::r1"));
-  expect([answer.status, await answer.text()]).toEqual([503, expect.stringContaining("the token has expired")]);
+  const { coordinator } = await startZone("us", { gateways: { eu: formatAddress(guarded.address) } });
+  const reply = await runsFetch(coordinator)(new Request("http://runs/runs/eu::r1"));
+  expect([reply.status, await reply.text()]).toEqual([503, expect.stringContaining("the token has expired")]);
 });
 
 test("responds 503 instead of throwing if the store's identity cannot be read", async () => {
   const saver = overrideMethods<Saver>(euStore, {
     identity: () => Promise.reject(new AgentmaticError("Unauthenticated", "no")),
   });
-  const answer = runsFetch({ runs: inside.runs, ports: inside.ports, saver });
+  const reply = runsFetch({ runs: inside.runs, ports: inside.ports, saver });
   const headers = { [regionHeader]: regions.us };
-  expect((await answer(new Request("http://runs/runs/eu::r1", { headers }))).status).toBe(503);
+  expect((await reply(new Request("http://runs/runs/eu::r1", { headers }))).status).toBe(503);
 });

@@ -11,21 +11,21 @@ import type { ToWorker } from "../../../src/run/worker-protocol.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { collectFrames, newRun } from "./worker-protocol-cases.ts";
 
-const open: (() => Promise<unknown> | unknown)[] = [];
-const never = new AbortController().signal;
+const cleanups: (() => Promise<unknown> | unknown)[] = [];
+const neverAborted = new AbortController().signal;
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 function dial(address: string, options: Partial<DialOptions> = {}) {
   const client = createDialer({ transport: "grpc", ...options }).dial(address);
-  open.push(() => client.close());
+  cleanups.push(() => client.close());
   return client;
 }
 
 /** Simulates a frozen process with a server that accepts connections and never responds. */
-async function frozen(): Promise<string> {
+async function startFrozenServer(): Promise<string> {
   const sockets = new Set<Socket>();
   const server: Server = createServer((socket) => {
     sockets.add(socket);
@@ -33,7 +33,7 @@ async function frozen(): Promise<string> {
     socket.resume();
   });
   await new Promise<void>((done) => server.listen(0, "127.0.0.1", done));
-  open.push(() => {
+  cleanups.push(() => {
     for (const socket of sockets) socket.destroy();
     server.close();
   });
@@ -80,15 +80,12 @@ describe("addresses", () => {
   });
 });
 
-it.each(["grpc", "connect", "grpc-web"] as const)(
-  "reaches a worker at an IPv6 address over %s",
-  async (transport) => {
-    const routes = workerRoutes(new EchoEndpoint(), { toJson });
-    const server = await listen({ address: { host: "::1", port: 0 }, routes, logger: silentLogger });
-    open.push(() => server.close());
-    expect(await dial(formatAddress(server.address), { transport }).describe()).toHaveProperty("worker");
-  },
-);
+it.each(["grpc", "connect", "grpc-web"] as const)("reaches a worker at an IPv6 address over %s", async (transport) => {
+  const routes = workerRoutes(new EchoEndpoint(), { toJson });
+  const server = await listen({ address: { host: "::1", port: 0 }, routes, logger: silentLogger });
+  cleanups.push(() => server.close());
+  expect(await dial(formatAddress(server.address), { transport }).describe()).toHaveProperty("worker");
+});
 
 describe("an unhealthy worker", () => {
   it("is unavailable if its port is closed or its host is unknown", async () => {
@@ -97,15 +94,15 @@ describe("an unhealthy worker", () => {
   });
 
   it.each(["grpc", "connect", "grpc-web"] as const)("is detected when it freezes, over %s", async (transport) => {
-    const client = dial(await frozen(), { transport, pingIntervalMs: 100, pingTimeoutMs: 150 });
+    const client = dial(await startFrozenServer(), { transport, pingIntervalMs: 100, pingTimeoutMs: 150 });
     await expect(client.describe()).rejects.toMatchObject({ code: "Unavailable" });
-    const link = client.link(new AsyncQueue<ToWorker>(1), never);
+    const link = client.link(new AsyncQueue<ToWorker>(1), neverAborted);
     await expect(collectFrames(link)).rejects.toMatchObject({ code: "Unavailable" });
   });
 
   it("is unavailable after the connect timeout", async () => {
     // The port is open, but the TLS handshake never completes.
-    const client = dial(`https://${await frozen()}`, { connectTimeoutMs: 100 });
+    const client = dial(`https://${await startFrozenServer()}`, { connectTimeoutMs: 100 });
     await expect(client.describe()).rejects.toMatchObject({ code: "Unavailable" });
   });
 
@@ -122,7 +119,7 @@ describe("an unhealthy worker", () => {
     await first.close();
     await expect(client.describe()).rejects.toMatchObject({ code: "Unavailable" });
     const second = await serve(first.address.port);
-    open.push(() => second.close());
+    cleanups.push(() => second.close());
     expect((await client.describe()).draining).toBe(false);
   });
 
@@ -132,20 +129,20 @@ describe("an unhealthy worker", () => {
       routes: workerRoutes(new EchoEndpoint(), { toJson }),
       logger: silentLogger,
     });
-    open.push(() => listener.close());
+    cleanups.push(() => listener.close());
     const client = dial(formatAddress(listener.address));
     // Each call is abandoned during its 12 MiB response. Together they exceed a connection's memory limit.
-    let refused = 0;
+    let failures = 0;
     for (let round = 0; round < 25; round++) {
       try {
-        for await (const _ of client.execute(newRun({ events: 1, size: 12 * 1024 * 1024 }), never)) break;
+        for await (const _ of client.execute(newRun({ events: 1, size: 12 * 1024 * 1024 }), neverAborted)) break;
       } catch (thrown) {
         expect(thrown).toMatchObject({ code: "Unavailable", retryable: true });
-        refused++;
+        failures++;
       }
     }
     // A call fails only if it races with the recycling of a connection, and it can be retried immediately.
-    expect(refused).toBeLessThanOrEqual(2);
+    expect(failures).toBeLessThanOrEqual(2);
   });
 });
 

@@ -71,7 +71,7 @@ export class EchoEndpoint implements WorkerEndpoint {
     signal.addEventListener("abort", onAbort);
     this.#draining.signal.addEventListener("abort", onDrain);
     this.links++;
-    this.#answer(inbound, out, signal).then(
+    this.#handleFrames(inbound, out, signal).then(
       () => out.close(),
       (error) => out.close(error),
     );
@@ -97,7 +97,7 @@ export class EchoEndpoint implements WorkerEndpoint {
       });
     }
     if (run.type === "new" && run.graph === "stats") {
-      yield endOf(run, JSON.stringify({ abandoned: this.abandoned, links: this.links, seen: this.seen.length }));
+      yield endFrame(run, JSON.stringify({ abandoned: this.abandoned, links: this.links, seen: this.seen.length }));
       return;
     }
     if (input.crash) throw new TypeError(input.crash);
@@ -110,10 +110,14 @@ export class EchoEndpoint implements WorkerEndpoint {
       return;
     }
     const text = input.size ? "x".repeat(input.size) : (input.text ?? "");
-    yield endOf(run, JSON.stringify({ text, threadId: run.threadId }));
+    yield endFrame(run, JSON.stringify({ text, threadId: run.threadId }));
   }
 
-  async #answer(inbound: AsyncIterable<ToWorker>, out: AsyncQueue<ToCoordinator>, signal: AbortSignal): Promise<void> {
+  async #handleFrames(
+    inbound: AsyncIterable<ToWorker>,
+    out: AsyncQueue<ToCoordinator>,
+    signal: AbortSignal,
+  ): Promise<void> {
     for await (const frame of inbound) {
       if (signal.aborted) return;
       switch (frame.type) {
@@ -133,7 +137,7 @@ export class EchoEndpoint implements WorkerEndpoint {
           break;
         }
         case "cancel":
-          await out.send(endOf({ runId: frame.runId }, "null", "cancelled"));
+          await out.send(endFrame({ runId: frame.runId }, "null", "cancelled"));
       }
     }
   }
@@ -158,7 +162,7 @@ function event(runId: string, n: number, data: string): RunEvent {
   };
 }
 
-function endOf(run: { runId: string }, values: string, status: RunEnd["status"] = "succeeded"): RunEnd {
+function endFrame(run: { runId: string }, values: string, status: RunEnd["status"] = "succeeded"): RunEnd {
   return {
     type: "end",
     runId: run.runId || "minted",

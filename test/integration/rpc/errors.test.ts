@@ -17,10 +17,10 @@ describe("toConnectError", () => {
     const canceled = new ConnectError("canceled", Code.Canceled);
     expect(toConnectError(canceled)).toBe(canceled);
     for (const thrown of [new TypeError("state: 4711"), "state: 4711"]) {
-const { code, rawMessage } = toConnectError(thrown);
-expect(code).toBe(Code.Internal);
-expect(rawMessage).not.toContain("4711");
-}
+      const { code, rawMessage } = toConnectError(thrown);
+      expect(code).toBe(Code.Internal);
+      expect(rawMessage).not.toContain("4711");
+    }
   });
 
   it("omits details that do not fit in a header", () => {
@@ -59,12 +59,12 @@ describe("fromConnectError", () => {
   });
 
   it("prefers the caller's abort reason to the transport error that it caused", () => {
-    const late = AbortSignal.abort(new DOMException("late", "TimeoutError"));
-    const own = new AgentmaticError("FencedOut", "a newer owner");
-    const noise = new ConnectError("reset", Code.Aborted);
-    expect(fromConnectError(noise, late).code).toBe("DeadlineExceeded");
-    expect(fromConnectError(noise, AbortSignal.abort()).code).toBe("Cancelled");
-    expect(fromConnectError(noise, AbortSignal.abort(own))).toBe(own);
+    const timedOut = AbortSignal.abort(new DOMException("late", "TimeoutError"));
+    const abortReason = new AgentmaticError("FencedOut", "a newer owner");
+    const transportError = new ConnectError("reset", Code.Aborted);
+    expect(fromConnectError(transportError, timedOut).code).toBe("DeadlineExceeded");
+    expect(fromConnectError(transportError, AbortSignal.abort()).code).toBe("Cancelled");
+    expect(fromConnectError(transportError, AbortSignal.abort(abortReason))).toBe(abortReason);
     expect(abortError(new ConnectError("late", Code.DeadlineExceeded)).code).toBe("DeadlineExceeded");
   });
 

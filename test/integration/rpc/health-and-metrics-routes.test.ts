@@ -10,8 +10,8 @@ function app(ready: Health = { ok: true, reasons: [] }, health: Health = { ok: t
 describe("the operations app", () => {
   it("serves liveness, readiness and metrics", async () => {
     for (const path of ["/healthz", "/readyz"]) {
-      const answer = await app().request(path);
-      expect([answer.status, await answer.json()]).toEqual([200, { ok: true }]);
+      const response = await app().request(path);
+      expect([response.status, await response.json()]).toEqual([200, { ok: true }]);
     }
     const metrics = await app().request("/metrics");
     expect([metrics.status, await metrics.text()]).toEqual([200, "agentmatic_slots 1\n"]);
@@ -20,12 +20,12 @@ describe("the operations app", () => {
 
   it("responds 503 with reasons, independently for each probe", async () => {
     const notReady = app({ ok: false, reasons: ["draining"] });
-    const answer = await notReady.request("/readyz");
-    expect([answer.status, await answer.json()]).toEqual([503, { ok: false, reasons: ["draining"] }]);
+    const response = await notReady.request("/readyz");
+    expect([response.status, await response.json()]).toEqual([503, { ok: false, reasons: ["draining"] }]);
     expect((await notReady.request("/healthz")).status).toBe(200);
-    const sick = app({ ok: true, reasons: [] }, { ok: false, reasons: ["stuck"] });
-    expect((await sick.request("/healthz")).status).toBe(503);
-    expect((await sick.request("/readyz")).status).toBe(200);
+    const unhealthy = app({ ok: true, reasons: [] }, { ok: false, reasons: ["stuck"] });
+    expect((await unhealthy.request("/healthz")).status).toBe(503);
+    expect((await unhealthy.request("/readyz")).status).toBe(200);
   });
 
   it("responds 404 to other paths and methods", async () => {
@@ -37,13 +37,13 @@ describe("the operations app", () => {
   });
 
   it("can be mounted in an existing Hono app", async () => {
-    const own = new Hono();
-    own.get("/hello", (c) => c.text("hello"));
-    own.route("/", app());
-    own.route("/internal", app());
-    expect(await (await own.request("/hello")).text()).toBe("hello");
-    expect((await own.request("/readyz")).status).toBe(200);
-    expect((await own.request("/internal/metrics")).status).toBe(200);
+    const hostApp = new Hono();
+    hostApp.get("/hello", (c) => c.text("hello"));
+    hostApp.route("/", app());
+    hostApp.route("/internal", app());
+    expect(await (await hostApp.request("/hello")).text()).toBe("hello");
+    expect((await hostApp.request("/readyz")).status).toBe(200);
+    expect((await hostApp.request("/internal/metrics")).status).toBe(200);
   });
 
   it("listens on its own port, and closes despite a keep-alive connection", async () => {

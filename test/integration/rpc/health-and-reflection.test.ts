@@ -14,13 +14,13 @@ import { until } from "../../support/wait.ts";
 
 const root = join(import.meta.dirname, "../../..");
 const workerService = "agentmatic.v1.WorkerService";
-const open: (() => unknown)[] = [];
+const cleanups: (() => unknown)[] = [];
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
-class Store extends MemorySaver {
+class FlakyStore extends MemorySaver {
   down = false;
 
   override async identity(): Promise<StoreIdentity> {
@@ -29,59 +29,66 @@ class Store extends MemorySaver {
   }
 }
 
-async function serve(store = new Store()): Promise<WorkerServer> {
+async function serve(store = new FlakyStore()): Promise<WorkerServer> {
   const server = await serveWorker({ listen: "127.0.0.1:0", graphs, store });
-  open.push(() => server.close({ drainMs: 0 }));
+  cleanups.push(() => server.close({ drainMs: 0 }));
   return server;
 }
 
 /** Creates a grpc-js client from the proto file alone. */
-function client(server: WorkerServer, file: string, name: string, options: grpc.ClientOptions = {}) {
+function createStub(server: WorkerServer, file: string, name: string, options: grpc.ClientOptions = {}) {
   const definition = loadSync(file, { includeDirs: [join(root, "proto")], enums: String });
   const path = name.split(".");
   // biome-ignore lint/suspicious/noExplicitAny: proto-loader creates its classes at run time
-  const found: any = path.reduce((at: any, part) => at[part], grpc.loadPackageDefinition(definition));
-  const made = new found(formatAddress(server.address), grpc.credentials.createInsecure(), options);
-  open.push(() => made.close());
-  return made;
+  const Service: any = path.reduce((at: any, part) => at[part], grpc.loadPackageDefinition(definition));
+  const stub = new Service(formatAddress(server.address), grpc.credentials.createInsecure(), options);
+  cleanups.push(() => stub.close());
+  return stub;
 }
 
 /** Resolves to the response, or to `{ code }` if the call fails. */
-function ask(stub: ReturnType<typeof client>, method: string, request: object): Promise<Record<string, unknown>> {
+function callUnary(
+  stub: ReturnType<typeof createStub>,
+  method: string,
+  request: object,
+): Promise<Record<string, unknown>> {
   return new Promise((resolve) => {
-    stub[method](request, (error: grpc.ServiceError | null, answer: Record<string, unknown>) =>
-      resolve(error ? { code: error.code } : answer),
+    stub[method](request, (error: grpc.ServiceError | null, response: Record<string, unknown>) =>
+      resolve(error ? { code: error.code } : response),
     );
   });
 }
 
 describe("health", () => {
-  const health = (server: WorkerServer) => client(server, "grpc/health/v1/health.proto", "grpc.health.v1.Health");
+  const health = (server: WorkerServer) => createStub(server, "grpc/health/v1/health.proto", "grpc.health.v1.Health");
 
   it("is reported for the server and for each service", async () => {
     const server = await serve();
     const stub = health(server);
     await until(() => server.ready().ok, { what: "the worker to be ready" });
     for (const service of ["", workerService, "grpc.health.v1.Health"]) {
-      expect(await ask(stub, "check", { service }), service).toEqual({ status: "SERVING" });
+      expect(await callUnary(stub, "check", { service }), service).toEqual({ status: "SERVING" });
     }
-    expect(await ask(stub, "check", { service: "agentmatic.v1.Nobody" })).toEqual({ code: grpc.status.NOT_FOUND });
+    expect(await callUnary(stub, "check", { service: "agentmatic.v1.Nobody" })).toEqual({
+      code: grpc.status.NOT_FOUND,
+    });
   });
 
   it("reports store outages and draining to a watcher", async () => {
-    const store = new Store();
+    const store = new FlakyStore();
     const server = await serve(store);
     const seen: string[] = [];
     const stub = health(server);
     const watch = stub.watch({ service: workerService });
     watch.on("data", ({ status }: { status: string }) => seen.push(status));
     watch.on("error", () => seen.push("over"));
-    const saw = (status: string) => until(() => seen.at(-1) === status, { what: `${status} after ${seen.join()}` });
-    await saw("SERVING");
+    const waitForStatus = (status: string) =>
+      until(() => seen.at(-1) === status, { what: `${status} after ${seen.join()}` });
+    await waitForStatus("SERVING");
     store.down = true;
-    await saw("NOT_SERVING");
+    await waitForStatus("NOT_SERVING");
     store.down = false;
-    await saw("SERVING");
+    await waitForStatus("SERVING");
     const unknown: string[] = [];
     stub
       .watch({ service: "nobody" })
@@ -90,7 +97,7 @@ describe("health", () => {
     await until(() => unknown.length === 1, { what: "the status of an unknown service" });
     expect(unknown).toEqual(["SERVICE_UNKNOWN"]);
     await server.close({ drainMs: 0 });
-    await saw("over");
+    await waitForStatus("over");
     expect(seen.filter((status, index) => status !== seen[index - 1]).slice(-2)).toEqual(["NOT_SERVING", "over"]);
   });
 });
@@ -126,33 +133,33 @@ describe("a grpc-js client", () => {
 
   it("can compress its requests", async () => {
     const server = await serve();
-    const stub = client(server, file, workerService, {
+    const stub = createStub(server, file, workerService, {
       "grpc.default_compression_algorithm": grpc.compressionAlgorithms.gzip,
     });
     const input = { structValue: { fields: { text: { stringValue: "x".repeat(100_000) } } } };
-    expect(await ask(stub, "execute", { newRun: { graph: "echo", input } })).toMatchObject({
+    expect(await callUnary(stub, "execute", { newRun: { graph: "echo", input } })).toMatchObject({
       end: { status: "RUN_STATUS_SUCCEEDED" },
     });
   });
 
   it("is disconnected by a draining worker, but its in-flight call completes", async () => {
-    const saver = new Store();
+    const saver = new FlakyStore();
     const server = await serve(saver);
-    const stub = client(server, file, workerService);
-    await ask(stub, "describe", {});
+    const stub = createStub(server, file, workerService);
+    await callUnary(stub, "describe", {});
     const channel = stub.getChannel() as grpc.ChannelInterface;
     expect(channel.getConnectivityState(false)).toBe(grpc.connectivityState.READY);
-    const left = new Promise<void>((resolve) => {
+    const disconnected = new Promise<void>((resolve) => {
       channel.watchConnectivityState(grpc.connectivityState.READY, Date.now() + 10_000, () => resolve());
     });
     const input = { structValue: { fields: { steps: { numberValue: 1 }, stepMs: { numberValue: 1_500 } } } };
     let ended = false;
-    const slow = ask(stub, "execute", { newRun: { runId: "slow", graph: "steps", input } }).finally(() => {
+    const slow = callUnary(stub, "execute", { newRun: { runId: "slow", graph: "steps", input } }).finally(() => {
       ended = true;
     });
     await until(() => saver.getRun("slow"), { what: "the run to begin" });
     const closed = server.close({ drainMs: 5_000 });
-    await left;
+    await disconnected;
     expect(ended).toBe(false);
     expect(channel.getConnectivityState(false)).not.toBe(grpc.connectivityState.READY);
     expect(await slow).toMatchObject({ end: { status: "RUN_STATUS_SUCCEEDED" } });

@@ -19,10 +19,10 @@ import { makeSpec, maxSettingsBytes, type SpecFields } from "../../../src/run/re
 import type { Dispatch, RunContext } from "../../../src/run/worker-protocol.ts";
 import { until } from "../../support/wait.ts";
 
-const open: (() => unknown)[] = [];
+const cleanups: (() => unknown)[] = [];
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -30,7 +30,7 @@ const region = "eu";
 const long = "x".repeat(1_025);
 
 /** Keyed by the field that the error must name. */
-const refused: Record<string, Partial<RunContext>> = {
+const invalidContexts: Record<string, Partial<RunContext>> = {
   caller: { caller: long },
   correlationId: { correlationId: long },
   "residency.regions": { residency: { regions: [region, long] } },
@@ -38,7 +38,7 @@ const refused: Record<string, Partial<RunContext>> = {
   "trace.baggage": { trace: { traceparent, baggage: [long.repeat(10)] as never } },
 };
 
-async function cluster() {
+async function startCluster() {
   const store = new MemoryStore();
   const gate = Promise.withResolvers<void>();
   const graph = new StateGraph({})
@@ -47,33 +47,36 @@ async function cluster() {
     .compile({ name: "g", version: "1" });
   const saver = () => new MemorySaver({ store, region });
   const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [graph], store: saver(), region });
-  open.push(() => worker.close({ drainMs: 0 }));
+  cleanups.push(() => worker.close({ drainMs: 0 }));
   const workers = [formatAddress(worker.address)];
   const config = new ClusterConfig({ topology: "coordinator-worker", region, workers });
-  open.push(() => config.close());
-  const ours = saver();
-  const coordinator = config.coordinator(ours);
-  return { coordinator, runs: coordinator.runs, saver: ours, release: gate.resolve };
+  cleanups.push(() => config.close());
+  const coordinatorSaver = saver();
+  const coordinator = config.coordinator(coordinatorSaver);
+  return { coordinator, runs: coordinator.runs, saver: coordinatorSaver, release: gate.resolve };
 }
 
 test("rejects a run that could not be dispatched, and names the field", async () => {
-  const { runs } = await cluster();
-  for (const [field, context] of Object.entries(refused)) {
+  const { runs } = await startCluster();
+  for (const [field, context] of Object.entries(invalidContexts)) {
     await expect(runs.submit({ graph: "g", context }), field).rejects.toMatchObject({
       code: "InvalidArgument",
       details: { field },
     });
   }
-  await expect(runs.submit({ graph: long, version: "1" })).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "graph" } });
+  await expect(runs.submit({ graph: long, version: "1" })).rejects.toMatchObject({
+    code: "InvalidArgument",
+    details: { field: "graph" },
+  });
 });
 
 test("fails a stored run that cannot be dispatched, and keeps the link open", async () => {
-  const { coordinator, runs, saver, release } = await cluster();
+  const { coordinator, runs, saver, release } = await startCluster();
   const events: string[] = [];
   coordinator.observe(({ type }) => void events.push(type));
   await runs.submit({ graph: "g", runId: "slow" });
   await until(async () => (await runs.get("slow")).status === "running", { what: "the slow run" });
-  for (const [field, context] of Object.entries(refused)) {
+  for (const [field, context] of Object.entries(invalidContexts)) {
     const spec: RunSpec = { ...makeSpec(fieldsOf({ runId: field, threadId: field }), systemPorts), ...context };
     await saver.admit({ spec, coordinator: anyone, whenBusy: "reject" });
     const { run } = await runs.wait(field);

@@ -13,11 +13,11 @@ import { until } from "../../support/wait.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { collectFrames, decodeFinalValues, newRun } from "./worker-protocol-cases.ts";
 
-const open: (() => Promise<unknown> | unknown)[] = [];
-const never = new AbortController().signal;
+const cleanups: (() => Promise<unknown> | unknown)[] = [];
+const neverAborted = new AbortController().signal;
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 async function start(options: Partial<ListenOptions> = {}, endpoint = new EchoEndpoint()) {
@@ -27,25 +27,25 @@ async function start(options: Partial<ListenOptions> = {}, endpoint = new EchoEn
     logger: silentLogger,
     ...options,
   });
-  open.push(() => listener.close());
+  cleanups.push(() => listener.close());
   return { listener, endpoint, address: formatAddress(listener.address) };
 }
 
 function dial(address: string) {
   const client = createDialer({ transport: "grpc" }).dial(address);
-  open.push(() => client.close());
+  cleanups.push(() => client.close());
   return client;
 }
 
 /** Opens a TCP connection and records what it receives. */
-function raw(listener: Listener): { socket: Socket; received: () => string; closed: Promise<unknown> } {
+function openRawConnection(listener: Listener): { socket: Socket; received: () => string; closed: Promise<unknown> } {
   let text = "";
   const socket = connect(listener.address.port, "127.0.0.1");
   socket.on("data", (chunk) => {
     text += chunk.toString("latin1");
   });
   socket.on("error", () => {});
-  open.push(() => socket.destroy());
+  cleanups.push(() => socket.destroy());
   return { socket, received: () => text, closed: once(socket, "close") };
 }
 
@@ -55,7 +55,7 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     ["sends a partial preface", "PR"],
   ])("disconnects a client that %s", async (_name, text) => {
     const { listener } = await start({ firstBytesMs: 50 });
-    const { socket, closed, received } = raw(listener);
+    const { socket, closed, received } = openRawConnection(listener);
     socket.write(text);
     await closed;
     expect(received()).toBe("");
@@ -63,11 +63,11 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
 
   it("accepts a preface or request that arrives byte by byte", async () => {
     const { listener } = await start();
-    for (const [text, answer] of [
+    for (const [text, response] of [
       ["PROPFIND / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n", /^HTTP\/1\.1 404/],
       ["POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\nconnection: close\r\n\r\n", /^HTTP\/1\.1 404/],
     ] as const) {
-      const { socket, closed, received } = raw(listener);
+      const { socket, closed, received } = openRawConnection(listener);
       socket.setNoDelay(true);
       for (const char of text.slice(0, 6)) {
         socket.write(char);
@@ -75,10 +75,10 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
       }
       socket.write(text.slice(6));
       await closed;
-      expect(received()).toMatch(answer);
+      expect(received()).toMatch(response);
     }
     // The server's first HTTP/2 frame is SETTINGS, type 4 (RFC 9113, 6.5).
-    const { socket, received } = raw(listener);
+    const { socket, received } = openRawConnection(listener);
     for (const char of "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n") socket.write(char);
     socket.write(Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0]));
     await until(() => received().length >= 9, { what: "settings" });
@@ -87,7 +87,7 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
 
   it("responds 400 to any other protocol and closes the connection", async () => {
     const { listener } = await start();
-    const { socket, closed, received } = raw(listener);
+    const { socket, closed, received } = openRawConnection(listener);
     socket.write("\x16\x03\x01 no TLS here\r\n\r\n");
     await closed;
     expect(received()).toMatch(/^HTTP\/1\.1 400/);
@@ -99,7 +99,7 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     expect((await fetch(`http://${plain.address}/x`)).status).toBe(404);
     expect(await (await fetch(`http://${app.address}/x`)).text()).toBe("hello /x");
     const session = connectHttp2(`http://${app.address}`);
-    open.push(() => session.destroy());
+    cleanups.push(() => session.destroy());
     const stream = session.request({ ":path": "/y" });
     let text = "";
     for await (const chunk of stream) text += chunk;
@@ -109,11 +109,11 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
   it("rejects an invalid host in both HTTP versions", async () => {
     const { listener, address } = await start();
     const path = "/grpc.health.v1.Health/Check";
-    const { socket, received } = raw(listener);
+    const { socket, received } = openRawConnection(listener);
     socket.write(`POST ${path} HTTP/1.1\r\nhost: [\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\r\n{}`);
     await until(() => received().startsWith("HTTP/1.1 400 "), { what: "a 400 response" });
     const session = connectHttp2(`http://${address}`);
-    open.push(() => session.destroy());
+    cleanups.push(() => session.destroy());
     const call = { ":method": "POST", ":path": path, ":authority": "[", "content-type": "application/grpc" };
     const [headers] = await once(session.request(call).end(), "response");
     expect(headers[":status"]).toBe(400);
@@ -126,12 +126,12 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
 
   it("enforces the message size limit over HTTP/1.1", async () => {
     const { address } = await start({ readMaxBytes: 1000 });
-    const answer = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
+    const response = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
       method: "POST",
       headers: { "content-type": "application/json" },
       body: JSON.stringify({ newRun: { graph: "echo", input: { text: "x".repeat(2000) } } }),
     });
-    expect(await answer.json()).toMatchObject({ code: "resource_exhausted" });
+    expect(await response.json()).toMatchObject({ code: "resource_exhausted" });
   });
 
   it.each([
@@ -140,18 +140,18 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     { connectionsMax: 2, clientConnectionsMax: 2 },
   ])("closes a third connection with the limits %o", async (limits) => {
     const { listener } = await start(limits);
-    const first = [raw(listener), raw(listener)];
+    const first = [openRawConnection(listener), openRawConnection(listener)];
     await Promise.all(first.map(({ socket }) => once(socket, "connect")));
-    await raw(listener).closed;
+    await openRawConnection(listener).closed;
     for (const { socket } of first) expect(socket.closed).toBe(false);
   });
 
   it("closes only the HTTP/2 connection that does not acknowledge pings", async () => {
     const { listener, endpoint, address } = await start({ keepaliveMs: 100 });
     const client = dial(address);
-    const link = client.link(new AsyncQueue<ToWorker>(1), never)[Symbol.asyncIterator]();
+    const link = client.link(new AsyncQueue<ToWorker>(1), neverAborted)[Symbol.asyncIterator]();
     void link.next().catch(() => {});
-    const { socket, closed } = raw(listener);
+    const { socket, closed } = openRawConnection(listener);
     socket.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
     socket.write(Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0]));
     await closed;
@@ -166,14 +166,14 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     await expect(start({ address: listener.address })).rejects.toMatchObject({
       code: "FailedPrecondition",
       message: expect.stringContaining(`127.0.0.1:${port}`),
-cause: { code: "EADDRINUSE" },
-});
-});
+      cause: { code: "EADDRINUSE" },
+    });
+  });
 
-it("reports an address that is not local", async () => {
+  it("reports an address that is not local", async () => {
     await expect(start({ address: { host: "203.0.113.1", port: 0 } })).rejects.toMatchObject({
       message: expect.stringContaining("203.0.113.1:0"),
-cause: { code: "EADDRNOTAVAIL" },
+      cause: { code: "EADDRNOTAVAIL" },
     });
   });
 });
@@ -182,7 +182,7 @@ describe("close", () => {
   it("resolves once the in-flight call completes, and accepts no new ones", async () => {
     const { listener, endpoint, address } = await start();
     const client = dial(address);
-    const call = collectFrames(client.execute(newRun({ waitMs: 300, text: "to the end" }), never));
+    const call = collectFrames(client.execute(newRun({ waitMs: 300, text: "to the end" }), neverAborted));
     await until(() => endpoint.seen.length === 1, { what: "the call to arrive" });
     // Waiting for the whole grace period would exceed the test timeout.
     await listener.close({ graceMs: 600_000 });
@@ -192,7 +192,7 @@ describe("close", () => {
 
   it("ends an open link after the grace period", async () => {
     const { listener, endpoint, address } = await start();
-    const link = dial(address).link(new AsyncQueue<ToWorker>(1), never)[Symbol.asyncIterator]();
+    const link = dial(address).link(new AsyncQueue<ToWorker>(1), neverAborted)[Symbol.asyncIterator]();
     const next = link.next();
     next.catch(() => {});
     await until(() => endpoint.links === 1, { what: "the link" });
@@ -204,7 +204,7 @@ describe("close", () => {
 
   it("closes silent, idle and HTTP/1.1 connections", async () => {
     const { listener, address } = await start();
-    const silent = raw(listener);
+    const silent = openRawConnection(listener);
     await once(silent.socket, "connect");
     await (await fetch(`http://${address}/x`)).text();
     const client = dial(address);

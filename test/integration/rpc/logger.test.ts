@@ -3,7 +3,14 @@ import { formatLogLine } from "../../../adapters/host/logging/format-log-line.ts
 import { formatFrom, levelFrom } from "../../../adapters/host/logging/stderr-logger.ts";
 
 describe("log lines", () => {
-  const fields = { runId: "r 1", attempt: 2, late: true, missing: undefined, cause: { code: "Unavailable" }, none: null };
+  const fields = {
+    runId: "r 1",
+    attempt: 2,
+    late: true,
+    missing: undefined,
+    cause: { code: "Unavailable" },
+    none: null,
+  };
 
   it("are one object per line in JSON format", () => {
     const line = formatLogLine("json", "warn", 'two\n"lines"', fields);

@@ -21,14 +21,14 @@ const graph = new StateGraph(state)
   })
   .addEdge("grow", "speak");
 
-const open: (() => unknown)[] = [];
+const cleanups: (() => unknown)[] = [];
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 /** Serves the graph on a worker and collects its error log. */
-async function onWorker(theirs: Saver, ours: Saver) {
+async function startCluster(workerSaver: Saver, coordinatorSaver: Saver) {
   const errorLog: string[] = [];
   const logger: Logger = { log: (level, text) => void (level === "error" && errorLog.push(text)) };
   const runtime = { ...node, ports: { ...node.ports, logger } };
@@ -36,33 +36,33 @@ async function onWorker(theirs: Saver, ours: Saver) {
   const server = await serveWorker(runtime, {
     listen: "127.0.0.1:0",
     graphs: [graph.compile({ name })],
-    store: theirs,
+    store: workerSaver,
   });
-  open.push(() => server.close({ drainMs: 0 }));
+  cleanups.push(() => server.close({ drainMs: 0 }));
   const config = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(server.address)] });
-  open.push(() => config.close());
-  return { clustered: graph.compile({ name, checkpointer: ours, cluster: config }), errorLog, config };
+  cleanups.push(() => config.close());
+  return { clustered: graph.compile({ name, checkpointer: coordinatorSaver, cluster: config }), errorLog, config };
 }
 
 const megabyte = 1_000_000;
 
 it("reads an oversized state from the shared store, and fails if there is none", async () => {
   const folder = await mkdtemp(join(tmpdir(), "agentmatic-limits-"));
-  open.push(() => rm(folder, { recursive: true, force: true }));
+  cleanups.push(() => rm(folder, { recursive: true, force: true }));
   const url = `sqlite://${folder}/store.db`;
-  const shared = await onWorker(SqliteSaver.fromUrl(url), SqliteSaver.fromUrl(url));
+  const shared = await startCluster(SqliteSaver.fromUrl(url), SqliteSaver.fromUrl(url));
   const bytes = 9 * megabyte;
   const { a, b } = await shared.clustered.invoke({ bytes }, { threadId: "t" });
   expect([a.length, b.length]).toEqual([bytes, bytes]);
-  const apart = await onWorker(new MemorySaver(), new MemorySaver());
-  await expect(apart.clustered.invoke({ bytes }, { threadId: "t" })).rejects.toMatchObject({
+  const unshared = await startCluster(new MemorySaver(), new MemorySaver());
+  await expect(unshared.clustered.invoke({ bytes }, { threadId: "t" })).rejects.toMatchObject({
     code: "ResourceExhausted",
     details: { reason: "no-shared-store" },
   });
 });
 
 it("splits a burst of events across messages without losing any", async () => {
-  const { clustered, errorLog, config } = await onWorker(new MemorySaver(), new MemorySaver());
+  const { clustered, errorLog, config } = await startCluster(new MemorySaver(), new MemorySaver());
   const seen: number[] = [];
   for await (const event of await clustered.stream({ bytes: megabyte }, { threadId: "t", streamMode: "custom" })) {
     seen.push((event as { n: number }).n);

@@ -3,7 +3,7 @@ import { prometheusMetrics } from "../../../adapters/host/telemetry/prometheus-m
 import { sumMetrics, withoutGauges } from "../../../adapters/host/telemetry/sum-metrics.ts";
 
 /** Renders the metrics of one process. */
-async function text(active: number, depth: number, ended: number): Promise<string> {
+async function renderMetrics(active: number, depth: number, ended: number): Promise<string> {
   const { metrics, render } = prometheusMetrics();
   metrics.gauge("agentmatic_active_runs", active);
   metrics.gauge("agentmatic_queue_depth", depth);
@@ -23,7 +23,7 @@ const valueIn = (all: string, series: string) =>
 
 describe("the metrics of several processes", () => {
   it("are summed, except for gauges that describe the shared store", async () => {
-    const sum = sumMetrics([await text(2, 7, 10), await text(3, 6, 5)]);
+    const sum = sumMetrics([await renderMetrics(2, 7, 10), await renderMetrics(3, 6, 5)]);
     expect(valueIn(sum, "agentmatic_active_runs")).toBe(5);
     expect(valueIn(sum, "agentmatic_queue_depth")).toBe(7);
     expect(valueIn(sum, 'agentmatic_info{store="memory"}')).toBe(1);
@@ -35,14 +35,16 @@ describe("the metrics of several processes", () => {
   });
 
   it("are unchanged if only one process reports", async () => {
-    const one = await text(2, 7, 10);
-    expect(sumMetrics([one])).toBe(one);
-    expect(sumMetrics(["", one])).toBe(one);
+    const single = await renderMetrics(2, 7, 10);
+    expect(sumMetrics([single])).toBe(single);
+    expect(sumMetrics(["", single])).toBe(single);
   });
 
   it("keep the counters of an exited process, but not its gauges", async () => {
-    const left = withoutGauges(await text(2, 7, 10));
-    expect(left).not.toContain("active_runs");
-    expect(valueIn(sumMetrics([left, await text(1, 0, 1)]), 'agentmatic_runs_total{status="succeeded"}')).toBe(11);
+    const retained = withoutGauges(await renderMetrics(2, 7, 10));
+    expect(retained).not.toContain("active_runs");
+    expect(
+      valueIn(sumMetrics([retained, await renderMetrics(1, 0, 1)]), 'agentmatic_runs_total{status="succeeded"}'),
+    ).toBe(11);
   });
 });

@@ -54,17 +54,17 @@ test("concurrent calls share one stream, which closes when idle", async () => {
   expect(runs.map(({ runId }) => runId)).toEqual(ids);
   expect(called).toEqual(["Converse"]);
   // After the idle timeout, the next call opens a new stream.
-  const again = async () => {
+  const usesNewStream = async () => {
     await client.submit({ graph: "g", encoded });
     return called.length > 1;
   };
-  await until(again, { what: "another stream", everyMs: 100 });
+  await until(usesNewStream, { what: "another stream", everyMs: 100 });
 });
 
 test("a failed call keeps its error details and does not affect the others", async () => {
   const { client } = serve({ submit });
-  const ask = (runId: string) => client.submit({ runId, graph: "g", encoded });
-  const [full, broken, fine] = await Promise.allSettled([ask("full"), ask("broken"), ask("fine")]);
+  const submitRun = (runId: string) => client.submit({ runId, graph: "g", encoded });
+  const [full, broken, fine] = await Promise.allSettled([submitRun("full"), submitRun("broken"), submitRun("fine")]);
   expect(full).toMatchObject({
     reason: { code: "ResourceExhausted", message: "the queue is full", retryAfterMs: 700, details: { key: "ann" } },
   });
@@ -74,34 +74,34 @@ test("a failed call keeps its error details and does not affect the others", asy
 
 test("cancelling a call aborts only its own handler", async () => {
   const { promise: end, resolve } = Promise.withResolvers<RunResult>();
-  const left: string[] = [];
+  const aborted: string[] = [];
   const wait: RunsApi["wait"] = (runId, _options, signal) => {
-    const leave = () => left.push(runId);
-    signal?.addEventListener("abort", leave);
+    const onAbort = () => aborted.push(runId);
+    signal?.addEventListener("abort", onAbort);
     // The cancellation may arrive before the handler starts.
-    if (signal?.aborted) leave();
+    if (signal?.aborted) onAbort();
     return end;
   };
   const { client, called } = serve({ wait });
-  const gone = new AbortController();
-  const first = client.wait("a", { encoded: true }, gone.signal);
+  const controller = new AbortController();
+  const first = client.wait("a", { encoded: true }, controller.signal);
   const second = client.wait("b", { encoded: true });
-  gone.abort();
+  controller.abort();
   await expect(first).rejects.toMatchObject({ code: "Cancelled" });
-  await until(() => left.length > 0, { what: "the handler to be aborted" });
+  await until(() => aborted.length > 0, { what: "the handler to be aborted" });
   resolve({ run: view("b"), output: null, interrupts: [], encoded: { values: new Uint8Array([7]) } });
   expect((await second).encoded?.values).toEqual(new Uint8Array([7]));
-  expect(left).toEqual(["a"]);
+  expect(aborted).toEqual(["a"]);
   expect(called).toEqual(["Converse"]);
 });
 
 test("a broken stream fails all of its calls with Unavailable", async () => {
   const stopping = new AbortController();
   let waiting = 0;
-const wait: RunsApi["wait"] = () => {
-waiting++;
-return new Promise(() => {});
-};
+  const wait: RunsApi["wait"] = () => {
+    waiting++;
+    return new Promise(() => {});
+  };
   const transport = createRouterTransport(runRoutes({ wait } as unknown as RunsApi), {
     router: { shutdownSignal: stopping.signal },
   });

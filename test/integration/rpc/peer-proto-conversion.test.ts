@@ -49,7 +49,7 @@ const messages: readonly Message[] = [
   { ...sent, type: "timeout-now" },
 ];
 
-function carried(frame: PeerFrame): readonly PeerFrame[] {
+function roundTrip(frame: PeerFrame): readonly PeerFrame[] {
   return frameFromWire(fromBinary(ExchangeRequestSchema, toBinary(ExchangeRequestSchema, frameToWire(frame))));
 }
 
@@ -64,7 +64,7 @@ describe("peer frames", () => {
       { type: "part", message: { ...sent, type: "snapshot", snapshot }, data: Uint8Array.of(1), last: false },
       { type: "part", data: Uint8Array.of(2), last: true },
     ];
-    for (const frame of frames) expect(carried(frame)).toEqual([frame]);
+    for (const frame of frames) expect(roundTrip(frame)).toEqual([frame]);
   });
 
   it("are skipped if their kind is unknown, and rejected if invalid", () => {

@@ -9,7 +9,7 @@ import { silentLogger, systemPorts } from "../../../src/ports.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { until } from "../../support/wait.ts";
 
-interface Served {
+interface RunningPeer {
   readonly address: string;
   readonly peer: RaftPeer;
   readonly server: RpcListener;
@@ -18,21 +18,21 @@ interface Served {
 }
 
 const root = mkdtempSync(join(tmpdir(), "agentmatic-peers-"));
-const open: Served[] = [];
+const running: RunningPeer[] = [];
 
 afterEach(async () => {
-  await Promise.all(open.splice(0).map(stop));
+  await Promise.all(running.splice(0).map(stop));
   rmSync(root, { recursive: true, force: true });
 });
 
-async function stop({ peer, server }: Served): Promise<void> {
+async function stop({ peer, server }: RunningPeer): Promise<void> {
   await peer.close();
   await server.close();
 }
 
 let started = 0;
 
-async function start(address: string, peers: readonly string[]): Promise<Served> {
+async function start(address: string, peers: readonly string[]): Promise<RunningPeer> {
   const peer = await openPeer({
     id: address,
     peers,
@@ -46,11 +46,11 @@ async function start(address: string, peers: readonly string[]): Promise<Served>
   const [host = "", port] = address.split(":");
   const server = await listen({ address: { host, port: Number(port) }, routes: peer.routes, logger: silentLogger });
   const served = { address, peer, server, coordinatorId: `coordinator-${++started}`, taken: [] as string[] };
-  open.push(served);
+  running.push(served);
   return served;
 }
 
-async function enter({ peer, coordinatorId, taken }: Served): Promise<void> {
+async function enter({ peer, coordinatorId, taken }: RunningPeer): Promise<void> {
   const listener = { take: (runIds: readonly string[]) => void taken.push(...runIds), departed() {} };
   await peer.ownership.enter({ coordinatorId, workerId: `${coordinatorId}-worker` }, listener);
 }
@@ -64,10 +64,12 @@ describe("peers over loopback", () => {
 
     const leading = peers.findIndex(({ peer }) => peer.status().role === "leader");
     const leader = peers[leading]!;
-    open.splice(open.indexOf(leader), 1);
+    running.splice(running.indexOf(leader), 1);
     await leader.peer.ownership.leave();
     const others = peers.filter((peer) => peer !== leader);
-    await until(() => others.some(({ taken }) => taken.includes(`run-${leading}`)), { what: "the leader's run to be taken over" });
+    await until(() => others.some(({ taken }) => taken.includes(`run-${leading}`)), {
+      what: "the leader's run to be taken over",
+    });
     await stop(leader);
     // The leader waits only briefly for a successor, and a slow disk can delay the election. It must at least have
     // started.
@@ -79,21 +81,25 @@ describe("peers over loopback", () => {
 
   it("can be listed, add a member and transfer leadership to it", async () => {
     const list = await freeAddresses(4);
-    const [late = "", ...first] = list;
+    const [newAddress = "", ...first] = list;
     const peers = await Promise.all(first.map((address) => start(address, first)));
     await Promise.all(peers.map(enter));
-    const client = connectPeers([late, ...first]);
+    const client = connectPeers([newAddress, ...first]);
     for (const address of ["peer-4", ":9090", "peer-4:0"]) {
       await expect(client.add(address)).rejects.toMatchObject({ code: "InvalidArgument" });
     }
-    await client.add(late);
-    const added = await start(late, list);
+    await client.add(newAddress);
+    const added = await start(newAddress, list);
     await enter(added);
     const roles = async () => (await client.members()).map(({ role }) => role).sort();
-    await until(async () => (await roles()).filter((role) => role === "voter").length === 3, { what: "the new peer to become a voter" });
+    await until(async () => (await roles()).filter((role) => role === "voter").length === 3, {
+      what: "the new peer to become a voter",
+    });
     expect(await roles()).toEqual(["leader", "voter", "voter", "voter"]);
-    await until(async () => (await client.members()).every(({ load }) => load?.queued === 2), { what: "every peer to report its load" });
-    await client.transfer(late);
+    await until(async () => (await client.members()).every(({ load }) => load?.queued === 2), {
+      what: "every peer to report its load",
+    });
+    await client.transfer(newAddress);
     expect(added.peer.status().role).toBe("leader");
     await client.close();
   });

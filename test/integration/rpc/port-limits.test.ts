@@ -15,11 +15,11 @@ import type { ToWorker } from "../../../src/run/worker-protocol.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { collectFrames, decodeFinalValues, hello, newRun } from "./worker-protocol-cases.ts";
 
-const open: (() => unknown)[] = [];
-const never = new AbortController().signal;
+const cleanups: (() => unknown)[] = [];
+const neverAborted = new AbortController().signal;
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 async function start(limits: PortLimits, fallback?: (request: Request) => Promise<Response>): Promise<string> {
@@ -30,7 +30,7 @@ async function start(limits: PortLimits, fallback?: (request: Request) => Promis
     logger: silentLogger,
     ...limits,
   });
-  open.push(() => listener.close());
+  cleanups.push(() => listener.close());
   return formatAddress(listener.address);
 }
 
@@ -42,13 +42,13 @@ describe("slow responses", () => {
     "and idle links outlast the port timeouts over %s",
     async (transport) => {
       const client = createDialer({ transport }).dial(await start(limits));
-      open.push(() => client.close());
+      cleanups.push(() => client.close());
       const out = new AsyncQueue<ToWorker>(4);
-      const link = client.link(out, never)[Symbol.asyncIterator]();
+      const link = client.link(out, neverAborted)[Symbol.asyncIterator]();
       await out.send(hello);
       expect(await link.next()).toMatchObject({ value: { type: "welcome" } });
       expect(await link.next()).toMatchObject({ value: { type: "permits" } });
-      const frames = await collectFrames(client.execute(newRun({ waitMs, text: "late" }), never));
+      const frames = await collectFrames(client.execute(newRun({ waitMs, text: "late" }), neverAborted));
       expect(decodeFinalValues(frames.at(-1))).toMatchObject({ text: "late" });
       await out.send({ type: "heartbeat", count: 1, active: 0, loopDelayMs: 0, waiting: 0 });
       expect(await link.next()).toMatchObject({ value: { type: "heartbeat", count: 1 } });
@@ -57,10 +57,10 @@ describe("slow responses", () => {
 
   it("and quiet event streams outlast the port timeouts over HTTP/1.1", async () => {
     const address = await start(limits, async (request) => {
-      const said = await request.text();
+      const requestBody = await request.text();
       const late = async (controller: ReadableStreamDefaultController<Uint8Array>) => {
         await new Promise((resolve) => setTimeout(resolve, waitMs));
-        controller.enqueue(new TextEncoder().encode(`data: ${said}\n\n`));
+        controller.enqueue(new TextEncoder().encode(`data: ${requestBody}\n\n`));
         controller.close();
       };
       return new Response(new ReadableStream({ start: (controller) => void late(controller) }));
@@ -89,10 +89,10 @@ it("sends GOAWAY to a client that keeps exceeding the call limit, and completes 
   const release = Promise.withResolvers<Response>();
   const session = connectHttp2(`http://${await start({ callsMax: 1, callerShare: 1 }, () => release.promise)}`);
   session.on("error", () => {});
-  open.push(() => session.destroy());
+  cleanups.push(() => session.destroy());
   const goaway = once(session, "goaway");
   const first = session.request({ ":path": "/first" });
-  const answered = once(first, "response");
+  const responded = once(first, "response");
   const others = Array.from({ length: 101 }, () => {
     const stream = session.request({ ":path": "/other" });
     stream.on("error", () => {});
@@ -101,20 +101,20 @@ it("sends GOAWAY to a client that keeps exceeding the call limit, and completes 
   expect(new Set(await Promise.all(others))).toEqual(new Set([constants.NGHTTP2_REFUSED_STREAM]));
   expect((await goaway)[0]).toBe(constants.NGHTTP2_NO_ERROR);
   release.resolve(new Response("late"));
-  expect((await answered)[0][":status"]).toBe(200);
+  expect((await responded)[0][":status"]).toBe(200);
 });
 
 describe("client quotas", () => {
   it("leave capacity for other clients and can be released", () => {
-    const shares = new ClientQuota({ max: 10 });
+    const quota = new ClientQuota({ max: 10 });
     expect([
-      shares.tryAcquire("a", 5),
-      shares.tryAcquire("a"),
-      shares.tryAcquire("b", 4),
-      shares.tryAcquire("b", 2),
+      quota.tryAcquire("a", 5),
+      quota.tryAcquire("a"),
+      quota.tryAcquire("b", 4),
+      quota.tryAcquire("b", 2),
     ]).toEqual([true, false, true, false]);
-    shares.release("a", 5);
-    expect([shares.tryAcquire("a", 5), shares.tryAcquire("c", 2), shares.tryAcquire("c")]).toEqual([true, false, true]);
+    quota.release("a", 5);
+    expect([quota.tryAcquire("a", 5), quota.tryAcquire("c", 2), quota.tryAcquire("c")]).toEqual([true, false, true]);
     expect(new ClientQuota({ max: 10, callerShare: 1 }).tryAcquire("a", 10)).toBe(true);
   });
 
@@ -134,9 +134,9 @@ describe("client quotas", () => {
 it("coalesces a message that arrives one byte at a time", async () => {
   const bytes = 50_000;
   const head = [0, 0, 0, bytes >> 8, bytes & 255];
-  const held: number[] = [];
+  const reservations: number[] = [];
   const call = {
-    reserveBytes: (count: number) => held.push(count) > 0,
+    reserveBytes: (count: number) => reservations.push(count) > 0,
     expectData: () => {},
   } as unknown as LimitedCall;
   async function* body() {
@@ -146,13 +146,13 @@ it("coalesces a message that arrives one byte at a time", async () => {
     }
   }
   const header = new Headers({ "content-type": "application/grpc" });
-  const asked = { httpVersion: "2.0", url: "", method: "POST", header, body: body(), signal: never };
-  const pieces: Uint8Array[] = [];
-  for await (const piece of limitRpcBody(asked, call, "unary").body as AsyncIterable<Uint8Array>) pieces.push(piece);
-  expect(pieces.length).toBeLessThan(bytes / 100);
-  const all = Buffer.concat(pieces);
+  const request = { httpVersion: "2.0", url: "", method: "POST", header, body: body(), signal: neverAborted };
+  const chunks: Uint8Array[] = [];
+  for await (const chunk of limitRpcBody(request, call, "unary").body as AsyncIterable<Uint8Array>) chunks.push(chunk);
+  expect(chunks.length).toBeLessThan(bytes / 100);
+  const all = Buffer.concat(chunks);
   expect(all.length).toBe(2 * (bytes + head.length));
   expect(all.every((byte, n) => byte === ([...head][n % (bytes + 5)] ?? ((n % (bytes + 5)) - 5) % 251))).toBe(true);
-  expect(Math.max(...held)).toBe(bytes);
-  expect(held.at(-1)).toBe(0);
+  expect(Math.max(...reservations)).toBe(bytes);
+  expect(reservations.at(-1)).toBe(0);
 });

@@ -28,13 +28,13 @@ import { checkRequest, fieldLimits, maxItemLength, openEnums } from "../../../sr
 
 const services = [RunService, WorkerService, PeerService];
 /** Longer samples take seconds to build and exercise no further code. */
-const madeMax = 100_000;
+const maxSampleLength = 100_000;
 
-const registry = annotated(services.map(({ file }) => file));
+const registry = createAnnotatedRegistry(services.map(({ file }) => file));
 const validator = createValidator({ registry });
 
 /** Copies the proto files, adding a protovalidate rule to each field that has a limit. */
-function annotated(files: readonly DescFile[]) {
+function createAnnotatedRegistry(files: readonly DescFile[]) {
   const all = new Map<string, FileDescriptorProto>();
   const add = ({ proto, dependencies }: DescFile) => {
     if (all.has(proto.name)) return;
@@ -63,9 +63,9 @@ function ruleOf(
   const max = BigInt(fieldLimits[field.name] ?? 0);
   const isMap = nestedType.some(({ name, options }) => options?.mapEntry && field.typeName.endsWith(`.${name}`));
   if (isMap) return { case: "map", value: create(rules.MapRulesSchema, { maxPairs: max }) };
-  const one = valueRule(field, field.label === 3 ? BigInt(maxItemLength) : max);
-  if (field.label !== 3) return one;
-  const items = one && create(rules.FieldRulesSchema, { type: one });
+  const item = valueRule(field, field.label === 3 ? BigInt(maxItemLength) : max);
+  if (field.label !== 3) return item;
+  const items = item && create(rules.FieldRulesSchema, { type: item });
   return { case: "repeated", value: create(rules.RepeatedRulesSchema, { maxItems: max, ...(items ? { items } : {}) }) };
 }
 
@@ -84,23 +84,23 @@ function messagesIn(desc: DescMessage, found: Set<DescMessage> = new Set()): Set
 }
 
 /** Returns values at the field's limit and just over it. */
-function valuesOf(field: DescField): readonly unknown[] {
+function boundaryValues(field: DescField): readonly unknown[] {
   const max = fieldLimits[field.name] ?? 0;
   const text = (length: number) => "x".repeat(length);
   const numbers = [0, 1, 99];
   switch (field.fieldKind) {
     case "scalar":
-      if (field.scalar === 9 && max <= madeMax) return [text(max), text(max + 1)];
-      return field.scalar === 12 && max <= madeMax ? [new Uint8Array(max), new Uint8Array(max + 1)] : [];
+      if (field.scalar === 9 && max <= maxSampleLength) return [text(max), text(max + 1)];
+      return field.scalar === 12 && max <= maxSampleLength ? [new Uint8Array(max), new Uint8Array(max + 1)] : [];
     case "enum":
       return numbers;
     case "list": {
       const items =
         field.listKind === "scalar" && field.scalar === 9 ? [[text(maxItemLength)], [text(maxItemLength + 1)]] : [];
       if (field.listKind === "enum") items.push(...numbers.map((number) => [number] as never[]));
-      const one = field.listKind === "message" ? create(field.message) : field.listKind === "enum" ? 1 : "";
+      const item = field.listKind === "message" ? create(field.message) : field.listKind === "enum" ? 1 : "";
       const lengths = max <= 1_000 && (field.listKind !== "scalar" || field.scalar === 9) ? [max, max + 1] : [];
-      return [...items, ...lengths.map((length) => Array(length).fill(one))];
+      return [...items, ...lengths.map((length) => Array(length).fill(item))];
     }
     default:
       return [];
@@ -108,7 +108,7 @@ function valuesOf(field: DescField): readonly unknown[] {
 }
 
 /** Returns the rejected field, or "" if the message is valid. */
-function ours(desc: DescMessage, message: Message): string {
+function fieldRejectedByCheckRequest(desc: DescMessage, message: Message): string {
   try {
     checkRequest(desc, message);
     return "";
@@ -117,7 +117,7 @@ function ours(desc: DescMessage, message: Message): string {
   }
 }
 
-function theirs(desc: DescMessage, message: Message): string {
+function fieldRejectedByProtovalidate(desc: DescMessage, message: Message): string {
   const same = registry.getMessage(desc.typeName)!;
   const { kind, error } = validator.validate(same, fromBinary(same, toBinary(desc, message)));
   if (kind === "valid") return "";
@@ -131,12 +131,12 @@ test("rejects the same fields as protovalidate", () => {
   const counts = { passed: 0, rejected: 0 };
   for (const desc of messages) {
     for (const field of desc.fields) {
-      for (const value of valuesOf(field)) {
+      for (const value of boundaryValues(field)) {
         const { oneof, localName } = field;
         const given = { [oneof?.localName ?? localName]: oneof ? { case: localName, value } : value };
         const message = create(desc, given);
-        const rejected = ours(desc, message);
-        expect(rejected, `${field}`).toBe(theirs(desc, message));
+        const rejected = fieldRejectedByCheckRequest(desc, message);
+        expect(rejected, `${field}`).toBe(fieldRejectedByProtovalidate(desc, message));
         counts[rejected === "" ? "passed" : "rejected"]++;
       }
     }

@@ -44,39 +44,43 @@ test("every string, list and map in a request has a limit", () => {
 });
 
 /** Builds a message whose first string field, at any depth, is too long. Also returns that field's path. */
-function tooLong(desc: DescMessage, depth = 0): [message: Message, path: string] | undefined {
+function oversizedMessage(desc: DescMessage, depth = 0): [message: Message, path: string] | undefined {
   const text = desc.fields.find((field) => field.fieldKind === "scalar" && field.scalar === 9);
-  if (text) return [made(text, "x".repeat(fieldLimits[text.name]! + 1)), text.name];
+  if (text) return [messageWith(text, "x".repeat(fieldLimits[text.name]! + 1)), text.name];
   for (const field of depth < 5 ? desc.fields : []) {
-    const inner = field.message && tooLong(field.message, depth + 1);
+    const inner = field.message && oversizedMessage(field.message, depth + 1);
     if (!inner) continue;
     const isList = field.fieldKind === "list";
-    return [made(field, isList ? [inner[0]] : inner[0]), `${field.name}${isList ? "[0]" : ""}.${inner[1]}`];
+    return [messageWith(field, isList ? [inner[0]] : inner[0]), `${field.name}${isList ? "[0]" : ""}.${inner[1]}`];
   }
   return undefined;
 }
 
-function made({ parent, oneof, localName }: DescField, value: unknown): Message {
+function messageWith({ parent, oneof, localName }: DescField, value: unknown): Message {
   return create(parent, { [oneof?.localName ?? localName]: oneof ? { case: localName, value } : value });
 }
 
-const never = () => Promise.reject(new Error("An oversized request reached the handler"));
+const rejectCall = () => Promise.reject(new Error("An oversized request reached the handler"));
 
-async function* reading(frames: AsyncIterable<unknown>): AsyncGenerator<never> {
+async function* drainAndReject(frames: AsyncIterable<unknown>): AsyncGenerator<never> {
   for await (const _frame of frames);
-  yield await never();
+  yield await rejectCall();
 }
 
-const runs = new Proxy({}, { get: () => never }) as RunsApi;
-const peer = new Proxy({}, { get: (_, name) => (name === "exchange" ? reading : never) }) as PeerEndpoint;
-const worker: WorkerEndpoint = { describe: never, link: reading, execute: () => reading(one({})) };
+const runs = new Proxy({}, { get: () => rejectCall }) as RunsApi;
+const peer = new Proxy({}, { get: (_, name) => (name === "exchange" ? drainAndReject : rejectCall) }) as PeerEndpoint;
+const worker: WorkerEndpoint = {
+  describe: rejectCall,
+  link: drainAndReject,
+  execute: () => drainAndReject(streamOf({})),
+};
 const transport = createRouterTransport((router) => {
   runRoutes(runs)(router);
   workerRoutes(worker, { toJson: () => null })(router);
   peerRoutes(peer, () => {})(router);
 });
 
-async function* one<T>(value: T): AsyncGenerator<T> {
+async function* streamOf<T>(value: T): AsyncGenerator<T> {
   yield value;
 }
 
@@ -85,17 +89,23 @@ async function call(method: DescMethod, message: Message): Promise<void> {
     await transport.unary(method as DescMethodUnary, undefined, undefined, undefined, message);
     return;
   }
-  const answer = await transport.stream(method as DescMethodStreaming, undefined, undefined, undefined, one(message));
-  for await (const frame of answer.message) {
+  const response = await transport.stream(
+    method as DescMethodStreaming,
+    undefined,
+    undefined,
+    undefined,
+    streamOf(message),
+  );
+  for await (const frame of response.message) {
     // A multiplexed call reports its error in a frame instead of failing the stream.
-    const [told] = (frame as unknown as ConverseResponse).answers;
-    if (told?.answer.case === "error") throw new ConnectError(told.answer.value.message, told.answer.value.status);
+    const [first] = (frame as unknown as ConverseResponse).answers;
+    if (first?.answer.case === "error") throw new ConnectError(first.answer.value.message, first.answer.value.status);
   }
 }
 
 describe("rejects an oversized string and names its field", () => {
   const calls = methods.flatMap((method) => {
-    const sample = tooLong(method.input);
+    const sample = oversizedMessage(method.input);
     return sample ? [[`${method.parent.name}.${method.name}`, method, ...sample] as const] : [];
   });
 
@@ -105,21 +115,23 @@ describe("rejects an oversized string and names its field", () => {
   });
 
   test.each(calls)("%s", async (_, method, message, path) => {
-    const refused = await call(method, message).then(undefined, (thrown: unknown) => ConnectError.from(thrown));
-    expect(refused?.code, refused?.message).toBe(Code.InvalidArgument);
-    expect(refused?.message).toContain(path.replace(/^questions\[0\]\.submit\./, ""));
+    const error = await call(method, message).then(undefined, (thrown: unknown) => ConnectError.from(thrown));
+    expect(error?.code, error?.message).toBe(Code.InvalidArgument);
+    expect(error?.message).toContain(path.replace(/^questions\[0\]\.submit\./, ""));
   });
 });
 
 test("rejects oversized lists and unknown enum values, but allows unknown event kinds", () => {
-  const refusal = (options: object) => () =>
+  const check = (options: object) => () =>
     checkRequest(SubmitRequestSchema, create(SubmitRequestSchema, { graph: "g", options }));
-  expect(refusal({ events: Array(1_001).fill(1) })).toThrow(
+  expect(check({ events: Array(1_001).fill(1) })).toThrow(
     expect.objectContaining({ code: "InvalidArgument", details: { field: "options.events" } }),
   );
-  expect(refusal({ settings: { interruptBefore: ["a", "x".repeat(2_000)] } })).toThrow(
+  expect(check({ settings: { interruptBefore: ["a", "x".repeat(2_000)] } })).toThrow(
     expect.objectContaining({ code: "InvalidArgument", details: { field: "options.settings.interrupt_before[1]" } }),
   );
-  expect(refusal({ whenBusy: 99 })).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field: "options.when_busy" } }));
-  expect(refusal({ events: [99] })).not.toThrow();
+  expect(check({ whenBusy: 99 })).toThrow(
+    expect.objectContaining({ code: "InvalidArgument", details: { field: "options.when_busy" } }),
+  );
+  expect(check({ events: [99] })).not.toThrow();
 });

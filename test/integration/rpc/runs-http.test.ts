@@ -59,15 +59,15 @@ afterAll(async () => {
   await worker.close({ drainMs: 0 });
 });
 
-interface Told {
+interface ServerSentEvent {
   readonly id?: string;
   readonly event?: string;
   readonly data?: unknown;
 }
 
 /** Parses server-sent events until the stream ends or `limit` of them have arrived. */
-async function eventsOf(response: Response, most = Number.POSITIVE_INFINITY): Promise<Told[]> {
-  const events: Told[] = [];
+async function readEvents(response: Response, limit = Number.POSITIVE_INFINITY): Promise<ServerSentEvent[]> {
+  const events: ServerSentEvent[] = [];
   let text = "";
   const decoder = new TextDecoder();
   for await (const part of response.body!) {
@@ -77,21 +77,21 @@ async function eventsOf(response: Response, most = Number.POSITIVE_INFINITY): Pr
     for (const block of blocks) {
       const fields = Object.fromEntries(block.split("\n").map((line) => line.split(/: ?(.*)/s, 2)));
       if (fields.data !== undefined) events.push({ ...fields, data: JSON.parse(fields.data) });
-      if (events.length >= most) return events;
+      if (events.length >= limit) return events;
     }
   }
   return events;
 }
 
-type Ask = (path: string, init?: RequestInit) => Promise<Response>;
+type Send = (path: string, init?: RequestInit) => Promise<Response>;
 const post = (body: unknown, headers = {}) => ({ method: "POST", body: JSON.stringify(body), headers });
 
 describe.each(["a port", "a web backend"])("runs over HTTP, on %s", (place) => {
-  let ask: Ask;
+  let send: Send;
   const id = (name: string) => `${name}-${place.at(-1)}`;
   beforeAll(() => {
     const handler = runsFetch(coordinator, { contextOf });
-    ask =
+    send =
       place === "a port"
         ? (path, init) => fetch(origin + path, init)
         : async (path, init) => handler(new Request(`http://app${path}`, init));
@@ -99,44 +99,44 @@ describe.each(["a port", "a web backend"])("runs over HTTP, on %s", (place) => {
 
   it("streams a new run, and resumes from any Last-Event-ID", async () => {
     gate = Promise.withResolvers();
-    const started = await ask(
+    const started = await send(
       "/runs?events=updates,custom",
       post({ graph: "words", runId: id("r") }, { accept: "text/event-stream" }),
     );
     // The Location header is relative, so it works under any mount path.
     const place = new URL(started.headers.get("location") ?? "", "https://app.test/agents/runs?x=1");
     expect(place.href).toBe(`https://app.test/agents/runs/${id("r")}`);
-    const first = await eventsOf(started, 2);
+    const first = await readEvents(started, 2);
     expect(first.map(({ event, data }) => [event, (data as { data: unknown }).data])).toEqual([
       ["custom", "a word"],
       ["updates", { log: ["one"] }],
     ]);
     gate.resolve();
     const path = `/runs/${id("r")}/events?events=updates,custom`;
-    const rest = await eventsOf(await ask(path, { headers: { "last-event-id": first[1]!.id! } }));
+    const rest = await readEvents(await send(path, { headers: { "last-event-id": first[1]!.id! } }));
     expect(rest.map(({ event }) => event)).toEqual(["updates", "end"]);
     expect(rest[1]?.data).toMatchObject({ output: { log: ["one", "two"] }, run: { caller: "tenant-1" } });
-    expect(await eventsOf(await ask(path, { headers: { "last-event-id": first[0]!.id! } }))).toEqual([
+    expect(await readEvents(await send(path, { headers: { "last-event-id": first[0]!.id! } }))).toEqual([
       first[1],
       ...rest,
     ]);
     // An EventSource reconnects whenever a stream ends. Status 204 stops it.
-    expect((await ask(path, { headers: { "last-event-id": rest[1]!.id! } })).status).toBe(204);
-    expect(await (await ask(`/runs/${id("r")}/result`)).json()).toEqual(rest[1]?.data);
+    expect((await send(path, { headers: { "last-event-id": rest[1]!.id! } })).status).toBe(204);
+    expect(await (await send(`/runs/${id("r")}/result`)).json()).toEqual(rest[1]?.data);
   });
 
   it("cancels a run on disconnect only with on_disconnect=cancel", async () => {
     gate = Promise.withResolvers();
-    for (const [name, wish, status] of [
+    for (const [name, onDisconnect, status] of [
       ["left", "cancel", "cancelled"],
       ["stays", "continue", "succeeded"],
     ]) {
-      await ask("/runs", post({ graph: "words", runId: id(name!) }));
-      const leaving = new AbortController();
-      const path = `/runs/${id(name!)}/events?events=updates&on_disconnect=${wish}`;
-      await eventsOf(await ask(path, { signal: leaving.signal }), 1);
-      leaving.abort();
-      if (wish === "continue") gate.resolve();
+      await send("/runs", post({ graph: "words", runId: id(name!) }));
+      const controller = new AbortController();
+      const path = `/runs/${id(name!)}/events?events=updates&on_disconnect=${onDisconnect}`;
+      await readEvents(await send(path, { signal: controller.signal }), 1);
+      controller.abort();
+      if (onDisconnect === "continue") gate.resolve();
       await until(async () => (await coordinator.runs.get(id(name!))).status === status, {
         what: `run ${name} ${status}`,
       });
@@ -145,31 +145,33 @@ describe.each(["a port", "a web backend"])("runs over HTTP, on %s", (place) => {
 
   it("cancels a run whose subscriber disconnects before the first event", async () => {
     gate = Promise.withResolvers();
-    const leaving = new AbortController();
+    const controller = new AbortController();
     const accept = { accept: "text/event-stream" };
     const started = post({ graph: "words", runId: id("early") }, accept);
-    await ask("/runs?on_disconnect=cancel", { ...started, signal: leaving.signal });
-    leaving.abort();
-    await until(async () => (await coordinator.runs.get(id("early"))).status === "cancelled", { what: "the run to be cancelled" });
+    await send("/runs?on_disconnect=cancel", { ...started, signal: controller.signal });
+    controller.abort();
+    await until(async () => (await coordinator.runs.get(id("early"))).status === "cancelled", {
+      what: "the run to be cancelled",
+    });
   });
 
   it("resumes an interrupt, and reads and updates thread state", async () => {
-    const created = await ask("/runs", post({ graph: "asks", threadId: id("t") }));
+    const created = await send("/runs", post({ graph: "asks", threadId: id("t") }));
     expect(created.status).toBe(201);
     const { runId } = (await created.json()) as { runId: string };
-    expect(await (await ask(`/runs/${runId}/result`)).json()).toMatchObject({ interrupts: [{ value: "well?" }] });
-    const resumed = await ask(`/threads/${id("t")}/resume`, post({ answer: "well" }));
+    expect(await (await send(`/runs/${runId}/result`)).json()).toMatchObject({ interrupts: [{ value: "well?" }] });
+    const resumed = await send(`/threads/${id("t")}/resume`, post({ answer: "well" }));
     const next = (await resumed.json()) as { runId: string };
-    expect(await (await ask(`/runs/${next.runId}/result`)).json()).toMatchObject({
+    expect(await (await send(`/runs/${next.runId}/result`)).json()).toMatchObject({
       output: { log: ["they said well"] },
     });
-    expect((await ask(`/threads/${id("t")}/state`, post({ values: { log: ["so"] } }))).status).toBe(201);
-    expect(await (await ask(`/threads/${id("t")}/state`)).json()).toMatchObject({
+    expect((await send(`/threads/${id("t")}/state`, post({ values: { log: ["so"] } }))).status).toBe(201);
+    expect(await (await send(`/threads/${id("t")}/state`)).json()).toMatchObject({
       values: { log: ["they said well", "so"] },
     });
-    const { states } = (await (await ask(`/threads/${id("t")}/history?limit=2`)).json()) as { states: unknown[] };
+    const { states } = (await (await send(`/threads/${id("t")}/history?limit=2`)).json()) as { states: unknown[] };
     expect(states).toHaveLength(2);
-    const list = await (await ask("/runs?status=succeeded&graph=asks&limit=1000")).json();
+    const list = await (await send("/runs?status=succeeded&graph=asks&limit=1000")).json();
     expect((list as { runs: { runId: string }[] }).runs.map((run) => run.runId)).toContain(next.runId);
   });
 
@@ -195,15 +197,15 @@ describe.each(["a port", "a web backend"])("runs over HTTP, on %s", (place) => {
     ["/runs?limit=x", undefined, 400, "InvalidArgument"],
     ["/workers", { headers: { authorization: "none" } }, 401, "Unauthenticated"],
   ])("rejects %s with %j: %i", async (path, init, status, code) => {
-    const answer = await ask(path, init);
-    expect([answer.status, await answer.json()]).toMatchObject([status, { error: { code } }]);
+    const response = await send(path, init);
+    expect([response.status, await response.json()]).toMatchObject([status, { error: { code } }]);
   });
 
   it("serves the Connect protocol at the same address", async () => {
     const path = "/agentmatic.v1.RunService/Get";
     const headers = { "content-type": "application/json" };
-    const answer = await ask(path, post({ runId: id("r") }, headers));
-    expect(await answer.json()).toMatchObject({ run: { runId: id("r"), status: "RUN_STATUS_SUCCEEDED" } });
-    expect((await ask(path, post({ runId: id("r") }, { ...headers, authorization: "none" }))).status).toBe(401);
+    const response = await send(path, post({ runId: id("r") }, headers));
+    expect(await response.json()).toMatchObject({ run: { runId: id("r"), status: "RUN_STATUS_SUCCEEDED" } });
+    expect((await send(path, post({ runId: id("r") }, { ...headers, authorization: "none" }))).status).toBe(401);
   });
 });

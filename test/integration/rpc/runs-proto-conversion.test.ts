@@ -34,36 +34,36 @@ const options: Required<NewRunOptions> = {
   webhook: "https://example.org/",
 };
 
-function sent(given: Partial<NewRunOptions>) {
+function roundTrip(given: Partial<NewRunOptions>) {
   const bytes = toBinary(SubmitRequestSchema, submissionToWire({ graph: "g", ...given }));
   return fromBinary(SubmitRequestSchema, bytes);
 }
 
 test("round-trips every run option and setting", () => {
-  const message = sent(options);
+  const message = roundTrip(options);
   expect(submissionFromWire(message)).toEqual({ graph: "g", ...options });
   const unset = RunSettingsSchema.fields.filter((field) => !isFieldSet(message.options!.settings!, field));
   expect(unset.map(String)).toEqual([]);
 });
 
 test("round-trips empty, zero and partial budgets", () => {
-  for (const one of [{}, { tokens: 0 }, { cost: 0 }, { cost: 1.5 }]) {
-    expect(submissionFromWire(sent({ settings: { budget: one } })).settings).toEqual({ budget: one });
+  for (const partial of [{}, { tokens: 0 }, { cost: 0 }, { cost: 1.5 }]) {
+    expect(submissionFromWire(roundTrip({ settings: { budget: partial } })).settings).toEqual({ budget: partial });
   }
 });
 
 test("rejects a non-JSON value in the run context and names its path", () => {
-  for (const [value, said] of [
+  for (const [value, typeName] of [
     [new Date(0), "Date"],
     [undefined, "undefined"],
     [Number.NaN, "NaN"],
     [1n, "bigint"],
   ] as const) {
-    expect(() => sent({ settings: { context: { given: { at: value } } } })).toThrow(
+    expect(() => roundTrip({ settings: { context: { given: { at: value } } } })).toThrow(
       expect.objectContaining({
         code: "StateNotSerializable",
         details: { path: "settings.context.given.at" },
-message: expect.stringContaining(said),
+        message: expect.stringContaining(typeName),
       }),
     );
   }

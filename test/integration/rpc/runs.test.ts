@@ -3,7 +3,6 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { collect } from "../../support/collect.ts";
 import {
   ClusterConfig,
   type Coordinator,
@@ -17,6 +16,7 @@ import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { Annotation, entrypoint, interrupt, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import type { JoinFrame, RunsApi } from "../../../src/run/runs-api.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
+import { collect } from "../../support/collect.ts";
 import { until } from "../../support/wait.ts";
 
 const secret = `whsec_${Buffer.from("0123456789abcdef0123456789abcdef").toString("base64")}`;
@@ -80,7 +80,11 @@ async function listenForHooks(): Promise<Hooks> {
     response.end();
   });
   await new Promise<void>((resolve) => listener.listen(0, "127.0.0.1", resolve));
-  return { url: `http://127.0.0.1:${(listener.address() as AddressInfo).port}`, payloads, close: () => listener.close() };
+  return {
+    url: `http://127.0.0.1:${(listener.address() as AddressInfo).port}`,
+    payloads,
+    close: () => listener.close(),
+  };
 }
 
 beforeAll(async () => {
@@ -109,19 +113,17 @@ afterAll(async () => {
   await worker.close({ drainMs: 0 });
 });
 
+const transports = ["in process", "grpc", "connect", "grpc-web"] as const;
 
-
-const faces = ["in process", "grpc", "connect", "grpc-web"] as const;
-
-describe.each(faces)("the runs API, %s", (face) => {
+describe.each(transports)("the runs API, %s", (transport) => {
   let runs: RunsApi;
   let close = async () => {};
-  const id = (name: string) => `${name}-${face.replace(" ", "-")}`;
+  const id = (name: string) => `${name}-${transport.replace(" ", "-")}`;
 
   beforeAll(() => {
-    if (face === "in process") runs = coordinator.runs;
+    if (transport === "in process") runs = coordinator.runs;
     else {
-      const client = connectRuns(formatAddress(server.address), { transport: face });
+      const client = connectRuns(formatAddress(server.address), { transport: transport });
       runs = client;
       close = () => client.close();
     }
@@ -129,15 +131,21 @@ describe.each(faces)("the runs API, %s", (face) => {
   afterAll(() => close());
 
   it("submits a run idempotently and returns its result", async () => {
-    const turns = { key: "acme", priority: "low" } as const;
-    const request = { graph: "count", runId: id("r1"), input: {}, context: { caller: "tenant-1" }, ...turns };
+    const queueOptions = { key: "acme", priority: "low" } as const;
+    const request = { graph: "count", runId: id("r1"), input: {}, context: { caller: "tenant-1" }, ...queueOptions };
     const run = await runs.submit(request);
     expect(run).toMatchObject({ runId: id("r1"), threadId: id("r1"), graph: { name: "count" }, caller: "tenant-1" });
     expect((await runs.submit(request)).createdAtMs).toBe(run.createdAtMs);
-    expect((await store.getRun(run.runId))?.spec).toMatchObject(turns);
-    await expect(runs.submit({ graph: "count", priority: "urgent" as never })).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "priority" } });
+    expect((await store.getRun(run.runId))?.spec).toMatchObject(queueOptions);
+    await expect(runs.submit({ graph: "count", priority: "urgent" as never })).rejects.toMatchObject({
+      code: "InvalidArgument",
+      details: { field: "priority" },
+    });
     const settings = { budget: { tokens: -1 } };
-    await expect(runs.submit({ graph: "count", settings })).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "budget.tokens" } });
+    await expect(runs.submit({ graph: "count", settings })).rejects.toMatchObject({
+      code: "InvalidArgument",
+      details: { field: "budget.tokens" },
+    });
     await expect(runs.submit({ ...request, input: { log: ["other"] } })).rejects.toMatchObject({
       code: "AlreadyExists",
     });
@@ -154,16 +162,16 @@ describe.each(faces)("the runs API, %s", (face) => {
       runId: id("r2"),
       input: { name: "you" },
     });
-    const asked = await runs.wait(id("r2"));
-    expect(asked.run.status).toBe("interrupted");
-    expect(asked.interrupts.map(({ value }) => value)).toEqual(["how are you?"]);
+    const interrupted = await runs.wait(id("r2"));
+    expect(interrupted.run.status).toBe("interrupted");
+    expect(interrupted.interrupts.map(({ value }) => value)).toEqual(["how are you?"]);
     expect(await runs.getState({ threadId })).toMatchObject({
       next: ["ask"],
       values: { log: ["hello you"] },
-      interrupts: asked.interrupts,
+      interrupts: interrupted.interrupts,
     });
     const fork = await runs.fork({ threadId, newThreadId: id("t2-fork") });
-    const answer = { [asked.interrupts[0]!.id]: "well" };
+    const answer = { [interrupted.interrupts[0]!.id]: "well" };
     const { runId } = await runs.resume({ threadId, answer });
     expect((await runs.wait(runId)).output).toEqual({ log: ["hello you", "they said well"], name: "you" });
     // The fork is still interrupted and needs its own resume value.
@@ -203,17 +211,17 @@ describe.each(faces)("the runs API, %s", (face) => {
 
   it("lists, cancels and retries runs", async () => {
     const context = { caller: id("c5") };
-    const turns = { key: "acme", priority: "low" } as const;
-    const { runId } = await runs.submit({ graph: "fails", runId: id("r5"), context, ...turns });
+    const queueOptions = { key: "acme", priority: "low" } as const;
+    const { runId } = await runs.submit({ graph: "fails", runId: id("r5"), context, ...queueOptions });
     expect((await runs.wait(runId)).run).toMatchObject({ status: "failed", error: { code: "NodeFailed" } });
-    const again = await runs.retry(runId);
-    expect((await store.getRun(again.runId))?.spec).toMatchObject(turns);
-    expect((await runs.retry(runId)).runId).toBe(again.runId);
-    const end = await runs.wait(again.runId);
+    const retried = await runs.retry(runId);
+    expect((await store.getRun(retried.runId))?.spec).toMatchObject(queueOptions);
+    expect((await runs.retry(runId)).runId).toBe(retried.runId);
+    const end = await runs.wait(retried.runId);
     // The retry resumes from the failed run's last checkpoint.
     expect(end.output).toEqual({ log: ["one"] });
     const page = await runs.list({ caller: id("c5"), statuses: ["failed"], limit: 10 });
-    expect(page.runs.map((run) => run.runId)).toEqual([runId, again.runId]);
+    expect(page.runs.map((run) => run.runId)).toEqual([runId, retried.runId]);
     expect((await runs.cancel(runId)).status).toBe("failed");
     await expect(runs.get("none")).rejects.toMatchObject({ code: "NotFound" });
     await expect(runs.submit({ graph: "none" })).rejects.toMatchObject({ code: "FailedPrecondition" });
@@ -222,8 +230,14 @@ describe.each(faces)("the runs API, %s", (face) => {
   it("calls a webhook when a run ends", async () => {
     const { runId } = await runs.submit({ graph: "count", runId: id("r6"), webhook: `${hooks.url}/done` });
     await until(() => hooks.payloads.has(runId), { what: "the webhook" });
-    expect(hooks.payloads.get(runId)).toMatchObject({ type: "run.succeeded", data: { output: { log: ["one", "two"] } } });
-    await expect(runs.submit({ graph: "count", webhook: "nowhere" })).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "webhook" } });
+    expect(hooks.payloads.get(runId)).toMatchObject({
+      type: "run.succeeded",
+      data: { output: { log: ["one", "two"] } },
+    });
+    await expect(runs.submit({ graph: "count", webhook: "nowhere" })).rejects.toMatchObject({
+      code: "InvalidArgument",
+      details: { field: "webhook" },
+    });
   });
 
   it("manages schedules and starts their runs", async () => {
@@ -234,10 +248,10 @@ describe.each(faces)("the runs API, %s", (face) => {
       timeZone: "Europe/Berlin",
       run: { graph: "count", input: { log: ["x"] } },
     };
-    const made = await runs.putSchedule(request);
-    expect(made).toMatchObject(request);
-    expect(made.nextMs).toBeGreaterThan(Date.now());
-    expect((await runs.schedules()).find((one) => one.scheduleId === scheduleId)).toMatchObject(made);
+    const created = await runs.putSchedule(request);
+    expect(created).toMatchObject(request);
+    expect(created.nextMs).toBeGreaterThan(Date.now());
+    expect((await runs.schedules()).find((schedule) => schedule.scheduleId === scheduleId)).toMatchObject(created);
     await expect(runs.putSchedule({ ...request, cron: "nightly" })).rejects.toMatchObject({ code: "InvalidArgument" });
     await runs.deleteSchedule(scheduleId);
     await expect(runs.deleteSchedule(scheduleId)).rejects.toMatchObject({ code: "NotFound" });
@@ -274,9 +288,9 @@ describe("a graph's visible output", () => {
     const fresh = new RunsService(coordinator);
     const later = await collect(fresh.join(request.runId, options));
     fresh.close();
-    const told = (frames: readonly JoinFrame[]) =>
+    const summarize = (frames: readonly JoinFrame[]) =>
       frames.map((frame) => (frame.type === "end" ? frame.output : [frame.kind, frame.seq, frame.data]));
-    expect(told(later)).toEqual(told(live));
+    expect(summarize(later)).toEqual(summarize(live));
     expect(live.at(-1)).toMatchObject({ output: expected.output });
     const values = live.flatMap((frame) => (frame.type === "event" && frame.kind === "values" ? [frame.data] : []));
     expect(values).toEqual(expected.values);
@@ -285,17 +299,17 @@ describe("a graph's visible output", () => {
 });
 
 it("serves a development cluster whose processes have separate memory stores", async () => {
-  const alone = await serveWorker({ listen: "127.0.0.1:0", graphs: [count], store: new MemorySaver() });
-  const own = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(alone.address)] });
+  const devWorker = await serveWorker({ listen: "127.0.0.1:0", graphs: [count], store: new MemorySaver() });
+  const devConfig = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(devWorker.address)] });
   try {
-    const { runs } = own.coordinator(new MemorySaver());
+    const { runs } = devConfig.coordinator(new MemorySaver());
     const { runId, threadId } = await runs.submit({ graph: "count" });
     expect((await runs.wait(runId)).output).toEqual({ log: ["one", "two"] });
     await expect(runs.submit({ graph: "count", threadId, whenBusy: "rollback" })).rejects.toMatchObject({
       code: "Unsupported",
     });
   } finally {
-    await own.close();
-    await alone.close({ drainMs: 0 });
+    await devConfig.close();
+    await devWorker.close({ drainMs: 0 });
   }
 });

@@ -16,7 +16,7 @@ import { until } from "../../support/wait.ts";
 import { collectFrames } from "./worker-protocol-cases.ts";
 
 const servers: WorkerServer[] = [];
-const never = new AbortController().signal;
+const neverAborted = new AbortController().signal;
 
 afterEach(async () => {
   await Promise.all(servers.splice(0).map((server) => server.close({ drainMs: 0 })));
@@ -50,9 +50,9 @@ async function serve(options: Partial<ServeWorkerOptions> = {}): Promise<WorkerS
 }
 
 async function get(server: WorkerServer, path: string) {
-  const answer = await fetch(`http://${formatAddress(server.metricsAddress!)}${path}`);
-  const text = await answer.text();
-  return { status: answer.status, text };
+  const response = await fetch(`http://${formatAddress(server.metricsAddress!)}${path}`);
+  const text = await response.text();
+  return { status: response.status, text };
 }
 
 function newRun(graph: string, input: unknown): NewRun {
@@ -81,7 +81,7 @@ describe("serveWorker", () => {
       slots: 3,
     });
     expect(worker.graphs.map(({ name }) => name).sort()).toEqual(["echo", "fan", "fault", "steps"]);
-    const frames = await collectFrames(client.execute(newRun("echo", { text: "hi" }), never));
+    const frames = await collectFrames(client.execute(newRun("echo", { text: "hi" }), neverAborted));
     const [end] = frames.slice(-1);
     expect(end?.type === "end" && end.values && valueToJson(end.values)).toEqual({ text: "hi", shouted: "HI" });
     const { text } = await get(server, "/metrics");
@@ -105,7 +105,7 @@ describe("serveWorker", () => {
     await until(async () => (await get(server, "/readyz")).status === 503, { what: "the outage to be detected" });
     const { text } = await get(server, "/readyz");
     expect(JSON.parse(text)).toEqual({ ok: false, reasons: [expect.stringContaining("Unavailable")] });
-expect(text).not.toContain("hunter2");
+    expect(text).not.toContain("hunter2");
     expect((await get(server, "/healthz")).status).toBe(200);
     store.mode = "up";
     await until(async () => (await get(server, "/readyz")).status === 200, { what: "the worker to be ready again" });
@@ -131,7 +131,7 @@ expect(text).not.toContain("hunter2");
     const server = await serve();
     await until(() => server.ready().ok, { what: "the worker to be ready" });
     const client = createDialer({ transport: "grpc" }).dial(formatAddress(server.address));
-    const run = collectFrames(client.execute(newRun("steps", { steps: 100, stepMs: 100 }), never)).catch(
+    const run = collectFrames(client.execute(newRun("steps", { steps: 100, stepMs: 100 }), neverAborted)).catch(
       (thrown) => thrown,
     );
     await until(async () => (await get(server, "/metrics")).text.includes("agentmatic_active_runs 1\n"), {
@@ -148,11 +148,15 @@ expect(text).not.toContain("hunter2");
   });
 
   it("rejects an invalid option and names it", async () => {
-    const invalid = (field: string, mention = field) => ({ code: "InvalidArgument", details: { field }, message: expect.stringContaining(mention) });
-await expect(serve({ listen: "nowhere" })).rejects.toMatchObject(invalid("listen"));
-await expect(serve({ metrics: "127.0.0.1:99999" })).rejects.toMatchObject(invalid("metrics", "65535"));
-await expect(serve({ graphs: {} })).rejects.toMatchObject(invalid("graphs"));
-await expect(serve({ store: "mongodb:" })).rejects.toMatchObject(invalid("store", "sqlite:"));
+    const invalid = (field: string, mention = field) => ({
+      code: "InvalidArgument",
+      details: { field },
+      message: expect.stringContaining(mention),
+    });
+    await expect(serve({ listen: "nowhere" })).rejects.toMatchObject(invalid("listen"));
+    await expect(serve({ metrics: "127.0.0.1:99999" })).rejects.toMatchObject(invalid("metrics", "65535"));
+    await expect(serve({ graphs: {} })).rejects.toMatchObject(invalid("graphs"));
+    await expect(serve({ store: "mongodb:" })).rejects.toMatchObject(invalid("store", "sqlite:"));
   });
 
   it("fails to start if either port is in use", async () => {
@@ -183,7 +187,9 @@ describe("the graphs of a module", () => {
       expect.objectContaining({ details: { field: "graphs" }, message: expect.stringContaining("helper") }),
     );
     const other = { plan: { ...echo.plan } };
-    expect(() => collectPlans({ echo, other }, "--graphs x.ts")).toThrow(expect.objectContaining({ details: { field: "--graphs x.ts" }, message: expect.stringContaining('"echo"') }));
+    expect(() => collectPlans({ echo, other }, "--graphs x.ts")).toThrow(
+      expect.objectContaining({ details: { field: "--graphs x.ts" }, message: expect.stringContaining('"echo"') }),
+    );
   });
 });
 
@@ -221,8 +227,8 @@ describe("store URLs", () => {
 
   it("log a warning if fencing is disabled", async () => {
     const lines: string[] = [];
-    const loud: Logger = { log: (level, message) => void lines.push(`${level} ${message}`) };
-    await openStore("memory:", { logger: loud, unsafeWithoutFence: true });
+    const recordingLogger: Logger = { log: (level, message) => void lines.push(`${level} ${message}`) };
+    await openStore("memory:", { logger: recordingLogger, unsafeWithoutFence: true });
     expect(lines).toEqual([expect.stringMatching(/^warn .*AGENTMATIC_UNSAFE_NO_FENCE/)]);
   });
 });

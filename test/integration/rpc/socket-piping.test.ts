@@ -9,8 +9,8 @@ afterEach(() => {
   for (const server of servers.splice(0)) server.close();
 });
 
-async function serve(take: (socket: Socket) => void): Promise<number> {
-  const server = createServer(take);
+async function serve(onConnection: (socket: Socket) => void): Promise<number> {
+  const server = createServer(onConnection);
   servers.push(server);
   await once(server.listen(0, "127.0.0.1"), "listening");
   return (server.address() as AddressInfo).port;
@@ -21,11 +21,11 @@ it("delivers the final bytes to a slow client", async () => {
   let sent = 0;
   const done = Promise.withResolvers<void>();
   const inner = await serve(async (socket) => {
-    const piece = Buffer.alloc(4096);
+    const chunk = Buffer.alloc(4096);
     // Write until the client's socket is full and the proxy has to buffer.
     while (outer!.writableLength === 0) {
-      socket.write(piece);
-      sent += piece.length;
+      socket.write(chunk);
+      sent += chunk.length;
       await new Promise((resolve) => setImmediate(resolve));
     }
     socket.end(() => done.resolve());
@@ -36,7 +36,7 @@ it("delivers the final bytes to a slow client", async () => {
   });
   const client = connect(port, "127.0.0.1");
   await done.promise;
-  let taken = 0;
-  for await (const chunk of client) taken += chunk.length;
-  expect(taken).toBe(sent);
+  let received = 0;
+  for await (const chunk of client) received += chunk.length;
+  expect(received).toBe(sent);
 });

@@ -111,7 +111,7 @@ describe("trace contexts", () => {
 });
 
 describe("spans", () => {
-  function recording() {
+  function recordSpans() {
     const exporter = new InMemorySpanExporter();
     const spanProcessors = [new SimpleSpanProcessor({ exporter })];
     const provider = new TracerProvider({ sampler: new AlwaysOnSampler(), spanProcessors });
@@ -119,7 +119,7 @@ describe("spans", () => {
   }
 
   it("continue the caller's trace and propagate it to child spans", () => {
-    const { spans, exporter } = recording();
+    const { spans, exporter } = recordSpans();
     const attributes = { "agentmatic.graph": "g", "agentmatic.thread.id": "t" };
     const span = spans.start("agentmatic.graph.run", attributes, { traceparent, baggage: "user=1" });
     expect(span.trace?.traceparent).toMatch(
@@ -140,7 +140,7 @@ describe("spans", () => {
   });
 
   it("carry an error's code and never its message", () => {
-    const { spans, exporter } = recording();
+    const { spans, exporter } = recordSpans();
     const span = spans.start("agentmatic.node.execute", {});
     span.fail(new AgentmaticError("NodeFailed", "the customer is called Ada", { cause: new Error("Ada") }));
     span.end();
@@ -209,8 +209,8 @@ describe("export", () => {
     { OTEL_METRIC_EXPORT_INTERVAL: "1000", OTEL_METRIC_EXPORT_TIMEOUT: "5000" },
     { OTEL_METRIC_EXPORT_TIMEOUT: "0" },
     { OTEL_BSP_EXPORT_TIMEOUT: "0", OTEL_BSP_MAX_QUEUE_SIZE: "0", OTEL_BSP_MAX_EXPORT_BATCH_SIZE: "0" },
-  ])("starts and closes with %o", async (odd) => {
-    const env = { OTEL_EXPORTER_OTLP_ENDPOINT: "http://127.0.0.1:1", ...odd };
+  ])("starts and closes with %o", async (variables) => {
+    const env = { OTEL_EXPORTER_OTLP_ENDPOINT: "http://127.0.0.1:1", ...variables };
     const telemetry = await createTelemetry({ env, instance: {} });
     telemetry.spans.start("agentmatic.graph.run", {}).end();
     await telemetry.close();
@@ -230,9 +230,7 @@ describe("export", () => {
     } finally {
       process.env = before;
     }
-    expect(lines).toEqual([
-      ["warn", expect.any(String), expect.objectContaining({ code: "ERR_INVALID_PROTOCOL" })],
-    ]);
+    expect(lines).toEqual([["warn", expect.any(String), expect.objectContaining({ code: "ERR_INVALID_PROTOCOL" })]]);
   });
 
   it("can be started again after an invalid option", async () => {

@@ -19,22 +19,22 @@ import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { cases } from "./worker-protocol-cases.ts";
 
 const { authority, worker, renewed, client, selfSigned } = certificate;
-const open: (() => Promise<unknown> | unknown)[] = [];
+const cleanups: (() => Promise<unknown> | unknown)[] = [];
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 async function start(tls: ListenOptions["tls"], logger: Logger = silentLogger): Promise<string> {
   const routes = workerRoutes(new EchoEndpoint(), { toJson });
   const listener = await listen({ address: { host: "127.0.0.1", port: 0 }, routes, logger, tls });
-  open.push(() => listener.close());
+  cleanups.push(() => listener.close());
   return formatAddress(listener.address);
 }
 
 function dial(address: string, tls?: ClientTls) {
   const remote = createDialer({ transport: "grpc", tls }).dial(address);
-  open.push(() => remote.close());
+  cleanups.push(() => remote.close());
   return remote;
 }
 
@@ -42,7 +42,7 @@ describe("mTLS", () => {
   it.each(["grpc", "connect", "grpc-web"] as const)("passes the worker protocol cases over %s", async (transport) => {
     const address = await start({ ...worker, ca: authority });
     const remote = createDialer({ transport, tls: { ...client, ca: authority } }).dial(address);
-    open.push(() => remote.close());
+    cleanups.push(() => remote.close());
     for (const run of Object.values(cases)) await run(remote);
   });
 
@@ -73,13 +73,13 @@ it("the internal loopback port for HTTP/1.1 does not bypass mTLS", async () => {
   const inner = handles.call(process).filter((handle) => handle instanceof HttpServer && handle.listening);
   expect(inner).toHaveLength(1);
   const { port } = (inner[0] as HttpServer).address() as AddressInfo;
-  const answered = new Promise((resolve, reject) => {
+  const responded = new Promise((resolve, reject) => {
     get({ host: "127.0.0.1", port, path: "/nothing" }, (response) => resolve(response.resume().statusCode)).on(
       "error",
       reject,
     );
   });
-  await expect(answered).rejects.toMatchObject({ code: "ECONNRESET" });
+  await expect(responded).rejects.toMatchObject({ code: "ECONNRESET" });
 });
 
 describe("a server's certificate", () => {
@@ -93,25 +93,25 @@ describe("a server's certificate", () => {
 
   it("can be verified against a serverName that differs from the address", async () => {
     const address = await start(worker);
-    const told = await dial(address, { ca: authority, serverName: "worker.internal" }).describe();
-    expect(told.worker.workerId).toBeTruthy();
+    const description = await dial(address, { ca: authority, serverName: "worker.internal" }).describe();
+    expect(description.worker.workerId).toBeTruthy();
   });
 
   it("is reloaded when its files change, without disrupting clients", async () => {
     const folder = mkdtempSync(join(tmpdir(), "agentmatic-tls-"));
-    open.push(() => rmSync(folder, { recursive: true, force: true }));
+    cleanups.push(() => rmSync(folder, { recursive: true, force: true }));
     const files = { cert: join(folder, "tls.crt"), key: join(folder, "tls.key") };
-    const put = (from: typeof worker) => {
+    const install = (from: typeof worker) => {
       copyFileSync(from.cert, files.cert);
       copyFileSync(from.key, files.key);
     };
-    put(worker);
+    install(worker);
     const levels: string[] = [];
     const address = await start(files, { log: (level) => void levels.push(level) });
     const remote = dial(address, { ca: authority });
     await remote.describe();
     expect(await subjectAt(address)).toBe("worker");
-    put(renewed);
+    install(renewed);
     await until(async () => (await subjectAt(address)) === "renewed", {
       what: "the new certificate",
       timeoutMs: 20_000,
@@ -119,7 +119,7 @@ describe("a server's certificate", () => {
     await remote.describe();
     // A certificate that does not match the key is ignored.
     levels.length = 0;
-copyFileSync(selfSigned.cert, files.cert);
+    copyFileSync(selfSigned.cert, files.cert);
     await until(() => levels.includes("warn"), {
       what: "the failed reload to be logged",
       timeoutMs: 20_000,
@@ -129,7 +129,7 @@ copyFileSync(selfSigned.cert, files.cert);
 
   it("keeps the previous CA if the CA file is emptied", async () => {
     const folder = mkdtempSync(join(tmpdir(), "agentmatic-tls-"));
-    open.push(() => rmSync(folder, { recursive: true, force: true }));
+    cleanups.push(() => rmSync(folder, { recursive: true, force: true }));
     const ca = join(folder, "ca.crt");
     copyFileSync(authority, ca);
     const logged: unknown[] = [];
@@ -153,11 +153,15 @@ it.each<[string, Parameters<typeof checkTls>, string, string]>([
   ["an empty CA file", [{ ...worker, ca: "/dev/null" }, "server"], "tls.ca", "PEM"],
   [
     "a corrupt CA certificate",
-    [{ ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n" }, "client"], "tls", "asn1",
+    [{ ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n" }, "client"],
+    "tls",
+    "asn1",
   ],
   ["a key that does not match the certificate", [{ cert: worker.cert, key: client.key }, "server"], "tls", "match"],
 ])("rejects %s", (_, args, field, mention) => {
-expect(() => checkTls(...args)).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field }, message: expect.stringContaining(mention) }));
+  expect(() => checkTls(...args)).toThrow(
+    expect.objectContaining({ code: "InvalidArgument", details: { field }, message: expect.stringContaining(mention) }),
+  );
 });
 
 it("rejects an http:// address if TLS is configured", () => {

@@ -8,16 +8,16 @@ import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 
 const token = (name: string) => `${name}-0123456789abcdef`;
-const list = `
+const tokenList = `
 app       ${token("app")}       read,run,work
 acme      ${token("acme")}      read,run        acme    eu
 globex    ${token("globex")}    read,run        globex  us
 auditor   ${token("auditor")}   read,run,work   *       eu-west-1,eu-north-1
 `;
-const open: (() => Promise<unknown> | unknown)[] = [];
+const cleanups: (() => Promise<unknown> | unknown)[] = [];
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 const echo = new StateGraph({ text: Annotation<string>() })
@@ -27,19 +27,19 @@ const echo = new StateGraph({ text: Annotation<string>() })
 
 async function start(region: string) {
   const store = new MemorySaver({ store: new MemoryStore(), region });
-  const access = tokenAccess(parseTokens(list));
+  const access = tokenAccess(parseTokens(tokenList));
   const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [echo], store, access, region });
   const workers = [formatAddress(worker.address)];
   const config = new ClusterConfig({ topology: "coordinator-worker", workers, token: token("app"), region });
   const server = await serveRuns({ listen: "127.0.0.1:0", coordinator: config.coordinator(store), access });
-  open.push(
+  cleanups.push(
     () => worker.close({ drainMs: 0 }),
     () => config.close(),
     () => server.close(),
   );
   const runs = (name: string) => {
     const client = connectRuns(formatAddress(server.address), { token: token(name) });
-    open.push(() => client.close());
+    cleanups.push(() => client.close());
     return client;
   };
   const ruleOf = async (runId: string) => (await store.getRun(runId))?.spec.residency?.regions;
@@ -56,13 +56,13 @@ it("applies to a tenant's runs, state updates and forks, and can only be narrowe
   const eu = await ruleOf("acme/a");
   expect(eu).toEqual(expect.arrayContaining(["eu-west-1", "eu-north-1"]));
   expect(eu).not.toContain("us-east-1");
-  const to = (...regions: string[]) => ({ context: { residency: { regions } } });
-  const wide = acme.submit({ ...run, threadId: "other", ...to("eu", "us-east-1") });
+  const restrictTo = (...regions: string[]) => ({ context: { residency: { regions } } });
+  const wide = acme.submit({ ...run, threadId: "other", ...restrictTo("eu", "us-east-1") });
   await expect(wide).rejects.toMatchObject({
     code: "ResidencyViolation",
     message: expect.stringMatching(/caller.*us-east-1/),
   });
-  await acme.submit({ ...run, runId: "b", threadId: "t", ...to("eu-west-1") });
+  await acme.submit({ ...run, runId: "b", threadId: "t", ...restrictTo("eu-west-1") });
   await acme.wait("b");
   // This run requests no rule, so the tenant's wider rule must not replace the thread's.
   await acme.submit({ ...run, runId: "c", threadId: "t" });
@@ -92,8 +92,8 @@ it("applies to scheduled runs", async () => {
   const { runs, ruleOf } = await start("eu-west-1");
   const acme = runs("acme");
   const wide = { ...run, context: { residency: { regions: ["us"] } } };
-  const refused = acme.putSchedule({ scheduleId: "s", atMs: 0, run: wide });
-  await expect(refused).rejects.toMatchObject({ code: "ResidencyViolation" });
+  const rejected = acme.putSchedule({ scheduleId: "s", atMs: 0, run: wide });
+  await expect(rejected).rejects.toMatchObject({ code: "ResidencyViolation" });
   await acme.putSchedule({ scheduleId: "s", atMs: 0, run });
   const runId = `s@${new Date(0).toISOString()}`;
   await expect.poll(() => ruleOf(`acme/${runId}`)).toContain("eu-west-1");
@@ -102,15 +102,15 @@ it("applies to scheduled runs", async () => {
 
 it("rejects a run before storing it if the token's rule excludes the store", async () => {
   const { runs, store } = await start("eu-west-1");
-  const refused = runs("globex").submit({ ...run, runId: "a", threadId: "t" });
-  await expect(refused).rejects.toMatchObject({
+  const rejected = runs("globex").submit({ ...run, runId: "a", threadId: "t" });
+  await expect(rejected).rejects.toMatchObject({
     code: "ResidencyViolation",
     details: { gate: "admission" },
-message: expect.stringContaining("eu-west-1"),
+    message: expect.stringContaining("eu-west-1"),
   });
   expect(await store.getRun("globex/a")).toBeUndefined();
-  const nowhere = await start("");
-  await expect(nowhere.runs("acme").submit(run)).rejects.toMatchObject({ code: "ResidencyViolation" });
+  const regionless = await start("");
+  await expect(regionless.runs("acme").submit(run)).rejects.toMatchObject({ code: "ResidencyViolation" });
 });
 
 it("applies to a token without a tenant, and denies it direct access to workers", async () => {
@@ -119,7 +119,7 @@ it("applies to a token without a tenant, and denies it direct access to workers"
   await auditor.submit({ ...run, runId: "a" });
   expect(await ruleOf("a")).toEqual(["eu-west-1", "eu-north-1"]);
   const remote = createDialer({ transport: "grpc", token: token("auditor") }).dial(worker);
-  open.push(() => remote.close());
+  cleanups.push(() => remote.close());
   await expect(remote.describe()).rejects.toMatchObject({
     code: "PermissionDenied",
     details: { action: "work" },

@@ -21,15 +21,15 @@ import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts"
 import { silentLogger } from "../../../src/ports.ts";
 
 const token = (name: string) => `${name}-0123456789abcdef`;
-const list = `
+const tokenList = `
 app       ${token("app")}       read,run,work
 support   ${token("support")}   read
 auditor   ${token("auditor")}   read    acme
 `;
-const open: (() => Promise<unknown> | unknown)[] = [];
+const cleanups: (() => Promise<unknown> | unknown)[] = [];
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 const blocking = new StateGraph({ text: Annotation<string>() })
@@ -58,13 +58,13 @@ const streaming = new StateGraph({ text: Annotation<string>() })
   .compile({ name: "streaming" });
 
 /** Pass `null` to disable authentication. */
-async function start(access: Access | null = tokenAccess(parseTokens(list))) {
+async function start(access: Access | null = tokenAccess(parseTokens(tokenList))) {
   const store = new MemorySaver();
   const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [blocking, streaming], store });
   const config = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(worker.address)] });
   const coordinator = config.coordinator(store);
   const server = await serveRuns({ listen: "127.0.0.1:0", coordinator, ...(access ? { access } : {}) });
-  open.push(
+  cleanups.push(
     () => worker.close({ drainMs: 0 }),
     () => config.close(),
     () => server.close(),
@@ -72,7 +72,7 @@ async function start(access: Access | null = tokenAccess(parseTokens(list))) {
   const service = formatAddress(server.address);
   const runs = (name: string) => {
     const client = connectRuns(service, { token: token(name) });
-    open.push(() => client.close());
+    cleanups.push(() => client.close());
     return client;
   };
   return { service, runs, coordinator };
@@ -88,15 +88,15 @@ describe("a read-only caller", () => {
     await app.submit({ graph: "blocking", runId: stored });
     const reader = runs(name);
     expect((await reader.get("a")).status).not.toBe("cancelled");
-    const refused = { code: "PermissionDenied", details: { action: "run" } };
-    await expect(reader.wait("a", { onDisconnect: "cancel" })).rejects.toMatchObject(refused);
+    const rejection = { code: "PermissionDenied", details: { action: "run" } };
+    await expect(reader.wait("a", { onDisconnect: "cancel" })).rejects.toMatchObject(rejection);
     const joined = reader.join("a", { onDisconnect: "cancel" })[Symbol.asyncIterator]();
-    await expect(joined.next()).rejects.toMatchObject(refused);
-    const answer = await fetch(`http://${service}/runs/a/result?on_disconnect=cancel`, {
+    await expect(joined.next()).rejects.toMatchObject(rejection);
+    const response = await fetch(`http://${service}/runs/a/result?on_disconnect=cancel`, {
       headers: { authorization: `Bearer ${token(name)}` },
     });
-    expect(answer.status).toBe(403);
-    await answer.body?.cancel();
+    expect(response.status).toBe(403);
+    await response.body?.cancel();
     expect(await app.get(stored)).toMatchObject({ cancelRequested: false });
     await app.cancel(stored);
   });
@@ -123,11 +123,11 @@ describe("a custom access function", () => {
     ["rejects without a reason", () => Promise.reject()],
   ])("that %s denies access", async (_, access) => {
     const { runs, service } = await start(access);
-    const refused = { code: "Unauthenticated" };
-    await expect(runs("nobody").list()).rejects.toMatchObject(refused);
-    const answer = await fetch(`http://${service}/runs`);
-    expect(answer.status).toBe(401);
-    expect(await answer.json()).toMatchObject({ error: refused });
+    const rejection = { code: "Unauthenticated" };
+    await expect(runs("nobody").list()).rejects.toMatchObject(rejection);
+    const response = await fetch(`http://${service}/runs`);
+    expect(response.status).toBe(401);
+    expect(await response.json()).toMatchObject({ error: rejection });
   });
 });
 
@@ -141,9 +141,9 @@ describe("CSRF protection", () => {
     ["a post identified by Sec-Fetch-Site", { "sec-fetch-site": "cross-site", "content-type": "text/plain" }],
   ])("rejects %s from another site", async (_, headers) => {
     const { service, runs } = await start(null);
-    const answer = await fetch(`http://${service}/runs`, { method: "POST", headers, body });
-    expect(answer.status).toBe(403);
-    expect(await answer.json()).toMatchObject({ error: { code: "PermissionDenied" } });
+    const response = await fetch(`http://${service}/runs`, { method: "POST", headers, body });
+    expect(response.status).toBe(403);
+    expect(await response.json()).toMatchObject({ error: { code: "PermissionDenied" } });
     expect((await runs("app").list()).runs).toEqual([]);
   });
 
@@ -153,8 +153,8 @@ describe("CSRF protection", () => {
     ["a request that required a CORS preflight", () => ({ ...site, "content-type": "application/json" })],
   ])("allows %s", async (_, headersOf) => {
     const { service, runs } = await start(null);
-    const answer = await fetch(`http://${service}/runs`, { method: "POST", headers: headersOf(service), body });
-    expect(answer.status).toBe(201);
+    const response = await fetch(`http://${service}/runs`, { method: "POST", headers: headersOf(service), body });
+    expect(response.status).toBe(201);
     await runs("app").cancel("a");
   });
 });
@@ -167,18 +167,18 @@ it("peers read their webhook host allowlist from the environment", () => {
 
 it("runsFetch enforces the same access rules", async () => {
   const { coordinator, runs } = await start(null);
-  const handler = runsFetch(coordinator, { access: tokenAccess(parseTokens(list)) });
-  const ask = async (name: string, path: string, init: RequestInit = {}) => {
+  const handler = runsFetch(coordinator, { access: tokenAccess(parseTokens(tokenList)) });
+  const send = async (name: string, path: string, init: RequestInit = {}) => {
     const headers = { authorization: `Bearer ${token(name)}`, "content-type": "application/json" };
     return await handler(new Request(`http://app${path}`, { ...init, headers }));
   };
   const post = (body: unknown) => ({ method: "POST", body: JSON.stringify(body) });
-  expect((await ask("app", "/runs", post({ graph: "blocking", runId: "a" }))).status).toBe(201);
-  expect((await ask("nobody", "/runs/a")).status).toBe(401);
-  expect((await ask("support", "/runs/a")).status).toBe(200);
-  expect((await ask("support", "/runs/a", { method: "DELETE" })).status).toBe(403);
-  expect((await ask("auditor", "/runs/a")).status).toBe(404);
-  const call = (name: string) => ask(name, "/agentmatic.v1.RunService/Get", post({ runId: "a" }));
+  expect((await send("app", "/runs", post({ graph: "blocking", runId: "a" }))).status).toBe(201);
+  expect((await send("nobody", "/runs/a")).status).toBe(401);
+  expect((await send("support", "/runs/a")).status).toBe(200);
+  expect((await send("support", "/runs/a", { method: "DELETE" })).status).toBe(403);
+  expect((await send("auditor", "/runs/a")).status).toBe(404);
+  const call = (name: string) => send(name, "/agentmatic.v1.RunService/Get", post({ runId: "a" }));
   expect(await (await call("nobody")).json()).toMatchObject({ code: "unauthenticated" });
   expect(await (await call("auditor")).json()).toMatchObject({ code: "not_found" });
   expect(await (await call("support")).json()).toMatchObject({ run: { runId: "a" } });
@@ -187,17 +187,17 @@ it("runsFetch enforces the same access rules", async () => {
 
 it("does not expose an access function's error to the caller", async () => {
   const { service } = await start(() => Promise.reject(new Error("connect postgres://owner:secret@db")));
-  const answer = await fetch(`http://${service}/runs`);
-  expect(answer.status).toBe(500);
-  expect(await answer.text()).not.toContain("secret");
+  const response = await fetch(`http://${service}/runs`);
+  expect(response.status).toBe(500);
+  expect(await response.text()).not.toContain("secret");
 });
 
 it("an empty flag does not override security settings from the environment", () => {
   const flags = { listen: "0.0.0.0:9090", label: {}, secure: true, tokens: "", tlsCa: "" };
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-flags-"));
-  open.push(() => rmSync(folder, { recursive: true, force: true }));
+  cleanups.push(() => rmSync(folder, { recursive: true, force: true }));
   const tokens = join(folder, "tokens");
-  writeFileSync(tokens, list);
+  writeFileSync(tokens, tokenList);
   const env = { AGENTMATIC_TOKENS: tokens, AGENTMATIC_TLS_CA: "/tls/ca.crt" };
   checkSecure(flags, env);
   expect(accessFrom(flags, env, silentLogger)).toBeDefined();

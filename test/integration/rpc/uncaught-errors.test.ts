@@ -12,7 +12,7 @@ function thrownBy(body: () => unknown): unknown {
   return undefined;
 }
 
-function stacked(...frames: string[]): Error {
+function errorWithStack(...frames: string[]): Error {
   return Object.assign(new Error("x"), { stack: ["Error: x", ...frames.map((frame) => `    at ${frame}`)].join("\n") });
 }
 
@@ -25,13 +25,13 @@ describe("isInternalError", () => {
   });
 
   it("uses the first stack frame outside the runtime", () => {
-    const ours = `run (file://${codeFolder}/src/engine/run.ts:1:1)`;
-    const theirs = "node (file:///app/graphs.ts:3:5)";
-    expect(isInternalError(stacked("Timeout._onTimeout (node:internal/timers:1:1)", ours))).toBe(true);
-    expect(isInternalError(stacked("onTimer (ext:deno_node/timers.ts:1:1)", ours))).toBe(true);
-    expect(isInternalError(stacked(theirs, ours))).toBe(false);
-    expect(isInternalError(stacked("connect (node:net:1:1)", "processTicksAndRejections (node:internal:1:1)"))).toBe(
-      false,
-    );
+    const internalFrame = `run (file://${codeFolder}/src/engine/run.ts:1:1)`;
+    const userFrame = "node (file:///app/graphs.ts:3:5)";
+    expect(isInternalError(errorWithStack("Timeout._onTimeout (node:internal/timers:1:1)", internalFrame))).toBe(true);
+    expect(isInternalError(errorWithStack("onTimer (ext:deno_node/timers.ts:1:1)", internalFrame))).toBe(true);
+    expect(isInternalError(errorWithStack(userFrame, internalFrame))).toBe(false);
+    expect(
+      isInternalError(errorWithStack("connect (node:net:1:1)", "processTicksAndRejections (node:internal:1:1)")),
+    ).toBe(false);
   });
 });

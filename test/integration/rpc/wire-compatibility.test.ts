@@ -24,17 +24,17 @@ import * as graphs from "../../fixtures/graphs.ts";
 
 const folder = join(import.meta.dirname, "../../fixtures/wire");
 const released = readdirSync(folder);
-const open: (() => unknown)[] = [];
+const cleanups: (() => unknown)[] = [];
 
 afterEach(async () => {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
-const latest = () => fromBinary(FileDescriptorSetSchema, readFileSync(join(folder, released.at(-1)!)));
+const latestProtos = () => fromBinary(FileDescriptorSetSchema, readFileSync(join(folder, released.at(-1)!)));
 
 /** Simulates a future version by adding a field to every message, a frame type and an event kind. */
-function newer(): FileDescriptorSet {
-  const set = latest();
+function futureProtos(): FileDescriptorSet {
+  const set = latestProtos();
   const future = { name: "future", number: 999, label: Label.OPTIONAL, type: Type.STRING } as const;
   for (const file of set.file.filter(({ name }) => name.startsWith("agentmatic/"))) {
     for (const message of file.messageType) {
@@ -75,23 +75,23 @@ type Frame = Record<string, unknown>;
  * Acts as a coordinator that uses `service`, and dispatches one run to a current worker. Returns the frame types
  * received.
  */
-async function runOver(
+async function dispatchRun(
   service: grpc.ServiceClientConstructor,
-  more: Frame,
-  strange: readonly Frame[],
+  extraFields: Frame,
+  unknownFrames: readonly Frame[],
   kinds: string[],
 ) {
   const server = await serveWorker({ listen: "127.0.0.1:0", graphs, store: new MemorySaver() });
-  open.push(() => server.close({ drainMs: 0 }));
+  cleanups.push(() => server.close({ drainMs: 0 }));
   const client = new service(formatAddress(server.address), grpc.credentials.createInsecure());
-  open.push(() => client.close());
+  cleanups.push(() => client.close());
   const link = client.Link!() as unknown as grpc.ClientDuplexStream<Frame, Frame>;
   const store = { id: "another", kind: "memory", zone: "", region: "" };
-  link.write({ hello: { coordinator_id: "c", store, graphs: [echo], ...more } });
-  for (const frame of strange) link.write(frame);
-  const inline = { kind: "RUN_KIND_INPUT", input: encodeValue({ text: "hi" }), max_steps: 5, ...more };
-  const place = { run_id: "r", thread_id: "t", attempt: 1, graph: echo };
-  link.write({ dispatch: { ...place, inline, events: kinds, ...more } });
+  link.write({ hello: { coordinator_id: "c", store, graphs: [echo], ...extraFields } });
+  for (const frame of unknownFrames) link.write(frame);
+  const inline = { kind: "RUN_KIND_INPUT", input: encodeValue({ text: "hi" }), max_steps: 5, ...extraFields };
+  const identity = { run_id: "r", thread_id: "t", attempt: 1, graph: echo };
+  link.write({ dispatch: { ...identity, inline, events: kinds, ...extraFields } });
   const frames: string[] = [];
   for await (const frame of link) {
     const [kind = ""] = Object.keys(frame as Frame);
@@ -105,14 +105,19 @@ async function runOver(
 describe("this version's worker", () => {
   it.each(released)("serves a coordinator built from %s", async (name) => {
     const set = fromBinary(FileDescriptorSetSchema, readFileSync(join(folder, name)));
-    const frames = await runOver(serviceOf(set), {}, [], ["EVENT_KIND_TASKS"]);
+    const frames = await dispatchRun(serviceOf(set), {}, [], ["EVENT_KIND_TASKS"]);
     expect(frames[0]).toBe("welcome");
     expect(frames).toEqual(expect.arrayContaining(["accepted", "events"]));
     expect(frames.at(-1)).toBe("end");
   });
 
   it("serves a newer coordinator, ignoring unknown fields and frames", async () => {
-    const frames = await runOver(serviceOf(newer()), future, [future, future], ["FUTURE", "EVENT_KIND_TASKS"]);
+    const frames = await dispatchRun(
+      serviceOf(futureProtos()),
+      future,
+      [future, future],
+      ["FUTURE", "EVENT_KIND_TASKS"],
+    );
     expect(frames).toEqual(expect.arrayContaining(["welcome", "accepted", "events"]));
     expect(frames.at(-1)).toBe("end");
   });
@@ -120,25 +125,25 @@ describe("this version's worker", () => {
 
 describe("this version's coordinator", () => {
   it.each([
-    ["a released", latest, {}],
-    ["a newer", newer, future],
-  ])("executes runs on %s worker", async (_which, protos, more) => {
-    const worker = { worker_id: "w", slots: 1, graphs: [echo], heartbeat_ms: 1_000, ...more };
+    ["a released", latestProtos, {}],
+    ["a newer", futureProtos, future],
+  ])("executes runs on %s worker", async (_which, protos, extraFields) => {
+    const worker = { worker_id: "w", slots: 1, graphs: [echo], heartbeat_ms: 1_000, ...extraFields };
     const store = { id: "another", kind: "memory", zone: "", region: "" };
     const server = new grpc.Server();
     server.addService(serviceOf(protos()).service, {
       Link(stream: grpc.ServerDuplexStream<Frame, Frame>) {
         stream.on("error", () => {});
         stream.on("data", (frame: Frame) => {
-          if (Object.keys(more).length > 0) stream.write(more);
+          if (Object.keys(extraFields).length > 0) stream.write(extraFields);
           if (frame.hello) {
             stream.write({ welcome: { ...worker, store } });
-            stream.write({ permits: { free: 1, ...more } });
+            stream.write({ permits: { free: 1, ...extraFields } });
           }
           if (!frame.dispatch) return;
           const { run_id, attempt } = frame.dispatch as { run_id: string; attempt: number };
           const values = encodeValue({ text: "hi", shouted: "HI" });
-          stream.write({ end: { run_id, attempt, status: "RUN_STATUS_SUCCEEDED", epoch: 1, values, ...more } });
+          stream.write({ end: { run_id, attempt, status: "RUN_STATUS_SUCCEEDED", epoch: 1, values, ...extraFields } });
         });
         stream.on("end", () => stream.end());
       },
@@ -147,9 +152,9 @@ describe("this version's coordinator", () => {
       const credentials = grpc.ServerCredentials.createInsecure();
       server.bindAsync("127.0.0.1:0", credentials, (error, bound) => (error ? reject(error) : resolve(bound)));
     });
-    open.push(() => server.forceShutdown());
+    cleanups.push(() => server.forceShutdown());
     const config = new ClusterConfig({ topology: "coordinator-worker", workers: [`127.0.0.1:${port}`] });
-    open.push(() => config.close());
+    cleanups.push(() => config.close());
     const graph = new CompiledGraph(graphs.echo.plan, { checkpointer: new MemorySaver(), cluster: config });
     expect(await graph.invoke({ text: "hi" }, { threadId: "t" })).toMatchObject({ shouted: "HI" });
   });

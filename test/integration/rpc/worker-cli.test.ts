@@ -56,7 +56,9 @@ describe("flags", () => {
       maxMemory: 1.5 * 2 ** 30,
     });
     expect(labelsFrom({ AGENTMATIC_LABELS: "gpu=yes,a/b=c=d" })).toEqual({ gpu: "yes", "a/b": "c=d" });
-    expect(() => labelsFrom({ AGENTMATIC_LABELS: "gpu" })).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field: "AGENTMATIC_LABELS" } }));
+    expect(() => labelsFrom({ AGENTMATIC_LABELS: "gpu" })).toThrow(
+      expect.objectContaining({ code: "InvalidArgument", details: { field: "AGENTMATIC_LABELS" } }),
+    );
     expect(parse("--processes", "auto")?.processes).toBe(availableParallelism());
   });
 
@@ -119,7 +121,7 @@ describe("graphs and store", () => {
   const withGraphs = { ...flags, graphs: fixtures };
   const settings = (given: object, env: Record<string, string> = {}, at = folder) =>
     settingsFrom({ ...flags, ...given }, env, at);
-  const refused = (message: RegExp) =>
+  const invalidArgument = (message: RegExp) =>
     expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) });
 
   it("the store comes from the flag, then from environment variables in priority order", async () => {
@@ -136,7 +138,7 @@ describe("graphs and store", () => {
       const env = Object.fromEntries(order.slice(index).map((name) => [name, all[name]]));
       expect((await settings(withGraphs, env)).store).toBe(store);
     }
-    await expect(settings(withGraphs)).rejects.toThrow(refused(/^--store .*AGENTMATIC_STORE.*DATABASE_URL/));
+    await expect(settings(withGraphs)).rejects.toThrow(invalidArgument(/^--store .*AGENTMATIC_STORE.*DATABASE_URL/));
   });
 
   it("the graphs come from the flag, the environment or the configuration file", async () => {
@@ -144,7 +146,7 @@ describe("graphs and store", () => {
     expect(Object.keys((await settings(withGraphs, store)).graphs)).toContain("echo");
     expect(Object.keys((await settings({}, { ...store, AGENTMATIC_GRAPHS: fixtures })).graphs)).toContain("echo");
     await expect(settings({}, store)).rejects.toThrow(
-      refused(/^--graphs .*AGENTMATIC_GRAPHS.*agentmatic\.config\.ts/),
+      invalidArgument(/^--graphs .*AGENTMATIC_GRAPHS.*agentmatic\.config\.ts/),
     );
     const configured = mkdtempSync(join(folder, "configured-"));
     const text = `import { echo } from ${JSON.stringify(fixtures)};\nexport default { graphs: [echo], store: "sqlite:of-config.db" };\n`;
@@ -162,13 +164,13 @@ describe("graphs and store", () => {
   ])("rejects --graphs %s with the reason", async (graphs, message) => {
     writeFileSync(join(folder, "empty.mjs"), "export const helper = 1;\n");
     writeFileSync(join(folder, "broken.mjs"), 'throw new Error("the graphs are broken");\n');
-    await expect(settings({ graphs }, { AGENTMATIC_STORE: "memory:" })).rejects.toThrow(refused(message));
+    await expect(settings({ graphs }, { AGENTMATIC_STORE: "memory:" })).rejects.toThrow(invalidArgument(message));
   });
 });
 
 async function waitForActiveRun(metricsAddress: string): Promise<void> {
-const scrape = async () => (await fetch(`http://${metricsAddress}/metrics`)).text();
-await until(async () => (await scrape()).includes("agentmatic_active_runs 1\n"), { what: "the run to start" });
+  const scrape = async () => (await fetch(`http://${metricsAddress}/metrics`)).text();
+  await until(async () => (await scrape()).includes("agentmatic_active_runs 1\n"), { what: "the run to start" });
 }
 
 describe("the worker process", () => {
@@ -298,13 +300,13 @@ describe("the worker process", () => {
 
   it("exits cleanly with a run in progress when the drain times out", async () => {
     const child = await launch([...serving, "--drain-ms", "300"]);
-const [, address, metrics] = await child.line(listening);
+    const [, address, metrics] = await child.line(listening);
     const call = fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
       method: "POST",
       headers: { "content-type": "application/json" },
       body: JSON.stringify({ newRun: { graph: "steps", input: { steps: 1000, stepMs: 600_000 } } }),
     }).then(
-      (answer) => answer.json(),
+      (response) => response.json(),
       () => undefined,
     );
     await waitForActiveRun(metrics!);
@@ -317,12 +319,12 @@ const [, address, metrics] = await child.line(listening);
     const child = await launch(serving);
     const [, address] = await child.line(listening);
     const execute = async (graph: string, input: object) => {
-      const answer = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
+      const response = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
         method: "POST",
         headers: { "content-type": "application/json" },
         body: JSON.stringify({ newRun: { graph, input } }),
       });
-      return (await answer.json()) as { end: { status: string; error?: { code: string; message: string } } };
+      return (await response.json()) as { end: { status: string; error?: { code: string; message: string } } };
     };
     const { end } = await execute("fault", { how: "timer" });
     expect(end.status).not.toBe("RUN_STATUS_SUCCEEDED");

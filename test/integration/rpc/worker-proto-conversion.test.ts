@@ -122,7 +122,14 @@ const toCoordinator: Record<string, ToCoordinator> = {
   events: { type: "events", events },
   "no events": { type: "events", events: [] },
   end,
-  "end without optional fields": { type: "end", runId: "r", attempt: 1, epoch: 0, status: "queued", checkpointId: null },
+  "end without optional fields": {
+    type: "end",
+    runId: "r",
+    attempt: 1,
+    epoch: 0,
+    status: "queued",
+    checkpointId: null,
+  },
   heartbeat: { type: "heartbeat", count: 0, active: 0, loopDelayMs: 0, waiting: 0 },
   draining: { type: "draining" },
 };
@@ -207,18 +214,18 @@ describe("rejects an invalid message and names the field", () => {
     ["a request without a frame", /frame: .*LinkRequest/, () => request({})],
     ["a response without a frame", /frame: .*LinkResponse/, () => response({})],
     ["an execute request without a run", /^run:/, () => run({})],
-    [
-      "an unset event kind",
-      /attach\.events\[0\]:/,
-      () => request({ attach: { runId: "r", events: [0] } }),
-    ],
+    ["an unset event kind", /attach\.events\[0\]:/, () => request({ attach: { runId: "r", events: [0] } })],
     ["an unknown status", /end\.status.*42/, () => response({ end: { runId: "r", status: 42 } })],
     ["an unset status", /end\.status:/, () => response({ end: { runId: "r" } })],
     ["a hello without a store", /hello\.store:/, () => request({ hello: { coordinatorId: "c" } })],
     ["a hello without a coordinator ID", /hello\.coordinator_id/, () => request({ hello: { store: {} } })],
     ["a welcome without a store", /welcome\.store/, () => response({ welcome: { workerId: "w" } })],
     ["a refusal without an error", /refusal\.error/, () => response({ refusal: { runId: "r" } })],
-    ["a dispatch without a run ID", /dispatch\.run_id/, () => request({ dispatch: { threadId: "t", attempt: 1, graph } })],
+    [
+      "a dispatch without a run ID",
+      /dispatch\.run_id/,
+      () => request({ dispatch: { threadId: "t", attempt: 1, graph } }),
+    ],
     [
       "a dispatch without a graph",
       /dispatch\.graph/,
@@ -234,17 +241,17 @@ describe("rejects an invalid message and names the field", () => {
       /new_run\.resume/,
       () => run({ newRun: { threadId: "t", graph: "g", input: 1, resume: 1 } }),
     ],
-    ["a value without a kind", /new_run\.input/, () => run2({ kind: { case: undefined } })],
+    ["a value without a kind", /new_run\.input/, () => decodeRawInput({ kind: { case: undefined } })],
     [
       "a value that is not finite",
       /new_run\.input.*NaN/,
-      () => run2({ kind: { case: "numberValue", value: Number.NaN } }),
+      () => decodeRawInput({ kind: { case: "numberValue", value: Number.NaN } }),
     ],
   ])("%s", (_name, message, body) => {
     expect(body).toThrow(expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) }));
   });
 
-  function run2(input: object) {
+  function decodeRawInput(input: object) {
     const message = create(ExecuteRequestSchema, {
       run: { case: "newRun", value: { threadId: "t", graph: "g", input: input as never } },
     });
@@ -281,10 +288,14 @@ describe("JSON values", () => {
   it("have a depth limit in both directions that protobuf parsers accept", () => {
     const nested = (levels: number) => JSON.parse(`${'{"a":'.repeat(levels)}1${"}".repeat(levels)}`);
     const path = `input${".a".repeat(maxJsonDepth + 1)}`;
-const deepest = toBinary(ValueSchema, jsonToWire("input", nested(maxJsonDepth)));
+    const deepest = toBinary(ValueSchema, jsonToWire("input", nested(maxJsonDepth)));
     expect(jsonFromWire("input", fromBinary(ValueSchema, deepest))).toEqual(nested(maxJsonDepth));
-    expect(() => jsonToWire("input", nested(maxJsonDepth + 1))).toThrow(expect.objectContaining({ code: "StateNotSerializable", details: { path } }));
+    expect(() => jsonToWire("input", nested(maxJsonDepth + 1))).toThrow(
+      expect.objectContaining({ code: "StateNotSerializable", details: { path } }),
+    );
     const deeper = fromJson(ValueSchema, nested(maxJsonDepth + 1));
-    expect(() => jsonFromWire("input", deeper)).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field: path } }));
+    expect(() => jsonFromWire("input", deeper)).toThrow(
+      expect.objectContaining({ code: "InvalidArgument", details: { field: path } }),
+    );
   });
 });

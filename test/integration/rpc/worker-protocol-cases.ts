@@ -19,7 +19,7 @@ import { type EchoInput, echoWorker } from "./echo-worker.ts";
 
 export type Call = (client: WorkerEndpoint) => Promise<void>;
 
-const never: AbortSignal = new AbortController().signal;
+const neverAborted: AbortSignal = new AbortController().signal;
 const megabyte = 1024 * 1024;
 
 export function newRun(input: EchoInput, fields: Partial<NewRun> = {}): NewRun {
@@ -60,7 +60,7 @@ export function decodeFinalValues(end: RunEnd | ExecuteFrame | undefined): unkno
   return JSON.parse(new TextDecoder().decode(end.values));
 }
 
-async function ended(client: WorkerEndpoint, input: EchoInput, signal = never): Promise<unknown> {
+async function executeToEnd(client: WorkerEndpoint, input: EchoInput, signal = neverAborted): Promise<unknown> {
   return decodeFinalValues((await collectFrames(client.execute(newRun(input), signal))).at(-1));
 }
 
@@ -71,18 +71,18 @@ interface Stats {
 }
 
 async function stats(client: WorkerEndpoint): Promise<Stats> {
-  const frames = await collectFrames(client.execute(newRun({}, { graph: "stats" }), never));
+  const frames = await collectFrames(client.execute(newRun({}, { graph: "stats" }), neverAborted));
   return decodeFinalValues(frames.at(-1)) as Stats;
 }
 
 /** Runs `body`, then waits until the server has seen another cancelled call. */
-async function abandonedAfter(client: WorkerEndpoint, body: () => Promise<void>): Promise<void> {
+async function expectServerCancellation(client: WorkerEndpoint, body: () => Promise<void>): Promise<void> {
   const before = (await stats(client)).abandoned;
   await body();
   await until(async () => (await stats(client)).abandoned > before, { what: "the server to see the cancellation" });
 }
 
-function link(client: WorkerEndpoint, signal = never) {
+function link(client: WorkerEndpoint, signal = neverAborted) {
   const out = new AsyncQueue<ToWorker>(8);
   const frames = client.link(out, signal)[Symbol.asyncIterator]();
   const next = async (): Promise<ToCoordinator | undefined> => {
@@ -106,7 +106,7 @@ export const cases: Readonly<Record<string, Call>> = {
   },
 
   async "server stream: events in order, then the end"(client) {
-    const frames = await collectFrames(client.execute(newRun({ text: "hi", events: 200 }), never));
+    const frames = await collectFrames(client.execute(newRun({ text: "hi", events: 200 }), neverAborted));
     const seqs = frames.flatMap((frame) => (frame.type === "events" ? frame.events.map(({ seq }) => seq) : []));
     assert.deepEqual(
       seqs,
@@ -117,21 +117,21 @@ export const cases: Readonly<Record<string, Call>> = {
 
   async "a message of 1 MiB, and one near the limit"(client) {
     for (const size of [megabyte, 15 * megabyte]) {
-      const { text } = (await ended(client, { size })) as { text: string };
+      const { text } = (await executeToEnd(client, { size })) as { text: string };
       assert.equal(text.length, size);
     }
-    const { text } = (await ended(client, { text: "y".repeat(megabyte) })) as { text: string };
+    const { text } = (await executeToEnd(client, { text: "y".repeat(megabyte) })) as { text: string };
     assert.equal(text.length, megabyte);
   },
 
   async "an oversized message is rejected, and the connection stays usable"(client) {
-    await assert.rejects(ended(client, { text: "y".repeat(19 * megabyte) }), { code: "ResourceExhausted" });
-    assert.deepEqual(await ended(client, { text: "still here" }), { text: "still here", threadId: "thread-1" });
+    await assert.rejects(executeToEnd(client, { text: "y".repeat(19 * megabyte) }), { code: "ResourceExhausted" });
+    assert.deepEqual(await executeToEnd(client, { text: "still here" }), { text: "still here", threadId: "thread-1" });
   },
 
   async "every error code arrives with its message, details and retry delay"(client) {
     for (const code of Object.keys(errorCodes) as (keyof typeof errorCodes)[]) {
-      await assert.rejects(ended(client, { fail: code }), (error: Error & Record<string, unknown>) => {
+      await assert.rejects(executeToEnd(client, { fail: code }), (error: Error & Record<string, unknown>) => {
         assert.equal(error.name, "AgentmaticError");
         assert.equal(error.code, code);
         assert.equal(error.message, "scripted failure: ünïcode – %");
@@ -144,7 +144,7 @@ export const cases: Readonly<Record<string, Call>> = {
   },
 
   async "an unexpected error arrives as Internal, without its text"(client) {
-    await assert.rejects(ended(client, { crash: "state: 4711" }), (error: Error & Record<string, unknown>) => {
+    await assert.rejects(executeToEnd(client, { crash: "state: 4711" }), (error: Error & Record<string, unknown>) => {
       assert.equal(error.code, "Internal");
       assert.doesNotMatch(error.message, /4711/);
       return true;
@@ -154,41 +154,41 @@ export const cases: Readonly<Record<string, Call>> = {
   async "invalid input is rejected with the field name"(client) {
     const run = { ...createDispatch("r"), graph: undefined } as unknown as Dispatch;
     const bad = newRun({}, { threadId: "bad\nid" });
-    await assert.rejects(collectFrames(client.execute(bad, never)), {
+    await assert.rejects(collectFrames(client.execute(bad, neverAborted)), {
       code: "InvalidArgument",
       message: /new_run\.thread_id/,
     });
-    await assert.rejects(async () => collectFrames(client.execute(run, never)));
+    await assert.rejects(async () => collectFrames(client.execute(run, neverAborted)));
   },
 
   async "cancel: aborting the signal cancels the call on the server"(client) {
-    await abandonedAfter(client, async () => {
-      const leaving = new AbortController();
+    await expectServerCancellation(client, async () => {
+      const controller = new AbortController();
       const frames: ExecuteFrame[] = [];
-      for await (const frame of client.execute(newRun({ events: 1, waitMs: 60_000 }), leaving.signal)) {
+      for await (const frame of client.execute(newRun({ events: 1, waitMs: 60_000 }), controller.signal)) {
         frames.push(frame);
-        leaving.abort();
+        controller.abort();
       }
       assert.equal(frames.length, 1);
     });
   },
 
   async "cancel: breaking out of the loop cancels the call on the server"(client) {
-    await abandonedAfter(client, async () => {
-      for await (const _ of client.execute(newRun({ events: 1, waitMs: 60_000 }), never)) break;
+    await expectServerCancellation(client, async () => {
+      for await (const _ of client.execute(newRun({ events: 1, waitMs: 60_000 }), neverAborted)) break;
     });
   },
 
   async "deadline: ends unary and streaming calls"(client) {
-    await abandonedAfter(client, async () => {
+    await expectServerCancellation(client, async () => {
       const frames = await collectFrames(client.execute(newRun({ waitMs: 60_000 }), AbortSignal.timeout(150)));
       assert.deepEqual(frames, []);
     });
-    const late = AbortSignal.timeout(1);
-    await until(() => late.aborted, { what: "the deadline" });
-    await assert.rejects(client.describe(late), { code: "DeadlineExceeded" });
-    const gone = AbortSignal.abort();
-    await assert.rejects(client.describe(gone), { code: "Cancelled" });
+    const expired = AbortSignal.timeout(1);
+    await until(() => expired.aborted, { what: "the deadline" });
+    await assert.rejects(client.describe(expired), { code: "DeadlineExceeded" });
+    const aborted = AbortSignal.abort();
+    await assert.rejects(client.describe(aborted), { code: "Cancelled" });
   },
 
   async "link: exchanges frames in both directions"(client) {
@@ -234,14 +234,14 @@ export const cases: Readonly<Record<string, Call>> = {
 
   async "link: ends when its signal aborts, on both sides"(client) {
     const before = (await stats(client)).links;
-    const leaving = new AbortController();
-    const { out, next } = link(client, leaving.signal);
+    const controller = new AbortController();
+    const { out, next } = link(client, controller.signal);
     out.push(hello);
     await next();
     await next();
     assert.equal((await stats(client)).links, before + 1);
     const idle = next();
-    leaving.abort();
+    controller.abort();
     assert.equal(await idle, undefined);
     await until(async () => (await stats(client)).links === before, { what: "the server to close the link" });
     assert.ok(out.closed);
@@ -256,9 +256,9 @@ export const cases: Readonly<Record<string, Call>> = {
 
   async "many concurrent calls"(client) {
     const texts = Array.from({ length: 100 }, (_, n) => `call ${n}`);
-    const answers = await Promise.all(texts.map((text) => ended(client, { text })));
+    const results = await Promise.all(texts.map((text) => executeToEnd(client, { text })));
     assert.deepEqual(
-      answers,
+      results,
       texts.map((text) => ({ text, threadId: "thread-1" })),
     );
   },

@@ -5,7 +5,7 @@ import { type Child, start } from "../../../support/process.ts";
 
 export const projectConfig = join(import.meta.dirname, "..", "project", "langgraph.json");
 export const cli = join(root, "bin", "agentmatic.ts");
-export const patience = { timeoutMs: 120_000 };
+export const startupTimeout = { timeoutMs: 120_000 };
 
 /** Hides the machine's own store and tracing settings. */
 const env = Object.fromEntries(
@@ -22,13 +22,13 @@ export interface Server {
 /** Starts `agentmatic serve` or `agentmatic dev` on a free port. */
 export async function startServer(cwd: string, args: readonly string[]): Promise<Server> {
   const child = await start(process.execPath, [cli, ...args, "--listen", "0"], { cwd, env });
-  const [, apiUrl = ""] = await child.line(/^LangGraph API: (\S+)/, patience);
+  const [, apiUrl = ""] = await child.line(/^LangGraph API: (\S+)/, startupTimeout);
   return { child, apiUrl };
 }
 
 export async function startWorker(cwd: string, args: readonly string[]): Promise<Child> {
   const child = await start(process.execPath, [join(root, "bin", "agentmatic-worker.ts"), ...args], { cwd, env });
-  await child.line(/listening on/, patience);
+  await child.line(/listening on/, startupTimeout);
   return child;
 }
 
