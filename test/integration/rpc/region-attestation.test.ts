@@ -170,7 +170,11 @@ describe("a worker's token", () => {
       await coordinator.connect();
       const problem = () => [...coordinator.problems().values()][0];
       await until(() => problem() !== undefined, { what: "the token to be rejected" });
-      expect(problem()).toMatchObject({ code: "Unauthenticated", details: { reason } });
+      expect(problem()).toMatchObject({
+        code: "Unauthenticated",
+        details: { field: "regionToken" },
+        cause: { details: { reason } },
+      });
       await expectRunToBeRejected(coordinator);
     }
   });
