@@ -11,7 +11,7 @@ it.each(exampleNames())("examples/%s is started by a command that installs what 
   expect(["npm start", `npm run example ${name}`]).toContain(command);
 });
 
-it("an example that is not there is an error that names those that are", () => {
+it("rejects an unknown example and lists the available ones", () => {
   const { status, stderr } = spawnSync(process.execPath, [join(root, "scripts", "example.ts"), "none"]);
   expect(status).toBe(2);
   expect(String(stderr)).toMatch(/"none".*peers/);

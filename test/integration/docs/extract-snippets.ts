@@ -64,7 +64,7 @@ function beforeOf(marks: readonly string[], snippets: readonly Snippet[], place:
   if (mark === undefined) return undefined;
   const name = mark.replace("continued", "name");
   const before = mark === "continued" ? snippets.at(-1) : snippets.findLast((one) => one.marks.includes(name));
-  if (!before) throw new Error(`${place}: there is no snippet to go on from (${mark})`);
+  if (!before) throw new Error(`${place}: "${mark}" refers to a snippet that does not exist`);
   return before;
 }
 

@@ -1,9 +1,9 @@
 /** Typical LangGraph.js programs that run unchanged on both libraries. They back the claims in docs/guides/langgraph/migrate.md. */
 import { z } from "zod";
 
-// biome-ignore lint/suspicious/noExplicitAny: two libraries by the names that both have
+// biome-ignore lint/suspicious/noExplicitAny: the two libraries share names but not types
 type Library = any;
-// biome-ignore lint/suspicious/noExplicitAny: what either library hands to nodes
+// biome-ignore lint/suspicious/noExplicitAny: node arguments have different types in each library
 type Any = any;
 
 /** A program whose result must be the same with both libraries. */
@@ -234,7 +234,7 @@ export const programs: Readonly<Record<string, Program>> = {
     ];
   },
 
-  "RunControl: drained at a boundary, and gone on with": async (library) => {
+  "RunControl: drain at a superstep boundary, then resume": async (library) => {
     const { Annotation, StateGraph, MemorySaver, RunControl, START } = library;
     const control = new RunControl();
     const graph = new StateGraph(Annotation.Root({ log: Annotation({ reducer: add, default: () => [] }) }))
@@ -275,7 +275,7 @@ export const programs: Readonly<Record<string, Program>> = {
     return [await loop.invoke({}, { recursionLimit: 3 }).catch(() => "too many"), await handled.invoke({})];
   },
 
-  "what is refused": async (library) => {
+  "invalid graphs and calls": async (library) => {
     const { Annotation, StateGraph, START } = library;
     const make = (): Any => new StateGraph(Annotation.Root({ x: Annotation })).addNode("a", () => ({ x: 1 }));
     const attempt = async (work: () => unknown): Promise<string> => {

@@ -1,4 +1,4 @@
-/** What docs/guides/langgraph/migrate.md says of LangGraph.js's names is complete, and what it says of ours is so. */
+/** Checks the migration guide's tables and claims against both LangGraph.js and this package. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -16,7 +16,7 @@ const sections = { same: "Same name", other: "Different name", absent: "Not avai
 
 type Section = keyof typeof sections;
 
-/** By section the names in the first column, each once. */
+/** The names in the first column of each section's table. */
 const named = Object.fromEntries(
   Object.entries(sections).map(([key, title]) => [key, rows(title).flatMap(([first = ""]) => codes(first))]),
 ) as Record<Section, string[]>;
@@ -42,7 +42,7 @@ function codes(cell: string): string[] {
   return [...cell.matchAll(/`([^`]+)`/g)].map(([, code]) => code!);
 }
 
-/** `graph.addNode` of all that begin with `graph.`. */
+/** Returns the documented members of an object, such as `addNode` for the prefix `graph`. */
 function members(prefix: string, section?: Section): string[] {
   const names = section ? named[section] : Object.values(named).flat();
   return names
@@ -54,7 +54,7 @@ function isBare(name: string): boolean {
   return /^\w+$/.test(name);
 }
 
-/** Public methods and accessors, those of the classes above included. */
+/** Returns the public methods and accessors of a class, including inherited ones. */
 function methodsOf(type: unknown): string[] {
   const names = new Set<string>();
   for (let at = (type as { prototype: object }).prototype; at !== Object.prototype; at = Object.getPrototypeOf(at))
@@ -62,7 +62,7 @@ function methodsOf(type: unknown): string[] {
   return [...names].sort();
 }
 
-/** Names that the source of the package's front door exports, types included. */
+/** Returns the names that src/mod.ts exports, including types. */
 function ourNames(): Set<string> {
   const read = (path: string): string => readFileSync(join(root, "src", path), "utf8");
   const names = new Set<string>();
@@ -85,7 +85,7 @@ function ourNames(): Set<string> {
 }
 
 describe("docs/guides/langgraph/migrate.md", () => {
-  it("names everything once", () => {
+  it("lists each name once", () => {
     const all = Object.values(named).flat();
     expect(all.length).toBeGreaterThan(250);
     expect(all.filter((name, at) => all.indexOf(name) !== at)).toEqual([]);
@@ -106,12 +106,12 @@ describe("docs/guides/langgraph/migrate.md", () => {
     ).toEqual([]);
   });
 
-  it("has every method of its graphs and compiled graphs", () => {
+  it("lists every method of StateGraph and CompiledStateGraph", () => {
     expect(members("graph").sort()).toEqual(methodsOf(theirs.StateGraph));
     expect(members("compiled").sort()).toEqual(methodsOf(theirs.CompiledStateGraph));
   });
 
-  it("says of no name that it is the same which is not exported here", () => {
+  it("lists under 'Same name' only what agentmatic exports", () => {
     const known = ourNames();
     expect(named.same.filter((name) => isBare(name) && !known.has(name))).toEqual([]);
     const values = named.same.filter((name) => isBare(name) && name in theirs);
@@ -121,14 +121,14 @@ describe("docs/guides/langgraph/migrate.md", () => {
     expect(members("compiled", "same").filter((name) => !(name in CompiledGraph.prototype))).toEqual([]);
   });
 
-  it("says of no name that it is another or not here which is exported here with that meaning", () => {
+  it("lists no agentmatic export as renamed or unavailable", () => {
     const known = ourNames();
     // The stored form of a checkpoint has the same name.
     expect([...named.other, ...named.absent].filter((name) => isBare(name) && known.has(name))).toEqual(["Checkpoint"]);
     expect(members("compiled", "absent").filter((name) => name in CompiledGraph.prototype)).toEqual([]);
   });
 
-  it("gives other names that are there", async () => {
+  it("suggests only replacements that exist", async () => {
     let context: NodeContext | undefined;
     const compiled = new StateGraph({ x: ours.Annotation<number> })
       .addNode("a", (_state, ctx) => {
@@ -157,7 +157,7 @@ describe("docs/guides/langgraph/migrate.md", () => {
   });
 });
 
-describe("programs of LangGraph.js's users", () => {
+describe("LangGraph.js programs return the same result on both libraries", () => {
   it.each(Object.entries(programs))("%s", async (_name, program) => {
     const there = await program(theirs);
     expect(await program(ours)).toEqual(there);
@@ -165,9 +165,9 @@ describe("programs of LangGraph.js's users", () => {
   });
 });
 
-describe("same name, another meaning", () => {
+describe("documented behaviour differences", () => {
   const { Annotation, MemorySaver, StateGraph, START } = ours;
-  // biome-ignore lint/suspicious/noExplicitAny: what the other library would take, and this one refuses
+  // biome-ignore lint/suspicious/noExplicitAny: these nodes are valid only in LangGraph.js
   const graph = (node: (state: any) => any, checkpointer?: ours.Saver) =>
     new StateGraph({ x: Annotation<unknown> })
       .addNode("x", node)
@@ -175,7 +175,7 @@ describe("same name, another meaning", () => {
       .compile(checkpointer ? { checkpointer } : {});
   const thread = { configurable: { thread_id: "1" } };
 
-  it("is had by errors of nodes", async () => {
+  it("wraps a node's error in NodeFailed", async () => {
     const boom = new TypeError("boom");
     const fails = graph(() => {
       throw boom;
@@ -185,14 +185,14 @@ describe("same name, another meaning", () => {
     expect(error).toMatchObject({ code: "NodeFailed", cause: boom, message: 'graph "graph", node "x": boom' });
   });
 
-  it("is had by unknown channels, targets and values", async () => {
+  it("rejects unknown channels, unknown targets and unserializable values", async () => {
     await expect(graph(() => ({ y: 1 })).invoke({})).rejects.toThrow('wrote "y"');
     await expect(graph(() => ({})).invoke({ y: 1 } as never)).rejects.toThrow("input.y");
     await expect(graph(() => new ours.Command({ goto: "nowhere" })).invoke({})).rejects.toThrow('"nowhere"');
     await expect(graph(() => ({ x: () => 1 }), new MemorySaver()).invoke({}, thread)).rejects.toThrow("x: a function");
   });
 
-  it("is had by threads", async () => {
+  it("has no state for a new thread, queues concurrent runs and counts steps from 0", async () => {
     const order: string[] = [];
     const slow = graph(async ({ x }) => {
       order.push(`${x} begins`);
@@ -207,14 +207,14 @@ describe("same name, another meaning", () => {
     expect(steps).toEqual([0, 1, 2, 3]);
   });
 
-  it("is had by answers that nobody has asked for", async () => {
+  it("rejects a resume value if no interrupt is pending", async () => {
     const stopped = graph(() => ({ x: "done" }), new MemorySaver());
     await stopped.invoke({}, { ...thread, interruptBefore: ["x"] });
     await expect(stopped.invoke(new ours.Command({ resume: true }), thread)).rejects.toThrow("invoke(null");
     expect(await stopped.invoke(null, thread)).toEqual({ x: "done" });
   });
 
-  it("is had by messages", async () => {
+  it("keeps messages as plain objects and rejects a bare string", async () => {
     const chat = new StateGraph(ours.MessagesAnnotation)
       .addNode("answer", () => ({ messages: { role: "assistant", content: "hi" } }))
       .addEdge(START, "answer")

@@ -1,4 +1,4 @@
-/** The pictures of docs/guides/graphs/visualization.md are those that the software draws; `-u` draws them again. */
+/** Checks the manual's pictures against the renderer. Run vitest with `-u` to regenerate them. */
 import { globSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
@@ -47,7 +47,7 @@ describe("docs/guides/graphs/visualization.md", () => {
     await expect(svg).toMatchFileSnapshot(join(root, "docs/pictures", name));
   });
 
-  it("shows all pictures of graphs, and every other one has a page that shows it", () => {
+  it("embeds every graph picture, and no picture is unused", () => {
     for (const name of Object.keys(pictures)) expect(page).toContain(`(../../pictures/${name})`);
     const pages = globSync("docs/**/*.md", { cwd: root }).map((file) => readFileSync(join(root, file), "utf8"));
     const unseen = readdirSync(join(root, "docs/pictures")).filter(
@@ -56,7 +56,7 @@ describe("docs/guides/graphs/visualization.md", () => {
     expect(unseen).toEqual([]);
   });
 
-  it("shows the text that the first graph gives", () => {
+  it("shows the Mermaid output of the first graph", () => {
     expect(page).toContain(`\`\`\`mermaid\n${drawMermaid(weather)}\`\`\``);
   });
 });

@@ -88,7 +88,7 @@ export class SnippetRunner {
 function checkEntries({ page, line, code }: Snippet): void {
   for (const [, entry = ""] of code.matchAll(/(?:from |import |import\()["']agentmatic(\/[\w-]+)?["']/g)) {
     if (!Object.hasOwn(entries, `.${entry}`)) {
-      throw new Error(`${page}:${line}: agentmatic${entry} is no entry of this package`);
+      throw new Error(`${page}:${line}: agentmatic${entry} is not an entry point of this package`);
     }
   }
 }

@@ -11,7 +11,7 @@ beforeAll(async () => {
 }, 130_000);
 afterAll(() => programs[Symbol.dispose]());
 
-describe("snippets of README and guide", () => {
+describe("snippets in the README and the manual", () => {
   it.each(snippets.map((snippet) => [`${snippet.page}:${snippet.line}`, snippet] as const))(
     "%s",
     { timeout: 60_000 },
@@ -23,13 +23,13 @@ describe("snippets of README and guide", () => {
         const said = printed.filter((one) => one.line === line).map((one) => one.text);
         if (matches(text, said.join(" "))) continue;
         const what = said.length === 0 ? "nothing" : said.join("\n");
-        expect.fail(`${snippet.page}:${line} says that it prints\n${text}\nand printed\n${what}`);
+        expect.fail(`${snippet.page}:${line} should print\n${text}\nbut printed\n${what}`);
       }
     },
   );
 });
 
-describe("how snippets are read", () => {
+describe("snippet extraction", () => {
   it("takes ts fences that import the package, with the page's line numbers", () => {
     const page = [
       "# Page",
@@ -56,7 +56,7 @@ describe("how snippets are read", () => {
     expect(found[0]!.expected).toEqual([{ line: 4, text: "__end__" }]);
   });
 
-  it("puts the snippet before it into one that continues it", () => {
+  it("prepends the previous snippet to a continued one", () => {
     const first = ["```ts", 'import { END } from "agentmatic";', "console.log(END); // __end__", "```", "text"];
     const second = ["```ts continued", 'import "agentmatic/testing";', "console.log(END); // __end__", "```"];
     const found = readSnippets("page.md", [...first, ...second].join("\n"))[1]!;
@@ -64,7 +64,7 @@ describe("how snippets are read", () => {
     expect(found.expected).toEqual([{ line: 8, text: "__end__" }]);
   });
 
-  it("goes on from the snippet that it names", () => {
+  it("continues a snippet by name", () => {
     const one = (marks: string, code: string) =>
       ["```ts", marks, "\nimport 'agentmatic';\n", code, "\n```\n"].join(" ");
     const page = [one("name=a", "const a = 1;"), one("", "const b = 1;")].join("");
@@ -72,11 +72,11 @@ describe("how snippets are read", () => {
     expect(last.code).toContain("const a");
     expect(last.code).not.toContain("const b");
     expect(() => readSnippets("page.md", `${page}${one("continued=c", "c;")}`)).toThrow(
-      "page.md:9: there is no snippet",
+      "page.md:9:",
     );
   });
 
-  it("finds the beginning of a statement of several lines", () => {
+  it("finds the start of a multi-line statement", () => {
     const page = [
       "```ts",
       'import "agentmatic";',
@@ -91,7 +91,7 @@ describe("how snippets are read", () => {
     expect(readSnippets("page.md", page.join("\n"))[0]!.expected).toEqual([{ line: 3, text: "1 2" }]);
   });
 
-  it("says where a fence is not closed", () => {
+  it("reports the line of an unclosed fence", () => {
     expect(() => readSnippets("page.md", "text\n```ts\nconst a = 1;")).toThrow("page.md:2");
   });
 
@@ -102,12 +102,12 @@ describe("how snippets are read", () => {
     ["thread … ended", "thread 5f2 failed", false],
     ["a.b", "axb", false],
     ["[ 1 ]", "[ 1 ] [ 2 ]", false],
-  ])("%j against %j", (expected, printed, same) => {
+  ])("compares the expectation %j with the output %j", (expected, printed, same) => {
     expect(matches(expected, printed)).toBe(same);
   });
 });
 
-describe("how snippets are run", () => {
+describe("SnippetRunner", () => {
   const page = (...lines: string[]) =>
     readSnippets("page.md", ["```ts", 'import { END } from "agentmatic";', ...lines, "```"].join("\n"))[0]!;
   const tried = async <T>(snippet: Snippet, body: (programs: SnippetRunner) => Promise<T>): Promise<T> => {
@@ -115,7 +115,7 @@ describe("how snippets are run", () => {
     return await body(own);
   };
 
-  it("tells by line what was printed", async () => {
+  it("attributes output to the line that printed it", async () => {
     const snippet = page("await Promise.resolve();", "for (const a of [1, 2])", "  console.log({ a, END });");
     expect(await tried(snippet, (own) => own.run(snippet))).toEqual([
       { line: 5, text: "{ a: 1, END: '__end__' }" },
@@ -125,10 +125,10 @@ describe("how snippets are run", () => {
 
   it("names the line that threw", async () => {
     const snippet = page("", "throw new Error(END);");
-    await expect(tried(snippet, (own) => own.run(snippet))).rejects.toThrow("page.md:4: the snippet ended with 1");
+    await expect(tried(snippet, (own) => own.run(snippet))).rejects.toThrow("page.md:4:");
   });
 
-  it("names an entry that is not there", () => {
+  it("rejects an import of an unknown entry point", () => {
     const snippet = readSnippets("page.md", '```ts\nimport "agentmatic/nowhere";\n```')[0]!;
     expect(() => new SnippetRunner([snippet])).toThrow("page.md:2");
   });

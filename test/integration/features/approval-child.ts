@@ -1,6 +1,6 @@
 /**
- * A process of its own that runs an approval over a SQLite file: `approval-child.ts <file> <command as JSON>`.
- * Prints what its nodes do and, as its last line, the result as JSON.
+ * Runs an approval graph on a SQLite file. Usage: `approval-child.ts <file> <command as JSON>`.
+ * Prints what the nodes do, then the result as JSON on the last line.
  */
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Annotation, Command, START, StateGraph } from "../../../src/mod.ts";

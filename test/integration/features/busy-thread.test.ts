@@ -1,4 +1,4 @@
-/** P15: what becomes of the run that a thread is busy with when a new one comes. */
+/** P15: `whenBusy` decides what happens to a thread's active run when a new run arrives. */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-/** Control: what runs next, how often, with what input, and how many at once. */
+/** Edges, Send, Command, and the limits on steps, concurrency and fan-out. */
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import {
@@ -19,7 +19,7 @@ import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 describe("a Send with a timeout", () => {
   const send = (name: string, timeout?: number) => new Send("work", name, { timeout });
 
-  it("has that in place of its node's, also when it is read from the store or comes from a caller", async () => {
+  it("overrides the node's timeout, also when restored from a checkpoint or passed by the caller", async () => {
     const ports = virtualPorts();
     const work = async (name: string) => {
       await new Promise<void>((resolve) => ports.timers.after(100, resolve));
@@ -34,7 +34,7 @@ describe("a Send with a timeout", () => {
     expect(log).toEqual(["a", "late", "late", "d"]);
   });
 
-  it("is refused where that is none", () => {
+  it("rejects a negative timeout and a misspelled option", () => {
     expect(() => send("a", -1)).toThrow("Send.timeout: must be a positive number");
     expect(() => new Send("work", 1, { timeOut: 5 } as object)).toThrow("Send.timeOut");
   });
@@ -48,7 +48,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     ["a key of a map", (s: { n: number }) => s.n > 1, { true: "left", false: "right" }, ["left"]],
     ["several names", () => ["left", "right"], ["left", "right"], ["left", "right"]],
     ["END", () => END, ["left", "right", END], []],
-  ])("conditional edges: the answer is %s", async (_form, path, targets, expected) => {
+  ])("conditional edges: the router may return %s", async (_form, path, targets, expected) => {
     const graph = new StateGraph({ n: Annotation<number>(), log: listChannel() })
       .addNode({ decide: () => undefined, left: log("left"), right: log("right") })
       .addEdge(START, "decide")
@@ -58,7 +58,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await graph.invoke({ n: 2 }, thread)).log).toEqual(expected);
   });
 
-  it("conditional edges: from START, asynchronous, seeing what their node wrote", async () => {
+  it("conditional edges: may leave START, may be async, and see their node's writes", async () => {
     const graph = new StateGraph({ n: Annotation<number>(), log: listChannel() })
       .addNode("add", ({ n }) => ({ n: n + 1 }))
       .addNode("done", log("done"))
@@ -69,7 +69,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(await graph.invoke({ n: 3, log: [] }, { threadId: "other" })).toEqual({ n: 3, log: ["done"] });
   });
 
-  it("Send: each call has an input of its own, and writes come in the order of the calls", async () => {
+  it("Send: gives each task its own input and applies writes in Send order", async () => {
     const quick = Promise.withResolvers<void>();
     const graph = new StateGraph({ log: listChannel() })
       .addNode<{ word: string; waits: boolean }>("work", async ({ word, waits }) => {
@@ -86,7 +86,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await graph.invoke({ log: ["in"] }, thread)).log).toEqual(["in", "slow", "quick"]);
   });
 
-  it("a join waits for all of its sources, however many supersteps apart, and fires once a round", async () => {
+  it("a join waits for all its sources across supersteps and fires once per cycle", async () => {
     const graph = new StateGraph({
       log: listChannel(),
       rounds: Annotation<number>({ reducer: (a, b) => a + b, default: () => 0 }),
@@ -104,7 +104,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await graph.invoke({}, thread)).log).toEqual([...round, ...round]);
   });
 
-  it("Command: goto to a name, to several, and to single calls; update goes along", async () => {
+  it("Command: applies its update and goes to a node, several nodes or a Send", async () => {
     const graph = new StateGraph({ log: listChannel() })
       .addNode("go", () => new Command({ update: { log: ["go"] }, goto: ["left", new Send("item", "x")] }), {
         ends: ["left", "item"],
@@ -117,7 +117,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await graph.invoke({}, thread)).log).toEqual(["go", "left", "x", "last"]);
   });
 
-  it("Command: goto runs besides the node's own edges, and END adds nothing", async () => {
+  it("Command: goto adds to the node's static edges, and END adds nothing", async () => {
     const graph = new StateGraph({ log: listChannel() })
       .addNode("go", () => new Command({ goto: ["more", END] }), { ends: ["more"] })
       .addNode({ edge: log("edge"), more: log("more") })
@@ -127,7 +127,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await graph.invoke({}, thread)).log).toEqual(["edge", "more"]);
   });
 
-  it("Command.PARENT: a subgraph's node updates the graph around it and says where that goes", async () => {
+  it("Command.PARENT: updates and routes the parent graph", async () => {
     const inner = new StateGraph({ log: listChannel() })
       .addNode("leave", () => new Command({ graph: Command.PARENT, update: { log: ["from inside"] }, goto: "target" }))
       .addNode("never", log("never"))
@@ -142,7 +142,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await graph.invoke({}, thread)).log).toEqual(["from inside", "target"]);
   });
 
-  it("Command.PARENT: in a graph that nothing is around, an error that says so", async () => {
+  it("Command.PARENT: fails in a root graph", async () => {
     const graph = new StateGraph({ log: listChannel() })
       .addNode("leave", () => new Command({ graph: Command.PARENT, goto: "x" }))
       .addEdge(START, "leave")
@@ -150,7 +150,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     await expect(graph.invoke({}, thread)).rejects.toThrow(/graph "root".*Command\.PARENT/);
   });
 
-  it("addSequence: nodes in a row, with options of their own", async () => {
+  it("addSequence: runs nodes in order and accepts per-node options", async () => {
     const graph = new StateGraph({ log: listChannel() })
       .addSequence([
         ["one", log("one")],
@@ -162,7 +162,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await graph.invoke({}, thread)).log).toEqual(["one", "two", "three"]);
   });
 
-  it("a deferred node waits until nothing else is due, and runs once", async () => {
+  it("a deferred node runs once, when nothing else is scheduled", async () => {
     const graph = new StateGraph({ log: listChannel() })
       .addNode({ short: log("short"), long1: log("long1"), long2: log("long2") })
       .addNode("sum", ({ log: seen }) => ({ log: [`sum of ${seen.length}`] }), { defer: true })
@@ -175,7 +175,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await graph.invoke({}, thread)).log).toEqual(["long1", "short", "long2", "sum of 3"]);
   });
 
-  it.each([{ maxSteps: 5 }, { recursionLimit: 5 }])("the step limit names graph and nodes: %o", async (limit) => {
+  it.each([{ maxSteps: 5 }, { recursionLimit: 5 }])("the step limit error names the graph and the next nodes: %o", async (limit) => {
     let steps = 0;
     const graph = new StateGraph({ log: listChannel() })
       .addNode("spin", () => {
@@ -192,7 +192,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   it.each(["compiled", "given"])(
-    "maxConcurrency, %s: so many at a time and never more, and all of them run",
+    "maxConcurrency as a %s option limits parallel tasks and still runs them all",
     async (how) => {
       let now = 0;
       let most = 0;
@@ -200,7 +200,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         .addNode<number>("work", async (n) => {
           now++;
           most = Math.max(most, now);
-          // Later ones are quicker: a lane that is free takes the next call at once.
+          // Later tasks finish sooner, so completion order differs from write order.
           for (let turn = 0; turn < 12 - n; turn++) await new Promise((resolve) => setImmediate(resolve));
           now--;
           return { log: [String(n)] };
@@ -214,12 +214,12 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     },
   );
 
-  it("without maxConcurrency all of a superstep run at once", async () => {
+  it("without maxConcurrency, all tasks of a superstep run at once", async () => {
     let here = 0;
     const graph = new StateGraph({ log: listChannel() })
       .addNode<number>("work", async () => {
         here++;
-        await until(() => here === 50, { what: "all calls are at work" });
+        await until(() => here === 50, { what: "all tasks to start" });
       })
       .addConditionalEdges(START, () => Array.from({ length: 50 }, (_, n) => new Send("work", n)), ["work"])
       .compile(compileOptions());
@@ -227,7 +227,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(here).toBe(50);
   });
 
-  it("the fan-out limit: a superstep of more tasks is an error that names graph and both numbers", async () => {
+  it("exceeding fanOutMax fails with the graph name, task count and limit", async () => {
     let ran = 0;
     const graph = new StateGraph({ log: listChannel() })
       .addNode<number>("work", () => {
@@ -243,7 +243,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 });
 
-it("Command from a caller: update and goto beside an answer, on a thread that waits", async () => {
+it("a caller's Command can combine resume, update and goto", async () => {
   const graph = new StateGraph({ log: listChannel() })
     .addNode("ask", (_state, ctx) => ({ log: [`answer ${ctx.interrupt("?")}`] }))
     .addNode("also", () => ({ log: ["also"] }))
@@ -255,7 +255,7 @@ it("Command from a caller: update and goto beside an answer, on a thread that wa
   expect(end.log).toEqual(["by hand", "also", "answer yes"]);
 });
 
-it("Command from a caller: an update that the state does not take leaves the thread as it was", async () => {
+it("a caller's Command with an invalid update leaves the thread unchanged", async () => {
   const refuse = (sum: number, more: number) => {
     if (more < 0) throw new Error("less than nothing");
     return sum + more;
@@ -274,7 +274,7 @@ it("Command from a caller: an update that the state does not take leaves the thr
   expect(await answer({ sum: 2 })).toEqual({ sum: 2, who: "ann" });
 });
 
-it("the step limit counts what a run took before it was resumed in the middle", async () => {
+it("the step limit starts again for a run that resumes an interrupt", async () => {
   const graph = new StateGraph({ log: listChannel() })
     .addNode("spin", ({ log: seen }, ctx) => {
       if (seen.length === 2) ctx.interrupt("go on?");
@@ -284,6 +284,6 @@ it("the step limit counts what a run took before it was resumed in the middle", 
     .addEdge(START, "spin")
     .compile({ checkpointer: new MemorySaver() });
   await graph.invoke({}, { ...thread, maxSteps: 4 });
-  // Each run has its own count: four more supersteps bring it to its end.
+  // Four supersteps remain, which fit only if the earlier ones are not counted.
   expect((await graph.invoke(new Command({ resume: "yes" }), { ...thread, maxSteps: 4 })).log).toHaveLength(6);
 });

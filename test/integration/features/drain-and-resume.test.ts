@@ -1,11 +1,11 @@
-/** A drain with a store: from the boundary where a run stopped it is gone on with. */
+/** A drained run resumes from the superstep boundary at which it stopped. */
 import { describe, expect, it } from "vitest";
 import { Annotation, MemorySaver, RunControl, START, StateGraph } from "../../../src/mod.ts";
 import { settle } from "../../unit/policy/async-helpers.ts";
 import { listChannel, thread } from "./helpers.ts";
 
-describe("drain, with a store", () => {
-  /** A sequence in a subgraph beside a plain node, drained when `at` runs. */
+describe("draining with a checkpointer", () => {
+  /** Runs a two-node subgraph in parallel with a plain node, and requests a drain inside the given node. */
   function make(at: string) {
     const ran: string[] = [];
     const control = new RunControl();
@@ -28,7 +28,7 @@ describe("drain, with a store", () => {
     return { graph, control, ran };
   }
 
-  it.each(["inner1", "beside", "inner2"])("drained while %s runs, null goes on, and each node ran once", async (at) => {
+  it.each(["inner1", "beside", "inner2"])("runs each node once when drained during %s and resumed", async (at) => {
     const { graph, control, ran } = make(at);
     await expect(graph.invoke({}, { ...thread, control })).rejects.toMatchObject({ code: "Unavailable" });
     expect(ran).not.toContain("after");
@@ -37,7 +37,7 @@ describe("drain, with a store", () => {
     expect(ran.toSorted()).toEqual(["after", "beside", "inner1", "inner2"]);
   });
 
-  it("a stream is told as well", async () => {
+  it("ends a stream with Unavailable", async () => {
     const { graph, control } = make("beside");
     const read = async () => {
       for await (const _part of graph.stream({}, { ...thread, control }));
@@ -45,7 +45,7 @@ describe("drain, with a store", () => {
     await expect(read()).rejects.toMatchObject({ code: "Unavailable" });
   });
 
-  it("a run that waits for an answer says so, drained or not", async () => {
+  it("returns an interrupt even if a drain was requested", async () => {
     const control = new RunControl();
     const graph = new StateGraph({ log: listChannel() })
       .addNode("ask", (_state, ctx) => {
@@ -58,7 +58,7 @@ describe("drain, with a store", () => {
     expect(control.drained).toBe(false);
   });
 
-  it("what is no RunControl is refused", async () => {
+  it("rejects a control option that is not a RunControl", async () => {
     const { graph } = make("never");
     await expect(graph.invoke({}, { ...thread, control: {} as RunControl })).rejects.toThrow("control");
   });

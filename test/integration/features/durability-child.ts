@@ -1,7 +1,7 @@
 /**
- * A process of its own that runs a graph over a SQLite file: `durability-child.ts <file> <what to do as JSON>`. Each
- * start of a node is a line; at the named point the process stands still, with whatever it has written until then.
- * Its clock runs fast, so that a lost run's lease is soon over.
+ * Runs a graph on a SQLite file. Usage: `durability-child.ts <file> <options as JSON>`.
+ * Prints a line when a node starts, and blocks in `stopIn` so that the test can kill it there. The clock runs fast, so
+ * a killed run's lease expires quickly.
  */
 import { setImmediate } from "node:timers/promises";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
@@ -18,7 +18,7 @@ import {
 export interface Task {
   readonly graph: "count" | "wide" | "nested";
   readonly durability: Durability;
-  /** The node, or step, in which to stand still; none to run to the end. */
+  /** The node or step in which to block forever. By default the run completes. */
   readonly stopIn?: string;
   /** The node that throws. */
   readonly failIn?: string;
@@ -58,7 +58,7 @@ const count = new StateGraph({ n: Annotation<number>() })
   .addConditionalEdges("step", ({ n }) => (n < 40 ? "step" : END))
   .compile({ name: "count", ...common });
 
-/** Two tasks side by side; the slow one begins once what the quick one did is stored, where that is to be expected. */
+/** Two parallel tasks. The slow one waits for the quick one's writes to be stored, if the durability stores them. */
 const wide = new StateGraph({ log: log() })
   .addNode("quick", (_state, ctx) => {
     at("quick", ctx);

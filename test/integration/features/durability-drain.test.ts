@@ -1,4 +1,4 @@
-/** A worker that drains hands its runs over as they stand, whatever their durability. */
+/** A draining worker hands off its runs without losing progress, in every durability mode. */
 import { expect, test } from "vitest";
 import { Annotation, encodeValue, START, StateGraph } from "../../../src/mod.ts";
 import { TestCluster } from "../../unit/cluster/test-cluster.ts";
@@ -6,7 +6,7 @@ import { TestCluster } from "../../unit/cluster/test-cluster.ts";
 const log = () => ({ log: Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] }) });
 
 test.each(["sync", "async", "exit"] as const)(
-  "%s: no finished step is taken again, nor one of a graph inside",
+  "%s: a hand-off repeats no finished step of the graph or its subgraph",
   async (durability) => {
     const starts: string[] = [];
     let release = () => {};

@@ -1,4 +1,4 @@
-/** What survives a process that is killed, for each durability: a real process, SIGKILL, and another one that goes on. */
+/** Kills a real process with SIGKILL in each durability mode, and checks what a second process has to repeat. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -11,7 +11,7 @@ import { run, start } from "../../support/process.ts";
 import type { Task } from "./durability-child.ts";
 
 const file = join(import.meta.dirname, "durability-child.ts");
-/** Supersteps that `async` may be ahead of its store. */
+/** The number of supersteps by which `async` durability may run ahead of the store. */
 const aheadMax = 16;
 let folder = "";
 let files = 0;
@@ -28,7 +28,7 @@ const argsOf = (path: string, task: Task) => [
   JSON.stringify(task),
 ];
 
-/** Starts by node, with the key that each was given. */
+/** Parses the node starts and their idempotency keys from a child's output. */
 function startsIn(output: string): { readonly node: string; readonly key: string }[] {
   return output
     .split("\n")
@@ -45,7 +45,7 @@ interface Seen {
   readonly result: unknown;
 }
 
-/** Runs until the process stands still in `stopIn`, kills it, looks at the store, and lets another process end the run. */
+/** Kills a child once it blocks in `stopIn`, reads the store, and finishes the run in a second child. */
 async function killedIn(task: Task): Promise<Seen> {
   const path = join(folder, `${files++}.db`);
   await using child = await start(process.execPath, argsOf(path, task));
@@ -89,7 +89,7 @@ describe("sync", () => {
     await saver.close();
   });
 
-  test("a task that finished beside the one that was killed survives as well", async () => {
+  test("does not repeat a parallel task that finished before the kill", async () => {
     const { saver, first, second, result } = await killedIn({ graph: "wide", durability: "sync", stopIn: "slow" });
     expect(nodes(first)).toEqual(["quick", "slow"]);
     expect(nodes(second)).toEqual(["slow", "join"]);
@@ -98,7 +98,7 @@ describe("sync", () => {
     await saver.close();
   });
 
-  test("so do the steps of a graph inside", async () => {
+  test("does not repeat the finished steps of a subgraph", async () => {
     const { saver, second, result } = await killedIn({ graph: "nested", durability: "sync", stopIn: "two" });
     expect(nodes(second)).toEqual(["two"]);
     expect(result).toEqual({ log: ["before", "one", "two"] });
@@ -108,7 +108,7 @@ describe("sync", () => {
 
 describe("async", () => {
   test.each([3, 30])(
-    "killed in step %i: a prefix survives, a bounded number of steps behind, without a hole",
+    "killed in step %i: keeps a gapless prefix of the steps, with bounded lag",
     async (k) => {
       const { saver, left, first, second, result } = await killedIn({
         graph: "count",
@@ -121,7 +121,7 @@ describe("async", () => {
       expect(nodes(first)).toEqual(steps(1, k));
       const again = Math.max(1, left.length);
       expect(nodes(second)).toEqual(steps(again, 40));
-      // What is taken again is the same work: it has the same keys.
+      // Repeated steps must keep their idempotency keys.
       const keys = new Map(first.map(({ node, key }) => [node, key]));
       for (const { node, key } of second) if (left.length > 0 && keys.has(node)) expect(key).toBe(keys.get(node));
       expect(result).toEqual({ n: 40 });
@@ -130,7 +130,7 @@ describe("async", () => {
     },
   );
 
-  test("a task whose end was stored does not run again", async () => {
+  test("does not repeat a task whose result was stored", async () => {
     const { saver, second, result } = await killedIn({ graph: "wide", durability: "async", stopIn: "slow" });
     expect(nodes(second)).toEqual(["slow", "join"]);
     expect(result).toEqual({ log: ["quick", "slow", "join"] });
@@ -139,7 +139,7 @@ describe("async", () => {
 });
 
 describe("exit", () => {
-  test("killed in a step: nothing is stored but the run itself, which begins again from its input", async () => {
+  test("stores no checkpoint before a kill, and restarts from the input", async () => {
     const { saver, left, first, second, result } = await killedIn({
       graph: "count",
       durability: "exit",
@@ -154,7 +154,7 @@ describe("exit", () => {
     await saver.close();
   });
 
-  test("tasks side by side and graphs inside begin again, too", async () => {
+  test("restarts parallel tasks and subgraphs", async () => {
     const wide = await killedIn({ graph: "wide", durability: "exit", stopIn: "join" });
     expect(nodes(wide.second).sort()).toEqual(["join", "quick", "slow"]);
     const nested = await killedIn({ graph: "nested", durability: "exit", stopIn: "two" });
@@ -166,7 +166,7 @@ describe("exit", () => {
   test.each([
     ["waits", { interruptBefore: ["step"] }, /^result/m, [0], "interrupted"],
     ["fails", { failIn: "step-5" }, /^error .*step-5 fails/m, [4], "failed"],
-  ] as const)("a run that %s is stored as it stands", async (_what, more, line, expected, status) => {
+  ] as const)("stores the current state of a run that %s", async (_what, more, line, expected, status) => {
     const path = join(folder, `${files++}.db`);
     const task: Task = { graph: "count", durability: "exit", ...more };
     const { output } = await run(process.execPath, argsOf(path, task), { timeoutMs: 20_000 });

@@ -136,20 +136,20 @@ describe("sleep", () => {
 });
 
 describe("deadlines", () => {
-  it("takes an answer in time while another branch sleeps on", async () => {
+  it("accepts a resume before the deadline while another branch keeps sleeping", async () => {
     const { graph, ports } = setup(approval, nap);
     await graph.invoke({}, thread);
     expect(await ports.settle(graph.invoke(new Command({ resume: "yes" }), thread))).toEqual({ log: ["yes", "awake"] });
   });
 
-  it("still times out after an invalid answer", async () => {
+  it("still times out after an invalid resume value", async () => {
     const { graph, logAfter } = setup(approval, nap);
     await graph.invoke({}, thread);
     await expect(graph.invoke(new Command({ resume: 1 }), thread)).rejects.toMatchObject({ code: "InvalidArgument" });
     expect(await logAfter(hour + 100)).toEqual(["expired", "awake"]);
   });
 
-  it("rejects a late answer even if no timer has fired", async () => {
+  it("rejects a late resume even if no timer has fired", async () => {
     const { graph, logAfter } = setup(approval);
     await graph.invoke({}, thread);
     await graph.stopTimers();

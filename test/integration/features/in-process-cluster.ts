@@ -29,7 +29,7 @@ import { Worker, type WorkerOptions } from "../../../src/worker/worker.ts";
 export interface InProcessClusterOptions {
   readonly workers?: number;
   readonly worker?: Partial<WorkerOptions>;
-  /** The store of coordinator and workers; a memory store that they share if not given. */
+  /** Opens a saver for the coordinator or a worker. Defaults to a shared memory store. */
   readonly saver?: () => Saver;
   /** Whether each worker gets a private memory store. */
   readonly apart?: boolean;
@@ -85,7 +85,7 @@ export class InProcessCluster {
     return new CompiledGraph<S>(graph.plan, { checkpointer: saver, cluster: { runner: () => runner } });
   }
 
-  /** Breaks every link; coordinator and workers live on. */
+  /** Breaks every link without stopping the coordinator or the workers. */
   disconnect(): void {
     for (const cut of this.#cuts.values()) cut.abort();
   }

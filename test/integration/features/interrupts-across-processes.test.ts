@@ -1,4 +1,4 @@
-/** A question that one process asks, and others answer: the first is gone by then. */
+/** Interrupts outlive the process that raised them. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -25,7 +25,7 @@ async function inProcess(path: string, command: object = {}) {
   return { lines, result };
 }
 
-it("interrupted in one process, answered in two others, the subgraph's question as well", {
+it("resumes a node's and a subgraph's interrupts from other processes", {
   timeout: 100_000,
 }, async () => {
   const path = join(folder, "approval.db");
@@ -38,7 +38,7 @@ it("interrupted in one process, answered in two others, the subgraph's question 
 
   const second = await inProcess(path, { resume: { [idOf("publish left?")]: "yes" } });
   expect(second.result.__interrupt__).toEqual([{ id: idOf("go right?"), value: "go right?" }]);
-  // What the subgraph had done before it asked is not done again.
+  // The subgraph must not repeat the step before its interrupt.
   expect(second.lines).not.toContain("read left");
 
   const third = await inProcess(path, { resume: { [idOf("go right?")]: "no" } });

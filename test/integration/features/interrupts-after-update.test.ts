@@ -1,4 +1,4 @@
-/** An answer after an edit of the state: for the task that asked, where that is due again, and for no other. */
+/** After `updateState`, a resume value goes only to the interrupted task, and only if that task is scheduled again. */
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { Annotation, Command, MemorySaver, type NodeContext, Send, START, StateGraph } from "../../../src/mod.ts";
@@ -28,8 +28,8 @@ function fanOut() {
     .compile({ checkpointer: new MemorySaver() });
 }
 
-describe("an answer after an edit", () => {
-  it.each(["sync", "async", "exit"] as const)("reaches the node, which sees the edit: %s", async (durability) => {
+describe("resuming after updateState", () => {
+  it.each(["sync", "async", "exit"] as const)("gives the node the resume value and the updated state: %s", async (durability) => {
     const graph = interruptingGraph();
     await graph.invoke({}, { ...thread, durability });
     await graph.updateState(thread, { items: ["edited"] });
@@ -37,7 +37,7 @@ describe("an answer after an edit", () => {
     expect(after).toMatchObject({ log: ["edited: yes"], __interrupt__: [{ value: "send?" }] });
   });
 
-  it("may name the id from before several edits, once, and earlier answers of the task still count", async () => {
+  it("accepts an interrupt ID from before several updates once, and keeps earlier resume values", async () => {
     const graph = interruptingGraph((ctx) => ["a", "b", "c"].map((question) => ctx.interrupt(question)));
     await graph.invoke({}, thread);
     const { id } = (await graph.invoke(resume(1), thread)).__interrupt__![0]!;
@@ -48,7 +48,7 @@ describe("an answer after an edit", () => {
     expect((await graph.invoke(resume(3), thread)).log).toEqual(["twice: 1,2,3"]);
   });
 
-  it("is used up where the node fails with it", async () => {
+  it("keeps the first resume value if the node then fails", async () => {
     let fails = true;
     const graph = interruptingGraph((ctx) => {
       const answer = ctx.interrupt("q");
@@ -63,7 +63,7 @@ describe("an answer after an edit", () => {
     expect((await graph.invoke(null, thread)).log).toEqual(["edited: first"]);
   });
 
-  it("that does not fit leaves the question open", async () => {
+  it("leaves the interrupt pending after an invalid resume value", async () => {
     const graph = interruptingGraph((ctx) => ctx.interrupt("q", { schema: z.number() }));
     await graph.invoke({}, thread);
     await graph.updateState(thread, { items: ["edited"] });
@@ -71,7 +71,7 @@ describe("an answer after an edit", () => {
     expect((await graph.invoke(resume(2), thread)).log).toEqual(["edited: 2"]);
   });
 
-  it("reaches single calls that are the same, by id", async () => {
+  it("resumes unchanged Send tasks by interrupt ID", async () => {
     const graph = fanOut();
     const [tea, cake] = (await graph.invoke({}, thread)).__interrupt__!;
     await graph.updateState(thread, { log: ["edited"] });
@@ -80,7 +80,7 @@ describe("an answer after an edit", () => {
     expect((await graph.invoke(resume({ [tea!.id]: "one" }), thread)).log).toEqual(["edited", "tea: one", "cake: two"]);
   });
 
-  it("does not reach a single call that has taken another's place", async () => {
+  it("does not resume a Send task whose input changed", async () => {
     const graph = fanOut();
     const [tea] = (await graph.invoke({}, thread)).__interrupt__!;
     await graph.updateState(thread, { items: ["gin", "cake"] });
@@ -88,7 +88,7 @@ describe("an answer after an edit", () => {
     await expect(graph.invoke(resume("one"), thread)).rejects.toMatchObject(refused);
   });
 
-  it("does not reach the node after one that the edit stood in for, nor that one where it is due once more", async () => {
+  it("is rejected after an update as the interrupted node, even if that node is scheduled again", async () => {
     const graph = interruptingGraph();
     await graph.invoke({}, thread);
     await graph.updateState(thread, { log: ["edited"] }, "ask");
@@ -103,9 +103,9 @@ describe("an answer after an edit", () => {
     .compile();
 
   it.each<[string, (ctx: NodeContext) => unknown]>([
-    ["a graph inside", async (ctx) => ((await ctx.invoke(inner, {})) as { log: string[] }).log],
-    ["a durable call", async (ctx) => ctx.interrupt(await ctx.task("draft", () => "q"))],
-  ])("is refused where %s would begin anew, and says what to do", async (_what, ask) => {
+    ["a subgraph", async (ctx) => ((await ctx.invoke(inner, {})) as { log: string[] }).log],
+    ["a durable task", async (ctx) => ctx.interrupt(await ctx.task("draft", () => "q"))],
+  ])("is rejected with a suggested fix if %s would restart", async (_what, ask) => {
     const graph = interruptingGraph(ask);
     await graph.invoke({}, thread);
     await graph.updateState(thread, { items: ["edited"] });

@@ -1,4 +1,4 @@
-/** Human in the loop: questions, answers, breakpoints. */
+/** Human in the loop: interrupts, resume values and breakpoints. */
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { install } from "../../../adapters/node/mod.ts";
@@ -27,7 +27,7 @@ describe("interrupt", () => {
       .addEdge(START, "ask")
       .compile({ checkpointer: new MemorySaver() });
 
-  it("takes its schema by the name of LangGraph.js as well", async () => {
+  it("accepts LangGraph.js's responseSchema option", async () => {
     const graph = asking({ responseSchema: z.number() });
     await graph.invoke({}, thread);
     await expect(graph.invoke(resume("three"), thread)).rejects.toMatchObject({ code: "InvalidArgument" });
@@ -37,11 +37,11 @@ describe("interrupt", () => {
   it.each([
     [{ shema: z.number() }, "interrupt: shema: "],
     [{ responseSchema: { type: "number" } }, "must be a Standard Schema"],
-  ])("refuses options that would check nothing: %#", async (options, text) => {
+  ])("rejects a misspelled or invalid schema option: %#", async (options, text) => {
     await expect(asking(options).invoke({}, thread)).rejects.toThrow(text);
   });
 
-  it("shows its value in the result, the state and the stream, and the answer comes back where it was asked", async () => {
+  it("appears in the stream and the state, and returns the resume value", async () => {
     const graph = new StateGraph({ log: listChannel() })
       .addNode("ask", (_state, ctx) => ({ log: [`got ${ctx.interrupt<string>({ question: "name?" })}`] }))
       .addEdge(START, "ask")
@@ -55,7 +55,7 @@ describe("interrupt", () => {
     expect(await graph.getState(thread)).toMatchObject({ next: [], interrupts: [] });
   });
 
-  it("the node runs again from its top; several questions of one node are answered in their order", async () => {
+  it("reruns the node from the start and resumes its interrupts in order", async () => {
     let runs = 0;
     const graph = new StateGraph({ log: listChannel() })
       .addNode("ask", (_state, ctx) => {
@@ -74,7 +74,7 @@ describe("interrupt", () => {
     expect(runs).toBe(3);
   });
 
-  it.each([null, undefined, false, "", { a: 1 }, [1]])("takes %j for an answer", async (answer) => {
+  it.each([null, undefined, false, "", { a: 1 }, [1]])("accepts %j as a resume value", async (answer) => {
     const seen: unknown[] = [];
     const graph = new StateGraph({ log: listChannel() })
       .addNode("ask", (_state, ctx) => void seen.push(ctx.interrupt("?")))
@@ -85,7 +85,7 @@ describe("interrupt", () => {
     expect(seen).toEqual([answer]);
   });
 
-  it("without a checkpointer it shows the question, and there is nothing to go on from", async () => {
+  it("is returned but cannot be resumed without a checkpointer", async () => {
     const graph = new StateGraph({ log: listChannel() })
       .addNode("ask", (_state, ctx) => ({ log: [ctx.interrupt<string>("?")] }))
       .addEdge(START, "ask")
@@ -94,7 +94,7 @@ describe("interrupt", () => {
     await expect(graph.invoke(resume("a"))).rejects.toThrow("checkpointer");
   });
 
-  it("the free interrupt() finds the node that it is called in", async () => {
+  it("the standalone interrupt() finds its node through the async context", async () => {
     install();
     const ask = async (question: string) => {
       await Promise.resolve();
@@ -117,8 +117,8 @@ describe("interrupt", () => {
   });
 });
 
-describe("answers and caches", () => {
-  it("a node with a cache asks each thread, and gives each the answer of its own", async () => {
+describe("interrupts and caching", () => {
+  it("cached nodes and tasks do not share resume values between threads", async () => {
     const graph = new StateGraph({ log: listChannel() })
       .addNode("ask", (_state, ctx) => ({ log: [ctx.interrupt<string>("who?")] }), {
         cachePolicy: { keyFunc: () => "same" },
@@ -139,7 +139,7 @@ describe("answers and caches", () => {
   });
 });
 
-describe("a schema for the answer", () => {
+describe("resume schemas", () => {
   const graph = new StateGraph({ amount: Annotation<number>() })
     .addNode("ask", (_state, ctx) => {
       const { amount } = ctx.interrupt("how much?", { schema: z.object({ amount: z.coerce.number().max(100) }) });
@@ -148,7 +148,7 @@ describe("a schema for the answer", () => {
     .addEdge(START, "ask")
     .compile({ checkpointer: new MemorySaver() });
 
-  it("refuses one that does not fit, naming field and question; the thread waits on for another", async () => {
+  it("rejects an invalid value with the interrupt ID and leaves the interrupt pending", async () => {
     const { __interrupt__: open } = await graph.invoke({}, thread);
     for (const bad of [{ amount: 500 }, "much", null]) {
       await expect(graph.invoke(resume(bad), thread)).rejects.toMatchObject({
@@ -157,11 +157,11 @@ describe("a schema for the answer", () => {
       });
       expect(await graph.getState(thread)).toMatchObject({ next: ["ask"], interrupts: open });
     }
-    // And hands the node what the schema made of it.
+    // The node receives the parsed value.
     expect(await graph.invoke(resume({ amount: "7" }), thread)).toEqual({ amount: 7 });
   });
 
-  it("that gives a promise is refused, and the promise's rejection ends no process", async () => {
+  it("rejects an async schema without an unhandled rejection", async () => {
     const validate = async () => Promise.reject(new Error("too late"));
     const schema = { "~standard": { version: 1 as const, vendor: "own", validate } };
     const late = new StateGraph({ log: listChannel() })
@@ -172,7 +172,7 @@ describe("a schema for the answer", () => {
     await expect(late.invoke(resume("x"), thread)).rejects.toThrow(/asynchronous/);
   });
 
-  it("refuses one answer of several, and keeps the good ones", async () => {
+  it("rejects one invalid value among several and keeps the valid ones", async () => {
     const ask = (_state: unknown, ctx: NodeContext) => ({
       log: [`${ctx.node} ${ctx.interrupt(`${ctx.node}?`, { schema: z.number() })}`],
     });
@@ -190,7 +190,7 @@ describe("a schema for the answer", () => {
   });
 });
 
-it("a refused answer takes none back that was given before in the same node", async () => {
+it("an invalid resume value does not discard the node's earlier ones", async () => {
   const graph = new StateGraph({ log: listChannel() })
     .addNode("ask", (_state, ctx) => {
       const first = ctx.interrupt("first?", { schema: z.string() });
@@ -206,7 +206,7 @@ it("a refused answer takes none back that was given before in the same node", as
   expect((await graph.invoke(resume(2), thread)).log).toEqual(["one", "2"]);
 });
 
-describe("several questions at once", () => {
+describe("parallel interrupts", () => {
   let runs: string[] = [];
   const graph = new StateGraph({ log: listChannel() })
     .addNode<string>("ask", (item, ctx) => {
@@ -230,7 +230,7 @@ describe("several questions at once", () => {
     return Object.fromEntries(open.map(({ id, value }) => [value, id])) as Record<string, string>;
   };
 
-  it("are all shown, and answered by id in one go; what had finished is not run again", async () => {
+  it("can all be resumed by ID in one call, without repeating finished tasks", async () => {
     const ids = await begin("all");
     expect(Object.keys(ids)).toEqual(["a", "b", "c"]);
     const answers = { [ids.c!]: 3, [ids.a!]: 1, [ids.b!]: 2 };
@@ -239,7 +239,7 @@ describe("several questions at once", () => {
     expect(runs.filter((one) => one === "beside")).toHaveLength(1);
   });
 
-  it("are answered one by one, in any order; the others stay open", async () => {
+  it("can be resumed one at a time in any order", async () => {
     const ids = await begin("parts");
     const rest = await graph.invoke(resume({ [ids.b!]: 2 }), { threadId: "parts" });
     expect(rest.__interrupt__?.map(({ value }) => value)).toEqual(["a", "c"]);
@@ -247,15 +247,15 @@ describe("several questions at once", () => {
     await graph.invoke(resume({ [ids.c!]: 3 }), { threadId: "parts" });
     const end = await graph.invoke(resume({ [ids.a!]: 1 }), { threadId: "parts" });
     expect(end.log).toEqual(["beside", "a: 1", "b: 2", "c: 3", "after"]);
-    // Once to ask, once with the answer: an answered call is not run again for the others.
+    // Task b runs once to interrupt and once to resume. Resuming the others must not rerun it.
     expect(runs.filter((one) => one === "b")).toHaveLength(2);
   });
 
-  it("come in the order of the tasks, whichever asked first", async () => {
+  it("are listed in task order, whichever was raised first", async () => {
     const asked: string[] = [];
     const graph = new StateGraph({ log: listChannel() })
       .addNode<string>("ask", async (item, ctx) => {
-        if (item === "first") await until(() => asked.length > 0, { what: "the second has asked" });
+        if (item === "first") await until(() => asked.length > 0, { what: "the second task to interrupt" });
         asked.push(item);
         return { log: [ctx.interrupt<string>(item)] };
       })
@@ -267,7 +267,7 @@ describe("several questions at once", () => {
     expect((await graph.getState({ threadId: "order" }))?.interrupts).toEqual(open);
   });
 
-  it("one answer for several is refused with their ids, and so is one of no question", async () => {
+  it("reject a resume value with no ID or an unknown ID", async () => {
     const ids = await begin("wrong");
     await expect(graph.invoke(resume("yes"), { threadId: "wrong" })).rejects.toThrow(ids.a);
     await expect(graph.invoke(resume({ [`${ids.a}9`]: 1 }), { threadId: "wrong" })).rejects.toThrow(
@@ -276,7 +276,7 @@ describe("several questions at once", () => {
     expect((await graph.getState({ threadId: "wrong" }))?.interrupts).toHaveLength(3);
   });
 
-  it("in a loop: each round asks anew, and its answer is its own", async () => {
+  it("each iteration of a loop interrupts again and gets its own resume value", async () => {
     const loop = new StateGraph({ log: listChannel() })
       .addNode("ask", ({ log }, ctx) => ({ log: [ctx.interrupt<string>(`round ${log.length}`)] }))
       .addConditionalEdges("ask", ({ log }) => (log.at(-1) === "stop" ? END : "ask"), ["ask", END])
@@ -301,7 +301,7 @@ describe("breakpoints", () => {
       )
       .addEdge(START, "a")
       .compile({ checkpointer: new MemorySaver(), ...options });
-  /** The log each time that the graph stands still, to its end. */
+  /** Runs the graph to its end, and returns the log at each pause and at the end. */
   const stops = async (graph: ReturnType<typeof make>, config: object = {}) => {
     const seen: string[] = [];
     let end = await graph.invoke({ n: 0 }, { ...thread, ...config });
@@ -319,12 +319,12 @@ describe("breakpoints", () => {
     ["after, by name", { interruptAfter: ["a"] }, ["a", "abc"]],
     ["after, all", { interruptAfter: "*" }, ["a", "ab", "abc"]],
     ["before and after", { interruptBefore: ["c"], interruptAfter: ["a"] }, ["a", "ab", "abc"]],
-  ] as const)("%s: compiled in, and given with the run", async (_what, options, expected) => {
+  ] as const)("pauses %s, as a compile option and as a run option", async (_what, options, expected) => {
     expect(await stops(make(options as object))).toEqual(expected);
     expect(await stops(make(), options)).toEqual(expected);
   });
 
-  it("before, by a predicate of state and what is next", async () => {
+  it("interruptBeforeWhen receives the state and the next nodes", async () => {
     const asked: unknown[] = [];
     const graph = make({
       interruptBeforeWhen: (state: { n: number }, next: readonly string[]) => {
@@ -340,19 +340,19 @@ describe("breakpoints", () => {
     ]);
   });
 
-  it("after, by a predicate of state and what ran", async () => {
+  it("interruptAfterWhen receives the state and the nodes that ran", async () => {
     const graph = make({ interruptAfterWhen: (state: { n: number }, ran) => state.n === 2 && ran[0] === "b" });
     expect(await stops(graph)).toEqual(["ab", "abc"]);
   });
 
-  it("a state that was changed while the graph stood still is what it goes on with", async () => {
+  it("resumes with a state update made during the pause", async () => {
     const graph = make({ interruptBefore: ["b"] });
     await graph.invoke({ n: 0 }, thread);
     await graph.updateState(thread, { n: 40 }, "a");
     expect(await graph.invoke(null, thread)).toMatchObject({ n: 42 });
   });
 
-  it("a predicate that throws is an error that names the graph; a name that is not there is refused", async () => {
+  it("rejects throwing predicates, async predicates and unknown node names", async () => {
     const bad = make({
       name: "careful",
       interruptBeforeWhen: () => {

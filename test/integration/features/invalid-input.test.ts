@@ -1,4 +1,4 @@
-/** What cannot be right: each an error that names graph, node and path, and leaves the thread usable. */
+/** Mistakes in user code fail with an error that names the graph, node and path, and leave the thread usable. */
 import { describe, expect, it } from "vitest";
 import {
   type AgentmaticError,
@@ -19,7 +19,7 @@ import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 const spec = { value: Annotation<unknown>(), log: listChannel() };
 type Spec = typeof spec;
 
-/** A graph `g` whose node `work` does what is given. */
+/** Builds a graph `g` whose node `work` calls `run`. */
 function graphWithNode(run: unknown, more: object = {}, options: object = {}) {
   return new StateGraph(spec)
     .addNode("work", run as Node<Spec, StateOf<Spec>>, options)
@@ -33,7 +33,7 @@ const place = 'graph "g", node "work"';
 
 async function captureError(work: Promise<unknown>): Promise<AgentmaticError> {
   return await work.then(
-    (value) => expect.fail(`it succeeded with ${JSON.stringify(value)}`),
+    (value) => expect.fail(`Expected a rejection, got ${JSON.stringify(value)}`),
     (thrown: AgentmaticError) => thrown,
   );
 }
@@ -56,11 +56,11 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     ["a condition", undefined, () => "nowhere", undefined],
     ["a condition with targets", undefined, () => "nowhere", ["other", END]],
     ["a condition's Send", undefined, () => new Send("nowhere", 1), undefined],
-    ["a condition that answers nothing", undefined, () => undefined, undefined],
+    ["a condition that returns undefined", undefined, () => undefined, undefined],
     ["a Command", () => new Command({ goto: "nowhere" }), undefined, undefined],
     ["a Command's Send", () => new Command({ goto: new Send("nowhere", 1) }), undefined, undefined],
     ["a Send that a node returns", () => new Send("nowhere", 1), undefined, undefined],
-  ])("an unknown target from %s", async (_what, run, path, targets) => {
+  ])("rejects an unknown target from %s", async (_what, run, path, targets) => {
     const graph = new StateGraph(spec)
       .addNode("work", (run ?? (() => undefined)) as () => undefined)
       .addNode("other", () => undefined)
@@ -75,30 +75,30 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
 
   class Money {}
   it.each([
-    ["a number", 5, "a number"],
-    ["a string", "done", "a string"],
-    ["true", true, "a boolean"],
-    ["a list of numbers", [1, 2], "a number"],
-    ["a list of lists", [[["log"]]], "a list"],
+    ["a number", 5, "number"],
+    ["a string", "done", "string"],
+    ["true", true, "boolean"],
+    ["a list of numbers", [1, 2], "number"],
+    ["a list of lists", [[["log"]]], "list"],
     ["a class instance", new Money(), "a Money"],
     ["a date", new Date(0), "a Date"],
     ["a map", new Map([["log", ["x"]]]), "a Map"],
-    ["a function", () => ({}), "a function"],
-    ["a symbol", Symbol("x"), "a symbol"],
-    ["a bigint", 5n, "a bigint"],
-  ])("a node that returns %s", async (_what, returned, described) => {
+    ["a function", () => ({}), "function"],
+    ["a symbol", Symbol("x"), "symbol"],
+    ["a bigint", 5n, "bigint"],
+  ])("fails a node that returns %s", async (_what, returned, described) => {
     const error = await captureError(graphWithNode(() => returned, compileOptions()).invoke({}, thread));
     expect(error).toMatchObject({ code: "NodeFailed", details: { node: "work" } });
     expect(error.message).toContain(`${place}: returned ${described}`);
   });
 
-  it("a node that writes what is no channel", async () => {
+  it("rejects a write to an unknown channel", async () => {
     const error = await captureError(graphWithNode(() => ({ typo: 1 }), compileOptions()).invoke({}, thread));
     expect(error).toMatchObject({ code: "InvalidGraph", details: { node: "work", channel: "typo" } });
     expect(error.message).toContain(`${place}: wrote "typo"`);
   });
 
-  it("a Command with an update that is no object", async () => {
+  it("rejects a Command whose update is not an object", async () => {
     const error = await captureError(
       graphWithNode(() => new Command({ update: 5 as never }), compileOptions()).invoke({}, thread),
     );
@@ -138,7 +138,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     ["a revoked function", revoked(() => undefined), "cannot be read"],
     ["an object with a message", { message: "oh" }, "object"],
     ["a function", () => undefined, "function"],
-  ])("a node that throws %s, at once, later, and after a retry", async (_what, thrown, described) => {
+  ])("reports NodeFailed if a sync, async or retried node throws %s", async (_what, thrown, described) => {
     const throws = () => {
       throw thrown;
     };
@@ -157,20 +157,20 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await handled.invoke({}, { threadId: "handled" })).log).toEqual(["handled"]);
   });
 
-  it("a node that returns what throws when it is waited for", async () => {
+  it("fails a node that returns a throwing thenable", async () => {
     const bad = {
-      // biome-ignore lint/suspicious/noThenProperty: that is what is tried here
+      // biome-ignore lint/suspicious/noThenProperty: the test needs a broken thenable
       then() {
-        throw new Error("no promise");
+        throw new Error("then() failed");
       },
     };
     expect((await captureError(graphWithNode(() => bad, compileOptions()).invoke({}, thread))).message).toBe(
       `${place}: no promise`,
     );
     const worse = {
-      // biome-ignore lint/suspicious/noThenProperty: as above
+      // biome-ignore lint/suspicious/noThenProperty: the test needs a broken thenable
       get then() {
-        throw new Error("not even asked");
+        throw new Error("getter failed");
       },
     };
     expect((await captureError(graphWithNode(() => worse, compileOptions()).invoke({}, thread))).message).toBe(
@@ -178,7 +178,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     );
   });
 
-  it("a condition that throws is told as its node's error", async () => {
+  it("attributes a conditional edge's error to its source node", async () => {
     const graph = new StateGraph(spec)
       .addNode("work", () => undefined)
       .addConditionalEdges("work", () => {
@@ -189,7 +189,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await captureError(graph.invoke({}, thread))).message).toContain(`${place}: a non-error was thrown: null`);
   });
 
-  it("a write that a channel does not take names those who wrote it", async () => {
+  it("names the writers if a channel rejects a write", async () => {
     const refuse = () => {
       throw new Error("too much");
     };
@@ -205,7 +205,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(folded.message).toMatch(/^graph "g", node "a" or "b", channel "hint": /);
   });
 
-  it("a node that never returns: its timeout ends it, and so does a cancel of the run", async () => {
+  it("ends a hanging node on timeout or cancellation", async () => {
     const hangs = async () => await new Promise(() => undefined);
     const late = await captureError(graphWithNode(hangs, compileOptions(), { timeout: 20 }).invoke({}, thread));
     expect(late).toMatchObject({
@@ -220,17 +220,17 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     }, compileOptions());
     const controller = new AbortController();
     const end = captureError(graph.invoke({}, { threadId: "other", signal: controller.signal }));
-    await until(() => begun, { what: "the node has begun" });
+    await until(() => begun, { what: "the node to start" });
     controller.abort();
     expect(await end).toMatchObject({ code: "Cancelled" });
   });
 
-  it("a node that floods the stream: its reader is told, the memory is bounded, and the run is not hurt", async () => {
+  it("fails a flooded stream with ResourceExhausted and lets the node finish", async () => {
     const chunk = "x".repeat(100_000);
     let said = 0;
     let ended = false;
     const graph = graphWithNode(async (_state: unknown, ctx: { stream(data: unknown): void }) => {
-      // Far more than may wait for a reader, without giving it a turn.
+      // Overflows the stream buffer without yielding to the reader.
       for (let i = 0; i < 2_000; i++) {
         ctx.stream(chunk);
         said++;
@@ -245,11 +245,11 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     };
     const error = await captureError(read());
     expect(error).toMatchObject({ code: "ResourceExhausted", message: expect.stringContaining("events") });
-    await until(() => ended, { what: "the node has ended" });
+    await until(() => ended, { what: "the node to finish" });
     expect(said).toBe(2_000);
   });
 
-  it("a node that says more than its reader takes is slowed down from step to step", async () => {
+  it("applies backpressure between supersteps if the reader is slow", async () => {
     let steps = 0;
     const graph = new StateGraph(spec)
       .addNode("work", (_state, ctx) => {
@@ -262,7 +262,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     const parts = graph.stream({}, { ...thread, streamMode: "custom", maxSteps: 100 })[Symbol.asyncIterator]();
     expect((await parts.next()).value).toBe("1.0");
     for (let turn = 0; turn < 200; turn++) await new Promise((resolve) => setImmediate(resolve));
-    // Nobody has read on: about a thousand words wait, and the run with them.
+    // The reader has stopped, so the run pauses once about 1,000 events are buffered.
     expect(steps).toBeLessThan(20);
     let count = 1;
     for (let part = await parts.next(); !part.done; part = await parts.next()) count++;
@@ -276,7 +276,7 @@ function revoked(target: object = {}): object {
   return proxy;
 }
 
-describe("what cannot be stored", () => {
+describe("unserializable values", () => {
   class Point {
     readonly x = 1;
   }
@@ -292,7 +292,7 @@ describe("what cannot be stored", () => {
     ["a map with a function in it", new Map([["k", () => undefined]]), "value"],
     ["a getter", Object.defineProperty({}, "g", { enumerable: true, get: () => 1 }), "value.g"],
   ])(
-    "%s in the state is refused with graph, node and path, and the thread stands where it was",
+    "rejects %s in the state with graph, node and path, and leaves the thread unchanged",
     async (_what, value, path) => {
       let bad = true;
       const graph = graphWithNode(() => ({ value: bad ? value : "fine", log: ["worked"] }), {
@@ -308,7 +308,7 @@ describe("what cannot be stored", () => {
     },
   );
 
-  it("in an input, a Send, a question and the writes of a parallel task", async () => {
+  it("are rejected in an input, a Send, an interrupt and a parallel task's writes", async () => {
     const checkpointer = new MemorySaver();
     const fn = () => undefined;
     expect(
@@ -349,13 +349,13 @@ describe("what cannot be stored", () => {
     expect(error.message).toContain("value.fn");
   });
 
-  it("is no matter where nothing is stored", async () => {
+  it("are allowed without a checkpointer", async () => {
     const graph = graphWithNode(() => ({ value: new Point() }));
     expect((await graph.invoke({})).value).toBeInstanceOf(Point);
   });
 });
 
-describe("a reducer or default that gives a promise", () => {
+describe("a reducer or default that returns a promise", () => {
   const later = async <T>(value: T): Promise<T> => value;
   const specs = {
     reducer: { value: Annotation<unknown>({ reducer: (_a, b) => later(b), default: () => 0 }) },
@@ -366,7 +366,7 @@ describe("a reducer or default that gives a promise", () => {
   };
 
   it.each(Object.entries(specs))(
-    "%s: is an error that names the channel, with a store and without",
+    "%s: fails and names the channel, with and without a checkpointer",
     async (_what, own) => {
       const graph = new StateGraph(own).addNode("work", () => ({ value: 1 })).addEdge(START, "work");
       for (const checkpointer of [undefined, new MemorySaver()]) {

@@ -1,4 +1,4 @@
-/** Whose results a node with a cache gives: those of the same graph, input and context, and all else is the run's own. */
+/** A cached result is shared only between runs with the same graph, input and context. */
 import { describe, expect, it } from "vitest";
 import {
   Annotation,
@@ -30,7 +30,6 @@ class Socket {
   }
 }
 
-/** One node `work` that says whose result it is. */
 function cachedNodeGraph(run: (q: string, ctx: NodeContext) => unknown, more: object = {}) {
   return new StateGraph({ q: Annotation<string>(), a: Annotation<string>() })
     .addNode("work", async ({ q }, ctx) => ({ a: (await run(q, ctx)) as string }), { input: ["q"], cachePolicy })
@@ -38,8 +37,8 @@ function cachedNodeGraph(run: (q: string, ctx: NodeContext) => unknown, more: ob
     .compile(more);
 }
 
-describe("who shares results", () => {
-  it("graphs that look alike do not share results; those that are given one cache are told apart by their names", async () => {
+describe("cache keys", () => {
+  it("separates graphs of the same shape, by name if they share a cache", async () => {
     let calls = 0;
     const answer = async (tenant: string, more?: object) =>
       (await cachedNodeGraph((q) => `${tenant}'s ${q} ${++calls}`, more).invoke({ q: "salary" })).a;
@@ -54,7 +53,7 @@ describe("who shares results", () => {
     expect([await answer("Ann", ann), await answer("Bob", bob)]).toEqual(["Ann's salary 3", "Bob's salary 4"]);
   });
 
-  it("runs for one user find those of that user", async () => {
+  it("separates runs with different contexts", async () => {
     let calls = 0;
     const graph = cachedNodeGraph((q, { context }) => `${context.user}'s ${q} ${++calls}`);
     const ask = async (user: string) => (await graph.invoke({ q: "salary" }, { context: { user } })).a;
@@ -65,7 +64,7 @@ describe("who shares results", () => {
     ]);
   });
 
-  it("what cannot be stored in a context is told apart by itself", async () => {
+  it("compares unserializable context values by identity", async () => {
     let calls = 0;
     const graph = cachedNodeGraph((q, { context }) => `${(context.socket as Socket).owner}'s ${q} ${++calls}`);
     const [ann, bob] = [new Socket("Ann"), new Socket("Bob")];
@@ -73,7 +72,7 @@ describe("who shares results", () => {
     expect([await ask(ann), await ask(bob), await ask(ann)]).toEqual(["Ann's mail 1", "Bob's mail 2", "Ann's mail 1"]);
   });
 
-  it("handles in untracked channels make no difference, other data there does", async () => {
+  it("ignores class instances in untracked channels, but not plain data", async () => {
     let calls = 0;
     const graph = new StateGraph({ q: Annotation<string>(), sock: untracked<unknown>(), a: Annotation<number>() })
       .addNode("work", () => ({ a: ++calls }), { input: ["q", "sock"], cachePolicy })
@@ -85,7 +84,7 @@ describe("who shares results", () => {
     ]);
   });
 
-  it("durable calls go by the context, too", async () => {
+  it("separates durable tasks with different contexts", async () => {
     const graph = new StateGraph({ a: Annotation<string>() })
       .addNode("work", async (_state, { task, context }) => ({
         a: await task({ name: "look", cachePolicy }, async () => `${context.user}'s`),
@@ -97,8 +96,8 @@ describe("who shares results", () => {
   });
 });
 
-describe.each(checkpointerModes)("a result that is found, $mode", ({ compileOptions }) => {
-  it("brings messages of its own: in one superstep, and in the next turn", async () => {
+describe.each(checkpointerModes)("a cache hit, $mode", ({ compileOptions }) => {
+  it("gets new message IDs, within a superstep and across runs", async () => {
     let calls = 0;
     const say = (word: string) => {
       calls++;
@@ -115,7 +114,7 @@ describe.each(checkpointerModes)("a result that is found, $mode", ({ compileOpti
     expect(new Set(twice.messages.map(({ id }) => id)).size).toBe(6);
   });
 
-  it("goes where the state of its own run leads, and where the node itself has sent it", async () => {
+  it("follows the cached goto and evaluates conditional edges again", async () => {
     let calls = 0;
     const to = (name: string) => () => ({ log: [name] });
     const graph = new StateGraph({ q: Annotation<string>(), vip: Annotation<boolean>(), log: listChannel() })
@@ -136,7 +135,7 @@ describe.each(checkpointerModes)("a result that is found, $mode", ({ compileOpti
   });
 });
 
-it("an error of making a key names graph and node", async () => {
+it("an error while computing a cache key names the graph and node", async () => {
   const graph = (keyFunc?: () => string) =>
     new StateGraph({ a: Annotation<unknown>() })
       .addNode("work", () => ({}), { cachePolicy: keyFunc ? { keyFunc } : true })
@@ -157,7 +156,7 @@ it("an error of making a key names graph and node", async () => {
 });
 
 describe("questions", () => {
-  it("a node that has asked is given its answer, whatever others have made of the same input meanwhile", async () => {
+  it("a resumed node ignores a result that another thread cached in the meantime", async () => {
     let asks = true;
     const graph = new StateGraph({ a: Annotation<string>() })
       .addNode("work", (_state, { interrupt }) => ({ a: asks ? interrupt<string>("who?") : "nobody" }), { cachePolicy })
@@ -170,7 +169,7 @@ describe("questions", () => {
     expect((await graph.invoke(new Command({ resume: "Ann" }), { threadId: "Ann" })).a).toBe("Ann");
   });
 
-  it("a conditional edge asks after a result that was found, too", async () => {
+  it("a conditional edge can interrupt after a cache hit", async () => {
     const graph = new StateGraph({ q: Annotation<string>(), log: listChannel() })
       .addNode("work", () => ({ log: ["work"] }), { input: ["q"], cachePolicy })
       .addNode("on", () => ({ log: ["on"] }))
@@ -183,7 +182,7 @@ describe("questions", () => {
   });
 });
 
-describe("work that never ends", () => {
+describe("a cached computation that hangs", () => {
   function virtual() {
     const { clock, ports } = virtualPorts();
     return { clock, ports: { ...systemPorts, ...ports } satisfies Ports };
@@ -194,7 +193,7 @@ describe("work that never ends", () => {
     return () => (++calls === 1 ? new Promise<never>(() => {}) : `call ${calls}`);
   }
 
-  it("is taken over by a run that waits for it, once its own is out of time", async () => {
+  it("is taken over by a waiting run when the first run times out", async () => {
     const { clock, ports } = virtual();
     const graph = cachedNodeGraph(hanging(), { ports });
     const first = watched(graph.invoke({ q: "x" }, { timeout: 100 }));
@@ -207,7 +206,7 @@ describe("work that never ends", () => {
     expect([first.state, second.value]).toEqual(["rejected", { q: "x", a: "call 2" }]);
   });
 
-  it("holds up no other try of the node that called for it", async () => {
+  it("does not block the node's next retry attempt", async () => {
     const { clock, ports } = virtual();
     const look = hanging();
     const graph = new StateGraph({ a: Annotation<string>() })
@@ -226,7 +225,7 @@ describe("work that never ends", () => {
     expect(run.value).toEqual({ a: "call 2" });
   });
 
-  it("beside a node that failed, in a graph inside a node, holds up nobody", async () => {
+  it("does not block later runs after a sibling node fails its subgraph", async () => {
     const { clock, ports } = virtual();
     const look = hanging();
     let fails = true;

@@ -1,4 +1,4 @@
-/** Error handlers, keys and tries across a crash: one process dies, another one goes on from the store. */
+/** Error handlers, idempotency keys and retries when a second process resumes a crashed run. */
 import { describe, expect, it } from "vitest";
 import {
   Command,
@@ -16,7 +16,7 @@ import { listChannel } from "./helpers.ts";
 
 const at = { threadId: "t", runId: "r" };
 
-/** What happened in which process, and the effects that a service made: one for each key. */
+/** Records node executions, and side effects deduplicated by idempotency key. */
 class Witness {
   readonly ran: string[] = [];
   readonly effects: Map<string, string> = new Map();
@@ -26,7 +26,7 @@ class Witness {
   }
 }
 
-/** Reserves, fails to pay, and gives back what was reserved. */
+/** Makes a reservation, fails to pay, and releases the reservation. */
 function saga(saver: Saver, ports: Ports, { ran, effects }: Witness) {
   return new StateGraph({ log: listChannel() })
     .addNode("reserve", () => {
@@ -59,7 +59,7 @@ function saga(saver: Saver, ports: Ports, { ran, effects }: Witness) {
 }
 
 describe("saga", () => {
-  it("left alone: two tries, one handler, one compensation", async () => {
+  it("makes two attempts, then runs the handler and the compensation once", async () => {
     const witness = new Witness();
     const { log } = await saga(new MemorySaver(), fastClockPorts(), witness).invoke({}, at);
     expect(log).toEqual(["reserved", "failed 2 times", "released"]);
@@ -68,17 +68,17 @@ describe("saga", () => {
 
   it.each([
     ["the failure was stored", "putWrites", 1, { pay: 2, handler: 1, release: 1 }],
-    ["the handler's answer was committed", "commit", 3, { pay: 2, handler: 1, release: 1 }],
+    ["the handler's result was committed", "commit", 3, { pay: 2, handler: 1, release: 1 }],
     ["the compensation was committed", "commit", 4, { pay: 2, handler: 1, release: 1 }],
     ["the reservation was committed", "commit", 2, { pay: 2, handler: 1, release: 1 }],
   ] as const)(
-    "killed once %s: another process ends it, and nothing is done twice",
+    "repeats nothing if the process crashes after %s",
     async (_when, kind, nth, counts) => {
       const store = new MemoryStore();
       const witness = new Witness();
       const first = crashAfterWrite(store, kind, nth);
       void saga(first.saver, first.ports, witness).invoke({}, at);
-      await until(first.isDead, { what: "the first process is dead" });
+      await until(first.isDead, { what: "the first process to crash" });
       const { log } = await saga(new MemorySaver({ store }), fastClockPorts(), witness).invoke({}, at);
       expect(log).toEqual(["reserved", "failed 2 times", "released"]);
       for (const [what, times] of Object.entries(counts)) expect([what, witness.count(what)]).toEqual([what, times]);
@@ -88,7 +88,7 @@ describe("saga", () => {
   );
 });
 
-it("a task in flight at the crash runs again with the same idempotency key, side by side with one that had finished", async () => {
+it("after a crash, reruns only the unfinished task, with the same idempotency key", async () => {
   const store = new MemoryStore();
   const keys: Record<string, Set<string>> = { quick: new Set(), slow: new Set() };
   const ran: string[] = [];
@@ -110,7 +110,7 @@ it("a task in flight at the crash runs again with the same idempotency key, side
       .compile({ name: "keys", checkpointer: saver, ports });
   const first = crashAfterWrite(store, "putWrites", 1);
   void make("first", first.saver, first.ports).invoke({}, at);
-  await until(first.isDead, { what: "the finished task is stored and its process dead" });
+  await until(first.isDead, { what: "the process to crash after storing the finished task" });
   const { log } = await make("second", new MemorySaver({ store }), fastClockPorts()).invoke({}, at);
   expect(log).toEqual(["quick", "slow"]);
   expect(ran).toEqual(["quick first", "slow first, attempt 1", "slow second, attempt 2"]);

@@ -1,4 +1,4 @@
-/** What a node's policies make of its failures, through a graph and in virtual time. */
+/** Node policies, cancellation and draining, tested through a graph on a virtual clock. */
 import { describe, expect, it } from "vitest";
 import {
   type AgentmaticError,
@@ -20,13 +20,13 @@ import { until } from "../../support/wait.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
 import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
-/** Ports whose time stands still but in `advance`. */
+/** Returns ports whose clock moves only in `advance`. */
 function virtualTime(random?: () => number) {
   const { clock, ports, lines } = virtualPorts(random);
   return { clock, lines, ports: { ...systemPorts, ...ports } satisfies Ports };
 }
 
-/** A graph of one node `work`. */
+/** Builds a graph `g` whose only node is `work`. */
 function singleNodeGraph(
   run: (state: { n: number; log: string[] }, ctx: NodeContext) => unknown,
   options: NodeOptions,
@@ -43,12 +43,12 @@ const down = () => {
 };
 
 let services = 0;
-/** But for those of virtual clocks, breakers are of the process: each test has a service of its own. */
+/** Circuit breakers on a real clock are process-wide, so each test uses a new service name. */
 const service = () => `robustness-${++services}`;
 
 describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   describe("retryPolicy", () => {
-    it("waits longer each time, a random part of it, up to the bound, and gives up with the last error", async () => {
+    it("backs off exponentially with jitter up to maxInterval, and fails with the last error", async () => {
       const { clock, ports, lines } = virtualTime(() => 0);
       const triedMs: number[] = [];
       const graph = singleNodeGraph(
@@ -61,13 +61,13 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       );
       const end = watched(graph.invoke({}, thread));
       await clock.advance(10_000);
-      // Half of 100, 300, 600, 600: jitter takes from a half to the whole.
+      // Jitter scales each delay by 0.5 to 1, so these are half of 100, 300, 600 and 600 ms.
       expect(triedMs).toEqual([0, 50, 200, 500, 800]);
       expect(end.reason).toMatchObject({ code: "NodeFailed", message: 'graph "g", node "work": try 5' });
       expect(lines.filter(({ level }) => level === "warn")).toHaveLength(4);
     });
 
-    it("retryOn decides which errors: classes, names, or a function", async () => {
+    it("retryOn selects errors by class, code or predicate", async () => {
       class RateLimited extends Error {}
       let calls = 0;
       const make = (error: Error, retryOn: readonly (typeof RateLimited | string)[] | ((error: unknown) => boolean)) =>
@@ -91,7 +91,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       expect(await callsOf(new TypeError("a mistake"), () => false)).toBe(1);
     });
 
-    it("the state that a failed try wrote in place is not the next one's, and the key is the same", async () => {
+    it("gives each attempt unmodified state and the same idempotency key", async () => {
       const keys = new Set<string>();
       const seen: unknown[] = [];
       const graph = singleNodeGraph(
@@ -112,7 +112,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   describe("timeout", () => {
-    it("runTimeout: ends a node that never does, at its time, naming graph, node and limit; its signal aborts", async () => {
+    it("runTimeout aborts a hanging node and names the graph, node and limit", async () => {
       const { clock, ports } = virtualTime();
       let signal: AbortSignal | undefined;
       const graph = singleNodeGraph(
@@ -134,7 +134,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       expect(signal?.aborted).toBe(true);
     });
 
-    it("idleTimeout: heartbeats and streamed words keep it alive, silence ends it", async () => {
+    it("idleTimeout is reset by heartbeats and stream events", async () => {
       const { clock, ports } = virtualTime();
       const graph = singleNodeGraph(
         async (_state, ctx) => {
@@ -154,7 +154,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       expect(end.reason).toMatchObject({ code: "Timeout", message: expect.stringContaining("1000") });
     });
 
-    it("a try that is over begins no call any more: the next one makes it, once", async () => {
+    it("a timed-out attempt cannot start a durable task, so only the retry runs it", async () => {
       const { clock, ports } = virtualTime();
       const made: string[] = [];
       const pause = (ms: number) => new Promise<void>((resolve) => void clock.after(ms, resolve));
@@ -176,7 +176,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       expect(made).toEqual(["try 2"]);
     });
 
-    it("each try has its own time, and a retry policy tries again after one", async () => {
+    it("applies to each attempt separately and can be retried", async () => {
       const { clock, ports } = virtualTime();
       const graph = singleNodeGraph(
         async (_state, ctx) => {
@@ -193,7 +193,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   describe("errorHandler", () => {
-    it("runs once after the last try, is told what happened, and its answer stands in for the node", async () => {
+    it("runs once after the last attempt, receives the failure, and supplies the node's result", async () => {
       const told: NodeErrorInfo[] = [];
       const graph = new StateGraph({ log: listChannel() })
         .addNode("book", down, {
@@ -209,7 +209,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         .addEdge(START, "book")
         .addEdge("book", "next")
         .compile({ name: "g", ...compileOptions() });
-      // The node's own edges are not followed: compensation is another way through the graph.
+      // The failed node's static edges are skipped, because compensation takes a different path.
       expect((await graph.invoke({ log: ["in"] }, thread)).log).toEqual(["in", "undo after 3", "refund"]);
       expect(told).toEqual([
         {
@@ -221,7 +221,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       ]);
     });
 
-    it("one that throws ends the run with its own error", async () => {
+    it("fails the run with the handler's error if it throws", async () => {
       const graph = singleNodeGraph(
         down,
         {
@@ -236,7 +236,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   describe("cachePolicy", () => {
-    it("keeps results by input for the time of its ttl, on the clock", async () => {
+    it("caches results by input until the TTL expires", async () => {
       const { clock, ports } = virtualTime();
       let calls = 0;
       const graph = singleNodeGraph(
@@ -262,7 +262,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   describe("circuitBreaker", () => {
-    it("closed, open, half-open with one probe, open for longer, closed: by the clock", async () => {
+    it("opens, allows one probe, reopens for longer if it fails, and closes if it succeeds", async () => {
       const { clock, ports } = virtualTime();
       const name = service();
       const states: string[] = [];
@@ -289,7 +289,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       expect([await codeOf(), calls]).toEqual(["CircuitOpen", 2]);
 
       await clock.advance(1_000);
-      // The probe takes its time; what comes meanwhile is refused, not tried.
+      // Calls that arrive while the probe is pending must be rejected without running.
       const gate = Promise.withResolvers<void>();
       ask = () => gate.promise;
       const probe = watched(codeOf());
@@ -300,7 +300,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       await clock.advance(0);
       expect(probe.value).toBe("NodeFailed");
 
-      // Twice as long now.
+      // The failed probe doubled the reset time.
       await clock.advance(1_999);
       expect([await codeOf(), calls]).toEqual(["CircuitOpen", 3]);
       await clock.advance(1);
@@ -331,7 +331,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       await expect(graph.invoke({}, { threadId: "b" })).resolves.toBeDefined();
     });
 
-    it("a virtual clock has breakers of its own, and all other clocks share those of the process", async () => {
+    it("keeps separate breakers per virtual clock, and shares them between real clocks", async () => {
       const circuitBreaker = { service: service(), failures: 1 };
       const codeOn = (ports: Ports) =>
         singleNodeGraph(down, { circuitBreaker }, { ports, ...compileOptions() })
@@ -345,7 +345,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       expect(defaultBreakers.states()).toContainEqual({ ...circuitBreaker, state: "open" });
     });
 
-    it("an open circuit names service, graph and node, and when to come back", async () => {
+    it("names the service, graph and node when the circuit is open", async () => {
       const { ports } = virtualTime();
       const name = service();
       const graph = singleNodeGraph(
@@ -362,7 +362,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   describe("cancel", () => {
-    it("reaches every node that runs, and waits between tries end at once", async () => {
+    it("aborts every running node and ends retry delays immediately", async () => {
       const stopped: string[] = [];
       const begun: string[] = [];
       const graph = new StateGraph({ log: listChannel() })
@@ -380,13 +380,13 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       const controller = new AbortController();
       const end = graph.invoke({}, { ...thread, signal: controller.signal });
       end.catch(() => undefined);
-      await until(() => begun.length === 2, { what: "both calls are at work" });
+      await until(() => begun.length === 2, { what: "both tasks to start" });
       controller.abort();
       await expect(end).rejects.toMatchObject({ code: "Cancelled" });
       expect(stopped).toEqual(["a", "b"]);
     });
 
-    it("a run's own deadline ends it with DeadlineExceeded", async () => {
+    it("fails with DeadlineExceeded when the run's timeout expires", async () => {
       const { clock, ports } = virtualTime();
       const graph = singleNodeGraph(async () => await new Promise(() => undefined), {}, { ports, ...compileOptions() });
       const end = watched(graph.invoke({}, { ...thread, timeout: 700 }));
@@ -399,7 +399,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   describe("drain", () => {
-    it("stops at the next boundary: what runs comes to its end, what follows does not begin", async () => {
+    it("finishes the current superstep and does not start the next", async () => {
       const control = new RunControl();
       const graph = new StateGraph({ log: listChannel() })
         .addSequence({
@@ -419,7 +419,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       expect(control).toMatchObject({ drainRequested: true, drainReason: "deploy", drained: true });
     });
 
-    it("a run that ends by itself in that superstep has ended", async () => {
+    it("has no effect in a run's last superstep", async () => {
       const control = new RunControl();
       const graph = singleNodeGraph(
         () => {

@@ -1,4 +1,4 @@
-/** An application of peers: the same graphs, values, streams and questions as in one process. */
+/** A client of a peer-to-peer cluster sees the same values, streams and interrupts as a local run. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -57,7 +57,7 @@ afterAll(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-test("what JSON cannot say comes through as it is: input, state, events, questions and answers", async () => {
+test("preserves non-JSON values in input, state, events, interrupts and resume values", async () => {
   const here = visit({ checkpointer: new MemorySaver() });
   const there = visit({ checkpointer: saver, cluster: config });
   const at = new Date(1_700_000_000_000);
@@ -83,7 +83,7 @@ test("the builder's agents run on peers", async () => {
   expect(messages.at(-1)?.content).toMatchObject([{ text: "hello" }]);
 });
 
-test("a repeated id with another input is refused; every peer is a worker of the cluster", async () => {
+test("rejects a reused run ID with different input, and lists every peer as a worker", async () => {
   const there = visit({ checkpointer: saver, cluster: config });
   await expect(there.invoke({ at: new Date() }, { threadId: "e", runId: "r1" })).rejects.toMatchObject({
     code: "AlreadyExists",
@@ -92,7 +92,7 @@ test("a repeated id with another input is refused; every peer is a worker of the
   expect([workers.length, consensus]).toEqual([3, "store"]);
 });
 
-test("another store, or another kind of consensus, is told before the first run", async () => {
+test("rejects a client whose store or consensus backend differs from the cluster's", async () => {
   const other = SqliteSaver.fromUrl(`sqlite://${folder}/other.db`);
   await expect(
     visit({ checkpointer: other, cluster: config }).invoke({ at: new Date() }, { threadId: "o" }),

@@ -1,4 +1,4 @@
-/** What a node returned and the state refused: it runs again, and so does all that the result had come of. */
+/** If a reducer rejects a node's write, resuming must recompute the result instead of replaying it. */
 import { describe, expect, it } from "vitest";
 import { Annotation, MemorySaver, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import { thread } from "./helpers.ts";
@@ -14,7 +14,7 @@ const answer = () =>
 
 type Work = (state: unknown, ctx: NodeContext) => Promise<object> | object;
 
-/** A node whose first answer is refused, by itself or with another at its side. */
+/** Runs `work` against a reducer that rejects "bad", optionally in parallel with a second node. */
 function strict(work: Work, beside: boolean, policies = {}) {
   const graph = new StateGraph({ answer: answer(), other: Annotation<number>() })
     .addNode("ask", work, policies)
@@ -33,8 +33,8 @@ function model() {
   return { ask, graph, asked: () => asked };
 }
 
-describe.each([true, false])("with another node beside it: %s", (beside) => {
-  it("a graph that had given the answer is asked again", async () => {
+describe.each([true, false])("a rejected write, with a parallel node: %s", (beside) => {
+  it("reruns the subgraph that produced it", async () => {
     const { graph: inner, asked } = model();
     const graph = strict((_state, ctx) => ctx.invoke(inner, {}) as Promise<object>, beside);
     await expect(graph.invoke({}, thread)).rejects.toThrow("refused");
@@ -42,7 +42,7 @@ describe.each([true, false])("with another node beside it: %s", (beside) => {
     expect(asked()).toBe(2);
   });
 
-  it("so is the one that an error handler had called", async () => {
+  it("reruns a subgraph that the error handler called", async () => {
     const { graph: inner } = model();
     const errorHandler = (_state: unknown, _failure: unknown, ctx: NodeContext) => ctx.invoke(inner, {});
     const graph = strict(() => Promise.reject(new Error("down")), beside, { errorHandler });
@@ -50,7 +50,7 @@ describe.each([true, false])("with another node beside it: %s", (beside) => {
     expect((await graph.invoke(null, thread)).answer).toBe("fine");
   });
 
-  it("a cache does not bring it again, and has the next one for others", async () => {
+  it("is replaced in the cache by the next result", async () => {
     const { ask, asked } = model();
     const graph = strict(ask, beside, { cachePolicy: {} });
     await expect(graph.invoke({}, thread)).rejects.toThrow("refused");

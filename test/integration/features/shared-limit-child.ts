@@ -1,6 +1,6 @@
 /**
- * A process of its own that calls a limited service as often as it may: `shared-limit-child.ts <file>`. Each run is a
- * run of a graph over the SQLite file, and each call prints its time.
+ * Runs a rate-limited graph on a SQLite file as fast as it can, and prints the time of each call.
+ * Usage: `shared-limit-child.ts <file>`.
  */
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";

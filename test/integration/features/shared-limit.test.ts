@@ -16,7 +16,7 @@ afterEach(async () => {
   for (const folder of folders.splice(0)) await rm(folder, { recursive: true, force: true });
 });
 
-it("three processes on one SQLite file, one of them killed: never more calls than the limit", async () => {
+it("three processes on one SQLite file stay within the limit when one is killed", async () => {
   const folder = await mkdtemp(join(tmpdir(), "agentmatic-limit-"));
   folders.push(folder);
   const args = ["--disable-warning=ExperimentalWarning", join(import.meta.dirname, "shared-limit-child.ts")];
@@ -34,12 +34,12 @@ it("three processes on one SQLite file, one of them killed: never more calls tha
   for (const child of children) await child.kill();
   const timesMs = calls();
   const seconds = (timesMs.at(-1)! - timesMs[0]!) / 1_000;
-  console.log(`${timesMs.length} calls in ${seconds.toFixed(1)} s; 10 a second and 20 at once are allowed`);
-  // What a process is told and what it prints are a moment apart.
+  console.log(`${timesMs.length} calls in ${seconds.toFixed(1)} s (limit: 10 per second, burst 20)`);
+  // Allows one extra call, because a process prints the time slightly after it gets a permit.
   expect(rateLimitExcess(timesMs, 600, 20)).toBeLessThanOrEqual(1);
 });
 
-it.each(checkpointerModes)("a node waits for its turn, within the run's time: $mode", async ({ compileOptions }) => {
+it.each(checkpointerModes)("fails a node if no capacity frees up before the run's deadline: $mode", async ({ compileOptions }) => {
   let calls = 0;
   const graph = new StateGraph({ n: Annotation<number>() })
     .addNode("call", () => void calls++, { sharedLimit: { name: "slow", requests: { perMinute: 1 } } })
@@ -51,7 +51,7 @@ it.each(checkpointerModes)("a node waits for its turn, within the run's time: $m
   expect(calls).toBe(1);
 });
 
-it("a model's calls and tokens, and a tool's calls, count for all agents on the store; customers have their own", async () => {
+it("shares model and tool limits between agents on a store, with optional per-customer limits", async () => {
   const store = new MemoryStore();
   const search = tool({
     name: "search",
@@ -70,7 +70,7 @@ it("a model's calls and tokens, and a tool's calls, count for all agents on the 
   const ask = (threadId: string, customer: string) =>
     agent().invoke("go", { threadId, context: { customer }, timeout: 4_000 });
   expect((await ask("a", "ada")).text).toBe("done");
-  // Two calls of a model for ada, and one of the tool for all.
+  // That run used two of ada's three model calls and the only tool call, which all customers share.
   const second = await ask("b", "bob");
   const told = JSON.stringify(second.messages);
   expect(told).toMatch(/limit \\"search\\": no capacity/);

@@ -1,4 +1,4 @@
-/** State from schemas (zod 4): what is checked where, and what an error says. */
+/** Validation of state, input and context with Zod 4 schemas. */
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import {
@@ -20,7 +20,7 @@ const Order = z.object({
 });
 
 describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
-  it("a zod object is a state: its defaults are there, its types are the nodes'", async () => {
+  it("accepts a Zod object as the state and applies its defaults", async () => {
     const graph = new StateGraph(Order)
       .addNode("count", ({ items, note }) => ({ note: `${note}: ${items.length}` }))
       .addEdge(START, "count")
@@ -29,7 +29,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(end).toEqual({ items: [{ sku: "a", count: 1 }], note: "none: 1" });
   });
 
-  it("an input that does not fit is refused with its path, and no node runs", async () => {
+  it("rejects invalid input with its path before any node runs", async () => {
     let ran = false;
     const graph = new StateGraph(Order)
       .addNode("count", () => {
@@ -48,7 +48,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(ran).toBe(false);
   });
 
-  it("what a node returns and does not fit is refused with graph, node and path", async () => {
+  it("rejects an invalid node result with graph, node and path", async () => {
     const graph = new StateGraph(Order)
       .addNode("fill", () => ({ items: [{ sku: "a", count: "two" as unknown as number }] }))
       .addEdge(START, "fill")
@@ -61,7 +61,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     });
   });
 
-  it("a schema that converts gives the converted value, to input and return alike", async () => {
+  it("applies schema transforms to input and node results", async () => {
     const seen: unknown[] = [];
     const graph = new StateGraph(z.object({ name: z.string().trim(), age: z.coerce.number().optional() }))
       .addNode("see", (state) => {
@@ -74,7 +74,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(seen).toEqual([{ name: "Ada", age: 36 }]);
   });
 
-  it("a reduced field checks each update by its own schema", async () => {
+  it("validates updates to a ReducedValue with its inputSchema", async () => {
     const State = new StateSchema({
       total: new ReducedValue(z.number().default(0), {
         inputSchema: z.string(),
@@ -90,7 +90,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     await expect(make(2).invoke({ total: "40" }, thread)).rejects.toThrow('graph "sum", node "add": total');
   });
 
-  it("input and output schemas: what callers may give and what they get", async () => {
+  it("restricts input and output to their schemas", async () => {
     const graph = new StateGraph({
       state: z.object({ question: z.string(), draft: z.string(), answer: z.string() }),
       input: z.object({ question: z.string().min(3) }),
@@ -106,7 +106,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     await expect(graph.invoke({ question: "tea", draft: "x" } as never, thread)).rejects.toThrow("input.draft");
   });
 
-  it("a node's own input: channels by name, or a schema that checks them", async () => {
+  it("selects a node's input by channel names or by a validating schema", async () => {
     const seen: unknown[] = [];
     const graph = new StateGraph({ city: Annotation<string>(), days: Annotation<number>(), log: listChannel() })
       .addNode("names", (state) => void seen.push(state), { input: ["city"] })
@@ -121,7 +121,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     );
   });
 
-  it("a context schema checks what a run is given beside its state, and its defaults reach the nodes", async () => {
+  it("validates the context and applies its defaults", async () => {
     const graph = new StateGraph(
       { log: listChannel() },
       { context: z.object({ user: z.string(), model: z.string().default("small") }) },
@@ -137,7 +137,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     await expect(graph.invoke({}, thread)).rejects.toThrow("context.user");
   });
 
-  it("a context schema leaves alone what is configurable besides", async () => {
+  it("keeps configurable keys that are not in the context schema", async () => {
     const graph = new StateGraph({ log: listChannel() }, { context: z.object({ user: z.string() }) })
       .addNode("see", (_state, { configurable }) => ({ log: [`${configurable.user} of ${configurable.tenant}`] }))
       .addEdge(START, "see")
@@ -147,7 +147,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 });
 
-it("an edit is checked as well, as a node and as an input, and so is what overwrites", async () => {
+it("validates updateState as a node and as input, including Overwrite", async () => {
   const graph = new StateGraph(z.object({ count: z.number().default(0) }))
     .addNode("add", ({ count }) => ({ count: count + 1 }))
     .addEdge(START, "add")
@@ -161,7 +161,7 @@ it("an edit is checked as well, as a node and as an input, and so is what overwr
   expect(await graph.invoke(null, thread)).toEqual({ count: 3 });
 });
 
-it("what overwrites a reduced value is checked by the value's schema, wherever it comes from", async () => {
+it("validates an Overwrite of a ReducedValue with the value schema, from every source", async () => {
   const tags = new ReducedValue(z.array(z.string()).default([]), {
     inputSchema: z.string(),
     reducer: (all, one) => [...all, one],
@@ -181,7 +181,7 @@ it("what overwrites a reduced value is checked by the value's schema, wherever i
   await expect(graph.invoke(new Command({ update: bad }), thread)).rejects.toThrow("input.update.tags[0]");
 });
 
-it("a refused update leaves the thread as it was, and a good one goes on", async () => {
+it("leaves the thread unchanged and resumable after an invalid update", async () => {
   let count: unknown = "two";
   const graph = new StateGraph(Order)
     .addNode("fill", () => ({ items: [{ sku: "a", count: count as number }] }))

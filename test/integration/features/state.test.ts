@@ -1,4 +1,4 @@
-/** State: what each kind of channel makes of the writes of a run, with and without a store. */
+/** How each channel type applies writes, with and without a checkpointer. */
 import { describe, expect, it } from "vitest";
 import {
   Annotation,
@@ -25,7 +25,7 @@ import { until } from "../../support/wait.ts";
 import { checkpointerModes, listChannel, recordingSaver, thread } from "./helpers.ts";
 
 describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
-  it("last value: the newest write is the value, and what nobody wrote is not there", async () => {
+  it("last value: keeps the newest write and omits unwritten channels", async () => {
     const graph = new StateGraph({ name: Annotation<string>(), mood: Annotation<string>, never: Annotation<number> })
       .addNode("rename", ({ name }) => ({ name: `${name}!`, mood: "new" }))
       .addEdge(START, "rename")
@@ -45,7 +45,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     });
   });
 
-  it("reducer: folds every write in the order of the tasks' paths, the input included", async () => {
+  it("reducer: applies the input, then the writes in task path order", async () => {
     const graph = new StateGraph({ log: listChannel(), sum: Annotation<number>({ reducer: (a, b) => a + b }) })
       .addNode({ b: () => ({ log: ["b"], sum: 2 }), a: async () => ({ log: ["a"], sum: 3 }) })
       .addEdge(START, "b")
@@ -55,7 +55,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(await graph.invoke({ log: ["in"], sum: 1 }, thread)).toEqual({ log: ["in", "a", "b"], sum: 6 });
   });
 
-  it("reducer: Overwrite takes the value's place, whatever else is written beside it", async () => {
+  it("reducer: Overwrite wins over other writes in the same superstep", async () => {
     const graph = new StateGraph({ log: listChannel() })
       .addNode({ a: () => ({ log: ["a"] }), b: () => ({ log: new Overwrite(["b"]) }), c: () => ({ log: ["c"] }) })
       .addNode("after", () => ({ log: ["after"] }))
@@ -67,7 +67,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(await graph.invoke({ log: ["in"] }, thread)).toEqual({ log: ["b", "after"] });
   });
 
-  it("Overwrite where nothing is folded is the value; a topic, which only grows, refuses it", async () => {
+  it("Overwrite is a plain write without a reducer, and is rejected by a topic", async () => {
     const spec = {
       last: Annotation<number>(),
       hidden: untracked<number>(),
@@ -98,7 +98,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(seen).toEqual([{ found: [1, 2, 1], kept: [1, 2] }]);
   });
 
-  it("ephemeral: is there for the superstep after the one that wrote it, and for no other", async () => {
+  it("ephemeral: is visible only in the next superstep", async () => {
     const seen: unknown[] = [];
     const see = ({ hint }: { hint?: string }) => {
       seen.push(hint);
@@ -111,7 +111,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(seen).toEqual(["once", undefined]);
   });
 
-  it("anyValue: several writers that agree are no conflict", async () => {
+  it("anyValue: allows several writers in one superstep", async () => {
     const graph = new StateGraph({ verdict: anyValue<string>(), log: listChannel() })
       .addNode({ a: () => ({ verdict: "yes" }), b: () => ({ verdict: "yes" }) })
       .addNode("read", ({ verdict }) => ({ log: [verdict] }))
@@ -122,7 +122,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(await graph.invoke({}, thread)).toEqual({ log: ["yes"] });
   });
 
-  it("barrier: is complete once every name was written, in whatever superstep", async () => {
+  it("barrier: collects names across supersteps", async () => {
     const graph = new StateGraph({ votes: barrier(["ann", "bob"]), log: listChannel() })
       .addNode("first", () => ({ votes: "bob" }))
       .addNode("second", ({ votes }) => ({ votes: "ann", log: [`after one: ${votes}`] }))
@@ -135,7 +135,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(log).toEqual(["after one: bob", "after two: ann,bob"]);
   });
 
-  it("messages: appended, replaced by id, removed, and cleared", async () => {
+  it("messages: appends, replaces by ID, removes and clears", async () => {
     const say = (id: string, content: string) => ({ id, role: "user", content });
     const messages = messagesChannel<{ id?: string; role: string; content: string }>();
     const seen: string[] = [];
@@ -163,7 +163,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(end.messages).toEqual([say("d", "new")]);
   });
 
-  it("messages: under the names that LangGraph.js has for them", async () => {
+  it("messages: supports the LangGraph.js helper names", async () => {
     const graph = new StateGraph(MessagesAnnotation)
       .addNode("tidy", ({ messages }) => ({
         messages: [new RemoveMessage({ id: "a" }), { role: "assistant", content: `${messages.length}` }],
@@ -176,7 +176,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(messagesStateReducer).toBe(addMessages);
   });
 
-  it("messages: each has an id, so that old ones can be taken out", async () => {
+  it("messages: assigns each message an ID by which it can be removed", async () => {
     const say = (content: string) => ({ role: "user", content });
     const graph = new StateGraph(MessagesAnnotation)
       .addNode("answer", () => ({ messages: new Overwrite([say("two"), say("three")]) }))
@@ -193,7 +193,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(new Set(messages.map(({ id }) => id)).size).toBe(3);
   });
 
-  it("messages: an id to remove that is not there is an error that names graph, node, channel and place", async () => {
+  it("messages: removing an unknown ID fails with graph, node, channel and index", async () => {
     const graph = new StateGraph({ messages: messagesChannel() })
       .addNode("forget", () => ({ messages: [removeMessage("nobody")] }))
       .addEdge(START, "forget")
@@ -203,7 +203,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     );
   });
 
-  it("defaults: made anew for each thread, and seen by the first node", async () => {
+  it("defaults: are created per thread and visible to the first node", async () => {
     let made = 0;
     const graph = new StateGraph({ bag: Annotation<number[]>({ reducer: (_a, b) => b, default: () => [++made] }) })
       .addNode("see", ({ bag }) => ({ bag: [...bag, 0] }))
@@ -216,8 +216,8 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 });
 
-describe("in the store", () => {
-  it("untracked: neither checkpoints nor the writes of parallel tasks have it, and the next run has its default", async () => {
+describe("persistence", () => {
+  it("untracked: stays out of checkpoints and pending writes, and resets for the next run", async () => {
     const secret = "sk-never-stored";
     const { saver, recordedText } = recordingSaver();
     const seen: unknown[] = [];
@@ -227,8 +227,8 @@ describe("in the store", () => {
         return { key: secret, log: ["logged in"] };
       })
       .addNode("beside", async () => {
-        // What the other task wrote is stored while this one is still at work.
-        await until(() => recordedText().includes("logged in"), { what: "the finished task is stored" });
+        // Keeps the superstep open, so that the other task's result is stored as a pending write.
+        await until(() => recordedText().includes("logged in"), { what: "the finished task's writes to be stored" });
         return { log: ["beside"] };
       })
       .addNode("use", ({ key }) => {
@@ -249,7 +249,7 @@ describe("in the store", () => {
     });
   });
 
-  it("defaults are part of the first checkpoint: a later change of the default leaves a thread alone", async () => {
+  it("stores defaults in the first checkpoint, so changing them affects only new threads", async () => {
     const saver = new MemorySaver();
     const make = (tone: string) =>
       new StateGraph({ tone: Annotation<string>({ reducer: (_a, b) => b, default: () => tone }), log: listChannel() })
@@ -261,7 +261,7 @@ describe("in the store", () => {
     expect((await make("rude").invoke({}, { threadId: "new" })).log).toEqual(["rude"]);
   });
 
-  it("values come back as what they were: dates, maps, big numbers, bytes, undefined", async () => {
+  it("round-trips dates, maps, bigints, bytes, NaN and undefined", async () => {
     const value = {
       at: new Date(5),
       map: new Map([["a", new Set([1])]]),
@@ -284,7 +284,7 @@ describe("in the store", () => {
   });
 });
 
-it("barrier: a stop between two supersteps changes nothing of its default", async () => {
+it("barrier: resets to its default whether or not the run pauses", async () => {
   const states: unknown[] = [];
   const graph = new StateGraph({ done: barrier(["x"], { default: () => [] }), log: listChannel() })
     .addSequence({ write: () => ({ done: "x" }), wait: () => ({}), read: ({ done }) => void states.push(done) })

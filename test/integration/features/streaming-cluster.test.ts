@@ -1,4 +1,4 @@
-/** The same streams over a cluster: shapes, settings, back-pressure, questions and time travel. */
+/** Streaming on a cluster: event shapes, run settings, backpressure, interrupts and time travel. */
 import { expect, test } from "vitest";
 import {
   type AgentmaticError,
@@ -20,7 +20,7 @@ import { InProcessCluster } from "./in-process-cluster.ts";
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 const sum = () => Annotation<number>({ reducer: (a, b) => a + b, default: () => 0 });
 
-/** Every kind of step, with a graph inside that asks. */
+/** Covers every kind of step, including a subgraph that interrupts. */
 function allStepKindsGraph() {
   const state = { log: list(), sum: sum(), who: Annotation<string> };
   const inner = new StateGraph(state)
@@ -66,7 +66,7 @@ async function read(graph: CompiledGraph, input: unknown, config: object): Promi
   return JSON.parse(JSON.stringify(parts, (key, value) => (key === "timestamp" ? "" : value)));
 }
 
-/** An application that coordinates by itself, and one that is a client of peers. */
+/** The application either hosts the coordinator or is a client of peers. */
 const sides = ["bind", "asClient"] as const;
 
 for (const durability of ["sync", "async", "exit"] as const) {
@@ -96,7 +96,7 @@ for (const durability of ["sync", "async", "exit"] as const) {
   });
 }
 
-test("events say whether their commit is durable, on the other side of the wire too", async () => {
+test("marks events from a worker whose commit is not yet durable", async () => {
   const graph = allStepKindsGraph();
   await using wired = await InProcessCluster.start([graph.plan]);
   const there = wired.bind(graph);
@@ -108,7 +108,7 @@ test("events say whether their commit is durable, on the other side of the wire 
   }
 });
 
-test("a run's own settings reach its nodes on the worker", async () => {
+test("passes run settings to nodes on the worker", async () => {
   const seen: Record<string, unknown>[] = [];
   let running = 0;
   let most = 0;
@@ -141,7 +141,7 @@ test("a run's own settings reach its nodes on the worker", async () => {
     durability: "async",
     streamMode: "messages",
   } as const;
-  for await (const _ of there.stream({}, config)) expect.fail("no messages here");
+  for await (const _ of there.stream({}, config)) expect.fail("Expected no message events");
   expect(seen).toEqual([
     { context: { tenant: "acme" }, budget: { tokens: 1_000, cost: 2 }, deadline: true, streamsMessages: true },
   ]);
@@ -185,7 +185,7 @@ function counterGraph(steps: number, say: (n: number) => unknown) {
   return { ran, graph };
 }
 
-/** Resolves once the run has stood still for a while. */
+/** Returns the value once it has not changed for 150 ms. */
 async function waitUntilStable(look: () => number): Promise<number> {
   let last = -1;
   let since = performance.now();
@@ -201,7 +201,7 @@ async function waitUntilStable(look: () => number): Promise<number> {
 }
 
 test.each(sides)(
-  "%s: a slow reader slows the run on its worker down; nothing is lost, and what waits is bounded",
+  "%s: a slow reader applies backpressure to the worker and loses no events",
   async (side) => {
     const { ran, graph } = counterGraph(6_000, (n) => n);
     await using wired = await InProcessCluster.start([graph.plan], { workers: 1 });
@@ -209,7 +209,7 @@ test.each(sides)(
     expect((await events.next()).value).toBe(0);
     const waits = await waitUntilStable(() => ran.steps);
     expect(waits).toBeGreaterThan(1_000);
-    // Worker, coordinator and client each have room for 1,024, and some are on their way.
+    // The worker, coordinator and client each buffer 1,024 events, and more are in flight.
     expect(waits).toBeLessThan(4_000);
     const said: unknown[] = [0];
     for await (const part of events) said.push(part);
@@ -217,7 +217,7 @@ test.each(sides)(
   },
 );
 
-test.each(sides)("%s: large events count by their bytes", async (side) => {
+test.each(sides)("%s: limits buffered events by size", async (side) => {
   const { ran, graph } = counterGraph(400, () => "x".repeat(100_000));
   await using wired = await InProcessCluster.start([graph.plan], { workers: 1 });
   const events = wired[side](graph).stream({ n: 0 }, { threadId: "t", streamMode: "custom" });
@@ -228,7 +228,7 @@ test.each(sides)("%s: large events count by their bytes", async (side) => {
   expect(rest).toBe(400);
 });
 
-test("a reader that leaves, or whose coordinator goes, holds no run up", async () => {
+test("releases backpressure when the reader leaves or the coordinator closes", async () => {
   const { ran, graph } = counterGraph(4_000, (n) => n);
   const wired = await InProcessCluster.start([graph.plan], { workers: 1 });
   const there = wired.bind(graph);
@@ -246,7 +246,7 @@ test("a reader that leaves, or whose coordinator goes, holds no run up", async (
   expect(ran.steps).toBe(4_000);
 });
 
-test("a superstep that says more than its reader can keep: the reader is told, the run goes on", async () => {
+test("a superstep that overflows the buffer fails the stream but not the run", async () => {
   const graph = new StateGraph({ done: Annotation<boolean> })
     .addNode("flood", async (_state, ctx) => {
       for (let i = 0; i < 60; i++) {
@@ -269,7 +269,7 @@ test("a superstep that says more than its reader can keep: the reader is told, t
   expect(await there.invoke({}, { threadId: "t", runId: "r" })).toEqual({ done: true });
 });
 
-test("a run that nobody has begun when its time is over ends with that", async () => {
+test("fails a queued run with DeadlineExceeded when its timeout expires", async () => {
   let release = () => {};
   const graph = new StateGraph({ log: list() })
     .addNode("hold", async () => {
@@ -296,7 +296,7 @@ test("a run that nobody has begun when its time is over ends with that", async (
   expect(((await running.catch((thrown: unknown) => thrown)) as AgentmaticError).code).toBe("DeadlineExceeded");
 });
 
-test("answers with an update and a turn, time travel and forks, all through the workers", async () => {
+test("supports resume with update and goto, time travel and forks on workers", async () => {
   const node = (name: string) => (_state: unknown, _ctx: NodeContext) => ({ log: [name] });
   const graph = new StateGraph({ log: list(), who: Annotation<string> })
     .addNode("a", node("a"))

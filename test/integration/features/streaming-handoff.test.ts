@@ -1,11 +1,11 @@
-/** What a reader is told when a run's worker is lost, in virtual time: nothing committed twice, nothing lost, the rest taken back. */
+/** When a worker is lost, a reader gets every committed event once, and uncommitted events are retracted. */
 import { expect, test } from "vitest";
 import { Annotation, decodeValue, END, encodeValue, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import type { RunSettings } from "../../../src/run/request/run-settings.ts";
 import { collectEvents, TestCluster } from "../../unit/cluster/test-cluster.ts";
 
-/** Counts to ten; `at` is called before each step and may wait. */
+/** Counts to ten, and awaits the callback in each step. */
 function counter(at: (n: number, ctx: NodeContext) => unknown) {
   return new StateGraph({ n: Annotation<number> })
     .addNode("step", async ({ n = 0 }, ctx) => {
@@ -20,7 +20,7 @@ function counter(at: (n: number, ctx: NodeContext) => unknown) {
 
 const settings = (given: RunSettings) => ({ settings: encodeValue(given) });
 
-/** The steps that a reader believes to have been taken, once it has dropped what was taken back. */
+/** Returns the steps that remain after a reader applies all retractions. */
 function stepsAfterRetractions(events: readonly RunEvent[]): number[] {
   let kept: { readonly seq: number; readonly n: number; readonly epoch: number }[] = [];
   for (const { kind, seq, data, epoch } of events) {
@@ -35,7 +35,7 @@ function stepsAfterRetractions(events: readonly RunEvent[]): number[] {
 const told = (events: readonly RunEvent[]) => events.map(({ kind, attempt }) => `${kind} ${attempt}`);
 const oneToTen = Array.from({ length: 10 }, (_, index) => index + 1);
 
-/** Runs on w0 until step 7 of its first attempt, where w0 dies; `before` is called when it begins step 4. */
+/** Kills w0 in step 7 and finishes the run on w1. The callback runs at the start of step 4. */
 async function lostAtSeven(given: RunSettings, before: (stage: TestCluster) => void) {
   let reached = 0;
   const stage = new TestCluster(
@@ -63,7 +63,7 @@ async function lostAtSeven(given: RunSettings, before: (stage: TestCluster) => v
   return { events, stage };
 }
 
-test("sync: every step is told of once; words of the lost attempt are taken back", async () => {
+test("sync: streams each step once and retracts the lost attempt's custom events", async () => {
   const { events } = await lostAtSeven({}, () => {});
   expect(stepsAfterRetractions(events)).toEqual(oneToTen);
   expect(events.filter(({ kind }) => kind === "updates")).toHaveLength(10);
@@ -72,7 +72,7 @@ test("sync: every step is told of once; words of the lost attempt are taken back
   expect(told(events).lastIndexOf("custom 1")).toBeLessThan(told(events).indexOf("retract 1"));
 });
 
-test("async: steps that were told of and lost are taken back and told again; those that were stored are not repeated", async () => {
+test("async: retracts and repeats lost steps, but not stored ones", async () => {
   const { events, stage } = await lostAtSeven({ durability: "async" }, (world) =>
     world.world.outage({ name: "w0" } as never, 1_000_000),
   );
@@ -86,7 +86,7 @@ test("async: steps that were told of and lost are taken back and told again; tho
   expect(new Set(stored).size).toBe(stored.length);
 });
 
-test("exit: nothing of the lost attempt stays, and the run is told of from its beginning", async () => {
+test("exit: retracts the whole lost attempt and streams again from the start", async () => {
   const { events, stage } = await lostAtSeven({ durability: "exit" }, () => {});
   expect(stage.runState().claimSeq).toBe(0);
   const retracts = events.filter(({ kind }) => kind === "retract").map(({ data }) => decodeValue(data));
@@ -95,7 +95,7 @@ test("exit: nothing of the lost attempt stays, and the run is told of from its b
   expect(events.filter(({ kind }) => kind === "updates")).toHaveLength(16);
 });
 
-test("async: what was told while the link was broken is read from the store, once it is there", async () => {
+test("async: replays events missed during a disconnect once they are stored", async () => {
   let go = () => {};
   const stage = new TestCluster(
     counter((n) =>
@@ -125,7 +125,7 @@ test("async: what was told while the link was broken is read from the store, onc
   expect(stage.runState().attempt).toBe(1);
 });
 
-test("exit: a reader whose link broke is told that something is missing", async () => {
+test("exit: fails the stream after a disconnect, because missed events cannot be replayed", async () => {
   let go = () => {};
   const stage = new TestCluster(
     counter((n) =>
@@ -152,13 +152,13 @@ test("exit: a reader whose link broke is told that something is missing", async 
   await expect(stage.settle(reading)).rejects.toMatchObject({ code: "Unavailable", message: /durability "exit"/ });
 });
 
-test("commits of graphs inside are caught up with after a hand-off: none lost, none twice", async () => {
+test("replays each missed subgraph commit exactly once after a hand-off", async () => {
   let gate = () => {};
   const state = () => ({ n: Annotation<number>({ reducer: (a, b) => a + b, default: () => 0 }) });
   const inner = new StateGraph(state())
     .addNode("one", () => ({ n: 1 }))
     .addNode("two", async (_state, ctx) => {
-      // The worker commits the step before, but its link is down.
+      // Waits for the test to cut the link, so that the reader misses this step's commit.
       if (ctx.attempt === 1) {
         await new Promise<void>((resolve) => {
           gate = resolve;

@@ -1,5 +1,5 @@
 // @tier integration
-/** Streams: shapes as LangGraph.js 1.7 gives them, compared with the real one; bounds, and what a reader may do. */
+/** Compares stream events with LangGraph.js 1.7, and tests backpressure, errors and cancellation. */
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { expect, test } from "vitest";
@@ -20,7 +20,7 @@ import {
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { requirePackages } from "../../support/tools.ts";
 
-/** What both libraries are called by. */
+/** The API that both libraries share. */
 interface Library {
   StateGraph: typeof StateGraph;
   Annotation: typeof Annotation & { Root(spec: object): never };
@@ -50,7 +50,7 @@ interface Streamable {
   getState(config: object): Promise<{ values: unknown }>;
 }
 
-/** Every kind of step: a writer, a graph as a node, a fan-out, several writes of one channel, nothing at all, a question. */
+/** Covers a stream writer, a subgraph, a fan-out, repeated writes to a channel, an empty update and an interrupt. */
 function build(lib: Library): Streamable {
   const spec = () => ({
     sum: lib.Annotation<number, number>({ reducer: (a: number, b: number) => a + b, default: () => 0 }),
@@ -104,7 +104,7 @@ async function collect(graph: Streamable, input: unknown, config: object): Promi
   return parts;
 }
 
-/** Without what is each library's own: ids, versions' marks, and how steps before the first are counted. */
+/** Removes library-specific fields, such as IDs, timestamps and step numbers. */
 function plain(value: unknown): unknown {
   const text = JSON.stringify(value, (key, each: unknown) => {
     if (each === undefined || ["triggers", "timestamp", "id", "path", "run_id", "parents", "step"].includes(key))
@@ -122,7 +122,7 @@ function plain(value: unknown): unknown {
   return JSON.parse(text.replaceAll(/inner:[^"|]+/g, "inner:*"));
 }
 
-/** LangGraph.js has a checkpoint before the input, and begins a resumed run with the state it goes on from: ours do not. */
+/** Drops events that only LangGraph.js emits: the checkpoint before the input, and a resumed run's initial state. */
 function withoutExtra(parts: unknown[], mode: StreamMode, resumed: boolean): unknown[] {
   const isCheckpoint = (part: unknown) => /"checkpoint"|"parentConfig"|"tasks":\[/.test(JSON.stringify(part));
   if (mode === "values") return resumed ? parts.slice(1) : parts;
@@ -138,7 +138,7 @@ const ways = modes.flatMap((mode) =>
 );
 
 test.each(ways)(
-  "%s %s subgraphs: the same as LangGraph.js, up to a question and after it",
+  "%s %s subgraphs: matches LangGraph.js before and after an interrupt",
   async (mode, _with, subgraphs) => {
     const config = { configurable: { thread_id: "t" }, streamMode: mode, subgraphs };
     const [mine, peer] = [build(ours), build(theirs)];
@@ -153,12 +153,12 @@ test.each(ways)(
   },
 );
 
-/** The first checkpoint of a graph has no parent here: it is the input's. */
+/** In agentmatic the input checkpoint is the first one, so it has no parent. */
 function omitParentConfig(parts: unknown[]): unknown[] {
   return JSON.parse(JSON.stringify(parts, (key, value) => (key === "parentConfig" ? undefined : value)));
 }
 
-test("several modes at once come as pairs, in the order in which things happened", async () => {
+test("streams several modes as ordered [mode, data] pairs", async () => {
   const config = { configurable: { thread_id: "t" }, streamMode: ["updates", "custom", "values"] };
   const mine = await collect(build(ours), { sum: 1 }, config);
   const peer = await collect(build(theirs), { sum: 1 }, config);
@@ -171,7 +171,7 @@ test("several modes at once come as pairs, in the order in which things happened
   ]);
 });
 
-test("messages: tokens and their metadata, also those of a graph inside", async () => {
+test("messages: streams a subgraph's tokens with their metadata", async () => {
   const state = { text: Annotation<string> };
   const inner = new StateGraph(state)
     .addNode("model", (_state, ctx) => {
@@ -203,7 +203,7 @@ function counterGraph(steps: number, bytes = 0) {
   return { ran, graph };
 }
 
-/** Resolves once so many turns of the event loop have passed in which nothing changed. */
+/** Returns the value once it has not changed for 200 event-loop iterations. */
 async function waitUntilStable(look: () => number): Promise<number> {
   let last = look();
   for (let turns = 0; turns < 200; turns++) {
@@ -215,7 +215,7 @@ async function waitUntilStable(look: () => number): Promise<number> {
 }
 
 for (const keeps of [false, true]) {
-  test(`a slow reader slows the run down${keeps ? " with a checkpointer" : ""}: what waits for it is bounded`, async () => {
+  test(`a slow reader applies backpressure${keeps ? " with a checkpointer" : ""}`, async () => {
     const { ran, graph } = counterGraph(5_000);
     const options = keeps ? { checkpointer: new MemorySaver(), maxSteps: 10_000 } : { maxSteps: 10_000 };
     const events = graph.compile(options).stream({ n: 0 }, { threadId: "t", streamMode: "custom" });
@@ -229,7 +229,7 @@ for (const keeps of [false, true]) {
   });
 }
 
-test("large events count by their bytes", async () => {
+test("limits buffered events by size", async () => {
   const { ran, graph } = counterGraph(200, 200_000);
   const events = graph.compile({ maxSteps: 500 }).stream({ n: 0 }, { streamMode: "custom" });
   await events.next();
@@ -239,7 +239,7 @@ test("large events count by their bytes", async () => {
   expect(read).toBe(200);
 });
 
-test("a function waits for its reader from task to task", async () => {
+test("applies backpressure between the tasks of an entrypoint", async () => {
   let ran = 0;
   const graph = entrypoint("talk", async (_: number, ctx) => {
     for (; ran < 50; ran++) await ctx.task("say", () => ctx.stream("x".repeat(1_000_000)));
@@ -252,7 +252,7 @@ test("a function waits for its reader from task to task", async () => {
   expect(read).toBe(50);
 });
 
-test("to wait for the reader is no idle time of the node around; a standstill after it is", async () => {
+test("pauses the parent node's idle timeout only while a subgraph waits for the reader", async () => {
   const ports = virtualPorts();
   const { ran, graph: inner } = counterGraph(2_000);
   const called = inner.compile({ maxSteps: 5_000 });
@@ -276,7 +276,7 @@ test("to wait for the reader is no idle time of the node around; a standstill af
   expect(read).toBe(2_000);
 });
 
-test("a superstep that says more than its reader can keep: the reader is told, the run goes on", async () => {
+test("a superstep that overflows the buffer fails the stream but not the run", async () => {
   const graph = new StateGraph({ done: Annotation<boolean> })
     .addNode("flood", (_state, ctx) => {
       for (let i = 0; i < 40; i++) ctx.stream("x".repeat(1_000_000));
@@ -294,7 +294,7 @@ test("a superstep that says more than its reader can keep: the reader is told, t
   expect(await graph.invoke({}, { threadId: "t", runId: "r" })).toEqual({ done: true });
 });
 
-test("leaving the loop early cancels nothing: the run comes to its end", async () => {
+test("leaving the stream early does not cancel the run", async () => {
   const { ran, graph: builder } = counterGraph(50);
   const graph = builder.compile({ checkpointer: new MemorySaver(), maxSteps: 100 });
   for await (const part of graph.stream({ n: 0 }, { threadId: "t", runId: "r", streamMode: "custom" })) {
@@ -304,7 +304,7 @@ test("leaving the loop early cancels nothing: the run comes to its end", async (
   expect(ran.steps).toBe(50);
 });
 
-test("an error comes after everything that happened before it", async () => {
+test("throws a node's error after delivering all earlier events", async () => {
   const graph = new StateGraph({ n: Annotation<number> })
     .addNode("fine", () => ({ n: 1 }))
     .addNode("bad", () => {
@@ -323,7 +323,7 @@ test("an error comes after everything that happened before it", async () => {
   expect(parts[4]).toMatchObject(["tasks", { name: "bad", result: {}, error: { code: "NodeFailed" } }]);
 });
 
-test("aborting ends the run and the stream, with what was said before", async () => {
+test("aborting cancels the run and ends the stream after the earlier events", async () => {
   const controller = new AbortController();
   const graph = new StateGraph({ n: Annotation<number> })
     .addNode("fine", () => ({ n: 1 }))
@@ -351,7 +351,7 @@ test("aborting ends the run and the stream, with what was said before", async ()
   expect((await graph.getState({ threadId: "t" }))?.next).toEqual(["wait"]);
 });
 
-test("a graph without state of its own and one called inside a node are followed as well", async () => {
+test("streams stateless subgraphs and subgraphs invoked inside a node", async () => {
   const inner = (keep?: false) =>
     new StateGraph({ n: Annotation<number> })
       .addNode("add", ({ n }) => ({ n: n + 1 }))
@@ -377,7 +377,7 @@ test("a graph without state of its own and one called inside a node are followed
   ]);
 });
 
-test("an event that cannot be sent is an error in its place, and the run goes on", async () => {
+test("replaces an unserializable event with an error event and continues", async () => {
   const graph = new StateGraph({ n: Annotation<number> })
     .addNode("odd", (_state, ctx) => {
       ctx.stream(() => "a function");
@@ -393,7 +393,7 @@ test("an event that cannot be sent is an error in its place, and the run goes on
   ]);
 });
 
-test("modes that are not there, or none, are refused by name", async () => {
+test("rejects an unknown or empty streamMode", async () => {
   const { graph } = counterGraph(1);
   const first = (streamMode: unknown) =>
     graph

@@ -1,4 +1,4 @@
-/** Graphs that a node calls by their own name, found by the async context: with settings, from timers, on threads. */
+/** Subgraphs that a node calls with `graph.invoke()`, which finds the parent through the async context. */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { z } from "zod";
 import { install } from "../../../adapters/node/mod.ts";
@@ -39,14 +39,14 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       { ...thread, context: { user: "Ann" } },
     );
 
-  it("context: its own where one is given, else that of the run around it", async () => {
+  it("inherits the parent's context unless one is passed", async () => {
     expect((await calling(told, { context: { user: "Bob" } })).answer).toBe("Bob");
     expect((await calling(told, { configurable: { user: "Bob" } })).answer).toBe("Bob");
     expect((await calling(told)).answer).toBe("Ann");
     expect((await calling(told, { context: { x: 1 } })).answer).toBe("undefined");
   });
 
-  it("configurable: added to the context of the run around it", async () => {
+  it("merges configurable into the parent's context", async () => {
     const both = singleNodeGraph((_state, { configurable: { user, x } }) => ({ answer: `${user} ${x}` }), {
       name: "both",
     });
@@ -55,7 +55,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await calling(both, { configurable: { x: 1 }, context: {} })).answer).toBe("undefined 1");
   });
 
-  it("a schema checks the context that is given, and nobody's rejection ends the process", async () => {
+  it("validates the passed context without an unhandled rejection", async () => {
     const contextSchema = z.object({ user: z.string() });
     const strict = new StateGraph(channels, { context: contextSchema })
       .addNode("n", (_state, ctx) => ({ answer: `${ctx.context.user}` }))
@@ -72,7 +72,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     { maxSteps: 9 },
     { configurable: {} },
     { configurable: { x: 1 } },
-  ])("with %j the context of the run around it is still there, whatever the schema has as default", async (config) => {
+  ])("prefers the parent's context to schema defaults when called with %j", async (config) => {
     const contextSchema = z.object({ user: z.string().default("nobody") });
     const lax = new StateGraph(channels, { context: contextSchema })
       .addNode("n", (_state, ctx) => ({ answer: ctx.context.user }))
@@ -81,12 +81,12 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await calling(lax, config)).answer).toBe("Ann");
   });
 
-  it("maxConcurrency and budget are checked, naming the field", async () => {
+  it("validates maxConcurrency and budget", async () => {
     await expect(calling(told, { maxConcurrency: 0 })).rejects.toThrow(/maxConcurrency/);
     await expect(calling(told, { budget: { tokens: -1 } })).rejects.toThrow(/budget\.tokens/);
   });
 
-  it("timeout, signal and maxSteps end the graph, and not the run around it", async () => {
+  it("applies timeout, signal and maxSteps to the subgraph only", async () => {
     await expect(calling(hangs, { timeout: 10 })).rejects.toMatchObject({ code: "DeadlineExceeded" });
     const controller = new AbortController();
     const caught = singleNodeGraph(async () => {
@@ -103,7 +103,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     await expect(calling(round, { maxSteps: 3 })).rejects.toThrow(/ 3 supersteps/);
   });
 
-  it("a cached node that it leaves at work holds up nobody who wants the same result", async () => {
+  it("a cached node abandoned by a failed subgraph does not block later runs", async () => {
     const { clock, ports } = virtualPorts();
     let calls = 0;
     let fails = true;
@@ -132,12 +132,12 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(second.value).toEqual({ answer: "call 2" });
   });
 
-  it.each(["runId", "durability", "interruptBefore", "residency"] as const)("%s is refused by name", async (field) => {
+  it.each(["runId", "durability", "interruptBefore", "residency"] as const)("rejects the %s option", async (field) => {
     const config = { runId: "r", durability: "exit", interruptBefore: ["n"], residency: "eu" } as const;
     await expect(calling(told, { [field]: config[field] })).rejects.toThrow(new RegExp(`${field}: .*subgraph`));
   });
 
-  it("after the node's end it is a call like any other, from a timer or a promise that nobody waits for", async () => {
+  it("starts an independent run if called from a timer or promise after the node has finished", async () => {
     const gate = Promise.withResolvers<void>();
     const late = Promise.withResolvers<unknown>();
     const graph = new StateGraph(channels)
@@ -164,7 +164,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 });
 
-it("a run whose node gave a graph a signal of its own has failed, and was not cancelled", async () => {
+it("aborting a subgraph's own signal fails the parent run instead of cancelling it", async () => {
   const checkpointer = new MemorySaver();
   const slow = singleNodeGraph(async () => await new Promise(() => undefined), { name: "slow" });
   const graph = singleNodeGraph(() => slow.invoke({}, { signal: AbortSignal.abort() }), { checkpointer });
@@ -174,7 +174,7 @@ it("a run whose node gave a graph a signal of its own has failed, and was not ca
 });
 
 describe("threads", () => {
-  it("a node that would wait for a run of its own thread is told so at once", async () => {
+  it("rejects an invoke on the node's own thread, which would deadlock", async () => {
     const checkpointer = new MemorySaver();
     const inner = singleNodeGraph(() => ({ answer: "inner" }), { name: "inner", checkpointer });
     const outer = (threadId: string) =>
@@ -193,7 +193,7 @@ describe("threads", () => {
     expect((await beside.invoke({}, thread)).answer).toBe("elsewhere");
   });
 
-  it("a stream there is refused too, and a run that is only started comes next", async () => {
+  it("rejects stream() on the node's own thread, but queues start()", async () => {
     const checkpointer = new MemorySaver();
     const next = singleNodeGraph(() => ({ answer: "next" }), { name: "next", checkpointer });
     const streams = singleNodeGraph(async () => void (await collect(next.stream({}, thread))), { checkpointer });
@@ -211,7 +211,7 @@ describe("threads", () => {
     expect((await next.getState(thread))?.values.answer).toBe("next");
   });
 
-  it("a checkpoint of a graph inside is no place to run or to branch from", async () => {
+  it("rejects running or branching from a subgraph checkpoint", async () => {
     const inner = singleNodeGraph((_state, ctx) => ({ answer: ctx.interrupt("?") }), { name: "inner" });
     const graph = new StateGraph(channels)
       .addNode("inner", inner)
@@ -226,7 +226,7 @@ describe("threads", () => {
   });
 });
 
-describe("answers that a schema refuses", () => {
+describe("invalid resume values", () => {
   const ask = (_state: unknown, ctx: NodeContext) => ({
     log: [`${ctx.node} ${ctx.interrupt(ctx.node, { schema: z.number() })}`],
   });
@@ -239,15 +239,15 @@ describe("answers that a schema refuses", () => {
     new StateGraph({ log: listChannel() }).addNode(name, ask).addEdge(START, name).compile({ name });
 
   it.each([
-    ["of one graph inside", both],
+    ["one subgraph", both],
     [
-      "of two graphs that a node calls side by side",
+      "two parallel subgraphs",
       async (_state: unknown, ctx: NodeContext) => {
         const ends = await Promise.all(["a", "b"].map((name) => ctx.invoke(single(name), {})));
         return { log: (ends as { log: string[] }[]).flatMap(({ log }) => log) };
       },
     ],
-  ])("%s: all are open again", async (_what, node) => {
+  ])("leave all interrupts of %s pending", async (_what, node) => {
     const graph = new StateGraph({ log: listChannel() })
       .addNode("sub", node as typeof both)
       .addEdge(START, "sub")

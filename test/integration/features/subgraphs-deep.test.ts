@@ -1,4 +1,4 @@
-/** A graph in a graph in a node that fails after both have finished: they run anew, and what they do is the same work. */
+/** If a node fails after its nested subgraphs have finished, they run again with the same idempotency keys. */
 import { describe, expect, it } from "vitest";
 import { Annotation, Command, MemorySaver, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import { listChannel, thread } from "./helpers.ts";
@@ -8,15 +8,15 @@ const retryPolicy = { initialInterval: 0 };
 type Nestable = Parameters<NodeContext["invoke"]>[0];
 
 interface Called {
-  /** By which the innermost node was called, each time. */
+  /** Receives the idempotency key of each execution of the innermost node. */
   readonly keys: string[];
   readonly memory?: true;
-  /** Failures of the node that calls the innermost graph, and of the one around both. */
+  /** How many times the middle and outer nodes fail after their subgraph returns. */
   readonly fails: readonly [middle: number, outer: number];
   readonly retried: boolean;
 }
 
-/** Three graphs in each other; the innermost notes the keys by which it pays. */
+/** Builds three nested graphs. The innermost records its idempotency keys. */
 function nested({ keys, memory, fails: [middle, outer], retried }: Called) {
   const left = { middle, outer };
   const policies = retried ? { retryPolicy } : {};
@@ -42,7 +42,7 @@ function nested({ keys, memory, fails: [middle, outer], retried }: Called) {
 describe.each(["sync", "async", "exit"] as const)("durability %s", (durability) => {
   const at = { ...thread, durability };
 
-  it("another run pays by the same key", async () => {
+  it("reuses the idempotency key when a failed run is resumed", async () => {
     const keys: string[] = [];
     const graph = nested({ keys, fails: [0, 1], retried: false });
     await expect(graph.invoke({}, at)).rejects.toThrow("again");
@@ -50,7 +50,7 @@ describe.each(["sync", "async", "exit"] as const)("durability %s", (durability) 
     expect(new Set(keys).size).toBe(1);
   });
 
-  it("so does another try, of a graph with a memory", async () => {
+  it("reuses the idempotency key when a stateful subgraph is retried", async () => {
     const keys: string[] = [];
     const graph = nested({ keys, memory: true, fails: [0, 1], retried: true });
     expect((await graph.invoke({}, at)).log).toEqual(["payment 1", "payment 2"]);
@@ -58,14 +58,14 @@ describe.each(["sync", "async", "exit"] as const)("durability %s", (durability) 
   });
 });
 
-it("failures further in do not pass for those around them", async () => {
+it("counts failures separately at each nesting level", async () => {
   const keys: string[] = [];
   const graph = nested({ keys, memory: true, fails: [1, 1], retried: true });
   expect((await graph.invoke({}, thread)).log).toEqual(["payment 1", "payment 2", "payment 3"]);
   expect(new Set(keys).size).toBe(1);
 });
 
-describe.each([{}, { checkpointer: true as const }])("a question of a graph compiled with %o", (kept) => {
+describe.each([{}, { checkpointer: true as const }])("an interrupt in a subgraph compiled with %o", (kept) => {
   const asks = (ctx: NodeContext) => ctx.interrupt<string>("fine?");
   const text = () => new StateGraph({ answer: Annotation<string>() });
   const byNode = text()
@@ -80,7 +80,7 @@ describe.each([{}, { checkpointer: true as const }])("a question of a graph comp
   it.each([
     ["a node", byNode],
     ["an edge from START", byEdge],
-  ])("asked by %s is answered once", async (_by, ask) => {
+  ])("needs only one resume across retries if raised by %s", async (_by, ask) => {
     let tries = 0;
     const middle = text().addNode("ask", ask).addEdge(START, "ask").compile({ name: "middle" });
     const graph = text()

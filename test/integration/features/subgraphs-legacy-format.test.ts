@@ -1,4 +1,4 @@
-/** Graphs inside nodes of threads that were begun before it was stored how they were called, and how often nodes had failed. */
+/** Resumes subgraphs on threads from before the stored format recorded subgraph calls and failure counts. */
 import { expect, it } from "vitest";
 import type { Commit, Saver, TaskWrites } from "../../../src/checkpoint/saver.ts";
 import { Annotation, Command, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
@@ -6,7 +6,7 @@ import { thread } from "./helpers.ts";
 
 const text = () => new StateGraph({ answer: Annotation<string>() });
 
-/** One thread over several versions: the first runs fail as they are told, and the node asks before it ends. */
+/** Builds one graph twice on the same store, with the legacy and the current format. Its node fails on demand. */
 function order() {
   const store = new MemoryStore();
   const left = { outages: 0, faults: 0 };
@@ -29,7 +29,7 @@ function order() {
   return { left, before: by(legacyFormatSaver(new MemorySaver({ store }))), now: by(new MemorySaver({ store })) };
 }
 
-it.each([0, 1])("one that had finished is not run again after %i failures before it", async (outages) => {
+it.each([0, 1])("does not rerun a subgraph that finished after %i earlier failures", async (outages) => {
   const { left, before, now } = order();
   left.outages = outages;
   if (outages > 0) await expect(before.invoke({}, thread)).rejects.toThrow("outage");
@@ -37,7 +37,7 @@ it.each([0, 1])("one that had finished is not run again after %i failures before
   expect((await now.invoke(new Command({ resume: "yes" }), thread)).answer).toBe("charge 1");
 });
 
-it("it is asked again where the node goes on failing", async () => {
+it("reruns a finished subgraph if its node keeps failing", async () => {
   const { left, before, now } = order();
   await before.invoke({}, thread);
   left.faults = 2;
@@ -46,7 +46,7 @@ it("it is asked again where the node goes on failing", async () => {
   expect((await now.invoke(null, thread)).answer).toBe("charge 2");
 });
 
-/** Writes neither of the two. */
+/** Strips subgraph call records and failure counts from commits. */
 function legacyFormatSaver(saver: Saver): Saver {
   const known = ({ taskId }: TaskWrites) => !taskId.endsWith("~tries");
   const stripped = (commit: Commit): Commit => {

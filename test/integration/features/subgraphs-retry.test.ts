@@ -1,4 +1,4 @@
-/** Graphs inside a node that is tried again: what runs anew, what goes on, and under which keys. */
+/** Which subgraphs restart or resume when their node is retried, and with which idempotency keys. */
 import { describe, expect, it } from "vitest";
 import type { Commit } from "../../../src/checkpoint/saver.ts";
 import {
@@ -20,7 +20,7 @@ import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 const retryPolicy = { initialInterval: 0, retryOn: [SyntaxError] };
 const text = () => new StateGraph({ answer: Annotation<string>() });
 
-/** A graph of one node that answers one after the other, and notes by which key it was asked. */
+/** Builds a graph that returns the next answer on each call and records its idempotency key. */
 function model(answers: readonly string[], keys: string[] = []) {
   return text()
     .addNode("ask", (_state, ctx) => ({ answer: answers[keys.push(ctx.idempotencyKey) - 1]! }))
@@ -34,7 +34,7 @@ async function parsed(graph: ReturnType<typeof model>, ctx: NodeContext) {
 }
 
 describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
-  it("a graph that had finished is asked again, by the same key", async () => {
+  it("reruns a finished subgraph with the same idempotency key", async () => {
     const keys: string[] = [];
     const inner = model(["not json", '"fine"'], keys);
     const graph = text()
@@ -45,7 +45,7 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
     expect([keys.length, new Set(keys).size]).toEqual([2, 1]);
   });
 
-  it("inside a durable call that is tried again, too", async () => {
+  it("reruns a finished subgraph inside a retried durable task", async () => {
     const keys: string[] = [];
     const inner = model(["not json", "nor this", '"fine"'], keys);
     const graph = text()
@@ -56,7 +56,7 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
     expect(keys).toHaveLength(3);
   });
 
-  it.each([true, false])("another try may call another graph; with names: %s", async (named) => {
+  it.each([true, false])("lets a retry call a different subgraph (named: %s)", async (named) => {
     const steps: string[] = [];
     const service = (name: string, fails: boolean) =>
       text()
@@ -79,7 +79,7 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
     expect(steps).toEqual(["cloud connects", "local connects"]);
   });
 
-  it("one that goes on has what no store keeps", async () => {
+  it("passes untracked values to a resumed subgraph", async () => {
     let calls = 0;
     const channels = { key: untracked<string>(), answer: Annotation<string>() };
     const inner = new StateGraph(channels)
@@ -98,7 +98,7 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
     expect((await graph.invoke({ key: "secret" }, thread)).answer).toBe("by secret");
   });
 
-  it("what an error handler calls has keys and a state of its own", async () => {
+  it("gives an error handler's subgraph its own keys and state", async () => {
     const keys: string[] = [];
     const service = (name: string, fails: boolean) =>
       new StateGraph({ log: listChannel() })
@@ -129,7 +129,7 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
 });
 
 describe("kept", () => {
-  it("going on after the failure asks again; a graph that had not finished goes on where it stood", async () => {
+  it("after a failure, reruns a finished subgraph and resumes an unfinished one", async () => {
     const inner = model(["not json", "nor this", '"fine"']);
     const steps: string[] = [];
     const long = new StateGraph({ log: listChannel() })
@@ -151,7 +151,7 @@ describe("kept", () => {
     expect(steps).toEqual(["one", "two", "two", "two"]);
   });
 
-  it("who was asked in the first try is not asked in the next, and what follows has the key that it had", async () => {
+  it("keeps a subgraph's resume value and idempotency keys across attempts", async () => {
     const keys: string[] = [];
     const inner = text()
       .addNode("approve", (_state, ctx) => ({ answer: ctx.interrupt<string>("fine?") }))
@@ -177,7 +177,7 @@ describe("kept", () => {
     expect([keys.length, new Set(keys).size]).toEqual([3, 1]);
   });
 
-  it.each([1, 2])("a crash in try %i: what had finished in it is not run again", async (dies) => {
+  it.each([1, 2])("does not rerun subgraphs that finished before a crash in attempt %i", async (dies) => {
     const store = new MemoryStore();
     const ran: string[] = [];
     const named = (name: string) =>
@@ -202,15 +202,15 @@ describe("kept", () => {
         .addEdge(START, "call")
         .compile({ name: "g", checkpointer: saver, ports });
     const at = { threadId: "t", runId: "r" };
-    // Each graph commits its input and its end, after the input of the whole.
+    // The parent commits its input, then each subgraph commits its input and its result.
     const first = crashAfterWrite(store, "commit", 1 + 2 * (dies + 1));
     void make(first.saver, first.ports, true).invoke({}, at);
-    await until(first.isDead, { what: "the first process is dead" });
+    await until(first.isDead, { what: "the first process to crash" });
     expect((await make(new MemorySaver({ store }), fastClockPorts(), false).invoke({}, at)).answer).toBe("done");
     expect(ran).toEqual([...Array.from({ length: dies }, () => "one"), "two", "after"]);
   });
 
-  it("an error handler's graph that an older version has begun goes on where it stood", async () => {
+  it("resumes an error handler's subgraph stored under the legacy namespace", async () => {
     const store = new MemoryStore();
     const ran: string[] = [];
     const make = (saver: Saver, ports: Ports) => {
@@ -230,13 +230,13 @@ describe("kept", () => {
     const at = { threadId: "t", runId: "r" };
     const first = crashAfterWrite(store, "commit", 3);
     void make(legacyNamespaceSaver(first.saver), first.ports).invoke({}, at);
-    await until(first.isDead, { what: "the first process is dead" });
+    await until(first.isDead, { what: "the first process to crash" });
     await make(new MemorySaver({ store }), fastClockPorts()).invoke({}, at);
     expect(ran).toEqual(["one", "two"]);
   });
 });
 
-/** The namespace of a handler's graph as it was called before. */
+/** Stores an error handler's subgraph under the namespace that older versions used. */
 function legacyNamespaceSaver(saver: Saver): Saver {
   return new Proxy(saver, {
     get(target, key) {

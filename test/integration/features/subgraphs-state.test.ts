@@ -1,4 +1,4 @@
-/** Graphs inside graphs: their questions, their state seen from outside, and what they remember. */
+/** Subgraph interrupts, state inspection and checkpointer modes. */
 import { describe, expect, it } from "vitest";
 import {
   AgentmaticError,
@@ -15,7 +15,7 @@ import { collect, listChannel, recordingSaver, thread } from "./helpers.ts";
 
 const resume = (answer: unknown) => new Command({ resume: answer });
 
-/** Appends its name, once for each name given. */
+/** Builds a sequence of nodes that each log their name. */
 function steps(...names: string[]) {
   return new StateGraph({ log: listChannel() })
     .addSequence(names.map((name) => [name, () => ({ log: [name] })] as const))
@@ -23,7 +23,7 @@ function steps(...names: string[]) {
 }
 
 describe("questions", () => {
-  /** Two deep: the question is asked in the graph that is called inside a node of a graph that is a node. */
+  /** The interrupt is two levels deep: `top` has `middle` as a node, and `middle` invokes `bottom`. */
   function nested() {
     const ran: string[] = [];
     const bottom = new StateGraph({ log: listChannel() })
@@ -51,7 +51,7 @@ describe("questions", () => {
     return { graph, saver, ran };
   }
 
-  it("two deep: stop the run, are answered from outside, and nothing that was done is done again", async () => {
+  it("pauses and resumes two levels deep without repeating finished steps", async () => {
     const { graph, ran } = nested();
     const { __interrupt__: open } = await graph.invoke({ log: ["in"] }, thread);
     expect(open).toEqual([{ id: expect.any(String), value: "sure?" }]);
@@ -60,7 +60,7 @@ describe("questions", () => {
     expect(ran).toEqual(["middle.prepare", "bottom.work"]);
   });
 
-  it("the state of a graph as a node is read with the thread's, or by its namespace", async () => {
+  it("reads a subgraph's state with the parent's or by namespace", async () => {
     const { graph } = nested();
     await graph.invoke({ log: ["in"] }, thread);
     const top = await graph.getState(thread);
@@ -74,14 +74,14 @@ describe("questions", () => {
     expect(history.map(({ next }) => next)).toEqual([["call"], ["prepare"]]);
   });
 
-  it("a namespace that no graph has is refused", async () => {
+  it("rejects an unknown namespace", async () => {
     const { graph } = nested();
     await graph.invoke({ log: [] }, thread);
     const at = { configurable: { thread_id: "t", checkpoint_ns: "nowhere:1" } };
     await expect(graph.getState(at)).rejects.toThrow('checkpoint_ns: graph "top"');
   });
 
-  it("of several calls in one node are all shown at once, and answered by id", async () => {
+  it("returns the interrupts of parallel subgraph calls together and resumes them by ID", async () => {
     const ran: string[] = [];
     const ask = new StateGraph({ item: Annotation<string>(), answer: Annotation<string>() })
       .addNode("read", ({ item }) => {
@@ -105,7 +105,7 @@ describe("questions", () => {
     expect(ran.sort()).toEqual(["x", "y"]);
   });
 
-  it("a breakpoint inside stops the whole run, and null goes on from there", async () => {
+  it("pauses the whole run at a subgraph's breakpoint and resumes with null", async () => {
     const inner = steps("a", "b").compile({ interruptBefore: ["b"] });
     const graph = new StateGraph({ log: Annotation<string[]>() })
       .addNode("inner", inner)
@@ -136,17 +136,17 @@ describe("checkpointer", () => {
     return [first.seen, (await graph.invoke({}, thread)).seen];
   };
 
-  it("by default: each call begins anew", async () => {
+  it("default: each call starts with fresh state", async () => {
     expect(await twice(around(counter()))).toEqual([1, 1]);
   });
 
-  it("true: one state over all calls of the thread, another thread has its own", async () => {
+  it("true: keeps state across calls, per thread", async () => {
     const graph = around(counter(true));
     expect(await twice(graph)).toEqual([1, 2]);
     expect(await graph.invoke({}, { threadId: "other" })).toEqual({ seen: 1 });
   });
 
-  it("true: calls of one node side by side are refused, as one would lose what the other wrote", async () => {
+  it("true: rejects parallel calls from one node, which would lose writes", async () => {
     const inner = counter(true);
     const graph = new StateGraph({ seen: Annotation<number>({ reducer: (a, b) => a + b, default: () => 0 }) })
       .addNode("call", async (_item: unknown, ctx) => ({
@@ -159,14 +159,14 @@ describe("checkpointer", () => {
       code: "FailedPrecondition",
       message: expect.stringContaining("checkpointer: true"),
     });
-    // The one that was at work has ended; the other runs now.
+    // The first call has finished, so resuming runs only the rejected one.
     expect(await graph.invoke(null, thread)).toEqual({ seen: 3 });
   });
 
   it.each(["sync", "async", "exit"] as const)(
-    "true: also with durability %s, over the calls of one run and of many",
+    "true: keeps state within and across runs with %s durability",
     async (durability) => {
-      // A store that takes its time: what goes on ahead of it must not ask it too early.
+      // Delays commits, to catch a subgraph that reads its state before that state is stored.
       const slow = new Proxy(new MemorySaver(), {
         get(target, key) {
           const value = Reflect.get(target, key, target) as unknown;
@@ -189,7 +189,7 @@ describe("checkpointer", () => {
     },
   );
 
-  it("with durability exit, a store that refuses its state is left without it, and without half of it", async () => {
+  it("with exit durability, a failed commit leaves no partial subgraph state", async () => {
     const saver = new MemorySaver();
     let refuses = true;
     const refusing = new Proxy(saver, {
@@ -209,7 +209,7 @@ describe("checkpointer", () => {
     expect(await graph.invoke({}, thread)).toEqual({ seen: 2 });
   });
 
-  it("with durability exit, what spoke to the graph around it leaves nothing to store", async () => {
+  it("with exit durability, stores nothing for a subgraph that ends with Command.PARENT", async () => {
     const saver = new MemorySaver();
     const inner = new StateGraph({ n: Annotation<number>() })
       .addNode(
@@ -226,7 +226,7 @@ describe("checkpointer", () => {
     expect((await saver.head("t"))?.seq).toBe(1);
   });
 
-  it("false: nothing of it is stored, and its questions begin it anew", async () => {
+  it("false: stores nothing and restarts after an interrupt", async () => {
     const ran: string[] = [];
     const make = (checkpointer?: boolean) =>
       new StateGraph({ note: Annotation<string>() })
@@ -246,7 +246,7 @@ describe("checkpointer", () => {
     await graph.invoke({}, thread);
     expect(recordedText()).not.toContain("stays inside");
     expect(await graph.invoke(resume("yes"), thread)).toEqual({ note: "said yes" });
-    // With the same key, so that an effect is still made once.
+    // The repeated step keeps its idempotency key, so its side effect can be deduplicated.
     expect(ran).toHaveLength(2);
     expect(ran[0]).toBe(ran[1]);
   });

@@ -1,4 +1,4 @@
-/** Graphs inside graphs: as nodes and called inside them, their state, questions, events and errors. */
+/** Subgraphs added as nodes or invoked inside nodes: state, errors, cancellation and events. */
 import { describe, expect, it } from "vitest";
 import { install } from "../../../adapters/node/mod.ts";
 import {
@@ -19,7 +19,7 @@ import { until } from "../../support/wait.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
 import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
 
-/** Appends its name, once for each name given. */
+/** Builds a sequence of nodes that each log their name. */
 function steps(...names: string[]) {
   return new StateGraph({ log: listChannel() })
     .addSequence(names.map((name) => [name, () => ({ log: [name] })] as const))
@@ -27,7 +27,7 @@ function steps(...names: string[]) {
 }
 
 describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
-  it("as a node: shares the channels of the same name, and keeps its own to itself", async () => {
+  it("as a node, shares only the channels that the parent also has", async () => {
     const inner = new StateGraph({ log: Annotation<string[]>(), own: Annotation<number>() })
       .addNode("count", ({ log }) => ({ own: log.length }))
       .addNode("tell", ({ own }) => ({ log: [`inner saw ${own}`] }))
@@ -42,7 +42,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(await graph.invoke({}, thread)).toEqual({ log: ["before", "inner saw 1"], other: "mine" });
   });
 
-  it("a conversation that agents share, as nodes and called inside one, has each message once", async () => {
+  it("does not duplicate messages that several agents share", async () => {
     const agent = (name: string) => createReactAgent({ name, llm: scriptedModel([`I am ${name}`], { by: "call" }) });
     const called = agent("called");
     const graph = new StateGraph(MessagesAnnotation)
@@ -61,7 +61,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   it.each(["ctx.invoke", "graph.invoke"])(
-    "called inside a node by %s: a state of its own, as often as wanted",
+    "gives each %s call inside a node its own state",
     async (how) => {
       const double = new StateGraph({ n: Annotation<number>() })
         .addNode("double", async ({ n }) => ({ n: n * 2 }))
@@ -83,16 +83,16 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     },
   );
 
-  it("in single calls side by side, each with its own state", async () => {
+  it("gives each parallel Send task its own subgraph state", async () => {
     const graph = new StateGraph({ log: listChannel() })
       .addNode("inner", steps("a", "b").compile())
       .addConditionalEdges(START, () => ["x", "y"].map((item) => new Send("inner", { log: [item] })), ["inner"])
       .compile(compileOptions());
-    // Without a checkpointer of its own each call begins with what it was sent.
+    // Each call starts from its Send input, because the subgraph keeps no state between calls.
     expect((await graph.invoke({}, thread)).log).toEqual(["x", "a", "b", "y", "a", "b"]);
   });
 
-  it("an error names the way down to the node that threw, and keeps its code", async () => {
+  it("keeps a nested error's code and names every graph on its path", async () => {
     const bottom = new StateGraph({ log: listChannel() })
       .addNode("break", () => {
         throw new Error("deep trouble");
@@ -113,7 +113,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     });
   });
 
-  it("a node that calls one is retried, and the call begins anew", async () => {
+  it("retries a failed subgraph under the calling node's retry policy", async () => {
     let tries = 0;
     const inner = new StateGraph({ log: listChannel() })
       .addNode("first", () => ({ log: ["first"] }))
@@ -133,7 +133,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await graph.invoke({}, thread)).log).toEqual(["first", "try 3"]);
   });
 
-  it("a cancel reaches the node inside, and the run ends as cancelled", async () => {
+  it("propagates cancellation into a subgraph", async () => {
     const inside = { begun: false, stopped: false };
     const inner = new StateGraph({ log: listChannel() })
       .addNode("hang", async (_state, ctx) => {
@@ -152,13 +152,13 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     const controller = new AbortController();
     const end = graph.invoke({}, { ...thread, signal: controller.signal });
     end.catch(() => undefined);
-    await until(() => inside.begun, { what: "the node inside has begun" });
+    await until(() => inside.begun, { what: "the subgraph's node to start" });
     controller.abort();
     await expect(end).rejects.toMatchObject({ code: "Cancelled" });
     expect(inside.stopped).toBe(true);
   });
 
-  it("a timeout of the calling node reaches the node inside", async () => {
+  it("propagates the calling node's timeout into a subgraph", async () => {
     let stopped = false;
     const inner = new StateGraph({ log: listChannel() })
       .addNode("hang", async (_state, ctx) => {
@@ -174,10 +174,10 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addEdge(START, "call")
       .compile({ name: "outer", ...compileOptions() });
     await expect(graph.invoke({}, thread)).rejects.toMatchObject({ code: "Timeout" });
-    await until(() => stopped, { what: "the node inside is told" });
+    await until(() => stopped, { what: "the subgraph's node to be aborted" });
   });
 
-  it("a try that is over stops the graphs it has started, before the next one begins", async () => {
+  it("stops a timed-out attempt's subgraphs before the next attempt", async () => {
     const ran: string[] = [];
     let tries = 0;
     const first = Promise.withResolvers<void>();
@@ -205,7 +205,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         policy,
       )
       .addNode("after", async () => {
-        // What the first try has left at work comes to its end now, and nothing follows it.
+        // Lets the first attempt's abandoned node finish. Its successor must not run.
         first.resolve();
         for (let turn = 0; turn < 10; turn++) await settle();
       })
@@ -216,7 +216,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(ran.filter((one) => one !== "try 2 stopped")).toEqual(["try 1 stopped", "then"]);
   });
 
-  it("a timeout stops the graphs inside at its time, and not when the next try begins", async () => {
+  it("aborts subgraphs at the timeout, without waiting for the retry delay", async () => {
     const { clock, ports } = virtualPorts();
     let signal: AbortSignal | undefined;
     const inner = new StateGraph({ log: listChannel() })
@@ -242,7 +242,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(end.state).toBe("resolved");
   });
 
-  it("a try that failed beside other calls stops those as well, also in a durable call", async () => {
+  it("stops a failed attempt's parallel subgraphs, including those in durable tasks", async () => {
     const ran: string[] = [];
     let tries = 0;
     const gate = Promise.withResolvers<void>();
@@ -280,7 +280,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(ran).toEqual(["then in try 2", "then in try 2"]);
   });
 
-  it("signs of life inside are those of the calling node", async () => {
+  it("resets the calling node's idle timeout on subgraph steps and heartbeats", async () => {
     const { clock, ports } = virtualPorts();
     const pause = () => new Promise<void>((resolve) => void clock.after(800, resolve));
     const inner = new StateGraph({ log: listChannel() })
@@ -312,7 +312,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     });
   });
 
-  it("events come with subgraphs: true, each with the path of its graph", async () => {
+  it("streams subgraph events with their namespace only if subgraphs is true", async () => {
     const graph = new StateGraph({ log: listChannel() })
       .addNode("inner", steps("a", "b").compile())
       .addNode("after", () => ({ log: ["after"] }))
@@ -334,17 +334,17 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(outside.map((part) => Object.keys(part as object)[0])).toEqual(["inner", "after"]);
   });
 
-  it.each(["by its context", "by its async context"])(
-    "calls that are awaited one after the other, %s: the second one's end is nobody's error once the first has failed",
+  it.each(["an explicit context", "the async context"])(
+    "causes no unhandled rejection if two calls with %s fail and only the first is awaited",
     async (how) => {
-      if (how === "by its async context") install();
+      if (how === "the async context") install();
       const failing = new StateGraph({ n: Annotation<number>() })
         .addNode("fail", async ({ n }) => Promise.reject(new Error(`failure ${n}`)))
         .addEdge(START, "fail")
         .compile();
       const graph = new StateGraph({ log: listChannel() })
         .addNode("both", async (_state, ctx) => {
-          const call = (n: number) => (how === "by its context" ? failing.invoke({ n }, ctx) : failing.invoke({ n }));
+          const call = (n: number) => (how === "an explicit context" ? failing.invoke({ n }, ctx) : failing.invoke({ n }));
           const [first, second] = [call(1), call(2)];
           await first;
           await second;
@@ -353,7 +353,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         .compile(compileOptions());
       try {
         await expect(graph.invoke({}, thread)).rejects.toThrow("failure 1");
-        // Rejections that nobody has taken in hand are told of once the microtasks are done.
+        // Node reports unhandled rejections after the microtask queue drains.
         await new Promise((resolve) => setImmediate(resolve));
       } finally {
         installAsyncContext(undefined as never);
@@ -361,7 +361,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     },
   );
 
-  it("a graph that contains itself by calls is stopped, not the process", async () => {
+  it("stops infinite recursion at the nesting limit", async () => {
     const graph: CompiledGraph<{ log: ReturnType<typeof listChannel> }> = new StateGraph({ log: listChannel() })
       .addNode("again", async (_state, ctx) => (await ctx.invoke(graph, {})) as object)
       .addEdge(START, "again")
@@ -383,13 +383,13 @@ describe("a copy of the node's context", () => {
       .compile({ name: "outer", checkpointer: new MemorySaver() })
       .invoke({}, { threadId: "t" });
 
-  it("makes a graph a part of the node, with what the copy adds", async () => {
+  it("runs the graph as a subgraph and validates the added options", async () => {
     expect(await called({ recursionLimit: 5 })).toEqual({ said: "inner of t" });
     await expect(called({ recursionLimit: 0 })).rejects.toThrow(/maxSteps/);
     await expect(called({ recursionlimit: 5 })).rejects.toThrow(/recursionlimit: /);
   });
 
-  it("leaves a graph that names its thread to itself", async () => {
+  it("starts an independent run if it sets another threadId", async () => {
     expect(await called({ threadId: "own" })).toEqual({ said: "inner of own" });
   });
 });

@@ -34,7 +34,7 @@ import { scriptedModel } from "../../../src/testing/model/scripted-model.ts";
 
 const exporter = new InMemorySpanExporter();
 
-/** As `startTelemetry` does, with spans that stay here. */
+/** Sets up tracing like `startTelemetry`, with an in-memory exporter. */
 function record(content: ContentOptions = {}, ratio = 1): void {
   const sampler = new ParentBasedSampler({ root: new TraceIdRatioBasedSampler(ratio) });
   trace.setGlobalTracerProvider(
@@ -79,7 +79,7 @@ it("names the run's correlation id in its error", async () => {
 });
 
 describe("the spans of a run", () => {
-  it("are one tree below the caller's own span, and tell what each node was given anew and wrote", async () => {
+  it("form one tree under the caller's span, with each node's changed input and its output", async () => {
     record();
     const graph = twoStepGraph().compile({ name: "counting", checkpointer: new MemorySaver() });
     const caller = trace.getTracer("app").startSpan("request");
@@ -115,7 +115,7 @@ describe("the spans of a run", () => {
     }
   });
 
-  it("have those of models and tools by OpenTelemetry's names, and those that a tool starts by itself", async () => {
+  it("follow the GenAI conventions for models and tools, and include a tool's own spans", async () => {
     record({ content: "full" });
     const weather = tool({
       name: "weather",
@@ -196,7 +196,7 @@ describe("the spans of a run", () => {
     ["ollama", "ollama"],
   ])("name the provider %s %s", (id, name) => expect(genAiProviderName(id)).toBe(name));
 
-  it("name the run that asked where one answers it", async () => {
+  it("link a resumed run to the interrupted one", async () => {
     record();
     const graph = new StateGraph(State)
       .addNode("ask", (_state, ctx) => ({ log: [String(ctx.interrupt("sure?"))] }))
@@ -210,7 +210,7 @@ describe("the spans of a run", () => {
     expect(asked?.attributes["agentmatic.status"]).toBe("interrupted");
   });
 
-  it("have a failure with its code, message and frames", async () => {
+  it("record a failure's code, message and stack trace", async () => {
     record();
     const graph = new StateGraph(State)
       .addNode("fails", () => {
@@ -230,7 +230,7 @@ describe("the spans of a run", () => {
     }
   });
 
-  it("are not made of a run that is not sampled, whose node's own spans are not either", async () => {
+  it("are not recorded for an unsampled run, including spans that its nodes start", async () => {
     record({}, 0);
     const graph = new StateGraph(State)
       .addNode("node", () => {
@@ -265,7 +265,7 @@ describe("content", () => {
     return JSON.stringify(spans.map(({ attributes }) => attributes));
   };
 
-  it("is left out by path, by a function, or altogether", async () => {
+  it("can be redacted by path or by function, or turned off", async () => {
     expect(await run({})).toContain(secret);
     expect(await run({ content: "off" })).not.toContain("agentmatic.node.input");
     expect(await run({ redact: ["card.number", "list[]"] })).not.toContain(secret);
@@ -279,14 +279,14 @@ describe("content", () => {
     expect(await run({ redactWith: failing })).not.toContain(secret);
   });
 
-  it("of a run with a residency rule is recorded only where the spans are known to stay within it", async () => {
+  it("is recorded only if the telemetry regions satisfy the run's residency rule", async () => {
     const within = { residency: { regions: ["eu", "eu-2"] } };
     expect(await run({ content: "full" }, within)).not.toContain(secret);
     expect(await run({ regions: ["eu", "us"] }, within)).not.toContain(secret);
     expect(await run({ regions: ["eu"] }, within)).toContain(secret);
   });
 
-  it("of a run without a store is under its residency rule as well", async () => {
+  it("follows the residency rule without a checkpointer", async () => {
     record({ content: "full" });
     const graph = new StateGraph({ card: Annotation<string>() })
       .addNode("node", ({ card }) => Promise.reject(new Error(`${card} is refused`)))
@@ -301,10 +301,10 @@ describe("content", () => {
   it.each([
     ["kept", ["us"], false],
     ["kept", ["eu"], true],
-    ["not kept", ["us"], false],
-    ["not kept", ["eu"], true],
+    ["ephemeral", ["us"], false],
+    ["ephemeral", ["eu"], true],
   ])(
-    "a run with a rule that is %s, spans in %s: what its caller called it is told: %s",
+    "for an EU-only %s run with telemetry in %s, includes caller-supplied identifiers: %s",
     async (how, regions, isTold) => {
       record({ regions });
       const carried: unknown[] = [];
@@ -323,7 +323,7 @@ describe("content", () => {
       const names = { threadId: `t ${secret}`, correlationId: `c ${secret}`, caller: secret, trace: parent };
       const residency = { regions: ["eu"] };
       await expect(graph.invoke({ card: secret }, { ...names, residency })).rejects.toThrow(secret);
-      // What the admission's span was given came from the caller's own tracing, and is of the caller's process.
+      // The admission span runs in the caller's process and inherits its trace state, so it is checked separately.
       const spans = exporter.getFinishedSpans().filter(({ name }) => name !== "agentmatic.run.admit");
       expect(spans.length).toBeGreaterThan(2);
       const all = spans.map((span) => {
@@ -336,7 +336,7 @@ describe("content", () => {
     },
   );
 
-  it("is without a failed tool's message where paths are left out", () => {
+  it("omits a tool's error text if any path is redacted", () => {
     const output = { type: "error-text", value: `card ${secret} is refused` };
     expect(
       createContentRecorder({ redact: ["**.card"] })!.text({ messages: [{ content: [{ output }] }] }),
@@ -344,7 +344,7 @@ describe("content", () => {
     expect(createContentRecorder({})!.text({ output })).toContain(secret);
   });
 
-  it("is cut where it is long, whatever the size of the state", () => {
+  it("is truncated to the limit and represents non-JSON values", () => {
     const content = createContentRecorder({})!;
     const text = content.text({ list: Array.from({ length: 1_000_000 }, (_, n) => n), text: "x".repeat(1_000_000) });
     expect(text).toHaveLength(maxContentChars);
@@ -359,7 +359,7 @@ describe("content", () => {
     });
   });
 
-  it("that cannot be read does not end the run", async () => {
+  it("does not fail the run if a getter throws", async () => {
     record();
     const broken = {
       get value(): string {
@@ -374,7 +374,7 @@ describe("content", () => {
     expect(told(named("agentmatic.node.execute")[0], "agentmatic.node.output")).toEqual({ broken: "[unreadable]" });
   });
 
-  it("is left out by path within JSON in a text too, as models give a tool's arguments", () => {
+  it("is redacted inside JSON strings, such as tool arguments", () => {
     const content = createContentRecorder({ redact: ["**.email"] })!;
     const call = (input: string) => content.text([{ content: [{ type: "tool-call", input }] }], ["messages"]);
     expect(call(JSON.stringify({ email: secret, city: "Rome" }))).not.toContain(secret);
@@ -383,12 +383,12 @@ describe("content", () => {
     expect(call("{name} lives in Rome")).toContain("{name} lives in Rome");
   });
 
-  it("is left out by path where a name has brackets of its own", () => {
+  it("is redacted if a key contains brackets", () => {
     const content = createContentRecorder({ redact: ["customer.*"] })!;
     expect(content.text({ customer: { "[card]": secret } })).not.toContain(secret);
   });
 
-  it("of an error's message is not told by its frames", () => {
+  it("does not leak from an error message into the stack trace", () => {
     record();
     const span = otelSpans().start(
       "agentmatic.node.execute",
@@ -407,7 +407,7 @@ describe("content", () => {
     ["content", { content: "some" }],
     ["redact[1]", { redact: ["a", "messages[0].content"] }],
     ["redact[0]", { redact: ["a.**"] }],
-  ])("with a wrong option is an error that names %s", (field, options) => {
+  ])("rejects an invalid %s option", (field, options) => {
     expect(() => createContentRecorder(options as ContentOptions)).toThrow(`${field}: `);
   });
 });

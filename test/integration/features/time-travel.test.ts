@@ -52,7 +52,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     await saver.close();
   });
 
-  /** a → b → c, noting each start with its idempotency key. */
+  /** Builds a → b → c and records each node start with its idempotency key. */
   function abc() {
     const starts: [node: string, key: string][] = [];
     const node = (name: string) => (_state: unknown, ctx: NodeContext) => {
@@ -71,7 +71,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     return { graph, starts, names: () => starts.map(([name]) => name) };
   }
 
-  test("the history is there, newest first, with filter, limit and before", async () => {
+  test("lists history newest first, with filter, limit and before", async () => {
     const { graph } = abc();
     const config = thread();
     expect(await graph.getState(config)).toBeUndefined();
@@ -108,7 +108,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     await expect(graph.getState({})).rejects.toThrow(/^threadId: /);
   });
 
-  test("a history longer than a page is read to its end", async () => {
+  test("reads a history that spans several pages", async () => {
     const graph = new StateGraph({ n: Annotation<number> })
       .addNode("count", ({ n }) => ({ n: n + 1 }))
       .addEdge(START, "count")
@@ -121,7 +121,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(await all(graph.getStateHistory(config, { filter: { step: 3 } }))).toHaveLength(1);
   });
 
-  test("replay: from a checkpoint on everything is run again, with keys of its own; the first line stays", async () => {
+  test("replays from a checkpoint with new idempotency keys and keeps the original history", async () => {
     const { graph, starts, names } = abc();
     const config = thread();
     await graph.invoke({}, config);
@@ -142,7 +142,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     await graph.invoke(null, afterA.config);
     expect(names()).toEqual(["b", "c"]);
     expect(new Set([...first, ...starts].map(([, key]) => key)).size).toBe(4);
-    // From the end there is nothing to run.
+    // Replaying from the final checkpoint runs nothing.
     starts.length = 0;
     expect((await graph.invoke(null, { ...config, checkpointId: history[0]!.checkpointId })).log).toEqual([
       "a",
@@ -155,7 +155,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     });
   });
 
-  test("to go on with a thread that never began is an error, and not an empty result", async () => {
+  test("rejects resuming a thread that has no checkpoint", async () => {
     const { graph, names } = abc();
     const config = thread();
     const refused = { code: "FailedPrecondition", message: expect.stringContaining("no checkpoint") };
@@ -166,7 +166,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await graph.invoke({}, config)).log).toEqual(["a", "b", "c"]);
   });
 
-  test("a thread may begin with a Command: its update is the input, and its targets take the place of START's", async () => {
+  test("starts a thread from a Command, using update as the input and goto instead of START's edges", async () => {
     const { graph, names } = abc();
     const [config, other, third] = [thread(), thread(), thread()];
     const begun = new Command({ update: { log: ["in"] }, goto: "b" });
@@ -178,7 +178,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(await graph.invoke(new Command({ update: { log: ["alone"] } }), third)).toEqual({ log: ["alone"] });
   });
 
-  test("a caller's Command to a deferred node: it runs once, after all else", async () => {
+  test("runs a deferred node once and last when a caller's Command targets it", async () => {
     const graph = new StateGraph({ log: list() })
       .addNode("long", () => ({ log: ["long"] }))
       .addNode("longer", () => ({ log: ["longer"] }))
@@ -195,7 +195,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await graph.invoke(goto, thread())).log).toEqual(["sum of 0"]);
   });
 
-  test("an input from an earlier checkpoint begins there", async () => {
+  test("applies new input on top of an earlier checkpoint", async () => {
     const { graph } = abc();
     const config = thread();
     await graph.invoke({}, config);
@@ -204,7 +204,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(result.log).toEqual(["a", "new", "a", "b", "c"]);
   });
 
-  test("updateState as a node: reducers, edges and conditions as if the node had run", async () => {
+  test("updateState applies reducers and edges as if the given node had run", async () => {
     const { graph, starts, names } = abc();
     const config = thread();
     await graph.invoke({}, { ...config, interruptBefore: ["c"] });
@@ -221,7 +221,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(names()).toEqual(["b", "c"]);
   });
 
-  test("updateState without a node is of the one that wrote last; where that is not clear it asks", async () => {
+  test("updateState defaults to the last writer, and requires asNode if that is ambiguous", async () => {
     const { graph } = abc();
     const config = thread();
     await graph.invoke({}, { ...config, interruptAfter: ["b"] });
@@ -242,7 +242,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await wide.getState(other))?.values.log).toEqual(["x", "y"]);
   });
 
-  test("updateState: null copies, END drops what is due, START gives an input", async () => {
+  test("updateState: null copies the checkpoint, END clears the next nodes, START acts as input", async () => {
     const { graph } = abc();
     const config = thread();
     await graph.invoke({}, { ...config, interruptBefore: ["b"] });
@@ -262,7 +262,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await graph.invoke(null, skipped)).log).toEqual(["skipped a and b", "c"]);
   });
 
-  test("updateState with a Command: its targets are due besides what the node's edges say", async () => {
+  test("updateState schedules a Command's targets in addition to the node's edges", async () => {
     const graph = new StateGraph({ log: list() })
       .addNode("a", (_state, ctx) => ({ log: [ctx.interrupt<string>("?")] }), { ends: ["b", "c"] })
       .addNode("b", () => ({ log: ["b"] }))
@@ -289,9 +289,9 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
   });
 
   describe.each(["sync", "async", "exit"] as const)(
-    "writes that are refused, of tasks that end apart: %s",
+    "rejected writes of tasks that finish at different times: %s",
     (durability) => {
-      /** `late` ends once what `early` wrote was handed to the store. */
+      /** `late` finishes after the writes of `early` have been sent to the store. */
       function apart(early: object, late: object) {
         const ran: string[] = [];
         const reducer = (a: number, b: number) => {
@@ -317,7 +317,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
         return { graph, ran };
       }
 
-      test("a task whose write the reducer refuses runs again, and the other does not", async () => {
+      test("reruns only the task whose write the reducer rejected", async () => {
         const config = { ...thread(), durability };
         const { graph } = apart({ sum: -1 }, { sum: 5 });
         await expect(graph.invoke({}, config)).rejects.toThrow(
@@ -330,7 +330,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
         expect(mended.ran).toEqual(["early"]);
       });
 
-      test("two writers of a last value run again, or an edit takes their place", async () => {
+      test("reruns both conflicting writers, unless updateState replaces them", async () => {
         const config = { ...thread(), durability };
         const other = { ...thread(), durability };
         const { graph } = apart({ last: "early" }, { last: "late" });
@@ -348,7 +348,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     },
   );
 
-  test("an edit takes the place of a refused write while another task of the superstep waits", async () => {
+  test("updateState discards a rejected write while a parallel task is interrupted", async () => {
     const reducer = () => {
       throw new Error("no");
     };
@@ -366,7 +366,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await graph.getState(config))?.values.log).toEqual(["fine", "edit"]);
   });
 
-  test("an edit of an older checkpoint is a fork; both lines stay", async () => {
+  test("updating an older checkpoint forks the thread and keeps both branches", async () => {
     const { graph, starts, names } = abc();
     const config = thread();
     await graph.invoke({}, config);
@@ -379,7 +379,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await graph.getState(config))?.values.log).toEqual(["a", "forked", "b", "c"]);
   });
 
-  test("a fork from a question is asked again, and may be answered otherwise", async () => {
+  test("a fork from an interrupt accepts a different resume value or interrupts again", async () => {
     const graph = new StateGraph({ log: list() })
       .addNode("side", () => ({ log: ["side"] }))
       .addNode("ask", (_state, ctx) => ({ log: [`${ctx.interrupt<string>("who?")}`] }))
@@ -399,7 +399,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(again.__interrupt__![0]!.id).not.toBe(asked.interrupts[0]!.id);
   });
 
-  test("branch: a new thread with the state, and what is due, of any checkpoint", async () => {
+  test("branch copies a checkpoint's state and next nodes to a new thread", async () => {
     const { graph, starts, names } = abc();
     const config = thread();
     await graph.invoke({}, config);
@@ -416,7 +416,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     await expect(graph.branch({ threadId: "nowhere" }, "x")).rejects.toMatchObject({ code: "NotFound" });
   });
 
-  test("a branch takes fan-outs, joins and deferred nodes along", async () => {
+  test("branch preserves pending Send tasks, joins and deferred nodes", async () => {
     const graph = new StateGraph({ log: list() })
       .addNode("plan", () => ({ log: ["plan"] }))
       .addNode("part", (item: { n: number }) => ({ log: [`part ${item.n}`] }))
@@ -446,7 +446,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(result.log.at(-1)).toBe("last");
   });
 
-  test("what a caller gave with an answer is part of the state, and of a branch, before the next step is through", async () => {
+  test("a resume's update appears in the state and in branches before the superstep commits", async () => {
     let broken = true;
     const graph = new StateGraph({ log: list() })
       .addNode("ask", (_state, ctx) => {
@@ -469,7 +469,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await graph.invoke(null, { threadId })).__interrupt__).toMatchObject([{ value: "who?" }]);
   });
 
-  test("states of graphs inside are read with subgraphs", async () => {
+  test("reads subgraph state with the subgraphs option or a namespace", async () => {
     const inner = new StateGraph({ log: list() })
       .addNode("deep", (_state, ctx) => ({ log: [`${ctx.interrupt<string>("deep?")}`] }))
       .addEdge(START, "deep")
@@ -494,7 +494,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await graph.invoke(new Command({ resume: "yes" }), config)).log).toEqual(["given", "given", "yes"]);
   });
 
-  test("a graph inside that waits is edited where it stands, and its questions stay open", async () => {
+  test("updates an interrupted subgraph in place and keeps its interrupts pending", async () => {
     const inner = new StateGraph({ log: list() })
       .addNode("ask", ({ log }, ctx) => ({ log: [`${ctx.interrupt("?")} after ${log.join("+")}`] }))
       .addEdge(START, "ask")
@@ -525,7 +525,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     await expect(graph.updateState(at, { log: ["late"] })).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
 
-  test("an edit is refused while a run is at work, and leaves nothing behind where it fails", async () => {
+  test("rejects updateState on a busy thread, and writes nothing for an invalid update", async () => {
     let release = () => {};
     const started = Promise.withResolvers<void>();
     const graph = new StateGraph({ n: Annotation<number> })

@@ -1,4 +1,4 @@
-/** Untracked channels: by whichever way a value comes, nodes have it and the store does not. */
+/** However an untracked value is supplied, it must never be stored. */
 import { describe, expect, it, vi } from "vitest";
 import { Annotation, Command, MemorySaver, Send, START, StateGraph, untracked } from "../../../src/mod.ts";
 import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
@@ -21,7 +21,7 @@ describe.each([
       .addEdge(START, "ask")
       .addConditionalEdges("ask", (state) => (state.key === key ? ["use"] : []), ["use"]);
 
-  it("in an input, of a new thread and of an old one", async () => {
+  it("is usable but not stored when passed as input", async () => {
     const { saver, recordedText } = recordingSaver();
     const graph = new StateGraph(channels).addNode("use", use).addEdge(START, "use").compile({ checkpointer: saver });
     const log = ["given"];
@@ -32,7 +32,7 @@ describe.each([
     expect(recordedText()).not.toContain(secret);
   });
 
-  it("in a caller's Command, as its update and in its Sends", async () => {
+  it("is usable but not stored when passed in a Command's update or Send", async () => {
     const { saver, recordedText } = recordingSaver();
     const graph = asking().compile({ checkpointer: saver });
     await graph.invoke({}, thread);
@@ -43,7 +43,7 @@ describe.each([
     expect(recordedText()).not.toContain(secret);
   });
 
-  it("in an edit, whose edges see it, and which it does not outlast", async () => {
+  it("is visible to updateState's edges but not to the next run", async () => {
     const { saver, recordedText } = recordingSaver();
     const graph = asking().compile({ checkpointer: saver });
     await graph.invoke({}, thread);
@@ -52,7 +52,7 @@ describe.each([
     expect(recordedText()).not.toContain(secret);
   });
 
-  it("in an edit of a graph inside", async () => {
+  it("is not stored by a subgraph's updateState", async () => {
     const { saver, recordedText } = recordingSaver();
     const graph = new StateGraph({ log: listChannel() })
       .addNode("inner", asking().compile())
@@ -65,13 +65,13 @@ describe.each([
     expect(recordedText()).not.toContain(secret);
   });
 
-  it("in a Send of the whole state, by a task that is stored before its superstep", async () => {
+  it("is not stored in the pending writes of a task that sends the whole state", async () => {
     const { saver, recordedText } = recordingSaver();
     const graph = new StateGraph(channels)
       .addNode("login", () => ({ key, log: ["logged in"] }))
       .addNode(
         "beside",
-        async () => void (await until(() => recordedText().includes("logged in"), { what: "it is stored" })),
+        async () => void (await until(() => recordedText().includes("logged in"), { what: "the pending writes to be stored" })),
       )
       .addNode("use", use)
       .addEdge(START, "login")
@@ -82,7 +82,7 @@ describe.each([
     expect(recordedText()).not.toContain(secret);
   });
 
-  it("as the default of a thread that is branched", async () => {
+  it("is not stored as a default when the thread is branched", async () => {
     const { saver, recordedText } = recordingSaver();
     const graph = new StateGraph({ key: untracked<unknown>({ default: () => key }), log: listChannel() })
       .addNode("use", use)
@@ -94,7 +94,7 @@ describe.each([
   });
 });
 
-it("what else in a Send cannot be stored is named, and not the untracked value", async () => {
+it("a Send's serialization error names the tracked field, not the untracked one", async () => {
   const graph = new StateGraph(channels)
     .addNode({ send: () => ({}), use: () => ({}) })
     .addEdge(START, "send")
@@ -103,7 +103,7 @@ it("what else in a Send cannot be stored is named, and not the untracked value",
   await expect(graph.invoke({}, thread)).rejects.toThrow('Send("use").args.other');
 });
 
-it("a cluster is not handed an untracked value: the caller is told which, before anything is stored", async () => {
+it("rejects an untracked value for a cluster run before submitting it", async () => {
   const start = vi.fn(() => Promise.reject(new Error("started")));
   const graph = new StateGraph({ key: untracked<string>(), n: Annotation<number> })
     .addNode("use", () => ({}))
@@ -123,7 +123,7 @@ it("a cluster is not handed an untracked value: the caller is told which, before
   await expect(graph.invoke({ n: 1 }, thread)).rejects.toThrow("started");
 });
 
-it("the crash check finds a graph that needs an input's untracked value after its process has died", async () => {
+it("checkCrashes detects a graph that needs an untracked input after a crash", async () => {
   const graph = new StateGraph(channels)
     .addNode("use", ({ key }) => ({ log: [key ? "has it" : "lacks it"] }))
     .addEdge(START, "use")

@@ -1,5 +1,5 @@
 // @tier both
-/** Threads that older versions of a graph wrote, read and gone on with by newer ones: see test/fixtures/threads. */
+/** Newer versions of a graph read and resume the threads in test/fixtures/threads. */
 import { cpSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -28,7 +28,7 @@ const fixtures = join(import.meta.dirname, "../../fixtures/threads");
 let folder = "";
 let saver: SqliteSaver;
 
-/** A lease that stands still is soon over. */
+/** Speeds up the clock, so that an abandoned lease expires quickly. */
 const speed = 20;
 const ports = {
   ...systemPorts,
@@ -52,14 +52,14 @@ const valuesOf = async (graph: CompiledGraph, threadId: string) =>
   (await graph.getState({ threadId }))?.values as Values | undefined;
 const drafted = ["drafted", "research of x", "research of y", "laid out", "pictures"];
 
-/** Everything that is stored of a thread. */
+/** Returns a thread's head and all its checkpoints. */
 async function dump(threadId: string): Promise<unknown> {
   const all = await saver.list({ threadId, limit: 1_000 });
   return [await saver.head(threadId), all];
 }
 
-describe("threads of version 1 under version 3, by way of version 2", () => {
-  test("a thread that has ended: renamed, retyped, removed and added channels, in its history too", async () => {
+describe("migrating threads from version 1 through 2 to 3", () => {
+  test("migrates renamed, retyped, removed and added channels in the state and history", async () => {
     const graph = third({ checkpointer: saver });
     const values = (await valuesOf(graph, "finished"))!;
     expect(Object.keys(values).sort()).toEqual(["count", "log", "tags", "title"]);
@@ -76,14 +76,14 @@ describe("threads of version 1 under version 3, by way of version 2", () => {
     expect(Object.keys(stored.versions).sort()).toEqual(["count", "log", "tags", "title"]);
   });
 
-  test("a renamed node that is due", async () => {
+  test("runs a scheduled node that was renamed", async () => {
     const graph = third({ checkpointer: saver });
     expect((await graph.getState({ threadId: "before-publish" }))?.next).toEqual(["release"]);
     const end = (await graph.invoke(null, { threadId: "before-publish" })) as unknown as Values;
     expect([end.log.at(-1), end.count]).toEqual(["released", 2]);
   });
 
-  test("an open question is answered across the change", async () => {
+  test("resumes a pending interrupt", async () => {
     const graph = third({ checkpointer: saver });
     const state = (await graph.getState({ threadId: "asked" }))!;
     expect([state.next, state.interrupts]).toMatchObject([["review"], [{ value: "fine?" }]]);
@@ -94,7 +94,7 @@ describe("threads of version 1 under version 3, by way of version 2", () => {
     expect(end.log.slice(-2)).toEqual(["checked: no", "released"]);
   });
 
-  test("so is one inside a graph that has changed as well", async () => {
+  test("resumes an interrupt in a subgraph that also changed", async () => {
     const graph = third({ checkpointer: saver });
     const deep = await graph.getState({ threadId: "asked-inside" }, { subgraphs: true });
     expect(deep?.tasks[0]?.state).toMatchObject({ values: { log: [...drafted, "review: yes"] }, next: ["ask"] });
@@ -102,7 +102,7 @@ describe("threads of version 1 under version 3, by way of version 2", () => {
     expect((end as unknown as Values).log.slice(-2)).toEqual(["checked: sure", "released"]);
   });
 
-  test("single calls and a join that are due or half done", async () => {
+  test("continues pending Send tasks and a partly completed join", async () => {
     const graph = third({ checkpointer: saver });
     const called = (await graph.invoke(null, { threadId: "calls-due" })) as unknown as Values;
     expect(called.log).toEqual(drafted);
@@ -115,7 +115,7 @@ describe("threads of version 1 under version 3, by way of version 2", () => {
     expect(half.__interrupt__).toMatchObject([{ value: "fine?" }]);
   });
 
-  test("a long list that is stored in pieces", async () => {
+  test("migrates a long list that is stored as deltas", async () => {
     const before = (await saver.get("long", ""))!.checkpoint;
     expect(before.deltas).toHaveProperty("notes");
     const graph = third({ checkpointer: saver });
@@ -125,7 +125,7 @@ describe("threads of version 1 under version 3, by way of version 2", () => {
     expect((await valuesOf(graph, "long"))!.log).toEqual([...log, "released"]);
   });
 
-  test("edits, forks and branches of old checkpoints", async () => {
+  test("updates, forks and branches from old checkpoints", async () => {
     const graph = third({ checkpointer: saver });
     await graph.updateState({ threadId: "before-publish" }, { tags: ["edited"] }, "check");
     expect(await graph.getState({ threadId: "before-publish" })).toMatchObject({
@@ -140,7 +140,7 @@ describe("threads of version 1 under version 3, by way of version 2", () => {
     expect(((await graph.invoke(null, { threadId: "branch" })) as unknown as Values).log.at(-1)).toBe("released");
   });
 
-  test("a thread of version 2 takes the second step alone", async () => {
+  test("applies only the last migration to a version 2 thread", async () => {
     const from: string[] = [];
     const watched: Migrate = (stored, versions) => {
       from.push(`${versions.from} to ${versions.to}`);
@@ -156,8 +156,8 @@ describe("threads of version 1 under version 3, by way of version 2", () => {
   });
 });
 
-describe("a run in flight of the old version, whose process is gone", () => {
-  test("is gone on with where there is a migration; what was done beside it is done again, with the same key", async () => {
+describe("a crashed run of the old version", () => {
+  test("is resumed with a migration, repeating its uncommitted tasks with the same keys", async () => {
     const keys: string[] = [];
     const graph = third({ checkpointer: saver, ports, onNode: ({ idempotencyKey }) => keys.push(idempotencyKey) });
     const end = (await graph.invoke({ title: "next", log: [] }, { threadId: "in-flight" })) as unknown as Values;
@@ -166,7 +166,7 @@ describe("a run in flight of the old version, whose process is gone", () => {
     expect(end).toMatchObject({ title: "next", log: [...drafted, ...drafted] });
   });
 
-  test("is an error that names both versions where there is none; the thread stays as it is", async () => {
+  test("blocks the thread without a migration, and the error names both versions", async () => {
     const before = await dump("in-flight");
     const { plan } = third({ checkpointer: saver });
     const graph = third({ checkpointer: saver, ports, migrate: undefined as never });
@@ -176,17 +176,17 @@ describe("a run in flight of the old version, whose process is gone", () => {
     expect(await dump("in-flight")).toEqual(before);
     expect(plan.version).toBe("3");
     const old = first({ checkpointer: saver, ports });
-    // Its own version may end it.
+    // The original version can still take over the run.
     const waiting = old.invoke({ title: "next", hang: false }, { threadId: "in-flight", timeout: 2_000 });
     await expect(waiting).rejects.toMatchObject({ code: "DeadlineExceeded" });
     expect((await saver.getRun("in-flight-0"))?.state.attempt).toBe(2);
   });
 
-  test("on a cluster it waits for a worker of its version, and versions that differ are told of at connect", async () => {
+  test("waits for a worker of its version on a cluster, which rejects outdated clients", async () => {
     const plans = { old: first({ checkpointer: saver }).plan, new: third({ checkpointer: saver }).plan };
     await using wired = await InProcessCluster.start([plans.new], { workers: 1, saver: () => saver });
     const there = wired.bind(third({ checkpointer: saver }));
-    // Threads that rest are migrated by the worker.
+    // The worker migrates idle threads.
     const end = (await there.invoke(null, { threadId: "before-publish" })) as unknown as Values;
     expect(end.log.at(-1)).toBe("released");
     const stale = wired.bind(first({ checkpointer: saver }));
@@ -213,21 +213,21 @@ describe("migrations that fail", () => {
       /migrate from version 1 to 3: .*no way back/,
     ],
     ["returns nothing", () => undefined, /must return \{ values, next \}/],
-    ["returns values that are none", () => ({ values: null, next: [] }), /must return \{ values, next \}/],
-    ["returns no list of nodes", (stored: object) => ({ ...stored, values: {}, next: "release" }), /must return/],
+    ["returns null values", () => ({ values: null, next: [] }), /must return \{ values, next \}/],
+    ["returns next as a string", (stored: object) => ({ ...stored, values: {}, next: "release" }), /must return/],
     ["returns a promise", async (stored: object) => stored, /synchronous/],
     ["returns a promise that rejects", async () => Promise.reject(new Error("late")), /synchronous/],
-    ["leaves a channel that is gone", (stored: object) => stored, /values\.notes .*channel/],
-    ["leaves a node that is gone", ({ next }: { next: string[] }) => ({ values: {}, next }), /"publish".*node/],
+    ["keeps a removed channel", (stored: object) => stored, /values\.notes .*channel/],
+    ["keeps a removed node", ({ next }: { next: string[] }) => ({ values: {}, next }), /"publish".*node/],
     [
-      "returns calls that are none",
+      "returns invalid sends",
       ({ next: _n }: { next: string[] }) => ({ values: {}, next: [], sends: [1] }),
       /sends must be a list/,
     ],
-    ["leaves a join that is gone", () => ({ values: {}, next: [], joins: { "a+b>c": ["a"] } }), /joins\["a\+b>c"\]/],
+    ["keeps a removed join", () => ({ values: {}, next: [], joins: { "a+b>c": ["a"] } }), /joins\["a\+b>c"\]/],
   ];
 
-  test.each(broken)("one that %s is an error, and the thread is unharmed", async (_what, given, message) => {
+  test.each(broken)("rejects a migration that %s, and leaves the thread unchanged", async (_what, given, message) => {
     const before = await dump("before-publish");
     const graph = third({ checkpointer: saver, migrate: given as Migrate });
     const config = { threadId: "before-publish" };
@@ -252,7 +252,7 @@ describe("migrations that fail", () => {
     expect(((await fine.invoke(null, config)) as unknown as Values).log.at(-1)).toBe("released");
   });
 
-  test("one that returns what cannot be stored is an error with the path, and the thread is unharmed", async () => {
+  test("rejects an unserializable result with its path, and leaves the thread unchanged", async () => {
     const graph = third({
       checkpointer: saver,
       migrate: (stored, versions) => {
@@ -286,7 +286,7 @@ describe("without a migration", () => {
     expect(await now.invoke({}, { threadId: "t" })).toEqual({ kept: "kept", added: "default of added" });
   });
 
-  test("a node that is due and gone is an error that names it; the state can still be read", async () => {
+  test("reads the state but fails to resume if a scheduled node was removed", async () => {
     const graph = third({ checkpointer: saver, migrate: undefined as never });
     expect((await graph.getState({ threadId: "before-publish" }))?.next).toEqual(["publish"]);
     await expect(graph.invoke(null, { threadId: "before-publish" })).rejects.toThrow(
@@ -295,10 +295,10 @@ describe("without a migration", () => {
   });
 });
 
-describe("the version that is a hash", () => {
+describe("the default version hash", () => {
   const version = async () => decodeBody((await saver.get("hashed", ""))!.checkpoint).version;
 
-  test("is what it was when the thread was written", async () => {
+  test("matches the one stored in the fixture", async () => {
     const { plan } = hashed({ checkpointer: saver });
     expect(plan.version).toMatch(/^h-[0-9a-f]{16}$/);
     expect(await version()).toBe(plan.version);
@@ -308,7 +308,7 @@ describe("the version that is a hash", () => {
     runtimes()
       .filter(({ name }) => name === "node" || !isQuick)
       .map((runtime) => [runtime.name, runtime] as const),
-  )("is the same in another process, of %s", async (_name, runtime) => {
+  )("is the same in a separate %s process", async (_name, runtime) => {
     const { cmd, args } = runtime.command([join(fixtures, "version.ts")]);
     const { output } = await run(cmd, args, { timeoutMs: 25_000 });
     expect(/^version (\S+)$/m.exec(output)?.[1], output).toBe(await version());

@@ -1,4 +1,4 @@
-/** Who may call the LangGraph API, and what users and tenants see of each other. */
+/** Authentication, and isolation between users and tenants, in the LangGraph API. */
 import { Auth, HTTPException } from "@langchain/langgraph-sdk/auth";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { tokenAccess } from "../../../adapters/cluster/mod.ts";

@@ -1,4 +1,4 @@
-/** What the development server cannot be a reference for: native agents, several replicas, crons and delays. */
+/** Features that cannot be compared with the development server: native agents, replicas, crons and delays. */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { z } from "zod";
 import { createReactAgent, MessagesAnnotation, START, StateGraph, tool } from "../../../src/mod.ts";

@@ -1,4 +1,4 @@
-// P24: of two live invokes on one thread one goes on, and the other is told instead of overwriting. In every store.
+// P24: if two invocations write to one thread, one continues and the other fails with FencedOut.
 import { type BaseCheckpointSaver, Command, START, StateGraph } from "@langchain/langgraph";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
@@ -19,8 +19,8 @@ import {
 import { harnesses } from "./store-harnesses.ts";
 
 const contexts: HarnessContext[] = [];
-/** No worker is there. */
-const dialer = { dial: () => Promise.reject(new Error("nobody is there")) } as never;
+/** These tests have no workers. */
+const dialer = { dial: () => Promise.reject(new Error("No worker is running")) } as never;
 const releaseAfterMs = 60_000;
 
 afterEach(async () => {
@@ -28,14 +28,14 @@ afterEach(async () => {
 });
 
 const config = { configurable: { thread_id: "t" } };
-/** What a node may count on: all before it is stored. */
+/** With sync durability, all earlier steps are stored before a node starts. */
 const sync = { ...config, durability: "sync" } as const;
 
 async function logOf(graph: Graph): Promise<string[]> {
   return (await graph.getState(config)).values.log;
 }
 
-/** The values that the thread's current checkpoint comes from, newest first, along its line of parents. */
+/** Returns the log of the current checkpoint and each of its ancestors, newest first. */
 async function historyLogs(checkpointer: BaseCheckpointSaver): Promise<string[][]> {
   const line: string[][] = [];
   for (let tuple = await checkpointer.getTuple(config); tuple; ) {
@@ -49,7 +49,7 @@ function errorCodes(results: readonly PromiseSettledResult<unknown>[]): unknown[
   return results.map((result) => (result.status === "fulfilled" ? "ok" : result.reason.code)).sort();
 }
 
-describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fences over %s", (_name, harness) => {
+describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fencing on %s", (_name, harness) => {
   /** Replicas of one application: each has its own client of the same store. */
   async function replicas(count: number): Promise<{ saver: AgentmaticSaver; store: Saver }[]> {
     const context = await harness.create();
@@ -65,7 +65,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
   it.each([
     ["one process", true],
     ["two replicas", false],
-  ])("P24 of two invokes at once, in %s, one wins and nothing of the other is there", async (_where, same) => {
+  ])("P24 keeps only the winner's writes of two concurrent invocations in %s", async (_where, same) => {
     const [one, two] = await replicas(2);
     const first = chainGraph(one!.saver, "x");
     const second = chainGraph(same ? one!.saver : two!.saver, "y");
@@ -81,7 +81,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     }
   });
 
-  it("P24 an invoke that stalled is told, and what the newer one made of the thread stays", async () => {
+  it("P24 fences out a stalled invocation and keeps the newer one's state", async () => {
     const [one, two] = await replicas(2);
     const gate = new Gate();
     const stalled = chainGraph(one!.saver, "old", gate).invoke({ log: ["old"] }, sync);
@@ -94,7 +94,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     expect((await historyLogs(two!.saver)).flat()).not.toContain("oldb");
   });
 
-  it("P24 a later invoke from another replica goes on at once, in turn", async () => {
+  it("P24 lets replicas take turns without waiting for a claim to expire", async () => {
     const all = await replicas(3);
     for (let turn = 0; turn < 6; turn++) await chainGraph(all[turn % 3]!.saver, `${turn}`).invoke({ log: [] }, config);
     expect(await logOf(chainGraph(all[0]!.saver))).toEqual(
@@ -102,7 +102,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     );
   });
 
-  it("P24 reads never claim: a loop of them beside an invoke disturbs nothing", async () => {
+  it("P24 reads do not claim the thread or disturb a running invocation", async () => {
     const [one, two] = await replicas(2);
     const gate = new Gate();
     const graph = chainGraph(one!.saver, "", gate);
@@ -119,7 +119,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     expect(await two!.store.listRuns({ threadId: "lg/t", limit: 10 })).toHaveLength(1);
   });
 
-  it("P24 forks stay legal, from any replica, also from where another invoke has long gone on", async () => {
+  it("P24 allows any replica to fork from an old checkpoint", async () => {
     const [one, two] = await replicas(2);
     await chainGraph(one!.saver, "1").invoke({ log: ["in"] }, config);
     await chainGraph(one!.saver, "2").invoke({ log: ["more"] }, config);
@@ -129,12 +129,12 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     const forked = await chainGraph(two!.saver, "f").invoke(null, base.config);
     expect(forked.log).toEqual(["in", "1a", "fb", "fc"]);
     expect(await logOf(chainGraph(one!.saver))).toEqual(["in", "1a", "fb", "fc"]);
-    // An edit of an old state, too.
+    // Updating a checkpoint of the other branch also forks.
     await chainGraph(one!.saver).updateState(states[0]!.config, { log: ["edit"] }, "c");
     expect(await logOf(chainGraph(two!.saver))).toEqual(["in", "1a", "1b", "1c", "more", "2a", "2b", "2c", "edit"]);
   });
 
-  it("P24 an edit of what has changed meanwhile is refused", async () => {
+  it("P24 rejects one of two concurrent state updates", async () => {
     const [one, two] = await replicas(2);
     await chainGraph(one!.saver).invoke({ log: ["in"] }, config);
     const edits = await Promise.allSettled([
@@ -150,7 +150,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     ["node", "exit"],
     ["subgraph", "async"],
     ["subgraph", "exit"],
-  ] as const)("P24 of two answers to one question of a %s the later is refused: %s", async (where, durability) => {
+  ] as const)("P24 rejects the later of two resumes of one %s interrupt: %s", async (where, durability) => {
     const [one, two] = await replicas(2);
     const gate = new Gate();
     const graph = twoInterruptsGraph(one!.saver, where);
@@ -164,7 +164,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     expect((await answer(graph, "later")).log).toEqual(["pay yes", "mail later"]);
   });
 
-  it("P24 an invoke that gives its claim back has not written: who has read before that goes on", async () => {
+  it("P24 does not treat releasing a claim as a conflicting write", async () => {
     const [one, two] = await replicas(2);
     const gate = new Gate();
     await chainGraph(one!.saver).invoke({ log: [] }, config);
@@ -175,7 +175,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     expect((await next).log).toHaveLength(6);
   });
 
-  it("P24 an edit is no fork because somebody has read its checkpoint by the id before", async () => {
+  it("P24 does not treat a stale update as a fork after its checkpoint was read by ID", async () => {
     const [one, two] = await replicas(2);
     const gate = new Gate();
     const editor = chainGraph(new AgentmaticSaver(withDelayedClaim(two!.store, gate)));
@@ -188,7 +188,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     await expect(edit).rejects.toMatchObject({ code: "FencedOut" });
   });
 
-  it("P24 an edit of a graph inside is refused where that has gone on, and else taken", async () => {
+  it("P24 rejects a subgraph update only if the subgraph advanced in the meantime", async () => {
     const [one, two] = await replicas(2);
     const gate = new Gate();
     const graph = twoInterruptsGraph(one!.saver, "subgraph");
@@ -204,7 +204,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     expect((await graph.getState(inner)).values.log).toEqual(["pay yes", "fresh"]);
   });
 
-  it("edits before and after an invoke go on from where the thread stands", async () => {
+  it("applies updates before and after an invocation to the latest checkpoint", async () => {
     const [one] = await replicas(1);
     const graph = chainGraph(one!.saver);
     await graph.updateState(config, { log: ["seed"] }, "a");
@@ -213,7 +213,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     expect(await logOf(graph)).toEqual(["seed", "b", "c", "x", "y"]);
   });
 
-  it("a graph that a node calls on a thread of its own holds that by one claim", async () => {
+  it("uses one claim for a graph that a node invokes on another thread", async () => {
     const [one] = await replicas(1);
     const called = chainGraph(one!.saver);
     const graph = new StateGraph(State)
@@ -224,7 +224,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     expect(await one!.store.listRuns({ threadId: "lg/other", limit: 10 })).toHaveLength(1);
   });
 
-  it("what an aborted invoke was still writing is not another's: the next one goes on from it", async () => {
+  it("does not treat an aborted invocation's in-flight commit as a conflict", async () => {
     const [one] = await replicas(1);
     const [commit, node] = [new Gate(), new Gate()];
     const { store } = one!;
@@ -254,7 +254,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     node.open();
   });
 
-  it("an invoke whose claim was given back while a node took its time goes on, unless another has been there", async () => {
+  it("reclaims after an idle release, unless another invocation has written", async () => {
     const [one, two] = await replicas(2);
     const patient = new AgentmaticSaver(one!.store, { releaseAfterMs: 1 });
     const gate = new Gate();
@@ -262,7 +262,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     await gate.begun;
     const free = async () =>
       (await two!.store.listRuns({ threadId: "lg/t", statuses: ["running"], limit: 1 })).length === 0;
-    await until(free, { what: "the claim to be given back" });
+    await until(free, { what: "the claim to be released" });
     expect(await two!.store.prune({ threadId: "lg/t", keepLast: 1 })).toBeGreaterThan(0);
     gate.open();
     expect((await running).log).toEqual(["in", "a", "b", "c"]);
@@ -275,7 +275,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     expect((await logOf(chainGraph(two!.saver))).at(-1)).toBe("quickc");
   });
 
-  it("a claim that a process left behind is given back by a coordinator, and one that is only slow claims anew", async () => {
+  it("a coordinator releases an abandoned claim, and a slow invocation claims again", async () => {
     const [one, two] = await replicas(2);
     const gate = new Gate();
     const running = chainGraph(one!.saver, "", gate).invoke({ log: ["in"] }, sync);
@@ -292,7 +292,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
       await until(
         async () => (await two!.store.listRuns({ threadId: "lg/t", statuses: ["running"], limit: 1 })).length === 0,
         {
-          what: "the claim to be given back",
+          what: "the claim to be released",
         },
       );
     } finally {
@@ -303,7 +303,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     expect((await running).log).toEqual(["in", "a", "b", "c"]);
   });
 
-  it("a thread that is deleted under an invoke stays deleted", async () => {
+  it("a thread deleted during an invocation stays deleted", async () => {
     const [one, two] = await replicas(2);
     const gate = new Gate();
     const running = chainGraph(one!.saver, "", gate).invoke({ log: ["in"] }, sync);
@@ -314,7 +314,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     expect(await two!.saver.getTuple(config)).toBeUndefined();
   });
 
-  it("graphs inside, asked and answered by other replicas, write under their invoke's claim", async () => {
+  it("fences subgraph writes with the parent invocation's claim", async () => {
     const [one, two] = await replicas(2);
     await featureGraph(one!.saver).invoke({ log: ["in"] }, config);
     const answers = await Promise.allSettled([

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
 import { MemorySaver } from "../../../src/mod.ts";
 
-test("a pruned thread with a list that is larger than one value may be is copied, and lists its own checkpoints", {
+test("copies a pruned thread whose list exceeds the value size limit, without listing pruned checkpoints", {
   timeout: 60_000,
 }, async () => {
   const checkpointer = new AgentmaticSaver(new MemorySaver());

@@ -1,4 +1,4 @@
-/** What a graph of LangGraph's has kept of a tenant or a caller goes with their runs. */
+/** Erasing a tenant or caller also erases their LangGraph threads. */
 import { Annotation, END, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
@@ -15,7 +15,7 @@ it.each<[string, string, Whose]>([
   ["a tenant", "", { tenant: "acme" }],
   ["a tenant, in a zone", "eu", { tenant: "acme" }],
   ["a caller", "", { caller: "mia" }],
-])("of %s %s", async (_, zone, whose) => {
+])("erases the hosted threads of %s %s", async (_, zone, whose) => {
   const saver = new MemorySaver({ store: new MemoryStore(), zone });
   const at = (id: string) => (zone ? `${zone}::${id}` : id);
   const graph = fromLangGraph(builder.compile(), { name: "shout", checkpointer: saver });
@@ -31,7 +31,7 @@ it.each<[string, string, Whose]>([
   expect((await saver.threads({ limit: 10 })).toSorted()).toEqual(others.toSorted());
 });
 
-it("of a tenant whose graphs LangGraph runs by itself", async () => {
+it("erases a tenant's threads written directly through AgentmaticSaver", async () => {
   const saver = new MemorySaver({ store: new MemoryStore() });
   const checkpointer = new AgentmaticSaver(saver, { releaseAfterMs: 1 });
   const graph = builder.compile({ checkpointer });

@@ -2,7 +2,10 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 
-/** `failed`: one write to the companion thread is refused. `killed`: no further write succeeds. `drained`: at one superstep. */
+/**
+ * `failed` rejects one write to the companion thread, `killed` rejects all further writes, and `drained` stops at a
+ * superstep.
+ */
 export type Fault = "failed" | "killed" | "drained";
 
 export function failingSaver(store: Saver, fault: Fault | undefined, hits: () => boolean): Saver {

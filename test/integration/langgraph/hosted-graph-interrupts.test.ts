@@ -1,4 +1,4 @@
-// Where a LangGraph.js graph stops and how it goes on, beside what the graph does by itself.
+// Compares the breakpoints and resumes of a hosted graph with plain LangGraph.js.
 import { Command, entrypoint, interrupt, MemorySaver, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
@@ -8,7 +8,7 @@ import { chainGraph, featureGraph, interruptGraph, State } from "./sample-graphs
 const at = { configurable: { thread_id: "t" } };
 const yes = () => new Command({ resume: "yes" }) as never;
 
-it("gives nothing of an entrypoint's last result beside its next question", async () => {
+it("omits an entrypoint's previous result from its next interrupt", async () => {
   const entry = (options = {}) => entrypoint({ name: "entry", ...options }, (n: number) => [n, interrupt("sure?")]);
   for (const graph of [
     entry({ checkpointer: new MemorySaver() }),
@@ -25,7 +25,7 @@ it.each([
   [{ interruptAfter: ["b"] }, ["a", "b"]],
   [{ interruptAfter: ["c"] }, ["a", "b", "c"]],
   [{ interruptAfter: "*" }, ["a"]],
-])("stops at the breakpoints of a call, %o, and says so", async (stops, log) => {
+])("pauses at the per-call breakpoints %o", async (stops, log) => {
   for (const graph of [
     chainGraph(new MemorySaver()),
     fromLangGraph(chainGraph(new MemorySaver()), { checkpointer: new Store() }),
@@ -35,7 +35,7 @@ it.each([
   }
 });
 
-it("goes on from a breakpoint inside by a resume, with its update", async () => {
+it("resumes from a subgraph's breakpoint with a Command's update", async () => {
   for (const isOurs of [false, true]) {
     let drafts = 0;
     const inner = new StateGraph(State)
@@ -53,7 +53,7 @@ it("goes on from a breakpoint inside by a resume, with its update", async () => 
   }
 });
 
-it("passes one breakpoint by a resume that is repeated with its run's id", async () => {
+it("passes only one breakpoint if a resume is repeated with the same run ID", async () => {
   const graph = fromLangGraph(chainGraph(new MemorySaver()), { checkpointer: new Store() });
   const config = { ...at, interruptBefore: ["b", "c"] };
   await graph.invoke({ log: [] }, config);
@@ -62,7 +62,7 @@ it("passes one breakpoint by a resume that is repeated with its run's id", async
   }
 });
 
-it("answers a question of a thread that began without workers", async () => {
+it("resumes an interrupt raised before the graph was hosted", async () => {
   const store = new Store();
   await using own = new AgentmaticSaver(store);
   await featureGraph(own).invoke({ log: [] }, at);
@@ -70,7 +70,7 @@ it("answers a question of a thread that began without workers", async () => {
   expect(await graph.invoke(yes(), at)).toMatchObject({ log: expect.arrayContaining(["told yes"]), last: "end" });
 });
 
-it.each(["graph", "subgraph"])("gives no later question of a %s an answer from before the workers", async (where) => {
+it.each(["graph", "subgraph"])("does not reuse a resume value from before hosting for a later interrupt of a %s", async (where) => {
   const around = (node: unknown) => new StateGraph(State).addNode("ask", node as never).addEdge(START, "ask");
   const asks = () => ({ log: ["draft?", "send?", "pay?"].map((one) => `${one} ${interrupt(one)}`) });
   const builder = around(where === "graph" ? asks : around(asks).compile());
@@ -85,7 +85,7 @@ it.each(["graph", "subgraph"])("gives no later question of a %s an answer from b
   expect(await graph.invoke(no(), at)).toEqual({ log: ["draft? yes", "send? no", "pay? no"] });
 });
 
-it("answers the questions of a thread whose runs have expired, one by one", async () => {
+it("resumes interrupts one at a time after the thread's runs have expired", async () => {
   const store = new Store();
   const graph = fromLangGraph(interruptGraph(), { checkpointer: store });
   await graph.invoke({ log: [] }, at);

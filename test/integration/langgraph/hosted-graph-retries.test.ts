@@ -1,4 +1,4 @@
-// A drive that is cut off at any of its store calls, or drained at any of its supersteps, ends as an undisturbed one does.
+// A hosted run must give the same result if it fails at any store call or is drained at any superstep.
 
 import { Command, END, interrupt, START, StateGraph } from "@langchain/langgraph";
 import { describe, expect, it } from "vitest";
@@ -19,7 +19,6 @@ import { type Graph, State } from "./sample-graphs.ts";
 type Stops = { interruptBefore?: string[] | "*"; interruptAfter?: string[] | "*" };
 type Node = Graph | ((state: typeof State.State) => unknown);
 
-/** One node after the other. */
 function linearGraph(nodes: Record<string, Node>, stops: Stops = {}, subgraphs: Graph[] = []): Graph {
   const builder = new StateGraph(State);
   let before: string = START;
@@ -40,7 +39,7 @@ const before = { interruptBefore: ["pay", "mail"] };
 const after = { interruptAfter: ["draft", "mail"] };
 const named = paying(after);
 const asksInside = linearGraph({ first: says("first"), ask: asksThrice, end: says("end") });
-/** Its checkpoints lie in one namespace, whichever call they are of. */
+/** Builds a subgraph whose calls all share one checkpoint namespace. */
 const remembering = (nodes: Record<string, Node>, stops: Stops = {}) =>
   linearGraph(nodes, { ...stops, checkpointer: true } as Stops);
 const twice = (inner: Graph): Graph =>
@@ -52,7 +51,7 @@ const twice = (inner: Graph): Graph =>
     .addEdge("again", "inner")
     .compile();
 
-/** With how many calls each takes to its end. */
+/** Each graph, with the number of runs that it needs to finish. */
 const graphs: Record<string, readonly [Graph, number]> = {
   "breakpoints before nodes": [paying(before), 3],
   "breakpoints after nodes": [paying(after), 3],
@@ -63,13 +62,13 @@ const graphs: Record<string, readonly [Graph, number]> = {
     3,
   ],
   "breakpoints before nodes of a graph that a node calls": [linearGraph({ outer: calls(paying(before)) }), 3],
-  "breakpoints after nodes of a graph that a node calls and names": [
+  "breakpoints after nodes of a graph that a node calls and declares": [
     linearGraph({ outer: calls(named) }, {}, [named]),
     3,
   ],
-  "questions of one node": [linearGraph({ ask: asksThrice, end: says("end") }), 4],
-  "questions of one node in a subgraph": [linearGraph({ inner: asksInside }), 4],
-  "questions around a graph that a node calls": [
+  "several interrupts in one node": [linearGraph({ ask: asksThrice, end: says("end") }), 4],
+  "several interrupts in one node of a subgraph": [linearGraph({ inner: asksInside }), 4],
+  "interrupts before, inside and after a subgraph call": [
     linearGraph({
       outer: async () => {
         const first = interrupt("begin?");
@@ -79,12 +78,12 @@ const graphs: Record<string, readonly [Graph, number]> = {
     }),
     4,
   ],
-  "a question, then a breakpoint, in a subgraph": [
+  "an interrupt, then a breakpoint, in a subgraph": [
     linearGraph({ inner: linearGraph({ ask: asks("pay?"), pay: says("paid") }, { interruptBefore: ["pay"] }) }),
     3,
   ],
-  "calls of a subgraph that remembers": [twice(remembering({ a: says("a") }, { interruptAfter: ["a"] })), 3],
-  "questions side by side": [
+  "repeated calls of a stateful subgraph": [twice(remembering({ a: says("a") }, { interruptAfter: ["a"] })), 3],
+  "parallel interrupts": [
     new StateGraph(State)
       .addNode("one", asks("one?"))
       .addNode("more", asksThrice)
@@ -97,7 +96,7 @@ const graphs: Record<string, readonly [Graph, number]> = {
 
 const maxRuns = 6;
 
-/** Runs the graph until it is done, with a fault at the `at`th occasion. Returns each run's result and the history. */
+/** Runs the graph to its end with a fault at the given point. Returns each run's result and the history. */
 async function runScenario(graph: Graph, fault?: Fault, at = 0): Promise<{ ends: unknown[]; occasions: number }> {
   const store = new Store();
   const { plan } = fromLangGraph(graph);
@@ -138,22 +137,22 @@ async function expectSameResultAtEveryFault(graph: Graph, count: number, fault: 
   expect(ends).toHaveLength(count + 1);
   const faultPoints = Array.from({ length: occasions }, (_, index) => index + 1);
   for (const at of sampled(faultPoints, 4, count))
-    expect((await runScenario(graph, fault, at)).ends, `at ${at}`).toEqual(ends);
+    expect((await runScenario(graph, fault, at)).ends, `fault at point ${at}`).toEqual(ends);
 }
 
 describe.each(Object.entries(graphs))("%s", (name, [graph, count]) => {
   it.each(sampled<Fault>(["failed", "killed", "drained"], 1, Object.keys(graphs).indexOf(name)))(
-    "are the same wherever a drive is %s",
+    "give the same results wherever an attempt is %s",
     (fault) => expectSameResultAtEveryFault(graph, count, fault),
     60_000,
   );
 });
 
-it("gives a subgraph that remembers its next input inside another one too, wherever a drive is drained", async () => {
+it("passes a nested stateful subgraph its next input, wherever an attempt is drained", async () => {
   await expectSameResultAtEveryFault(linearGraph({ outer: twice(remembering({ ask: asks("pay?") })) }), 3, "drained");
 });
 
-it("asks the questions of subgraphs side by side at once, wherever a drive is drained", async () => {
+it("reports the interrupts of parallel subgraphs together, wherever an attempt is drained", async () => {
   const graph = new StateGraph(State)
     .addNode("one", linearGraph({ ask: asks("one?") }) as never)
     .addNode("other", linearGraph({ first: says("first"), ask: asks("other?") }) as never)
@@ -163,7 +162,7 @@ it("asks the questions of subgraphs side by side at once, wherever a drive is dr
   await expectSameResultAtEveryFault(graph, 2, "drained");
 });
 
-it("keeps an answer that a drain came before", async () => {
+it("keeps a resume value if the attempt is drained before using it", async () => {
   const compiled = linearGraph({ ask: asks("pay?") });
   const stream = compiled.stream.bind(compiled);
   let drives = 0;

@@ -1,4 +1,4 @@
-// A compiled LangGraph.js graph as one of ours, in one process.
+// Runs LangGraph.js graphs through `fromLangGraph` in one process.
 import { AIMessage, HumanMessage } from "@langchain/core/messages";
 import {
   Command,
@@ -27,21 +27,21 @@ async function collect(parts: AsyncIterable<unknown>): Promise<unknown[]> {
 const at = (threadId: string) => ({ configurable: { thread_id: threadId } });
 
 describe("fromLangGraph", () => {
-  it("gives what the graph gives, from one call to the next, and the state that LangGraph sees", async () => {
+  it("returns the graph's output and keeps state that LangGraph.js can read", async () => {
     const store = new Store();
     const graph = fromLangGraph(chainGraph(new MemorySaver(), "x"), { checkpointer: store });
     expect(await graph.invoke({ log: ["in"] }, at("t"))).toEqual({ log: ["in", "xa", "xb", "xc"], last: "x" });
-    // What callers have always said to LangGraph.js beside that is no mistake.
+    // The usual LangGraph.js config options must be accepted.
     const usual = { ...at("t"), tags: ["a"], metadata: { user: "Ann" }, runName: "mail", callbacks: [] };
     const second = await graph.invoke({ log: ["more"] }, usual as ReturnType<typeof at>);
     expect(second).toEqual({ log: ["in", "xa", "xb", "xc", "more", "xa", "xb", "xc"], last: "x" });
     expect((await graph.getState(at("t"))).values).toEqual(second);
     expect((await chainGraph(new AgentmaticSaver(store)).getState(at("t"))).values).toEqual(second);
-    // Nothing is left that would keep the thread from being pruned.
+    // An unfinished claim would block pruning.
     expect(await store.listRuns({ threadId: "lg/t", statuses: ["queued", "running"], limit: 10 })).toEqual([]);
   });
 
-  it("has its state copied and deleted with the thread", async () => {
+  it("copies and deletes the companion thread with the thread", async () => {
     const store = new Store();
     const graph = fromLangGraph(chainGraph(new MemorySaver(), "x"), { checkpointer: store });
     const first = await graph.invoke({ log: ["in"] }, at("t"));
@@ -51,7 +51,7 @@ describe("fromLangGraph", () => {
     expect(await graph.invoke({ log: ["more"] }, at("copy"))).toMatchObject({
       log: ["in", "xa", "xb", "xc", "more", "xa", "xb", "xc"],
     });
-    // One whose run has the name already, without a state.
+    // A target ID is taken even if only its companion thread exists.
     await store.deleteThread("copy");
     await new AgentmaticSaver(store).copyThread("t", "taken");
     await expect(copyThread(store, "t", { threadId: "taken" })).rejects.toMatchObject({ code: "AlreadyExists" });
@@ -60,7 +60,7 @@ describe("fromLangGraph", () => {
     expect(await graph.invoke({ log: ["new"] }, at("t"))).toMatchObject({ log: ["new", "xa", "xb", "xc"] });
   });
 
-  it("is kept from expiry as a whole by getState", async () => {
+  it("getState refreshes the expiry of the thread and its companion", async () => {
     const store = new Store();
     await fromLangGraph(interruptGraph(), { checkpointer: store }).invoke({ log: [] }, at("t"));
     const touch = vi.spyOn(store, "touch");
@@ -68,7 +68,7 @@ describe("fromLangGraph", () => {
     expect(touch.mock.calls.map(([threadId]) => threadId)).toEqual(["lg/t", "t"]);
   });
 
-  it("leaves alone a thread of the same name that LangGraph.js runs by itself", async () => {
+  it("does not copy an unrelated LangGraph.js thread with the same ID", async () => {
     const store = new Store();
     const ours = new OurGraph({ said: OurAnnotation<string>() })
       .addNode("say", () => ({ said: "hello" }))
@@ -80,7 +80,7 @@ describe("fromLangGraph", () => {
     expect(await store.threads({ limit: 10 })).toEqual(["copy", "lg/t", "t"]);
   });
 
-  it("keeps a run's residency rule with the state that LangGraph sees", async () => {
+  it("applies a run's residency rule to the companion thread", async () => {
     const store = new Store({ region: "eu-west-1" });
     const open = (region: string) => fromLangGraph(chainGraph(new MemorySaver(), "x"), { checkpointer: store, region });
     await open("eu-west-1").invoke({ log: ["in"] }, { ...at("t"), residency: "eu" });
@@ -94,7 +94,7 @@ describe("fromLangGraph", () => {
     expect((await inside.invoke({ log: ["more"] }, at("t"))).log).toContain("more");
   });
 
-  it("asks by our interrupts and is answered, once", async () => {
+  it("returns an interrupt and resumes without repeating steps", async () => {
     const graph = fromLangGraph(featureGraph(new MemorySaver()), { checkpointer: new Store() });
     const asked = (await graph.invoke({ log: ["in"] }, at("t"))) as {
       log: string[];
@@ -108,7 +108,7 @@ describe("fromLangGraph", () => {
     expect(told).not.toHaveProperty("__interrupt__");
   });
 
-  it("takes answers by the ids of stream and getState, as the graph itself does", async () => {
+  it("resumes by the interrupt IDs from stream and getState, like LangGraph.js", async () => {
     for (const source of ["stream", "getState"] as const) {
       const theirs = interruptGraph(new MemorySaver());
       const ours = fromLangGraph(interruptGraph(), { name: "asks", checkpointer: new Store() });
@@ -125,7 +125,7 @@ describe("fromLangGraph", () => {
     }
   });
 
-  it("refuses an answer by the id of a question that is not open", async () => {
+  it("rejects the ID of an interrupt that is no longer pending", async () => {
     const graph = fromLangGraph(interruptGraph(), { name: "asks", checkpointer: new Store() });
     await graph.invoke({ log: [] }, at("t"));
     const [first, second] = (await graph.getState(at("t"))).tasks.map(({ interrupts }) => interrupts[0]!.id!);
@@ -136,7 +136,7 @@ describe("fromLangGraph", () => {
     await expect(answer(second!)).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
 
-  it("applies update and goto that stand beside an answer, as the graph itself does", async () => {
+  it("applies update and goto together with resume, like LangGraph.js", async () => {
     const theirs = interruptGraph(new MemorySaver());
     const ours = fromLangGraph(interruptGraph(), { name: "asks", checkpointer: new Store() });
     for (const graph of [theirs, ours]) {
@@ -149,7 +149,7 @@ describe("fromLangGraph", () => {
     }
   });
 
-  it("keeps what stands beside answers that come one by one", async () => {
+  it("keeps each update when interrupts are resumed one at a time", async () => {
     const graph = fromLangGraph(interruptGraph(), { name: "asks", checkpointer: new Store() });
     const asked = (await graph.invoke({ log: [] }, at("t"))) as { __interrupt__: Interrupt[] };
     const answer = (index: number, last: string) => {
@@ -161,7 +161,7 @@ describe("fromLangGraph", () => {
     expect(await answer(0, "y")).toEqual({ log, last: "y" });
   });
 
-  it("streams LangGraph's parts in its own forms", async () => {
+  it("streams events in LangGraph.js's format", async () => {
     const compiled = new StateGraph(MessagesAnnotation)
       .addNode("say", (_state, config: LangGraphRunnableConfig) => {
         config.writer?.({ progress: 1 });
@@ -191,7 +191,7 @@ describe("fromLangGraph", () => {
     expect(values.messages.at(-1)).toBeInstanceOf(AIMessage);
   });
 
-  it("says what is missing", async () => {
+  it("rejects a missing checkpointer, an invalid graph and an unknown checkpoint", async () => {
     const graph = fromLangGraph(chainGraph(new MemorySaver()));
     await expect(graph.invoke({ log: [] })).rejects.toMatchObject({ code: "FailedPrecondition" });
     await expect(graph.getState(at("t"))).rejects.toMatchObject({ code: "FailedPrecondition" });
@@ -202,8 +202,8 @@ describe("fromLangGraph", () => {
   });
 });
 
-describe("fromLangGraph, as LangGraph.js itself", () => {
-  it("asks and is answered in a node's error handler", async () => {
+describe("fromLangGraph compatibility", () => {
+  it("interrupts and resumes inside an error handler", async () => {
     const errorHandler = () => ({ log: [`handled ${interrupt("again?")}`] });
     const compiled = new StateGraph(State)
       .addNode("fail", () => Promise.reject(new Error("no")), { errorHandler })
@@ -214,7 +214,7 @@ describe("fromLangGraph, as LangGraph.js itself", () => {
     expect(await graph.invoke(new Command({ resume: "no" }), at("t"))).toEqual({ log: ["handled no"] });
   });
 
-  it("has messages in questions and answers", async () => {
+  it("preserves LangChain messages in interrupts and resume values", async () => {
     const compiled = new StateGraph(MessagesAnnotation)
       .addNode("ask", () => interrupt({ draft: new AIMessage("so?") }) as never)
       .addEdge(START, "ask")
@@ -227,7 +227,7 @@ describe("fromLangGraph, as LangGraph.js itself", () => {
     expect(await graph.invoke(new Command({ resume }), at("t"))).toMatchObject({ messages: [{ content: "so" }] });
   });
 
-  it("refuses an answer that is nested too deep, and the question stays open", async () => {
+  it("rejects a resume value that is nested too deeply and leaves the interrupt pending", async () => {
     const graph = fromLangGraph(interruptGraph(), { checkpointer: new Store() });
     await graph.invoke({}, at("t"));
     let resume: unknown = "yes";
@@ -236,7 +236,7 @@ describe("fromLangGraph, as LangGraph.js itself", () => {
     expect((await graph.getState(at("t"))).next).not.toEqual([]);
   });
 
-  it.each([false, true])("streams the messages of graphs inside where it is asked to: %s", async (subgraphs) => {
+  it.each([false, true])("streams subgraph messages only if requested (subgraphs: %s)", async (subgraphs) => {
     const inner = new StateGraph(MessagesAnnotation)
       .addNode("think", () => ({ messages: [new AIMessage("inner")] }))
       .addEdge(START, "think")

@@ -70,7 +70,7 @@ it.each([
   ["an edit", "node"],
   ["an edit", "subgraph"],
 ])(
-  "answers exactly one interrupt after %s of a %s, wherever the worker dies",
+  "resumes exactly one interrupt after %s of a %s, wherever the worker dies",
   async (change, place) => {
     for (let killAt = 1, writes = 1; killAt <= writes + 1; killAt++) {
       const { graph, resume } = await pause(single(place === "node" ? askTwice : single(askTwice).compile()));
@@ -88,7 +88,7 @@ it.each([
   60_000,
 );
 
-it("forks only for a valid answer, and can replay the original afterwards", async () => {
+it("forks only for a valid resume value, and can replay the original afterwards", async () => {
   const { graph, config } = await pause(single(askTwice));
   await graph.invoke({ log: ["other branch"] }, thread);
   const unknownId = answer({ ["1".repeat(32)]: "new" });

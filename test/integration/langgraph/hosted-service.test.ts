@@ -74,7 +74,7 @@ describe("state", () => {
     expect((await resume(runs, "yes", { graph: "graph" })).output).toMatchObject({ last: "end" });
   });
 
-  it("includes DeltaChannels and the writes of tasks that finished beside an interrupt", async () => {
+  it("includes DeltaChannels and the pending writes of an interrupted superstep", async () => {
     const log = () => new DeltaChannel((before: string[], writes: string[][]) => [...before, ...writes.flat()]);
     const builder = new StateGraph(Annotation.Root({ log }))
       .addNode("work", () => ({ log: ["work"] }))
@@ -155,7 +155,7 @@ describe("whenBusy", () => {
     expect((await runs.getState(thread)).values).toEqual(values);
   });
 
-  it("rolls back a resume, so that its interrupt takes another answer", async () => {
+  it("rolls back a resume, so that its interrupt accepts another value", async () => {
     const stuck = Promise.withResolvers<void>();
     const builder = new StateGraph(State)
       .addNode("ask", () => ({ log: [interrupt("ok?")] }))

@@ -80,7 +80,7 @@ it("rewinds a subgraph only once if the worker dies during the replay", async ()
 it.each([
   ["paused", ["old"]],
   ["finished", ["old", "done"]],
-])("answers an earlier interrupt of a %s subgraph only after a replay", async (_state, answers) => {
+])("resumes an earlier interrupt of a %s subgraph only after a replay", async (_state, answers) => {
   const { graph, readSubgraph } = await pause();
   const config: object = (await readSubgraph()).config;
   for (const value of answers) await graph.invoke(answer(value), thread);

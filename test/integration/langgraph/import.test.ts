@@ -1,4 +1,4 @@
-// Databases that LangGraph.js's own checkpointers made, imported, and gone on with.
+// Imports databases written by LangGraph.js's own checkpointers, and continues their threads.
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -61,7 +61,7 @@ async function postgresOrigin(): Promise<Origin> {
   return { url, checkpointer, execute, close: () => checkpointer.end() };
 }
 
-/** Their saver on Node's own SQLite: the driver that it comes with has to be compiled. */
+/** Runs LangGraph's SqliteSaver on node:sqlite, because its own driver needs a native build. */
 async function sqliteOrigin(): Promise<Origin> {
   const { SqliteSaver } = (await importLangGraphPackage("langgraph-checkpoint-sqlite")) as {
     SqliteSaver: new (database: unknown) => BaseCheckpointSaver;
@@ -92,7 +92,7 @@ async function sqliteOrigin(): Promise<Origin> {
 
 const at = (threadId: string) => ({ configurable: { thread_id: threadId } });
 
-/** A thread that has ended and been forked, one that waits inside a graph inside, and one that goes on from there. */
+/** Creates a finished and forked thread, one interrupted in a subgraph, and one resumed from that interrupt. */
 async function seedThreads(checkpointer: BaseCheckpointSaver): Promise<void> {
   const graph = chainGraph(checkpointer, "1");
   await graph.invoke({ log: ["in"] }, at("done"));
@@ -110,13 +110,13 @@ async function history(checkpointer: BaseCheckpointSaver, threadId: string): Pro
   return states;
 }
 
-/** All that a checkpointer tells of a thread, in one order. */
+/** Returns a thread's checkpoint tuples in a stable order. */
 async function allTuples(checkpointer: BaseCheckpointSaver, threadId: string): Promise<unknown[]> {
   const tuples: Omit<CheckpointTuple, "pendingWrites">[] = [];
   for await (const { config, checkpoint, metadata, parentConfig, pendingWrites = [] } of checkpointer.list(
     at(threadId),
   )) {
-    // By task and place alone: their tables of today have no path.
+    // LangGraph's tables store no task path, so the order of writes is not comparable.
     const writes = pendingWrites.map((write) => JSON.stringify(write)).sort();
     tuples.push(
       Object.assign({ config, checkpoint }, metadata && { metadata }, parentConfig && { parentConfig }, { writes }),
@@ -137,7 +137,7 @@ describe.each([
     return from;
   }
 
-  it.each(["memory:", "sqlite", "postgres"])("into %s has every checkpoint and write, and goes on", async (kind) => {
+  it.each(["memory:", "sqlite", "postgres"])("copies every checkpoint and write into %s, where the threads continue", async (kind) => {
     const from = await made();
     const to =
       kind === "memory:" ? kind : kind === "sqlite" ? `sqlite:${join(folder, "ours.db")}` : await createDatabase();
@@ -156,21 +156,21 @@ describe.each([
       checkpoints += imported.length;
     }
     expect(counts.checkpoints).toBe(checkpoints);
-    // The thread stands where it stood. (In their Postgres tables a fork shares the values of the line that it left.)
+    // Compares with the source instead of a literal, because in LangGraph's Postgres tables a fork shares values with
+    // the original branch.
     const stands = async (checkpointer: BaseCheckpointSaver) =>
       (await chainGraph(checkpointer).getState(at("done"))).values;
     expect(await stands(ours)).toEqual(await stands(from.checkpointer));
-    // The question is answered here.
     const answered = await featureGraph(ours).invoke(new Command({ resume: "here" }), at("waits"));
     expect((answered.log as string[]).at(-1)).toBe("told here");
     const next = await chainGraph(ours, "2").invoke({ log: ["next"] }, at("done"));
     expect((next.log as string[]).slice(-4)).toEqual(["next", "2a", "2b", "2c"]);
-    // A second call leaves alone what has been gone on with.
+    // A second import must not overwrite threads that have continued.
     expect((await importThreads(source, store)).threads).toMatchObject({ imported: 0, there: 3 });
     expect((await chainGraph(ours).getState(at("done"))).values.log.at(-1)).toBe("2c");
   });
 
-  /** The thread "long", with so many checkpoints: each id is there in three namespaces. */
+  /** Creates the thread "long" with `count` checkpoints. Each ID occurs in three namespaces. */
   async function long(count: number) {
     const from = await made();
     await from.execute(`WITH RECURSIVE each_one (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM each_one WHERE n + 1 < ${count})
@@ -181,7 +181,7 @@ describe.each([
     return { from, source };
   }
 
-  it("reads a thread of more keys than are read at once in order, each checkpoint once", async () => {
+  it("reads each checkpoint once and in order across pages", async () => {
     const length = keysPerPage + 150;
     const { source } = await long(length);
     const read: string[] = [];
@@ -189,7 +189,7 @@ describe.each([
     expect(read).toEqual(Array.from({ length }, (_, n) => `c${100_000 + Math.floor(n / 3)}${"ab".slice(0, n % 3)}`));
   });
 
-  it("does not take the beginning of a thread that is deleted meanwhile for all of it", async () => {
+  it("fails with Conflict if the thread is deleted while it is read", async () => {
     const { from, source } = await long(rowsPerPage * 2);
     const read = async () => {
       for await (const { checkpointId } of source.checkpoints("long")) {
@@ -199,7 +199,7 @@ describe.each([
     await expect(read()).rejects.toMatchObject({ code: "Conflict" });
   });
 
-  it("tells what it would do, and does nothing", async () => {
+  it("reports counts and writes nothing in a dry run", async () => {
     const from = await made();
     const source = await openSource(from.url);
     open.push(source);
@@ -209,7 +209,7 @@ describe.each([
     expect(await importThreads(source, store)).toEqual(dry);
   });
 
-  it("goes on where it was cut off", async () => {
+  it("completes a failed import when run again", async () => {
     const from = await made();
     const source = await openSource(from.url);
     open.push(source);
@@ -235,7 +235,7 @@ describe.each([
     }
   });
 
-  it("is a command, which keeps threads that are the store's own", async () => {
+  it("runs as a command and does not overwrite existing threads", async () => {
     const from = await made();
     const to = `sqlite:${join(folder, "ours.db")}`;
     const store = await openStore(to);
@@ -261,7 +261,7 @@ describe.each([
     expect(wrong.output).not.toContain("secret");
   });
 
-  it("encrypts what it writes, where the environment has keys", async () => {
+  it("encrypts imported data if AGENTMATIC_ENCRYPTION_KEYS is set", async () => {
     const from = await made();
     const to = `sqlite:${join(folder, "encrypted.db")}`;
     const key = `k1:${Buffer.alloc(32, 1).toString("base64")}`;
@@ -283,7 +283,7 @@ describe.each([
   });
 });
 
-it("values that were deleted in LangGraph.js's Postgres after their checkpoint was read are not taken for empty", async () => {
+it("fails with Conflict if Postgres values are deleted after their checkpoint was read", async () => {
   const from = await postgresOrigin();
   const source = await openSource(from.url);
   open.push(from, source);
@@ -294,8 +294,8 @@ it("values that were deleted in LangGraph.js's Postgres after their checkpoint w
   await expect(first.values(Object.keys(first.versions))).rejects.toMatchObject({ code: "Conflict" });
 });
 
-describe("the URL of LangGraph.js's Postgres", () => {
-  it("may lead to a pooler, and say what it says to a store", async () => {
+describe("the Postgres source", () => {
+  it("works through PgBouncer and accepts the store's URL parameters", async () => {
     const from = await postgresOrigin();
     open.push(from);
     await seedThreads(from.checkpointer);
@@ -309,7 +309,7 @@ describe("the URL of LangGraph.js's Postgres", () => {
     expect(await allTuples(new AgentmaticSaver(store), "done")).toEqual(await allTuples(from.checkpointer, "done"));
   });
 
-  it("may lead to a database that gives its bytes with escapes", async () => {
+  it("works with bytea_output set to escape", async () => {
     const from = await postgresOrigin();
     open.push(from);
     await seedThreads(from.checkpointer);
@@ -328,13 +328,13 @@ describe("the URL of LangGraph.js's Postgres", () => {
     "postgres://u:hunter2@127.0.0.1:99999/db",
     "postgres://u:hunter2@127.0.0.1:0/db",
     "postgres://u:hunter2@127.0.0.1/db?x=%zz",
-  ])("is repeated by no error: %s", async (url) => {
+  ])("keeps the password of an invalid URL out of errors: %s", async (url) => {
     const error: unknown = await openSource(url).catch((thrown: unknown) => thrown);
     expect(error).toMatchObject({ code: "InvalidArgument" });
     expect(inspect(error, { depth: 9, showHidden: true })).not.toContain("hunter2");
   });
 
-  it("is repeated by no command", async () => {
+  it("keeps the password out of the command's output", async () => {
     const url = "postgres://u:hunter2#x@127.0.0.1/db";
     const args = [join(root, "bin", "agentmatic-import.ts"), "--from", url, "--to", "memory:"];
     const { code, output } = await run(process.execPath, args);
@@ -343,7 +343,7 @@ describe("the URL of LangGraph.js's Postgres", () => {
     expect(code).toBe(2);
   });
 
-  it("is let go of where the store's is wrong", async () => {
+  it("is closed, so that the command exits, if the target URL is invalid", async () => {
     const from = await postgresOrigin();
     open.push(from);
     const args = [join(root, "bin", "agentmatic-import.ts"), "--from", from.url, "--to", "nowhere://x"];

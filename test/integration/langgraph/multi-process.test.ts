@@ -31,7 +31,7 @@ async function replica(url: string, ...args: string[]): Promise<Child> {
   return child;
 }
 
-/** Lets replicas invoke, at once, and says how each came out. */
+/** Makes the replicas invoke the graph concurrently, and returns their outcomes. */
 async function invoke(...replicas: Child[]): Promise<string[]> {
   const from = replicas.map(({ lineCount }) => lineCount);
   for (const child of replicas) child.signal("SIGUSR2");
@@ -43,17 +43,17 @@ async function outcome(child: Child, from: number): Promise<string> {
   return text;
 }
 
-/** What invokes of x and y may leave behind: each the beginning of its own, the last of them all of it. */
+/** Matches any number of partial invocations by x or y, followed by a complete one. */
 const whole = /^((x( xa( xb( xc)?)?)?|y( ya( yb( yc)?)?)?) )*(x xa xb xc|y ya yb yc)$/;
 
 describe.each(stores)("two processes with LangGraph.js over %s", (_name, url) => {
-  it("P24 of two invokes at once one wins, the other gets an error, and later ones just go on", async () => {
+  it("P24 concurrent invocations succeed or are fenced out, and later ones continue the thread", async () => {
     const store = await url();
     const [x, y] = await Promise.all([replica(store, "x"), replica(store, "y")]);
     let log: string[] = [];
     for (let round = 0; round < 10; round++) {
       const outcomes = await invoke(x, y);
-      // They may come one after the other, when both are done, or one may take over from the other half way.
+      // Both may succeed one after the other, or one may take over from the other midway.
       const logs = outcomes.filter((text) => text.startsWith("done")).map((text) => text.split(" ").slice(1));
       expect(logs.length).toBeGreaterThan(0);
       for (const text of outcomes) expect(text).toMatch(/^(done |failed FencedOut$)/);
@@ -68,7 +68,7 @@ describe.each(stores)("two processes with LangGraph.js over %s", (_name, url) =>
     }
   });
 
-  it("P24 one that was frozen in the middle is told when it thaws, and one that was killed is taken over at once", async () => {
+  it("P24 fences out a paused process and takes over from a killed one", async () => {
     const store = await url();
     const [old, newer] = await Promise.all([replica(store, "old", "hold"), replica(store, "new")]);
     old.signal("SIGUSR2");

@@ -1,7 +1,9 @@
 /**
- * A replica of an application with a LangGraph.js graph: `replica-process.ts <store URL> <name> [hold]`. It invokes at each
- * SIGUSR2, and says `ready`, `in b` in the middle of an invoke, and `done <log>` or `failed <code>` at its end. With
- * `hold` it stays in the middle until the next SIGUSR2.
+ * An application replica that invokes a LangGraph.js graph on each SIGUSR2.
+ * Usage: `replica-process.ts <store URL> <name> [hold]`.
+ *
+ * Prints `ready` at startup, `in b` during an invocation, and `done <log>` or `failed <code>` after it. With `hold`,
+ * node b waits for another SIGUSR2.
  */
 import { once } from "node:events";
 import { Annotation, END, START, StateGraph } from "@langchain/langgraph";
@@ -11,7 +13,7 @@ import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
 const [url = "", name = "", hold] = process.argv.slice(2);
 const say = (text: string) => process.stdout.write(`${text}\n`);
 const asked = () => once(process, "SIGUSR2");
-// Kept alive between the signals, and never without a listener: one would end the process.
+// SIGUSR2 would end the process without a listener. The timer keeps it alive between signals.
 process.on("SIGUSR2", () => {});
 setInterval(() => {}, 60_000);
 

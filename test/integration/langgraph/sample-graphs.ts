@@ -1,4 +1,4 @@
-/** Graphs of LangGraph.js for the tests, and gates to stop them at. */
+/** LangGraph.js graphs for the tests, and a gate that pauses them. */
 import { AIMessage } from "@langchain/core/messages";
 import {
   Annotation,
@@ -23,7 +23,7 @@ export const State = Annotation.Root({
 // biome-ignore lint/suspicious/noExplicitAny: the names of its nodes are part of a graph's type
 export type Graph = CompiledStateGraph<any, any, any>;
 
-/** A node that says when it has begun and waits to be let on. */
+/** Blocks callers of `pass()` until the test calls `open()`. `reached` resolves when the first caller arrives. */
 export class Gate {
   readonly #begun: PromiseWithResolvers<void> = Promise.withResolvers();
   readonly #open: PromiseWithResolvers<void> = Promise.withResolvers();
@@ -42,7 +42,7 @@ export class Gate {
   }
 }
 
-/** `a`, then `b` by way of the gate, then `c`. */
+/** Builds a → b → c. Node b waits at the gate. */
 export function chainGraph(checkpointer: BaseCheckpointSaver, name = "", gate?: Gate): Graph {
   return new StateGraph(State)
     .addNode("a", () => ({ log: [`${name}a`] }))
@@ -58,7 +58,7 @@ export function chainGraph(checkpointer: BaseCheckpointSaver, name = "", gate?: 
     .compile({ checkpointer });
 }
 
-/** Asks twice, while the outermost graph stays at one checkpoint: in one node, or in two of a graph inside. */
+/** Interrupts twice at the same root checkpoint, either in one node or in two nodes of a subgraph. */
 export function twoInterruptsGraph(checkpointer: BaseCheckpointSaver, where: "node" | "subgraph"): Graph {
   const told = (name: string) => `${name} ${interrupt(`${name}?`)}`;
   const inner = new StateGraph(State)
@@ -73,7 +73,7 @@ export function twoInterruptsGraph(checkpointer: BaseCheckpointSaver, where: "no
     .compile({ checkpointer });
 }
 
-/** The store, for whoever is to wait at the gate between what he has read and his claim. */
+/** Wraps a store so that a writer waits at the gate after reading and before claiming the thread. */
 export function withDelayedClaim(store: Saver, gate: Gate): Saver {
   return overrideMethods<Saver>(store, {
     async admit(admission) {
@@ -83,7 +83,7 @@ export function withDelayedClaim(store: Saver, gate: Gate): Saver {
   });
 }
 
-/** A graph with a graph inside that asks, single calls, and a join. */
+/** Combines Send tasks, a fan-in and a subgraph that interrupts. */
 export function featureGraph(checkpointer: BaseCheckpointSaver): Graph {
   const inner = new StateGraph(State)
     .addNode("first", () => ({ log: ["first"] }))
@@ -105,7 +105,7 @@ export function featureGraph(checkpointer: BaseCheckpointSaver): Graph {
     .compile({ checkpointer });
 }
 
-/** Two questions side by side, what comes after both, and a node that only a caller leads to. */
+/** Has two parallel interrupts, a join, and a node that only a caller's goto reaches. */
 export function interruptGraph(checkpointer?: BaseCheckpointSaver): Graph {
   const told = (name: string) => () => ({ log: [`${name} ${JSON.stringify(interrupt(`${name}?`))}`] });
   return new StateGraph(State)

@@ -1,4 +1,4 @@
-// Graphs of LangGraph.js over AgentmaticSaver: the same as over its own memory saver, in every store.
+// On every store, AgentmaticSaver must behave like LangGraph.js's own MemorySaver.
 import { Annotation, Command, DeltaChannel, interrupt, MemorySaver, START, StateGraph } from "@langchain/langgraph";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
@@ -16,7 +16,7 @@ afterEach(async () => {
   for (const context of contexts.splice(0)) await context.dispose();
 });
 
-/** What a caller can see of a thread, without ids and times. */
+/** Returns a thread's history without IDs and timestamps. */
 async function readHistory(graph: Graph, threadId: string): Promise<unknown[]> {
   const all = [];
   for await (const { values, next, tasks, metadata } of graph.getStateHistory({
@@ -34,7 +34,7 @@ async function readHistory(graph: Graph, threadId: string): Promise<unknown[]> {
   return all;
 }
 
-/** Ids of interrupts come from those of checkpoints, which have the time in them. */
+/** Interrupt IDs derive from time-based checkpoint IDs, so they differ between runs. */
 function withoutIds(results: unknown): unknown {
   return JSON.parse(JSON.stringify(results, (key, value) => (key === "id" ? undefined : value)));
 }
@@ -50,7 +50,7 @@ async function runConversation(graph: Graph): Promise<unknown[]> {
   results.push(await graph.invoke(null, config));
   const states = [];
   for await (const state of graph.getStateHistory(config)) states.push(state);
-  // From before the single calls: a fork, whose own line the thread is on then.
+  // Forks from before the Send tasks. The thread then continues on that branch.
   results.push(await graph.invoke(null, states.at(-3)!.config));
   await graph.updateState(states[2]!.config, null, "__copy__");
   results.push((await graph.getState(config)).values);
@@ -69,13 +69,13 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))(
       return new AgentmaticSaver(await context.open());
     }
 
-    it("runs, asks, is answered, edited, forked and copied as over its own memory saver", async () => {
+    it("matches MemorySaver for interrupts, resumes, updates, forks and copies", async () => {
       const ours = await runConversation(featureGraph(await saver()));
       const theirs = await runConversation(featureGraph(new MemorySaver()));
       expect(withoutIds(ours)).toEqual(withoutIds(theirs));
     });
 
-    it("tells threads apart, and lists all of them", async () => {
+    it("lists and deletes threads independently", async () => {
       const checkpointer = await saver();
       const graph = chainGraph(checkpointer);
       await graph.invoke({ log: [] }, { configurable: { thread_id: "one" } });
@@ -88,7 +88,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))(
       expect((await graph.getState({ configurable: { thread_id: "two" } })).values.log).toEqual(["a", "b", "c"]);
     });
 
-    it("copies, prunes and removes threads, once their claims are back", async () => {
+    it("copies, prunes and deletes threads after an invocation", async () => {
       const checkpointer = await saver();
       const graph = chainGraph(checkpointer);
       const one = { configurable: { thread_id: "one" } };
@@ -106,7 +106,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))(
       expect(await readHistory(graph, "one")).toEqual([]);
     });
 
-    it("prunes what graphs inside have left, but not what one still waits with", async () => {
+    it("prunes finished subgraphs but keeps an interrupted one", async () => {
       const checkpointer = await saver();
       const graph = featureGraph(checkpointer);
       for (let round = 0; round < 3; round++) {
@@ -119,7 +119,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))(
         const ns: string = config.configurable?.checkpoint_ns;
         places.set(ns, (places.get(ns) ?? 0) + 1);
       }
-      // The root's, and that of the graph which asks.
+      // The root and the interrupted subgraph each keep one checkpoint.
       expect([...places.values()]).toEqual([1, 1]);
       const { log } = await graph.invoke(new Command({ resume: "at last" }), { configurable: { thread_id: "t" } });
       expect((log as string[]).slice(-2)).toEqual(["first", "told at last"]);
@@ -136,7 +136,7 @@ it("the copy of a thread's first checkpoint has its values", async () => {
   expect((await graph.getState(at)).values).toEqual(values);
 });
 
-it("a fork that answers anew leaves the first line's DeltaChannel as it was", async () => {
+it("resuming a fork leaves the original branch's DeltaChannel unchanged", async () => {
   const log = () => new DeltaChannel<string[], string[]>((all, more) => [...(all ?? []), ...more.flat()]);
   const graph = new StateGraph(Annotation.Root({ log }))
     .addNode("ask", () => ({ log: [interrupt("what?") as string] }))
@@ -152,7 +152,7 @@ it("a fork that answers anew leaves the first line's DeltaChannel as it was", as
 });
 
 it.each(["get", "list"] as const)(
-  "a DeltaChannel whose thread goes before its second %s is not read in part",
+  "does not return a partial DeltaChannel if the thread is deleted before the second %s",
   async (call) => {
     const store = new Store();
     const log = () => new DeltaChannel<string[], string[]>((all, more) => [...(all ?? []), ...more.flat()]);
@@ -169,7 +169,7 @@ it.each(["get", "list"] as const)(
     };
     const checkpointer = new AgentmaticSaver(overrideMethods<Saver>(store, { [call]: late }));
     await expect(builder.compile({ checkpointer }).getState(at)).rejects.toMatchObject({ code: "Conflict" });
-    // One reader finds it gone while another, who has it in hand, has yet to ask for its history.
+    // One reader sees the deletion while another still holds the checkpoint and has yet to read its history.
     expect(await checkpointer.getTuple(config)).toBeUndefined();
     const asked = { config, channels: ["log"] };
     await expect(checkpointer.getDeltaChannelHistory(asked)).rejects.toMatchObject({ code: "Conflict" });
@@ -179,8 +179,8 @@ it.each(["get", "list"] as const)(
   },
 );
 
-it("the second answer to one node waits for nobody", async () => {
-  // For who waits for a claim to write something, time stands still.
+it("a second resume of one node does not wait for the previous claim", async () => {
+  // The frozen clock makes any such wait hang the test.
   const ports = { ...systemPorts, clock: { ...systemPorts.clock, monotonicMs: () => 0 } };
   await using checkpointer = new AgentmaticSaver(new Store(), { ports, releaseAfterMs: 600_000 });
   const graph = twoInterruptsGraph(checkpointer, "node");
@@ -190,9 +190,9 @@ it("the second answer to one node waits for nobody", async () => {
 });
 
 it.each([
-  ["ours has the update that the invoke went on with", () => new AgentmaticSaver(new Store()), "Bob"],
-  ["LangGraph's own has the first update", () => new MemorySaver(), "Ann"],
-])("of two answers with updates at one checkpoint, %s", async (_, checkpointer, stored) => {
+  ["AgentmaticSaver stores the last update", () => new AgentmaticSaver(new Store()), "Bob"],
+  ["MemorySaver stores the first update", () => new MemorySaver(), "Ann"],
+])("after two resumes with updates at one checkpoint, %s", async (_, checkpointer, stored) => {
   const graph = new StateGraph(Annotation.Root({ by: Annotation<string> }))
     .addNode("ask", () => ({ by: ["one", "two", "three"].map((question) => interrupt(question)).join() }))
     .addEdge(START, "ask")

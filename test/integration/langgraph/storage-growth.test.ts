@@ -1,4 +1,4 @@
-// A list that grows by a kilobyte a step, through LangGraph.js: what is stored grows with the list, not with its square.
+// A list that grows by 1 KiB per step must take linear storage, not quadratic.
 import { randomBytes } from "node:crypto";
 import { Annotation, END, START, StateGraph } from "@langchain/langgraph";
 import { describe, expect, it } from "vitest";
@@ -28,7 +28,7 @@ async function* commits(store: MemorySaver): AsyncGenerator<StoredCommit> {
 
 const sum = (all: Iterable<Uint8Array>) => [...all].reduce((bytes, { length }) => bytes + length, 0);
 
-describe("a list of LangGraph.js's that grows", () => {
+describe("a growing list in a LangGraph.js graph", () => {
   it(`takes about twice its size in checkpoints and once in writes, over ${steps} steps`, {
     timeout: 60_000,
   }, async () => {
@@ -46,7 +46,7 @@ describe("a list of LangGraph.js's that grows", () => {
     expect(writes / payload).toBeLessThan(1.3);
     expect(rest / steps).toBeLessThan(1_024);
     expect(newest).toBeGreaterThan(100);
-    // As it is read back, from the store alone.
+    // A new checkpointer has no cache, so this reads from the store.
     const state = await graph(store).getState(config);
     expect(state.values.log).toEqual(log);
     expect((state.parentConfig && (await graph(store).getState(state.parentConfig)))?.values.log).toEqual(

@@ -1,4 +1,4 @@
-/** The stores that LangGraph.js is tried over. */
+/** The stores on which the LangGraph.js tests run. */
 import type { Harness } from "../conformance/harness.ts";
 import { harness as memory } from "../conformance/memory.ts";
 import { harness as postgres } from "../conformance/postgres.ts";

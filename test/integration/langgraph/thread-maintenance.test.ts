@@ -1,4 +1,4 @@
-// What looks after LangGraph.js's threads: it takes nothing that a state is made of, and no claim from one who lives.
+// Pruning, deletion and expiry must not remove data that a state depends on, or take a live claim.
 import { Annotation, Command, DeltaChannel, END, interrupt, Send, START, StateGraph } from "@langchain/langgraph";
 import { emptyCheckpoint } from "@langchain/langgraph-checkpoint";
 import { afterEach, describe, expect, it } from "vitest";
@@ -23,7 +23,7 @@ afterEach(async () => {
 const at = { configurable: { thread_id: "t" } };
 const append = (all: string[] | undefined, more: readonly string[][]) => [...(all ?? []), ...more.flat()];
 
-/** Its value is in one checkpoint of `snapshotFrequency`; `inner` has such a list of its own, in a graph inside. */
+/** Builds a graph and a stateful subgraph that each have a DeltaChannel. */
 function deltaGraph(checkpointer: AgentmaticSaver, snapshotFrequency = 100): Graph {
   const State = Annotation.Root({
     log: () => new DeltaChannel<string[], string[]>(append, { snapshotFrequency }),
@@ -67,7 +67,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("a D
     return await context.open();
   }
 
-  it("keeps its value when its thread is pruned, and goes on from it", async () => {
+  it("keeps its value after a prune, and the thread continues", async () => {
     const graph = deltaGraph(new AgentmaticSaver(await open()));
     const checkpointer = graph.checkpointer as AgentmaticSaver;
     for (const text of ["1", "2"]) await sendInput(graph, text);
@@ -77,7 +77,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("a D
     expect(await logOf(graph)).toEqual(["1", "node", "1", "2", "node", "2", "3", "node", "3"]);
   });
 
-  it("keeps its value when invokes are deleted on which it stands", async () => {
+  it("keeps its value when the runs that wrote it are deleted", async () => {
     const graph = deltaGraph(new AgentmaticSaver(await open()));
     const checkpointer = graph.checkpointer as AgentmaticSaver;
     for (const text of ["1", "2"]) await sendInput(graph, text);
@@ -88,7 +88,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("a D
 });
 
 describe("a DeltaChannel", () => {
-  it("lets go of what lies behind the checkpoint that has its whole value", async () => {
+  it("allows pruning of checkpoints older than its last snapshot", async () => {
     const graph = deltaGraph(new AgentmaticSaver(new MemorySaver()), 2);
     const checkpointer = graph.checkpointer as AgentmaticSaver;
     for (const text of ["1", "2", "3", "4"]) await sendInput(graph, text);
@@ -99,9 +99,9 @@ describe("a DeltaChannel", () => {
     expect(after).toEqual(before.slice(0, after.length));
   });
 
-  it("keeps its value where an invoke comes between the look at what is needed and the prune", async () => {
+  it("keeps its value if an invocation commits between planning and executing a prune", async () => {
     const Log = Annotation.Root({ log: () => new DeltaChannel<string[], string[]>(append, { snapshotFrequency: 3 }) });
-    // In one of these the newest checkpoint has the whole value, and needs no other.
+    // In one of these cases the newest checkpoint is a snapshot and needs no ancestors.
     for (const earlier of [[], ["1"], ["1", "2"], ["1", "2", "3"]]) {
       const store = new MemorySaver();
       const own = new AgentmaticSaver(store);
@@ -125,7 +125,7 @@ describe("a DeltaChannel", () => {
     }
   });
 
-  it("of a graph that is called holds back no prune once the call is over, and is kept while the call asks", async () => {
+  it("is pruned in finished subgraph calls and kept in an interrupted one", async () => {
     const checkpointer = new AgentmaticSaver(new MemorySaver());
     const Log = Annotation.Root({ log: () => new DeltaChannel<string[], string[]>(append) });
     const called = new StateGraph(Log)
@@ -152,9 +152,9 @@ describe("a DeltaChannel", () => {
 
   it.each([
     ["pruned", (checkpointer: AgentmaticSaver) => checkpointer.prune(["t"])],
-    ["rid of an invoke", (checkpointer: AgentmaticSaver) => checkpointer.deleteForRuns(["1"])],
+    ["cleaned with deleteForRuns", (checkpointer: AgentmaticSaver) => checkpointer.deleteForRuns(["1"])],
   ])(
-    "of a graph inside, behind a page of other namespaces, is listed, and stays when its thread is %s",
+    "in a subgraph beyond the first page of namespaces is listed, and kept when the thread is %s",
     async (_, tidy) => {
       const checkpointer = new AgentmaticSaver(new MemorySaver());
       const Count = Annotation.Root({ count: Annotation<number>() });
@@ -169,7 +169,7 @@ describe("a DeltaChannel", () => {
         .compile({ checkpointer });
       const note = async (id: string) => (await graph.invoke({}, { ...at, metadata: { run_id: id } })).count;
       for (const id of ["1", "2"]) await note(id);
-      // As calls of a graph leave them, one each.
+      // Simulates subgraph calls, which each leave one namespace.
       for (let call = 0; call < checkpointQueryMax; call++) {
         const configurable = { thread_id: "t", checkpoint_ns: `agent:${call}` };
         await checkpointer.put({ configurable }, emptyCheckpoint(), { source: "loop", step: 0, parents: {} }, {});
@@ -184,7 +184,7 @@ describe("a DeltaChannel", () => {
 });
 
 describe("a prune", () => {
-  it("looks again where an invoke has come in between, but not for ever", async () => {
+  it("retries a limited number of times after concurrent invocations", async () => {
     const store = new MemorySaver();
     const own = new AgentmaticSaver(store);
     const graph = chainGraph(own);
@@ -204,10 +204,10 @@ describe("a prune", () => {
     expect(await statesOf(graph)).toHaveLength(1);
   });
 
-  it("is an error over a saver that has the same page of namespaces each time", async () => {
+  it("fails if the saver keeps returning the same page of namespaces", async () => {
     const page = Array.from({ length: checkpointQueryMax }, (_, call) => `agent:/=${call}`);
     let pages = 0;
-    const namespaces = async () => (++pages > 10 ? Promise.reject(new Error("it spins")) : page);
+    const namespaces = async () => (++pages > 10 ? Promise.reject(new Error("Pagination does not terminate")) : page);
     const checkpointer = new AgentmaticSaver(overrideMethods<Saver>(new MemorySaver(), { namespaces }));
     await expect(checkpointer.prune(["t"])).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
@@ -219,7 +219,7 @@ describe("a thread in a zone", () => {
     return new RegionalSaver({ eu: zone("eu"), us: zone("us") });
   };
 
-  it("is copied into no other", async () => {
+  it("cannot be copied to another zone", async () => {
     const store = regional();
     const checkpointer = new AgentmaticSaver(store);
     await chainGraph(checkpointer).invoke({ log: [] }, { configurable: { thread_id: "eu::t" } });
@@ -231,7 +231,7 @@ describe("a thread in a zone", () => {
     expect(await store.threads({ limit: 10 })).toEqual(["eu::lg/copy", "eu::lg/t"]);
   });
 
-  it("loses an invoke by its id, as others do", async () => {
+  it("supports deleteForRuns", async () => {
     const store = regional();
     const checkpointer = new AgentmaticSaver(store);
     for (const zone of ["eu", "us"]) {
@@ -247,14 +247,14 @@ describe("a thread in a zone", () => {
 });
 
 describe("a claim", () => {
-  /** As a process that ended, or stands still: its timers never come. */
+  /** Simulates a dead or paused process, whose timers never fire. */
   const gone: Ports = { ...systemPorts, timers: { after: () => () => undefined } };
   const later = (ms: number): Ports => {
     const { clock } = systemPorts;
     return { ...systemPorts, clock: { wallMs: () => clock.wallMs() + ms, monotonicMs: () => clock.monotonicMs() } };
   };
 
-  it("that a process left behind keeps nobody from pruning, deleting and expiring once it is over", async () => {
+  it("of a dead process blocks pruning, deletion and expiry only until it expires", async () => {
     const store = new MemorySaver();
     await sendInput(chainGraph(new AgentmaticSaver(store, { ports: gone })), "1");
     const soon = new AgentmaticSaver(store, { ports: later(9_000) });
@@ -269,7 +269,7 @@ describe("a claim", () => {
     expect(await new ThreadExpiry(store, { ttlMs: 1_000, ports: later(11_000) }).sweep()).toBe(1);
   });
 
-  it("that has only just asked, many times, is not over", async () => {
+  it("does not expire right after writing many interrupts", async () => {
     const store = new MemorySaver();
     let skippedMs = 0;
     const clock = { ...systemPorts.clock, wallMs: () => systemPorts.clock.wallMs() + skippedMs };
@@ -287,7 +287,7 @@ describe("a claim", () => {
     await expect(pruning).rejects.toMatchObject({ code: "ThreadBusy" });
   });
 
-  it("of an invoke that is only slow is taken anew, and the invoke goes on", async () => {
+  it("is acquired again by a slow invocation after it expired", async () => {
     const store = new MemorySaver();
     const gate = new Gate();
     const graph = chainGraph(new AgentmaticSaver(store, { ports: gone }), "", gate);

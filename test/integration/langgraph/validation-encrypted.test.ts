@@ -4,7 +4,7 @@ import type { Harness } from "../conformance/harness.ts";
 import { harness as memory } from "../conformance/memory.ts";
 import { validateStore } from "./validation-suite.ts";
 
-/** What is around a store is around LangGraph's checkpoints, too. */
+/** Saver wrappers also apply to LangGraph's checkpoints. */
 const harness: Harness = {
   ...memory,
   name: "an encrypted and compressed store",

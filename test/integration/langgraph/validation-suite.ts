@@ -1,4 +1,4 @@
-// LangGraph's own conformance suite, as it is published, over a store of ours.
+// Runs LangGraph's published conformance suite against AgentmaticSaver.
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, test } from "vitest";
@@ -20,13 +20,13 @@ interface Suite {
   deltaChannelHistoryTests(initializer: Initializer): void;
 }
 
-/** What `@langchain/langgraph-checkpoint-validation` has for every checkpointer. */
+/** The number of tests in `@langchain/langgraph-checkpoint-validation`. */
 export const suiteTestCount = 718;
 export const deltaTestCount = 8;
 /** A prime, so that the sample does not fall into step with one dimension of the table. */
 const listCasesPerStore = 61;
 
-/** Declares the suite's tests, under the saver's own name, and after each of the two one more that counts them. */
+/** Declares the main and delta suites for a store, each followed by a check of its test count. */
 export async function validateStore(harness: Harness): Promise<void> {
   // Most of the suite is one table of `list` arguments. It runs in full on the memory saver and is sampled elsewhere.
   let omitted = 0;
@@ -41,7 +41,7 @@ export async function validateStore(harness: Harness): Promise<void> {
   // The suite takes vitest's functions from the global scope.
   Object.assign(globalThis, { describe, it: sampledIt, test, expect, beforeAll, beforeEach, afterAll, afterEach });
   const { validate, deltaChannelHistoryTests } = await loadSuite();
-  // A server that is started takes longer than a hook may.
+  // Starts the store's server now, because that can exceed the hook timeout.
   const context = await harness.create();
   await context.open();
   await context.dispose();

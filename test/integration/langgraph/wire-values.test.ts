@@ -1,4 +1,6 @@
-/** What a caller's input can make of LangChain's loader, which LangGraph's serialiser hands all marked objects to. */
+/**
+ * LangGraph's serializer passes `lc` objects to LangChain's loader. Input must not reach secrets or modules that way.
+ */
 import { afterEach, expect, test, vi } from "vitest";
 import { fromPlainData } from "../../../adapters/langgraph/hosted-graph/wire-values.ts";
 
@@ -7,7 +9,7 @@ const message = (content: unknown) => made(["langchain_core", "messages", "Human
 
 afterEach(() => vi.unstubAllEnvs());
 
-test("a message is made, and never one of a variable of the worker's environment", async () => {
+test("revives messages but does not resolve secrets from the environment", async () => {
   vi.stubEnv("MODEL_KEY", "of the worker");
   expect(await fromPlainData(message("hello"))).toMatchObject({ content: "hello" });
   const secret = { lc: 1, type: "secret", id: ["MODEL_KEY"] };
@@ -15,6 +17,6 @@ test("a message is made, and never one of a variable of the worker's environment
   await expect(fromPlainData(message(secret))).rejects.toMatchObject({ code: "DataLoss" });
 });
 
-test("no module is loaded by its name", async () => {
+test("does not load a module named in the input", async () => {
   await expect(fromPlainData(made(["node:events", "EventEmitter"], {}))).rejects.toMatchObject({ code: "DataLoss" });
 });

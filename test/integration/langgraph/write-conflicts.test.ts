@@ -1,4 +1,4 @@
-// Which writes between a writer's read and its claim refuse it, and which do not. What is the same in every store.
+// Which writes between an invocation's read and its claim count as conflicts. The rules do not depend on the store.
 import { interrupt, RunControl, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
@@ -15,7 +15,7 @@ const at = { configurable: { thread_id: "t" } };
 const sync = { ...at, durability: "sync" } as const;
 const fenced = { code: "FencedOut" };
 
-/** A store, and a replica over it that waits at `claim` after what it has read. */
+/** Creates two replicas on one store. `slow` waits at the `claim` gate after reading. */
 function setUp() {
   const [store, claim] = [new Store(), new Gate()];
   return { store, claim, quick: new AgentmaticSaver(store), slow: new AgentmaticSaver(withDelayedClaim(store, claim)) };
@@ -33,7 +33,7 @@ function buildSubgraph(gate?: Gate, interruptBefore: ("a" | "b")[] = []) {
     .compile({ interruptBefore });
 }
 
-/** Two nodes side by side. */
+/** The two nodes run in parallel. */
 function twoNodeGraph(checkpointer: AgentmaticSaver, one: () => unknown, other: unknown): Graph {
   return new StateGraph(State)
     .addNode("one", one as never)
@@ -45,7 +45,7 @@ function twoNodeGraph(checkpointer: AgentmaticSaver, one: () => unknown, other: 
 
 const nothing = () => ({});
 
-it("what a graph inside of an invoke that has thrown still writes refuses nobody", async () => {
+it("a late subgraph write of a failed invocation is not a conflict", async () => {
   const { store, claim, quick, slow } = setUp();
   const node = new Gate();
   const fail = () => node.begun.then(() => Promise.reject(new Error("no")));
@@ -62,7 +62,7 @@ it("what a graph inside of an invoke that has thrown still writes refuses nobody
 it.each([
   ["writer", { writer: () => undefined }],
   ["control", { control: new RunControl() }],
-])("a graph inside writes for its own invoke, also where all have one %s", async (_, shared) => {
+])("a subgraph writes under its own invocation's claim even if invocations share a %s", async (_, shared) => {
   const { store, quick: checkpointer } = setUp();
   const node = new Gate();
   const config = { ...sync, ...shared };
@@ -75,7 +75,7 @@ it.each([
   expect(await store.head("lg/t")).toEqual(before);
 });
 
-it("and where its node has given it a control of its own", async () => {
+it("a subgraph with its own RunControl still uses the parent's claim", async () => {
   const { store, quick } = setUp();
   const call = (state: object, config: object) =>
     buildSubgraph().invoke(state, { ...config, control: new RunControl() });
@@ -83,7 +83,7 @@ it("and where its node has given it a control of its own", async () => {
   expect(await store.listRuns({ limit: 10 })).toHaveLength(1);
 });
 
-it("a question refuses, also where it is all that an invoke wrote since", async () => {
+it("an interrupt is a conflict even if it is the only write", async () => {
   const { claim, quick, slow } = setUp();
   const node = new Gate();
   const ask = () => node.pass().then(() => interrupt("what?"));
@@ -103,9 +103,9 @@ it("a question refuses, also where it is all that an invoke wrote since", async 
 });
 
 it.each([
-  ["its end", nothing],
-  ["a question", () => interrupt("what?")],
-])("so does %s, after an error that was handled", async (_what, then) => {
+  ["a result", nothing],
+  ["an interrupt", () => interrupt("what?")],
+])("%s from an error handler is a conflict", async (_what, then) => {
   const { claim, quick, slow } = setUp();
   const handler = new Gate();
   const graph = (checkpointer: AgentmaticSaver, errorHandler: () => unknown) =>
@@ -123,7 +123,7 @@ it.each([
   await expect(late).rejects.toMatchObject(fenced);
 });
 
-it("so does a step of a graph inside, from one breakpoint to the next", async () => {
+it("a subgraph step between two breakpoints is a conflict", async () => {
   const { claim, quick, slow } = setUp();
   const graph = (checkpointer: AgentmaticSaver) =>
     twoNodeGraph(checkpointer, nothing, buildSubgraph(undefined, ["a", "b"]));
@@ -135,7 +135,7 @@ it("so does a step of a graph inside, from one breakpoint to the next", async ()
   await expect(late).rejects.toMatchObject(fenced);
 });
 
-it("so does the result of a node that ends beside a graph inside", async () => {
+it("a node's result is a conflict while a parallel subgraph is still running", async () => {
   const { store, claim, quick, slow } = setUp();
   const [one, other] = [new Gate(), new Gate()];
   const first = twoNodeGraph(quick, () => one.pass().then(() => ({ log: ["one"] })), buildSubgraph(other)).invoke(
@@ -153,7 +153,7 @@ it("so does the result of a node that ends beside a graph inside", async () => {
   expect((await first).log).toEqual(["one", "a", "b"]);
 });
 
-it("a copy of the current checkpoint is refused where that is another by now", async () => {
+it("rejects a copy of the latest checkpoint if the thread has advanced", async () => {
   const { claim, quick, slow } = setUp();
   await chainGraph(quick).invoke({}, at);
   const copy = chainGraph(slow).updateState(at, null, "__copy__");
@@ -165,7 +165,7 @@ it("a copy of the current checkpoint is refused where that is another by now", a
   expect((await chainGraph(quick).getState(at)).values.log).toHaveLength(6);
 });
 
-it("a graph inside that has not begun is edited by who has edited the thread before another did", async () => {
+it("accepts an update of an unstarted subgraph after another replica updated the thread", async () => {
   const store = new Store();
   const [one, two] = [
     twoInterruptsGraph(new AgentmaticSaver(store), "subgraph"),
@@ -178,7 +178,7 @@ it("a graph inside that has not begun is edited by who has edited the thread bef
   expect((await two.getState(inside)).values.log).toEqual(["inside"]);
 });
 
-it("a run on a worker reads again where somebody wrote before its first write", async () => {
+it("a hosted run reads again after a conflict on its first write", async () => {
   const { store, claim, quick } = setUp();
   const checkpointer = overrideMethods<Saver>(store, {
     async admit(admission) {
@@ -193,7 +193,7 @@ it("a run on a worker reads again where somebody wrote before its first write", 
   expect(await run).toMatchObject({ log: ["xa", "xb", "xc", "run", "a", "b", "c"] });
 });
 
-it("but not where it has written: its input would be applied twice", async () => {
+it("a hosted run fails on a later conflict, because a retry would apply its input twice", async () => {
   const { store, quick } = setUp();
   const node = new Gate();
   const run = fromLangGraph(chainGraph(quick, "", node), { checkpointer: store }).invoke({ log: ["run"] }, at);
@@ -203,13 +203,13 @@ it("but not where it has written: its input would be applied twice", async () =>
   await expect(run).rejects.toThrow("Write conflict");
 });
 
-it("an invoke is told of the run that has its thread, also behind more than a page of those that wait", async () => {
+it("ThreadBusy names the active run even behind more than a page of queued runs", async () => {
   const store = new Store();
   await admitRun(store, { threadId: langgraphThread("t"), runId: "z" });
   await queueManyRuns(store, langgraphThread("t"));
   let looks = 0;
-  // A loop that never pauses would starve the test's own time limit.
-  const getRun = (runId: string) => (++looks > 100 ? Promise.reject(new Error("it spins")) : store.getRun(runId));
+  // A busy loop would keep the test's timeout from firing.
+  const getRun = (runId: string) => (++looks > 100 ? Promise.reject(new Error("The lookup does not terminate")) : store.getRun(runId));
   const run = chainGraph(new AgentmaticSaver(overrideMethods<Saver>(store, { getRun }))).invoke({}, sync);
   await expect(run).rejects.toMatchObject({ code: "ThreadBusy", message: expect.stringContaining("run z") });
 });
