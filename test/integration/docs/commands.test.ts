@@ -14,5 +14,6 @@ it.each(exampleNames())("examples/%s is started by a command that installs what 
 it("rejects an unknown example and lists the available ones", () => {
   const { status, stderr } = spawnSync(process.execPath, [join(root, "scripts", "example.ts"), "none"]);
   expect(status).toBe(2);
-  expect(String(stderr)).toMatch(/"none".*peers/);
+  expect(String(stderr)).toMatch(/\bnone\b/);
+expect(String(stderr)).toContain("peers");
 });

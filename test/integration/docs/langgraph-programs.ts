@@ -216,7 +216,7 @@ export const programs: Readonly<Record<string, Program>> = {
       .addNode("a", (state: Any) => ({ n: state.n + 1, text: `${state.n}` }))
       .addEdge(START, "a")
       .compile();
-    return [await graph.invoke({ n: 1 }), await graph.invoke({ n: "one" }).catch(() => "refused")];
+    return [await graph.invoke({ n: 1 }), await graph.invoke({ n: "one" }).catch(() => "rejected")];
   },
 
   "entrypoint, task, getPreviousState, entrypoint.final": async (library) => {
@@ -282,7 +282,7 @@ export const programs: Readonly<Record<string, Program>> = {
       try {
         return String(JSON.stringify(await work()));
       } catch {
-        return "refused";
+        return "rejected";
       }
     };
     return [

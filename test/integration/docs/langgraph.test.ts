@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { beforeAll, describe, expect, it } from "vitest";
+import { mentioning } from "../features/helpers.ts";
 import { install } from "../../../adapters/node/mod.ts";
 import * as ours from "../../../src/mod.ts";
 import { CompiledGraph, type NodeContext, StateGraph } from "../../../src/mod.ts";
@@ -182,14 +183,14 @@ describe("documented behaviour differences", () => {
     });
     const error = await fails.invoke({}).catch((thrown) => thrown);
     expect(error).toBeInstanceOf(ours.AgentmaticError);
-    expect(error).toMatchObject({ code: "NodeFailed", cause: boom, message: 'graph "graph", node "x": boom' });
+    expect(error).toMatchObject({ code: "NodeFailed", cause: boom, details: { node: "x" }, message: mentioning("boom") });
   });
 
   it("rejects unknown channels, unknown targets and unserializable values", async () => {
-    await expect(graph(() => ({ y: 1 })).invoke({})).rejects.toThrow('wrote "y"');
+    await expect(graph(() => ({ y: 1 })).invoke({})).rejects.toMatchObject({ code: "InvalidGraph", details: { channel: "y" } });
     await expect(graph(() => ({})).invoke({ y: 1 } as never)).rejects.toThrow("input.y");
-    await expect(graph(() => new ours.Command({ goto: "nowhere" })).invoke({})).rejects.toThrow('"nowhere"');
-    await expect(graph(() => ({ x: () => 1 }), new MemorySaver()).invoke({}, thread)).rejects.toThrow("x: a function");
+    await expect(graph(() => new ours.Command({ goto: "nowhere" })).invoke({})).rejects.toThrow("nowhere");
+    await expect(graph(() => ({ x: () => 1 }), new MemorySaver()).invoke({}, thread)).rejects.toMatchObject({ code: "StateNotSerializable", details: { path: "x" } });
   });
 
   it("has no state for a new thread, queues concurrent runs and counts steps from 0", async () => {
@@ -223,6 +224,6 @@ describe("documented behaviour differences", () => {
     expect(await chat.invoke({ messages: [question] })).toMatchObject({
       messages: [question, { role: "assistant", content: "hi" }],
     });
-    await expect(chat.invoke({ messages: "hello" } as never)).rejects.toThrow("must be a message");
+    await expect(chat.invoke({ messages: "hello" } as never)).rejects.toMatchObject({ code: "InvalidGraph", message: mentioning("messages[0]") });
   });
 });

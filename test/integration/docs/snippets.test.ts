@@ -20,7 +20,7 @@ describe("snippets in the README and the manual", () => {
       if (snippet.marks.includes("no-run")) return;
       const printed = await programs.run(snippet);
       for (const { line, text } of snippet.expected) {
-        const said = printed.filter((one) => one.line === line).map((one) => one.text);
+        const said = printed.filter((entry) => entry.line === line).map((entry) => entry.text);
         if (matches(text, said.join(" "))) continue;
         const what = said.length === 0 ? "nothing" : said.join("\n");
         expect.fail(`${snippet.page}:${line} should print\n${text}\nbut printed\n${what}`);
@@ -65,13 +65,13 @@ describe("snippet extraction", () => {
   });
 
   it("continues a snippet by name", () => {
-    const one = (marks: string, code: string) =>
+    const fence = (marks: string, code: string) =>
       ["```ts", marks, "\nimport 'agentmatic';\n", code, "\n```\n"].join(" ");
-    const page = [one("name=a", "const a = 1;"), one("", "const b = 1;")].join("");
-    const last = readSnippets("page.md", `${page}${one("continued=a", "a;")}`)[2]!;
+    const page = [fence("name=a", "const a = 1;"), fence("", "const b = 1;")].join("");
+    const last = readSnippets("page.md", `${page}${fence("continued=a", "a;")}`)[2]!;
     expect(last.code).toContain("const a");
     expect(last.code).not.toContain("const b");
-    expect(() => readSnippets("page.md", `${page}${one("continued=c", "c;")}`)).toThrow(
+    expect(() => readSnippets("page.md", `${page}${fence("continued=c", "c;")}`)).toThrow(
       "page.md:9:",
     );
   });

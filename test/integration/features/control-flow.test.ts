@@ -14,7 +14,7 @@ import {
 } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { until } from "../../support/wait.ts";
-import { checkpointerModes, listChannel, thread } from "./helpers.ts";
+import { checkpointerModes, listChannel, thread, mentioning, invalidField } from "./helpers.ts";
 
 describe("a Send with a timeout", () => {
   const send = (name: string, timeout?: number) => new Send("work", name, { timeout });
@@ -35,7 +35,7 @@ describe("a Send with a timeout", () => {
   });
 
   it("rejects a negative timeout and a misspelled option", () => {
-    expect(() => send("a", -1)).toThrow("Send.timeout: must be a positive number");
+    expect(() => send("a", -1)).toThrow(expect.objectContaining(invalidField("Send.timeout")));
     expect(() => new Send("work", 1, { timeOut: 5 } as object)).toThrow("Send.timeOut");
   });
 });
@@ -147,7 +147,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addNode("leave", () => new Command({ graph: Command.PARENT, goto: "x" }))
       .addEdge(START, "leave")
       .compile({ name: "root", ...compileOptions() });
-    await expect(graph.invoke({}, thread)).rejects.toThrow(/graph "root".*Command\.PARENT/);
+    await expect(graph.invoke({}, thread)).rejects.toMatchObject({ code: "InvalidGraph", message: mentioning("root", "Command.PARENT") });
   });
 
   it("addSequence: runs nodes in order and accepts per-node options", async () => {
@@ -186,12 +186,12 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .compile({ name: "loop", ...compileOptions() });
     await expect(graph.invoke({}, { ...thread, ...limit })).rejects.toMatchObject({
       code: "StepLimit",
-      message: expect.stringMatching(/graph "loop".*5.*"?spin/),
+      message: mentioning("loop", "spin", 5),
     });
     expect(steps).toBe(5);
   });
 
-  it.each(["compiled", "given"])(
+  it.each(["compile", "run"])(
     "maxConcurrency as a %s option limits parallel tasks and still runs them all",
     async (how) => {
       let now = 0;
@@ -206,8 +206,8 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
           return { log: [String(n)] };
         })
         .addConditionalEdges(START, () => Array.from({ length: 12 }, (_, n) => new Send("work", n)), ["work"])
-        .compile({ ...(how === "compiled" ? { maxConcurrency: 3 } : {}), ...compileOptions() });
-      const config = how === "given" ? { ...thread, maxConcurrency: 3 } : thread;
+        .compile({ ...(how === "compile" ? { maxConcurrency: 3 } : {}), ...compileOptions() });
+      const config = how === "run" ? { ...thread, maxConcurrency: 3 } : thread;
       const end = await graph.invoke({}, config);
       expect(most).toBe(3);
       expect(end.log).toEqual(Array.from({ length: 12 }, (_, n) => String(n)));
@@ -237,7 +237,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .compile({ name: "wide", fanOutMax: 10, ...compileOptions() });
     await expect(graph.invoke({}, thread)).rejects.toMatchObject({
       code: "ResourceExhausted",
-      message: expect.stringMatching(/graph "wide".*11.*10/),
+      message: mentioning("wide", 11, 10),
     });
     expect(ran).toBe(0);
   });
@@ -257,7 +257,7 @@ it("a caller's Command can combine resume, update and goto", async () => {
 
 it("a caller's Command with an invalid update leaves the thread unchanged", async () => {
   const refuse = (sum: number, more: number) => {
-    if (more < 0) throw new Error("less than nothing");
+    if (more < 0) throw new Error("negative amount");
     return sum + more;
   };
   const sum = new ReducedValue(z.number().default(0), { reducer: refuse });
@@ -268,8 +268,8 @@ it("a caller's Command with an invalid update leaves the thread unchanged", asyn
   await graph.invoke({}, thread);
   const answer = (update: Readonly<Record<string, unknown>>) =>
     graph.invoke(new Command({ resume: "ann", update }), thread);
-  await expect(answer({ sum: "much" })).rejects.toThrow("input.update.sum: ");
-  await expect(answer({ sum: -1 })).rejects.toThrow("less than nothing");
+  await expect(answer({ sum: "much" })).rejects.toThrow("input.update.sum");
+  await expect(answer({ sum: -1 })).rejects.toThrow("negative amount");
   expect(await graph.getState(thread)).toMatchObject({ values: { sum: 0 }, next: ["ask"] });
   expect(await answer({ sum: 2 })).toEqual({ sum: 2, who: "ann" });
 });

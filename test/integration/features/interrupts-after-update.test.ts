@@ -2,11 +2,11 @@
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { Annotation, Command, MemorySaver, type NodeContext, Send, START, StateGraph } from "../../../src/mod.ts";
-import { listChannel, thread } from "./helpers.ts";
+import { listChannel, thread, mentioning, invalidField } from "./helpers.ts";
 
 const resume = (answer: unknown) => new Command({ resume: answer });
 const channels = { items: Annotation<string[]>, log: listChannel() };
-const refused = { code: "FailedPrecondition", message: expect.stringMatching(/null.*Command\({ update, resume }\)/) };
+const refused = { code: "FailedPrecondition", message: mentioning("null", "Command") };
 
 function interruptingGraph(ask: (ctx: NodeContext) => unknown = (ctx) => ctx.interrupt("q")) {
   return new StateGraph(channels)
@@ -75,7 +75,7 @@ describe("resuming after updateState", () => {
     const graph = fanOut();
     const [tea, cake] = (await graph.invoke({}, thread)).__interrupt__!;
     await graph.updateState(thread, { log: ["edited"] });
-    await expect(graph.invoke(resume("one"), thread)).rejects.toThrow("2 interrupts");
+    await expect(graph.invoke(resume("one"), thread)).rejects.toMatchObject(invalidField("resume", tea!.id, cake!.id));
     await graph.invoke(resume({ [cake!.id]: "two" }), thread);
     expect((await graph.invoke(resume({ [tea!.id]: "one" }), thread)).log).toEqual(["edited", "tea: one", "cake: two"]);
   });

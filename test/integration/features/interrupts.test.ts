@@ -16,7 +16,7 @@ import {
   StateGraph,
 } from "../../../src/mod.ts";
 import { until } from "../../support/wait.ts";
-import { collect, listChannel, thread } from "./helpers.ts";
+import { collect, listChannel, thread, mentioning, invalidField } from "./helpers.ts";
 
 const resume = (answer: unknown) => new Command({ resume: answer });
 
@@ -35,10 +35,10 @@ describe("interrupt", () => {
   });
 
   it.each([
-    [{ shema: z.number() }, "interrupt: shema: "],
-    [{ responseSchema: { type: "number" } }, "must be a Standard Schema"],
-  ])("rejects a misspelled or invalid schema option: %#", async (options, text) => {
-    await expect(asking(options).invoke({}, thread)).rejects.toThrow(text);
+    [{ shema: z.number() }, "interrupt: shema"],
+    [{ responseSchema: { type: "number" } }, "interrupt: schema"],
+  ])("rejects a misspelled or invalid schema option: %#", async (options, field) => {
+    await expect(asking(options).invoke({}, thread)).rejects.toMatchObject({ code: "NodeFailed", cause: invalidField(field) });
   });
 
   it("appears in the stream and the state, and returns the resume value", async () => {
@@ -110,7 +110,7 @@ describe("interrupt", () => {
       const { __interrupt__: open = [] } = await graph.invoke({}, thread);
       const answers = Object.fromEntries(open.map(({ id, value }) => [id, `${value} yes`]));
       expect((await graph.invoke(resume(answers), thread)).log).toEqual(["left? yes", "right? yes"]);
-      expect(() => interrupt("nobody asks")).toThrow("outside of a node");
+      expect(() => interrupt("?")).toThrow(expect.objectContaining({ code: "Unsupported" }));
     } finally {
       installAsyncContext(undefined as never);
     }
@@ -169,7 +169,7 @@ describe("resume schemas", () => {
       .addEdge(START, "ask")
       .compile({ checkpointer: new MemorySaver() });
     await late.invoke({}, thread);
-    await expect(late.invoke(resume("x"), thread)).rejects.toThrow(/asynchronous/);
+    await expect(late.invoke(resume("x"), thread)).rejects.toMatchObject({ code: "NodeFailed", cause: { code: "Unsupported" } });
   });
 
   it("rejects one invalid value among several and keeps the valid ones", async () => {
@@ -271,7 +271,7 @@ describe("parallel interrupts", () => {
     const ids = await begin("wrong");
     await expect(graph.invoke(resume("yes"), { threadId: "wrong" })).rejects.toThrow(ids.a);
     await expect(graph.invoke(resume({ [`${ids.a}9`]: 1 }), { threadId: "wrong" })).rejects.toThrow(
-      `resume.${ids.a}9:`,
+      `resume.${ids.a}9`,
     );
     expect((await graph.getState({ threadId: "wrong" }))?.interrupts).toHaveLength(3);
   });
@@ -359,11 +359,9 @@ describe("breakpoints", () => {
         throw new Error("oops");
       },
     });
-    await expect(bad.invoke({ n: 0 }, thread)).rejects.toThrow(/graph "careful".*predicate.*oops/);
+    await expect(bad.invoke({ n: 0 }, thread)).rejects.toMatchObject({ code: "NodeFailed", message: mentioning("careful", "oops") });
     const late = make({ name: "careful", interruptBeforeWhen: (async () => Promise.reject("no")) as never });
-    await expect(late.invoke({ n: 0 }, { threadId: "late" })).rejects.toThrow(
-      /graph "careful".*predicate.*synchronous/,
-    );
+    await expect(late.invoke({ n: 0 }, { threadId: "late" })).rejects.toMatchObject({ code: "NodeFailed", message: mentioning("careful"), cause: { name: "TypeError" } });
     expect(() => make({ interruptBefore: ["nowhere"] })).toThrow("nowhere");
     await expect(make().invoke({ n: 0 }, { ...thread, interruptAfter: ["nowhere"] })).rejects.toThrow("nowhere");
   });

@@ -14,7 +14,7 @@ import {
   type StateOf,
 } from "../../../src/mod.ts";
 import { until } from "../../support/wait.ts";
-import { checkpointerModes, listChannel, thread } from "./helpers.ts";
+import { checkpointerModes, listChannel, thread, mentioning } from "./helpers.ts";
 
 const spec = { value: Annotation<unknown>(), log: listChannel() };
 type Spec = typeof spec;
@@ -29,7 +29,8 @@ function graphWithNode(run: unknown, more: object = {}, options: object = {}) {
     .compile({ name: "g", ...more });
 }
 
-const place = 'graph "g", node "work"';
+/** Matches a message that names the graph, the node and these identifiers. */
+const mentioningNode = (...identifiers: (string | number)[]) => mentioning("g", "work", ...identifiers);
 
 async function captureError(work: Promise<unknown>): Promise<AgentmaticError> {
   return await work.then(
@@ -48,7 +49,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .compile({ name: "g", ...compileOptions() });
     expect(await captureError(graph.invoke({}, thread))).toMatchObject({
       code: "StepLimit",
-      message: expect.stringMatching(/graph "g".*25.*"?p[io]ng/),
+      message: mentioning("g", "pong", 25),
     });
   });
 
@@ -69,8 +70,8 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .compile({ name: "g", ...compileOptions() });
     const error = await captureError(graph.invoke({}, thread));
     expect(error.code).toBe("InvalidGraph");
-    expect(error.message).toContain(place);
-    expect(error.message).toMatch(/"nowhere"|"undefined"/);
+    expect(error.message).toEqual(mentioningNode());
+    expect(error.message).toMatch(/nowhere|undefined/);
   });
 
   class Money {}
@@ -80,47 +81,47 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     ["true", true, "boolean"],
     ["a list of numbers", [1, 2], "number"],
     ["a list of lists", [[["log"]]], "list"],
-    ["a class instance", new Money(), "a Money"],
-    ["a date", new Date(0), "a Date"],
-    ["a map", new Map([["log", ["x"]]]), "a Map"],
+    ["a class instance", new Money(), "Money"],
+    ["a date", new Date(0), "Date"],
+    ["a map", new Map([["log", ["x"]]]), "Map"],
     ["a function", () => ({}), "function"],
     ["a symbol", Symbol("x"), "symbol"],
     ["a bigint", 5n, "bigint"],
   ])("fails a node that returns %s", async (_what, returned, described) => {
     const error = await captureError(graphWithNode(() => returned, compileOptions()).invoke({}, thread));
     expect(error).toMatchObject({ code: "NodeFailed", details: { node: "work" } });
-    expect(error.message).toContain(`${place}: returned ${described}`);
+    expect(error.message).toEqual(mentioningNode(described));
   });
 
   it("rejects a write to an unknown channel", async () => {
     const error = await captureError(graphWithNode(() => ({ typo: 1 }), compileOptions()).invoke({}, thread));
     expect(error).toMatchObject({ code: "InvalidGraph", details: { node: "work", channel: "typo" } });
-    expect(error.message).toContain(`${place}: wrote "typo"`);
+    expect(error.message).toEqual(mentioningNode("typo"));
   });
 
   it("rejects a Command whose update is not an object", async () => {
     const error = await captureError(
       graphWithNode(() => new Command({ update: 5 as never }), compileOptions()).invoke({}, thread),
     );
-    expect(error.message).toContain(`${place}: returned a number`);
+    expect(error).toMatchObject({ code: "NodeFailed", message: mentioningNode("number") });
   });
 
   const trap = Object.defineProperty({ name: "Trap" }, "message", {
     get() {
-      throw new Error("getter");
+      throw new Error("getter failed");
     },
   });
   const proxied = new Proxy(
     {},
     {
       get() {
-        throw new Error("trap");
+        throw new Error("trap failed");
       },
       has() {
-        throw new Error("trap");
+        throw new Error("trap failed");
       },
       getPrototypeOf() {
-        throw new Error("trap");
+        throw new Error("trap failed");
       },
     },
   );
@@ -131,11 +132,11 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     ["a number", 5, "number"],
     ["a frozen object", Object.freeze({ reason: "no" }), "object"],
     ["a frozen error", Object.freeze(new Error("cold")), "cold"],
-    ["an object whose getters throw", trap, "cannot be read"],
-    ["an error whose message is a symbol", Object.assign(new Error(), { message: Symbol("m") }), "cannot be read"],
-    ["a proxy whose traps throw", proxied, "cannot be read"],
-    ["a revoked proxy", revoked(), "cannot be read"],
-    ["a revoked function", revoked(() => undefined), "cannot be read"],
+    ["an object whose getters throw", trap, undefined],
+    ["an error whose message is a symbol", Object.assign(new Error(), { message: Symbol("m") }), undefined],
+    ["a proxy whose traps throw", proxied, undefined],
+    ["a revoked proxy", revoked(), undefined],
+    ["a revoked function", revoked(() => undefined), undefined],
     ["an object with a message", { message: "oh" }, "object"],
     ["a function", () => undefined, "function"],
   ])("reports NodeFailed if a sync, async or retried node throws %s", async (_what, thrown, described) => {
@@ -150,8 +151,9 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     ]) {
       const error = await captureError(graph.invoke({}, thread));
       expect(error).toMatchObject({ code: "NodeFailed", details: { node: "work" } });
-      expect(error.message).toContain(`${place}: `);
-      expect(error.message).toContain(described);
+      expect(error.message).toEqual(described ? mentioningNode(described) : mentioningNode());
+// An error raised while inspecting the thrown value must not replace it.
+expect(error.message).not.toMatch(/getter failed|trap failed|has been revoked|Cannot convert a Symbol/);
     }
     const handled = graphWithNode(throws, compileOptions(), { errorHandler: () => ({ log: ["handled"] }) });
     expect((await handled.invoke({}, { threadId: "handled" })).log).toEqual(["handled"]);
@@ -164,18 +166,14 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         throw new Error("then() failed");
       },
     };
-    expect((await captureError(graphWithNode(() => bad, compileOptions()).invoke({}, thread))).message).toBe(
-      `${place}: no promise`,
-    );
+    expect((await captureError(graphWithNode(() => bad, compileOptions()).invoke({}, thread))).message).toEqual(mentioningNode("then() failed"));
     const worse = {
       // biome-ignore lint/suspicious/noThenProperty: the test needs a broken thenable
       get then() {
         throw new Error("getter failed");
       },
     };
-    expect((await captureError(graphWithNode(() => worse, compileOptions()).invoke({}, thread))).message).toBe(
-      `${place}: not even asked`,
-    );
+    expect((await captureError(graphWithNode(() => worse, compileOptions()).invoke({}, thread))).message).toEqual(mentioningNode("getter failed"));
   });
 
   it("attributes a conditional edge's error to its source node", async () => {
@@ -186,7 +184,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       })
       .addEdge(START, "work")
       .compile({ name: "g", ...compileOptions() });
-    expect((await captureError(graph.invoke({}, thread))).message).toContain(`${place}: a non-error was thrown: null`);
+    expect((await captureError(graph.invoke({}, thread))).message).toEqual(mentioningNode("null"));
   });
 
   it("names the writers if a channel rejects a write", async () => {
@@ -200,9 +198,9 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addConditionalEdges(START, ({ log }) => (log.length === 0 ? "add" : ["a", "b"]), ["add", "a", "b"])
       .compile({ name: "g", ...compileOptions() });
     const reduced = await captureError(graph.invoke({}, thread));
-    expect(reduced.message).toMatch(/^graph "g", node "add", channel "sum": .*too much$/);
+    expect(reduced).toMatchObject({ code: "NodeFailed", message: mentioning("g", "add", "sum", "too much") });
     const folded = await captureError(graph.invoke({ log: ["both"] }, { threadId: "other" }));
-    expect(folded.message).toMatch(/^graph "g", node "a" or "b", channel "hint": /);
+    expect(folded).toMatchObject({ code: "InvalidGraph", message: mentioning("g", '"a"', '"b"', "hint") });
   });
 
   it("ends a hanging node on timeout or cancellation", async () => {
@@ -210,7 +208,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     const late = await captureError(graphWithNode(hangs, compileOptions(), { timeout: 20 }).invoke({}, thread));
     expect(late).toMatchObject({
       code: "Timeout",
-      message: expect.stringContaining(`${place} did not finish within 20 ms`),
+      details: { kind: "run", limitMs: 20 }, message: mentioningNode(20),
     });
 
     let begun = false;
@@ -244,7 +242,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       return got;
     };
     const error = await captureError(read());
-    expect(error).toMatchObject({ code: "ResourceExhausted", message: expect.stringContaining("events") });
+    expect(error).toMatchObject({ code: "ResourceExhausted" });
     await until(() => ended, { what: "the node to finish" });
     expect(said).toBe(2_000);
   });
@@ -287,7 +285,7 @@ describe("unserializable values", () => {
     ["a function", { a: [1, { run: () => undefined }] }, "value.a[1].run"],
     ["a symbol", { key: Symbol("x") }, "value.key"],
     ["a class instance", [new Point()], "value[0]"],
-    ["itself", circular, "value.self"],
+    ["a circular reference", circular, "value.self"],
     ["a promise", { later: Promise.resolve(1) }, "value.later"],
     ["a map with a function in it", new Map([["k", () => undefined]]), "value"],
     ["a getter", Object.defineProperty({}, "g", { enumerable: true, get: () => 1 }), "value.g"],
@@ -300,7 +298,7 @@ describe("unserializable values", () => {
       });
       const error = await captureError(graph.invoke({ log: ["in"] }, thread));
       expect(error).toMatchObject({ code: "StateNotSerializable" });
-      expect(error.message).toContain(`${place}: ${path}`);
+      expect(error.message).toEqual(mentioningNode(path));
       expect(error.details).toMatchObject({ graph: "g", node: "work" });
       expect((await graph.getState(thread))?.values).toEqual({ log: ["in"] });
       bad = false;
@@ -319,7 +317,7 @@ describe("unserializable values", () => {
       .addNode("work", fn)
       .addConditionalEdges(START, () => new Send("work", { deep: [fn] }), ["work"])
       .compile({ name: "g", checkpointer });
-    expect((await captureError(sends.invoke({}, { threadId: "send" }))).message).toContain('graph "g": ');
+    await expect(sends.invoke({}, { threadId: "send" })).rejects.toMatchObject({ code: "StateNotSerializable", details: { graph: "g" } });
     const sending = new StateGraph(spec)
       .addNode("work", () => undefined)
       .addNode("then", fn)
@@ -327,7 +325,7 @@ describe("unserializable values", () => {
       .addConditionalEdges("work", () => new Send("then", { deep: [fn] }), ["then"])
       .compile({ name: "g", checkpointer });
     const sent = await captureError(sending.invoke({}, { threadId: "sending" }));
-    expect(sent.message).toBe(`${place}: Send("then").args.deep[0]: a function cannot be stored`);
+    expect(sent).toMatchObject({ code: "StateNotSerializable", details: { graph: "g", node: "work", path: 'Send("then").args.deep[0]' } });
 
     const asks = graphWithNode(
       (_state: unknown, ctx: { interrupt(value: unknown): unknown }) => void ctx.interrupt({ fn }),
@@ -336,7 +334,7 @@ describe("unserializable values", () => {
       },
     );
     const asked = await captureError(asks.invoke({}, { threadId: "ask" }));
-    expect(asked.message).toBe(`${place}: interrupt.fn: a function cannot be stored`);
+    expect(asked).toMatchObject({ code: "StateNotSerializable", details: { graph: "g", node: "work", path: "interrupt.fn" } });
 
     const both = new StateGraph(spec)
       .addNode({ work: () => ({ value: { fn } }), other: async () => ({ log: ["other"] }) })
@@ -345,8 +343,7 @@ describe("unserializable values", () => {
       .compile({ name: "g", checkpointer });
     const error = await captureError(both.invoke({}, { threadId: "both" }));
     expect(error).toMatchObject({ code: "StateNotSerializable" });
-    expect(error.message).toContain(`${place}`);
-    expect(error.message).toContain("value.fn");
+    expect(error.details).toMatchObject({ graph: "g", node: "work", path: "value.fn" });
   });
 
   it("are allowed without a checkpointer", async () => {

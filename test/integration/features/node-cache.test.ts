@@ -17,7 +17,7 @@ import {
   untracked,
 } from "../../../src/mod.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, listChannel, thread } from "./helpers.ts";
+import { checkpointerModes, listChannel, thread, mentioning } from "./helpers.ts";
 
 const cachePolicy = true;
 const texts = ({ messages }: { messages: readonly Message[] }) => messages.map(({ content }) => content);
@@ -143,19 +143,19 @@ it("an error while computing a cache key names the graph and node", async () => 
       .compile({ name: "g" });
   await expect(graph().invoke({ a: new Socket("a") })).rejects.toMatchObject({
     code: "StateNotSerializable",
-    message: 'graph "g", node "work": its cachePolicy needs a keyFunc: a: an instance of Socket cannot be stored',
-    details: { graph: "g", node: "work" },
+    message: mentioning("g", "work", "keyFunc", "Socket"),
+    details: { graph: "g", node: "work", path: "a" },
   });
   const mistaken = graph(() => {
     throw new Error("no such field");
   });
   await expect(mistaken.invoke({})).rejects.toMatchObject({
     code: "NodeFailed",
-    message: 'graph "g", node "work": no such field',
+    message: mentioning("g", "work", "no such field"),
   });
 });
 
-describe("questions", () => {
+describe("interrupts", () => {
   it("a resumed node ignores a result that another thread cached in the meantime", async () => {
     let asks = true;
     const graph = new StateGraph({ a: Annotation<string>() })

@@ -18,7 +18,7 @@ import {
 } from "../../../src/mod.ts";
 import { until } from "../../support/wait.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, listChannel, thread } from "./helpers.ts";
+import { checkpointerModes, listChannel, thread, mentioning } from "./helpers.ts";
 
 /** Returns ports whose clock moves only in `advance`. */
 function virtualTime(random?: () => number) {
@@ -63,7 +63,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       await clock.advance(10_000);
       // Jitter scales each delay by 0.5 to 1, so these are half of 100, 300, 600 and 600 ms.
       expect(triedMs).toEqual([0, 50, 200, 500, 800]);
-      expect(end.reason).toMatchObject({ code: "NodeFailed", message: 'graph "g", node "work": try 5' });
+      expect(end.reason).toMatchObject({ code: "NodeFailed", message: mentioning("g", "work", "try 5") });
       expect(lines.filter(({ level }) => level === "warn")).toHaveLength(4);
     });
 
@@ -129,7 +129,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       await clock.advance(1);
       expect(end.reason).toMatchObject({
         code: "Timeout",
-        message: expect.stringMatching(/graph "g", node "work".*5000/),
+        message: mentioning("g", "work", 5_000),
       });
       expect(signal?.aborted).toBe(true);
     });
@@ -151,7 +151,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       await clock.advance(3_399);
       expect(end.state).toBe("pending");
       await clock.advance(1);
-      expect(end.reason).toMatchObject({ code: "Timeout", message: expect.stringContaining("1000") });
+      expect(end.reason).toMatchObject({ code: "Timeout", details: { kind: "idle", limitMs: 1_000 } });
     });
 
     it("a timed-out attempt cannot start a durable task, so only the retry runs it", async () => {
@@ -216,7 +216,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
           node: "book",
           attempts: 3,
           input: { log: ["in"] },
-          error: { code: "NodeFailed", message: 'graph "g", node "book": down', details: { node: "book" } },
+          error: { code: "NodeFailed", message: mentioning("g", "book", "down"), details: expect.objectContaining({ node: "book" }) },
         },
       ]);
     });
@@ -226,12 +226,12 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         down,
         {
           errorHandler: () => {
-            throw new Error("and the handler, too");
+            throw new Error("handler failed");
           },
         },
         compileOptions(),
       );
-      await expect(graph.invoke({}, thread)).rejects.toThrow('graph "g", node "work": and the handler, too');
+      await expect(graph.invoke({}, thread)).rejects.toMatchObject({ code: "NodeFailed", message: mentioning("g", "work", "handler failed") });
     });
   });
 
@@ -356,7 +356,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       await expect(graph.invoke({}, { threadId: "a" })).rejects.toMatchObject({ code: "NodeFailed" });
       await expect(graph.invoke({}, { threadId: "b" })).rejects.toMatchObject({
         code: "CircuitOpen",
-        message: expect.stringMatching(new RegExp(`graph "g", node "work".*"${name}"`)),
+        message: mentioning("g", "work", name),
       });
     });
   });
@@ -393,7 +393,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       await clock.advance(699);
       expect(end.state).toBe("pending");
       await clock.advance(1);
-      const message = expect.stringMatching(/^graph ".+", node "work": .*700 ms/);
+      const message = mentioning("g", "work", 700);
       expect(end.reason).toMatchObject({ code: "DeadlineExceeded", message });
     });
   });
@@ -414,7 +414,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         .compile({ name: "g", ...compileOptions() });
       await expect(graph.invoke({}, { ...thread, control })).rejects.toMatchObject({
         code: "Unavailable",
-        message: expect.stringMatching(/graph "g".*deploy/),
+        message: mentioning("g", "deploy"),
       });
       expect(control).toMatchObject({ drainRequested: true, drainReason: "deploy", drained: true });
     });

@@ -3,6 +3,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { mentioning } from "./helpers.ts";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
@@ -101,5 +102,5 @@ test("rejects a client whose store or consensus backend differs from the cluster
   await using raft = new ClusterConfig({ topology: "p2p", peers: addresses, consensus: "raft" });
   await expect(
     visit({ checkpointer: saver, cluster: raft }).invoke({ at: new Date() }, { threadId: "o" }),
-  ).rejects.toThrow(/^consensus: .*raft.*store/);
+  ).rejects.toMatchObject({ message: mentioning("consensus", "raft", "store") });
 });

@@ -6,7 +6,7 @@ import { thread } from "./helpers.ts";
 const answer = () =>
   Annotation<string, string>({
     reducer: (_before, given) => {
-      if (given === "bad") throw new Error("refused");
+      if (given === "bad") throw new Error("bad answer");
       return given;
     },
     default: () => "",
@@ -37,7 +37,7 @@ describe.each([true, false])("a rejected write, with a parallel node: %s", (besi
   it("reruns the subgraph that produced it", async () => {
     const { graph: inner, asked } = model();
     const graph = strict((_state, ctx) => ctx.invoke(inner, {}) as Promise<object>, beside);
-    await expect(graph.invoke({}, thread)).rejects.toThrow("refused");
+    await expect(graph.invoke({}, thread)).rejects.toThrow("bad answer");
     expect((await graph.invoke(null, thread)).answer).toBe("fine");
     expect(asked()).toBe(2);
   });
@@ -46,14 +46,14 @@ describe.each([true, false])("a rejected write, with a parallel node: %s", (besi
     const { graph: inner } = model();
     const errorHandler = (_state: unknown, _failure: unknown, ctx: NodeContext) => ctx.invoke(inner, {});
     const graph = strict(() => Promise.reject(new Error("down")), beside, { errorHandler });
-    await expect(graph.invoke({}, thread)).rejects.toThrow("refused");
+    await expect(graph.invoke({}, thread)).rejects.toThrow("bad answer");
     expect((await graph.invoke(null, thread)).answer).toBe("fine");
   });
 
   it("is replaced in the cache by the next result", async () => {
     const { ask, asked } = model();
     const graph = strict(ask, beside, { cachePolicy: {} });
-    await expect(graph.invoke({}, thread)).rejects.toThrow("refused");
+    await expect(graph.invoke({}, thread)).rejects.toThrow("bad answer");
     expect((await graph.invoke(null, thread)).answer).toBe("fine");
     expect((await graph.invoke({}, { threadId: "another" })).answer).toBe("fine");
     expect(asked()).toBe(2);

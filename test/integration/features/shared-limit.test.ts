@@ -9,7 +9,7 @@ import { start } from "../../support/process.ts";
 import { rateLimitExcess } from "../../support/rate-limit-excess.ts";
 import { until } from "../../support/wait.ts";
 import { scripted, toolCallPart } from "../../unit/agent/model-helpers.ts";
-import { checkpointerModes } from "./helpers.ts";
+import { checkpointerModes, mentioning } from "./helpers.ts";
 
 const folders: string[] = [];
 afterEach(async () => {
@@ -72,7 +72,7 @@ it("shares model and tool limits between agents on a store, with optional per-cu
   expect((await ask("a", "ada")).text).toBe("done");
   // That run used two of ada's three model calls and the only tool call, which all customers share.
   const second = await ask("b", "bob");
-  const told = JSON.stringify(second.messages);
-  expect(told).toMatch(/limit \\"search\\": no capacity/);
-  await expect(ask("c", "ada")).rejects.toThrow(/limit "llm\/ada": no capacity/);
+  const toolResult = second.messages.find(({ role }) => role === "tool");
+  expect(toolResult?.content).toMatchObject([{ output: { type: "error-text", value: mentioning("limit", "search") } }]);
+  await expect(ask("c", "ada")).rejects.toMatchObject({ cause: { code: "ResourceExhausted", details: { limit: "llm/ada" } } });
 });

@@ -12,12 +12,15 @@ import {
   StateGraph,
   StateSchema,
 } from "../../../src/mod.ts";
-import { checkpointerModes, listChannel, thread } from "./helpers.ts";
+import { checkpointerModes, listChannel, thread, mentioning } from "./helpers.ts";
 
 const Order = z.object({
   items: z.array(z.object({ sku: z.string(), count: z.number().int().positive() })),
   note: z.string().default("none"),
 });
+
+/** "Invalid input" is Zod's own text for a value of the wrong type. */
+const zodTypeError = (...identifiers: string[]) => ({ message: mentioning("Invalid input", ...identifiers) });
 
 describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   it("accepts a Zod object as the state and applies its defaults", async () => {
@@ -56,7 +59,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     const error = await graph.invoke({ items: [] }, thread).catch((thrown: AgentmaticError) => thrown);
     expect(error).toMatchObject({
       code: "NodeFailed",
-      message: expect.stringContaining('graph "order", node "fill": items[0].count'),
+      message: mentioning("order", "fill", "items[0].count"),
       details: { node: "fill", channel: "items" },
     });
   });
@@ -87,7 +90,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         .addEdge(START, "add")
         .compile({ name: "sum", ...compileOptions() });
     expect(await make("2").invoke({ total: "40" }, thread)).toEqual({ total: 42 });
-    await expect(make(2).invoke({ total: "40" }, thread)).rejects.toThrow('graph "sum", node "add": total');
+    await expect(make(2).invoke({ total: "40" }, thread)).rejects.toMatchObject({ code: "NodeFailed", message: mentioning("sum", "add", "total") });
   });
 
   it("restricts input and output to their schemas", async () => {
@@ -116,9 +119,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .compile({ name: "trip", ...compileOptions() });
     await graph.invoke({ city: "Rome", days: 3 }, thread);
     expect(seen).toEqual([{ city: "Rome" }, { days: 3 }]);
-    await expect(graph.invoke({ city: "Rome", days: 9 }, thread)).rejects.toThrow(
-      'graph "trip", node "schema": its input.days',
-    );
+    await expect(graph.invoke({ city: "Rome", days: 9 }, thread)).rejects.toMatchObject({ code: "NodeFailed", message: mentioning("trip", "schema", "input.days") });
   });
 
   it("validates the context and applies its defaults", async () => {
@@ -154,7 +155,7 @@ it("validates updateState as a node and as input, including Overwrite", async ()
     .compile({ checkpointer: new MemorySaver() });
   for (const node of [undefined, START, "add"]) {
     for (const count of ["two", new Overwrite("two")]) {
-      await expect(graph.updateState(thread, { count: count as never }, node)).rejects.toThrow("count: Invalid input");
+      await expect(graph.updateState(thread, { count: count as never }, node)).rejects.toMatchObject(zodTypeError("count"));
     }
   }
   await graph.updateState(thread, { count: 2 }, START);
@@ -171,13 +172,13 @@ it("validates an Overwrite of a ReducedValue with the value schema, from every s
       .addNode("a", () => ({ tags: new Overwrite(value as string[]) }))
       .addEdge(START, "a")
       .compile({ name: "g", checkpointer: new MemorySaver() });
-  await expect(build("new").invoke({}, thread)).rejects.toThrow('graph "g", node "a": tags: Invalid input');
-  await expect(build([5]).invoke({}, thread)).rejects.toThrow('node "a": tags[0]: Invalid input');
+  await expect(build("new").invoke({}, thread)).rejects.toMatchObject({ ...zodTypeError("g", "tags"), details: { node: "a" } });
+  await expect(build([5]).invoke({}, thread)).rejects.toMatchObject({ ...zodTypeError("tags[0]"), details: { node: "a" } });
   const graph = build(["new"]);
   const bad = { tags: new Overwrite([5 as never]) };
-  await expect(graph.invoke(bad, thread)).rejects.toThrow("input.tags[0]: Invalid input");
+  await expect(graph.invoke(bad, thread)).rejects.toMatchObject(zodTypeError("input.tags[0]"));
   expect((await graph.invoke({ tags: "in" }, thread)).tags).toEqual(["new"]);
-  await expect(graph.updateState(thread, bad, "a")).rejects.toThrow("tags[0]: Invalid input");
+  await expect(graph.updateState(thread, bad, "a")).rejects.toMatchObject(zodTypeError("tags[0]"));
   await expect(graph.invoke(new Command({ update: bad }), thread)).rejects.toThrow("input.update.tags[0]");
 });
 

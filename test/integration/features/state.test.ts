@@ -22,7 +22,7 @@ import {
   untracked,
 } from "../../../src/mod.ts";
 import { until } from "../../support/wait.ts";
-import { checkpointerModes, listChannel, recordingSaver, thread } from "./helpers.ts";
+import { checkpointerModes, listChannel, recordingSaver, thread, mentioning } from "./helpers.ts";
 
 describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   it("last value: keeps the newest write and omits unwritten channels", async () => {
@@ -41,7 +41,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .compile({ name: "two", ...compileOptions() });
     await expect(graph.invoke({}, thread)).rejects.toMatchObject({
       code: "InvalidGraph",
-      message: expect.stringMatching(/graph "two".*"left".*"right".*"name"/),
+      message: mentioning("two", "left", "right", "name"),
     });
   });
 
@@ -80,7 +80,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addConditionalEdges("set", ({ found = [] }) => (found.length > 0 ? "replace" : END), ["replace", END])
       .compile({ name: "g", ...compileOptions() });
     expect(await graph.invoke({ last: new Overwrite(1) }, thread)).toMatchObject({ last: 2, hidden: 7 });
-    await expect(graph.invoke({ found: 5 }, thread)).rejects.toThrow(/node "replace": .*"found"/);
+    await expect(graph.invoke({ found: 5 }, thread)).rejects.toMatchObject({ code: "InvalidGraph", details: { node: "replace", channel: "found" } });
   });
 
   it("topic: collects the writes of a superstep for the next one, and drops them after it", async () => {
@@ -198,9 +198,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addNode("forget", () => ({ messages: [removeMessage("nobody")] }))
       .addEdge(START, "forget")
       .compile({ name: "chat", ...compileOptions() });
-    await expect(graph.invoke({}, thread)).rejects.toThrow(
-      /graph "chat", node "forget", channel "messages": messages\[0\].*"nobody"/,
-    );
+    await expect(graph.invoke({}, thread)).rejects.toMatchObject({ code: "InvalidGraph", details: { channel: "messages" }, message: mentioning("chat", "forget", "messages[0]", "nobody") });
   });
 
   it("defaults: are created per thread and visible to the first node", async () => {

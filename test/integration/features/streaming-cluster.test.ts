@@ -288,7 +288,7 @@ test("fails a queued run with DeadlineExceeded when its timeout expires", async 
   const behind = there.invoke({}, { threadId: "t", timeout: 50 });
   for (const late of await Promise.allSettled([queued, behind])) {
     const error = (late as PromiseRejectedResult).reason as AgentmaticError;
-    expect([error.code, /waiting for a worker/.test(error.message)]).toEqual(["DeadlineExceeded", true]);
+    expect(error).toMatchObject({ code: "DeadlineExceeded", details: { waiting: expect.any(String) } });
   }
   const running = there.invoke({}, { threadId: "v", timeout: 2_000 });
   release();
@@ -313,18 +313,18 @@ test("supports resume with update and goto, time travel and forks on workers", a
   const config = { threadId: "t" };
   const first = await there.invoke({}, config);
   expect(first.__interrupt__).toMatchObject([{ value: "who?" }]);
-  const done = await there.invoke(new Command({ resume: "me", update: { log: ["told"] }, goto: "side" }), config);
-  expect(done).toEqual({ log: ["a", "told", "side", "z"], who: "me" });
+  const done = await there.invoke(new Command({ resume: "me", update: { log: ["updated"] }, goto: "side" }), config);
+  expect(done).toEqual({ log: ["a", "updated", "side", "z"], who: "me" });
   const history = [];
   for await (const snapshot of there.getStateHistory(config)) history.push(snapshot);
   expect(history.map(({ next }) => next)).toEqual([[], ["z"], ["ask", "side"], ["a"]]);
   const before = history.find(({ next }) => next[0] === "ask")!;
   const forked = await there.updateState(before.config, { log: ["edited"] }, "a");
-  expect((await there.getState(forked))?.values.log).toEqual(["a", "told", "edited"]);
+  expect((await there.getState(forked))?.values.log).toEqual(["a", "updated", "edited"]);
   const again = await there.invoke(null, forked);
   expect(again.__interrupt__).toMatchObject([{ value: "who?" }]);
   expect(await there.invoke(new Command({ resume: "you" }), config)).toEqual({
-    log: ["a", "told", "edited", "z"],
+    log: ["a", "updated", "edited", "z"],
     who: "you",
   });
   const replayed = await there.invoke(new Command({ resume: "they" }), {

@@ -1,5 +1,6 @@
 /** When a worker is lost, a reader gets every committed event once, and uncommitted events are retracted. */
 import { expect, test } from "vitest";
+import { mentioning } from "./helpers.ts";
 import { Annotation, decodeValue, END, encodeValue, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import type { RunSettings } from "../../../src/run/request/run-settings.ts";
@@ -149,7 +150,7 @@ test("exit: fails the stream after a disconnect, because missed events cannot be
   await stage.until(() => false, 500);
   go();
   expect((await stage.settle(handle.end)).status).toBe("succeeded");
-  await expect(stage.settle(reading)).rejects.toMatchObject({ code: "Unavailable", message: /durability "exit"/ });
+  await expect(stage.settle(reading)).rejects.toMatchObject({ code: "Unavailable", message: mentioning("durability", "exit") });
 });
 
 test("replays each missed subgraph commit exactly once after a hand-off", async () => {

@@ -3,6 +3,7 @@
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { expect, test } from "vitest";
+import { mentioning, invalidField } from "./helpers.ts";
 import {
   type AgentmaticError,
   Annotation,
@@ -317,7 +318,7 @@ test("throws a node's error after delivering all earlier events", async () => {
   const reading = async () => {
     for await (const part of graph.stream({}, { threadId: "t", streamMode: ["updates", "tasks"] })) parts.push(part);
   };
-  await expect(reading()).rejects.toThrow(/node "bad": no luck/);
+  await expect(reading()).rejects.toMatchObject({ code: "NodeFailed", message: mentioning("bad", "no luck") });
   expect(parts).toHaveLength(5);
   expect(parts[2]).toEqual(["updates", { fine: { n: 1 } }]);
   expect(parts[4]).toMatchObject(["tasks", { name: "bad", result: {}, error: { code: "NodeFailed" } }]);
@@ -400,6 +401,6 @@ test("rejects an unknown or empty streamMode", async () => {
       .compile()
       .stream({ n: 0 }, { streamMode: streamMode as StreamMode })
       .next();
-  await expect(first("tokens")).rejects.toThrow(/streamMode: must be one of .*messages/);
-  await expect(first([])).rejects.toThrow(/^streamMode: /);
+  await expect(first("tokens")).rejects.toMatchObject(invalidField("streamMode", "messages"));
+  await expect(first([])).rejects.toMatchObject(invalidField("streamMode"));
 });

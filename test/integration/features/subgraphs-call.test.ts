@@ -15,7 +15,7 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
+import { checkpointerModes, collect, listChannel, thread, mentioning } from "./helpers.ts";
 
 beforeAll(install);
 afterAll(() => installAsyncContext(undefined as never));
@@ -31,7 +31,7 @@ function singleNodeGraph(run: Node, options: Parameters<StateGraph<typeof channe
 }
 
 describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
-  const told = singleNodeGraph((_state, ctx) => ({ answer: `${ctx.context.user}` }), { name: "told" });
+  const told = singleNodeGraph((_state, ctx) => ({ answer: `${ctx.context.user}` }), { name: "echo-user" });
   const hangs = singleNodeGraph(async () => await new Promise(() => undefined), { name: "hangs" });
   const calling = (inner: CompiledGraph<typeof channels>, config?: InvokeConfig) =>
     singleNodeGraph(() => inner.invoke({}, config), { name: "outer", ...compileOptions() }).invoke(
@@ -100,7 +100,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addEdge(START, "n")
       .addEdge("n", "n")
       .compile({ name: "round" });
-    await expect(calling(round, { maxSteps: 3 })).rejects.toThrow(/ 3 supersteps/);
+    await expect(calling(round, { maxSteps: 3 })).rejects.toMatchObject({ code: "StepLimit", message: mentioning("round", 3) });
   });
 
   it("a cached node abandoned by a failed subgraph does not block later runs", async () => {
@@ -134,7 +134,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
 
   it.each(["runId", "durability", "interruptBefore", "residency"] as const)("rejects the %s option", async (field) => {
     const config = { runId: "r", durability: "exit", interruptBefore: ["n"], residency: "eu" } as const;
-    await expect(calling(told, { [field]: config[field] })).rejects.toThrow(new RegExp(`${field}: .*subgraph`));
+    await expect(calling(told, { [field]: config[field] })).rejects.toMatchObject({ cause: { code: "Unsupported", details: { field } } });
   });
 
   it("starts an independent run if called from a timer or promise after the node has finished", async () => {
@@ -168,12 +168,14 @@ it("aborting a subgraph's own signal fails the parent run instead of cancelling 
   const checkpointer = new MemorySaver();
   const slow = singleNodeGraph(async () => await new Promise(() => undefined), { name: "slow" });
   const graph = singleNodeGraph(() => slow.invoke({}, { signal: AbortSignal.abort() }), { checkpointer });
-  const text = /node "n": graph "slow": .*signal/;
-  await expect(graph.invoke({}, { ...thread, runId: "r" })).rejects.toThrow(text);
+  const message = mentioning("n", "slow", "signal");
+  await expect(graph.invoke({}, { ...thread, runId: "r" })).rejects.toMatchObject({ message });
   expect((await checkpointer.getRun("r"))?.state.status).toBe("failed");
 });
 
 describe("threads", () => {
+const deadlock = { cause: { code: "FailedPrecondition", details: { field: "threadId", node: "n" } } };
+
   it("rejects an invoke on the node's own thread, which would deadlock", async () => {
     const checkpointer = new MemorySaver();
     const inner = singleNodeGraph(() => ({ answer: "inner" }), { name: "inner", checkpointer });
@@ -182,7 +184,7 @@ describe("threads", () => {
         {},
         { threadId: "t" },
       );
-    await expect(outer("t")).rejects.toThrow(/threadId: .*use ctx.invoke, or another thread/);
+    await expect(outer("t")).rejects.toMatchObject(deadlock);
     expect((await outer("u")).answer).toBe("inner");
     const elsewhere = singleNodeGraph(() => ({ answer: "elsewhere" }), {
       name: "inner",
@@ -197,7 +199,7 @@ describe("threads", () => {
     const checkpointer = new MemorySaver();
     const next = singleNodeGraph(() => ({ answer: "next" }), { name: "next", checkpointer });
     const streams = singleNodeGraph(async () => void (await collect(next.stream({}, thread))), { checkpointer });
-    await expect(streams.invoke({}, thread)).rejects.toThrow(/use ctx.invoke, or another thread/);
+    await expect(streams.invoke({}, thread)).rejects.toMatchObject(deadlock);
     const ends: Promise<unknown>[] = [];
     const starts = singleNodeGraph(
       async () => {
@@ -220,7 +222,7 @@ describe("threads", () => {
     await graph.invoke({}, thread);
     const state = (await graph.getState(thread, { subgraphs: true }))?.tasks[0]?.state;
     const [past] = await collect(graph.getStateHistory((state as { config: object }).config));
-    const refusal = { code: "Unsupported", message: expect.stringContaining("checkpoint_ns") };
+    const refusal = { code: "Unsupported", details: { field: "configurable.checkpoint_ns" } };
     await expect(graph.invoke(null, past!.config)).rejects.toMatchObject(refusal);
     await expect(graph.branch(past!.config, "u")).rejects.toMatchObject(refusal);
   });

@@ -9,7 +9,7 @@ const text = () => new StateGraph({ answer: Annotation<string>() });
 /** Builds one graph twice on the same store, with the legacy and the current format. Its node fails on demand. */
 function order() {
   const store = new MemoryStore();
-  const left = { outages: 0, faults: 0 };
+  const failuresLeft = { outages: 0, faults: 0 };
   let charged = 0;
   const charge = text()
     .addNode("charge", () => ({ answer: `charge ${++charged}` }))
@@ -18,32 +18,32 @@ function order() {
   const by = (checkpointer: Saver) =>
     text()
       .addNode("order", async (_state, ctx) => {
-        if (left.outages-- > 0) throw new Error("outage");
+        if (failuresLeft.outages-- > 0) throw new Error("outage");
         const end = (await ctx.invoke(charge, {})) as { answer: string };
         ctx.interrupt("send it?");
-        if (left.faults-- > 0) throw new Error("fault");
+        if (failuresLeft.faults-- > 0) throw new Error("fault");
         return end;
       })
       .addEdge(START, "order")
       .compile({ checkpointer, name: "shop" });
-  return { left, before: by(legacyFormatSaver(new MemorySaver({ store }))), now: by(new MemorySaver({ store })) };
+  return { failuresLeft, legacy: by(legacyFormatSaver(new MemorySaver({ store }))), current: by(new MemorySaver({ store })) };
 }
 
 it.each([0, 1])("does not rerun a subgraph that finished after %i earlier failures", async (outages) => {
-  const { left, before, now } = order();
-  left.outages = outages;
-  if (outages > 0) await expect(before.invoke({}, thread)).rejects.toThrow("outage");
-  await before.invoke(outages > 0 ? null : {}, thread);
-  expect((await now.invoke(new Command({ resume: "yes" }), thread)).answer).toBe("charge 1");
+  const { failuresLeft, legacy, current } = order();
+  failuresLeft.outages = outages;
+  if (outages > 0) await expect(legacy.invoke({}, thread)).rejects.toThrow("outage");
+  await legacy.invoke(outages > 0 ? null : {}, thread);
+  expect((await current.invoke(new Command({ resume: "yes" }), thread)).answer).toBe("charge 1");
 });
 
 it("reruns a finished subgraph if its node keeps failing", async () => {
-  const { left, before, now } = order();
-  await before.invoke({}, thread);
-  left.faults = 2;
-  await expect(now.invoke(new Command({ resume: "yes" }), thread)).rejects.toThrow("fault");
-  await expect(now.invoke(null, thread)).rejects.toThrow("fault");
-  expect((await now.invoke(null, thread)).answer).toBe("charge 2");
+  const { failuresLeft, legacy, current } = order();
+  await legacy.invoke({}, thread);
+  failuresLeft.faults = 2;
+  await expect(current.invoke(new Command({ resume: "yes" }), thread)).rejects.toThrow("fault");
+  await expect(current.invoke(null, thread)).rejects.toThrow("fault");
+  expect((await current.invoke(null, thread)).answer).toBe("charge 2");
 });
 
 /** Strips subgraph call records and failure counts from commits. */

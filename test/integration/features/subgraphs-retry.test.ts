@@ -128,7 +128,7 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
   });
 });
 
-describe("kept", () => {
+describe("with stored subgraph state", () => {
   it("after a failure, reruns a finished subgraph and resumes an unfinished one", async () => {
     const inner = model(["not json", "nor this", '"fine"']);
     const steps: string[] = [];

@@ -11,7 +11,7 @@ import {
   START,
   StateGraph,
 } from "../../../src/mod.ts";
-import { collect, listChannel, recordingSaver, thread } from "./helpers.ts";
+import { collect, listChannel, recordingSaver, thread, mentioning } from "./helpers.ts";
 
 const resume = (answer: unknown) => new Command({ resume: answer });
 
@@ -22,7 +22,7 @@ function steps(...names: string[]) {
     .addEdge(START, names[0]!);
 }
 
-describe("questions", () => {
+describe("interrupts", () => {
   /** The interrupt is two levels deep: `top` has `middle` as a node, and `middle` invokes `bottom`. */
   function nested() {
     const ran: string[] = [];
@@ -78,7 +78,7 @@ describe("questions", () => {
     const { graph } = nested();
     await graph.invoke({ log: [] }, thread);
     const at = { configurable: { thread_id: "t", checkpoint_ns: "nowhere:1" } };
-    await expect(graph.getState(at)).rejects.toThrow('checkpoint_ns: graph "top"');
+    await expect(graph.getState(at)).rejects.toMatchObject({ message: mentioning("checkpoint_ns", "top") });
   });
 
   it("returns the interrupts of parallel subgraph calls together and resumes them by ID", async () => {

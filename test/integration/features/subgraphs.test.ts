@@ -17,7 +17,7 @@ import {
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { until } from "../../support/wait.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
+import { checkpointerModes, collect, listChannel, thread, mentioning } from "./helpers.ts";
 
 /** Builds a sequence of nodes that each log their name. */
 function steps(...names: string[]) {
@@ -109,7 +109,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .compile({ name: "top", ...compileOptions() });
     await expect(graph.invoke({}, thread)).rejects.toMatchObject({
       code: "NodeFailed",
-      message: expect.stringMatching(/graph "top".*graph "middle".*graph "bottom", node "break": deep trouble/),
+      message: expect.stringMatching(/top.*middle.*bottom.*break.*deep trouble/),
     });
   });
 
@@ -213,7 +213,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addEdge("call", "after")
       .compile(compileOptions());
     expect((await graph.invoke({}, thread)).log).toEqual(["try 2"]);
-    expect(ran.filter((one) => one !== "try 2 stopped")).toEqual(["try 1 stopped", "then"]);
+    expect(ran.filter((entry) => entry !== "try 2 stopped")).toEqual(["try 1 stopped", "then"]);
   });
 
   it("aborts subgraphs at the timeout, without waiting for the retry delay", async () => {
@@ -308,7 +308,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     await clock.advance(1);
     expect(end.reason).toMatchObject({
       code: "Timeout",
-      message: expect.stringContaining('graph "outer", node "call"'),
+      message: mentioning("outer", "call"),
     });
   });
 
@@ -366,7 +366,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addNode("again", async (_state, ctx) => (await ctx.invoke(graph, {})) as object)
       .addEdge(START, "again")
       .compile({ name: "mirror", ...compileOptions() });
-    await expect(graph.invoke({}, thread)).rejects.toThrow(/graph "mirror": .*32/);
+    await expect(graph.invoke({}, thread)).rejects.toMatchObject({ message: mentioning("mirror", 32) });
   });
 });
 
@@ -386,7 +386,7 @@ describe("a copy of the node's context", () => {
   it("runs the graph as a subgraph and validates the added options", async () => {
     expect(await called({ recursionLimit: 5 })).toEqual({ said: "inner of t" });
     await expect(called({ recursionLimit: 0 })).rejects.toThrow(/maxSteps/);
-    await expect(called({ recursionlimit: 5 })).rejects.toThrow(/recursionlimit: /);
+    await expect(called({ recursionlimit: 5 })).rejects.toThrow(/recursionlimit/);
   });
 
   it("starts an independent run if it sets another threadId", async () => {

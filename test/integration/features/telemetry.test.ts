@@ -9,6 +9,7 @@ import {
   TracerProvider,
 } from "@opentelemetry/sdk-trace";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { invalidField } from "./helpers.ts";
 import { z } from "zod";
 import {
   AgentmaticError,
@@ -246,7 +247,7 @@ describe("the spans of a run", () => {
   });
 });
 
-describe("content", () => {
+describe("span content", () => {
   const secret = "4111-1111";
   const run = async (options: ContentOptions, config: { residency?: { regions: string[] } } = {}) => {
     trace.disable();
@@ -299,8 +300,8 @@ describe("content", () => {
   });
 
   it.each([
-    ["kept", ["us"], false],
-    ["kept", ["eu"], true],
+    ["stored", ["us"], false],
+    ["stored", ["eu"], true],
     ["ephemeral", ["us"], false],
     ["ephemeral", ["eu"], true],
   ])(
@@ -313,7 +314,7 @@ describe("content", () => {
         carried.push(propagation.getActiveBaggage()?.getAllEntries());
         throw new Error(`${card} is refused`);
       };
-      const store = how === "kept" ? { checkpointer: new MemorySaver({ region: "eu" }) } : {};
+      const store = how === "stored" ? { checkpointer: new MemorySaver({ region: "eu" }) } : {};
       const graph = new StateGraph({ card: Annotation<string>() })
         .addNode("node", tool)
         .addEdge(START, "node")
@@ -332,7 +333,7 @@ describe("content", () => {
       });
       expect(JSON.stringify([all, carried]).includes(secret)).toBe(isTold);
       const admitted = named("agentmatic.run.admit").map(({ attributes, events }) => ({ attributes, events }));
-      expect(JSON.stringify(admitted).includes(secret)).toBe(isTold && how === "kept");
+      expect(JSON.stringify(admitted).includes(secret)).toBe(isTold && how === "stored");
     },
   );
 
@@ -408,6 +409,6 @@ describe("content", () => {
     ["redact[1]", { redact: ["a", "messages[0].content"] }],
     ["redact[0]", { redact: ["a.**"] }],
   ])("rejects an invalid %s option", (field, options) => {
-    expect(() => createContentRecorder(options as ContentOptions)).toThrow(`${field}: `);
+    expect(() => createContentRecorder(options as ContentOptions)).toThrow(expect.objectContaining(invalidField(field)));
   });
 });

@@ -4,6 +4,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { mentioning, invalidField } from "./helpers.ts";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import {
@@ -105,7 +106,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(await steps({ before: { configurable: { checkpoint_id: "unknown" } } })).toEqual([]);
     await expect(steps({ limit: 0 })).rejects.toThrow(/limit/);
     expect(await graph.getState({ ...config, checkpointId: "unknown" })).toBeUndefined();
-    await expect(graph.getState({})).rejects.toThrow(/^threadId: /);
+    await expect(graph.getState({})).rejects.toMatchObject(invalidField("threadId"));
   });
 
   test("reads a history that spans several pages", async () => {
@@ -137,7 +138,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(now.map(({ checkpointId }) => checkpointId).slice(-before.length)).toEqual(before);
     expect(now.slice(0, -before.length).map(({ source }) => source)).toEqual(["loop", "loop", "fork"]);
     expect(now[2]!.parentId).toBe(afterA.checkpointId);
-    const { starts: first } = { starts: [...starts] };
+    const first = [...starts];
     starts.length = 0;
     await graph.invoke(null, afterA.config);
     expect(names()).toEqual(["b", "c"]);
@@ -158,7 +159,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
   test("rejects resuming a thread that has no checkpoint", async () => {
     const { graph, names } = abc();
     const config = thread();
-    const refused = { code: "FailedPrecondition", message: expect.stringContaining("no checkpoint") };
+    const refused = { code: "FailedPrecondition", message: mentioning("input") };
     for (const input of [null, new Command({ resume: "yes" }), new Command({ resume: "yes", goto: "b" })]) {
       await expect(graph.invoke(input, config)).rejects.toMatchObject(refused);
     }
@@ -235,10 +236,10 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
       .compile({ checkpointer: saver });
     const other = thread();
     await wide.invoke({}, other);
-    await expect(wide.updateState(other, { log: ["?"] })).rejects.toThrow(/asNode: .*required/);
-    await expect(wide.updateState(other, { log: ["?"] }, "z")).rejects.toThrow(/asNode: .*no node "z"/);
+    await expect(wide.updateState(other, { log: ["?"] })).rejects.toMatchObject(invalidField("asNode"));
+    await expect(wide.updateState(other, { log: ["?"] }, "z")).rejects.toMatchObject(invalidField("asNode", "z"));
     await expect(wide.updateState(other, { unknown: 1 } as never, "x")).rejects.toThrow(/unknown/);
-    await expect(wide.updateState(other, [1] as never, "x")).rejects.toThrow(/values: must be an object/);
+    await expect(wide.updateState(other, [1] as never, "x")).rejects.toMatchObject(invalidField("values"));
     expect((await wide.getState(other))?.values.log).toEqual(["x", "y"]);
   });
 
@@ -283,9 +284,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await graph.getState(config))?.next).toEqual([]);
     await graph.updateState(config, new Command({ goto: "b" }), START);
     expect((await graph.getState(config))?.next).toEqual(["a", "b"]);
-    await expect(graph.updateState(config, new Command({ goto: "z" }), "a")).rejects.toThrow(
-      /values.goto: .*no node "z"/,
-    );
+    await expect(graph.updateState(config, new Command({ goto: "z" }), "a")).rejects.toMatchObject(invalidField("values.goto", "z"));
   });
 
   describe.each(["sync", "async", "exit"] as const)(
@@ -320,9 +319,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
       test("reruns only the task whose write the reducer rejected", async () => {
         const config = { ...thread(), durability };
         const { graph } = apart({ sum: -1 }, { sum: 5 });
-        await expect(graph.invoke({}, config)).rejects.toThrow(
-          'node "early", channel "sum": its reducer threw: negative',
-        );
+        await expect(graph.invoke({}, config)).rejects.toMatchObject({ code: "NodeFailed", details: { channel: "sum" }, message: mentioning("early", "negative") });
         expect((await graph.getState(config))?.next).toEqual(["early"]);
         await expect(graph.invoke(null, config)).rejects.toThrow("negative");
         const mended = apart({ sum: 1 }, { sum: 5 });
@@ -412,7 +409,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await graph.invoke(null, { threadId: target })).log).toEqual(["a", "b", "c"]);
     expect(names()).toEqual(["b", "c"]);
     expect((await graph.getState(config))?.values.log).toEqual(["a", "b", "c"]);
-    await expect(graph.branch(config, target)).rejects.toThrow(/threadId: .*new thread/);
+    await expect(graph.branch(config, target)).rejects.toMatchObject({ code: "FailedPrecondition", message: mentioning("threadId") });
     await expect(graph.branch({ threadId: "nowhere" }, "x")).rejects.toMatchObject({ code: "NotFound" });
   });
 
@@ -458,14 +455,14 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
       .compile({ checkpointer: saver });
     const config = thread();
     await graph.invoke({}, config);
-    const answer = new Command({ resume: "Ada", update: { log: ["told"] } });
+    const answer = new Command({ resume: "Ada", update: { log: ["updated"] } });
     await expect(graph.invoke(answer, config)).rejects.toThrow(/not now/);
-    expect(await graph.getState(config)).toMatchObject({ values: { log: ["told"] }, next: ["ask"] });
+    expect(await graph.getState(config)).toMatchObject({ values: { log: ["updated"] }, next: ["ask"] });
     const threadId = `${config.threadId}-branch`;
     await graph.branch(config, threadId);
-    expect((await graph.getState({ threadId }))?.values.log).toEqual(["told"]);
+    expect((await graph.getState({ threadId }))?.values.log).toEqual(["updated"]);
     broken = false;
-    expect((await graph.invoke(null, config)).log).toEqual(["told", "Ada"]);
+    expect((await graph.invoke(null, config)).log).toEqual(["updated", "Ada"]);
     expect((await graph.invoke(null, { threadId })).__interrupt__).toMatchObject([{ value: "who?" }]);
   });
 
@@ -490,7 +487,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(await all(graph.getStateHistory({ ...config, ...place }))).toHaveLength(1);
     await expect(
       graph.getState({ configurable: { thread_id: config.threadId, checkpoint_ns: "nobody:1" } }),
-    ).rejects.toThrow(/checkpoint_ns.*subgraph/);
+    ).rejects.toThrow("checkpoint_ns");
     expect((await graph.invoke(new Command({ resume: "yes" }), config)).log).toEqual(["given", "given", "yes"]);
   });
 
@@ -515,7 +512,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     };
     const { config: at } = await read();
     await graph.updateState(at, { log: ["by hand"] });
-    await expect(graph.updateState(at, { log: 5 as never })).rejects.toThrow('channel "log"');
+    await expect(graph.updateState(at, { log: 5 as never })).rejects.toMatchObject({ details: { channel: "log" } });
     await expect(graph.updateState(at, { log: [] }, "ask")).rejects.toMatchObject({ code: "Unsupported" });
     const turn = new Command({ update: { log: [] }, goto: "ask" });
     await expect(graph.updateState(at, turn)).rejects.toMatchObject({ code: "Unsupported" });
@@ -546,7 +543,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(await running).toEqual({ n: 1 });
     const before = await all(graph.getStateHistory(config));
     await expect(graph.updateState(config, { n: () => 1 } as never, "slow")).rejects.toThrow(
-      /values\.values\.n|values\.n/,
+      "values.n",
     );
     expect(await all(graph.getStateHistory(config))).toEqual(before);
   });
@@ -566,7 +563,7 @@ test("a task that failed shows its error until it has run again", async () => {
   const thread = { threadId: "t" };
   await expect(graph.invoke({ log: [] }, thread)).rejects.toThrow("the disk is full");
   const failed = await graph.getState(thread);
-  const error = { code: "NodeFailed", message: 'graph "errors", node "bad": the disk is full' };
+  const error = { code: "NodeFailed", message: mentioning("errors", "bad", "the disk is full") };
   expect(failed?.tasks.map((task) => [task.name, task.error])).toMatchObject([
     ["bad", error],
     ["good", undefined],

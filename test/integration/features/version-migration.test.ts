@@ -5,6 +5,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { mentioning } from "./helpers.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
 import {
@@ -172,7 +173,7 @@ describe("a crashed run of the old version", () => {
     const graph = third({ checkpointer: saver, ports, migrate: undefined as never });
     const error = (await graph.invoke({ title: "next" }, { threadId: "in-flight" }).catch((thrown) => thrown)) as Error;
     expect(error).toMatchObject({ code: "FailedPrecondition" });
-    expect(error.message).toMatch(/held by run in-flight-0 of graph paper version 1.* paper version 3/);
+    expect(error.message).toEqual(mentioning("in-flight-0", "paper", 1, 3));
     expect(await dump("in-flight")).toEqual(before);
     expect(plan.version).toBe("3");
     const old = first({ checkpointer: saver, ports });
@@ -193,10 +194,7 @@ describe("a crashed run of the old version", () => {
     const error = (await stale
       .invoke({ title: "x" }, { threadId: "new" })
       .catch((thrown) => thrown)) as AgentmaticError;
-    expect([error.code, /version 1: workers serve version 3/.test(error.message)]).toEqual([
-      "FailedPrecondition",
-      true,
-    ]);
+    expect(error).toMatchObject({ code: "FailedPrecondition", message: mentioning("paper", 1, 3) });
     const handle = await wired.coordinator.join("in-flight-0");
     handle.end.catch(() => undefined);
     expect((await saver.getRun("in-flight-0"))?.state.status).toBe("running");
@@ -204,30 +202,30 @@ describe("a crashed run of the old version", () => {
 });
 
 describe("migrations that fail", () => {
-  const broken: [what: string, migrate: unknown, message: RegExp][] = [
+  const broken: [what: string, migrate: unknown, identifiers: string[]][] = [
     [
       "throws",
       () => {
         throw new Error("no way back");
       },
-      /migrate from version 1 to 3: .*no way back/,
+      ["no way back"],
     ],
-    ["returns nothing", () => undefined, /must return \{ values, next \}/],
-    ["returns null values", () => ({ values: null, next: [] }), /must return \{ values, next \}/],
-    ["returns next as a string", (stored: object) => ({ ...stored, values: {}, next: "release" }), /must return/],
-    ["returns a promise", async (stored: object) => stored, /synchronous/],
-    ["returns a promise that rejects", async () => Promise.reject(new Error("late")), /synchronous/],
-    ["keeps a removed channel", (stored: object) => stored, /values\.notes .*channel/],
-    ["keeps a removed node", ({ next }: { next: string[] }) => ({ values: {}, next }), /"publish".*node/],
+    ["returns nothing", () => undefined, ["values", "next"]],
+    ["returns null values", () => ({ values: null, next: [] }), ["values", "next"]],
+    ["returns next as a string", (stored: object) => ({ ...stored, values: {}, next: "release" }), ["values", "next"]],
+    ["returns a promise", async (stored: object) => stored, ["values", "next"]],
+    ["returns a promise that rejects", async () => Promise.reject(new Error("late")), ["values", "next"]],
+    ["keeps a removed channel", (stored: object) => stored, ["values.notes"]],
+    ["keeps a removed node", ({ next }: { next: string[] }) => ({ values: {}, next }), ["publish"]],
     [
       "returns invalid sends",
       ({ next: _n }: { next: string[] }) => ({ values: {}, next: [], sends: [1] }),
-      /sends must be a list/,
+      ["sends"],
     ],
-    ["keeps a removed join", () => ({ values: {}, next: [], joins: { "a+b>c": ["a"] } }), /joins\["a\+b>c"\]/],
+    ["keeps a removed join", () => ({ values: {}, next: [], joins: { "a+b>c": ["a"] } }), ["joins", "a+b>c"]],
   ];
 
-  test.each(broken)("rejects a migration that %s, and leaves the thread unchanged", async (_what, given, message) => {
+  test.each(broken)("rejects a migration that %s, and leaves the thread unchanged", async (_what, given, identifiers) => {
     const before = await dump("before-publish");
     const graph = third({ checkpointer: saver, migrate: given as Migrate });
     const config = { threadId: "before-publish" };
@@ -240,8 +238,7 @@ describe("migrations that fail", () => {
     ]) {
       const error = (await call().catch((thrown: unknown) => thrown)) as AgentmaticError;
       expect(error.code, String(error)).toBe("FailedPrecondition");
-      expect(error.message).toMatch(message);
-      expect(error.message).toMatch(/^graph "paper": /);
+      expect(error.message).toEqual(mentioning("paper", 1, 3, ...identifiers));
     }
     const [head, all] = (await dump("before-publish")) as [{ checkpointId: string }, unknown[]];
     expect([head.checkpointId, all]).toEqual([
@@ -289,9 +286,7 @@ describe("without a migration", () => {
   test("reads the state but fails to resume if a scheduled node was removed", async () => {
     const graph = third({ checkpointer: saver, migrate: undefined as never });
     expect((await graph.getState({ threadId: "before-publish" }))?.next).toEqual(["publish"]);
-    await expect(graph.invoke(null, { threadId: "before-publish" })).rejects.toThrow(
-      /graph "paper" \(version 3\) has no node "publish"/,
-    );
+    await expect(graph.invoke(null, { threadId: "before-publish" })).rejects.toMatchObject({ code: "FailedPrecondition", details: { node: "publish" }, message: mentioning("paper", 3) });
   });
 });
 

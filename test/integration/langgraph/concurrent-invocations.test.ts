@@ -322,7 +322,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
       featureGraph(two!.saver).invoke(new Command({ resume: "two" }), config),
     ]);
     expect(errorCodes(answers)).toEqual(["FencedOut", "ok"]);
-    const told = (await logOf(featureGraph(two!.saver))).filter((text) => text.startsWith("told"));
+    const told = (await logOf(featureGraph(two!.saver))).filter((text) => text.startsWith("resumed"));
     expect(told).toHaveLength(1);
   });
 });

@@ -48,8 +48,8 @@ it("resumes from a subgraph's breakpoint with a Command's update", async () => {
     const theirs = outer.compile({ checkpointer: new MemorySaver() });
     const graph = isOurs ? fromLangGraph(theirs, { checkpointer: new Store() }) : theirs;
     await graph.invoke({ log: [] }, at);
-    const command = new Command({ resume: "yes", update: { log: ["told"] } }) as never;
-    expect(await graph.invoke(command, at)).toEqual({ log: ["told", "draft 1", "paid"] });
+    const command = new Command({ resume: "yes", update: { log: ["resumed"] } }) as never;
+    expect(await graph.invoke(command, at)).toEqual({ log: ["resumed", "draft 1", "paid"] });
   }
 });
 
@@ -67,7 +67,7 @@ it("resumes an interrupt raised before the graph was hosted", async () => {
   await using own = new AgentmaticSaver(store);
   await featureGraph(own).invoke({ log: [] }, at);
   const graph = fromLangGraph(featureGraph(new MemorySaver()), { checkpointer: store });
-  expect(await graph.invoke(yes(), at)).toMatchObject({ log: expect.arrayContaining(["told yes"]), last: "end" });
+  expect(await graph.invoke(yes(), at)).toMatchObject({ log: expect.arrayContaining(["resumed yes"]), last: "end" });
 });
 
 it.each(["graph", "subgraph"])("does not reuse a resume value from before hosting for a later interrupt of a %s", async (where) => {
@@ -90,8 +90,8 @@ it("resumes interrupts one at a time after the thread's runs have expired", asyn
   const graph = fromLangGraph(interruptGraph(), { checkpointer: store });
   await graph.invoke({ log: [] }, at);
   await store.deleteThread("t");
-  const [one, two] = (await graph.getState(at)).tasks.map(({ interrupts }) => interrupts[0]!.id!);
+  const [first, second] = (await graph.getState(at)).tasks.map(({ interrupts }) => interrupts[0]!.id!);
   const answer = (id: string) => graph.invoke(new Command({ resume: { [id]: "yes" } }), at);
-  expect(await answer(two!)).toMatchObject({ __interrupt__: [{ value: "one?" }] });
-  expect(await answer(one!)).toEqual({ log: ['one "yes"', 'two "yes"', "end undefined"] });
+  expect(await answer(second!)).toMatchObject({ __interrupt__: [{ value: "one?" }] });
+  expect(await answer(first!)).toEqual({ log: ['one "yes"', 'two "yes"', "end undefined"] });
 });

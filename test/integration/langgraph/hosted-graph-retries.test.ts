@@ -97,47 +97,47 @@ const graphs: Record<string, readonly [Graph, number]> = {
 const maxRuns = 6;
 
 /** Runs the graph to its end with a fault at the given point. Returns each run's result and the history. */
-async function runScenario(graph: Graph, fault?: Fault, at = 0): Promise<{ ends: unknown[]; occasions: number }> {
+async function runScenario(graph: Graph, fault?: Fault, at = 0): Promise<{ results: unknown[]; faultPointCount: number }> {
   const store = new Store();
   const { plan } = fromLangGraph(graph);
-  const ends: unknown[] = [];
-  let occasions = 0;
+  const results: unknown[] = [];
+  let faultPointCount = 0;
   const attempt = (record: RunRecord) => {
     let isHit = false;
     const hits = () => {
-      const isNow = ++occasions === at;
+      const isNow = ++faultPointCount === at;
       isHit ||= isNow;
       return fault === "failed" ? isNow : isHit;
     };
     const saver = fault === "drained" ? store : failingSaver(store, fault, hits);
     return executeAttempt(store, record, { plan, saver, draining: () => fault === "drained" && hits() });
   };
-  for (let input: unknown = { log: ["in"] }; ends.length < maxRuns; ) {
-    const kind = ends.length === 0 ? "input" : "resume";
+  for (let input: unknown = { log: ["in"] }; results.length < maxRuns; ) {
+    const kind = results.length === 0 ? "input" : "resume";
     const spec = makeSpec({ threadId: "t", graph: plan, kind, input: encodeValue(input) }, systemPorts);
     let { record } = await store.admit({ spec, coordinator: null, whenBusy: "reject" });
     while (!isTerminal(record.state.status)) record = await attempt(record);
     const end = await loadRunResult(store, spec.runId, "t", record.state);
     expect(end.error).toBeUndefined();
     const interrupts = (end.interrupts ? decodeValue(end.interrupts) : []) as OpenInterrupt[];
-    ends.push([end.status, decodeValue(end.values!), interrupts.map(({ value }) => value)]);
+    results.push([end.status, decodeValue(end.values!), interrupts.map(({ value }) => value)]);
     if (end.status === "succeeded") break;
     const values = Object.fromEntries(interrupts.map(({ id, value }) => [id, `to ${value}`]));
-    const update = { log: [`told ${ends.length}`] };
+    const update = { log: [`resumed ${results.length}`] };
     input = interrupts.length > 0 ? { answers: { kind: "byId", values }, update } : { kind: "none" };
   }
   const last = await new AgentmaticSaver(store).getTuple({ configurable: { thread_id: "t" } });
   const published = await store.list({ threadId: "t", limit: 100 });
   const history = published.map(({ checkpoint }) => [decodeValues(checkpoint).log, decodeBody(checkpoint).updates]);
-  return { ends: [...ends, [Object.keys(last!.checkpoint.channel_versions).sort(), history]], occasions };
+  return { results: [...results, [Object.keys(last!.checkpoint.channel_versions).sort(), history]], faultPointCount };
 }
 
 async function expectSameResultAtEveryFault(graph: Graph, count: number, fault: Fault): Promise<void> {
-  const { ends, occasions } = await runScenario(graph, fault);
-  expect(ends).toHaveLength(count + 1);
-  const faultPoints = Array.from({ length: occasions }, (_, index) => index + 1);
+  const { results, faultPointCount } = await runScenario(graph, fault);
+  expect(results).toHaveLength(count + 1);
+  const faultPoints = Array.from({ length: faultPointCount }, (_, index) => index + 1);
   for (const at of sampled(faultPoints, 4, count))
-    expect((await runScenario(graph, fault, at)).ends, `fault at point ${at}`).toEqual(ends);
+    expect((await runScenario(graph, fault, at)).results, `fault at point ${at}`).toEqual(results);
 }
 
 describe.each(Object.entries(graphs))("%s", (name, [graph, count]) => {
@@ -172,7 +172,7 @@ it("keeps a resume value if the attempt is drained before using it", async () =>
   }) as typeof stream;
   const graph = fromLangGraph(compiled, { checkpointer: new Store() });
   await graph.invoke({ log: [] }, { threadId: "t" });
-  const answer = new Command({ resume: "yes", update: { log: ["told"] } });
-  expect(await graph.invoke(answer, { threadId: "t" })).toEqual({ log: ["told", "pay? yes"] });
+  const answer = new Command({ resume: "yes", update: { log: ["resumed"] } });
+  expect(await graph.invoke(answer, { threadId: "t" })).toEqual({ log: ["resumed", "pay? yes"] });
   expect(drives).toBe(3);
 });

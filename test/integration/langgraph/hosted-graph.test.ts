@@ -11,6 +11,7 @@ import {
   StateGraph,
 } from "@langchain/langgraph";
 import { describe, expect, it, vi } from "vitest";
+import { mentioning, invalidField } from "../features/helpers.ts";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { Annotation as OurAnnotation, StateGraph as OurGraph } from "../../../src/mod.ts";
@@ -103,7 +104,7 @@ describe("fromLangGraph", () => {
     expect(asked.__interrupt__).toMatchObject([{ value: "what?" }]);
     expect(asked.log).toEqual(["in", "fan", "part 1", "part 2", "part 3"]);
     const told = (await graph.invoke(new Command({ resume: "yes" }), at("t"))) as { log: string[]; last: string };
-    expect(told.log).toEqual(["in", "fan", "part 1", "part 2", "part 3", "first", "told yes"]);
+    expect(told.log).toEqual(["in", "fan", "part 1", "part 2", "part 3", "first", "resumed yes"]);
     expect(told.last).toBe("end");
     expect(told).not.toHaveProperty("__interrupt__");
   });
@@ -143,8 +144,8 @@ describe("fromLangGraph", () => {
       await graph.invoke({ log: [] }, at("t"));
       const [first, second] = (await graph.getState(at("t"))).tasks.map(({ interrupts }) => interrupts[0]!.id!);
       const resume = { [first!]: 1, [second!]: 2 };
-      const command = new Command({ resume, update: { log: ["told"], last: "caller" }, goto: "aside" });
-      const log = ["told", "aside", "one 1", "two 2", "end caller"];
+      const command = new Command({ resume, update: { log: ["resumed"], last: "caller" }, goto: "aside" });
+      const log = ["resumed", "aside", "one 1", "two 2", "end caller"];
       expect(await graph.invoke(command, at("t"))).toEqual({ log, last: "caller" });
     }
   });
@@ -154,10 +155,10 @@ describe("fromLangGraph", () => {
     const asked = (await graph.invoke({ log: [] }, at("t"))) as { __interrupt__: Interrupt[] };
     const answer = (index: number, last: string) => {
       const resume = { [asked.__interrupt__[index]!.id!]: index };
-      return graph.invoke(new Command({ resume, update: { log: [`told ${last}`], last } }), at("t"));
+      return graph.invoke(new Command({ resume, update: { log: [`resumed ${last}`], last } }), at("t"));
     };
     await answer(1, "x");
-    const log = ["told x", "told y", "one 0", "two 1", "end y"];
+    const log = ["resumed x", "resumed y", "one 0", "two 1", "end y"];
     expect(await answer(0, "y")).toEqual({ log, last: "y" });
   });
 
@@ -195,7 +196,7 @@ describe("fromLangGraph", () => {
     const graph = fromLangGraph(chainGraph(new MemorySaver()));
     await expect(graph.invoke({ log: [] })).rejects.toMatchObject({ code: "FailedPrecondition" });
     await expect(graph.getState(at("t"))).rejects.toMatchObject({ code: "FailedPrecondition" });
-    expect(() => fromLangGraph({})).toThrow(/compiled: must be/);
+    expect(() => fromLangGraph({})).toThrow(expect.objectContaining(invalidField("compiled")));
     const stored = fromLangGraph(chainGraph(new MemorySaver()), { checkpointer: new Store() });
     const fork = { configurable: { thread_id: "t", checkpoint_id: "c" } };
     await expect(stored.invoke(null, fork)).rejects.toMatchObject({ code: "NotFound" });
@@ -232,7 +233,7 @@ describe("fromLangGraph compatibility", () => {
     await graph.invoke({}, at("t"));
     let resume: unknown = "yes";
     for (let level = 0; level < 100_000; level++) resume = [resume];
-    await expect(graph.invoke(new Command({ resume }), at("t"))).rejects.toThrow(/nested deeper than 500/);
+    await expect(graph.invoke(new Command({ resume }), at("t"))).rejects.toMatchObject({ code: "StateNotSerializable", message: mentioning(500) });
     expect((await graph.getState(at("t"))).next).not.toEqual([]);
   });
 

@@ -110,6 +110,13 @@ async function history(checkpointer: BaseCheckpointSaver, threadId: string): Pro
   return states;
 }
 
+/** Reads the thread counts from the command's last line, skipping the numbers of checkpoints and writes. */
+function summaryCounts(output: string): object {
+const numbers = output.trim().split("\n").at(-1)!.match(/\d+/g) ?? [];
+const [imported, , , existing, conflicting, empty, failed] = numbers.map(Number);
+return { imported, existing, conflicting, empty, failed };
+}
+
 /** Returns a thread's checkpoint tuples in a stable order. */
 async function allTuples(checkpointer: BaseCheckpointSaver, threadId: string): Promise<unknown[]> {
   const tuples: Omit<CheckpointTuple, "pendingWrites">[] = [];
@@ -162,7 +169,7 @@ describe.each([
       (await chainGraph(checkpointer).getState(at("done"))).values;
     expect(await stands(ours)).toEqual(await stands(from.checkpointer));
     const answered = await featureGraph(ours).invoke(new Command({ resume: "here" }), at("waits"));
-    expect((answered.log as string[]).at(-1)).toBe("told here");
+    expect((answered.log as string[]).at(-1)).toBe("resumed here");
     const next = await chainGraph(ours, "2").invoke({ log: ["next"] }, at("done"));
     expect((next.log as string[]).slice(-4)).toEqual(["next", "2a", "2b", "2c"]);
     // A second import must not overwrite threads that have continued.
@@ -245,14 +252,14 @@ describe.each([
     const command = join(root, "bin", "agentmatic-import.ts");
     const args = [command, "--from", from.url, "--to", to];
     const dry = await run(process.execPath, [...args, "--dry-run", "--thread", "done"]);
-    expect(dry.output).toMatch(/^1 threads would be imported with \d+ checkpoints/m);
+    expect(summaryCounts(dry.output)).toEqual({ imported: 1, existing: 0, conflicting: 0, empty: 0, failed: 0 });
     const { code, output } = await run(process.execPath, args);
     expect(output).toMatch(/^waits: taken$/m);
-    expect(output).toMatch(/^2 threads imported .*; 0 already imported, 1 with a conflicting ID, 0 empty, 0 failed$/m);
+    expect(summaryCounts(output)).toEqual({ imported: 2, existing: 0, conflicting: 1, empty: 0, failed: 0 });
     expect(code).toBe(1);
     const fresh = await createDatabase();
     const early = await run(process.execPath, [command, "--from", from.url, "--to", fresh, "--dry-run"]);
-    expect(early.output).toMatch(/^3 threads would be imported/m);
+    expect(summaryCounts(early.output)).toMatchObject({ imported: 3 });
     const untouched = await openStore(fresh);
     open.push(untouched);
     await expect(untouched.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
@@ -273,8 +280,10 @@ describe.each([
     const encrypting = new AgentmaticSaver(encrypted(store, { keys: KeyRing.parse(key) }));
     const threads = await store.threads({ limit: 100 });
     expect(threads).toHaveLength(3);
-    for (const threadId of threads) {
-      expect(await allTuples(encrypting, threadId)).toEqual(await allTuples(from.checkpointer, threadId));
+    for (const threadId of ["done", "waits", "answered"]) {
+expect(await allTuples(encrypting, threadId)).toEqual(await allTuples(from.checkpointer, threadId));
+}
+for (const threadId of threads) {
       for (const { checkpoint, writes } of await store.commits({ threadId, afterSeq: 0, limit: 1000 })) {
         const all = [...Object.values(checkpoint.values), checkpoint.body, ...writes.map(({ data }) => data)];
         expect(all.map((bytes) => bytes[0])).toEqual(all.map(() => 0xe1));

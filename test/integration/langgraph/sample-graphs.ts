@@ -87,7 +87,7 @@ export function withDelayedClaim(store: Saver, gate: Gate): Saver {
 export function featureGraph(checkpointer: BaseCheckpointSaver): Graph {
   const inner = new StateGraph(State)
     .addNode("first", () => ({ log: ["first"] }))
-    .addNode("ask", () => ({ log: [`told ${interrupt("what?")}`] }))
+    .addNode("ask", () => ({ log: [`resumed ${interrupt("what?")}`] }))
     .addEdge(START, "first")
     .addEdge("first", "ask")
     .compile();

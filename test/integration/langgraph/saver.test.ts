@@ -98,7 +98,8 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))(
       expect(await readHistory(graph, "two")).toEqual(await readHistory(graph, "one"));
       await checkpointer.deleteForRuns(["run-1"]);
       const left = (await readHistory(graph, "one")) as { values: { log: string[] } }[];
-      expect(left.every(({ values }) => values.log.includes("2") || values.log.length === 3 + 1)).toBe(true);
+      expect(left).not.toEqual([]);
+expect(left.every(({ values }) => values.log.includes("2") || values.log.length === 3 + 1)).toBe(true);
       await checkpointer.prune(["one"]);
       expect(await readHistory(graph, "one")).toEqual((await readHistory(graph, "two")).slice(0, 1));
       expect((await graph.invoke({ log: ["3"] }, one)).log).toEqual("1abc2abc3abc".split(""));
@@ -122,7 +123,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))(
       // The root and the interrupted subgraph each keep one checkpoint.
       expect([...places.values()]).toEqual([1, 1]);
       const { log } = await graph.invoke(new Command({ resume: "at last" }), { configurable: { thread_id: "t" } });
-      expect((log as string[]).slice(-2)).toEqual(["first", "told at last"]);
+      expect((log as string[]).slice(-2)).toEqual(["first", "resumed at last"]);
     });
   },
 );

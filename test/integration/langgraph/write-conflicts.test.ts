@@ -1,6 +1,7 @@
 // Which writes between an invocation's read and its claim count as conflicts. The rules do not depend on the store.
 import { interrupt, RunControl, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
+import { mentioning } from "../features/helpers.ts";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
@@ -200,7 +201,7 @@ it("a hosted run fails on a later conflict, because a retry would apply its inpu
   await node.begun;
   await chainGraph(quick, "x").invoke({}, at);
   node.open();
-  await expect(run).rejects.toThrow("Write conflict");
+  await expect(run).rejects.toMatchObject({ cause: fenced });
 });
 
 it("ThreadBusy names the active run even behind more than a page of queued runs", async () => {
@@ -211,5 +212,5 @@ it("ThreadBusy names the active run even behind more than a page of queued runs"
   // A busy loop would keep the test's timeout from firing.
   const getRun = (runId: string) => (++looks > 100 ? Promise.reject(new Error("The lookup does not terminate")) : store.getRun(runId));
   const run = chainGraph(new AgentmaticSaver(overrideMethods<Saver>(store, { getRun }))).invoke({}, sync);
-  await expect(run).rejects.toMatchObject({ code: "ThreadBusy", message: expect.stringContaining("run z") });
+  await expect(run).rejects.toMatchObject({ code: "ThreadBusy", message: mentioning("z") });
 });
