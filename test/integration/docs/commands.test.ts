@@ -15,5 +15,5 @@ it("rejects an unknown example and lists the available ones", () => {
   const { status, stderr } = spawnSync(process.execPath, [join(root, "scripts", "example.ts"), "none"]);
   expect(status).toBe(2);
   expect(String(stderr)).toMatch(/\bnone\b/);
-expect(String(stderr)).toContain("peers");
+  expect(String(stderr)).toContain("peers");
 });

@@ -19,14 +19,14 @@ export interface Snippet {
    * Flags after `ts` in the fence. `no-run` only type-checks, `continued` extends the previous snippet, and
    * `continued=a` extends the snippet marked `name=a`.
    */
-  readonly marks: readonly string[];
+  readonly flags: readonly string[];
   /** The code, padded with blank lines so that its line numbers match the page. */
   readonly code: string;
   readonly expected: readonly Expectation[];
 }
 
 /** Pages with snippets, as paths from the root. */
-export function pages(): string[] {
+export function listPages(): string[] {
   const names = readdirSync(join(root, "docs"), { recursive: true, encoding: "utf8" });
   const paths = names.filter((name) => name.endsWith(".md")).map((name) => `docs/${name.replaceAll("\\", "/")}`);
   return ["README.md", ...paths.sort()];
@@ -40,36 +40,41 @@ export function snippetsOf(page: string): Snippet[] {
 export function readSnippets(page: string, text: string): Snippet[] {
   const lines = text.split(/\r?\n/);
   const snippets: Snippet[] = [];
-  for (let at = 0; at < lines.length; at++) {
-    const fence = /^(`{3,})\s*(.*)$/.exec(lines[at]!);
+  for (let index = 0; index < lines.length; index++) {
+    const fence = /^(`{3,})\s*(.*)$/.exec(lines[index]!);
     if (!fence) continue;
-    const end = lines.indexOf(fence[1]!, at + 1);
-    if (end < 0) throw new Error(`${page}:${at + 1}: the fence is not closed`);
-    const [language, ...marks] = fence[2]!.split(/\s+/);
-    const body = lines.slice(at + 1, end);
+    const end = lines.indexOf(fence[1]!, index + 1);
+    if (end < 0) throw new Error(`${page}:${index + 1}: the fence is not closed`);
+    const [language, ...flags] = fence[2]!.split(/\s+/);
+    const body = lines.slice(index + 1, end);
     if (language === "ts" && body.some((line) => /["']agentmatic(\/[\w-]+)?["']/.test(line))) {
-      const before = beforeOf(marks, snippets, `${page}:${at + 1}`)?.code ?? "";
-      const code = `${before}${"\n".repeat(at + 2 - before.split("\n").length)}${body.join("\n")}\n`;
-      const expected = expectationsOf(code).filter(({ line }) => line > at + 1);
-      snippets.push({ page, line: at + 2, marks, code, expected });
+      const before = findContinuedSnippet(flags, snippets, `${page}:${index + 1}`)?.code ?? "";
+      const code = `${before}${"\n".repeat(index + 2 - before.split("\n").length)}${body.join("\n")}\n`;
+      const expected = parseExpectations(code).filter(({ line }) => line > index + 1);
+      snippets.push({ page, line: index + 2, flags, code, expected });
     }
-    at = end;
+    index = end;
   }
   return snippets;
 }
 
 /** Finds the snippet that a `continued` snippet extends. Throws if it does not exist. */
-function beforeOf(marks: readonly string[], snippets: readonly Snippet[], place: string): Snippet | undefined {
-  const mark = marks.find((one) => /^continued(=|$)/.test(one));
+function findContinuedSnippet(
+  marks: readonly string[],
+  snippets: readonly Snippet[],
+  location: string,
+): Snippet | undefined {
+  const mark = marks.find((candidate) => /^continued(=|$)/.test(candidate));
   if (mark === undefined) return undefined;
   const name = mark.replace("continued", "name");
-  const before = mark === "continued" ? snippets.at(-1) : snippets.findLast((one) => one.marks.includes(name));
-  if (!before) throw new Error(`${place}: "${mark}" refers to a snippet that does not exist`);
+  const before =
+    mark === "continued" ? snippets.at(-1) : snippets.findLast((candidate) => candidate.flags.includes(name));
+  if (!before) throw new Error(`${location}: "${mark}" refers to a snippet that does not exist`);
   return before;
 }
 
 /** Reads expected output from the comment on each statement's last line. */
-function expectationsOf(code: string): Expectation[] {
+function parseExpectations(code: string): Expectation[] {
   const lines = code.split("\n");
   const found: Expectation[] = [];
   lines.forEach((line, index) => {
@@ -88,12 +93,12 @@ function expectationsOf(code: string): Expectation[] {
 }
 
 /** Compares output with an expectation. `…` is a wildcard, and line breaks count as spaces. */
-export function matches(expected: string, printed: string): boolean {
-  const pieces = flat(expected).split("…");
+export function matchesOutput(expected: string, printed: string): boolean {
+  const pieces = collapseWhitespace(expected).split("…");
   const pattern = pieces.map((piece) => piece.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")).join(".*");
-  return new RegExp(`^${pattern}$`).test(flat(printed));
+  return new RegExp(`^${pattern}$`).test(collapseWhitespace(printed));
 }
 
-function flat(text: string): string {
+function collapseWhitespace(text: string): string {
   return text.replace(/\s+/g, " ").trim();
 }

@@ -83,7 +83,7 @@ export const programs: Readonly<Record<string, Program>> = {
       waits: isInterrupted(first),
       value: first[INTERRUPT][0].value,
       next: waiting.next,
-      tasks: waiting.tasks.map(({ name, interrupts }: Any) => [name, interrupts.map((one: Any) => one.value)]),
+      tasks: waiting.tasks.map(({ name, interrupts }: Any) => [name, interrupts.map((pending: Any) => pending.value)]),
       last,
       over: isInterrupted(last),
     };

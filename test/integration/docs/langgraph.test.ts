@@ -3,12 +3,12 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { beforeAll, describe, expect, it } from "vitest";
-import { mentioning } from "../features/helpers.ts";
 import { install } from "../../../adapters/node/mod.ts";
 import * as ours from "../../../src/mod.ts";
 import { CompiledGraph, type NodeContext, StateGraph } from "../../../src/mod.ts";
 import { root } from "../../support/imports.ts";
 import { requirePackages } from "../../support/tools.ts";
+import { mentioning } from "../features/helpers.ts";
 import { programs } from "./langgraph-programs.ts";
 
 const folder = join(requirePackages("langgraph"), "@langchain", "langgraph", "dist");
@@ -18,48 +18,55 @@ const sections = { same: "Same name", other: "Different name", absent: "Not avai
 type Section = keyof typeof sections;
 
 /** The names in the first column of each section's table. */
-const named = Object.fromEntries(
-  Object.entries(sections).map(([key, title]) => [key, rows(title).flatMap(([first = ""]) => codes(first))]),
+const documentedNames = Object.fromEntries(
+  Object.entries(sections).map(([key, title]) => [
+    key,
+    readTableRows(title).flatMap(([first = ""]) => extractCodeSpans(first)),
+  ]),
 ) as Record<Section, string[]>;
 
-let theirs: Record<string, unknown>;
-let theirNames: string[];
+let langgraph: Record<string, unknown>;
+let langgraphNames: string[];
 
 beforeAll(async () => {
   install();
-  theirs = await import(pathToFileURL(join(folder, "index.js")).href);
+  langgraph = await import(pathToFileURL(join(folder, "index.js")).href);
   const [, list = ""] = /export \{([^}]*)\};?\s*$/.exec(readFileSync(join(folder, "index.d.ts"), "utf8").trim()) ?? [];
   const declared = list.split(",").map((name) => name.trim().split(" as ").at(-1)!);
-  theirNames = [...new Set([...declared, ...Object.keys(theirs)])];
+  langgraphNames = [...new Set([...declared, ...Object.keys(langgraph)])];
 }, 60_000);
 
-function rows(title: string): string[][] {
+function readTableRows(title: string): string[][] {
   const text = page.split(`\n## ${title}\n`)[1]?.split("\n## ")[0] ?? "";
   const lines = text.split("\n").filter((line) => line.startsWith("|"));
   return lines.slice(2).map((line) => line.split(/(?<!\\)\|/).slice(1, -1));
 }
 
-function codes(cell: string): string[] {
+function extractCodeSpans(cell: string): string[] {
   return [...cell.matchAll(/`([^`]+)`/g)].map(([, code]) => code!);
 }
 
 /** Returns the documented members of an object, such as `addNode` for the prefix `graph`. */
-function members(prefix: string, section?: Section): string[] {
-  const names = section ? named[section] : Object.values(named).flat();
+function documentedMembers(prefix: string, section?: Section): string[] {
+  const names = section ? documentedNames[section] : Object.values(documentedNames).flat();
   return names
     .filter((name) => new RegExp(`^${prefix}\\.\\w+$`).test(name))
     .map((name) => name.slice(prefix.length + 1));
 }
 
-function isBare(name: string): boolean {
+function isIdentifier(name: string): boolean {
   return /^\w+$/.test(name);
 }
 
 /** Returns the public methods and accessors of a class, including inherited ones. */
 function methodsOf(type: unknown): string[] {
   const names = new Set<string>();
-  for (let at = (type as { prototype: object }).prototype; at !== Object.prototype; at = Object.getPrototypeOf(at))
-    for (const name of Object.getOwnPropertyNames(at)) if (!/^_|^constructor$/.test(name)) names.add(name);
+  for (
+    let prototype = (type as { prototype: object }).prototype;
+    prototype !== Object.prototype;
+    prototype = Object.getPrototypeOf(prototype)
+  )
+    for (const name of Object.getOwnPropertyNames(prototype)) if (!/^_|^constructor$/.test(name)) names.add(name);
   return [...names].sort();
 }
 
@@ -87,46 +94,50 @@ function ourNames(): Set<string> {
 
 describe("docs/guides/langgraph/migrate.md", () => {
   it("lists each name once", () => {
-    const all = Object.values(named).flat();
+    const all = Object.values(documentedNames).flat();
     expect(all.length).toBeGreaterThan(250);
     expect(all.filter((name, at) => all.indexOf(name) !== at)).toEqual([]);
   });
 
   it("has every export of LangGraph.js in one of its tables", () => {
-    const all = new Set(Object.values(named).flat());
-    expect(theirNames.length).toBeGreaterThan(200);
-    expect(theirNames.filter((name) => !all.has(name))).toEqual([]);
+    const all = new Set(Object.values(documentedNames).flat());
+    expect(langgraphNames.length).toBeGreaterThan(200);
+    expect(langgraphNames.filter((name) => !all.has(name))).toEqual([]);
   });
 
   it("names no export that LangGraph.js does not have", () => {
-    const known = new Set([...theirNames, "ToolNode", "toolsCondition", "RemoteGraph", "drawMermaidPng"]);
+    const known = new Set([...langgraphNames, "ToolNode", "toolsCondition", "RemoteGraph", "drawMermaidPng"]);
     expect(
-      Object.values(named)
+      Object.values(documentedNames)
         .flat()
-        .filter((name) => isBare(name) && !known.has(name)),
+        .filter((name) => isIdentifier(name) && !known.has(name)),
     ).toEqual([]);
   });
 
   it("lists every method of StateGraph and CompiledStateGraph", () => {
-    expect(members("graph").sort()).toEqual(methodsOf(theirs.StateGraph));
-    expect(members("compiled").sort()).toEqual(methodsOf(theirs.CompiledStateGraph));
+    expect(documentedMembers("graph").sort()).toEqual(methodsOf(langgraph.StateGraph));
+    expect(documentedMembers("compiled").sort()).toEqual(methodsOf(langgraph.CompiledStateGraph));
   });
 
   it("lists under 'Same name' only what agentmatic exports", () => {
     const known = ourNames();
-    expect(named.same.filter((name) => isBare(name) && !known.has(name))).toEqual([]);
-    const values = named.same.filter((name) => isBare(name) && name in theirs);
+    expect(documentedNames.same.filter((name) => isIdentifier(name) && !known.has(name))).toEqual([]);
+    const values = documentedNames.same.filter((name) => isIdentifier(name) && name in langgraph);
     expect(values.filter((name) => !(name in ours))).toEqual([]);
-    expect(values.filter((name) => typeof theirs[name] !== typeof (ours as Record<string, unknown>)[name])).toEqual([]);
-    expect(members("graph", "same").filter((name) => !(name in StateGraph.prototype))).toEqual([]);
-    expect(members("compiled", "same").filter((name) => !(name in CompiledGraph.prototype))).toEqual([]);
+    expect(values.filter((name) => typeof langgraph[name] !== typeof (ours as Record<string, unknown>)[name])).toEqual(
+      [],
+    );
+    expect(documentedMembers("graph", "same").filter((name) => !(name in StateGraph.prototype))).toEqual([]);
+    expect(documentedMembers("compiled", "same").filter((name) => !(name in CompiledGraph.prototype))).toEqual([]);
   });
 
   it("lists no agentmatic export as renamed or unavailable", () => {
     const known = ourNames();
     // The stored form of a checkpoint has the same name.
-    expect([...named.other, ...named.absent].filter((name) => isBare(name) && known.has(name))).toEqual(["Checkpoint"]);
-    expect(members("compiled", "absent").filter((name) => name in CompiledGraph.prototype)).toEqual([]);
+    expect(
+      [...documentedNames.other, ...documentedNames.absent].filter((name) => isIdentifier(name) && known.has(name)),
+    ).toEqual(["Checkpoint"]);
+    expect(documentedMembers("compiled", "absent").filter((name) => name in CompiledGraph.prototype)).toEqual([]);
   });
 
   it("suggests only replacements that exist", async () => {
@@ -139,20 +150,20 @@ describe("docs/guides/langgraph/migrate.md", () => {
       .compile();
     await compiled.invoke({});
     const known = ourNames();
-    const given = rows(sections.other).flatMap(([, second = ""]) => codes(second));
+    const replacements = readTableRows(sections.other).flatMap(([, second = ""]) => extractCodeSpans(second));
     const errors = new Set<string>(Object.keys(ours.errorCodes));
     const options = new Set(
       "retryPolicy errorHandler durability correlationId caller trace output input debug code compile addEdge metadata commit clear drained catch subgraph drawMermaid".split(
         " ",
       ),
     );
-    const wrong = given.filter((code) => {
+    const wrong = replacements.filter((code) => {
       if (code.startsWith("ctx.")) return !(code.slice(4) in context!);
       if (/^compiled\.\w+/.test(code)) return !(/^compiled\.(\w+)/.exec(code)![1]! in compiled);
-      return isBare(code) && !known.has(code) && !errors.has(code) && !options.has(code);
+      return isIdentifier(code) && !known.has(code) && !errors.has(code) && !options.has(code);
     });
     expect(wrong).toEqual([]);
-    const same = members("config", "same");
+    const same = documentedMembers("config", "same");
     expect(same.filter((name) => !(name in context!))).toEqual([]);
     expect(same).toHaveLength(6);
   });
@@ -160,9 +171,9 @@ describe("docs/guides/langgraph/migrate.md", () => {
 
 describe("LangGraph.js programs return the same result on both libraries", () => {
   it.each(Object.entries(programs))("%s", async (_name, program) => {
-    const there = await program(theirs);
-    expect(await program(ours)).toEqual(there);
-    expect(there).toBeDefined();
+    const expected = await program(langgraph);
+    expect(await program(ours)).toEqual(expected);
+    expect(expected).toBeDefined();
   });
 });
 
@@ -183,14 +194,25 @@ describe("documented behaviour differences", () => {
     });
     const error = await fails.invoke({}).catch((thrown) => thrown);
     expect(error).toBeInstanceOf(ours.AgentmaticError);
-    expect(error).toMatchObject({ code: "NodeFailed", cause: boom, details: { node: "x" }, message: mentioning("boom") });
+    expect(error).toMatchObject({
+      code: "NodeFailed",
+      cause: boom,
+      details: { node: "x" },
+      message: mentioning("boom"),
+    });
   });
 
   it("rejects unknown channels, unknown targets and unserializable values", async () => {
-    await expect(graph(() => ({ y: 1 })).invoke({})).rejects.toMatchObject({ code: "InvalidGraph", details: { channel: "y" } });
+    await expect(graph(() => ({ y: 1 })).invoke({})).rejects.toMatchObject({
+      code: "InvalidGraph",
+      details: { channel: "y" },
+    });
     await expect(graph(() => ({})).invoke({ y: 1 } as never)).rejects.toThrow("input.y");
     await expect(graph(() => new ours.Command({ goto: "nowhere" })).invoke({})).rejects.toThrow("nowhere");
-    await expect(graph(() => ({ x: () => 1 }), new MemorySaver()).invoke({}, thread)).rejects.toMatchObject({ code: "StateNotSerializable", details: { path: "x" } });
+    await expect(graph(() => ({ x: () => 1 }), new MemorySaver()).invoke({}, thread)).rejects.toMatchObject({
+      code: "StateNotSerializable",
+      details: { path: "x" },
+    });
   });
 
   it("has no state for a new thread, queues concurrent runs and counts steps from 0", async () => {
@@ -224,6 +246,9 @@ describe("documented behaviour differences", () => {
     expect(await chat.invoke({ messages: [question] })).toMatchObject({
       messages: [question, { role: "assistant", content: "hi" }],
     });
-    await expect(chat.invoke({ messages: "hello" } as never)).rejects.toMatchObject({ code: "InvalidGraph", message: mentioning("messages[0]") });
+    await expect(chat.invoke({ messages: "hello" } as never)).rejects.toMatchObject({
+      code: "InvalidGraph",
+      message: mentioning("messages[0]"),
+    });
   });
 });

@@ -2,11 +2,11 @@ import { existsSync, globSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { expect, it } from "vitest";
 import { root } from "../../support/imports.ts";
-import { pages } from "./extract-snippets.ts";
+import { listPages } from "./extract-snippets.ts";
 
 const otherPages = globSync(["*.md", "deploy/README.md", "examples/*/README.md"], { cwd: root });
 
-it.each([...new Set([...pages(), ...otherPages])])("%s links to files and headings that exist", (page) => {
+it.each([...new Set([...listPages(), ...otherPages])])("%s links to files and headings that exist", (page) => {
   const links = [...readProse(page).matchAll(/\]\((?!https?:)([^)#]*)(?:#([^)]+))?\)/g)];
   const broken = links.filter(([, path = "", anchor]) => {
     const target = path === "" ? page : join(dirname(page), path);

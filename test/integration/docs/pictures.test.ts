@@ -32,10 +32,10 @@ const orders = new StateGraph(state)
   .addEdge("ship", END)
   .compile({ name: "orders" });
 
-const waits = { next: ["approve"], finished: ["reserve"], interrupted: ["approve"] };
+const interruptedState = { next: ["approve"], finished: ["reserve"], interrupted: ["approve"] };
 
 const pictures: Readonly<Record<string, string>> = {
-  "orders.svg": drawSvg(orders, { state: waits }),
+  "orders.svg": drawSvg(orders, { state: interruptedState }),
   "team.svg": drawSvg(nestedGraph(), { xray: 1 }),
   "weather.svg": drawSvg(weather, { title: "Weather", direction: "LR" }),
 };
@@ -50,10 +50,10 @@ describe("docs/guides/graphs/visualization.md", () => {
   it("embeds every graph picture, and no picture is unused", () => {
     for (const name of Object.keys(pictures)) expect(page).toContain(`(../../pictures/${name})`);
     const pages = globSync("docs/**/*.md", { cwd: root }).map((file) => readFileSync(join(root, file), "utf8"));
-    const unseen = readdirSync(join(root, "docs/pictures")).filter(
+    const unused = readdirSync(join(root, "docs/pictures")).filter(
       (name) => !pages.some((text) => text.includes(name)),
     );
-    expect(unseen).toEqual([]);
+    expect(unused).toEqual([]);
   });
 
   it("shows the Mermaid output of the first graph", () => {

@@ -6,8 +6,8 @@ import { root } from "../../support/imports.ts";
 import { run } from "../../support/process.ts";
 import type { Snippet } from "./extract-snippets.ts";
 
-const runMsMax = 20_000;
-const checkMsMax = 120_000;
+const runTimeoutMs = 20_000;
+const checkTimeoutMs = 120_000;
 const printer = join(import.meta.dirname, "capture-console.ts");
 const { exports: entries } = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as { exports: object };
 
@@ -38,24 +38,24 @@ export class SnippetRunner {
     const tsc = join(root, "node_modules/typescript/bin/tsc");
     const { output, code } = await run(process.execPath, [tsc, "-p", project, "--pretty", "false"], {
       cwd: this.#folder,
-      timeoutMs: checkMsMax,
+      timeoutMs: checkTimeoutMs,
     });
     const lines = output.split("\n").filter((line) => line.trim() !== "");
     // An indented line continues the previous diagnostic.
-    const faults = lines.reduce<string[]>((all, line) => {
+    const diagnostics = lines.reduce<string[]>((all, line) => {
       if (/^\s/.test(line) && all.length > 0) all[all.length - 1] += `\n${line}`;
       else all.push(line);
       return all;
     }, []);
-    const strange = faults.filter((fault) => !/^[\w-]+\.md\.\d+\.ts\(/.test(fault));
-    if (strange.length > 0 || (code !== 0 && faults.length === 0))
+    const unattributed = diagnostics.filter((diagnostic) => !/^[\w-]+\.md\.\d+\.ts\(/.test(diagnostic));
+    if (unattributed.length > 0 || (code !== 0 && diagnostics.length === 0))
       throw new Error(`tsc ended with ${code}:\n${output}`);
     return (snippet) => {
       const name = `${basename(this.#file(snippet))}(`;
       const lines = snippet.code.split("\n");
-      return faults
-        .filter((fault) => fault.startsWith(name) && !isShown(fault, lines))
-        .map((fault) => fault.replace(/^.*?\((\d+),\d+\)/, `${snippet.page}:$1`));
+      return diagnostics
+        .filter((diagnostic) => diagnostic.startsWith(name) && !isUnusedVariable(diagnostic, lines))
+        .map((diagnostic) => diagnostic.replace(/^.*?\((\d+),\d+\)/, `${snippet.page}:$1`));
     };
   }
 
@@ -65,13 +65,13 @@ export class SnippetRunner {
     const args = ["--disable-warning=ExperimentalWarning", "--import", printer, file];
     const { code, signal, output } = await run(process.execPath, args, {
       cwd: this.#folder,
-      timeoutMs: runMsMax,
+      timeoutMs: runTimeoutMs,
       // All snippets load the same modules, so a shared compile cache speeds up their start.
       env: { NODE_COMPILE_CACHE: join(this.#folder, "cache"), NODE_OPTIONS: undefined, NO_COLOR: "1" },
     }).catch((thrown: Error) => {
       throw new Error(`${snippet.page}:${snippet.line}: ${thrown.message}`);
     });
-    if (code === 0) return printedIn(output);
+    if (code === 0) return parsePrinted(output);
     const line = new RegExp(`${basename(file).replaceAll(".", "\\.")}:(\\d+)`).exec(output)?.[1] ?? snippet.line;
     throw new Error(`${snippet.page}:${line}: the snippet ended with ${signal ?? code}:\n${output}`);
   }
@@ -94,12 +94,12 @@ function checkEntries({ page, line, code }: Snippet): void {
 }
 
 /** Allows unused variables, which snippets often end with, but not unused imports. */
-function isShown(fault: string, lines: readonly string[]): boolean {
-  const line = Number(/\((\d+),\d+\): error TS6133/.exec(fault)?.[1] ?? 0);
+function isUnusedVariable(diagnostic: string, lines: readonly string[]): boolean {
+  const line = Number(/\((\d+),\d+\): error TS6133/.exec(diagnostic)?.[1] ?? 0);
   return line > 0 && !lines[line - 1]!.startsWith("import");
 }
 
-function printedIn(output: string): Printed[] {
+function parsePrinted(output: string): Printed[] {
   const printed: Printed[] = [];
   for (const [, json] of output.matchAll(/^~printed~ (.*)$/gm)) {
     const [line, text] = JSON.parse(json!) as [number, string];

@@ -1,28 +1,28 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { matches, pages, readSnippets, type Snippet, snippetsOf } from "./extract-snippets.ts";
+import { listPages, matchesOutput, readSnippets, type Snippet, snippetsOf } from "./extract-snippets.ts";
 import { SnippetRunner } from "./snippet-runner.ts";
 
-const snippets = pages().flatMap(snippetsOf);
-const programs = new SnippetRunner(snippets);
-let faultsOf: (snippet: Snippet) => readonly string[];
+const snippets = listPages().flatMap(snippetsOf);
+const snippetRunner = new SnippetRunner(snippets);
+let diagnosticsOf: (snippet: Snippet) => readonly string[];
 
 beforeAll(async () => {
-  faultsOf = await programs.check();
+  diagnosticsOf = await snippetRunner.check();
 }, 130_000);
-afterAll(() => programs[Symbol.dispose]());
+afterAll(() => snippetRunner[Symbol.dispose]());
 
 describe("snippets in the README and the manual", () => {
   it.each(snippets.map((snippet) => [`${snippet.page}:${snippet.line}`, snippet] as const))(
     "%s",
     { timeout: 60_000 },
     async (_at, snippet) => {
-      expect(faultsOf(snippet)).toEqual([]);
-      if (snippet.marks.includes("no-run")) return;
-      const printed = await programs.run(snippet);
+      expect(diagnosticsOf(snippet)).toEqual([]);
+      if (snippet.flags.includes("no-run")) return;
+      const printed = await snippetRunner.run(snippet);
       for (const { line, text } of snippet.expected) {
-        const said = printed.filter((entry) => entry.line === line).map((entry) => entry.text);
-        if (matches(text, said.join(" "))) continue;
-        const what = said.length === 0 ? "nothing" : said.join("\n");
+        const actual = printed.filter((entry) => entry.line === line).map((entry) => entry.text);
+        if (matchesOutput(text, actual.join(" "))) continue;
+        const what = actual.length === 0 ? "nothing" : actual.join("\n");
         expect.fail(`${snippet.page}:${line} should print\n${text}\nbut printed\n${what}`);
       }
     },
@@ -48,7 +48,7 @@ describe("snippet extraction", () => {
       "```",
     ].join("\n");
     const found = readSnippets("page.md", page);
-    expect(found.map(({ line, marks }) => [line, marks])).toEqual([
+    expect(found.map(({ line, flags }) => [line, flags])).toEqual([
       [3, []],
       [7, ["no-run"]],
     ]);
@@ -71,9 +71,7 @@ describe("snippet extraction", () => {
     const last = readSnippets("page.md", `${page}${fence("continued=a", "a;")}`)[2]!;
     expect(last.code).toContain("const a");
     expect(last.code).not.toContain("const b");
-    expect(() => readSnippets("page.md", `${page}${fence("continued=c", "c;")}`)).toThrow(
-      "page.md:9:",
-    );
+    expect(() => readSnippets("page.md", `${page}${fence("continued=c", "c;")}`)).toThrow("page.md:9:");
   });
 
   it("finds the start of a multi-line statement", () => {
@@ -103,21 +101,21 @@ describe("snippet extraction", () => {
     ["a.b", "axb", false],
     ["[ 1 ]", "[ 1 ] [ 2 ]", false],
   ])("compares the expectation %j with the output %j", (expected, printed, same) => {
-    expect(matches(expected, printed)).toBe(same);
+    expect(matchesOutput(expected, printed)).toBe(same);
   });
 });
 
 describe("SnippetRunner", () => {
   const page = (...lines: string[]) =>
     readSnippets("page.md", ["```ts", 'import { END } from "agentmatic";', ...lines, "```"].join("\n"))[0]!;
-  const tried = async <T>(snippet: Snippet, body: (programs: SnippetRunner) => Promise<T>): Promise<T> => {
-    using own = new SnippetRunner([snippet]);
-    return await body(own);
+  const withRunner = async <T>(snippet: Snippet, body: (programs: SnippetRunner) => Promise<T>): Promise<T> => {
+    using runner = new SnippetRunner([snippet]);
+    return await body(runner);
   };
 
   it("attributes output to the line that printed it", async () => {
     const snippet = page("await Promise.resolve();", "for (const a of [1, 2])", "  console.log({ a, END });");
-    expect(await tried(snippet, (own) => own.run(snippet))).toEqual([
+    expect(await withRunner(snippet, (runner) => runner.run(snippet))).toEqual([
       { line: 5, text: "{ a: 1, END: '__end__' }" },
       { line: 5, text: "{ a: 2, END: '__end__' }" },
     ]);
@@ -125,7 +123,7 @@ describe("SnippetRunner", () => {
 
   it("names the line that threw", async () => {
     const snippet = page("", "throw new Error(END);");
-    await expect(tried(snippet, (own) => own.run(snippet))).rejects.toThrow("page.md:4:");
+    await expect(withRunner(snippet, (runner) => runner.run(snippet))).rejects.toThrow("page.md:4:");
   });
 
   it("rejects an import of an unknown entry point", () => {

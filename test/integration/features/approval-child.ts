@@ -5,12 +5,12 @@
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Annotation, Command, START, StateGraph } from "../../../src/mod.ts";
 
-const [path = "", given = "{}"] = process.argv.slice(2);
-const say = (text: string) => process.stdout.write(`${text}\n`);
+const [path = "", commandJson = "{}"] = process.argv.slice(2);
+const print = (text: string) => process.stdout.write(`${text}\n`);
 
 const review = new StateGraph({ item: Annotation<string>(), verdict: Annotation<string>() })
   .addNode("read", ({ item }) => {
-    say(`read ${item}`);
+    print(`read ${item}`);
   })
   .addNode("judge", ({ item }, ctx) => ({ verdict: `${item} ${ctx.interrupt(`publish ${item}?`)}` }))
   .addEdge(START, "read")
@@ -23,7 +23,7 @@ const graph = new StateGraph({ log: Annotation<string[]>({ reducer: (a, b) => [.
     return { log: [verdict] };
   })
   .addNode("right", (_state, ctx) => {
-    say(`right, attempt ${ctx.attempt}`);
+    print(`right, attempt ${ctx.attempt}`);
     return { log: [`right ${ctx.interrupt("go right?")}`] };
   })
   .addNode("after", ({ log }) => ({ log: [`after ${log.length}`] }))
@@ -34,6 +34,6 @@ const graph = new StateGraph({ log: Annotation<string[]>({ reducer: (a, b) => [.
 const saver = new SqliteSaver({ path });
 await saver.setup();
 const compiled = graph.compile({ name: "approval", checkpointer: saver });
-const command = JSON.parse(given) as { resume?: Record<string, unknown> };
+const command = JSON.parse(commandJson) as { resume?: Record<string, unknown> };
 const end = await compiled.invoke(command.resume ? new Command(command) : {}, { threadId: "t" });
-say(`result ${JSON.stringify(end)}`);
+print(`result ${JSON.stringify(end)}`);

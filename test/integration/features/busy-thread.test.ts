@@ -11,15 +11,15 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { Annotation, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import { until } from "../../support/wait.ts";
 
-const holds = new Map<string, PromiseWithResolvers<void>>();
-const begun: string[] = [];
+const gates = new Map<string, PromiseWithResolvers<void>>();
+const started: string[] = [];
 
 const graph = () =>
   new StateGraph({ log: Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] }) })
     .addNode("one", () => ({ log: ["one"] }))
     .addNode("two", async (_state, ctx) => {
-      begun.push(ctx.runId);
-      await holds.get(ctx.runId)?.promise;
+      started.push(ctx.runId);
+      await gates.get(ctx.runId)?.promise;
       return { log: ["two"] };
     })
     .addEdge(START, "one")
@@ -47,13 +47,13 @@ describe.each(["memory", "sqlite"])("a busy thread, on %s", (store) => {
     config = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(worker.address)] });
   });
   afterAll(async () => {
-    for (const hold of holds.values()) hold.resolve();
+    for (const gate of gates.values()) gate.resolve();
     await config.close();
     await worker.close({ drainMs: 0 });
     for (const saver of savers) await saver.close();
   });
 
-  describe.each(["this process", "a cluster"])("in %s", (place) => {
+  describe.each(["this process", "a cluster"])("in %s", (location) => {
     it.each([
       ["enqueue", ["zero", "a", "one", "two", "b", "one", "two"]],
       ["interrupt", ["zero", "a", "one", "b", "one", "two"]],
@@ -61,19 +61,19 @@ describe.each(["memory", "sqlite"])("a busy thread, on %s", (store) => {
     ] as const)("%s", async (whenBusy, expected) => {
       const saver = open();
       await saver.setup();
-      const bound = graph().compile({
+      const compiled = graph().compile({
         name: "g",
         checkpointer: saver,
-        ...(place === "a cluster" ? { cluster: config } : {}),
+        ...(location === "a cluster" ? { cluster: config } : {}),
       });
-      const id = (name: string) => `${name} ${store} ${place} ${whenBusy}`;
+      const id = (name: string) => `${name} ${store} ${location} ${whenBusy}`;
       const threadId = id("t");
-      await bound.updateState({ threadId }, { log: ["zero"] }, "two");
-      holds.set(id("a"), Promise.withResolvers());
-      const first = bound.invoke({ log: ["a"] }, { threadId, runId: id("a") }).catch((error: unknown) => error);
-      await until(() => begun.includes(id("a")), { what: "the first run's second step" });
-      const second = bound.invoke({ log: ["b"] }, { threadId, runId: id("b"), whenBusy });
-      if (whenBusy === "enqueue") holds.get(id("a"))!.resolve();
+      await compiled.updateState({ threadId }, { log: ["zero"] }, "two");
+      gates.set(id("a"), Promise.withResolvers());
+      const first = compiled.invoke({ log: ["a"] }, { threadId, runId: id("a") }).catch((error: unknown) => error);
+      await until(() => started.includes(id("a")), { what: "the first run's second step" });
+      const second = compiled.invoke({ log: ["b"] }, { threadId, runId: id("b"), whenBusy });
+      if (whenBusy === "enqueue") gates.get(id("a"))!.resolve();
       expect((await second).log).toEqual(expected);
       if (whenBusy !== "enqueue") expect(await first).toMatchObject({ code: "Cancelled" });
     });

@@ -14,7 +14,7 @@ import {
 } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { until } from "../../support/wait.ts";
-import { checkpointerModes, listChannel, thread, mentioning, invalidField } from "./helpers.ts";
+import { checkpointerModes, invalidField, listChannel, mentioning, thread } from "./helpers.ts";
 
 describe("a Send with a timeout", () => {
   const send = (name: string, timeout?: number) => new Send("work", name, { timeout });
@@ -147,7 +147,10 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addNode("leave", () => new Command({ graph: Command.PARENT, goto: "x" }))
       .addEdge(START, "leave")
       .compile({ name: "root", ...compileOptions() });
-    await expect(graph.invoke({}, thread)).rejects.toMatchObject({ code: "InvalidGraph", message: mentioning("root", "Command.PARENT") });
+    await expect(graph.invoke({}, thread)).rejects.toMatchObject({
+      code: "InvalidGraph",
+      message: mentioning("root", "Command.PARENT"),
+    });
   });
 
   it("addSequence: runs nodes in order and accepts per-node options", async () => {
@@ -175,56 +178,59 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect((await graph.invoke({}, thread)).log).toEqual(["long1", "short", "long2", "sum of 3"]);
   });
 
-  it.each([{ maxSteps: 5 }, { recursionLimit: 5 }])("the step limit error names the graph and the next nodes: %o", async (limit) => {
-    let steps = 0;
-    const graph = new StateGraph({ log: listChannel() })
-      .addNode("spin", () => {
-        steps++;
-      })
-      .addConditionalEdges("spin", () => "spin", ["spin"])
-      .addEdge(START, "spin")
-      .compile({ name: "loop", ...compileOptions() });
-    await expect(graph.invoke({}, { ...thread, ...limit })).rejects.toMatchObject({
-      code: "StepLimit",
-      message: mentioning("loop", "spin", 5),
-    });
-    expect(steps).toBe(5);
-  });
+  it.each([{ maxSteps: 5 }, { recursionLimit: 5 }])(
+    "the step limit error names the graph and the next nodes: %o",
+    async (limit) => {
+      let steps = 0;
+      const graph = new StateGraph({ log: listChannel() })
+        .addNode("spin", () => {
+          steps++;
+        })
+        .addConditionalEdges("spin", () => "spin", ["spin"])
+        .addEdge(START, "spin")
+        .compile({ name: "loop", ...compileOptions() });
+      await expect(graph.invoke({}, { ...thread, ...limit })).rejects.toMatchObject({
+        code: "StepLimit",
+        message: mentioning("loop", "spin", 5),
+      });
+      expect(steps).toBe(5);
+    },
+  );
 
   it.each(["compile", "run"])(
     "maxConcurrency as a %s option limits parallel tasks and still runs them all",
-    async (how) => {
-      let now = 0;
-      let most = 0;
+    async (optionKind) => {
+      let running = 0;
+      let maxRunning = 0;
       const graph = new StateGraph({ log: listChannel() })
         .addNode<number>("work", async (n) => {
-          now++;
-          most = Math.max(most, now);
+          running++;
+          maxRunning = Math.max(maxRunning, running);
           // Later tasks finish sooner, so completion order differs from write order.
           for (let turn = 0; turn < 12 - n; turn++) await new Promise((resolve) => setImmediate(resolve));
-          now--;
+          running--;
           return { log: [String(n)] };
         })
         .addConditionalEdges(START, () => Array.from({ length: 12 }, (_, n) => new Send("work", n)), ["work"])
-        .compile({ ...(how === "compile" ? { maxConcurrency: 3 } : {}), ...compileOptions() });
-      const config = how === "run" ? { ...thread, maxConcurrency: 3 } : thread;
+        .compile({ ...(optionKind === "compile" ? { maxConcurrency: 3 } : {}), ...compileOptions() });
+      const config = optionKind === "run" ? { ...thread, maxConcurrency: 3 } : thread;
       const end = await graph.invoke({}, config);
-      expect(most).toBe(3);
+      expect(maxRunning).toBe(3);
       expect(end.log).toEqual(Array.from({ length: 12 }, (_, n) => String(n)));
     },
   );
 
   it("without maxConcurrency, all tasks of a superstep run at once", async () => {
-    let here = 0;
+    let started = 0;
     const graph = new StateGraph({ log: listChannel() })
       .addNode<number>("work", async () => {
-        here++;
-        await until(() => here === 50, { what: "all tasks to start" });
+        started++;
+        await until(() => started === 50, { what: "all tasks to start" });
       })
       .addConditionalEdges(START, () => Array.from({ length: 50 }, (_, n) => new Send("work", n)), ["work"])
       .compile(compileOptions());
     await graph.invoke({}, thread);
-    expect(here).toBe(50);
+    expect(started).toBe(50);
   });
 
   it("exceeding fanOutMax fails with the graph name, task count and limit", async () => {
@@ -256,11 +262,11 @@ it("a caller's Command can combine resume, update and goto", async () => {
 });
 
 it("a caller's Command with an invalid update leaves the thread unchanged", async () => {
-  const refuse = (sum: number, more: number) => {
+  const addNonNegative = (sum: number, more: number) => {
     if (more < 0) throw new Error("negative amount");
     return sum + more;
   };
-  const sum = new ReducedValue(z.number().default(0), { reducer: refuse });
+  const sum = new ReducedValue(z.number().default(0), { reducer: addNonNegative });
   const graph = new StateGraph(new StateSchema({ sum, who: z.string().optional() }))
     .addNode("ask", (_state, ctx) => ({ who: ctx.interrupt<string>("who?") }))
     .addEdge(START, "ask")

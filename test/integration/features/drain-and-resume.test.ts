@@ -6,12 +6,12 @@ import { listChannel, thread } from "./helpers.ts";
 
 describe("draining with a checkpointer", () => {
   /** Runs a two-node subgraph in parallel with a plain node, and requests a drain inside the given node. */
-  function make(at: string) {
+  function buildGraph(drainIn: string) {
     const ran: string[] = [];
     const control = new RunControl();
     const step = (name: string) => async () => {
       ran.push(name);
-      if (name === at) control.requestDrain();
+      if (name === drainIn) control.requestDrain();
       await settle();
       return { log: [name] };
     };
@@ -28,8 +28,8 @@ describe("draining with a checkpointer", () => {
     return { graph, control, ran };
   }
 
-  it.each(["inner1", "beside", "inner2"])("runs each node once when drained during %s and resumed", async (at) => {
-    const { graph, control, ran } = make(at);
+  it.each(["inner1", "beside", "inner2"])("runs each node once when drained during %s and resumed", async (drainIn) => {
+    const { graph, control, ran } = buildGraph(drainIn);
     await expect(graph.invoke({}, { ...thread, control })).rejects.toMatchObject({ code: "Unavailable" });
     expect(ran).not.toContain("after");
     expect((await graph.getState(thread))?.next.length).toBeGreaterThan(0);
@@ -38,7 +38,7 @@ describe("draining with a checkpointer", () => {
   });
 
   it("ends a stream with Unavailable", async () => {
-    const { graph, control } = make("beside");
+    const { graph, control } = buildGraph("beside");
     const read = async () => {
       for await (const _part of graph.stream({}, { ...thread, control }));
     };
@@ -59,7 +59,7 @@ describe("draining with a checkpointer", () => {
   });
 
   it("rejects a control option that is not a RunControl", async () => {
-    const { graph } = make("never");
+    const { graph } = buildGraph("never");
     await expect(graph.invoke({}, { ...thread, control: {} as RunControl })).rejects.toThrow("control");
   });
 });

@@ -15,7 +15,7 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 
-export interface Task {
+export interface ChildOptions {
   readonly graph: "count" | "wide" | "nested";
   readonly durability: Durability;
   /** The node or step in which to block forever. By default the run completes. */
@@ -25,9 +25,9 @@ export interface Task {
   readonly interruptBefore?: readonly string[];
 }
 
-const [path = "", given = "{}"] = process.argv.slice(2);
-const task = JSON.parse(given) as Task;
-const say = (text: string) => process.stdout.write(`${text}\n`);
+const [path = "", optionsJson = "{}"] = process.argv.slice(2);
+const options = JSON.parse(optionsJson) as ChildOptions;
+const print = (text: string) => process.stdout.write(`${text}\n`);
 
 const speed = 20;
 const ports = {
@@ -36,11 +36,11 @@ const ports = {
   timers: { after: (ms: number, run: () => void) => systemPorts.timers.after(ms / speed, run) },
 };
 
-function at(point: string, ctx: NodeContext): void {
-  say(`start ${point} ${ctx.idempotencyKey}`);
-  if (point === task.failIn) throw new Error(`${point} fails`);
-  if (point !== task.stopIn) return;
-  say(`in ${point}`);
+function enterNode(point: string, ctx: NodeContext): void {
+  print(`start ${point} ${ctx.idempotencyKey}`);
+  if (point === options.failIn) throw new Error(`${point} fails`);
+  if (point !== options.stopIn) return;
+  print(`in ${point}`);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
 }
 
@@ -51,7 +51,7 @@ const common = { checkpointer: saver, ports, maxSteps: 1_000 };
 /** Forty supersteps of one task each. */
 const count = new StateGraph({ n: Annotation<number>() })
   .addNode("step", ({ n = 0 }, ctx) => {
-    at(`step-${n + 1}`, ctx);
+    enterNode(`step-${n + 1}`, ctx);
     return { n: n + 1 };
   })
   .addEdge(START, "step")
@@ -61,18 +61,18 @@ const count = new StateGraph({ n: Annotation<number>() })
 /** Two parallel tasks. The slow one waits for the quick one's writes to be stored, if the durability stores them. */
 const wide = new StateGraph({ log: log() })
   .addNode("quick", (_state, ctx) => {
-    at("quick", ctx);
+    enterNode("quick", ctx);
     return { log: ["quick"] };
   })
   .addNode("slow", async (_state, ctx) => {
     const stored = async () =>
       (await saver.get("t", ""))?.writes.some(({ taskId, kind }) => kind === "done" && taskId.endsWith("|quick"));
-    while (task.durability !== "exit" && ctx.attempt === 1 && !(await stored())) await setImmediate();
-    at("slow", ctx);
+    while (options.durability !== "exit" && ctx.attempt === 1 && !(await stored())) await setImmediate();
+    enterNode("slow", ctx);
     return { log: ["slow"] };
   })
   .addNode("join", (_state, ctx) => {
-    at("join", ctx);
+    enterNode("join", ctx);
     return { log: ["join"] };
   })
   .addEdge(START, "quick")
@@ -82,11 +82,11 @@ const wide = new StateGraph({ log: log() })
 
 const inner = new StateGraph({ log: log() })
   .addNode("one", (_state, ctx) => {
-    at("one", ctx);
+    enterNode("one", ctx);
     return { log: ["one"] };
   })
   .addNode("two", (_state, ctx) => {
-    at("two", ctx);
+    enterNode("two", ctx);
     return { log: ["two"] };
   })
   .addEdge(START, "one")
@@ -95,7 +95,7 @@ const inner = new StateGraph({ log: log() })
 
 const nested = new StateGraph({ log: log() })
   .addNode("before", (_state, ctx) => {
-    at("before", ctx);
+    enterNode("before", ctx);
     return { log: ["before"] };
   })
   .addNode("call", async (_state, ctx) => (await ctx.invoke(inner, {})) as { log: string[] })
@@ -104,13 +104,13 @@ const nested = new StateGraph({ log: log() })
   .compile({ name: "nested", ...common });
 
 await saver.setup();
-const { durability, interruptBefore } = task;
+const { durability, interruptBefore } = options;
 const config = { threadId: "t", runId: "r", durability, ...(interruptBefore ? { interruptBefore } : {}) };
 const running =
-  task.graph === "count" ? count.invoke({}, config) : (task.graph === "wide" ? wide : nested).invoke({}, config);
+  options.graph === "count" ? count.invoke({}, config) : (options.graph === "wide" ? wide : nested).invoke({}, config);
 try {
-  say(`result ${JSON.stringify(await running)}`);
+  print(`result ${JSON.stringify(await running)}`);
 } catch (thrown) {
-  say(`error ${(thrown as Error).message}`);
+  print(`error ${(thrown as Error).message}`);
 }
 await saver.close();

@@ -37,20 +37,20 @@ test.each(["sync", "async", "exit"] as const)(
       .addEdge("before", "call")
       .addEdge("call", "after")
       .plan({ name: "outer" });
-    const stage = new TestCluster(plan);
-    const { addWorker } = await stage.addWorker("w0");
-    const { coordinator } = stage.addCoordinator();
-    const request = stage.request({ settings: encodeValue({ durability }) });
-    const handle = await stage.settle(coordinator.start(request));
-    await stage.until(() => starts.includes("two@1"));
-    await stage.addWorker("w1");
+    const cluster = new TestCluster(plan);
+    const { addWorker } = await cluster.addWorker("w0");
+    const { coordinator } = cluster.addCoordinator();
+    const request = cluster.request({ settings: encodeValue({ durability }) });
+    const handle = await cluster.settle(coordinator.start(request));
+    await cluster.until(() => starts.includes("two@1"));
+    await cluster.addWorker("w1");
     coordinator.addWorker("w1");
-    await stage.until(() => false, 1_000);
+    await cluster.until(() => false, 1_000);
     const drained = addWorker.drain(10_000);
     release();
-    await stage.settle(drained);
-    await stage.settle(handle.end);
+    await cluster.settle(drained);
+    await cluster.settle(handle.end);
     expect(starts).toEqual(["before@1", "one@1", "two@1", "three@2", "after@2"]);
-    expect(stage.runState()).toMatchObject({ status: "succeeded", attempt: 2, poison: 0 });
+    expect(cluster.runState()).toMatchObject({ status: "succeeded", attempt: 2, poison: 0 });
   },
 );

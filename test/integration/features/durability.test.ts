@@ -8,11 +8,11 @@ import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
 import { decodeValues } from "../../../src/checkpoint/load-run-result.ts";
 import type { Saver } from "../../../src/mod.ts";
 import { run, start } from "../../support/process.ts";
-import type { Task } from "./durability-child.ts";
+import type { ChildOptions } from "./durability-child.ts";
 
 const file = join(import.meta.dirname, "durability-child.ts");
 /** The number of supersteps by which `async` durability may run ahead of the store. */
-const aheadMax = 16;
+const maxAsyncLag = 16;
 let folder = "";
 let files = 0;
 
@@ -21,46 +21,46 @@ beforeAll(async () => {
 });
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
-const argsOf = (path: string, task: Task) => [
+const argsOf = (path: string, options: ChildOptions) => [
   "--disable-warning=ExperimentalWarning",
   file,
   path,
-  JSON.stringify(task),
+  JSON.stringify(options),
 ];
 
 /** Parses the node starts and their idempotency keys from a child's output. */
-function startsIn(output: string): { readonly node: string; readonly key: string }[] {
+function parseStarts(output: string): { readonly node: string; readonly key: string }[] {
   return output
     .split("\n")
     .filter((line) => line.startsWith("start "))
     .map((line) => ({ node: line.split(" ")[1]!, key: line.split(" ")[2]! }));
 }
 
-interface Seen {
+interface Recovery {
   readonly saver: Saver;
-  readonly first: ReturnType<typeof startsIn>;
-  readonly second: ReturnType<typeof startsIn>;
+  readonly first: ReturnType<typeof parseStarts>;
+  readonly second: ReturnType<typeof parseStarts>;
   /** The states of the thread's checkpoints as the killed process left them, oldest first. */
-  readonly left: readonly Readonly<Record<string, unknown>>[];
+  readonly storedAtKill: readonly Readonly<Record<string, unknown>>[];
   readonly result: unknown;
 }
 
 /** Kills a child once it blocks in `stopIn`, reads the store, and finishes the run in a second child. */
-async function killedIn(task: Task): Promise<Seen> {
+async function killAndRecover(options: ChildOptions): Promise<Recovery> {
   const path = join(folder, `${files++}.db`);
-  await using child = await start(process.execPath, argsOf(path, task));
-  await child.line(new RegExp(`^in ${task.stopIn}$`), { timeoutMs: 20_000 });
+  await using child = await start(process.execPath, argsOf(path, options));
+  await child.line(new RegExp(`^in ${options.stopIn}$`), { timeoutMs: 20_000 });
   expect(await child.kill()).toEqual({ code: null, signal: "SIGKILL" });
   const saver = new SqliteSaver({ path });
   await saver.setup();
-  const left = await statesOf(saver);
+  const storedAtKill = await statesOf(saver);
   expect((await saver.getRun("r"))?.state.status).toBe("running");
-  const { stopIn: _stopIn, ...rest } = task;
+  const { stopIn: _stopIn, ...rest } = options;
   const { output, code } = await run(process.execPath, argsOf(path, rest), { timeoutMs: 20_000 });
   expect(code, output).toBe(0);
   const result: unknown = JSON.parse(/^result (.*)$/m.exec(output)?.[1] ?? "null");
   expect((await saver.getRun("r"))?.state).toMatchObject({ status: "succeeded", attempt: 2 });
-  return { saver, left, first: startsIn(child.output), second: startsIn(output), result };
+  return { saver, storedAtKill, first: parseStarts(child.output), second: parseStarts(output), result };
 }
 
 async function statesOf(saver: Saver, ns = ""): Promise<Record<string, unknown>[]> {
@@ -70,17 +70,17 @@ async function statesOf(saver: Saver, ns = ""): Promise<Record<string, unknown>[
 
 const steps = (from: number, to: number) =>
   Array.from({ length: Math.max(0, to - from + 1) }, (_, index) => `step-${from + index}`);
-const nodes = (starts: Seen["first"]) => starts.map(({ node }) => node);
-const counts = (states: Seen["left"]) => states.map(({ n }) => n ?? 0);
+const nodes = (starts: Recovery["first"]) => starts.map(({ node }) => node);
+const counts = (states: Recovery["storedAtKill"]) => states.map(({ n }) => n ?? 0);
 
 describe("sync", () => {
   test.each([1, 7, 40])("killed in step %i: every finished step survives and none runs again", async (k) => {
-    const { saver, left, first, second, result } = await killedIn({
+    const { saver, storedAtKill, first, second, result } = await killAndRecover({
       graph: "count",
       durability: "sync",
       stopIn: `step-${k}`,
     });
-    expect(counts(left)).toEqual(Array.from({ length: k }, (_, n) => n));
+    expect(counts(storedAtKill)).toEqual(Array.from({ length: k }, (_, n) => n));
     expect(nodes(first)).toEqual(steps(1, k));
     expect(nodes(second)).toEqual(steps(k, 40));
     expect(second[0]!.key).toBe(first.at(-1)!.key);
@@ -90,7 +90,11 @@ describe("sync", () => {
   });
 
   test("does not repeat a parallel task that finished before the kill", async () => {
-    const { saver, first, second, result } = await killedIn({ graph: "wide", durability: "sync", stopIn: "slow" });
+    const { saver, first, second, result } = await killAndRecover({
+      graph: "wide",
+      durability: "sync",
+      stopIn: "slow",
+    });
     expect(nodes(first)).toEqual(["quick", "slow"]);
     expect(nodes(second)).toEqual(["slow", "join"]);
     expect(second[0]!.key).toBe(first[1]!.key);
@@ -99,7 +103,7 @@ describe("sync", () => {
   });
 
   test("does not repeat the finished steps of a subgraph", async () => {
-    const { saver, second, result } = await killedIn({ graph: "nested", durability: "sync", stopIn: "two" });
+    const { saver, second, result } = await killAndRecover({ graph: "nested", durability: "sync", stopIn: "two" });
     expect(nodes(second)).toEqual(["two"]);
     expect(result).toEqual({ log: ["before", "one", "two"] });
     await saver.close();
@@ -107,31 +111,28 @@ describe("sync", () => {
 });
 
 describe("async", () => {
-  test.each([3, 30])(
-    "killed in step %i: keeps a gapless prefix of the steps, with bounded lag",
-    async (k) => {
-      const { saver, left, first, second, result } = await killedIn({
-        graph: "count",
-        durability: "async",
-        stopIn: `step-${k}`,
-      });
-      expect(counts(left)).toEqual(left.map((_, n) => n));
-      expect(left.length).toBeLessThanOrEqual(k);
-      expect(left.length).toBeGreaterThanOrEqual(k - aheadMax);
-      expect(nodes(first)).toEqual(steps(1, k));
-      const again = Math.max(1, left.length);
-      expect(nodes(second)).toEqual(steps(again, 40));
-      // Repeated steps must keep their idempotency keys.
-      const keys = new Map(first.map(({ node, key }) => [node, key]));
-      for (const { node, key } of second) if (left.length > 0 && keys.has(node)) expect(key).toBe(keys.get(node));
-      expect(result).toEqual({ n: 40 });
-      expect(counts(await statesOf(saver))).toEqual(Array.from({ length: 41 }, (_, n) => n));
-      await saver.close();
-    },
-  );
+  test.each([3, 30])("killed in step %i: keeps a gapless prefix of the steps, with bounded lag", async (k) => {
+    const { saver, storedAtKill, first, second, result } = await killAndRecover({
+      graph: "count",
+      durability: "async",
+      stopIn: `step-${k}`,
+    });
+    expect(counts(storedAtKill)).toEqual(storedAtKill.map((_, n) => n));
+    expect(storedAtKill.length).toBeLessThanOrEqual(k);
+    expect(storedAtKill.length).toBeGreaterThanOrEqual(k - maxAsyncLag);
+    expect(nodes(first)).toEqual(steps(1, k));
+    const firstRepeated = Math.max(1, storedAtKill.length);
+    expect(nodes(second)).toEqual(steps(firstRepeated, 40));
+    // Repeated steps must keep their idempotency keys.
+    const keys = new Map(first.map(({ node, key }) => [node, key]));
+    for (const { node, key } of second) if (storedAtKill.length > 0 && keys.has(node)) expect(key).toBe(keys.get(node));
+    expect(result).toEqual({ n: 40 });
+    expect(counts(await statesOf(saver))).toEqual(Array.from({ length: 41 }, (_, n) => n));
+    await saver.close();
+  });
 
   test("does not repeat a task whose result was stored", async () => {
-    const { saver, second, result } = await killedIn({ graph: "wide", durability: "async", stopIn: "slow" });
+    const { saver, second, result } = await killAndRecover({ graph: "wide", durability: "async", stopIn: "slow" });
     expect(nodes(second)).toEqual(["slow", "join"]);
     expect(result).toEqual({ log: ["quick", "slow", "join"] });
     await saver.close();
@@ -140,12 +141,12 @@ describe("async", () => {
 
 describe("exit", () => {
   test("stores no checkpoint before a kill, and restarts from the input", async () => {
-    const { saver, left, first, second, result } = await killedIn({
+    const { saver, storedAtKill, first, second, result } = await killAndRecover({
       graph: "count",
       durability: "exit",
       stopIn: "step-30",
     });
-    expect(left).toEqual([]);
+    expect(storedAtKill).toEqual([]);
     expect(nodes(first)).toEqual(steps(1, 30));
     expect(nodes(second)).toEqual(steps(1, 40));
     expect(second.map(({ key }) => key).slice(0, 30)).toEqual(first.map(({ key }) => key));
@@ -155,9 +156,9 @@ describe("exit", () => {
   });
 
   test("restarts parallel tasks and subgraphs", async () => {
-    const wide = await killedIn({ graph: "wide", durability: "exit", stopIn: "join" });
+    const wide = await killAndRecover({ graph: "wide", durability: "exit", stopIn: "join" });
     expect(nodes(wide.second).sort()).toEqual(["join", "quick", "slow"]);
-    const nested = await killedIn({ graph: "nested", durability: "exit", stopIn: "two" });
+    const nested = await killAndRecover({ graph: "nested", durability: "exit", stopIn: "two" });
     expect(nodes(nested.second)).toEqual(["before", "one", "two"]);
     expect(nested.result).toEqual({ log: ["before", "one", "two"] });
     for (const { saver } of [wide, nested]) await saver.close();
@@ -168,8 +169,8 @@ describe("exit", () => {
     ["fails", { failIn: "step-5" }, /^error .*step-5 fails/m, [4], "failed"],
   ] as const)("stores the current state of a run that %s", async (_what, more, line, expected, status) => {
     const path = join(folder, `${files++}.db`);
-    const task: Task = { graph: "count", durability: "exit", ...more };
-    const { output } = await run(process.execPath, argsOf(path, task), { timeoutMs: 20_000 });
+    const options: ChildOptions = { graph: "count", durability: "exit", ...more };
+    const { output } = await run(process.execPath, argsOf(path, options), { timeoutMs: 20_000 });
     expect(output).toMatch(line);
     const saver = new SqliteSaver({ path });
     await saver.setup();

@@ -32,7 +32,7 @@ export interface InProcessClusterOptions {
   /** Opens a saver for the coordinator or a worker. Defaults to a shared memory store. */
   readonly saver?: () => Saver;
   /** Whether each worker gets a private memory store. */
-  readonly apart?: boolean;
+  readonly privateStores?: boolean;
 }
 
 export class InProcessCluster {
@@ -43,7 +43,7 @@ export class InProcessCluster {
   readonly toWorkers: ToWorker[] = [];
   /** Frames received from workers. */
   readonly fromWorkers: ToCoordinator[] = [];
-  readonly #cuts: Map<string, AbortController> = new Map();
+  readonly #linkControllers: Map<string, AbortController> = new Map();
   #service: RunsService | undefined;
 
   private constructor(saver: Saver, ports: Ports, count: number) {
@@ -58,12 +58,12 @@ export class InProcessCluster {
   }
 
   static async start(plans: readonly Plan[], options: InProcessClusterOptions = {}): Promise<InProcessCluster> {
-    const { workers = 2, worker = {}, apart = false } = options;
+    const { workers = 2, worker = {}, privateStores = false } = options;
     const store = new MemoryStore();
     const open = options.saver ?? (() => new MemorySaver({ store }));
     const cluster = new InProcessCluster(open(), systemPorts, workers);
     for (let i = 0; i < workers; i++) {
-      const saver = apart ? new MemorySaver() : open();
+      const saver = privateStores ? new MemorySaver() : open();
       const instance = new Worker({ graphs: plans, saver, ports: systemPorts, slots: 8, ...worker });
       await instance.start();
       cluster.workers.push(instance);
@@ -87,7 +87,7 @@ export class InProcessCluster {
 
   /** Breaks every link without stopping the coordinator or the workers. */
   disconnect(): void {
-    for (const cut of this.#cuts.values()) cut.abort();
+    for (const controller of this.#linkControllers.values()) controller.abort();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -111,17 +111,17 @@ export class InProcessCluster {
   }
 
   async *#link(address: string, endpoint: WorkerEndpoint, inbound: AsyncIterable<ToWorker>, signal: AbortSignal) {
-    const cut = new AbortController();
-    this.#cuts.set(address, cut);
+    const controller = new AbortController();
+    this.#linkControllers.set(address, controller);
     const requests = this.#requests(inbound);
-    for await (const frame of endpoint.link(requests, AbortSignal.any([signal, cut.signal]))) {
-      if (cut.signal.aborted) throw new Error("connection reset");
+    for await (const frame of endpoint.link(requests, AbortSignal.any([signal, controller.signal]))) {
+      if (controller.signal.aborted) throw new Error("connection reset");
       const bytes = toBinary(LinkResponseSchema, encodeLinkResponse(frame));
       const read = decodeLinkResponse(fromBinary(LinkResponseSchema, bytes));
       this.fromWorkers.push(read);
       yield read;
     }
-    if (cut.signal.aborted) throw new Error("connection reset");
+    if (controller.signal.aborted) throw new Error("connection reset");
   }
 
   async *#requests(inbound: AsyncIterable<ToWorker>): AsyncGenerator<ToWorker> {

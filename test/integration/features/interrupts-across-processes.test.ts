@@ -13,7 +13,7 @@ beforeAll(async () => {
 });
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
-async function inProcess(path: string, command: object = {}) {
+async function runChild(path: string, command: object = {}) {
   const args = ["--disable-warning=ExperimentalWarning", child, path, JSON.stringify(command)];
   const { code, output } = await run(process.execPath, args, { timeoutMs: 30_000 });
   expect(code, output).toBe(0);
@@ -29,19 +29,19 @@ it("resumes a node's and a subgraph's interrupts from other processes", {
   timeout: 100_000,
 }, async () => {
   const path = join(folder, "approval.db");
-  const first = await inProcess(path);
+  const first = await runChild(path);
   expect(first.lines.sort()).toEqual(["read left", "right, attempt 1"]);
   expect(first.result.log).toEqual([]);
-  const open = first.result.__interrupt__ ?? [];
-  expect(open.map(({ value }) => value).sort()).toEqual(["go right?", "publish left?"]);
-  const idOf = (question: string) => open.find(({ value }) => value === question)!.id;
+  const pending = first.result.__interrupt__ ?? [];
+  expect(pending.map(({ value }) => value).sort()).toEqual(["go right?", "publish left?"]);
+  const idOf = (question: string) => pending.find(({ value }) => value === question)!.id;
 
-  const second = await inProcess(path, { resume: { [idOf("publish left?")]: "yes" } });
+  const second = await runChild(path, { resume: { [idOf("publish left?")]: "yes" } });
   expect(second.result.__interrupt__).toEqual([{ id: idOf("go right?"), value: "go right?" }]);
   // The subgraph must not repeat the step before its interrupt.
   expect(second.lines).not.toContain("read left");
 
-  const third = await inProcess(path, { resume: { [idOf("go right?")]: "no" } });
+  const third = await runChild(path, { resume: { [idOf("go right?")]: "no" } });
   expect(third.result).toEqual({ log: ["left yes", "right no", "after 2"] });
   expect(third.lines).toEqual(["right, attempt 1"]);
 });

@@ -2,11 +2,11 @@
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { Annotation, Command, MemorySaver, type NodeContext, Send, START, StateGraph } from "../../../src/mod.ts";
-import { listChannel, thread, mentioning, invalidField } from "./helpers.ts";
+import { invalidField, listChannel, mentioning, thread } from "./helpers.ts";
 
 const resume = (answer: unknown) => new Command({ resume: answer });
 const channels = { items: Annotation<string[]>, log: listChannel() };
-const refused = { code: "FailedPrecondition", message: mentioning("null", "Command") };
+const noPendingInterrupt = { code: "FailedPrecondition", message: mentioning("null", "Command") };
 
 function interruptingGraph(ask: (ctx: NodeContext) => unknown = (ctx) => ctx.interrupt("q")) {
   return new StateGraph(channels)
@@ -29,13 +29,16 @@ function fanOut() {
 }
 
 describe("resuming after updateState", () => {
-  it.each(["sync", "async", "exit"] as const)("gives the node the resume value and the updated state: %s", async (durability) => {
-    const graph = interruptingGraph();
-    await graph.invoke({}, { ...thread, durability });
-    await graph.updateState(thread, { items: ["edited"] });
-    const after = await graph.invoke(resume("yes"), { ...thread, durability });
-    expect(after).toMatchObject({ log: ["edited: yes"], __interrupt__: [{ value: "send?" }] });
-  });
+  it.each(["sync", "async", "exit"] as const)(
+    "gives the node the resume value and the updated state: %s",
+    async (durability) => {
+      const graph = interruptingGraph();
+      await graph.invoke({}, { ...thread, durability });
+      await graph.updateState(thread, { items: ["edited"] });
+      const after = await graph.invoke(resume("yes"), { ...thread, durability });
+      expect(after).toMatchObject({ log: ["edited: yes"], __interrupt__: [{ value: "send?" }] });
+    },
+  );
 
   it("accepts an interrupt ID from before several updates once, and keeps earlier resume values", async () => {
     const graph = interruptingGraph((ctx) => ["a", "b", "c"].map((question) => ctx.interrupt(question)));
@@ -59,7 +62,7 @@ describe("resuming after updateState", () => {
     await graph.updateState(thread, { items: ["edited"] });
     await expect(graph.invoke(resume("first"), thread)).rejects.toThrow("down");
     fails = false;
-    await expect(graph.invoke(resume("second"), thread)).rejects.toMatchObject(refused);
+    await expect(graph.invoke(resume("second"), thread)).rejects.toMatchObject(noPendingInterrupt);
     expect((await graph.invoke(null, thread)).log).toEqual(["edited: first"]);
   });
 
@@ -75,7 +78,7 @@ describe("resuming after updateState", () => {
     const graph = fanOut();
     const [tea, cake] = (await graph.invoke({}, thread)).__interrupt__!;
     await graph.updateState(thread, { log: ["edited"] });
-    await expect(graph.invoke(resume("one"), thread)).rejects.toMatchObject(invalidField("resume", tea!.id, cake!.id));
+    await expect(graph.invoke(resume("one"), thread)).rejects.toMatchObject(invalidField("resume", "ask#0", "ask#1"));
     await graph.invoke(resume({ [cake!.id]: "two" }), thread);
     expect((await graph.invoke(resume({ [tea!.id]: "one" }), thread)).log).toEqual(["edited", "tea: one", "cake: two"]);
   });
@@ -85,16 +88,16 @@ describe("resuming after updateState", () => {
     const [tea] = (await graph.invoke({}, thread)).__interrupt__!;
     await graph.updateState(thread, { items: ["gin", "cake"] });
     await expect(graph.invoke(resume({ [tea!.id]: "one" }), thread)).rejects.toMatchObject({ code: "InvalidArgument" });
-    await expect(graph.invoke(resume("one"), thread)).rejects.toMatchObject(refused);
+    await expect(graph.invoke(resume("one"), thread)).rejects.toMatchObject(noPendingInterrupt);
   });
 
   it("is rejected after an update as the interrupted node, even if that node is scheduled again", async () => {
     const graph = interruptingGraph();
     await graph.invoke({}, thread);
     await graph.updateState(thread, { log: ["edited"] }, "ask");
-    await expect(graph.invoke(resume("yes"), thread)).rejects.toMatchObject(refused);
+    await expect(graph.invoke(resume("yes"), thread)).rejects.toMatchObject(noPendingInterrupt);
     await graph.updateState(thread, { items: ["again"] }, "write");
-    await expect(graph.invoke(resume("yes"), thread)).rejects.toMatchObject(refused);
+    await expect(graph.invoke(resume("yes"), thread)).rejects.toMatchObject(noPendingInterrupt);
   });
 
   const inner = new StateGraph(channels)
@@ -109,7 +112,7 @@ describe("resuming after updateState", () => {
     const graph = interruptingGraph(ask);
     await graph.invoke({}, thread);
     await graph.updateState(thread, { items: ["edited"] });
-    await expect(graph.invoke(resume("yes"), thread)).rejects.toMatchObject(refused);
+    await expect(graph.invoke(resume("yes"), thread)).rejects.toMatchObject(noPendingInterrupt);
     await graph.invoke(null, thread);
     expect((await graph.invoke(resume("yes"), thread)).log).toEqual(["edited: yes"]);
   });

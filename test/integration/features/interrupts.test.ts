@@ -16,19 +16,19 @@ import {
   StateGraph,
 } from "../../../src/mod.ts";
 import { until } from "../../support/wait.ts";
-import { collect, listChannel, thread, mentioning, invalidField } from "./helpers.ts";
+import { collect, invalidField, listChannel, mentioning, thread } from "./helpers.ts";
 
 const resume = (answer: unknown) => new Command({ resume: answer });
 
 describe("interrupt", () => {
-  const asking = (options: object) =>
+  const interruptingGraph = (options: object) =>
     new StateGraph({ n: Annotation<number>() })
       .addNode("ask", (_state, ctx) => ({ n: ctx.interrupt<number>("how many?", options) }))
       .addEdge(START, "ask")
       .compile({ checkpointer: new MemorySaver() });
 
   it("accepts LangGraph.js's responseSchema option", async () => {
-    const graph = asking({ responseSchema: z.number() });
+    const graph = interruptingGraph({ responseSchema: z.number() });
     await graph.invoke({}, thread);
     await expect(graph.invoke(resume("three"), thread)).rejects.toMatchObject({ code: "InvalidArgument" });
     expect(await graph.invoke(resume(3), thread)).toEqual({ n: 3 });
@@ -38,7 +38,10 @@ describe("interrupt", () => {
     [{ shema: z.number() }, "interrupt: shema"],
     [{ responseSchema: { type: "number" } }, "interrupt: schema"],
   ])("rejects a misspelled or invalid schema option: %#", async (options, field) => {
-    await expect(asking(options).invoke({}, thread)).rejects.toMatchObject({ code: "NodeFailed", cause: invalidField(field) });
+    await expect(interruptingGraph(options).invoke({}, thread)).rejects.toMatchObject({
+      code: "NodeFailed",
+      cause: invalidField(field),
+    });
   });
 
   it("appears in the stream and the state, and returns the resume value", async () => {
@@ -47,10 +50,14 @@ describe("interrupt", () => {
       .addEdge(START, "ask")
       .compile({ checkpointer: new MemorySaver() });
     const parts = await collect(graph.stream({}, thread));
-    const waits = { id: expect.any(String), value: { question: "name?" } };
-    expect(parts).toEqual([{ __interrupt__: [waits] }]);
+    const expectedInterrupt = { id: expect.any(String), value: { question: "name?" } };
+    expect(parts).toEqual([{ __interrupt__: [expectedInterrupt] }]);
     const state = await graph.getState(thread);
-    expect(state).toMatchObject({ next: ["ask"], interrupts: [waits], tasks: [{ name: "ask", interrupts: [waits] }] });
+    expect(state).toMatchObject({
+      next: ["ask"],
+      interrupts: [expectedInterrupt],
+      tasks: [{ name: "ask", interrupts: [expectedInterrupt] }],
+    });
     expect(await graph.invoke(resume("Ada"), thread)).toEqual({ log: ["got Ada"] });
     expect(await graph.getState(thread)).toMatchObject({ next: [], interrupts: [] });
   });
@@ -107,8 +114,8 @@ describe("interrupt", () => {
       .addEdge(START, "right")
       .compile({ checkpointer: new MemorySaver() });
     try {
-      const { __interrupt__: open = [] } = await graph.invoke({}, thread);
-      const answers = Object.fromEntries(open.map(({ id, value }) => [id, `${value} yes`]));
+      const { __interrupt__: pending = [] } = await graph.invoke({}, thread);
+      const answers = Object.fromEntries(pending.map(({ id, value }) => [id, `${value} yes`]));
       expect((await graph.invoke(resume(answers), thread)).log).toEqual(["left? yes", "right? yes"]);
       expect(() => interrupt("?")).toThrow(expect.objectContaining({ code: "Unsupported" }));
     } finally {
@@ -149,13 +156,13 @@ describe("resume schemas", () => {
     .compile({ checkpointer: new MemorySaver() });
 
   it("rejects an invalid value with the interrupt ID and leaves the interrupt pending", async () => {
-    const { __interrupt__: open } = await graph.invoke({}, thread);
+    const { __interrupt__: pending } = await graph.invoke({}, thread);
     for (const bad of [{ amount: 500 }, "much", null]) {
       await expect(graph.invoke(resume(bad), thread)).rejects.toMatchObject({
         code: "InvalidArgument",
-        message: expect.stringContaining(`resume.${open?.[0]?.id}`),
+        message: expect.stringContaining(`resume.${pending?.[0]?.id}`),
       });
-      expect(await graph.getState(thread)).toMatchObject({ next: ["ask"], interrupts: open });
+      expect(await graph.getState(thread)).toMatchObject({ next: ["ask"], interrupts: pending });
     }
     // The node receives the parsed value.
     expect(await graph.invoke(resume({ amount: "7" }), thread)).toEqual({ amount: 7 });
@@ -164,29 +171,32 @@ describe("resume schemas", () => {
   it("rejects an async schema without an unhandled rejection", async () => {
     const validate = async () => Promise.reject(new Error("too late"));
     const schema = { "~standard": { version: 1 as const, vendor: "own", validate } };
-    const late = new StateGraph({ log: listChannel() })
+    const asyncGraph = new StateGraph({ log: listChannel() })
       .addNode("ask", (_state, ctx) => void ctx.interrupt("?", { schema }))
       .addEdge(START, "ask")
       .compile({ checkpointer: new MemorySaver() });
-    await late.invoke({}, thread);
-    await expect(late.invoke(resume("x"), thread)).rejects.toMatchObject({ code: "NodeFailed", cause: { code: "Unsupported" } });
+    await asyncGraph.invoke({}, thread);
+    await expect(asyncGraph.invoke(resume("x"), thread)).rejects.toMatchObject({
+      code: "NodeFailed",
+      cause: { code: "Unsupported" },
+    });
   });
 
   it("rejects one invalid value among several and keeps the valid ones", async () => {
     const ask = (_state: unknown, ctx: NodeContext) => ({
       log: [`${ctx.node} ${ctx.interrupt(`${ctx.node}?`, { schema: z.number() })}`],
     });
-    const two = new StateGraph({ log: listChannel() })
+    const parallelGraph = new StateGraph({ log: listChannel() })
       .addNode({ left: ask, right: ask })
       .addEdge(START, "left")
       .addEdge(START, "right")
       .compile({ checkpointer: new MemorySaver() });
-    const { __interrupt__: open = [] } = await two.invoke({}, thread);
-    const idOf = (value: string) => open.find((one) => one.value === value)!.id;
+    const { __interrupt__: pending = [] } = await parallelGraph.invoke({}, thread);
+    const idOf = (value: string) => pending.find((entry) => entry.value === value)!.id;
     const answers = { [idOf("left?")]: 1, [idOf("right?")]: "two" };
-    await expect(two.invoke(resume(answers), thread)).rejects.toThrow(idOf("right?"));
-    expect((await two.getState(thread))?.interrupts).toEqual([{ id: idOf("right?"), value: "right?" }]);
-    expect((await two.invoke(resume({ [idOf("right?")]: 2 }), thread)).log).toEqual(["left 1", "right 2"]);
+    await expect(parallelGraph.invoke(resume(answers), thread)).rejects.toThrow(idOf("right?"));
+    expect((await parallelGraph.getState(thread))?.interrupts).toEqual([{ id: idOf("right?"), value: "right?" }]);
+    expect((await parallelGraph.invoke(resume({ [idOf("right?")]: 2 }), thread)).log).toEqual(["left 1", "right 2"]);
   });
 });
 
@@ -226,8 +236,8 @@ describe("parallel interrupts", () => {
     .compile({ checkpointer: new MemorySaver() });
   const begin = async (threadId: string) => {
     runs = [];
-    const { __interrupt__: open = [] } = await graph.invoke({}, { threadId });
-    return Object.fromEntries(open.map(({ id, value }) => [value, id])) as Record<string, string>;
+    const { __interrupt__: pending = [] } = await graph.invoke({}, { threadId });
+    return Object.fromEntries(pending.map(({ id, value }) => [value, id])) as Record<string, string>;
   };
 
   it("can all be resumed by ID in one call, without repeating finished tasks", async () => {
@@ -236,7 +246,7 @@ describe("parallel interrupts", () => {
     const answers = { [ids.c!]: 3, [ids.a!]: 1, [ids.b!]: 2 };
     const end = await graph.invoke(resume(answers), { threadId: "all" });
     expect(end.log).toEqual(["beside", "a: 1", "b: 2", "c: 3", "after"]);
-    expect(runs.filter((one) => one === "beside")).toHaveLength(1);
+    expect(runs.filter((entry) => entry === "beside")).toHaveLength(1);
   });
 
   it("can be resumed one at a time in any order", async () => {
@@ -248,7 +258,7 @@ describe("parallel interrupts", () => {
     const end = await graph.invoke(resume({ [ids.a!]: 1 }), { threadId: "parts" });
     expect(end.log).toEqual(["beside", "a: 1", "b: 2", "c: 3", "after"]);
     // Task b runs once to interrupt and once to resume. Resuming the others must not rerun it.
-    expect(runs.filter((one) => one === "b")).toHaveLength(2);
+    expect(runs.filter((entry) => entry === "b")).toHaveLength(2);
   });
 
   it("are listed in task order, whichever was raised first", async () => {
@@ -261,18 +271,16 @@ describe("parallel interrupts", () => {
       })
       .addConditionalEdges(START, () => [new Send("ask", "first"), new Send("ask", "second")], ["ask"])
       .compile({ checkpointer: new MemorySaver() });
-    const { __interrupt__: open } = await graph.invoke({}, { threadId: "order" });
+    const { __interrupt__: pending } = await graph.invoke({}, { threadId: "order" });
     expect(asked).toEqual(["second", "first"]);
-    expect(open?.map(({ value }) => value)).toEqual(["first", "second"]);
-    expect((await graph.getState({ threadId: "order" }))?.interrupts).toEqual(open);
+    expect(pending?.map(({ value }) => value)).toEqual(["first", "second"]);
+    expect((await graph.getState({ threadId: "order" }))?.interrupts).toEqual(pending);
   });
 
   it("reject a resume value with no ID or an unknown ID", async () => {
     const ids = await begin("wrong");
     await expect(graph.invoke(resume("yes"), { threadId: "wrong" })).rejects.toThrow(ids.a);
-    await expect(graph.invoke(resume({ [`${ids.a}9`]: 1 }), { threadId: "wrong" })).rejects.toThrow(
-      `resume.${ids.a}9`,
-    );
+    await expect(graph.invoke(resume({ [`${ids.a}9`]: 1 }), { threadId: "wrong" })).rejects.toThrow(`resume.${ids.a}9`);
     expect((await graph.getState({ threadId: "wrong" }))?.interrupts).toHaveLength(3);
   });
 
@@ -294,7 +302,7 @@ describe("parallel interrupts", () => {
 });
 
 describe("breakpoints", () => {
-  const make = (options: Parameters<StateGraph["compile"]>[0] = {}) =>
+  const buildGraph = (options: Parameters<StateGraph["compile"]>[0] = {}) =>
     new StateGraph({ n: Annotation<number>(), log: listChannel() })
       .addSequence(
         ["a", "b", "c"].map((name) => [name, ({ n }: { n: number }) => ({ n: n + 1, log: [name] })] as const),
@@ -302,7 +310,7 @@ describe("breakpoints", () => {
       .addEdge(START, "a")
       .compile({ checkpointer: new MemorySaver(), ...options });
   /** Runs the graph to its end, and returns the log at each pause and at the end. */
-  const stops = async (graph: ReturnType<typeof make>, config: object = {}) => {
+  const collectPauses = async (graph: ReturnType<typeof buildGraph>, config: object = {}) => {
     const seen: string[] = [];
     let end = await graph.invoke({ n: 0 }, { ...thread, ...config });
     for (let rounds = 0; rounds < 10; rounds++) {
@@ -320,19 +328,19 @@ describe("breakpoints", () => {
     ["after, all", { interruptAfter: "*" }, ["a", "ab", "abc"]],
     ["before and after", { interruptBefore: ["c"], interruptAfter: ["a"] }, ["a", "ab", "abc"]],
   ] as const)("pauses %s, as a compile option and as a run option", async (_what, options, expected) => {
-    expect(await stops(make(options as object))).toEqual(expected);
-    expect(await stops(make(), options)).toEqual(expected);
+    expect(await collectPauses(buildGraph(options as object))).toEqual(expected);
+    expect(await collectPauses(buildGraph(), options)).toEqual(expected);
   });
 
   it("interruptBeforeWhen receives the state and the next nodes", async () => {
     const asked: unknown[] = [];
-    const graph = make({
+    const graph = buildGraph({
       interruptBeforeWhen: (state: { n: number }, next: readonly string[]) => {
         asked.push([state.n, ...next]);
         return state.n === 1;
       },
     });
-    expect(await stops(graph)).toEqual(["a", "abc"]);
+    expect(await collectPauses(graph)).toEqual(["a", "abc"]);
     expect(asked).toEqual([
       [0, "a"],
       [1, "b"],
@@ -341,28 +349,38 @@ describe("breakpoints", () => {
   });
 
   it("interruptAfterWhen receives the state and the nodes that ran", async () => {
-    const graph = make({ interruptAfterWhen: (state: { n: number }, ran) => state.n === 2 && ran[0] === "b" });
-    expect(await stops(graph)).toEqual(["ab", "abc"]);
+    const graph = buildGraph({ interruptAfterWhen: (state: { n: number }, ran) => state.n === 2 && ran[0] === "b" });
+    expect(await collectPauses(graph)).toEqual(["ab", "abc"]);
   });
 
   it("resumes with a state update made during the pause", async () => {
-    const graph = make({ interruptBefore: ["b"] });
+    const graph = buildGraph({ interruptBefore: ["b"] });
     await graph.invoke({ n: 0 }, thread);
     await graph.updateState(thread, { n: 40 }, "a");
     expect(await graph.invoke(null, thread)).toMatchObject({ n: 42 });
   });
 
   it("rejects throwing predicates, async predicates and unknown node names", async () => {
-    const bad = make({
+    const bad = buildGraph({
       name: "careful",
       interruptBeforeWhen: () => {
         throw new Error("oops");
       },
     });
-    await expect(bad.invoke({ n: 0 }, thread)).rejects.toMatchObject({ code: "NodeFailed", message: mentioning("careful", "oops") });
-    const late = make({ name: "careful", interruptBeforeWhen: (async () => Promise.reject("no")) as never });
-    await expect(late.invoke({ n: 0 }, { threadId: "late" })).rejects.toMatchObject({ code: "NodeFailed", message: mentioning("careful"), cause: { name: "TypeError" } });
-    expect(() => make({ interruptBefore: ["nowhere"] })).toThrow("nowhere");
-    await expect(make().invoke({ n: 0 }, { ...thread, interruptAfter: ["nowhere"] })).rejects.toThrow("nowhere");
+    await expect(bad.invoke({ n: 0 }, thread)).rejects.toMatchObject({
+      code: "NodeFailed",
+      message: mentioning("careful", "oops"),
+    });
+    const asyncGraph = buildGraph({
+      name: "careful",
+      interruptBeforeWhen: (async () => Promise.reject("no")) as never,
+    });
+    await expect(asyncGraph.invoke({ n: 0 }, { threadId: "late" })).rejects.toMatchObject({
+      code: "NodeFailed",
+      message: mentioning("careful"),
+      cause: { name: "TypeError" },
+    });
+    expect(() => buildGraph({ interruptBefore: ["nowhere"] })).toThrow("nowhere");
+    await expect(buildGraph().invoke({ n: 0 }, { ...thread, interruptAfter: ["nowhere"] })).rejects.toThrow("nowhere");
   });
 });

@@ -14,19 +14,19 @@ import {
   type StateOf,
 } from "../../../src/mod.ts";
 import { until } from "../../support/wait.ts";
-import { checkpointerModes, listChannel, thread, mentioning } from "./helpers.ts";
+import { checkpointerModes, listChannel, mentioning, thread } from "./helpers.ts";
 
 const spec = { value: Annotation<unknown>(), log: listChannel() };
 type Spec = typeof spec;
 
 /** Builds a graph `g` whose node `work` calls `run`. */
-function graphWithNode(run: unknown, more: object = {}, options: object = {}) {
+function graphWithNode(run: unknown, compileOptions: object = {}, options: object = {}) {
   return new StateGraph(spec)
     .addNode("work", run as Node<Spec, StateOf<Spec>>, options)
     .addNode("other", () => undefined)
     .addConditionalEdges("work", () => END, ["other", END])
     .addEdge(START, "work")
-    .compile({ name: "g", ...more });
+    .compile({ name: "g", ...compileOptions });
 }
 
 /** Matches a message that names the graph, the node and these identifiers. */
@@ -135,8 +135,8 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     ["an object whose getters throw", trap, undefined],
     ["an error whose message is a symbol", Object.assign(new Error(), { message: Symbol("m") }), undefined],
     ["a proxy whose traps throw", proxied, undefined],
-    ["a revoked proxy", revoked(), undefined],
-    ["a revoked function", revoked(() => undefined), undefined],
+    ["a revoked proxy", revokedProxy(), undefined],
+    ["a revoked function", revokedProxy(() => undefined), undefined],
     ["an object with a message", { message: "oh" }, "object"],
     ["a function", () => undefined, "function"],
   ])("reports NodeFailed if a sync, async or retried node throws %s", async (_what, thrown, described) => {
@@ -152,8 +152,8 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       const error = await captureError(graph.invoke({}, thread));
       expect(error).toMatchObject({ code: "NodeFailed", details: { node: "work" } });
       expect(error.message).toEqual(described ? mentioningNode(described) : mentioningNode());
-// An error raised while inspecting the thrown value must not replace it.
-expect(error.message).not.toMatch(/getter failed|trap failed|has been revoked|Cannot convert a Symbol/);
+      // An error raised while inspecting the thrown value must not replace it.
+      expect(error.message).not.toMatch(/getter failed|trap failed|has been revoked|Cannot convert a Symbol/);
     }
     const handled = graphWithNode(throws, compileOptions(), { errorHandler: () => ({ log: ["handled"] }) });
     expect((await handled.invoke({}, { threadId: "handled" })).log).toEqual(["handled"]);
@@ -166,14 +166,18 @@ expect(error.message).not.toMatch(/getter failed|trap failed|has been revoked|Ca
         throw new Error("then() failed");
       },
     };
-    expect((await captureError(graphWithNode(() => bad, compileOptions()).invoke({}, thread))).message).toEqual(mentioningNode("then() failed"));
-    const worse = {
+    expect((await captureError(graphWithNode(() => bad, compileOptions()).invoke({}, thread))).message).toEqual(
+      mentioningNode("then() failed"),
+    );
+    const throwingGetter = {
       // biome-ignore lint/suspicious/noThenProperty: the test needs a broken thenable
       get then() {
         throw new Error("getter failed");
       },
     };
-    expect((await captureError(graphWithNode(() => worse, compileOptions()).invoke({}, thread))).message).toEqual(mentioningNode("getter failed"));
+    expect(
+      (await captureError(graphWithNode(() => throwingGetter, compileOptions()).invoke({}, thread))).message,
+    ).toEqual(mentioningNode("getter failed"));
   });
 
   it("attributes a conditional edge's error to its source node", async () => {
@@ -188,10 +192,10 @@ expect(error.message).not.toMatch(/getter failed|trap failed|has been revoked|Ca
   });
 
   it("names the writers if a channel rejects a write", async () => {
-    const refuse = () => {
+    const failingReducer = () => {
       throw new Error("too much");
     };
-    const spec = { sum: Annotation<number>({ reducer: refuse, default: () => 0 }), hint: ephemeral<string>() };
+    const spec = { sum: Annotation<number>({ reducer: failingReducer, default: () => 0 }), hint: ephemeral<string>() };
     const graph = new StateGraph({ ...spec, log: listChannel() })
       .addNode("add", () => ({ sum: 1 }))
       .addNode({ a: () => ({ hint: "a" }), b: () => ({ hint: "b" }) })
@@ -199,39 +203,40 @@ expect(error.message).not.toMatch(/getter failed|trap failed|has been revoked|Ca
       .compile({ name: "g", ...compileOptions() });
     const reduced = await captureError(graph.invoke({}, thread));
     expect(reduced).toMatchObject({ code: "NodeFailed", message: mentioning("g", "add", "sum", "too much") });
-    const folded = await captureError(graph.invoke({ log: ["both"] }, { threadId: "other" }));
-    expect(folded).toMatchObject({ code: "InvalidGraph", message: mentioning("g", '"a"', '"b"', "hint") });
+    const conflict = await captureError(graph.invoke({ log: ["both"] }, { threadId: "other" }));
+    expect(conflict).toMatchObject({ code: "InvalidGraph", message: mentioning("g", '"a"', '"b"', "hint") });
   });
 
   it("ends a hanging node on timeout or cancellation", async () => {
     const hangs = async () => await new Promise(() => undefined);
-    const late = await captureError(graphWithNode(hangs, compileOptions(), { timeout: 20 }).invoke({}, thread));
-    expect(late).toMatchObject({
+    const timeoutError = await captureError(graphWithNode(hangs, compileOptions(), { timeout: 20 }).invoke({}, thread));
+    expect(timeoutError).toMatchObject({
       code: "Timeout",
-      details: { kind: "run", limitMs: 20 }, message: mentioningNode(20),
+      details: { kind: "run", limitMs: 20 },
+      message: mentioningNode(20),
     });
 
-    let begun = false;
+    let started = false;
     const graph = graphWithNode(() => {
-      begun = true;
+      started = true;
       return hangs();
     }, compileOptions());
     const controller = new AbortController();
     const end = captureError(graph.invoke({}, { threadId: "other", signal: controller.signal }));
-    await until(() => begun, { what: "the node to start" });
+    await until(() => started, { what: "the node to start" });
     controller.abort();
     expect(await end).toMatchObject({ code: "Cancelled" });
   });
 
   it("fails a flooded stream with ResourceExhausted and lets the node finish", async () => {
     const chunk = "x".repeat(100_000);
-    let said = 0;
+    let emitted = 0;
     let ended = false;
     const graph = graphWithNode(async (_state: unknown, ctx: { stream(data: unknown): void }) => {
       // Overflows the stream buffer without yielding to the reader.
       for (let i = 0; i < 2_000; i++) {
         ctx.stream(chunk);
-        said++;
+        emitted++;
       }
       await Promise.resolve();
       ended = true;
@@ -244,7 +249,7 @@ expect(error.message).not.toMatch(/getter failed|trap failed|has been revoked|Ca
     const error = await captureError(read());
     expect(error).toMatchObject({ code: "ResourceExhausted" });
     await until(() => ended, { what: "the node to finish" });
-    expect(said).toBe(2_000);
+    expect(emitted).toBe(2_000);
   });
 
   it("applies backpressure between supersteps if the reader is slow", async () => {
@@ -268,7 +273,7 @@ expect(error.message).not.toMatch(/getter failed|trap failed|has been revoked|Ca
   });
 });
 
-function revoked(target: object = {}): object {
+function revokedProxy(target: object = {}): object {
   const { proxy, revoke } = Proxy.revocable(target, {});
   revoke();
   return proxy;
@@ -317,15 +322,21 @@ describe("unserializable values", () => {
       .addNode("work", fn)
       .addConditionalEdges(START, () => new Send("work", { deep: [fn] }), ["work"])
       .compile({ name: "g", checkpointer });
-    await expect(sends.invoke({}, { threadId: "send" })).rejects.toMatchObject({ code: "StateNotSerializable", details: { graph: "g" } });
+    await expect(sends.invoke({}, { threadId: "send" })).rejects.toMatchObject({
+      code: "StateNotSerializable",
+      details: { graph: "g" },
+    });
     const sending = new StateGraph(spec)
       .addNode("work", () => undefined)
       .addNode("then", fn)
       .addEdge(START, "work")
       .addConditionalEdges("work", () => new Send("then", { deep: [fn] }), ["then"])
       .compile({ name: "g", checkpointer });
-    const sent = await captureError(sending.invoke({}, { threadId: "sending" }));
-    expect(sent).toMatchObject({ code: "StateNotSerializable", details: { graph: "g", node: "work", path: 'Send("then").args.deep[0]' } });
+    const sendError = await captureError(sending.invoke({}, { threadId: "sending" }));
+    expect(sendError).toMatchObject({
+      code: "StateNotSerializable",
+      details: { graph: "g", node: "work", path: 'Send("then").args.deep[0]' },
+    });
 
     const asks = graphWithNode(
       (_state: unknown, ctx: { interrupt(value: unknown): unknown }) => void ctx.interrupt({ fn }),
@@ -333,8 +344,11 @@ describe("unserializable values", () => {
         checkpointer,
       },
     );
-    const asked = await captureError(asks.invoke({}, { threadId: "ask" }));
-    expect(asked).toMatchObject({ code: "StateNotSerializable", details: { graph: "g", node: "work", path: "interrupt.fn" } });
+    const interruptError = await captureError(asks.invoke({}, { threadId: "ask" }));
+    expect(interruptError).toMatchObject({
+      code: "StateNotSerializable",
+      details: { graph: "g", node: "work", path: "interrupt.fn" },
+    });
 
     const both = new StateGraph(spec)
       .addNode({ work: () => ({ value: { fn } }), other: async () => ({ log: ["other"] }) })
@@ -364,8 +378,8 @@ describe("a reducer or default that returns a promise", () => {
 
   it.each(Object.entries(specs))(
     "%s: fails and names the channel, with and without a checkpointer",
-    async (_what, own) => {
-      const graph = new StateGraph(own).addNode("work", () => ({ value: 1 })).addEdge(START, "work");
+    async (_what, channels) => {
+      const graph = new StateGraph(channels).addNode("work", () => ({ value: 1 })).addEdge(START, "work");
       for (const checkpointer of [undefined, new MemorySaver()]) {
         const run = graph.compile({ name: "g", ...(checkpointer ? { checkpointer } : {}) }).invoke({}, thread);
         const thrown = await run.then(

@@ -17,7 +17,7 @@ import {
   untracked,
 } from "../../../src/mod.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, listChannel, thread, mentioning } from "./helpers.ts";
+import { checkpointerModes, listChannel, mentioning, thread } from "./helpers.ts";
 
 const cachePolicy = true;
 const texts = ({ messages }: { messages: readonly Message[] }) => messages.map(({ content }) => content);
@@ -30,18 +30,18 @@ class Socket {
   }
 }
 
-function cachedNodeGraph(run: (q: string, ctx: NodeContext) => unknown, more: object = {}) {
+function cachedNodeGraph(run: (q: string, ctx: NodeContext) => unknown, options: object = {}) {
   return new StateGraph({ q: Annotation<string>(), a: Annotation<string>() })
     .addNode("work", async ({ q }, ctx) => ({ a: (await run(q, ctx)) as string }), { input: ["q"], cachePolicy })
     .addEdge(START, "work")
-    .compile(more);
+    .compile(options);
 }
 
 describe("cache keys", () => {
   it("separates graphs of the same shape, by name if they share a cache", async () => {
     let calls = 0;
-    const answer = async (tenant: string, more?: object) =>
-      (await cachedNodeGraph((q) => `${tenant}'s ${q} ${++calls}`, more).invoke({ q: "salary" })).a;
+    const answer = async (tenant: string, options?: object) =>
+      (await cachedNodeGraph((q) => `${tenant}'s ${q} ${++calls}`, options).invoke({ q: "salary" })).a;
     expect([await answer("Ann"), await answer("Bob")]).toEqual(["Ann's salary 1", "Bob's salary 2"]);
 
     const cache = new InMemoryCache();
@@ -146,10 +146,10 @@ it("an error while computing a cache key names the graph and node", async () => 
     message: mentioning("g", "work", "keyFunc", "Socket"),
     details: { graph: "g", node: "work", path: "a" },
   });
-  const mistaken = graph(() => {
+  const throwingKeyGraph = graph(() => {
     throw new Error("no such field");
   });
-  await expect(mistaken.invoke({})).rejects.toMatchObject({
+  await expect(throwingKeyGraph.invoke({})).rejects.toMatchObject({
     code: "NodeFailed",
     message: mentioning("g", "work", "no such field"),
   });
@@ -183,19 +183,19 @@ describe("interrupts", () => {
 });
 
 describe("a cached computation that hangs", () => {
-  function virtual() {
+  function virtualTime() {
     const { clock, ports } = virtualPorts();
     return { clock, ports: { ...systemPorts, ...ports } satisfies Ports };
   }
   /** The first call hangs. */
-  function hanging() {
+  function hangOnce() {
     let calls = 0;
     return () => (++calls === 1 ? new Promise<never>(() => {}) : `call ${calls}`);
   }
 
   it("is taken over by a waiting run when the first run times out", async () => {
-    const { clock, ports } = virtual();
-    const graph = cachedNodeGraph(hanging(), { ports });
+    const { clock, ports } = virtualTime();
+    const graph = cachedNodeGraph(hangOnce(), { ports });
     const first = watched(graph.invoke({ q: "x" }, { timeout: 100 }));
     await settle();
     const second = watched(graph.invoke({ q: "x" }, { timeout: 1_000 }));
@@ -207,10 +207,10 @@ describe("a cached computation that hangs", () => {
   });
 
   it("does not block the node's next retry attempt", async () => {
-    const { clock, ports } = virtual();
-    const look = hanging();
+    const { clock, ports } = virtualTime();
+    const lookup = hangOnce();
     const graph = new StateGraph({ a: Annotation<string>() })
-      .addNode("work", async (_state, { task }) => ({ a: await task({ name: "look", cachePolicy }, look) }), {
+      .addNode("work", async (_state, { task }) => ({ a: await task({ name: "look", cachePolicy }, lookup) }), {
         timeout: 100,
         retryPolicy: { maxAttempts: 2, initialInterval: 1, retryOn: () => true },
       })
@@ -226,11 +226,11 @@ describe("a cached computation that hangs", () => {
   });
 
   it("does not block later runs after a sibling node fails its subgraph", async () => {
-    const { clock, ports } = virtual();
-    const look = hanging();
+    const { clock, ports } = virtualTime();
+    const lookup = hangOnce();
     let fails = true;
     const inner = new StateGraph({ a: Annotation<string>(), b: Annotation<string>() })
-      .addNode("look", async () => ({ a: await look() }), { cachePolicy: { keyFunc: () => "same" } })
+      .addNode("look", async () => ({ a: await lookup() }), { cachePolicy: { keyFunc: () => "same" } })
       .addNode("fail", () => {
         if (fails) throw new Error("down");
       })

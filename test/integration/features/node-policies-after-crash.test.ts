@@ -14,20 +14,20 @@ import { crashAfterWrite, fastClockPorts } from "../../support/crash-after-write
 import { until } from "../../support/wait.ts";
 import { listChannel } from "./helpers.ts";
 
-const at = { threadId: "t", runId: "r" };
+const config = { threadId: "t", runId: "r" };
 
 /** Records node executions, and side effects deduplicated by idempotency key. */
-class Witness {
+class Recorder {
   readonly ran: string[] = [];
   readonly effects: Map<string, string> = new Map();
 
   count(what: string): number {
-    return this.ran.filter((one) => one === what).length;
+    return this.ran.filter((entry) => entry === what).length;
   }
 }
 
 /** Makes a reservation, fails to pay, and releases the reservation. */
-function saga(saver: Saver, ports: Ports, { ran, effects }: Witness) {
+function saga(saver: Saver, ports: Ports, { ran, effects }: Recorder) {
   return new StateGraph({ log: listChannel() })
     .addNode("reserve", () => {
       ran.push("reserve");
@@ -60,10 +60,10 @@ function saga(saver: Saver, ports: Ports, { ran, effects }: Witness) {
 
 describe("saga", () => {
   it("makes two attempts, then runs the handler and the compensation once", async () => {
-    const witness = new Witness();
-    const { log } = await saga(new MemorySaver(), fastClockPorts(), witness).invoke({}, at);
+    const recorder = new Recorder();
+    const { log } = await saga(new MemorySaver(), fastClockPorts(), recorder).invoke({}, config);
     expect(log).toEqual(["reserved", "failed 2 times", "released"]);
-    expect(witness.ran).toEqual(["reserve", "pay", "pay", "handler", "release"]);
+    expect(recorder.ran).toEqual(["reserve", "pay", "pay", "handler", "release"]);
   });
 
   it.each([
@@ -71,28 +71,25 @@ describe("saga", () => {
     ["the handler's result was committed", "commit", 3, { pay: 2, handler: 1, release: 1 }],
     ["the compensation was committed", "commit", 4, { pay: 2, handler: 1, release: 1 }],
     ["the reservation was committed", "commit", 2, { pay: 2, handler: 1, release: 1 }],
-  ] as const)(
-    "repeats nothing if the process crashes after %s",
-    async (_when, kind, nth, counts) => {
-      const store = new MemoryStore();
-      const witness = new Witness();
-      const first = crashAfterWrite(store, kind, nth);
-      void saga(first.saver, first.ports, witness).invoke({}, at);
-      await until(first.isDead, { what: "the first process to crash" });
-      const { log } = await saga(new MemorySaver({ store }), fastClockPorts(), witness).invoke({}, at);
-      expect(log).toEqual(["reserved", "failed 2 times", "released"]);
-      for (const [what, times] of Object.entries(counts)) expect([what, witness.count(what)]).toEqual([what, times]);
-      expect(witness.count("reserve")).toBe(1);
-      expect(witness.effects.size).toBe(1);
-    },
-  );
+  ] as const)("repeats nothing if the process crashes after %s", async (_when, kind, nth, counts) => {
+    const store = new MemoryStore();
+    const recorder = new Recorder();
+    const first = crashAfterWrite(store, kind, nth);
+    void saga(first.saver, first.ports, recorder).invoke({}, config);
+    await until(first.isDead, { what: "the first process to crash" });
+    const { log } = await saga(new MemorySaver({ store }), fastClockPorts(), recorder).invoke({}, config);
+    expect(log).toEqual(["reserved", "failed 2 times", "released"]);
+    for (const [what, times] of Object.entries(counts)) expect([what, recorder.count(what)]).toEqual([what, times]);
+    expect(recorder.count("reserve")).toBe(1);
+    expect(recorder.effects.size).toBe(1);
+  });
 });
 
 it("after a crash, reruns only the unfinished task, with the same idempotency key", async () => {
   const store = new MemoryStore();
   const keys: Record<string, Set<string>> = { quick: new Set(), slow: new Set() };
   const ran: string[] = [];
-  const make = (process: string, saver: Saver, ports: Ports) =>
+  const buildGraph = (process: string, saver: Saver, ports: Ports) =>
     new StateGraph({ log: listChannel() })
       .addNode("quick", async (_state, ctx) => {
         ran.push(`quick ${process}`);
@@ -109,9 +106,9 @@ it("after a crash, reruns only the unfinished task, with the same idempotency ke
       .addEdge(START, "slow")
       .compile({ name: "keys", checkpointer: saver, ports });
   const first = crashAfterWrite(store, "putWrites", 1);
-  void make("first", first.saver, first.ports).invoke({}, at);
+  void buildGraph("first", first.saver, first.ports).invoke({}, config);
   await until(first.isDead, { what: "the process to crash after storing the finished task" });
-  const { log } = await make("second", new MemorySaver({ store }), fastClockPorts()).invoke({}, at);
+  const { log } = await buildGraph("second", new MemorySaver({ store }), fastClockPorts()).invoke({}, config);
   expect(log).toEqual(["quick", "slow"]);
   expect(ran).toEqual(["quick first", "slow first, attempt 1", "slow second, attempt 2"]);
   expect([keys.quick!.size, keys.slow!.size]).toEqual([1, 1]);

@@ -18,7 +18,7 @@ import {
 } from "../../../src/mod.ts";
 import { until } from "../../support/wait.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, listChannel, thread, mentioning } from "./helpers.ts";
+import { checkpointerModes, listChannel, mentioning, thread } from "./helpers.ts";
 
 /** Returns ports whose clock moves only in `advance`. */
 function virtualTime(random?: () => number) {
@@ -30,30 +30,30 @@ function virtualTime(random?: () => number) {
 function singleNodeGraph(
   run: (state: { n: number; log: string[] }, ctx: NodeContext) => unknown,
   options: NodeOptions,
-  more: object,
+  compileOptions: object,
 ) {
   return new StateGraph({ n: Annotation<number>(), log: listChannel() })
     .addNode("work", run as () => undefined, options as object)
     .addEdge(START, "work")
-    .compile({ name: "g", ...more });
+    .compile({ name: "g", ...compileOptions });
 }
 
-const down = () => {
+const alwaysFail = () => {
   throw new Error("down");
 };
 
 let services = 0;
 /** Circuit breakers on a real clock are process-wide, so each test uses a new service name. */
-const service = () => `robustness-${++services}`;
+const nextServiceName = () => `robustness-${++services}`;
 
 describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   describe("retryPolicy", () => {
     it("backs off exponentially with jitter up to maxInterval, and fails with the last error", async () => {
       const { clock, ports, lines } = virtualTime(() => 0);
-      const triedMs: number[] = [];
+      const attemptTimesMs: number[] = [];
       const graph = singleNodeGraph(
         (_state, ctx) => {
-          triedMs.push(clock.monotonicMs() - 1_000);
+          attemptTimesMs.push(clock.monotonicMs() - 1_000);
           throw new Error(`try ${ctx.retryAttempt}`);
         },
         { retryPolicy: { initialInterval: 100, backoffFactor: 3, maxInterval: 600, maxAttempts: 5 } },
@@ -62,7 +62,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       const end = watched(graph.invoke({}, thread));
       await clock.advance(10_000);
       // Jitter scales each delay by 0.5 to 1, so these are half of 100, 300, 600 and 600 ms.
-      expect(triedMs).toEqual([0, 50, 200, 500, 800]);
+      expect(attemptTimesMs).toEqual([0, 50, 200, 500, 800]);
       expect(end.reason).toMatchObject({ code: "NodeFailed", message: mentioning("g", "work", "try 5") });
       expect(lines.filter(({ level }) => level === "warn")).toHaveLength(4);
     });
@@ -138,9 +138,9 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       const { clock, ports } = virtualTime();
       const graph = singleNodeGraph(
         async (_state, ctx) => {
-          for (const sign of [ctx.heartbeat, () => ctx.stream("word"), ctx.heartbeat]) {
+          for (const reportActivity of [ctx.heartbeat, () => ctx.stream("word"), ctx.heartbeat]) {
             await new Promise<void>((resolve) => void clock.after(800, resolve));
-            sign();
+            reportActivity();
           }
           await new Promise(() => undefined);
         },
@@ -156,13 +156,13 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
 
     it("a timed-out attempt cannot start a durable task, so only the retry runs it", async () => {
       const { clock, ports } = virtualTime();
-      const made: string[] = [];
+      const effects: string[] = [];
       const pause = (ms: number) => new Promise<void>((resolve) => void clock.after(ms, resolve));
       const graph = singleNodeGraph(
         async (_state, ctx) => {
           if (ctx.retryAttempt === 1) await pause(1_150);
           await ctx.task("effect", async () => {
-            made.push(`try ${ctx.retryAttempt}`);
+            effects.push(`try ${ctx.retryAttempt}`);
             await pause(100);
           });
           return { log: [`try ${ctx.retryAttempt}`] };
@@ -173,7 +173,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       const end = watched(graph.invoke({}, thread));
       await clock.advance(2_000);
       expect(end.value).toMatchObject({ log: ["try 2"] });
-      expect(made).toEqual(["try 2"]);
+      expect(effects).toEqual(["try 2"]);
     });
 
     it("applies to each attempt separately and can be retried", async () => {
@@ -194,12 +194,12 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
 
   describe("errorHandler", () => {
     it("runs once after the last attempt, receives the failure, and supplies the node's result", async () => {
-      const told: NodeErrorInfo[] = [];
+      const failures: NodeErrorInfo[] = [];
       const graph = new StateGraph({ log: listChannel() })
-        .addNode("book", down, {
+        .addNode("book", alwaysFail, {
           retryPolicy: { initialInterval: 0, maxAttempts: 3 },
           errorHandler: (_state, failure) => {
-            told.push(failure);
+            failures.push(failure);
             return new Command({ update: { log: [`undo after ${failure.attempts}`] }, goto: "refund" });
           },
           ends: ["refund"],
@@ -211,19 +211,23 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         .compile({ name: "g", ...compileOptions() });
       // The failed node's static edges are skipped, because compensation takes a different path.
       expect((await graph.invoke({ log: ["in"] }, thread)).log).toEqual(["in", "undo after 3", "refund"]);
-      expect(told).toEqual([
+      expect(failures).toEqual([
         {
           node: "book",
           attempts: 3,
           input: { log: ["in"] },
-          error: { code: "NodeFailed", message: mentioning("g", "book", "down"), details: expect.objectContaining({ node: "book" }) },
+          error: {
+            code: "NodeFailed",
+            message: mentioning("g", "book", "down"),
+            details: expect.objectContaining({ node: "book" }),
+          },
         },
       ]);
     });
 
     it("fails the run with the handler's error if it throws", async () => {
       const graph = singleNodeGraph(
-        down,
+        alwaysFail,
         {
           errorHandler: () => {
             throw new Error("handler failed");
@@ -231,7 +235,10 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         },
         compileOptions(),
       );
-      await expect(graph.invoke({}, thread)).rejects.toMatchObject({ code: "NodeFailed", message: mentioning("g", "work", "handler failed") });
+      await expect(graph.invoke({}, thread)).rejects.toMatchObject({
+        code: "NodeFailed",
+        message: mentioning("g", "work", "handler failed"),
+      });
     });
   });
 
@@ -264,13 +271,13 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   describe("circuitBreaker", () => {
     it("opens, allows one probe, reopens for longer if it fails, and closes if it succeeds", async () => {
       const { clock, ports } = virtualTime();
-      const name = service();
+      const name = nextServiceName();
       const states: string[] = [];
       const stop = clock.breakers.onChange((status) => {
         if (status.service === name) states.push(status.state);
       });
       let calls = 0;
-      let ask: () => Promise<void> = async () => down();
+      let ask: () => Promise<void> = async () => alwaysFail();
       const graph = singleNodeGraph(
         async () => {
           calls++;
@@ -322,7 +329,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
             cancel.abort();
           });
         },
-        { circuitBreaker: { service: service(), failures: 1 } },
+        { circuitBreaker: { service: nextServiceName(), failures: 1 } },
         { ports, ...compileOptions() },
       );
       const cancelled = graph.invoke({}, { threadId: "a", signal: cancel.signal });
@@ -332,9 +339,9 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     });
 
     it("keeps separate breakers per virtual clock, and shares them between real clocks", async () => {
-      const circuitBreaker = { service: service(), failures: 1 };
+      const circuitBreaker = { service: nextServiceName(), failures: 1 };
       const codeOn = (ports: Ports) =>
-        singleNodeGraph(down, { circuitBreaker }, { ports, ...compileOptions() })
+        singleNodeGraph(alwaysFail, { circuitBreaker }, { ports, ...compileOptions() })
           .invoke({}, { threadId: "t" })
           .catch((error: AgentmaticError) => error.code);
       const { ports } = virtualTime();
@@ -347,9 +354,9 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
 
     it("names the service, graph and node when the circuit is open", async () => {
       const { ports } = virtualTime();
-      const name = service();
+      const name = nextServiceName();
       const graph = singleNodeGraph(
-        down,
+        alwaysFail,
         { circuitBreaker: { service: name, failures: 1, resetMs: 5_000 } },
         { ports, ...compileOptions() },
       );
@@ -364,14 +371,14 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   describe("cancel", () => {
     it("aborts every running node and ends retry delays immediately", async () => {
       const stopped: string[] = [];
-      const begun: string[] = [];
+      const started: string[] = [];
       const graph = new StateGraph({ log: listChannel() })
         .addNode<string>("work", async (item, ctx) => {
           ctx.signal.addEventListener("abort", () => stopped.push(item));
-          begun.push(item);
+          started.push(item);
           await new Promise(() => undefined);
         })
-        .addNode("retries", () => down(), { retryPolicy: { initialInterval: 3_600_000 } })
+        .addNode("retries", () => alwaysFail(), { retryPolicy: { initialInterval: 3_600_000 } })
         .addConditionalEdges(START, () => [new Send("work", "a"), new Send("work", "b"), "retries"], [
           "work",
           "retries",
@@ -380,7 +387,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       const controller = new AbortController();
       const end = graph.invoke({}, { ...thread, signal: controller.signal });
       end.catch(() => undefined);
-      await until(() => begun.length === 2, { what: "both tasks to start" });
+      await until(() => started.length === 2, { what: "both tasks to start" });
       controller.abort();
       await expect(end).rejects.toMatchObject({ code: "Cancelled" });
       expect(stopped).toEqual(["a", "b"]);

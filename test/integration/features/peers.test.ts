@@ -3,13 +3,13 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { mentioning } from "./helpers.ts";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Agent, Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { freeAddresses } from "../../support/free-port.ts";
+import { mentioning } from "./helpers.ts";
 
 const state = () => ({
   at: Annotation<Date>,
@@ -17,7 +17,7 @@ const state = () => ({
   answer: Annotation<unknown>,
 });
 
-function visit(options: object) {
+function buildGraph(options: object) {
   return new StateGraph(state())
     .addNode("note", ({ at }, ctx) => {
       ctx.stream({ at });
@@ -41,7 +41,7 @@ beforeAll(async () => {
   addresses = await freeAddresses(3);
   const peer = { peers: addresses, consensus: "store" } as const;
   const graphs = [
-    visit({}),
+    buildGraph({}),
     Agent.builder("greeter")
       .llm(scriptedModel(["hello"]))
       .build(),
@@ -59,12 +59,12 @@ afterAll(async () => {
 });
 
 test("preserves non-JSON values in input, state, events, interrupts and resume values", async () => {
-  const here = visit({ checkpointer: new MemorySaver() });
-  const there = visit({ checkpointer: saver, cluster: config });
+  const local = buildGraph({ checkpointer: new MemorySaver() });
+  const remote = buildGraph({ checkpointer: saver, cluster: config });
   const at = new Date(1_700_000_000_000);
   const answer = new Command({ resume: new Map([[at, /x/u]]) });
-  const told: unknown[] = [];
-  for (const graph of [here, there]) {
+  const results: unknown[] = [];
+  for (const graph of [local, remote]) {
     const parts: unknown[] = [];
     const options = { threadId: "t", runId: "r1", streamMode: ["custom", "updates", "values"] } as const;
     for await (const part of graph.stream({ at }, options)) parts.push(part);
@@ -72,10 +72,10 @@ test("preserves non-JSON values in input, state, events, interrupts and resume v
       await graph.invoke(answer, { threadId: "t", runId: "r2" }),
       (await graph.getState({ threadId: "t" }))?.values,
     );
-    told.push(parts);
+    results.push(parts);
   }
-  expect(told[1]).toEqual(told[0]);
-  expect(told[1]).toContainEqual(["custom", { at }]);
+  expect(results[1]).toEqual(results[0]);
+  expect(results[1]).toContainEqual(["custom", { at }]);
 });
 
 test("the builder's agents run on peers", async () => {
@@ -85,8 +85,8 @@ test("the builder's agents run on peers", async () => {
 });
 
 test("rejects a reused run ID with different input, and lists every peer as a worker", async () => {
-  const there = visit({ checkpointer: saver, cluster: config });
-  await expect(there.invoke({ at: new Date() }, { threadId: "e", runId: "r1" })).rejects.toMatchObject({
+  const remote = buildGraph({ checkpointer: saver, cluster: config });
+  await expect(remote.invoke({ at: new Date() }, { threadId: "e", runId: "r1" })).rejects.toMatchObject({
     code: "AlreadyExists",
   });
   const { workers, consensus } = await config.runs.workers();
@@ -96,11 +96,11 @@ test("rejects a reused run ID with different input, and lists every peer as a wo
 test("rejects a client whose store or consensus backend differs from the cluster's", async () => {
   const other = SqliteSaver.fromUrl(`sqlite://${folder}/other.db`);
   await expect(
-    visit({ checkpointer: other, cluster: config }).invoke({ at: new Date() }, { threadId: "o" }),
+    buildGraph({ checkpointer: other, cluster: config }).invoke({ at: new Date() }, { threadId: "o" }),
   ).rejects.toThrow(/^checkpoint: /);
   await other.close();
   await using raft = new ClusterConfig({ topology: "p2p", peers: addresses, consensus: "raft" });
   await expect(
-    visit({ checkpointer: saver, cluster: raft }).invoke({ at: new Date() }, { threadId: "o" }),
+    buildGraph({ checkpointer: saver, cluster: raft }).invoke({ at: new Date() }, { threadId: "o" }),
   ).rejects.toMatchObject({ message: mentioning("consensus", "raft", "store") });
 });

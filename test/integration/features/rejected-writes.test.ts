@@ -3,11 +3,11 @@ import { describe, expect, it } from "vitest";
 import { Annotation, MemorySaver, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import { thread } from "./helpers.ts";
 
-const answer = () =>
+const answerChannel = () =>
   Annotation<string, string>({
-    reducer: (_before, given) => {
-      if (given === "bad") throw new Error("bad answer");
-      return given;
+    reducer: (_before, update) => {
+      if (update === "bad") throw new Error("bad answer");
+      return update;
     },
     default: () => "",
   });
@@ -15,15 +15,15 @@ const answer = () =>
 type Work = (state: unknown, ctx: NodeContext) => Promise<object> | object;
 
 /** Runs `work` against a reducer that rejects "bad", optionally in parallel with a second node. */
-function strict(work: Work, beside: boolean, policies = {}) {
-  const graph = new StateGraph({ answer: answer(), other: Annotation<number>() })
+function buildGraph(work: Work, hasSibling: boolean, policies = {}) {
+  const graph = new StateGraph({ answer: answerChannel(), other: Annotation<number>() })
     .addNode("ask", work, policies)
     .addEdge(START, "ask");
-  const all = beside ? graph.addNode("side", () => ({ other: 1 })).addEdge(START, "side") : graph;
+  const all = hasSibling ? graph.addNode("side", () => ({ other: 1 })).addEdge(START, "side") : graph;
   return all.compile({ checkpointer: new MemorySaver() });
 }
 
-function model() {
+function flakyModel() {
   let asked = 0;
   const ask = () => ({ answer: ++asked === 1 ? "bad" : "fine" });
   const graph = new StateGraph({ answer: Annotation<string>() })
@@ -33,26 +33,26 @@ function model() {
   return { ask, graph, asked: () => asked };
 }
 
-describe.each([true, false])("a rejected write, with a parallel node: %s", (beside) => {
+describe.each([true, false])("a rejected write, with a parallel node: %s", (hasSibling) => {
   it("reruns the subgraph that produced it", async () => {
-    const { graph: inner, asked } = model();
-    const graph = strict((_state, ctx) => ctx.invoke(inner, {}) as Promise<object>, beside);
+    const { graph: inner, asked } = flakyModel();
+    const graph = buildGraph((_state, ctx) => ctx.invoke(inner, {}) as Promise<object>, hasSibling);
     await expect(graph.invoke({}, thread)).rejects.toThrow("bad answer");
     expect((await graph.invoke(null, thread)).answer).toBe("fine");
     expect(asked()).toBe(2);
   });
 
   it("reruns a subgraph that the error handler called", async () => {
-    const { graph: inner } = model();
+    const { graph: inner } = flakyModel();
     const errorHandler = (_state: unknown, _failure: unknown, ctx: NodeContext) => ctx.invoke(inner, {});
-    const graph = strict(() => Promise.reject(new Error("down")), beside, { errorHandler });
+    const graph = buildGraph(() => Promise.reject(new Error("down")), hasSibling, { errorHandler });
     await expect(graph.invoke({}, thread)).rejects.toThrow("bad answer");
     expect((await graph.invoke(null, thread)).answer).toBe("fine");
   });
 
   it("is replaced in the cache by the next result", async () => {
-    const { ask, asked } = model();
-    const graph = strict(ask, beside, { cachePolicy: {} });
+    const { ask, asked } = flakyModel();
+    const graph = buildGraph(ask, hasSibling, { cachePolicy: {} });
     await expect(graph.invoke({}, thread)).rejects.toThrow("bad answer");
     expect((await graph.invoke(null, thread)).answer).toBe("fine");
     expect((await graph.invoke({}, { threadId: "another" })).answer).toBe("fine");

@@ -39,17 +39,20 @@ it("three processes on one SQLite file stay within the limit when one is killed"
   expect(rateLimitExcess(timesMs, 600, 20)).toBeLessThanOrEqual(1);
 });
 
-it.each(checkpointerModes)("fails a node if no capacity frees up before the run's deadline: $mode", async ({ compileOptions }) => {
-  let calls = 0;
-  const graph = new StateGraph({ n: Annotation<number>() })
-    .addNode("call", () => void calls++, { sharedLimit: { name: "slow", requests: { perMinute: 1 } } })
-    .addEdge(START, "call")
-    .compile({ name: "g", ...compileOptions() });
-  await graph.invoke({ n: 1 }, { threadId: "a" });
-  const late = graph.invoke({ n: 2 }, { threadId: "b", timeout: 5_000 });
-  await expect(late).rejects.toMatchObject({ code: "ResourceExhausted", details: { limit: "slow" } });
-  expect(calls).toBe(1);
-});
+it.each(checkpointerModes)(
+  "fails a node if no capacity frees up before the run's deadline: $mode",
+  async ({ compileOptions }) => {
+    let calls = 0;
+    const graph = new StateGraph({ n: Annotation<number>() })
+      .addNode("call", () => void calls++, { sharedLimit: { name: "slow", requests: { perMinute: 1 } } })
+      .addEdge(START, "call")
+      .compile({ name: "g", ...compileOptions() });
+    await graph.invoke({ n: 1 }, { threadId: "a" });
+    const late = graph.invoke({ n: 2 }, { threadId: "b", timeout: 5_000 });
+    await expect(late).rejects.toMatchObject({ code: "ResourceExhausted", details: { limit: "slow" } });
+    expect(calls).toBe(1);
+  },
+);
 
 it("shares model and tool limits between agents on a store, with optional per-customer limits", async () => {
   const store = new MemoryStore();
@@ -74,5 +77,7 @@ it("shares model and tool limits between agents on a store, with optional per-cu
   const second = await ask("b", "bob");
   const toolResult = second.messages.find(({ role }) => role === "tool");
   expect(toolResult?.content).toMatchObject([{ output: { type: "error-text", value: mentioning("limit", "search") } }]);
-  await expect(ask("c", "ada")).rejects.toMatchObject({ cause: { code: "ResourceExhausted", details: { limit: "llm/ada" } } });
+  await expect(ask("c", "ada")).rejects.toMatchObject({
+    cause: { code: "ResourceExhausted", details: { limit: "llm/ada" } },
+  });
 });

@@ -12,7 +12,7 @@ import {
   StateGraph,
   StateSchema,
 } from "../../../src/mod.ts";
-import { checkpointerModes, listChannel, thread, mentioning } from "./helpers.ts";
+import { checkpointerModes, listChannel, mentioning, thread } from "./helpers.ts";
 
 const Order = z.object({
   items: z.array(z.object({ sku: z.string(), count: z.number().int().positive() })),
@@ -90,7 +90,10 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         .addEdge(START, "add")
         .compile({ name: "sum", ...compileOptions() });
     expect(await make("2").invoke({ total: "40" }, thread)).toEqual({ total: 42 });
-    await expect(make(2).invoke({ total: "40" }, thread)).rejects.toMatchObject({ code: "NodeFailed", message: mentioning("sum", "add", "total") });
+    await expect(make(2).invoke({ total: "40" }, thread)).rejects.toMatchObject({
+      code: "NodeFailed",
+      message: mentioning("sum", "add", "total"),
+    });
   });
 
   it("restricts input and output to their schemas", async () => {
@@ -119,7 +122,10 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .compile({ name: "trip", ...compileOptions() });
     await graph.invoke({ city: "Rome", days: 3 }, thread);
     expect(seen).toEqual([{ city: "Rome" }, { days: 3 }]);
-    await expect(graph.invoke({ city: "Rome", days: 9 }, thread)).rejects.toMatchObject({ code: "NodeFailed", message: mentioning("trip", "schema", "input.days") });
+    await expect(graph.invoke({ city: "Rome", days: 9 }, thread)).rejects.toMatchObject({
+      code: "InvalidArgument",
+      message: mentioning("trip", "schema", "input.days"),
+    });
   });
 
   it("validates the context and applies its defaults", async () => {
@@ -155,7 +161,9 @@ it("validates updateState as a node and as input, including Overwrite", async ()
     .compile({ checkpointer: new MemorySaver() });
   for (const node of [undefined, START, "add"]) {
     for (const count of ["two", new Overwrite("two")]) {
-      await expect(graph.updateState(thread, { count: count as never }, node)).rejects.toMatchObject(zodTypeError("count"));
+      await expect(graph.updateState(thread, { count: count as never }, node)).rejects.toMatchObject(
+        zodTypeError("count"),
+      );
     }
   }
   await graph.updateState(thread, { count: 2 }, START);
@@ -165,15 +173,21 @@ it("validates updateState as a node and as input, including Overwrite", async ()
 it("validates an Overwrite of a ReducedValue with the value schema, from every source", async () => {
   const tags = new ReducedValue(z.array(z.string()).default([]), {
     inputSchema: z.string(),
-    reducer: (all, one) => [...all, one],
+    reducer: (all, tag) => [...all, tag],
   });
   const build = (value: unknown) =>
     new StateGraph(new StateSchema({ tags }))
       .addNode("a", () => ({ tags: new Overwrite(value as string[]) }))
       .addEdge(START, "a")
       .compile({ name: "g", checkpointer: new MemorySaver() });
-  await expect(build("new").invoke({}, thread)).rejects.toMatchObject({ ...zodTypeError("g", "tags"), details: { node: "a" } });
-  await expect(build([5]).invoke({}, thread)).rejects.toMatchObject({ ...zodTypeError("tags[0]"), details: { node: "a" } });
+  await expect(build("new").invoke({}, thread)).rejects.toMatchObject({
+    ...zodTypeError("g", "tags"),
+    details: { node: "a" },
+  });
+  await expect(build([5]).invoke({}, thread)).rejects.toMatchObject({
+    ...zodTypeError("tags[0]"),
+    details: { node: "a" },
+  });
   const graph = build(["new"]);
   const bad = { tags: new Overwrite([5 as never]) };
   await expect(graph.invoke(bad, thread)).rejects.toMatchObject(zodTypeError("input.tags[0]"));

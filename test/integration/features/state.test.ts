@@ -22,7 +22,7 @@ import {
   untracked,
 } from "../../../src/mod.ts";
 import { until } from "../../support/wait.ts";
-import { checkpointerModes, listChannel, recordingSaver, thread, mentioning } from "./helpers.ts";
+import { checkpointerModes, listChannel, mentioning, recordingSaver, thread } from "./helpers.ts";
 
 describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   it("last value: keeps the newest write and omits unwritten channels", async () => {
@@ -80,7 +80,10 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addConditionalEdges("set", ({ found = [] }) => (found.length > 0 ? "replace" : END), ["replace", END])
       .compile({ name: "g", ...compileOptions() });
     expect(await graph.invoke({ last: new Overwrite(1) }, thread)).toMatchObject({ last: 2, hidden: 7 });
-    await expect(graph.invoke({ found: 5 }, thread)).rejects.toMatchObject({ code: "InvalidGraph", details: { node: "replace", channel: "found" } });
+    await expect(graph.invoke({ found: 5 }, thread)).rejects.toMatchObject({
+      code: "InvalidGraph",
+      details: { node: "replace", channel: "found" },
+    });
   });
 
   it("topic: collects the writes of a superstep for the next one, and drops them after it", async () => {
@@ -100,11 +103,11 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
 
   it("ephemeral: is visible only in the next superstep", async () => {
     const seen: unknown[] = [];
-    const see = ({ hint }: { hint?: string }) => {
+    const record = ({ hint }: { hint?: string }) => {
       seen.push(hint);
     };
     const graph = new StateGraph({ hint: ephemeral<string>(), log: listChannel() })
-      .addSequence({ write: () => ({ hint: "once" }), next: see, last: see })
+      .addSequence({ write: () => ({ hint: "once" }), next: record, last: record })
       .addEdge(START, "write")
       .compile(compileOptions());
     expect(await graph.invoke({}, thread)).toEqual({ log: [] });
@@ -136,31 +139,31 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   it("messages: appends, replaces by ID, removes and clears", async () => {
-    const say = (id: string, content: string) => ({ id, role: "user", content });
+    const userMessage = (id: string, content: string) => ({ id, role: "user", content });
     const messages = messagesChannel<{ id?: string; role: string; content: string }>();
     const seen: string[] = [];
-    const see = (all: readonly { content: string }[]) => seen.push(all.map(({ content }) => content).join(" "));
+    const record = (all: readonly { content: string }[]) => seen.push(all.map(({ content }) => content).join(" "));
     const graph = new StateGraph({ messages })
       .addSequence({
-        append: () => ({ messages: [say("b", "two"), { role: "user", content: "nameless" }] }),
+        append: () => ({ messages: [userMessage("b", "two"), { role: "user", content: "nameless" }] }),
         replace: (state) => {
-          see(state.messages);
-          return { messages: say("a", "ONE") };
+          record(state.messages);
+          return { messages: userMessage("a", "ONE") };
         },
         remove: (state) => {
-          see(state.messages);
-          return { messages: [removeMessage("b"), say("c", "three")] };
+          record(state.messages);
+          return { messages: [removeMessage("b"), userMessage("c", "three")] };
         },
         clear: (state) => {
-          see(state.messages);
-          return { messages: [removeMessage(REMOVE_ALL_MESSAGES), say("d", "new")] };
+          record(state.messages);
+          return { messages: [removeMessage(REMOVE_ALL_MESSAGES), userMessage("d", "new")] };
         },
       })
       .addEdge(START, "append")
       .compile(compileOptions());
-    const end = await graph.invoke({ messages: [say("a", "one")] }, thread);
+    const end = await graph.invoke({ messages: [userMessage("a", "one")] }, thread);
     expect(seen).toEqual(["one two nameless", "ONE two nameless", "ONE nameless three"]);
-    expect(end.messages).toEqual([say("d", "new")]);
+    expect(end.messages).toEqual([userMessage("d", "new")]);
   });
 
   it("messages: supports the LangGraph.js helper names", async () => {
@@ -177,19 +180,19 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   it("messages: assigns each message an ID by which it can be removed", async () => {
-    const say = (content: string) => ({ role: "user", content });
+    const userMessage = (content: string) => ({ role: "user", content });
     const graph = new StateGraph(MessagesAnnotation)
-      .addNode("answer", () => ({ messages: new Overwrite([say("two"), say("three")]) }))
-      .addNode("more", () => [{ messages: say("four") }, { messages: [say("five")] }])
+      .addNode("answer", () => ({ messages: new Overwrite([userMessage("two"), userMessage("three")]) }))
+      .addNode("more", () => [{ messages: userMessage("four") }, { messages: [userMessage("five")] }])
       .addNode("trim", ({ messages }) => ({ messages: messages.slice(0, -2).map(({ id }) => removeMessage(id!)) }))
-      .addSequence([["last", () => ({ messages: say("six") })]])
+      .addSequence([["last", () => ({ messages: userMessage("six") })]])
       .addEdge(START, "answer")
       .addEdge("answer", "more")
       .addEdge("more", "trim")
       .addEdge("trim", "last")
       .compile(compileOptions());
-    const { messages } = await graph.invoke({ messages: say("one") }, thread);
-    expect(messages).toMatchObject([say("four"), say("five"), say("six")]);
+    const { messages } = await graph.invoke({ messages: userMessage("one") }, thread);
+    expect(messages).toMatchObject([userMessage("four"), userMessage("five"), userMessage("six")]);
     expect(new Set(messages.map(({ id }) => id)).size).toBe(3);
   });
 
@@ -198,12 +201,16 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addNode("forget", () => ({ messages: [removeMessage("nobody")] }))
       .addEdge(START, "forget")
       .compile({ name: "chat", ...compileOptions() });
-    await expect(graph.invoke({}, thread)).rejects.toMatchObject({ code: "InvalidGraph", details: { channel: "messages" }, message: mentioning("chat", "forget", "messages[0]", "nobody") });
+    await expect(graph.invoke({}, thread)).rejects.toMatchObject({
+      code: "InvalidGraph",
+      details: { channel: "messages" },
+      message: mentioning("chat", "forget", "messages[0]", "nobody"),
+    });
   });
 
   it("defaults: are created per thread and visible to the first node", async () => {
-    let made = 0;
-    const graph = new StateGraph({ bag: Annotation<number[]>({ reducer: (_a, b) => b, default: () => [++made] }) })
+    let created = 0;
+    const graph = new StateGraph({ bag: Annotation<number[]>({ reducer: (_a, b) => b, default: () => [++created] }) })
       .addNode("see", ({ bag }) => ({ bag: [...bag, 0] }))
       .addEdge(START, "see")
       .compile(compileOptions());

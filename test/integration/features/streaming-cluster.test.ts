@@ -67,29 +67,29 @@ async function read(graph: CompiledGraph, input: unknown, config: object): Promi
 }
 
 /** The application either hosts the coordinator or is a client of peers. */
-const sides = ["bind", "asClient"] as const;
+const clientKinds = ["bind", "asClient"] as const;
 
 for (const durability of ["sync", "async", "exit"] as const) {
   test(`durability ${durability}: every mode gives the same sequence on a cluster as in one process, with and without subgraphs`, async () => {
     const graph = allStepKindsGraph() as unknown as CompiledGraph;
-    await using wired = await InProcessCluster.start([graph.plan]);
-    const here = new CompiledGraph(graph.plan, { checkpointer: new MemorySaver({ store: new MemoryStore() }) });
+    await using cluster = await InProcessCluster.start([graph.plan]);
+    const local = new CompiledGraph(graph.plan, { checkpointer: new MemorySaver({ store: new MemoryStore() }) });
     let count = 0;
-    for (const side of sides) {
-      const there = wired[side](graph);
+    for (const clientKind of clientKinds) {
+      const remote = cluster[clientKind](graph);
       for (const streamMode of streamModes) {
         for (const subgraphs of [false, true]) {
           const threadId = `t${count++}`;
           const config = { threadId, streamMode, subgraphs, durability };
-          const asked = await read(here, {}, { ...config, runId: `${threadId}-1` });
-          expect(await read(there, {}, { ...config, runId: `${threadId}-1` })).toEqual(asked);
-          const [open] = (await here.getState({ threadId }))!.interrupts;
-          expect((await there.getState({ threadId }))!.interrupts).toEqual([open]);
+          const beforeResume = await read(local, {}, { ...config, runId: `${threadId}-1` });
+          expect(await read(remote, {}, { ...config, runId: `${threadId}-1` })).toEqual(beforeResume);
+          const [open] = (await local.getState({ threadId }))!.interrupts;
+          expect((await remote.getState({ threadId }))!.interrupts).toEqual([open]);
           const answer = new Command({ resume: { [open!.id]: "Ada" } });
-          const answered = await read(here, answer, { ...config, runId: `${threadId}-2` });
-          expect(await read(there, answer, { ...config, runId: `${threadId}-2` })).toEqual(answered);
-          expect(asked.length + answered.length).toBeGreaterThan(1);
-          expect((await there.getState({ threadId }))?.values).toMatchObject({ who: "Ada", sum: 22 });
+          const afterResume = await read(local, answer, { ...config, runId: `${threadId}-2` });
+          expect(await read(remote, answer, { ...config, runId: `${threadId}-2` })).toEqual(afterResume);
+          expect(beforeResume.length + afterResume.length).toBeGreaterThan(1);
+          expect((await remote.getState({ threadId }))?.values).toMatchObject({ who: "Ada", sum: 22 });
         }
       }
     }
@@ -98,10 +98,10 @@ for (const durability of ["sync", "async", "exit"] as const) {
 
 test("marks events from a worker whose commit is not yet durable", async () => {
   const graph = allStepKindsGraph();
-  await using wired = await InProcessCluster.start([graph.plan]);
-  const there = wired.bind(graph);
+  await using cluster = await InProcessCluster.start([graph.plan]);
+  const remote = cluster.bind(graph);
   for (const durability of ["sync", "async", "exit"] as const) {
-    const handle = await there.start({}, { threadId: durability, durability }, ["updates"]);
+    const handle = await remote.start({}, { threadId: durability, durability }, ["updates"]);
     const marks = new Set<unknown>();
     for await (const { durable, seq } of handle.events) if (seq > 0) marks.add(durable);
     expect([...marks]).toEqual([durability === "sync" ? undefined : false]);
@@ -111,7 +111,7 @@ test("marks events from a worker whose commit is not yet durable", async () => {
 test("passes run settings to nodes on the worker", async () => {
   const seen: Record<string, unknown>[] = [];
   let running = 0;
-  let most = 0;
+  let maxRunning = 0;
   const graph = new StateGraph({ log: list() }, Annotation.Root({ tenant: Annotation<string> }))
     .addNode("look", (_state, ctx) => {
       const { context, budget, deadlineMs, streamsMessages } = ctx;
@@ -119,7 +119,7 @@ test("passes run settings to nodes on the worker", async () => {
       return { log: ["look"] };
     })
     .addNode("part", async () => {
-      most = Math.max(most, ++running);
+      maxRunning = Math.max(maxRunning, ++running);
       await new Promise((resolve) => setImmediate(resolve));
       running--;
       return { log: ["part"] };
@@ -129,8 +129,8 @@ test("passes run settings to nodes on the worker", async () => {
     .addConditionalEdges("look", () => Array.from({ length: 6 }, () => new Send("part", {})), ["part"])
     .addEdge("part", "last")
     .compile({ name: "settings" });
-  await using wired = await InProcessCluster.start([graph.plan]);
-  const there = wired.bind(graph);
+  await using cluster = await InProcessCluster.start([graph.plan]);
+  const remote = cluster.bind(graph);
   const config = {
     threadId: "t",
     context: { tenant: "acme" },
@@ -141,15 +141,15 @@ test("passes run settings to nodes on the worker", async () => {
     durability: "async",
     streamMode: "messages",
   } as const;
-  for await (const _ of there.stream({}, config)) expect.fail("Expected no message events");
+  for await (const _ of remote.stream({}, config)) expect.fail("Expected no message events");
   expect(seen).toEqual([
     { context: { tenant: "acme" }, budget: { tokens: 1_000, cost: 2 }, deadline: true, streamsMessages: true },
   ]);
-  expect(most).toBe(2);
-  expect((await there.getState({ threadId: "t" }))?.next).toEqual(["last"]);
-  expect((await there.invoke(null, { threadId: "t" })).log.at(-1)).toBe("last");
-  await there.invoke({}, { threadId: "u", interruptAfter: ["look"] });
-  expect((await there.getState({ threadId: "u" }))?.next).toHaveLength(6);
+  expect(maxRunning).toBe(2);
+  expect((await remote.getState({ threadId: "t" }))?.next).toEqual(["last"]);
+  expect((await remote.invoke(null, { threadId: "t" })).log.at(-1)).toBe("last");
+  await remote.invoke({}, { threadId: "u", interruptAfter: ["look"] });
+  expect((await remote.getState({ threadId: "u" }))?.next).toHaveLength(6);
 });
 
 test("without a shared store the settings travel with the run", async () => {
@@ -163,20 +163,20 @@ test("without a shared store the settings travel with the run", async () => {
     .addEdge(START, "look")
     .addEdge("look", "last")
     .compile({ name: "apart" });
-  await using wired = await InProcessCluster.start([graph.plan], { workers: 1, apart: true });
-  const there = wired.bind(graph);
+  await using cluster = await InProcessCluster.start([graph.plan], { workers: 1, privateStores: true });
+  const remote = cluster.bind(graph);
   const config = { threadId: "t", context: { a: 1 }, timeout: 60_000, interruptBefore: ["last"] };
-  expect((await there.invoke({}, config)).log).toEqual(["look"]);
+  expect((await remote.invoke({}, config)).log).toEqual(["look"]);
   expect(seen).toEqual([[{ a: 1 }, true]]);
-  expect((await there.invoke(null, { threadId: "t" })).log).toEqual(["look", "last"]);
+  expect((await remote.invoke(null, { threadId: "t" })).log).toEqual(["look", "last"]);
 });
 
-function counterGraph(steps: number, say: (n: number) => unknown) {
+function counterGraph(steps: number, makeEvent: (n: number) => unknown) {
   const ran = { steps: 0, commits: 0 };
   const graph = new StateGraph({ n: Annotation<number> })
     .addNode("step", (state, ctx) => {
       ran.steps++;
-      ctx.stream(say(state.n));
+      ctx.stream(makeEvent(state.n));
       return { n: state.n + 1 };
     })
     .addEdge(START, "step")
@@ -186,13 +186,13 @@ function counterGraph(steps: number, say: (n: number) => unknown) {
 }
 
 /** Returns the value once it has not changed for 150 ms. */
-async function waitUntilStable(look: () => number): Promise<number> {
+async function waitUntilStable(getValue: () => number): Promise<number> {
   let last = -1;
   let since = performance.now();
   await until(
     () => {
-      if (look() !== last) since = performance.now();
-      last = look();
+      if (getValue() !== last) since = performance.now();
+      last = getValue();
       return performance.now() - since > 150;
     },
     { what: "the run to wait for its reader" },
@@ -200,27 +200,27 @@ async function waitUntilStable(look: () => number): Promise<number> {
   return last;
 }
 
-test.each(sides)(
+test.each(clientKinds)(
   "%s: a slow reader applies backpressure to the worker and loses no events",
-  async (side) => {
+  async (clientKind) => {
     const { ran, graph } = counterGraph(6_000, (n) => n);
-    await using wired = await InProcessCluster.start([graph.plan], { workers: 1 });
-    const events = wired[side](graph).stream({ n: 0 }, { threadId: "t", streamMode: "custom" });
+    await using cluster = await InProcessCluster.start([graph.plan], { workers: 1 });
+    const events = cluster[clientKind](graph).stream({ n: 0 }, { threadId: "t", streamMode: "custom" });
     expect((await events.next()).value).toBe(0);
-    const waits = await waitUntilStable(() => ran.steps);
-    expect(waits).toBeGreaterThan(1_000);
+    const stepsAtPause = await waitUntilStable(() => ran.steps);
+    expect(stepsAtPause).toBeGreaterThan(1_000);
     // The worker, coordinator and client each buffer 1,024 events, and more are in flight.
-    expect(waits).toBeLessThan(4_000);
-    const said: unknown[] = [0];
-    for await (const part of events) said.push(part);
-    expect(said).toEqual(Array.from({ length: 6_000 }, (_, n) => n));
+    expect(stepsAtPause).toBeLessThan(4_000);
+    const received: unknown[] = [0];
+    for await (const part of events) received.push(part);
+    expect(received).toEqual(Array.from({ length: 6_000 }, (_, n) => n));
   },
 );
 
-test.each(sides)("%s: limits buffered events by size", async (side) => {
+test.each(clientKinds)("%s: limits buffered events by size", async (clientKind) => {
   const { ran, graph } = counterGraph(400, () => "x".repeat(100_000));
-  await using wired = await InProcessCluster.start([graph.plan], { workers: 1 });
-  const events = wired[side](graph).stream({ n: 0 }, { threadId: "t", streamMode: "custom" });
+  await using cluster = await InProcessCluster.start([graph.plan], { workers: 1 });
+  const events = cluster[clientKind](graph).stream({ n: 0 }, { threadId: "t", streamMode: "custom" });
   await events.next();
   expect(await waitUntilStable(() => ran.steps)).toBeLessThan(200);
   let rest = 1;
@@ -230,19 +230,19 @@ test.each(sides)("%s: limits buffered events by size", async (side) => {
 
 test("releases backpressure when the reader leaves or the coordinator closes", async () => {
   const { ran, graph } = counterGraph(4_000, (n) => n);
-  const wired = await InProcessCluster.start([graph.plan], { workers: 1 });
-  const there = wired.bind(graph);
-  const first = there.stream({ n: 0 }, { threadId: "t", runId: "r", streamMode: "custom" });
+  const cluster = await InProcessCluster.start([graph.plan], { workers: 1 });
+  const remote = cluster.bind(graph);
+  const first = remote.stream({ n: 0 }, { threadId: "t", runId: "r", streamMode: "custom" });
   await first.next();
   await waitUntilStable(() => ran.steps);
   await first.return();
-  expect(await there.invoke({ n: 0 }, { threadId: "t", runId: "r" })).toEqual({ n: 4_000 });
+  expect(await remote.invoke({ n: 0 }, { threadId: "t", runId: "r" })).toEqual({ n: 4_000 });
   ran.steps = 0;
-  const second = there.stream({ n: 0 }, { threadId: "u", runId: "s", streamMode: "custom" });
+  const second = remote.stream({ n: 0 }, { threadId: "u", runId: "s", streamMode: "custom" });
   await second.next();
   await waitUntilStable(() => ran.steps);
-  await wired.coordinator.close();
-  await until(async () => (await wired.saver.getRun("s"))?.state.status === "succeeded", { what: "the run to end" });
+  await cluster.coordinator.close();
+  await until(async () => (await cluster.saver.getRun("s"))?.state.status === "succeeded", { what: "the run to end" });
   expect(ran.steps).toBe(4_000);
 });
 
@@ -257,16 +257,16 @@ test("a superstep that overflows the buffer fails the stream but not the run", a
     })
     .addEdge(START, "flood")
     .compile({ name: "flood" });
-  await using wired = await InProcessCluster.start([graph.plan], { workers: 1 });
-  const there = wired.bind(graph);
-  const events = there.stream({}, { threadId: "t", runId: "r", streamMode: "custom" });
+  await using cluster = await InProcessCluster.start([graph.plan], { workers: 1 });
+  const remote = cluster.bind(graph);
+  const events = remote.stream({}, { threadId: "t", runId: "r", streamMode: "custom" });
   await events.next();
-  await until(async () => (await wired.saver.getRun("r"))?.state.status === "succeeded", { what: "the run to end" });
+  await until(async () => (await cluster.saver.getRun("r"))?.state.status === "succeeded", { what: "the run to end" });
   const reading = async () => {
     for await (const _ of events);
   };
   await expect(reading()).rejects.toMatchObject({ code: "ResourceExhausted" });
-  expect(await there.invoke({}, { threadId: "t", runId: "r" })).toEqual({ done: true });
+  expect(await remote.invoke({}, { threadId: "t", runId: "r" })).toEqual({ done: true });
 });
 
 test("fails a queued run with DeadlineExceeded when its timeout expires", async () => {
@@ -280,17 +280,17 @@ test("fails a queued run with DeadlineExceeded when its timeout expires", async 
     })
     .addEdge(START, "hold")
     .compile({ name: "hold" });
-  await using wired = await InProcessCluster.start([graph.plan], { workers: 1, worker: { slots: 1 } });
-  const there = wired.bind(graph);
-  const first = there.invoke({}, { threadId: "t" });
-  await until(() => wired.workers[0]!.active === 1, { what: "the slot to be taken" });
-  const queued = there.invoke({}, { threadId: "u", timeout: 50 });
-  const behind = there.invoke({}, { threadId: "t", timeout: 50 });
+  await using cluster = await InProcessCluster.start([graph.plan], { workers: 1, worker: { slots: 1 } });
+  const remote = cluster.bind(graph);
+  const first = remote.invoke({}, { threadId: "t" });
+  await until(() => cluster.workers[0]!.active === 1, { what: "the slot to be taken" });
+  const queued = remote.invoke({}, { threadId: "u", timeout: 50 });
+  const behind = remote.invoke({}, { threadId: "t", timeout: 50 });
   for (const late of await Promise.allSettled([queued, behind])) {
     const error = (late as PromiseRejectedResult).reason as AgentmaticError;
     expect(error).toMatchObject({ code: "DeadlineExceeded", details: { waiting: expect.any(String) } });
   }
-  const running = there.invoke({}, { threadId: "v", timeout: 2_000 });
+  const running = remote.invoke({}, { threadId: "v", timeout: 2_000 });
   release();
   expect((await first).log).toEqual(["held"]);
   expect(((await running.catch((thrown: unknown) => thrown)) as AgentmaticError).code).toBe("DeadlineExceeded");
@@ -308,30 +308,30 @@ test("supports resume with update and goto, time travel and forks on workers", a
     .addEdge("ask", "z")
     .addEdge("side", END)
     .compile({ name: "travel" });
-  await using wired = await InProcessCluster.start([graph.plan]);
-  const there = wired.bind(graph);
+  await using cluster = await InProcessCluster.start([graph.plan]);
+  const remote = cluster.bind(graph);
   const config = { threadId: "t" };
-  const first = await there.invoke({}, config);
+  const first = await remote.invoke({}, config);
   expect(first.__interrupt__).toMatchObject([{ value: "who?" }]);
-  const done = await there.invoke(new Command({ resume: "me", update: { log: ["updated"] }, goto: "side" }), config);
+  const done = await remote.invoke(new Command({ resume: "me", update: { log: ["updated"] }, goto: "side" }), config);
   expect(done).toEqual({ log: ["a", "updated", "side", "z"], who: "me" });
   const history = [];
-  for await (const snapshot of there.getStateHistory(config)) history.push(snapshot);
+  for await (const snapshot of remote.getStateHistory(config)) history.push(snapshot);
   expect(history.map(({ next }) => next)).toEqual([[], ["z"], ["ask", "side"], ["a"]]);
   const before = history.find(({ next }) => next[0] === "ask")!;
-  const forked = await there.updateState(before.config, { log: ["edited"] }, "a");
-  expect((await there.getState(forked))?.values.log).toEqual(["a", "updated", "edited"]);
-  const again = await there.invoke(null, forked);
+  const forked = await remote.updateState(before.config, { log: ["edited"] }, "a");
+  expect((await remote.getState(forked))?.values.log).toEqual(["a", "updated", "edited"]);
+  const again = await remote.invoke(null, forked);
   expect(again.__interrupt__).toMatchObject([{ value: "who?" }]);
-  expect(await there.invoke(new Command({ resume: "you" }), config)).toEqual({
+  expect(await remote.invoke(new Command({ resume: "you" }), config)).toEqual({
     log: ["a", "updated", "edited", "z"],
     who: "you",
   });
-  const replayed = await there.invoke(new Command({ resume: "they" }), {
+  const replayed = await remote.invoke(new Command({ resume: "they" }), {
     ...config,
     checkpointId: before.checkpointId,
   });
   expect(replayed).toMatchObject({ who: "they" });
-  const copy = await there.branch({ ...config, checkpointId: history[0]!.checkpointId }, "other");
-  expect((await there.getState(copy))?.values).toEqual(done);
+  const copy = await remote.branch({ ...config, checkpointId: history[0]!.checkpointId }, "other");
+  expect((await remote.getState(copy))?.values).toEqual(done);
 });

@@ -1,17 +1,17 @@
 /** When a worker is lost, a reader gets every committed event once, and uncommitted events are retracted. */
 import { expect, test } from "vitest";
-import { mentioning } from "./helpers.ts";
 import { Annotation, decodeValue, END, encodeValue, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import type { RunSettings } from "../../../src/run/request/run-settings.ts";
 import { collectEvents, TestCluster } from "../../unit/cluster/test-cluster.ts";
+import { mentioning } from "./helpers.ts";
 
 /** Counts to ten, and awaits the callback in each step. */
-function counter(at: (n: number, ctx: NodeContext) => unknown) {
+function counter(onStep: (n: number, ctx: NodeContext) => unknown) {
   return new StateGraph({ n: Annotation<number> })
     .addNode("step", async ({ n = 0 }, ctx) => {
       ctx.stream(`${n + 1} by ${ctx.attempt}`);
-      await at(n + 1, ctx);
+      await onStep(n + 1, ctx);
       return { n: n + 1 };
     })
     .addEdge(START, "step")
@@ -19,65 +19,65 @@ function counter(at: (n: number, ctx: NodeContext) => unknown) {
     .plan({ name: "counter" });
 }
 
-const settings = (given: RunSettings) => ({ settings: encodeValue(given) });
+const settings = (runSettings: RunSettings) => ({ settings: encodeValue(runSettings) });
 
 /** Returns the steps that remain after a reader applies all retractions. */
 function stepsAfterRetractions(events: readonly RunEvent[]): number[] {
-  let kept: { readonly seq: number; readonly n: number; readonly epoch: number }[] = [];
+  let remaining: { readonly seq: number; readonly n: number; readonly epoch: number }[] = [];
   for (const { kind, seq, data, epoch } of events) {
     if (kind === "retract") {
       const { after } = decodeValue(data) as { after?: number };
-      if (after !== undefined) kept = kept.filter((one) => one.seq <= after);
-    } else if (kind === "updates") kept.push({ seq, epoch, n: (decodeValue(data) as { n: number }).n });
+      if (after !== undefined) remaining = remaining.filter((entry) => entry.seq <= after);
+    } else if (kind === "updates") remaining.push({ seq, epoch, n: (decodeValue(data) as { n: number }).n });
   }
-  return kept.map(({ n }) => n);
+  return remaining.map(({ n }) => n);
 }
 
-const told = (events: readonly RunEvent[]) => events.map(({ kind, attempt }) => `${kind} ${attempt}`);
+const describeEvents = (events: readonly RunEvent[]) => events.map(({ kind, attempt }) => `${kind} ${attempt}`);
 const oneToTen = Array.from({ length: 10 }, (_, index) => index + 1);
 
 /** Kills w0 in step 7 and finishes the run on w1. The callback runs at the start of step 4. */
-async function lostAtSeven(given: RunSettings, before: (stage: TestCluster) => void) {
+async function killWorkerInStepSeven(runSettings: RunSettings, onStepFour: (cluster: TestCluster) => void) {
   let reached = 0;
-  const stage = new TestCluster(
+  const cluster = new TestCluster(
     counter(async (n, { attempt }) => {
       if (attempt > 1) return undefined;
       reached = n;
-      if (n === 4) before(stage);
+      if (n === 4) onStepFour(cluster);
       return n === 7 ? await new Promise(() => {}) : undefined;
     }),
   );
-  const { proc } = await stage.addWorker("w0");
-  const { coordinator } = stage.addCoordinator();
-  const request = stage.request({ events: ["updates", "custom"], ...settings(given) });
-  const handle = await stage.settle(coordinator.start(request));
+  const { proc } = await cluster.addWorker("w0");
+  const { coordinator } = cluster.addCoordinator();
+  const request = cluster.request({ events: ["updates", "custom"], ...settings(runSettings) });
+  const handle = await cluster.settle(coordinator.start(request));
   const events = collectEvents(handle);
-  await stage.until(() => reached === 7);
-  await stage.until(() => false, 100);
-  await stage.addWorker("w1");
+  await cluster.until(() => reached === 7);
+  await cluster.until(() => false, 100);
+  await cluster.addWorker("w1");
   coordinator.addWorker("w1");
-  await stage.until(() => false, 500);
+  await cluster.until(() => false, 500);
   proc.kill();
-  stage.cutLinks();
-  expect((await stage.settle(handle.end)).status).toBe("succeeded");
-  await stage.until(() => false, 100);
-  return { events, stage };
+  cluster.cutLinks();
+  expect((await cluster.settle(handle.end)).status).toBe("succeeded");
+  await cluster.until(() => false, 100);
+  return { events, stage: cluster };
 }
 
 test("sync: streams each step once and retracts the lost attempt's custom events", async () => {
-  const { events } = await lostAtSeven({}, () => {});
+  const { events } = await killWorkerInStepSeven({}, () => {});
   expect(stepsAfterRetractions(events)).toEqual(oneToTen);
   expect(events.filter(({ kind }) => kind === "updates")).toHaveLength(10);
   const retracts = events.filter(({ kind }) => kind === "retract").map(({ data }) => decodeValue(data));
   expect(retracts).toEqual([{ attempt: 1 }]);
-  expect(told(events).lastIndexOf("custom 1")).toBeLessThan(told(events).indexOf("retract 1"));
+  expect(describeEvents(events).lastIndexOf("custom 1")).toBeLessThan(describeEvents(events).indexOf("retract 1"));
 });
 
 test("async: retracts and repeats lost steps, but not stored ones", async () => {
-  const { events, stage } = await lostAtSeven({ durability: "async" }, (world) =>
+  const { events, stage: cluster } = await killWorkerInStepSeven({ durability: "async" }, (world) =>
     world.world.outage({ name: "w0" } as never, 1_000_000),
   );
-  const claimed = stage.runState().claimSeq!;
+  const claimed = cluster.runState().claimSeq!;
   expect(claimed).toBeGreaterThan(0);
   expect(claimed).toBeLessThan(7);
   const retracts = events.filter(({ kind }) => kind === "retract").map(({ data }) => decodeValue(data));
@@ -88,8 +88,8 @@ test("async: retracts and repeats lost steps, but not stored ones", async () => 
 });
 
 test("exit: retracts the whole lost attempt and streams again from the start", async () => {
-  const { events, stage } = await lostAtSeven({ durability: "exit" }, () => {});
-  expect(stage.runState().claimSeq).toBe(0);
+  const { events, stage: cluster } = await killWorkerInStepSeven({ durability: "exit" }, () => {});
+  expect(cluster.runState().claimSeq).toBe(0);
   const retracts = events.filter(({ kind }) => kind === "retract").map(({ data }) => decodeValue(data));
   expect(retracts).toEqual([{ attempt: 1 }, { attempt: 1, after: 0 }]);
   expect(stepsAfterRetractions(events)).toEqual(oneToTen);
@@ -97,60 +97,63 @@ test("exit: retracts the whole lost attempt and streams again from the start", a
 });
 
 test("async: replays events missed during a disconnect once they are stored", async () => {
-  let go = () => {};
-  const stage = new TestCluster(
+  let release = () => {};
+  const cluster = new TestCluster(
     counter((n) =>
       n === 5 || n === 8
         ? new Promise<void>((resolve) => {
-            go = resolve;
+            release = resolve;
           })
         : undefined,
     ),
   );
-  const { proc } = await stage.addWorker("w0");
-  const { coordinator } = stage.addCoordinator();
-  const request = stage.request({ events: ["updates"], ...settings({ durability: "async" }) });
-  const handle = await stage.settle(coordinator.start(request));
+  const { proc } = await cluster.addWorker("w0");
+  const { coordinator } = cluster.addCoordinator();
+  const request = cluster.request({ events: ["updates"], ...settings({ durability: "async" }) });
+  const handle = await cluster.settle(coordinator.start(request));
   const events = collectEvents(handle);
-  await stage.until(() => stepsAfterRetractions(events).length === 4);
-  await stage.until(() => false, 100);
-  stage.world.outage(proc, 500);
-  stage.cutLinks();
-  go();
-  await stage.until(() => false, 50);
-  go();
-  expect((await stage.settle(handle.end)).status).toBe("succeeded");
-  await stage.until(() => false, 100);
+  await cluster.until(() => stepsAfterRetractions(events).length === 4);
+  await cluster.until(() => false, 100);
+  cluster.world.outage(proc, 500);
+  cluster.cutLinks();
+  release();
+  await cluster.until(() => false, 50);
+  release();
+  expect((await cluster.settle(handle.end)).status).toBe("succeeded");
+  await cluster.until(() => false, 100);
   expect(stepsAfterRetractions(events)).toEqual(oneToTen);
   expect(events.map(({ kind, seq }) => `${kind} ${seq}`)).toEqual(oneToTen.map((n) => `updates ${n + 1}`));
-  expect(stage.runState().attempt).toBe(1);
+  expect(cluster.runState().attempt).toBe(1);
 });
 
 test("exit: fails the stream after a disconnect, because missed events cannot be replayed", async () => {
-  let go = () => {};
-  const stage = new TestCluster(
+  let release = () => {};
+  const cluster = new TestCluster(
     counter((n) =>
       n === 5
         ? new Promise<void>((resolve) => {
-            go = resolve;
+            release = resolve;
           })
         : undefined,
     ),
   );
-  await stage.addWorker("w0");
-  const { coordinator } = stage.addCoordinator();
-  const request = stage.request({ events: ["updates"], ...settings({ durability: "exit" }) });
-  const handle = await stage.settle(coordinator.start(request));
+  await cluster.addWorker("w0");
+  const { coordinator } = cluster.addCoordinator();
+  const request = cluster.request({ events: ["updates"], ...settings({ durability: "exit" }) });
+  const handle = await cluster.settle(coordinator.start(request));
   const reading = (async () => {
     for await (const _ of handle.events);
   })();
   reading.catch(() => undefined);
-  await stage.until(() => false, 200);
-  stage.cutLinks();
-  await stage.until(() => false, 500);
-  go();
-  expect((await stage.settle(handle.end)).status).toBe("succeeded");
-  await expect(stage.settle(reading)).rejects.toMatchObject({ code: "Unavailable", message: mentioning("durability", "exit") });
+  await cluster.until(() => false, 200);
+  cluster.cutLinks();
+  await cluster.until(() => false, 500);
+  release();
+  expect((await cluster.settle(handle.end)).status).toBe("succeeded");
+  await expect(cluster.settle(reading)).rejects.toMatchObject({
+    code: "Unavailable",
+    message: mentioning("durability", "exit"),
+  });
 });
 
 test("replays each missed subgraph commit exactly once after a hand-off", async () => {
@@ -178,32 +181,32 @@ test("replays each missed subgraph commit exactly once after a hand-off", async 
     .addEdge(START, "inner")
     .addEdge("inner", "after")
     .plan({ name: "outer" });
-  const stage = new TestCluster(plan);
-  const { proc } = await stage.addWorker("w0");
-  const { coordinator } = stage.addCoordinator();
+  const cluster = new TestCluster(plan);
+  const { proc } = await cluster.addWorker("w0");
+  const { coordinator } = cluster.addCoordinator();
   const kinds = ["updates", "values", "checkpoints"] as const;
-  const request = stage.request({ events: kinds, ...settings({ subgraphs: true }) });
-  const handle = await stage.settle(coordinator.start(request));
+  const request = cluster.request({ events: kinds, ...settings({ subgraphs: true }) });
+  const handle = await cluster.settle(coordinator.start(request));
   const events = collectEvents(handle);
-  await stage.until(() => events.length >= 4);
-  await stage.until(() => false, 100);
-  stage.world.refuse.add("w0");
-  stage.cutLinks();
-  await stage.until(() => false, 20);
+  await cluster.until(() => events.length >= 4);
+  await cluster.until(() => false, 100);
+  cluster.world.refuse.add("w0");
+  cluster.cutLinks();
+  await cluster.until(() => false, 20);
   gate();
-  await stage.until(() => false, 200);
+  await cluster.until(() => false, 200);
   proc.kill();
-  await stage.addWorker("w1");
+  await cluster.addWorker("w1");
   coordinator.addWorker("w1");
-  expect((await stage.settle(handle.end)).status).toBe("succeeded");
-  await stage.until(() => false, 100);
-  const of = (kind: string) =>
+  expect((await cluster.settle(handle.end)).status).toBe("succeeded");
+  await cluster.until(() => false, 100);
+  const eventsOfKind = (kind: string) =>
     events
       .filter((event) => event.kind === kind)
       .map(({ ns, node, seq }) => `${seq} ${ns === "" ? "" : "inner/"}${node}`);
-  expect(of("updates")).toEqual(["3 inner/one", "4 inner/two", "5 inner/three", "6 inner", "7 after"]);
-  expect(of("values").map((one) => one.split(" ")[0])).toEqual(["1", "2", "3", "4", "5", "6", "7"]);
-  expect(of("checkpoints")).toEqual(of("values"));
+  expect(eventsOfKind("updates")).toEqual(["3 inner/one", "4 inner/two", "5 inner/three", "6 inner", "7 after"]);
+  expect(eventsOfKind("values").map((entry) => entry.split(" ")[0])).toEqual(["1", "2", "3", "4", "5", "6", "7"]);
+  expect(eventsOfKind("checkpoints")).toEqual(eventsOfKind("values"));
   const [replayed] = events.filter(({ kind, seq }) => kind === "checkpoints" && seq === 4);
   expect(decodeValue(replayed!.data)).toEqual({
     checkpointId: "r.2",

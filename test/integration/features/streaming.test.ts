@@ -3,7 +3,6 @@
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { expect, test } from "vitest";
-import { mentioning, invalidField } from "./helpers.ts";
 import {
   type AgentmaticError,
   Annotation,
@@ -20,6 +19,7 @@ import {
 } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { requirePackages } from "../../support/tools.ts";
+import { invalidField, mentioning } from "./helpers.ts";
 
 /** The API that both libraries share. */
 interface Library {
@@ -34,8 +34,8 @@ interface Library {
 }
 
 const folder = join(requirePackages("langgraph"), "@langchain", "langgraph");
-const theirs = (await import(pathToFileURL(join(folder, "dist", "index.js")).href)) as Library;
-const ours = {
+const langgraph = (await import(pathToFileURL(join(folder, "dist", "index.js")).href)) as Library;
+const agentmatic = {
   StateGraph,
   Annotation: Object.assign(Annotation, { Root: (spec: object) => spec }),
   MemorySaver,
@@ -57,14 +57,14 @@ function build(lib: Library): Streamable {
     sum: lib.Annotation<number, number>({ reducer: (a: number, b: number) => a + b, default: () => 0 }),
     name: lib.Annotation<string>(),
   });
-  const say = (context: unknown, what: unknown) => {
+  const emit = (context: unknown, what: unknown) => {
     const { stream, writer } = context as { stream?: (data: unknown) => void; writer?: (data: unknown) => void };
     if (stream) stream(what);
     else writer?.(what);
   };
   const inner = new lib.StateGraph(lib.Annotation.Root(spec()))
     .addNode("first", (_state: unknown, context: unknown) => {
-      say(context, "from inside");
+      emit(context, "from inside");
       return { sum: 10 };
     })
     .addNode("second", () => ({ sum: 5 }))
@@ -74,7 +74,7 @@ function build(lib: Library): Streamable {
     .compile();
   const graph = new lib.StateGraph(lib.Annotation.Root(spec()))
     .addNode("greet", (_state: unknown, context: unknown) => {
-      say(context, { hello: 1 });
+      emit(context, { hello: 1 });
       return { name: "A" };
     })
     .addNode("inner", inner as never)
@@ -85,7 +85,7 @@ function build(lib: Library): Streamable {
       new lib.Command({ update: { sum: 2, name: "B" } }),
     ]) as never)
     .addNode("ask", ((_state: unknown, context: NodeContext) => ({
-      name: lib === ours ? context.interrupt("who?") : lib.interrupt("who?"),
+      name: lib === agentmatic ? context.interrupt("who?") : lib.interrupt("who?"),
     })) as never)
     .addEdge(lib.START, "greet" as never)
     .addEdge("greet" as never, "inner" as never)
@@ -101,12 +101,12 @@ function build(lib: Library): Streamable {
 
 async function collect(graph: Streamable, input: unknown, config: object): Promise<unknown[]> {
   const parts: unknown[] = [];
-  for await (const part of await graph.stream(input, config)) parts.push(plain(part));
+  for await (const part of await graph.stream(input, config)) parts.push(normalize(part));
   return parts;
 }
 
 /** Removes library-specific fields, such as IDs, timestamps and step numbers. */
-function plain(value: unknown): unknown {
+function normalize(value: unknown): unknown {
   const text = JSON.stringify(value, (key, each: unknown) => {
     if (each === undefined || ["triggers", "timestamp", "id", "path", "run_id", "parents", "step"].includes(key))
       return undefined;
@@ -124,7 +124,7 @@ function plain(value: unknown): unknown {
 }
 
 /** Drops events that only LangGraph.js emits: the checkpoint before the input, and a resumed run's initial state. */
-function withoutExtra(parts: unknown[], mode: StreamMode, resumed: boolean): unknown[] {
+function dropLangGraphOnlyEvents(parts: unknown[], mode: StreamMode, resumed: boolean): unknown[] {
   const isCheckpoint = (part: unknown) => /"checkpoint"|"parentConfig"|"tasks":\[/.test(JSON.stringify(part));
   if (mode === "values") return resumed ? parts.slice(1) : parts;
   if (mode !== "checkpoints" && mode !== "debug") return parts;
@@ -134,22 +134,28 @@ function withoutExtra(parts: unknown[], mode: StreamMode, resumed: boolean): unk
 
 const modes: StreamMode[] = ["values", "updates", "custom", "tasks", "checkpoints", "debug"];
 
-const ways = modes.flatMap((mode) =>
+const cases = modes.flatMap((mode) =>
   [false, true].map((subgraphs) => [mode, subgraphs ? "with" : "without", subgraphs] as const),
 );
 
-test.each(ways)(
+test.each(cases)(
   "%s %s subgraphs: matches LangGraph.js before and after an interrupt",
   async (mode, _with, subgraphs) => {
     const config = { configurable: { thread_id: "t" }, streamMode: mode, subgraphs };
-    const [mine, peer] = [build(ours), build(theirs)];
-    const before = await collect(mine, { sum: 1 }, config);
-    const peerBefore = withoutExtra(await collect(peer, { sum: 1 }, config), mode, false);
-    expect(omitParentConfig(before)).toEqual(omitParentConfig(peerBefore));
-    const after = await collect(mine, new Command({ resume: "me" }), config);
-    const peerAfter = withoutExtra(await collect(peer, new theirs.Command({ resume: "me" }), config), mode, true);
-    expect(after).toEqual(peerAfter);
-    expect(plain((await mine.getState(config)).values)).toEqual(plain((await peer.getState(config)).values));
+    const [actual, reference] = [build(agentmatic), build(langgraph)];
+    const before = await collect(actual, { sum: 1 }, config);
+    const referenceBefore = dropLangGraphOnlyEvents(await collect(reference, { sum: 1 }, config), mode, false);
+    expect(omitParentConfig(before)).toEqual(omitParentConfig(referenceBefore));
+    const after = await collect(actual, new Command({ resume: "me" }), config);
+    const referenceAfter = dropLangGraphOnlyEvents(
+      await collect(reference, new langgraph.Command({ resume: "me" }), config),
+      mode,
+      true,
+    );
+    expect(after).toEqual(referenceAfter);
+    expect(normalize((await actual.getState(config)).values)).toEqual(
+      normalize((await reference.getState(config)).values),
+    );
     expect(before.length).toBeGreaterThan(1);
   },
 );
@@ -161,10 +167,10 @@ function omitParentConfig(parts: unknown[]): unknown[] {
 
 test("streams several modes as ordered [mode, data] pairs", async () => {
   const config = { configurable: { thread_id: "t" }, streamMode: ["updates", "custom", "values"] };
-  const mine = await collect(build(ours), { sum: 1 }, config);
-  const peer = await collect(build(theirs), { sum: 1 }, config);
-  expect(mine).toEqual(peer);
-  expect((mine as [string, unknown][]).map(([mode]) => mode).slice(0, 4)).toEqual([
+  const actual = await collect(build(agentmatic), { sum: 1 }, config);
+  const reference = await collect(build(langgraph), { sum: 1 }, config);
+  expect(actual).toEqual(reference);
+  expect((actual as [string, unknown][]).map(([mode]) => mode).slice(0, 4)).toEqual([
     "values",
     "custom",
     "updates",
@@ -205,20 +211,20 @@ function counterGraph(steps: number, bytes = 0) {
 }
 
 /** Returns the value once it has not changed for 200 event-loop iterations. */
-async function waitUntilStable(look: () => number): Promise<number> {
-  let last = look();
+async function waitUntilStable(getValue: () => number): Promise<number> {
+  let last = getValue();
   for (let turns = 0; turns < 200; turns++) {
     await new Promise((resolve) => setImmediate(resolve));
-    if (look() !== last) turns = 0;
-    last = look();
+    if (getValue() !== last) turns = 0;
+    last = getValue();
   }
   return last;
 }
 
-for (const keeps of [false, true]) {
-  test(`a slow reader applies backpressure${keeps ? " with a checkpointer" : ""}`, async () => {
+for (const hasCheckpointer of [false, true]) {
+  test(`a slow reader applies backpressure${hasCheckpointer ? " with a checkpointer" : ""}`, async () => {
     const { ran, graph } = counterGraph(5_000);
-    const options = keeps ? { checkpointer: new MemorySaver(), maxSteps: 10_000 } : { maxSteps: 10_000 };
+    const options = hasCheckpointer ? { checkpointer: new MemorySaver(), maxSteps: 10_000 } : { maxSteps: 10_000 };
     const events = graph.compile(options).stream({ n: 0 }, { threadId: "t", streamMode: "custom" });
     expect((await events.next()).value).toBe(0);
     const stopped = await waitUntilStable(() => ran.steps);

@@ -15,7 +15,7 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, collect, listChannel, thread, mentioning } from "./helpers.ts";
+import { checkpointerModes, collect, listChannel, mentioning, thread } from "./helpers.ts";
 
 beforeAll(install);
 afterAll(() => installAsyncContext(undefined as never));
@@ -31,28 +31,28 @@ function singleNodeGraph(run: Node, options: Parameters<StateGraph<typeof channe
 }
 
 describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
-  const told = singleNodeGraph((_state, ctx) => ({ answer: `${ctx.context.user}` }), { name: "echo-user" });
+  const echoUser = singleNodeGraph((_state, ctx) => ({ answer: `${ctx.context.user}` }), { name: "echo-user" });
   const hangs = singleNodeGraph(async () => await new Promise(() => undefined), { name: "hangs" });
-  const calling = (inner: CompiledGraph<typeof channels>, config?: InvokeConfig) =>
+  const invokeAsSubgraph = (inner: CompiledGraph<typeof channels>, config?: InvokeConfig) =>
     singleNodeGraph(() => inner.invoke({}, config), { name: "outer", ...compileOptions() }).invoke(
       {},
       { ...thread, context: { user: "Ann" } },
     );
 
   it("inherits the parent's context unless one is passed", async () => {
-    expect((await calling(told, { context: { user: "Bob" } })).answer).toBe("Bob");
-    expect((await calling(told, { configurable: { user: "Bob" } })).answer).toBe("Bob");
-    expect((await calling(told)).answer).toBe("Ann");
-    expect((await calling(told, { context: { x: 1 } })).answer).toBe("undefined");
+    expect((await invokeAsSubgraph(echoUser, { context: { user: "Bob" } })).answer).toBe("Bob");
+    expect((await invokeAsSubgraph(echoUser, { configurable: { user: "Bob" } })).answer).toBe("Bob");
+    expect((await invokeAsSubgraph(echoUser)).answer).toBe("Ann");
+    expect((await invokeAsSubgraph(echoUser, { context: { x: 1 } })).answer).toBe("undefined");
   });
 
   it("merges configurable into the parent's context", async () => {
     const both = singleNodeGraph((_state, { configurable: { user, x } }) => ({ answer: `${user} ${x}` }), {
       name: "both",
     });
-    expect((await calling(both, { configurable: { x: 1 } })).answer).toBe("Ann 1");
-    expect((await calling(both, { configurable: { x: 1 }, context: { user: "Bob" } })).answer).toBe("Bob 1");
-    expect((await calling(both, { configurable: { x: 1 }, context: {} })).answer).toBe("undefined 1");
+    expect((await invokeAsSubgraph(both, { configurable: { x: 1 } })).answer).toBe("Ann 1");
+    expect((await invokeAsSubgraph(both, { configurable: { x: 1 }, context: { user: "Bob" } })).answer).toBe("Bob 1");
+    expect((await invokeAsSubgraph(both, { configurable: { x: 1 }, context: {} })).answer).toBe("undefined 1");
   });
 
   it("validates the passed context without an unhandled rejection", async () => {
@@ -60,10 +60,10 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     const strict = new StateGraph(channels, { context: contextSchema })
       .addNode("n", (_state, ctx) => ({ answer: `${ctx.context.user}` }))
       .addEdge(START, "n")
-      .compile({ name: "strict" }) as unknown as typeof told;
-    expect((await calling(strict, { context: { user: "Bob" } })).answer).toBe("Bob");
-    await expect(calling(strict, { context: { user: 7 } })).rejects.toThrow(/context/);
-    await expect(calling(strict, { configurable: { user: 7 } })).rejects.toThrow(/context/);
+      .compile({ name: "strict" }) as unknown as typeof echoUser;
+    expect((await invokeAsSubgraph(strict, { context: { user: "Bob" } })).answer).toBe("Bob");
+    await expect(invokeAsSubgraph(strict, { context: { user: 7 } })).rejects.toThrow(/context/);
+    await expect(invokeAsSubgraph(strict, { configurable: { user: 7 } })).rejects.toThrow(/context/);
   });
 
   it.each<InvokeConfig>([
@@ -77,17 +77,17 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     const lax = new StateGraph(channels, { context: contextSchema })
       .addNode("n", (_state, ctx) => ({ answer: ctx.context.user }))
       .addEdge(START, "n")
-      .compile({ name: "lax" }) as unknown as typeof told;
-    expect((await calling(lax, config)).answer).toBe("Ann");
+      .compile({ name: "lax" }) as unknown as typeof echoUser;
+    expect((await invokeAsSubgraph(lax, config)).answer).toBe("Ann");
   });
 
   it("validates maxConcurrency and budget", async () => {
-    await expect(calling(told, { maxConcurrency: 0 })).rejects.toThrow(/maxConcurrency/);
-    await expect(calling(told, { budget: { tokens: -1 } })).rejects.toThrow(/budget\.tokens/);
+    await expect(invokeAsSubgraph(echoUser, { maxConcurrency: 0 })).rejects.toThrow(/maxConcurrency/);
+    await expect(invokeAsSubgraph(echoUser, { budget: { tokens: -1 } })).rejects.toThrow(/budget\.tokens/);
   });
 
   it("applies timeout, signal and maxSteps to the subgraph only", async () => {
-    await expect(calling(hangs, { timeout: 10 })).rejects.toMatchObject({ code: "DeadlineExceeded" });
+    await expect(invokeAsSubgraph(hangs, { timeout: 10 })).rejects.toMatchObject({ code: "DeadlineExceeded" });
     const controller = new AbortController();
     const caught = singleNodeGraph(async () => {
       const end = hangs.invoke({}, { signal: controller.signal });
@@ -95,12 +95,15 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       return { answer: await end.then(String, (thrown) => thrown.code) };
     }, compileOptions());
     expect((await caught.invoke({}, thread)).answer).toBe("Cancelled");
-    const round = new StateGraph(channels)
+    const endlessLoop = new StateGraph(channels)
       .addNode("n", () => ({}))
       .addEdge(START, "n")
       .addEdge("n", "n")
       .compile({ name: "round" });
-    await expect(calling(round, { maxSteps: 3 })).rejects.toMatchObject({ code: "StepLimit", message: mentioning("round", 3) });
+    await expect(invokeAsSubgraph(endlessLoop, { maxSteps: 3 })).rejects.toMatchObject({
+      code: "StepLimit",
+      message: mentioning("round", 3),
+    });
   });
 
   it("a cached node abandoned by a failed subgraph does not block later runs", async () => {
@@ -134,7 +137,9 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
 
   it.each(["runId", "durability", "interruptBefore", "residency"] as const)("rejects the %s option", async (field) => {
     const config = { runId: "r", durability: "exit", interruptBefore: ["n"], residency: "eu" } as const;
-    await expect(calling(told, { [field]: config[field] })).rejects.toMatchObject({ cause: { code: "Unsupported", details: { field } } });
+    await expect(invokeAsSubgraph(echoUser, { [field]: config[field] })).rejects.toMatchObject({
+      cause: { code: "Unsupported", details: { field } },
+    });
   });
 
   it("starts an independent run if called from a timer or promise after the node has finished", async () => {
@@ -144,7 +149,9 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addNode(
         "first",
         () =>
-          void gate.promise.then(() => told.invoke({}, { context: { user: "Eve" } })).then(late.resolve, late.reject),
+          void gate.promise
+            .then(() => echoUser.invoke({}, { context: { user: "Eve" } }))
+            .then(late.resolve, late.reject),
       )
       .addNode("second", async () => {
         gate.resolve();
@@ -157,7 +164,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(await late.promise).toEqual({ answer: "Eve" });
     const after = Promise.withResolvers<unknown>();
     await singleNodeGraph(
-      () => void setTimeout(() => told.invoke({}).then(after.resolve, after.reject)),
+      () => void setTimeout(() => echoUser.invoke({}).then(after.resolve, after.reject)),
       compileOptions(),
     ).invoke({}, thread);
     expect(await after.promise).toEqual({ answer: "undefined" });
@@ -174,7 +181,7 @@ it("aborting a subgraph's own signal fails the parent run instead of cancelling 
 });
 
 describe("threads", () => {
-const deadlock = { cause: { code: "FailedPrecondition", details: { field: "threadId", node: "n" } } };
+  const deadlock = { cause: { code: "FailedPrecondition", details: { field: "threadId", node: "n" } } };
 
   it("rejects an invoke on the node's own thread, which would deadlock", async () => {
     const checkpointer = new MemorySaver();
@@ -190,9 +197,9 @@ const deadlock = { cause: { code: "FailedPrecondition", details: { field: "threa
       name: "inner",
       checkpointer: new MemorySaver(),
     });
-    const beside = singleNodeGraph(() => elsewhere.invoke({}, thread), { name: "outer", checkpointer });
-    expect((await beside.invoke({}, { threadId: "v" })).answer).toBe("elsewhere");
-    expect((await beside.invoke({}, thread)).answer).toBe("elsewhere");
+    const parent = singleNodeGraph(() => elsewhere.invoke({}, thread), { name: "outer", checkpointer });
+    expect((await parent.invoke({}, { threadId: "v" })).answer).toBe("elsewhere");
+    expect((await parent.invoke({}, thread)).answer).toBe("elsewhere");
   });
 
   it("rejects stream() on the node's own thread, but queues start()", async () => {
@@ -222,9 +229,9 @@ const deadlock = { cause: { code: "FailedPrecondition", details: { field: "threa
     await graph.invoke({}, thread);
     const state = (await graph.getState(thread, { subgraphs: true }))?.tasks[0]?.state;
     const [past] = await collect(graph.getStateHistory((state as { config: object }).config));
-    const refusal = { code: "Unsupported", details: { field: "configurable.checkpoint_ns" } };
-    await expect(graph.invoke(null, past!.config)).rejects.toMatchObject(refusal);
-    await expect(graph.branch(past!.config, "u")).rejects.toMatchObject(refusal);
+    const unsupported = { code: "Unsupported", details: { field: "configurable.checkpoint_ns" } };
+    await expect(graph.invoke(null, past!.config)).rejects.toMatchObject(unsupported);
+    await expect(graph.branch(past!.config, "u")).rejects.toMatchObject(unsupported);
   });
 });
 

@@ -7,28 +7,28 @@ const retryPolicy = { initialInterval: 0 };
 
 type Nestable = Parameters<NodeContext["invoke"]>[0];
 
-interface Called {
+interface NestedOptions {
   /** Receives the idempotency key of each execution of the innermost node. */
   readonly keys: string[];
-  readonly memory?: true;
+  readonly stateful?: true;
   /** How many times the middle and outer nodes fail after their subgraph returns. */
   readonly fails: readonly [middle: number, outer: number];
   readonly retried: boolean;
 }
 
 /** Builds three nested graphs. The innermost records its idempotency keys. */
-function nested({ keys, memory, fails: [middle, outer], retried }: Called) {
-  const left = { middle, outer };
+function buildNestedGraph({ keys, stateful, fails: [middle, outer], retried }: NestedOptions) {
+  const failuresLeft = { middle, outer };
   const policies = retried ? { retryPolicy } : {};
-  const calls = (graph: Nestable, level: keyof typeof left) => async (_state: unknown, ctx: NodeContext) => {
+  const calls = (graph: Nestable, level: keyof typeof failuresLeft) => async (_state: unknown, ctx: NodeContext) => {
     const end = (await ctx.invoke(graph, {})) as { log: string[] };
-    if (left[level]-- > 0) throw new Error("again");
+    if (failuresLeft[level]-- > 0) throw new Error("again");
     return end;
   };
   const pay = new StateGraph({ log: listChannel() })
     .addNode("pay", (_state, ctx) => ({ log: [`payment ${keys.push(ctx.idempotencyKey)}`] }))
     .addEdge(START, "pay")
-    .compile({ name: "pay", ...(memory ? { checkpointer: true } : {}) });
+    .compile({ name: "pay", ...(stateful ? { checkpointer: true } : {}) });
   const order = new StateGraph({ log: listChannel() })
     .addNode("order", calls(pay, "middle"), policies)
     .addEdge(START, "order")
@@ -40,63 +40,66 @@ function nested({ keys, memory, fails: [middle, outer], retried }: Called) {
 }
 
 describe.each(["sync", "async", "exit"] as const)("durability %s", (durability) => {
-  const at = { ...thread, durability };
+  const config = { ...thread, durability };
 
   it("reuses the idempotency key when a failed run is resumed", async () => {
     const keys: string[] = [];
-    const graph = nested({ keys, fails: [0, 1], retried: false });
-    await expect(graph.invoke({}, at)).rejects.toThrow("again");
-    expect((await graph.invoke(null, at)).log).toEqual(["payment 2"]);
+    const graph = buildNestedGraph({ keys, fails: [0, 1], retried: false });
+    await expect(graph.invoke({}, config)).rejects.toThrow("again");
+    expect((await graph.invoke(null, config)).log).toEqual(["payment 2"]);
     expect(new Set(keys).size).toBe(1);
   });
 
   it("reuses the idempotency key when a stateful subgraph is retried", async () => {
     const keys: string[] = [];
-    const graph = nested({ keys, memory: true, fails: [0, 1], retried: true });
-    expect((await graph.invoke({}, at)).log).toEqual(["payment 1", "payment 2"]);
+    const graph = buildNestedGraph({ keys, stateful: true, fails: [0, 1], retried: true });
+    expect((await graph.invoke({}, config)).log).toEqual(["payment 1", "payment 2"]);
     expect(new Set(keys).size).toBe(1);
   });
 });
 
 it("counts failures separately at each nesting level", async () => {
   const keys: string[] = [];
-  const graph = nested({ keys, memory: true, fails: [1, 1], retried: true });
+  const graph = buildNestedGraph({ keys, stateful: true, fails: [1, 1], retried: true });
   expect((await graph.invoke({}, thread)).log).toEqual(["payment 1", "payment 2", "payment 3"]);
   expect(new Set(keys).size).toBe(1);
 });
 
-describe.each([{}, { checkpointer: true as const }])("an interrupt in a subgraph compiled with %o", (kept) => {
-  const asks = (ctx: NodeContext) => ctx.interrupt<string>("fine?");
-  const text = () => new StateGraph({ answer: Annotation<string>() });
-  const byNode = text()
-    .addNode("ask", (_state, ctx) => ({ answer: asks(ctx) }))
-    .addEdge(START, "ask")
-    .compile({ name: "ask", ...kept });
-  const byEdge = text()
-    .addNode("yes", () => ({ answer: "yes" }))
-    .addConditionalEdges(START, (_state, ctx) => asks(ctx), ["yes"])
-    .compile({ name: "ask", ...kept });
+describe.each([{}, { checkpointer: true as const }])(
+  "an interrupt in a subgraph compiled with %o",
+  (compileOptions) => {
+    const asks = (ctx: NodeContext) => ctx.interrupt<string>("fine?");
+    const newBuilder = () => new StateGraph({ answer: Annotation<string>() });
+    const byNode = newBuilder()
+      .addNode("ask", (_state, ctx) => ({ answer: asks(ctx) }))
+      .addEdge(START, "ask")
+      .compile({ name: "ask", ...compileOptions });
+    const byEdge = newBuilder()
+      .addNode("yes", () => ({ answer: "yes" }))
+      .addConditionalEdges(START, (_state, ctx) => asks(ctx), ["yes"])
+      .compile({ name: "ask", ...compileOptions });
 
-  it.each([
-    ["a node", byNode],
-    ["an edge from START", byEdge],
-  ])("needs only one resume across retries if raised by %s", async (_by, ask) => {
-    let tries = 0;
-    const middle = text().addNode("ask", ask).addEdge(START, "ask").compile({ name: "middle" });
-    const graph = text()
-      .addNode(
-        "top",
-        async (_state, ctx) => {
-          const end = await ctx.invoke(middle, {});
-          if (++tries < 3) throw new Error("again");
-          return end as object;
-        },
-        { retryPolicy },
-      )
-      .addEdge(START, "top")
-      .compile({ checkpointer: new MemorySaver() });
-    await graph.invoke({}, thread);
-    expect(await graph.invoke(new Command({ resume: "yes" }), thread)).toEqual({ answer: "yes" });
-    expect(tries).toBe(3);
-  });
-});
+    it.each([
+      ["a node", byNode],
+      ["an edge from START", byEdge],
+    ])("needs only one resume across retries if raised by %s", async (_by, ask) => {
+      let attempts = 0;
+      const middle = newBuilder().addNode("ask", ask).addEdge(START, "ask").compile({ name: "middle" });
+      const graph = newBuilder()
+        .addNode(
+          "top",
+          async (_state, ctx) => {
+            const end = await ctx.invoke(middle, {});
+            if (++attempts < 3) throw new Error("again");
+            return end as object;
+          },
+          { retryPolicy },
+        )
+        .addEdge(START, "top")
+        .compile({ checkpointer: new MemorySaver() });
+      await graph.invoke({}, thread);
+      expect(await graph.invoke(new Command({ resume: "yes" }), thread)).toEqual({ answer: "yes" });
+      expect(attempts).toBe(3);
+    });
+  },
+);

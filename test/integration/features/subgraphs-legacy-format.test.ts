@@ -4,19 +4,19 @@ import type { Commit, Saver, TaskWrites } from "../../../src/checkpoint/saver.ts
 import { Annotation, Command, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import { thread } from "./helpers.ts";
 
-const text = () => new StateGraph({ answer: Annotation<string>() });
+const newBuilder = () => new StateGraph({ answer: Annotation<string>() });
 
 /** Builds one graph twice on the same store, with the legacy and the current format. Its node fails on demand. */
-function order() {
+function setUp() {
   const store = new MemoryStore();
   const failuresLeft = { outages: 0, faults: 0 };
   let charged = 0;
-  const charge = text()
+  const charge = newBuilder()
     .addNode("charge", () => ({ answer: `charge ${++charged}` }))
     .addEdge(START, "charge")
     .compile({ name: "charge" });
-  const by = (checkpointer: Saver) =>
-    text()
+  const compileWith = (checkpointer: Saver) =>
+    newBuilder()
       .addNode("order", async (_state, ctx) => {
         if (failuresLeft.outages-- > 0) throw new Error("outage");
         const end = (await ctx.invoke(charge, {})) as { answer: string };
@@ -26,11 +26,15 @@ function order() {
       })
       .addEdge(START, "order")
       .compile({ checkpointer, name: "shop" });
-  return { failuresLeft, legacy: by(legacyFormatSaver(new MemorySaver({ store }))), current: by(new MemorySaver({ store })) };
+  return {
+    failuresLeft,
+    legacy: compileWith(legacyFormatSaver(new MemorySaver({ store }))),
+    current: compileWith(new MemorySaver({ store })),
+  };
 }
 
 it.each([0, 1])("does not rerun a subgraph that finished after %i earlier failures", async (outages) => {
-  const { failuresLeft, legacy, current } = order();
+  const { failuresLeft, legacy, current } = setUp();
   failuresLeft.outages = outages;
   if (outages > 0) await expect(legacy.invoke({}, thread)).rejects.toThrow("outage");
   await legacy.invoke(outages > 0 ? null : {}, thread);
@@ -38,7 +42,7 @@ it.each([0, 1])("does not rerun a subgraph that finished after %i earlier failur
 });
 
 it("reruns a finished subgraph if its node keeps failing", async () => {
-  const { failuresLeft, legacy, current } = order();
+  const { failuresLeft, legacy, current } = setUp();
   await legacy.invoke({}, thread);
   failuresLeft.faults = 2;
   await expect(current.invoke(new Command({ resume: "yes" }), thread)).rejects.toThrow("fault");
@@ -48,14 +52,14 @@ it("reruns a finished subgraph if its node keeps failing", async () => {
 
 /** Strips subgraph call records and failure counts from commits. */
 function legacyFormatSaver(saver: Saver): Saver {
-  const known = ({ taskId }: TaskWrites) => !taskId.endsWith("~tries");
-  const stripped = (commit: Commit): Commit => {
+  const isLegacyWrite = ({ taskId }: TaskWrites) => !taskId.endsWith("~tries");
+  const stripCommit = (commit: Commit): Commit => {
     const { checkpoint, writes } = commit;
     const body = checkpoint && new TextDecoder().decode(checkpoint.body).replace(/,"call":\[[^\]]*\]/, "");
     return {
       ...commit,
       ...(checkpoint ? { checkpoint: { ...checkpoint, body: new TextEncoder().encode(body) } } : {}),
-      ...(writes ? { writes: writes.filter(known) } : {}),
+      ...(writes ? { writes: writes.filter(isLegacyWrite) } : {}),
     };
   };
   return new Proxy(saver, {
@@ -63,7 +67,7 @@ function legacyFormatSaver(saver: Saver): Saver {
       const value = Reflect.get(target, key, target) as unknown;
       if (typeof value !== "function") return value;
       if (key !== "commit") return value.bind(target);
-      return (commits: readonly Commit[]) => target.commit(commits.map(stripped));
+      return (commits: readonly Commit[]) => target.commit(commits.map(stripCommit));
     },
   });
 }

@@ -18,17 +18,17 @@ import { until } from "../../support/wait.ts";
 import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
 const retryPolicy = { initialInterval: 0, retryOn: [SyntaxError] };
-const text = () => new StateGraph({ answer: Annotation<string>() });
+const newBuilder = () => new StateGraph({ answer: Annotation<string>() });
 
 /** Builds a graph that returns the next answer on each call and records its idempotency key. */
 function model(answers: readonly string[], keys: string[] = []) {
-  return text()
+  return newBuilder()
     .addNode("ask", (_state, ctx) => ({ answer: answers[keys.push(ctx.idempotencyKey) - 1]! }))
     .addEdge(START, "ask")
     .compile({ name: "model" });
 }
 
-async function parsed(graph: ReturnType<typeof model>, ctx: NodeContext) {
+async function invokeAndParse(graph: ReturnType<typeof model>, ctx: NodeContext) {
   const { answer } = (await ctx.invoke(graph, {})) as { answer: string };
   return { answer: JSON.parse(answer) as string };
 }
@@ -37,8 +37,8 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
   it("reruns a finished subgraph with the same idempotency key", async () => {
     const keys: string[] = [];
     const inner = model(["not json", '"fine"'], keys);
-    const graph = text()
-      .addNode("call", (_state, ctx) => parsed(inner, ctx), { retryPolicy })
+    const graph = newBuilder()
+      .addNode("call", (_state, ctx) => invokeAndParse(inner, ctx), { retryPolicy })
       .addEdge(START, "call")
       .compile(compileOptions());
     expect((await graph.invoke({}, thread)).answer).toBe("fine");
@@ -48,8 +48,10 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
   it("reruns a finished subgraph inside a retried durable task", async () => {
     const keys: string[] = [];
     const inner = model(["not json", "nor this", '"fine"'], keys);
-    const graph = text()
-      .addNode("call", (_state, ctx) => ctx.task({ name: "parse", retry: retryPolicy }, () => parsed(inner, ctx)))
+    const graph = newBuilder()
+      .addNode("call", (_state, ctx) =>
+        ctx.task({ name: "parse", retry: retryPolicy }, () => invokeAndParse(inner, ctx)),
+      )
       .addEdge(START, "call")
       .compile(compileOptions());
     expect((await graph.invoke({}, thread)).answer).toBe("fine");
@@ -59,7 +61,7 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
   it.each([true, false])("lets a retry call a different subgraph (named: %s)", async (named) => {
     const steps: string[] = [];
     const service = (name: string, fails: boolean) =>
-      text()
+      newBuilder()
         .addNode("connect", () => void steps.push(`${name} connects`))
         .addNode(`ask ${name}`, () => {
           if (fails) throw new Error("down");
@@ -69,7 +71,7 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
         .addEdge("connect", `ask ${name}`)
         .compile(named ? { name } : {});
     const [cloud, local] = [service("cloud", true), service("local", false)];
-    const graph = text()
+    const graph = newBuilder()
       .addNode("call", (_state, ctx) => ctx.invoke(ctx.retryAttempt === 1 ? cloud : local, {}) as Promise<object>, {
         retryPolicy: { initialInterval: 0 },
       })
@@ -136,7 +138,7 @@ describe("with stored subgraph state", () => {
       .addNode("one", () => void steps.push("one"))
       .addNode("two", async (_state, ctx) => {
         steps.push("two");
-        await parsed(inner, ctx);
+        await invokeAndParse(inner, ctx);
       })
       .addEdge(START, "one")
       .addEdge("one", "two")
@@ -153,13 +155,13 @@ describe("with stored subgraph state", () => {
 
   it("keeps a subgraph's resume value and idempotency keys across attempts", async () => {
     const keys: string[] = [];
-    const inner = text()
+    const inner = newBuilder()
       .addNode("approve", (_state, ctx) => ({ answer: ctx.interrupt<string>("fine?") }))
       .addNode("pay", (_state, ctx) => void keys.push(ctx.idempotencyKey))
       .addEdge(START, "approve")
       .addEdge("approve", "pay")
       .compile({ name: "inner" });
-    const graph = text()
+    const graph = newBuilder()
       .addNode(
         "call",
         async (_state, ctx) => {
@@ -177,21 +179,21 @@ describe("with stored subgraph state", () => {
     expect([keys.length, new Set(keys).size]).toEqual([3, 1]);
   });
 
-  it.each([1, 2])("does not rerun subgraphs that finished before a crash in attempt %i", async (dies) => {
+  it.each([1, 2])("does not rerun subgraphs that finished before a crash in attempt %i", async (crashAttempt) => {
     const store = new MemoryStore();
     const ran: string[] = [];
     const named = (name: string) =>
-      text()
+      newBuilder()
         .addNode(name, () => void ran.push(name))
         .addEdge(START, name)
         .compile({ name });
     const make = (saver: Saver, ports: Ports, hangs: boolean) =>
-      text()
+      newBuilder()
         .addNode(
           "call",
           async (_state, ctx) => {
             await ctx.invoke(named("one"), {});
-            if (ctx.retryAttempt < dies && hangs) throw new SyntaxError("again");
+            if (ctx.retryAttempt < crashAttempt && hangs) throw new SyntaxError("again");
             await ctx.invoke(named("two"), {});
             ran.push("after");
             if (hangs) await new Promise(() => undefined);
@@ -201,13 +203,13 @@ describe("with stored subgraph state", () => {
         )
         .addEdge(START, "call")
         .compile({ name: "g", checkpointer: saver, ports });
-    const at = { threadId: "t", runId: "r" };
+    const config = { threadId: "t", runId: "r" };
     // The parent commits its input, then each subgraph commits its input and its result.
-    const first = crashAfterWrite(store, "commit", 1 + 2 * (dies + 1));
-    void make(first.saver, first.ports, true).invoke({}, at);
+    const first = crashAfterWrite(store, "commit", 1 + 2 * (crashAttempt + 1));
+    void make(first.saver, first.ports, true).invoke({}, config);
     await until(first.isDead, { what: "the first process to crash" });
-    expect((await make(new MemorySaver({ store }), fastClockPorts(), false).invoke({}, at)).answer).toBe("done");
-    expect(ran).toEqual([...Array.from({ length: dies }, () => "one"), "two", "after"]);
+    expect((await make(new MemorySaver({ store }), fastClockPorts(), false).invoke({}, config)).answer).toBe("done");
+    expect(ran).toEqual([...Array.from({ length: crashAttempt }, () => "one"), "two", "after"]);
   });
 
   it("resumes an error handler's subgraph stored under the legacy namespace", async () => {
@@ -227,11 +229,11 @@ describe("with stored subgraph state", () => {
         .addEdge(START, "order")
         .compile({ name: "g", checkpointer: saver, ports });
     };
-    const at = { threadId: "t", runId: "r" };
+    const config = { threadId: "t", runId: "r" };
     const first = crashAfterWrite(store, "commit", 3);
-    void make(legacyNamespaceSaver(first.saver), first.ports).invoke({}, at);
+    void make(legacyNamespaceSaver(first.saver), first.ports).invoke({}, config);
     await until(first.isDead, { what: "the first process to crash" });
-    await make(new MemorySaver({ store }), fastClockPorts()).invoke({}, at);
+    await make(new MemorySaver({ store }), fastClockPorts()).invoke({}, config);
     expect(ran).toEqual(["one", "two"]);
   });
 });

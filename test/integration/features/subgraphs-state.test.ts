@@ -11,12 +11,12 @@ import {
   START,
   StateGraph,
 } from "../../../src/mod.ts";
-import { collect, listChannel, recordingSaver, thread, mentioning } from "./helpers.ts";
+import { collect, listChannel, mentioning, recordingSaver, thread } from "./helpers.ts";
 
 const resume = (answer: unknown) => new Command({ resume: answer });
 
 /** Builds a sequence of nodes that each log their name. */
-function steps(...names: string[]) {
+function sequence(...names: string[]) {
   return new StateGraph({ log: listChannel() })
     .addSequence(names.map((name) => [name, () => ({ log: [name] })] as const))
     .addEdge(START, names[0]!);
@@ -31,7 +31,7 @@ describe("interrupts", () => {
         ran.push("bottom.work");
         return { log: ["worked"] };
       })
-      .addNode("ask", (_state, ctx) => ({ log: [`said ${ctx.interrupt<string>("sure?")}`] }))
+      .addNode("ask", (_state, ctx) => ({ log: [`answer ${ctx.interrupt<string>("sure?")}`] }))
       .addEdge(START, "work")
       .addEdge("work", "ask")
       .compile({ name: "bottom" });
@@ -56,7 +56,7 @@ describe("interrupts", () => {
     const { __interrupt__: open } = await graph.invoke({ log: ["in"] }, thread);
     expect(open).toEqual([{ id: expect.any(String), value: "sure?" }]);
     const end = await graph.invoke(resume("yes"), thread);
-    expect(end.log).toEqual(["in", "worked", "said yes"]);
+    expect(end.log).toEqual(["in", "worked", "answer yes"]);
     expect(ran).toEqual(["middle.prepare", "bottom.work"]);
   });
 
@@ -64,21 +64,24 @@ describe("interrupts", () => {
     const { graph } = nested();
     await graph.invoke({ log: ["in"] }, thread);
     const top = await graph.getState(thread);
-    const at = top?.tasks[0]?.state as { configurable: { thread_id: string; checkpoint_ns: string } };
-    expect(at.configurable).toMatchObject({ thread_id: "t", checkpoint_ns: expect.stringMatching(/^middle:/) });
-    const inner = await graph.getState(at);
+    const subgraphConfig = top?.tasks[0]?.state as { configurable: { thread_id: string; checkpoint_ns: string } };
+    expect(subgraphConfig.configurable).toMatchObject({
+      thread_id: "t",
+      checkpoint_ns: expect.stringMatching(/^middle:/),
+    });
+    const inner = await graph.getState(subgraphConfig);
     expect(inner).toMatchObject({ values: { log: ["in"] }, next: ["call"], interrupts: [{ value: "sure?" }] });
     const deep = await graph.getState(thread, { subgraphs: true });
     expect(deep?.tasks[0]?.state).toMatchObject({ next: ["call"] });
-    const history = await collect(graph.getStateHistory(at));
+    const history = await collect(graph.getStateHistory(subgraphConfig));
     expect(history.map(({ next }) => next)).toEqual([["call"], ["prepare"]]);
   });
 
   it("rejects an unknown namespace", async () => {
     const { graph } = nested();
     await graph.invoke({ log: [] }, thread);
-    const at = { configurable: { thread_id: "t", checkpoint_ns: "nowhere:1" } };
-    await expect(graph.getState(at)).rejects.toMatchObject({ message: mentioning("checkpoint_ns", "top") });
+    const subgraphConfig = { configurable: { thread_id: "t", checkpoint_ns: "nowhere:1" } };
+    await expect(graph.getState(subgraphConfig)).rejects.toMatchObject({ message: mentioning("checkpoint_ns", "top") });
   });
 
   it("returns the interrupts of parallel subgraph calls together and resumes them by ID", async () => {
@@ -106,7 +109,7 @@ describe("interrupts", () => {
   });
 
   it("pauses the whole run at a subgraph's breakpoint and resumes with null", async () => {
-    const inner = steps("a", "b").compile({ interruptBefore: ["b"] });
+    const inner = sequence("a", "b").compile({ interruptBefore: ["b"] });
     const graph = new StateGraph({ log: Annotation<string[]>() })
       .addNode("inner", inner)
       .addEdge(START, "inner")
@@ -126,23 +129,23 @@ describe("checkpointer", () => {
       .addNode("count", () => ({ seen: 1 }))
       .addEdge(START, "count")
       .compile({ name: "counter", ...(checkpointer === undefined ? {} : { checkpointer }) });
-  const around = (inner: ReturnType<typeof counter>, saver = new MemorySaver()) =>
+  const parentOf = (inner: ReturnType<typeof counter>, saver = new MemorySaver()) =>
     new StateGraph({ seen: Annotation<number>() })
       .addNode("call", async (_state, ctx) => (await ctx.invoke(inner, {})) as { seen: number })
       .addEdge(START, "call")
       .compile({ checkpointer: saver });
-  const twice = async (graph: ReturnType<typeof around>) => {
+  const invokeTwice = async (graph: ReturnType<typeof parentOf>) => {
     const first = await graph.invoke({}, thread);
     return [first.seen, (await graph.invoke({}, thread)).seen];
   };
 
   it("default: each call starts with fresh state", async () => {
-    expect(await twice(around(counter()))).toEqual([1, 1]);
+    expect(await invokeTwice(parentOf(counter()))).toEqual([1, 1]);
   });
 
   it("true: keeps state across calls, per thread", async () => {
-    const graph = around(counter(true));
-    expect(await twice(graph)).toEqual([1, 2]);
+    const graph = parentOf(counter(true));
+    expect(await invokeTwice(graph)).toEqual([1, 2]);
     expect(await graph.invoke({}, { threadId: "other" })).toEqual({ seen: 1 });
   });
 
@@ -191,19 +194,19 @@ describe("checkpointer", () => {
 
   it("with exit durability, a failed commit leaves no partial subgraph state", async () => {
     const saver = new MemorySaver();
-    let refuses = true;
-    const refusing = new Proxy(saver, {
+    let failNextCommit = true;
+    const failingSaver = new Proxy(saver, {
       get(target, key) {
         const value = Reflect.get(target, key, target) as unknown;
         if (typeof value !== "function") return value;
         return (...args: unknown[]) => {
-          if (key !== "commit" || !refuses) return value.apply(target, args) as unknown;
-          refuses = false;
+          if (key !== "commit" || !failNextCommit) return value.apply(target, args) as unknown;
+          failNextCommit = false;
           return Promise.reject(new AgentmaticError("DataLoss", "the disk is full"));
         };
       },
     });
-    const graph = around(counter(true), refusing);
+    const graph = parentOf(counter(true), failingSaver);
     await expect(graph.invoke({}, { ...thread, durability: "exit" })).rejects.toThrow("the disk is full");
     expect(await graph.invoke({}, { ...thread, durability: "exit" })).toEqual({ seen: 1 });
     expect(await graph.invoke({}, thread)).toEqual({ seen: 2 });
@@ -234,7 +237,7 @@ describe("checkpointer", () => {
           ran.push(ctx.idempotencyKey);
           return { note: "stays inside" };
         })
-        .addNode("ask", (_state: unknown, ctx: NodeContext) => ({ note: `said ${ctx.interrupt<string>("?")}` }))
+        .addNode("ask", (_state: unknown, ctx: NodeContext) => ({ note: `answer ${ctx.interrupt<string>("?")}` }))
         .addEdge(START, "work")
         .addEdge("work", "ask")
         .compile(checkpointer === undefined ? {} : { checkpointer });
@@ -245,7 +248,7 @@ describe("checkpointer", () => {
       .compile({ checkpointer: saver });
     await graph.invoke({}, thread);
     expect(recordedText()).not.toContain("stays inside");
-    expect(await graph.invoke(resume("yes"), thread)).toEqual({ note: "said yes" });
+    expect(await graph.invoke(resume("yes"), thread)).toEqual({ note: "answer yes" });
     // The repeated step keeps its idempotency key, so its side effect can be deduplicated.
     expect(ran).toHaveLength(2);
     expect(ran[0]).toBe(ran[1]);

@@ -17,10 +17,10 @@ import {
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { until } from "../../support/wait.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, collect, listChannel, thread, mentioning } from "./helpers.ts";
+import { checkpointerModes, collect, listChannel, mentioning, thread } from "./helpers.ts";
 
 /** Builds a sequence of nodes that each log their name. */
-function steps(...names: string[]) {
+function sequence(...names: string[]) {
   return new StateGraph({ log: listChannel() })
     .addSequence(names.map((name) => [name, () => ({ log: [name] })] as const))
     .addEdge(START, names[0]!);
@@ -60,32 +60,29 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(messages.map(({ role }) => role)).toEqual(["user", "assistant", "assistant", "assistant"]);
   });
 
-  it.each(["ctx.invoke", "graph.invoke"])(
-    "gives each %s call inside a node its own state",
-    async (how) => {
-      const double = new StateGraph({ n: Annotation<number>() })
-        .addNode("double", async ({ n }) => ({ n: n * 2 }))
-        .addEdge(START, "double")
-        .compile({ name: "double" });
-      const graph = new StateGraph({ n: Annotation<number>() })
-        .addNode("twice", async ({ n }, ctx) => {
-          const call = async (given: number) => {
-            const end =
-              how === "ctx.invoke" ? await ctx.invoke(double, { n: given }) : await double.invoke({ n: given }, ctx);
-            return (end as { n: number }).n;
-          };
-          const [one, two] = await Promise.all([call(n), call(n + 1)]);
-          return { n: (await call(one)) + two };
-        })
-        .addEdge(START, "twice")
-        .compile(compileOptions());
-      expect(await graph.invoke({ n: 1 }, thread)).toEqual({ n: 8 });
-    },
-  );
+  it.each(["ctx.invoke", "graph.invoke"])("gives each %s call inside a node its own state", async (how) => {
+    const double = new StateGraph({ n: Annotation<number>() })
+      .addNode("double", async ({ n }) => ({ n: n * 2 }))
+      .addEdge(START, "double")
+      .compile({ name: "double" });
+    const graph = new StateGraph({ n: Annotation<number>() })
+      .addNode("twice", async ({ n }, ctx) => {
+        const call = async (input: number) => {
+          const end =
+            how === "ctx.invoke" ? await ctx.invoke(double, { n: input }) : await double.invoke({ n: input }, ctx);
+          return (end as { n: number }).n;
+        };
+        const [one, two] = await Promise.all([call(n), call(n + 1)]);
+        return { n: (await call(one)) + two };
+      })
+      .addEdge(START, "twice")
+      .compile(compileOptions());
+    expect(await graph.invoke({ n: 1 }, thread)).toEqual({ n: 8 });
+  });
 
   it("gives each parallel Send task its own subgraph state", async () => {
     const graph = new StateGraph({ log: listChannel() })
-      .addNode("inner", steps("a", "b").compile())
+      .addNode("inner", sequence("a", "b").compile())
       .addConditionalEdges(START, () => ["x", "y"].map((item) => new Send("inner", { log: [item] })), ["inner"])
       .compile(compileOptions());
     // Each call starts from its Send input, because the subgraph keeps no state between calls.
@@ -114,12 +111,12 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   it("retries a failed subgraph under the calling node's retry policy", async () => {
-    let tries = 0;
+    let attempts = 0;
     const inner = new StateGraph({ log: listChannel() })
       .addNode("first", () => ({ log: ["first"] }))
       .addNode("second", () => {
-        if (++tries < 3) throw new Error("not yet");
-        return { log: [`try ${tries}`] };
+        if (++attempts < 3) throw new Error("not yet");
+        return { log: [`try ${attempts}`] };
       })
       .addEdge(START, "first")
       .addEdge("first", "second")
@@ -179,13 +176,13 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
 
   it("stops a timed-out attempt's subgraphs before the next attempt", async () => {
     const ran: string[] = [];
-    let tries = 0;
+    let attempts = 0;
     const first = Promise.withResolvers<void>();
     const inner = new StateGraph({ log: listChannel() })
       .addNode("slow", async (_state, ctx) => {
-        const name = `try ${tries}`;
+        const name = `try ${attempts}`;
         ctx.signal.addEventListener("abort", () => ran.push(`${name} stopped`), { once: true });
-        if (tries === 1) await first.promise;
+        if (attempts === 1) await first.promise;
         return { log: [name] };
       })
       .addNode("then", () => {
@@ -199,7 +196,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addNode(
         "call",
         async (_state, ctx) => {
-          tries++;
+          attempts++;
           return (await ctx.invoke(inner, {})) as object;
         },
         policy,
@@ -244,14 +241,14 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
 
   it("stops a failed attempt's parallel subgraphs, including those in durable tasks", async () => {
     const ran: string[] = [];
-    let tries = 0;
+    let attempts = 0;
     const gate = Promise.withResolvers<void>();
     const slow = new StateGraph({ log: listChannel() })
       .addNode("wait", async () => {
-        if (tries === 1) await gate.promise;
+        if (attempts === 1) await gate.promise;
       })
       .addNode("then", () => {
-        ran.push(`then in try ${tries}`);
+        ran.push(`then in try ${attempts}`);
       })
       .addEdge(START, "wait")
       .addEdge("wait", "then")
@@ -260,12 +257,12 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addNode(
         "call",
         async (_state, ctx) => {
-          tries++;
+          attempts++;
           const fails = async () => {
-            if (tries === 1) throw new Error("not yet");
+            if (attempts === 1) throw new Error("not yet");
           };
           await Promise.all([ctx.invoke(slow, {}), ctx.task("slow", async () => await slow.invoke({}, ctx)), fails()]);
-          return { log: [`try ${tries}`] };
+          return { log: [`try ${attempts}`] };
         },
         { retryPolicy: { initialInterval: 0 } },
       )
@@ -314,7 +311,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
 
   it("streams subgraph events with their namespace only if subgraphs is true", async () => {
     const graph = new StateGraph({ log: listChannel() })
-      .addNode("inner", steps("a", "b").compile())
+      .addNode("inner", sequence("a", "b").compile())
       .addNode("after", () => ({ log: ["after"] }))
       .addEdge(START, "inner")
       .addEdge("inner", "after")
@@ -344,7 +341,8 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         .compile();
       const graph = new StateGraph({ log: listChannel() })
         .addNode("both", async (_state, ctx) => {
-          const call = (n: number) => (how === "an explicit context" ? failing.invoke({ n }, ctx) : failing.invoke({ n }));
+          const call = (n: number) =>
+            how === "an explicit context" ? failing.invoke({ n }, ctx) : failing.invoke({ n });
           const [first, second] = [call(1), call(2)];
           await first;
           await second;
@@ -371,9 +369,9 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
 });
 
 describe("a copy of the node's context", () => {
-  const state = { said: Annotation<string>() };
+  const state = { answer: Annotation<string>() };
   const inner = new StateGraph(state)
-    .addNode("tell", (_state, { threadId, graph }) => ({ said: `${graph} of ${threadId}` }))
+    .addNode("tell", (_state, { threadId, graph }) => ({ answer: `${graph} of ${threadId}` }))
     .addEdge(START, "tell")
     .compile({ name: "inner" });
   const called = (options: object) =>
@@ -384,12 +382,12 @@ describe("a copy of the node's context", () => {
       .invoke({}, { threadId: "t" });
 
   it("runs the graph as a subgraph and validates the added options", async () => {
-    expect(await called({ recursionLimit: 5 })).toEqual({ said: "inner of t" });
+    expect(await called({ recursionLimit: 5 })).toEqual({ answer: "inner of t" });
     await expect(called({ recursionLimit: 0 })).rejects.toThrow(/maxSteps/);
     await expect(called({ recursionlimit: 5 })).rejects.toThrow(/recursionlimit/);
   });
 
   it("starts an independent run if it sets another threadId", async () => {
-    expect(await called({ threadId: "own" })).toEqual({ said: "inner of own" });
+    expect(await called({ threadId: "own" })).toEqual({ answer: "inner of own" });
   });
 });

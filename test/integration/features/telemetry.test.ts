@@ -9,7 +9,6 @@ import {
   TracerProvider,
 } from "@opentelemetry/sdk-trace";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { invalidField } from "./helpers.ts";
 import { z } from "zod";
 import {
   AgentmaticError,
@@ -32,11 +31,12 @@ import { toGenAiMessages } from "../../../src/telemetry/tracing/gen-ai-messages.
 import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
 import { installSpans, noSpans } from "../../../src/telemetry/tracing/spans.ts";
 import { scriptedModel } from "../../../src/testing/model/scripted-model.ts";
+import { invalidField } from "./helpers.ts";
 
 const exporter = new InMemorySpanExporter();
 
 /** Sets up tracing like `startTelemetry`, with an in-memory exporter. */
-function record(content: ContentOptions = {}, ratio = 1): void {
+function startRecording(content: ContentOptions = {}, ratio = 1): void {
   const sampler = new ParentBasedSampler({ root: new TraceIdRatioBasedSampler(ratio) });
   trace.setGlobalTracerProvider(
     new TracerProvider({ sampler, spanProcessors: [new SimpleSpanProcessor({ exporter })] }),
@@ -52,10 +52,11 @@ afterEach(() => {
   context.disable();
 });
 
-const named = (name: string): ReadableSpan[] => exporter.getFinishedSpans().filter((span) => span.name === name);
+const spansNamed = (name: string): ReadableSpan[] => exporter.getFinishedSpans().filter((span) => span.name === name);
 const parentOf = (span: ReadableSpan | undefined) => span?.parentSpanContext?.spanId;
 const idOf = (span: ReadableSpan | undefined) => span?.spanContext().spanId;
-const told = (span: ReadableSpan | undefined, key: string): unknown => JSON.parse(String(span?.attributes[key]));
+const jsonAttribute = (span: ReadableSpan | undefined, key: string): unknown =>
+  JSON.parse(String(span?.attributes[key]));
 
 const State = {
   log: Annotation<string[], string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] }),
@@ -81,16 +82,16 @@ it("names the run's correlation id in its error", async () => {
 
 describe("the spans of a run", () => {
   it("form one tree under the caller's span, with each node's changed input and its output", async () => {
-    record();
+    startRecording();
     const graph = twoStepGraph().compile({ name: "counting", checkpointer: new MemorySaver() });
     const caller = trace.getTracer("app").startSpan("request");
     await context.with(trace.setSpan(context.active(), caller), () =>
       graph.invoke({ n: 1, log: ["zero"] }, { threadId: "t", correlationId: "c-1" }),
     );
     caller.end();
-    const [admit] = named("agentmatic.run.admit");
-    const [run] = named("agentmatic.graph.run");
-    const [first, second] = named("agentmatic.node.execute");
+    const [admit] = spansNamed("agentmatic.run.admit");
+    const [run] = spansNamed("agentmatic.graph.run");
+    const [first, second] = spansNamed("agentmatic.node.execute");
     expect([parentOf(admit), parentOf(run), parentOf(first), parentOf(second)]).toEqual([
       idOf(caller as unknown as ReadableSpan),
       idOf(admit),
@@ -105,10 +106,10 @@ describe("the spans of a run", () => {
       "gen_ai.workflow.name": "counting",
       "gen_ai.conversation.id": "t",
     });
-    expect(told(first, "agentmatic.node.input")).toEqual({ n: 1, log: ["zero"] });
-    expect(told(first, "agentmatic.node.output")).toEqual({ n: 2, log: ["one"] });
-    expect(told(second, "agentmatic.node.input")).toEqual({ n: 2, log: { "[1:]": ["one"] } });
-    const writes = named("agentmatic.checkpoint.write");
+    expect(jsonAttribute(first, "agentmatic.node.input")).toEqual({ n: 1, log: ["zero"] });
+    expect(jsonAttribute(first, "agentmatic.node.output")).toEqual({ n: 2, log: ["one"] });
+    expect(jsonAttribute(second, "agentmatic.node.input")).toEqual({ n: 2, log: { "[1:]": ["one"] } });
+    const writes = spansNamed("agentmatic.checkpoint.write");
     expect(writes.length).toBeGreaterThanOrEqual(2);
     for (const { attributes } of writes) {
       expect(attributes["agentmatic.store"]).toBe("memory");
@@ -117,7 +118,7 @@ describe("the spans of a run", () => {
   });
 
   it("follow the GenAI conventions for models and tools, and include a tool's own spans", async () => {
-    record({ content: "full" });
+    startRecording({ content: "full" });
     const weather = tool({
       name: "weather",
       description: "tells it",
@@ -134,7 +135,7 @@ describe("the spans of a run", () => {
     await createReactAgent({ name: "forecaster", llm: model, tools: [weather] }).invoke({
       messages: [{ role: "user", content: "How is it in Rome?" }],
     });
-    const [asked] = named("agentmatic.model.call");
+    const [asked] = spansNamed("agentmatic.model.call");
     expect(asked?.attributes).toMatchObject({
       "gen_ai.operation.name": "chat",
       "gen_ai.request.model": model.modelId,
@@ -147,30 +148,30 @@ describe("the spans of a run", () => {
       role: "assistant",
       parts: [{ type: "tool_call", id: "c1", name: "weather", arguments: { city: "Rome" } }],
     };
-    expect(told(asked, "gen_ai.output.messages")).toEqual([{ ...request, finish_reason: "tool_call" }]);
-    expect(told(named("agentmatic.model.call")[1], "gen_ai.input.messages")).toEqual([
+    expect(jsonAttribute(asked, "gen_ai.output.messages")).toEqual([{ ...request, finish_reason: "tool_call" }]);
+    expect(jsonAttribute(spansNamed("agentmatic.model.call")[1], "gen_ai.input.messages")).toEqual([
       { role: "user", parts: [{ type: "text", content: "How is it in Rome?" }] },
       request,
       { role: "tool", parts: [{ type: "tool_call_response", id: "c1", response: { city: "Rome", sky: "clear" } }] },
     ]);
-    const [called] = named("agentmatic.tool.call");
+    const [called] = spansNamed("agentmatic.tool.call");
     expect(called?.attributes).toMatchObject({
       "gen_ai.operation.name": "execute_tool",
       "gen_ai.tool.name": "weather",
       "gen_ai.tool.call.id": "c1",
     });
-    expect(told(called, "gen_ai.tool.call.arguments")).toEqual({ city: "Rome" });
-    expect(told(called, "gen_ai.tool.call.result")).toEqual({ city: "Rome", sky: "clear" });
-    expect(parentOf(named("fetch")[0])).toBe(idOf(called));
+    expect(jsonAttribute(called, "gen_ai.tool.call.arguments")).toEqual({ city: "Rome" });
+    expect(jsonAttribute(called, "gen_ai.tool.call.result")).toEqual({ city: "Rome", sky: "clear" });
+    expect(parentOf(spansNamed("fetch")[0])).toBe(idOf(called));
   });
 
   it.each(["messages", "messages[].content", "messages[].content[].text"])(
     "redact %s in model messages",
     async (path) => {
-      record({ content: "full", redact: [path] });
+      startRecording({ content: "full", redact: [path] });
       const agent = createReactAgent({ name: "discreet", llm: scriptedModel(["a secret answer"]) });
       await agent.invoke({ messages: [{ role: "user", content: "a secret question" }] });
-      const { attributes } = named("agentmatic.model.call")[0]!;
+      const { attributes } = spansNamed("agentmatic.model.call")[0]!;
       expect(attributes["gen_ai.output.messages"]).toContain("[redacted]");
       expect(JSON.stringify(attributes)).not.toContain("secret");
     },
@@ -198,21 +199,21 @@ describe("the spans of a run", () => {
   ])("name the provider %s %s", (id, name) => expect(genAiProviderName(id)).toBe(name));
 
   it("link a resumed run to the interrupted one", async () => {
-    record();
+    startRecording();
     const graph = new StateGraph(State)
       .addNode("ask", (_state, ctx) => ({ log: [String(ctx.interrupt("sure?"))] }))
       .addEdge(START, "ask")
       .compile({ checkpointer: new MemorySaver() });
     await graph.invoke({ n: 1 }, { threadId: "t" });
     await graph.invoke(new Command({ resume: "yes" }), { threadId: "t" });
-    const [asked, answered] = named("agentmatic.graph.run");
+    const [asked, answered] = spansNamed("agentmatic.graph.run");
     expect(answered?.spanContext().traceId).not.toBe(asked?.spanContext().traceId);
     expect(answered?.links.map((link) => link.context.traceId)).toEqual([asked?.spanContext().traceId]);
     expect(asked?.attributes["agentmatic.status"]).toBe("interrupted");
   });
 
   it("record a failure's code, message and stack trace", async () => {
-    record();
+    startRecording();
     const graph = new StateGraph(State)
       .addNode("fails", () => {
         throw new Error("no such customer");
@@ -220,7 +221,7 @@ describe("the spans of a run", () => {
       .addEdge(START, "fails")
       .compile();
     await expect(graph.invoke({ n: 1 })).rejects.toThrow("no such customer");
-    for (const span of [...named("agentmatic.node.execute"), ...named("agentmatic.graph.run")]) {
+    for (const span of [...spansNamed("agentmatic.node.execute"), ...spansNamed("agentmatic.graph.run")]) {
       expect(span.attributes["error.type"]).toBe("NodeFailed");
       const [event] = span.events;
       expect(event?.attributes).toMatchObject({
@@ -232,12 +233,12 @@ describe("the spans of a run", () => {
   });
 
   it("are not recorded for an unsampled run, including spans that its nodes start", async () => {
-    record({}, 0);
+    startRecording({}, 0);
     const graph = new StateGraph(State)
       .addNode("node", () => {
-        const own = trace.getTracer("library").startSpan("own");
-        expect(own.isRecording()).toBe(false);
-        own.end();
+        const librarySpan = trace.getTracer("library").startSpan("own");
+        expect(librarySpan.isRecording()).toBe(false);
+        librarySpan.end();
         return {};
       })
       .addEdge(START, "node")
@@ -253,7 +254,7 @@ describe("span content", () => {
     trace.disable();
     context.disable();
     exporter.reset();
-    record(options);
+    startRecording(options);
     const graph = new StateGraph({ card: Annotation<{ number: string }>(), list: State.log })
       .addNode("node", ({ card }) => ({ list: [card.number], card }))
       .addNode("next", () => ({}))
@@ -261,7 +262,7 @@ describe("span content", () => {
       .addEdge("node", "next")
       .compile({ checkpointer: new MemorySaver({ region: "eu" }), region: "eu" });
     await graph.invoke({ card: { number: secret } }, { threadId: "t", ...config });
-    const spans = named("agentmatic.node.execute");
+    const spans = spansNamed("agentmatic.node.execute");
     expect(spans).toHaveLength(2);
     return JSON.stringify(spans.map(({ attributes }) => attributes));
   };
@@ -288,7 +289,7 @@ describe("span content", () => {
   });
 
   it("follows the residency rule without a checkpointer", async () => {
-    record({ content: "full" });
+    startRecording({ content: "full" });
     const graph = new StateGraph({ card: Annotation<string>() })
       .addNode("node", ({ card }) => Promise.reject(new Error(`${card} is refused`)))
       .addEdge(START, "node")
@@ -306,15 +307,15 @@ describe("span content", () => {
     ["ephemeral", ["eu"], true],
   ])(
     "for an EU-only %s run with telemetry in %s, includes caller-supplied identifiers: %s",
-    async (how, regions, isTold) => {
-      record({ regions });
-      const carried: unknown[] = [];
+    async (persistence, regions, isRecorded) => {
+      startRecording({ regions });
+      const baggage: unknown[] = [];
       const tool = ({ card }: { card: string }, { callSpan }: NodeContext) => {
         callSpan("tool", { "gen_ai.tool.name": "pay" }).end();
-        carried.push(propagation.getActiveBaggage()?.getAllEntries());
+        baggage.push(propagation.getActiveBaggage()?.getAllEntries());
         throw new Error(`${card} is refused`);
       };
-      const store = how === "stored" ? { checkpointer: new MemorySaver({ region: "eu" }) } : {};
+      const store = persistence === "stored" ? { checkpointer: new MemorySaver({ region: "eu" }) } : {};
       const graph = new StateGraph({ card: Annotation<string>() })
         .addNode("node", tool)
         .addEdge(START, "node")
@@ -331,9 +332,9 @@ describe("span content", () => {
         const { attributes, events, status, links } = span;
         return { attributes, events, status, links, state: span.spanContext().traceState?.serialize() };
       });
-      expect(JSON.stringify([all, carried]).includes(secret)).toBe(isTold);
-      const admitted = named("agentmatic.run.admit").map(({ attributes, events }) => ({ attributes, events }));
-      expect(JSON.stringify(admitted).includes(secret)).toBe(isTold && how === "stored");
+      expect(JSON.stringify([all, baggage]).includes(secret)).toBe(isRecorded);
+      const admitted = spansNamed("agentmatic.run.admit").map(({ attributes, events }) => ({ attributes, events }));
+      expect(JSON.stringify(admitted).includes(secret)).toBe(isRecorded && persistence === "stored");
     },
   );
 
@@ -361,7 +362,7 @@ describe("span content", () => {
   });
 
   it("does not fail the run if a getter throws", async () => {
-    record();
+    startRecording();
     const broken = {
       get value(): string {
         throw new Error("no");
@@ -372,7 +373,9 @@ describe("span content", () => {
       .addEdge(START, "node")
       .compile();
     await expect(graph.invoke({})).resolves.toMatchObject({ broken: expect.anything() });
-    expect(told(named("agentmatic.node.execute")[0], "agentmatic.node.output")).toEqual({ broken: "[unreadable]" });
+    expect(jsonAttribute(spansNamed("agentmatic.node.execute")[0], "agentmatic.node.output")).toEqual({
+      broken: "[unreadable]",
+    });
   });
 
   it("is redacted inside JSON strings, such as tool arguments", () => {
@@ -390,7 +393,7 @@ describe("span content", () => {
   });
 
   it("does not leak from an error message into the stack trace", () => {
-    record();
+    startRecording();
     const span = otelSpans().start(
       "agentmatic.node.execute",
       {},
@@ -399,7 +402,7 @@ describe("span content", () => {
     );
     span.fail(new AgentmaticError("NodeFailed", `failed\n  at ${secret}`));
     span.end();
-    const [event] = named("agentmatic.node.execute")[0]!.events;
+    const [event] = spansNamed("agentmatic.node.execute")[0]!.events;
     expect(event?.attributes?.["exception.stacktrace"]).toMatch(/^\s+at /);
     expect(JSON.stringify(event)).not.toContain(secret);
   });
@@ -409,6 +412,8 @@ describe("span content", () => {
     ["redact[1]", { redact: ["a", "messages[0].content"] }],
     ["redact[0]", { redact: ["a.**"] }],
   ])("rejects an invalid %s option", (field, options) => {
-    expect(() => createContentRecorder(options as ContentOptions)).toThrow(expect.objectContaining(invalidField(field)));
+    expect(() => createContentRecorder(options as ContentOptions)).toThrow(
+      expect.objectContaining(invalidField(field)),
+    );
   });
 });

@@ -4,7 +4,6 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { mentioning, invalidField } from "./helpers.ts";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import {
@@ -22,10 +21,11 @@ import {
 } from "../../../src/mod.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { integrationOnly } from "../../support/tier.ts";
+import { invalidField, mentioning } from "./helpers.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
-async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
+async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
   const found: T[] = [];
   for await (const item of items) found.push(item);
   return found;
@@ -54,7 +54,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
   });
 
   /** Builds a → b → c and records each node start with its idempotency key. */
-  function abc() {
+  function buildChain() {
     const starts: [node: string, key: string][] = [];
     const node = (name: string) => (_state: unknown, ctx: NodeContext) => {
       starts.push([name, ctx.idempotencyKey]);
@@ -73,12 +73,12 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
   }
 
   test("lists history newest first, with filter, limit and before", async () => {
-    const { graph } = abc();
+    const { graph } = buildChain();
     const config = thread();
     expect(await graph.getState(config)).toBeUndefined();
     await graph.invoke({}, { ...config, runId: `${config.threadId}-1` });
     await graph.invoke({ last: "again" }, { ...config, runId: `${config.threadId}-2` });
-    const history = await all(graph.getStateHistory(config));
+    const history = await collect(graph.getStateHistory(config));
     expect(history.map(({ step, source, next }) => [step, source, next.join()])).toEqual([
       [7, "loop", ""],
       [6, "loop", "c"],
@@ -95,7 +95,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
       expect(Date.parse(snapshot.createdAt!)).toBeGreaterThan(Date.parse("2024-01-01"));
     }
     const steps = async (options: object) =>
-      (await all(graph.getStateHistory(config, options))).map(({ step }) => step);
+      (await collect(graph.getStateHistory(config, options))).map(({ step }) => step);
     expect(await steps({ limit: 2 })).toEqual([7, 6]);
     expect(await steps({ before: history[4]!.config })).toEqual([2, 1, 0]);
     expect(await steps({ before: history[4]!.checkpointId, limit: 1 })).toEqual([2]);
@@ -117,16 +117,16 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
       .compile({ checkpointer: saver, maxSteps: 1_000 });
     const config = thread();
     await graph.invoke({ n: 0 }, config);
-    const read = (await all(graph.getStateHistory(config))).map(({ values }) => values.n);
+    const read = (await collect(graph.getStateHistory(config))).map(({ values }) => values.n);
     expect(read).toEqual(Array.from({ length: 231 }, (_, index) => 230 - index));
-    expect(await all(graph.getStateHistory(config, { filter: { step: 3 } }))).toHaveLength(1);
+    expect(await collect(graph.getStateHistory(config, { filter: { step: 3 } }))).toHaveLength(1);
   });
 
   test("replays from a checkpoint with new idempotency keys and keeps the original history", async () => {
-    const { graph, starts, names } = abc();
+    const { graph, starts, names } = buildChain();
     const config = thread();
     await graph.invoke({}, config);
-    const history = await all(graph.getStateHistory(config));
+    const history = await collect(graph.getStateHistory(config));
     const afterA = history.find(({ next }) => next[0] === "b")!;
     starts.length = 0;
     expect(await graph.invoke(null, { ...config, checkpointId: afterA.checkpointId })).toMatchObject({
@@ -134,7 +134,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     });
     expect(names()).toEqual(["b", "c"]);
     const before = history.map(({ checkpointId }) => checkpointId);
-    const now = await all(graph.getStateHistory(config));
+    const now = await collect(graph.getStateHistory(config));
     expect(now.map(({ checkpointId }) => checkpointId).slice(-before.length)).toEqual(before);
     expect(now.slice(0, -before.length).map(({ source }) => source)).toEqual(["loop", "loop", "fork"]);
     expect(now[2]!.parentId).toBe(afterA.checkpointId);
@@ -157,22 +157,22 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
   });
 
   test("rejects resuming a thread that has no checkpoint", async () => {
-    const { graph, names } = abc();
+    const { graph, names } = buildChain();
     const config = thread();
-    const refused = { code: "FailedPrecondition", message: mentioning("input") };
+    const noCheckpoint = { code: "FailedPrecondition", message: mentioning("input") };
     for (const input of [null, new Command({ resume: "yes" }), new Command({ resume: "yes", goto: "b" })]) {
-      await expect(graph.invoke(input, config)).rejects.toMatchObject(refused);
+      await expect(graph.invoke(input, config)).rejects.toMatchObject(noCheckpoint);
     }
     expect(names()).toEqual([]);
     expect((await graph.invoke({}, config)).log).toEqual(["a", "b", "c"]);
   });
 
   test("starts a thread from a Command, using update as the input and goto instead of START's edges", async () => {
-    const { graph, names } = abc();
+    const { graph, names } = buildChain();
     const [config, other, third] = [thread(), thread(), thread()];
-    const begun = new Command({ update: { log: ["in"] }, goto: "b" });
-    expect(await graph.invoke(begun, config)).toEqual({ log: ["in", "b", "c"], last: "c" });
-    const sources = (await all(graph.getStateHistory(config))).map(({ source, next }) => [source, ...next]);
+    const initial = new Command({ update: { log: ["in"] }, goto: "b" });
+    expect(await graph.invoke(initial, config)).toEqual({ log: ["in", "b", "c"], last: "c" });
+    const sources = (await collect(graph.getStateHistory(config))).map(({ source, next }) => [source, ...next]);
     expect(sources).toEqual([["loop"], ["loop", "c"], ["input", "b"]]);
     expect((await graph.invoke(new Command({ goto: new Send("c", {}) }), other)).log).toEqual(["c"]);
     expect(names()).toEqual(["b", "c", "c"]);
@@ -197,16 +197,16 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
   });
 
   test("applies new input on top of an earlier checkpoint", async () => {
-    const { graph } = abc();
+    const { graph } = buildChain();
     const config = thread();
     await graph.invoke({}, config);
-    const [, , afterA] = await all(graph.getStateHistory(config));
+    const [, , afterA] = await collect(graph.getStateHistory(config));
     const result = await graph.invoke({ log: ["new"] }, { ...config, checkpointId: afterA!.checkpointId });
     expect(result.log).toEqual(["a", "new", "a", "b", "c"]);
   });
 
   test("updateState applies reducers and edges as if the given node had run", async () => {
-    const { graph, starts, names } = abc();
+    const { graph, starts, names } = buildChain();
     const config = thread();
     await graph.invoke({}, { ...config, interruptBefore: ["c"] });
     const edited = await graph.updateState(config, { log: ["by hand"], last: "hand" }, "a");
@@ -223,7 +223,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
   });
 
   test("updateState defaults to the last writer, and requires asNode if that is ambiguous", async () => {
-    const { graph } = abc();
+    const { graph } = buildChain();
     const config = thread();
     await graph.invoke({}, { ...config, interruptAfter: ["b"] });
     await graph.updateState(config, { last: "edit" });
@@ -244,7 +244,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
   });
 
   test("updateState: null copies the checkpoint, END clears the next nodes, START acts as input", async () => {
-    const { graph } = abc();
+    const { graph } = buildChain();
     const config = thread();
     await graph.invoke({}, { ...config, interruptBefore: ["b"] });
     const before = (await graph.getState(config))!;
@@ -253,8 +253,8 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     const ended = await graph.updateState(config, null, END);
     expect((await graph.getState(ended))?.next).toEqual([]);
     expect(await graph.invoke(null, config)).toEqual(before.values);
-    const begun = await graph.updateState(config, { last: "input" }, START);
-    expect((await graph.getState(begun))?.next).toEqual(["a"]);
+    const initial = await graph.updateState(config, { last: "input" }, START);
+    expect((await graph.getState(initial))?.next).toEqual(["a"]);
     const fresh = thread();
     await graph.updateState(fresh, { log: ["first"] }, START);
     expect((await graph.invoke(null, fresh)).log).toEqual(["first", "a", "b", "c"]);
@@ -267,7 +267,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     const graph = new StateGraph({ log: list() })
       .addNode("a", (_state, ctx) => ({ log: [ctx.interrupt<string>("?")] }), { ends: ["b", "c"] })
       .addNode("b", () => ({ log: ["b"] }))
-      .addNode("c", (given: unknown) => ({ log: [`c of ${given}`] }))
+      .addNode("c", (input: unknown) => ({ log: [`c of ${input}`] }))
       .addNode("after", () => ({ log: ["after"] }))
       .addEdge(START, "a")
       .addEdge("a", "after")
@@ -284,14 +284,16 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await graph.getState(config))?.next).toEqual([]);
     await graph.updateState(config, new Command({ goto: "b" }), START);
     expect((await graph.getState(config))?.next).toEqual(["a", "b"]);
-    await expect(graph.updateState(config, new Command({ goto: "z" }), "a")).rejects.toMatchObject(invalidField("values.goto", "z"));
+    await expect(graph.updateState(config, new Command({ goto: "z" }), "a")).rejects.toMatchObject(
+      invalidField("values.goto", "z"),
+    );
   });
 
   describe.each(["sync", "async", "exit"] as const)(
     "rejected writes of tasks that finish at different times: %s",
     (durability) => {
       /** `late` finishes after the writes of `early` have been sent to the store. */
-      function apart(early: object, late: object) {
+      function buildStaggeredGraph(early: object, late: object) {
         const ran: string[] = [];
         const reducer = (a: number, b: number) => {
           if (b < 0) throw new Error("negative");
@@ -318,24 +320,28 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
 
       test("reruns only the task whose write the reducer rejected", async () => {
         const config = { ...thread(), durability };
-        const { graph } = apart({ sum: -1 }, { sum: 5 });
-        await expect(graph.invoke({}, config)).rejects.toMatchObject({ code: "NodeFailed", details: { channel: "sum" }, message: mentioning("early", "negative") });
+        const { graph } = buildStaggeredGraph({ sum: -1 }, { sum: 5 });
+        await expect(graph.invoke({}, config)).rejects.toMatchObject({
+          code: "NodeFailed",
+          details: { channel: "sum" },
+          message: mentioning("early", "negative"),
+        });
         expect((await graph.getState(config))?.next).toEqual(["early"]);
         await expect(graph.invoke(null, config)).rejects.toThrow("negative");
-        const mended = apart({ sum: 1 }, { sum: 5 });
-        expect(await mended.graph.invoke(null, config)).toEqual({ sum: 6 });
-        expect(mended.ran).toEqual(["early"]);
+        const fixed = buildStaggeredGraph({ sum: 1 }, { sum: 5 });
+        expect(await fixed.graph.invoke(null, config)).toEqual({ sum: 6 });
+        expect(fixed.ran).toEqual(["early"]);
       });
 
       test("reruns both conflicting writers, unless updateState replaces them", async () => {
         const config = { ...thread(), durability };
         const other = { ...thread(), durability };
-        const { graph } = apart({ last: "early" }, { last: "late" });
-        for (const at of [config, other]) {
-          await expect(graph.invoke({}, at)).rejects.toMatchObject({ code: "InvalidGraph" });
-          expect((await graph.getState(at))?.next).toEqual(["early", "late"]);
+        const { graph } = buildStaggeredGraph({ last: "early" }, { last: "late" });
+        for (const target of [config, other]) {
+          await expect(graph.invoke({}, target)).rejects.toMatchObject({ code: "InvalidGraph" });
+          expect((await graph.getState(target))?.next).toEqual(["early", "late"]);
         }
-        expect(await apart({ last: "early" }, { sum: 5 }).graph.invoke(null, config)).toEqual({
+        expect(await buildStaggeredGraph({ last: "early" }, { sum: 5 }).graph.invoke(null, config)).toEqual({
           sum: 5,
           last: "early",
         });
@@ -364,10 +370,10 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
   });
 
   test("updating an older checkpoint forks the thread and keeps both branches", async () => {
-    const { graph, starts, names } = abc();
+    const { graph, starts, names } = buildChain();
     const config = thread();
     await graph.invoke({}, config);
-    const [end, , afterA] = await all(graph.getStateHistory(config));
+    const [end, , afterA] = await collect(graph.getStateHistory(config));
     starts.length = 0;
     const fork = await graph.updateState(afterA!.config, { log: ["forked"] }, "a");
     expect(await graph.invoke(null, fork)).toMatchObject({ log: ["a", "forked", "b", "c"] });
@@ -397,10 +403,10 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
   });
 
   test("branch copies a checkpoint's state and next nodes to a new thread", async () => {
-    const { graph, starts, names } = abc();
+    const { graph, starts, names } = buildChain();
     const config = thread();
     await graph.invoke({}, config);
-    const [, , afterA] = await all(graph.getStateHistory(config));
+    const [, , afterA] = await collect(graph.getStateHistory(config));
     starts.length = 0;
     const target = `${config.threadId}-branch`;
     const branch = await graph.branch(afterA!.config, target);
@@ -409,7 +415,10 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect((await graph.invoke(null, { threadId: target })).log).toEqual(["a", "b", "c"]);
     expect(names()).toEqual(["b", "c"]);
     expect((await graph.getState(config))?.values.log).toEqual(["a", "b", "c"]);
-    await expect(graph.branch(config, target)).rejects.toMatchObject({ code: "FailedPrecondition", message: mentioning("threadId") });
+    await expect(graph.branch(config, target)).rejects.toMatchObject({
+      code: "FailedPrecondition",
+      message: mentioning("threadId"),
+    });
     await expect(graph.branch({ threadId: "nowhere" }, "x")).rejects.toMatchObject({ code: "NotFound" });
   });
 
@@ -435,7 +444,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
       .compile({ checkpointer: saver });
     const config = thread();
     const result = await graph.invoke({}, config);
-    for (const [index, snapshot] of (await all(graph.getStateHistory(config))).entries()) {
+    for (const [index, snapshot] of (await collect(graph.getStateHistory(config))).entries()) {
       const threadId = `${config.threadId}-${index}`;
       await graph.branch(snapshot.config, threadId);
       expect(await graph.invoke(null, { threadId })).toEqual(result);
@@ -478,13 +487,13 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     const config = thread();
     await graph.invoke({ log: ["given"] }, config);
     const plain = (await graph.getState(config))!;
-    const place = plain.tasks[0]!.state as { configurable: { checkpoint_ns: string } };
-    expect(place.configurable.checkpoint_ns).toMatch(/^inner:/);
+    const subgraphConfig = plain.tasks[0]!.state as { configurable: { checkpoint_ns: string } };
+    expect(subgraphConfig.configurable.checkpoint_ns).toMatch(/^inner:/);
     const deep = (await graph.getState(config, { subgraphs: true }))!;
     const state = deep.tasks[0]!.state as StateSnapshot<never>;
     expect(state).toMatchObject({ values: { log: ["given"] }, next: ["deep"], interrupts: [{ value: "deep?" }] });
-    expect(await graph.getState({ ...config, ...place })).toEqual(state);
-    expect(await all(graph.getStateHistory({ ...config, ...place }))).toHaveLength(1);
+    expect(await graph.getState({ ...config, ...subgraphConfig })).toEqual(state);
+    expect(await collect(graph.getStateHistory({ ...config, ...subgraphConfig }))).toHaveLength(1);
     await expect(
       graph.getState({ configurable: { thread_id: config.threadId, checkpoint_ns: "nobody:1" } }),
     ).rejects.toThrow("checkpoint_ns");
@@ -507,19 +516,19 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     const { __interrupt__: open = [] } = await graph.invoke({}, config);
     const read = async () => {
       const tasks = (await graph.getState(config, { subgraphs: true }))!.tasks;
-      const around = tasks[1]!.state as StateSnapshot<never>;
-      return around.tasks[0]!.state as StateSnapshot<{ log: ReturnType<typeof list> }>;
+      const parent = tasks[1]!.state as StateSnapshot<never>;
+      return parent.tasks[0]!.state as StateSnapshot<{ log: ReturnType<typeof list> }>;
     };
-    const { config: at } = await read();
-    await graph.updateState(at, { log: ["by hand"] });
-    await expect(graph.updateState(at, { log: 5 as never })).rejects.toMatchObject({ details: { channel: "log" } });
-    await expect(graph.updateState(at, { log: [] }, "ask")).rejects.toMatchObject({ code: "Unsupported" });
-    const turn = new Command({ update: { log: [] }, goto: "ask" });
-    await expect(graph.updateState(at, turn)).rejects.toMatchObject({ code: "Unsupported" });
+    const { config: target } = await read();
+    await graph.updateState(target, { log: ["by hand"] });
+    await expect(graph.updateState(target, { log: 5 as never })).rejects.toMatchObject({ details: { channel: "log" } });
+    await expect(graph.updateState(target, { log: [] }, "ask")).rejects.toMatchObject({ code: "Unsupported" });
+    const gotoCommand = new Command({ update: { log: [] }, goto: "ask" });
+    await expect(graph.updateState(target, gotoCommand)).rejects.toMatchObject({ code: "Unsupported" });
     expect(await read()).toMatchObject({ values: { log: ["b", "by hand"] }, next: ["ask"], interrupts: [open[1]] });
     const answers = new Command({ resume: { [open[0]!.id]: "one", [open[1]!.id]: "two" } });
     expect((await graph.invoke(answers, config)).log).toEqual(["one after a", "two after b+by hand"]);
-    await expect(graph.updateState(at, { log: ["late"] })).rejects.toMatchObject({ code: "FailedPrecondition" });
+    await expect(graph.updateState(target, { log: ["late"] })).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
 
   test("rejects updateState on a busy thread, and writes nothing for an invalid update", async () => {
@@ -541,11 +550,9 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     await expect(graph.updateState(config, { n: 5 }, "slow")).rejects.toMatchObject({ code: "ThreadBusy" });
     release();
     expect(await running).toEqual({ n: 1 });
-    const before = await all(graph.getStateHistory(config));
-    await expect(graph.updateState(config, { n: () => 1 } as never, "slow")).rejects.toThrow(
-      "values.n",
-    );
-    expect(await all(graph.getStateHistory(config))).toEqual(before);
+    const before = await collect(graph.getStateHistory(config));
+    await expect(graph.updateState(config, { n: () => 1 } as never, "slow")).rejects.toThrow("values.n");
+    expect(await collect(graph.getStateHistory(config))).toEqual(before);
   });
 });
 

@@ -14,7 +14,7 @@ describe.each([
   ["a socket", new Socket()],
 ])("%s", (_what, key) => {
   const use = (state: { key?: unknown }) => ({ log: [state.key === key ? "has it" : "lacks it"] });
-  const asking = () =>
+  const interruptingGraph = () =>
     new StateGraph(channels)
       .addNode("ask", (state, ctx) => (ctx.interrupt("go?") ? use(state) : {}))
       .addNode("use", use)
@@ -34,7 +34,7 @@ describe.each([
 
   it("is usable but not stored when passed in a Command's update or Send", async () => {
     const { saver, recordedText } = recordingSaver();
-    const graph = asking().compile({ checkpointer: saver });
+    const graph = interruptingGraph().compile({ checkpointer: saver });
     await graph.invoke({}, thread);
     const command = new Command({ resume: true, update: { key, log: ["given"] }, goto: new Send("use", { key }) });
     expect((await graph.invoke(command, thread)).log).toEqual(["given", "has it", "has it", "has it"]);
@@ -45,7 +45,7 @@ describe.each([
 
   it("is visible to updateState's edges but not to the next run", async () => {
     const { saver, recordedText } = recordingSaver();
-    const graph = asking().compile({ checkpointer: saver });
+    const graph = interruptingGraph().compile({ checkpointer: saver });
     await graph.invoke({}, thread);
     await graph.updateState(thread, { key, log: ["edited"] }, "ask");
     expect((await graph.invoke(null, thread)).log).toEqual(["edited", "lacks it"]);
@@ -55,12 +55,12 @@ describe.each([
   it("is not stored by a subgraph's updateState", async () => {
     const { saver, recordedText } = recordingSaver();
     const graph = new StateGraph({ log: listChannel() })
-      .addNode("inner", asking().compile())
+      .addNode("inner", interruptingGraph().compile())
       .addEdge(START, "inner")
       .compile({ checkpointer: saver });
     await graph.invoke({}, thread);
-    const where = (await graph.getState(thread))?.tasks[0]?.state;
-    await graph.updateState(where as never, { key, log: ["edited"] } as never);
+    const subgraphConfig = (await graph.getState(thread))?.tasks[0]?.state;
+    await graph.updateState(subgraphConfig as never, { key, log: ["edited"] } as never);
     expect((await graph.invoke(new Command({ resume: true }), thread)).log).toEqual(["edited", "lacks it"]);
     expect(recordedText()).not.toContain(secret);
   });
@@ -71,7 +71,8 @@ describe.each([
       .addNode("login", () => ({ key, log: ["logged in"] }))
       .addNode(
         "beside",
-        async () => void (await until(() => recordedText().includes("logged in"), { what: "the pending writes to be stored" })),
+        async () =>
+          void (await until(() => recordedText().includes("logged in"), { what: "the pending writes to be stored" })),
       )
       .addNode("use", use)
       .addEdge(START, "login")

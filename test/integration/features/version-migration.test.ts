@@ -5,7 +5,6 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { mentioning } from "./helpers.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
 import {
@@ -23,6 +22,7 @@ import { first, hashed, migrate, third } from "../../fixtures/threads/graphs.ts"
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { isQuick } from "../../support/tier.ts";
+import { mentioning } from "./helpers.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 
 const fixtures = join(import.meta.dirname, "../../fixtures/threads");
@@ -34,7 +34,7 @@ const speed = 20;
 const ports = {
   ...systemPorts,
   clock: { ...systemPorts.clock, monotonicMs: () => systemPorts.clock.monotonicMs() * speed },
-  timers: { after: (ms: number, go: () => void) => systemPorts.timers.after(ms / speed, go) },
+  timers: { after: (ms: number, callback: () => void) => systemPorts.timers.after(ms / speed, callback) },
 };
 
 beforeEach(async () => {
@@ -185,17 +185,17 @@ describe("a crashed run of the old version", () => {
 
   test("waits for a worker of its version on a cluster, which rejects outdated clients", async () => {
     const plans = { old: first({ checkpointer: saver }).plan, new: third({ checkpointer: saver }).plan };
-    await using wired = await InProcessCluster.start([plans.new], { workers: 1, saver: () => saver });
-    const there = wired.bind(third({ checkpointer: saver }));
+    await using cluster = await InProcessCluster.start([plans.new], { workers: 1, saver: () => saver });
+    const remote = cluster.bind(third({ checkpointer: saver }));
     // The worker migrates idle threads.
-    const end = (await there.invoke(null, { threadId: "before-publish" })) as unknown as Values;
+    const end = (await remote.invoke(null, { threadId: "before-publish" })) as unknown as Values;
     expect(end.log.at(-1)).toBe("released");
-    const stale = wired.bind(first({ checkpointer: saver }));
+    const stale = cluster.bind(first({ checkpointer: saver }));
     const error = (await stale
       .invoke({ title: "x" }, { threadId: "new" })
       .catch((thrown) => thrown)) as AgentmaticError;
     expect(error).toMatchObject({ code: "FailedPrecondition", message: mentioning("paper", 1, 3) });
-    const handle = await wired.coordinator.join("in-flight-0");
+    const handle = await cluster.coordinator.join("in-flight-0");
     handle.end.catch(() => undefined);
     expect((await saver.getRun("in-flight-0"))?.state.status).toBe("running");
   });
@@ -217,37 +217,36 @@ describe("migrations that fail", () => {
     ["returns a promise that rejects", async () => Promise.reject(new Error("late")), ["values", "next"]],
     ["keeps a removed channel", (stored: object) => stored, ["values.notes"]],
     ["keeps a removed node", ({ next }: { next: string[] }) => ({ values: {}, next }), ["publish"]],
-    [
-      "returns invalid sends",
-      ({ next: _n }: { next: string[] }) => ({ values: {}, next: [], sends: [1] }),
-      ["sends"],
-    ],
+    ["returns invalid sends", ({ next: _n }: { next: string[] }) => ({ values: {}, next: [], sends: [1] }), ["sends"]],
     ["keeps a removed join", () => ({ values: {}, next: [], joins: { "a+b>c": ["a"] } }), ["joins", "a+b>c"]],
   ];
 
-  test.each(broken)("rejects a migration that %s, and leaves the thread unchanged", async (_what, given, identifiers) => {
-    const before = await dump("before-publish");
-    const graph = third({ checkpointer: saver, migrate: given as Migrate });
-    const config = { threadId: "before-publish" };
-    for (const call of [
-      () => graph.getState(config),
-      () => graph.invoke(null, config),
-      () => graph.invoke({ title: "x" }, config),
-      () => graph.updateState(config, { title: "x" }, "check"),
-      () => graph.branch(config, "other"),
-    ]) {
-      const error = (await call().catch((thrown: unknown) => thrown)) as AgentmaticError;
-      expect(error.code, String(error)).toBe("FailedPrecondition");
-      expect(error.message).toEqual(mentioning("paper", 1, 3, ...identifiers));
-    }
-    const [head, all] = (await dump("before-publish")) as [{ checkpointId: string }, unknown[]];
-    expect([head.checkpointId, all]).toEqual([
-      (before as [{ checkpointId: string }])[0].checkpointId,
-      (before as unknown[])[1],
-    ]);
-    const fine = third({ checkpointer: saver });
-    expect(((await fine.invoke(null, config)) as unknown as Values).log.at(-1)).toBe("released");
-  });
+  test.each(broken)(
+    "rejects a migration that %s, and leaves the thread unchanged",
+    async (_what, migration, identifiers) => {
+      const before = await dump("before-publish");
+      const graph = third({ checkpointer: saver, migrate: migration as Migrate });
+      const config = { threadId: "before-publish" };
+      for (const call of [
+        () => graph.getState(config),
+        () => graph.invoke(null, config),
+        () => graph.invoke({ title: "x" }, config),
+        () => graph.updateState(config, { title: "x" }, "check"),
+        () => graph.branch(config, "other"),
+      ]) {
+        const error = (await call().catch((thrown: unknown) => thrown)) as AgentmaticError;
+        expect(error.code, String(error)).toBe("FailedPrecondition");
+        expect(error.message).toEqual(mentioning("paper", 1, 3, ...identifiers));
+      }
+      const [head, all] = (await dump("before-publish")) as [{ checkpointId: string }, unknown[]];
+      expect([head.checkpointId, all]).toEqual([
+        (before as [{ checkpointId: string }])[0].checkpointId,
+        (before as unknown[])[1],
+      ]);
+      const fine = third({ checkpointer: saver });
+      expect(((await fine.invoke(null, config)) as unknown as Values).log.at(-1)).toBe("released");
+    },
+  );
 
   test("rejects an unserializable result with its path, and leaves the thread unchanged", async () => {
     const graph = third({
@@ -286,7 +285,11 @@ describe("without a migration", () => {
   test("reads the state but fails to resume if a scheduled node was removed", async () => {
     const graph = third({ checkpointer: saver, migrate: undefined as never });
     expect((await graph.getState({ threadId: "before-publish" }))?.next).toEqual(["publish"]);
-    await expect(graph.invoke(null, { threadId: "before-publish" })).rejects.toMatchObject({ code: "FailedPrecondition", details: { node: "publish" }, message: mentioning("paper", 3) });
+    await expect(graph.invoke(null, { threadId: "before-publish" })).rejects.toMatchObject({
+      code: "FailedPrecondition",
+      details: { node: "publish" },
+      message: mentioning("paper", 3),
+    });
   });
 });
 

@@ -37,12 +37,12 @@ async function logOf(graph: Graph): Promise<string[]> {
 
 /** Returns the log of the current checkpoint and each of its ancestors, newest first. */
 async function historyLogs(checkpointer: BaseCheckpointSaver): Promise<string[][]> {
-  const line: string[][] = [];
+  const logs: string[][] = [];
   for (let tuple = await checkpointer.getTuple(config); tuple; ) {
-    line.push((tuple.checkpoint.channel_values.log as string[] | undefined) ?? []);
+    logs.push((tuple.checkpoint.channel_values.log as string[] | undefined) ?? []);
     tuple = tuple.parentConfig && (await checkpointer.getTuple(tuple.parentConfig));
   }
-  return line;
+  return logs;
 }
 
 function errorCodes(results: readonly PromiseSettledResult<unknown>[]): unknown[] {
@@ -66,9 +66,9 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     ["one process", true],
     ["two replicas", false],
   ])("P24 keeps only the winner's writes of two concurrent invocations in %s", async (_where, same) => {
-    const [one, two] = await replicas(2);
-    const first = chainGraph(one!.saver, "x");
-    const second = chainGraph(same ? one!.saver : two!.saver, "y");
+    const [replicaA, replicaB] = await replicas(2);
+    const first = chainGraph(replicaA!.saver, "x");
+    const second = chainGraph(same ? replicaA!.saver : replicaB!.saver, "y");
     for (let round = 0; round < 8; round++) {
       const before = round === 0 ? [] : await logOf(first);
       const results = await Promise.allSettled([
@@ -82,16 +82,16 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
   });
 
   it("P24 fences out a stalled invocation and keeps the newer one's state", async () => {
-    const [one, two] = await replicas(2);
+    const [replicaA, replicaB] = await replicas(2);
     const gate = new Gate();
-    const stalled = chainGraph(one!.saver, "old", gate).invoke({ log: ["old"] }, sync);
-    await gate.begun;
-    const newer = chainGraph(two!.saver, "new");
+    const stalled = chainGraph(replicaA!.saver, "old", gate).invoke({ log: ["old"] }, sync);
+    await gate.reached;
+    const newer = chainGraph(replicaB!.saver, "new");
     expect((await newer.invoke({ log: ["new"] }, config)).log).toEqual(["old", "olda", "new", "newa", "newb", "newc"]);
     gate.open();
     await expect(stalled).rejects.toMatchObject({ name: "AgentmaticError", code: "FencedOut" });
     expect(await logOf(newer)).toEqual(["old", "olda", "new", "newa", "newb", "newc"]);
-    expect((await historyLogs(two!.saver)).flat()).not.toContain("oldb");
+    expect((await historyLogs(replicaB!.saver)).flat()).not.toContain("oldb");
   });
 
   it("P24 lets replicas take turns without waiting for a claim to expire", async () => {
@@ -103,46 +103,56 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
   });
 
   it("P24 reads do not claim the thread or disturb a running invocation", async () => {
-    const [one, two] = await replicas(2);
+    const [replicaA, replicaB] = await replicas(2);
     const gate = new Gate();
-    const graph = chainGraph(one!.saver, "", gate);
+    const graph = chainGraph(replicaA!.saver, "", gate);
     const running = graph.invoke({ log: ["in"] }, sync);
-    await gate.begun;
-    const watcher = chainGraph(two!.saver);
-    for (let look = 0; look < 20; look++) {
+    await gate.reached;
+    const watcher = chainGraph(replicaB!.saver);
+    for (let read = 0; read < 20; read++) {
       expect((await watcher.getState(config)).next).toEqual(["b"]);
       expect((await graph.getState(config)).next).toEqual(["b"]);
       for await (const _state of watcher.getStateHistory(config)) break;
     }
     gate.open();
     expect((await running).log).toEqual(["in", "a", "b", "c"]);
-    expect(await two!.store.listRuns({ threadId: "lg/t", limit: 10 })).toHaveLength(1);
+    expect(await replicaB!.store.listRuns({ threadId: "lg/t", limit: 10 })).toHaveLength(1);
   });
 
   it("P24 allows any replica to fork from an old checkpoint", async () => {
-    const [one, two] = await replicas(2);
-    await chainGraph(one!.saver, "1").invoke({ log: ["in"] }, config);
-    await chainGraph(one!.saver, "2").invoke({ log: ["more"] }, config);
+    const [replicaA, replicaB] = await replicas(2);
+    await chainGraph(replicaA!.saver, "1").invoke({ log: ["in"] }, config);
+    await chainGraph(replicaA!.saver, "2").invoke({ log: ["more"] }, config);
     const states = [];
-    for await (const state of chainGraph(two!.saver).getStateHistory(config)) states.push(state);
+    for await (const state of chainGraph(replicaB!.saver).getStateHistory(config)) states.push(state);
     const base = states.find(({ values, next }) => values.log.length === 2 && next[0] === "b")!;
-    const forked = await chainGraph(two!.saver, "f").invoke(null, base.config);
+    const forked = await chainGraph(replicaB!.saver, "f").invoke(null, base.config);
     expect(forked.log).toEqual(["in", "1a", "fb", "fc"]);
-    expect(await logOf(chainGraph(one!.saver))).toEqual(["in", "1a", "fb", "fc"]);
+    expect(await logOf(chainGraph(replicaA!.saver))).toEqual(["in", "1a", "fb", "fc"]);
     // Updating a checkpoint of the other branch also forks.
-    await chainGraph(one!.saver).updateState(states[0]!.config, { log: ["edit"] }, "c");
-    expect(await logOf(chainGraph(two!.saver))).toEqual(["in", "1a", "1b", "1c", "more", "2a", "2b", "2c", "edit"]);
+    await chainGraph(replicaA!.saver).updateState(states[0]!.config, { log: ["edit"] }, "c");
+    expect(await logOf(chainGraph(replicaB!.saver))).toEqual([
+      "in",
+      "1a",
+      "1b",
+      "1c",
+      "more",
+      "2a",
+      "2b",
+      "2c",
+      "edit",
+    ]);
   });
 
   it("P24 rejects one of two concurrent state updates", async () => {
-    const [one, two] = await replicas(2);
-    await chainGraph(one!.saver).invoke({ log: ["in"] }, config);
+    const [replicaA, replicaB] = await replicas(2);
+    await chainGraph(replicaA!.saver).invoke({ log: ["in"] }, config);
     const edits = await Promise.allSettled([
-      chainGraph(one!.saver).updateState(config, { log: ["one"] }, "c"),
-      chainGraph(two!.saver).updateState(config, { log: ["two"] }, "c"),
+      chainGraph(replicaA!.saver).updateState(config, { log: ["one"] }, "c"),
+      chainGraph(replicaB!.saver).updateState(config, { log: ["two"] }, "c"),
     ]);
     expect(errorCodes(edits)).toEqual(["FencedOut", "ok"]);
-    expect(await logOf(chainGraph(two!.saver))).toHaveLength(5);
+    expect(await logOf(chainGraph(replicaB!.saver))).toHaveLength(5);
   });
 
   it.each([
@@ -151,13 +161,13 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     ["subgraph", "async"],
     ["subgraph", "exit"],
   ] as const)("P24 rejects the later of two resumes of one %s interrupt: %s", async (where, durability) => {
-    const [one, two] = await replicas(2);
+    const [replicaA, replicaB] = await replicas(2);
     const gate = new Gate();
-    const graph = twoInterruptsGraph(one!.saver, where);
+    const graph = twoInterruptsGraph(replicaA!.saver, where);
     const answer = (to: Graph, resume: string) => to.invoke(new Command({ resume }), { ...config, durability });
     await graph.invoke({}, config);
-    const late = answer(twoInterruptsGraph(new AgentmaticSaver(withDelayedClaim(two!.store, gate)), where), "no");
-    await gate.begun;
+    const late = answer(twoInterruptsGraph(new AgentmaticSaver(withDelayedClaim(replicaB!.store, gate)), where), "no");
+    await gate.reached;
     await answer(graph, "yes");
     gate.open();
     await expect(late).rejects.toMatchObject({ code: "FencedOut" });
@@ -165,38 +175,38 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
   });
 
   it("P24 does not treat releasing a claim as a conflicting write", async () => {
-    const [one, two] = await replicas(2);
+    const [replicaA, replicaB] = await replicas(2);
     const gate = new Gate();
-    await chainGraph(one!.saver).invoke({ log: [] }, config);
-    const next = chainGraph(new AgentmaticSaver(withDelayedClaim(two!.store, gate))).invoke({ log: [] }, config);
-    await gate.begun;
-    await one!.saver.release();
+    await chainGraph(replicaA!.saver).invoke({ log: [] }, config);
+    const next = chainGraph(new AgentmaticSaver(withDelayedClaim(replicaB!.store, gate))).invoke({ log: [] }, config);
+    await gate.reached;
+    await replicaA!.saver.release();
     gate.open();
     expect((await next).log).toHaveLength(6);
   });
 
   it("P24 does not treat a stale update as a fork after its checkpoint was read by ID", async () => {
-    const [one, two] = await replicas(2);
+    const [replicaA, replicaB] = await replicas(2);
     const gate = new Gate();
-    const editor = chainGraph(new AgentmaticSaver(withDelayedClaim(two!.store, gate)));
-    await chainGraph(one!.saver).invoke({ log: [] }, config);
+    const editor = chainGraph(new AgentmaticSaver(withDelayedClaim(replicaB!.store, gate)));
+    await chainGraph(replicaA!.saver).invoke({ log: [] }, config);
     await editor.getState((await editor.getState(config)).config);
     const edit = editor.updateState(config, { log: ["edit"] }, "c");
-    await gate.begun;
-    await chainGraph(one!.saver).invoke({ log: [] }, config);
+    await gate.reached;
+    await chainGraph(replicaA!.saver).invoke({ log: [] }, config);
     gate.open();
     await expect(edit).rejects.toMatchObject({ code: "FencedOut" });
   });
 
   it("P24 rejects a subgraph update only if the subgraph advanced in the meantime", async () => {
-    const [one, two] = await replicas(2);
+    const [replicaA, replicaB] = await replicas(2);
     const gate = new Gate();
-    const graph = twoInterruptsGraph(one!.saver, "subgraph");
-    const editor = twoInterruptsGraph(new AgentmaticSaver(withDelayedClaim(two!.store, gate)), "subgraph");
+    const graph = twoInterruptsGraph(replicaA!.saver, "subgraph");
+    const editor = twoInterruptsGraph(new AgentmaticSaver(withDelayedClaim(replicaB!.store, gate)), "subgraph");
     await graph.invoke({}, config);
     const inner = (await graph.getState(config)).tasks[0]!.state as typeof config;
     const edit = editor.updateState(inner, { log: ["stale"] });
-    await gate.begun;
+    await gate.reached;
     await graph.invoke(new Command({ resume: "yes" }), config);
     gate.open();
     await expect(edit).rejects.toMatchObject({ code: "FencedOut" });
@@ -205,8 +215,8 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
   });
 
   it("applies updates before and after an invocation to the latest checkpoint", async () => {
-    const [one] = await replicas(1);
-    const graph = chainGraph(one!.saver);
+    const [replicaA] = await replicas(1);
+    const graph = chainGraph(replicaA!.saver);
     await graph.updateState(config, { log: ["seed"] }, "a");
     await graph.invoke(null, config);
     for (const edit of ["x", "y"]) await graph.updateState(config, { log: [edit] }, "c");
@@ -214,20 +224,20 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
   });
 
   it("uses one claim for a graph that a node invokes on another thread", async () => {
-    const [one] = await replicas(1);
-    const called = chainGraph(one!.saver);
+    const [replicaA] = await replicas(1);
+    const called = chainGraph(replicaA!.saver);
     const graph = new StateGraph(State)
       .addNode("call", async () => ({ log: (await called.invoke({}, { configurable: { thread_id: "other" } })).log }))
       .addEdge(START, "call")
-      .compile({ checkpointer: one!.saver });
+      .compile({ checkpointer: replicaA!.saver });
     expect((await graph.invoke({}, config)).log).toEqual(["a", "b", "c"]);
-    expect(await one!.store.listRuns({ threadId: "lg/other", limit: 10 })).toHaveLength(1);
+    expect(await replicaA!.store.listRuns({ threadId: "lg/other", limit: 10 })).toHaveLength(1);
   });
 
   it("does not treat an aborted invocation's in-flight commit as a conflict", async () => {
-    const [one] = await replicas(1);
+    const [replicaA] = await replicas(1);
     const [commit, node] = [new Gate(), new Gate()];
-    const { store } = one!;
+    const { store } = replicaA!;
     let isSlow = false;
     const slow = new Proxy(store, {
       get(target, name) {
@@ -244,7 +254,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     await chainGraph(saver).invoke({ log: ["in"] }, config);
     isSlow = true;
     const aborted = chainGraph(saver, "", node).invoke({ log: ["more"] }, { ...config, signal: stop.signal });
-    await Promise.all([node.begun, commit.begun]);
+    await Promise.all([node.reached, commit.reached]);
     stop.abort();
     await expect(aborted).rejects.toThrow();
     const next = chainGraph(saver).invoke({ log: ["next"] }, config);
@@ -255,33 +265,33 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
   });
 
   it("reclaims after an idle release, unless another invocation has written", async () => {
-    const [one, two] = await replicas(2);
-    const patient = new AgentmaticSaver(one!.store, { releaseAfterMs: 1 });
+    const [replicaA, replicaB] = await replicas(2);
+    const earlyReleasing = new AgentmaticSaver(replicaA!.store, { releaseAfterMs: 1 });
     const gate = new Gate();
-    const running = chainGraph(patient, "", gate).invoke({ log: ["in"] }, sync);
-    await gate.begun;
+    const running = chainGraph(earlyReleasing, "", gate).invoke({ log: ["in"] }, sync);
+    await gate.reached;
     const free = async () =>
-      (await two!.store.listRuns({ threadId: "lg/t", statuses: ["running"], limit: 1 })).length === 0;
+      (await replicaB!.store.listRuns({ threadId: "lg/t", statuses: ["running"], limit: 1 })).length === 0;
     await until(free, { what: "the claim to be released" });
-    expect(await two!.store.prune({ threadId: "lg/t", keepLast: 1 })).toBeGreaterThan(0);
+    expect(await replicaB!.store.prune({ threadId: "lg/t", keepLast: 1 })).toBeGreaterThan(0);
     gate.open();
     expect((await running).log).toEqual(["in", "a", "b", "c"]);
     const late = new Gate();
-    const overtaken = chainGraph(patient, "late", late).invoke({ log: [] }, sync);
-    await late.begun;
-    await chainGraph(two!.saver, "quick").invoke({ log: [] }, config);
+    const overtaken = chainGraph(earlyReleasing, "late", late).invoke({ log: [] }, sync);
+    await late.reached;
+    await chainGraph(replicaB!.saver, "quick").invoke({ log: [] }, config);
     late.open();
     await expect(overtaken).rejects.toMatchObject({ code: "FencedOut" });
-    expect((await logOf(chainGraph(two!.saver))).at(-1)).toBe("quickc");
+    expect((await logOf(chainGraph(replicaB!.saver))).at(-1)).toBe("quickc");
   });
 
   it("a coordinator releases an abandoned claim, and a slow invocation claims again", async () => {
-    const [one, two] = await replicas(2);
+    const [replicaA, replicaB] = await replicas(2);
     const gate = new Gate();
-    const running = chainGraph(one!.saver, "", gate).invoke({ log: ["in"] }, sync);
-    await gate.begun;
+    const running = chainGraph(replicaA!.saver, "", gate).invoke({ log: ["in"] }, sync);
+    await gate.reached;
     const coordinator = new CoordinatorCore({
-      saver: two!.store,
+      saver: replicaB!.store,
       dialer,
       workers: [],
       ports: systemPorts,
@@ -290,7 +300,8 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     try {
       await coordinator.connect();
       await until(
-        async () => (await two!.store.listRuns({ threadId: "lg/t", statuses: ["running"], limit: 1 })).length === 0,
+        async () =>
+          (await replicaB!.store.listRuns({ threadId: "lg/t", statuses: ["running"], limit: 1 })).length === 0,
         {
           what: "the claim to be released",
         },
@@ -298,31 +309,31 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     } finally {
       await coordinator.close();
     }
-    expect(await two!.store.listRuns({ threadId: "lg/t", statuses: ["queued"], limit: 1 })).toEqual([]);
+    expect(await replicaB!.store.listRuns({ threadId: "lg/t", statuses: ["queued"], limit: 1 })).toEqual([]);
     gate.open();
     expect((await running).log).toEqual(["in", "a", "b", "c"]);
   });
 
   it("a thread deleted during an invocation stays deleted", async () => {
-    const [one, two] = await replicas(2);
+    const [replicaA, replicaB] = await replicas(2);
     const gate = new Gate();
-    const running = chainGraph(one!.saver, "", gate).invoke({ log: ["in"] }, sync);
-    await gate.begun;
-    await two!.saver.deleteThread("t");
+    const running = chainGraph(replicaA!.saver, "", gate).invoke({ log: ["in"] }, sync);
+    await gate.reached;
+    await replicaB!.saver.deleteThread("t");
     gate.open();
     await expect(running).rejects.toMatchObject({ code: "FencedOut" });
-    expect(await two!.saver.getTuple(config)).toBeUndefined();
+    expect(await replicaB!.saver.getTuple(config)).toBeUndefined();
   });
 
   it("fences subgraph writes with the parent invocation's claim", async () => {
-    const [one, two] = await replicas(2);
-    await featureGraph(one!.saver).invoke({ log: ["in"] }, config);
+    const [replicaA, replicaB] = await replicas(2);
+    await featureGraph(replicaA!.saver).invoke({ log: ["in"] }, config);
     const answers = await Promise.allSettled([
-      featureGraph(one!.saver).invoke(new Command({ resume: "one" }), config),
-      featureGraph(two!.saver).invoke(new Command({ resume: "two" }), config),
+      featureGraph(replicaA!.saver).invoke(new Command({ resume: "one" }), config),
+      featureGraph(replicaB!.saver).invoke(new Command({ resume: "two" }), config),
     ]);
     expect(errorCodes(answers)).toEqual(["FencedOut", "ok"]);
-    const told = (await logOf(featureGraph(two!.saver))).filter((text) => text.startsWith("resumed"));
-    expect(told).toHaveLength(1);
+    const resumed = (await logOf(featureGraph(replicaB!.saver))).filter((text) => text.startsWith("resumed"));
+    expect(resumed).toHaveLength(1);
   });
 });

@@ -13,15 +13,15 @@ test("copies a pruned thread whose list exceeds the value size limit, without li
     .addEdge(START, "add")
     .addConditionalEdges("add", ({ log: all }) => (all.length < 20 ? "add" : END), ["add", END])
     .compile({ checkpointer });
-  const one = { configurable: { thread_id: "one" } };
-  const two = { configurable: { thread_id: "two" } };
-  await graph.invoke({ log: [] }, { ...one, recursionLimit: 100 });
+  const source = { configurable: { thread_id: "one" } };
+  const copy = { configurable: { thread_id: "two" } };
+  await graph.invoke({ log: [] }, { ...source, recursionLimit: 100 });
   await checkpointer.prune(["one"]);
   await checkpointer.copyThread("one", "two");
-  expect((await graph.getState(two)).values).toEqual((await graph.getState(one)).values);
+  expect((await graph.getState(copy)).values).toEqual((await graph.getState(source)).values);
   let listed = 0;
-  for await (const _one of checkpointer.list(two)) listed++;
+  for await (const _tuple of checkpointer.list(copy)) listed++;
   expect(listed).toBe(1);
   await checkpointer.prune(["two"]);
-  expect((await graph.getState(two)).values).toEqual((await graph.getState(one)).values);
+  expect((await graph.getState(copy)).values).toEqual((await graph.getState(source)).values);
 });

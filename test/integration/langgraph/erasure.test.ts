@@ -15,19 +15,22 @@ it.each<[string, string, Whose]>([
   ["a tenant", "", { tenant: "acme" }],
   ["a tenant, in a zone", "eu", { tenant: "acme" }],
   ["a caller", "", { caller: "mia" }],
-])("erases the hosted threads of %s %s", async (_, zone, whose) => {
+])("erases the hosted threads of %s %s", async (_, zone, subject) => {
   const saver = new MemorySaver({ store: new MemoryStore(), zone });
-  const at = (id: string) => (zone ? `${zone}::${id}` : id);
+  const inZone = (id: string) => (zone ? `${zone}::${id}` : id);
   const graph = fromLangGraph(builder.compile(), { name: "shout", checkpointer: saver });
   for (const [tenant, caller] of [
     ["acme", "mia"],
     ["acme2", "bob"],
   ]) {
-    await graph.invoke({ text: "hi" }, { threadId: at(`${tenant}/t`), runId: at(`${tenant}/r`), caller: caller! });
+    await graph.invoke(
+      { text: "hi" },
+      { threadId: inZone(`${tenant}/t`), runId: inZone(`${tenant}/r`), caller: caller! },
+    );
   }
-  const others = [at("acme2/t"), at("lg/acme2/t")];
-  expect(await saver.threads({ limit: 10 })).toEqual(expect.arrayContaining([at("lg/acme/t"), ...others]));
-  expect(await erase(saver, whose)).toMatchObject({ threads: 2, runs: 2 });
+  const others = [inZone("acme2/t"), inZone("lg/acme2/t")];
+  expect(await saver.threads({ limit: 10 })).toEqual(expect.arrayContaining([inZone("lg/acme/t"), ...others]));
+  expect(await erase(saver, subject)).toMatchObject({ threads: 2, runs: 2 });
   expect((await saver.threads({ limit: 10 })).toSorted()).toEqual(others.toSorted());
 });
 

@@ -8,11 +8,12 @@ import { overrideMethods } from "../../../src/util/override-methods.ts";
  */
 export type Fault = "failed" | "killed" | "drained";
 
-export function failingSaver(store: Saver, fault: Fault | undefined, hits: () => boolean): Saver {
+export function failingSaver(store: Saver, fault: Fault | undefined, shouldFail: () => boolean): Saver {
   const write = async <T>(threadId: string, call: () => T): Promise<Awaited<T>> => {
     const isAffected = fault === "killed" || threadId === "lg/t";
     // Neither code makes the store call itself retry.
-    if (isAffected && hits()) throw new AgentmaticError(fault === "killed" ? "DataLoss" : "ThreadBusy", "injected");
+    if (isAffected && shouldFail())
+      throw new AgentmaticError(fault === "killed" ? "DataLoss" : "ThreadBusy", "injected");
     return await call();
   };
   return overrideMethods<Saver, Saver>(store, {

@@ -10,14 +10,14 @@ import { State } from "./sample-graphs.ts";
 import { serveHosted } from "./serve-hosted.ts";
 
 const thread = { threadId: "t" };
-const twoQuestions = new StateGraph(State)
+const parallelInterrupts = new StateGraph(State)
   .addNode("left", () => ({ log: [interrupt("left")] }))
   .addNode("right", () => ({ log: [interrupt("right")] }))
   .addEdge(START, "left")
   .addEdge(START, "right");
 
 it("resumes parallel interrupts from the worker's checkpoint cache", async () => {
-  const { runs, run } = await serveHosted(twoQuestions);
+  const { runs, run } = await serveHosted(parallelInterrupts);
   // The input changes every channel, so the cache can build the checkpoint from its commit alone.
   const { interrupts } = await run({ log: ["in"] });
   const answer = Object.fromEntries(interrupts.map(({ id, value }) => [id, value]));
@@ -29,13 +29,16 @@ it("resumes parallel interrupts from the worker's checkpoint cache", async () =>
 it("records only the run's own end in its residency record", async () => {
   const region = "eu-west-1";
   const checkpointer = new MemorySaver({ region });
-  await fromLangGraph(twoQuestions, { checkpointer, region }).invoke({}, { ...thread, runId: "r", residency: "eu" });
+  await fromLangGraph(parallelInterrupts, { checkpointer, region }).invoke(
+    {},
+    { ...thread, runId: "r", residency: "eu" },
+  );
   const { entries } = (await loadAuditRecord(checkpointer, "r"))!;
   expect(entries.filter(({ event }) => event === "ended").map(({ reason }) => reason)).toEqual(["interrupted"]);
 });
 
 it("rejects a signal to the companion thread", async () => {
-  const { run, saver } = await serveHosted(twoQuestions);
+  const { run, saver } = await serveHosted(parallelInterrupts);
   await run({ log: [] });
   const signal = { threadId: "lg/t", name: "go", payload: null, options: {} };
   await expect(sendSignal(saver, signal, systemPorts)).rejects.toMatchObject({ code: "InvalidArgument" });

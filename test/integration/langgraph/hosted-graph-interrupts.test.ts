@@ -5,7 +5,7 @@ import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.
 import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { chainGraph, featureGraph, interruptGraph, State } from "./sample-graphs.ts";
 
-const at = { configurable: { thread_id: "t" } };
+const thread = { configurable: { thread_id: "t" } };
 const yes = () => new Command({ resume: "yes" }) as never;
 
 it("omits an entrypoint's previous result from its next interrupt", async () => {
@@ -14,9 +14,9 @@ it("omits an entrypoint's previous result from its next interrupt", async () => 
     entry({ checkpointer: new MemorySaver() }),
     fromLangGraph(entry(), { checkpointer: new Store() }),
   ]) {
-    await graph.invoke(1, at);
-    expect(await graph.invoke(yes(), at)).toEqual([1, "yes"]);
-    expect(await graph.invoke(2, at)).toEqual({ __interrupt__: [expect.objectContaining({ value: "sure?" })] });
+    await graph.invoke(1, thread);
+    expect(await graph.invoke(yes(), thread)).toEqual([1, "yes"]);
+    expect(await graph.invoke(2, thread)).toEqual({ __interrupt__: [expect.objectContaining({ value: "sure?" })] });
   }
 });
 
@@ -25,18 +25,21 @@ it.each([
   [{ interruptAfter: ["b"] }, ["a", "b"]],
   [{ interruptAfter: ["c"] }, ["a", "b", "c"]],
   [{ interruptAfter: "*" }, ["a"]],
-])("pauses at the per-call breakpoints %o", async (stops, log) => {
+])("pauses at the per-call breakpoints %o", async (breakpoints, log) => {
   for (const graph of [
     chainGraph(new MemorySaver()),
     fromLangGraph(chainGraph(new MemorySaver()), { checkpointer: new Store() }),
   ]) {
-    expect(await graph.invoke({ log: [] }, { ...at, ...stops } as never)).toMatchObject({ log, __interrupt__: [] });
-    expect(await graph.invoke(null, at)).toEqual({ log: ["a", "b", "c"], last: "" });
+    expect(await graph.invoke({ log: [] }, { ...thread, ...breakpoints } as never)).toMatchObject({
+      log,
+      __interrupt__: [],
+    });
+    expect(await graph.invoke(null, thread)).toEqual({ log: ["a", "b", "c"], last: "" });
   }
 });
 
 it("resumes from a subgraph's breakpoint with a Command's update", async () => {
-  for (const isOurs of [false, true]) {
+  for (const isHosted of [false, true]) {
     let drafts = 0;
     const inner = new StateGraph(State)
       .addNode("draft", () => ({ log: [`draft ${++drafts}`] }))
@@ -45,17 +48,17 @@ it("resumes from a subgraph's breakpoint with a Command's update", async () => {
       .addEdge("draft", "pay")
       .compile({ interruptBefore: ["pay"] });
     const outer = new StateGraph(State).addNode("inner", inner).addEdge(START, "inner");
-    const theirs = outer.compile({ checkpointer: new MemorySaver() });
-    const graph = isOurs ? fromLangGraph(theirs, { checkpointer: new Store() }) : theirs;
-    await graph.invoke({ log: [] }, at);
+    const plain = outer.compile({ checkpointer: new MemorySaver() });
+    const graph = isHosted ? fromLangGraph(plain, { checkpointer: new Store() }) : plain;
+    await graph.invoke({ log: [] }, thread);
     const command = new Command({ resume: "yes", update: { log: ["resumed"] } }) as never;
-    expect(await graph.invoke(command, at)).toEqual({ log: ["resumed", "draft 1", "paid"] });
+    expect(await graph.invoke(command, thread)).toEqual({ log: ["resumed", "draft 1", "paid"] });
   }
 });
 
 it("passes only one breakpoint if a resume is repeated with the same run ID", async () => {
   const graph = fromLangGraph(chainGraph(new MemorySaver()), { checkpointer: new Store() });
-  const config = { ...at, interruptBefore: ["b", "c"] };
+  const config = { ...thread, interruptBefore: ["b", "c"] };
   await graph.invoke({ log: [] }, config);
   for (const _ of ["first", "again"]) {
     expect(await graph.invoke(yes(), { ...config, runId: "r" })).toEqual({ log: ["a", "b"], __interrupt__: [] });
@@ -64,34 +67,41 @@ it("passes only one breakpoint if a resume is repeated with the same run ID", as
 
 it("resumes an interrupt raised before the graph was hosted", async () => {
   const store = new Store();
-  await using own = new AgentmaticSaver(store);
-  await featureGraph(own).invoke({ log: [] }, at);
+  await using direct = new AgentmaticSaver(store);
+  await featureGraph(direct).invoke({ log: [] }, thread);
   const graph = fromLangGraph(featureGraph(new MemorySaver()), { checkpointer: store });
-  expect(await graph.invoke(yes(), at)).toMatchObject({ log: expect.arrayContaining(["resumed yes"]), last: "end" });
+  expect(await graph.invoke(yes(), thread)).toMatchObject({
+    log: expect.arrayContaining(["resumed yes"]),
+    last: "end",
+  });
 });
 
-it.each(["graph", "subgraph"])("does not reuse a resume value from before hosting for a later interrupt of a %s", async (where) => {
-  const around = (node: unknown) => new StateGraph(State).addNode("ask", node as never).addEdge(START, "ask");
-  const asks = () => ({ log: ["draft?", "send?", "pay?"].map((one) => `${one} ${interrupt(one)}`) });
-  const builder = around(where === "graph" ? asks : around(asks).compile());
-  const store = new Store();
-  await using checkpointer = new AgentmaticSaver(store);
-  const own = builder.compile({ checkpointer });
-  await own.invoke({ log: [] }, at);
-  await own.invoke(yes(), at);
-  const graph = fromLangGraph(builder.compile(), { checkpointer: store });
-  const no = () => new Command({ resume: "no" });
-  expect(await graph.invoke(no(), at)).toMatchObject({ __interrupt__: [{ value: "pay?" }] });
-  expect(await graph.invoke(no(), at)).toEqual({ log: ["draft? yes", "send? no", "pay? no"] });
-});
+it.each(["graph", "subgraph"])(
+  "does not reuse a resume value from before hosting for a later interrupt of a %s",
+  async (where) => {
+    const singleNodeGraph = (node: unknown) =>
+      new StateGraph(State).addNode("ask", node as never).addEdge(START, "ask");
+    const asks = () => ({ log: ["draft?", "send?", "pay?"].map((prompt) => `${prompt} ${interrupt(prompt)}`) });
+    const builder = singleNodeGraph(where === "graph" ? asks : singleNodeGraph(asks).compile());
+    const store = new Store();
+    await using checkpointer = new AgentmaticSaver(store);
+    const direct = builder.compile({ checkpointer });
+    await direct.invoke({ log: [] }, thread);
+    await direct.invoke(yes(), thread);
+    const graph = fromLangGraph(builder.compile(), { checkpointer: store });
+    const no = () => new Command({ resume: "no" });
+    expect(await graph.invoke(no(), thread)).toMatchObject({ __interrupt__: [{ value: "pay?" }] });
+    expect(await graph.invoke(no(), thread)).toEqual({ log: ["draft? yes", "send? no", "pay? no"] });
+  },
+);
 
 it("resumes interrupts one at a time after the thread's runs have expired", async () => {
   const store = new Store();
   const graph = fromLangGraph(interruptGraph(), { checkpointer: store });
-  await graph.invoke({ log: [] }, at);
+  await graph.invoke({ log: [] }, thread);
   await store.deleteThread("t");
-  const [first, second] = (await graph.getState(at)).tasks.map(({ interrupts }) => interrupts[0]!.id!);
-  const answer = (id: string) => graph.invoke(new Command({ resume: { [id]: "yes" } }), at);
+  const [first, second] = (await graph.getState(thread)).tasks.map(({ interrupts }) => interrupts[0]!.id!);
+  const answer = (id: string) => graph.invoke(new Command({ resume: { [id]: "yes" } }), thread);
   expect(await answer(second!)).toMatchObject({ __interrupt__: [{ value: "one?" }] });
   expect(await answer(first!)).toEqual({ log: ['one "yes"', 'two "yes"', "end undefined"] });
 });

@@ -16,10 +16,10 @@ import { executeAttempt } from "./execute-attempt.ts";
 import { type Fault, failingSaver } from "./failing-saver.ts";
 import { type Graph, State } from "./sample-graphs.ts";
 
-type Stops = { interruptBefore?: string[] | "*"; interruptAfter?: string[] | "*" };
+type Breakpoints = { interruptBefore?: string[] | "*"; interruptAfter?: string[] | "*" };
 type Node = Graph | ((state: typeof State.State) => unknown);
 
-function linearGraph(nodes: Record<string, Node>, stops: Stops = {}, subgraphs: Graph[] = []): Graph {
+function linearGraph(nodes: Record<string, Node>, breakpoints: Breakpoints = {}, subgraphs: Graph[] = []): Graph {
   const builder = new StateGraph(State);
   let before: string = START;
   for (const [name, node] of Object.entries(nodes)) {
@@ -27,25 +27,28 @@ function linearGraph(nodes: Record<string, Node>, stops: Stops = {}, subgraphs: 
     builder.addEdge(before as never, name as never);
     before = name;
   }
-  return builder.compile(stops as never);
+  return builder.compile(breakpoints as never);
 }
 
-const says = (word: string) => () => ({ log: [word] });
-const asks = (question: string) => () => ({ log: [`${question} ${interrupt(question)}`] });
-const asksThrice = () => ({ log: ["look?", "delete?", "sure?"].map((one) => `${one} ${interrupt(one)}`) });
-const calls = (graph: Graph) => () => graph.invoke({ log: [] });
-const paying = (stops: Stops) => linearGraph({ draft: says("draft"), pay: says("paid"), mail: says("mail") }, stops);
+const logNode = (word: string) => () => ({ log: [word] });
+const interruptNode = (question: string) => () => ({ log: [`${question} ${interrupt(question)}`] });
+const interruptThreeTimes = () => ({
+  log: ["look?", "delete?", "sure?"].map((prompt) => `${prompt} ${interrupt(prompt)}`),
+});
+const invokeNode = (graph: Graph) => () => graph.invoke({ log: [] });
+const paymentGraph = (breakpoints: Breakpoints) =>
+  linearGraph({ draft: logNode("draft"), pay: logNode("paid"), mail: logNode("mail") }, breakpoints);
 const before = { interruptBefore: ["pay", "mail"] };
 const after = { interruptAfter: ["draft", "mail"] };
-const named = paying(after);
-const asksInside = linearGraph({ first: says("first"), ask: asksThrice, end: says("end") });
+const declaredSubgraph = paymentGraph(after);
+const interruptingSubgraph = linearGraph({ first: logNode("first"), ask: interruptThreeTimes, end: logNode("end") });
 /** Builds a subgraph whose calls all share one checkpoint namespace. */
-const remembering = (nodes: Record<string, Node>, stops: Stops = {}) =>
-  linearGraph(nodes, { ...stops, checkpointer: true } as Stops);
-const twice = (inner: Graph): Graph =>
+const statefulSubgraph = (nodes: Record<string, Node>, breakpoints: Breakpoints = {}) =>
+  linearGraph(nodes, { ...breakpoints, checkpointer: true } as Breakpoints);
+const runTwice = (inner: Graph): Graph =>
   new StateGraph(State)
     .addNode("inner", inner as never)
-    .addNode("again", says("again"))
+    .addNode("again", logNode("again"))
     .addEdge(START, "inner")
     .addConditionalEdges("inner", ({ log }) => (log.includes("again") ? END : "again"))
     .addEdge("again", "inner")
@@ -53,40 +56,48 @@ const twice = (inner: Graph): Graph =>
 
 /** Each graph, with the number of runs that it needs to finish. */
 const graphs: Record<string, readonly [Graph, number]> = {
-  "breakpoints before nodes": [paying(before), 3],
-  "breakpoints after nodes": [paying(after), 3],
-  "breakpoints after all nodes": [paying({ interruptAfter: "*" }), 4],
-  "breakpoints before nodes of a subgraph": [linearGraph({ inner: paying(before), end: says("end") }), 3],
+  "breakpoints before nodes": [paymentGraph(before), 3],
+  "breakpoints after nodes": [paymentGraph(after), 3],
+  "breakpoints after all nodes": [paymentGraph({ interruptAfter: "*" }), 4],
+  "breakpoints before nodes of a subgraph": [linearGraph({ inner: paymentGraph(before), end: logNode("end") }), 3],
   "breakpoints after nodes of a subgraph": [
-    linearGraph({ outer: linearGraph({ inner: paying(after) }), end: says("end") }),
+    linearGraph({ outer: linearGraph({ inner: paymentGraph(after) }), end: logNode("end") }),
     3,
   ],
-  "breakpoints before nodes of a graph that a node calls": [linearGraph({ outer: calls(paying(before)) }), 3],
+  "breakpoints before nodes of a graph that a node calls": [
+    linearGraph({ outer: invokeNode(paymentGraph(before)) }),
+    3,
+  ],
   "breakpoints after nodes of a graph that a node calls and declares": [
-    linearGraph({ outer: calls(named) }, {}, [named]),
+    linearGraph({ outer: invokeNode(declaredSubgraph) }, {}, [declaredSubgraph]),
     3,
   ],
-  "several interrupts in one node": [linearGraph({ ask: asksThrice, end: says("end") }), 4],
-  "several interrupts in one node of a subgraph": [linearGraph({ inner: asksInside }), 4],
+  "several interrupts in one node": [linearGraph({ ask: interruptThreeTimes, end: logNode("end") }), 4],
+  "several interrupts in one node of a subgraph": [linearGraph({ inner: interruptingSubgraph }), 4],
   "interrupts before, inside and after a subgraph call": [
     linearGraph({
       outer: async () => {
         const first = interrupt("begin?");
-        const { log } = await linearGraph({ a: says("a"), b: asks("inside?") }).invoke({ log: [] });
+        const { log } = await linearGraph({ a: logNode("a"), b: interruptNode("inside?") }).invoke({ log: [] });
         return { log: [`${first}`, ...(log as string[]), `${interrupt("end?")}`] };
       },
     }),
     4,
   ],
   "an interrupt, then a breakpoint, in a subgraph": [
-    linearGraph({ inner: linearGraph({ ask: asks("pay?"), pay: says("paid") }, { interruptBefore: ["pay"] }) }),
+    linearGraph({
+      inner: linearGraph({ ask: interruptNode("pay?"), pay: logNode("paid") }, { interruptBefore: ["pay"] }),
+    }),
     3,
   ],
-  "repeated calls of a stateful subgraph": [twice(remembering({ a: says("a") }, { interruptAfter: ["a"] })), 3],
+  "repeated calls of a stateful subgraph": [
+    runTwice(statefulSubgraph({ a: logNode("a") }, { interruptAfter: ["a"] })),
+    3,
+  ],
   "parallel interrupts": [
     new StateGraph(State)
-      .addNode("one", asks("one?"))
-      .addNode("more", asksThrice)
+      .addNode("one", interruptNode("one?"))
+      .addNode("more", interruptThreeTimes)
       .addEdge(START, "one")
       .addEdge(START, "more")
       .compile(),
@@ -97,7 +108,11 @@ const graphs: Record<string, readonly [Graph, number]> = {
 const maxRuns = 6;
 
 /** Runs the graph to its end with a fault at the given point. Returns each run's result and the history. */
-async function runScenario(graph: Graph, fault?: Fault, at = 0): Promise<{ results: unknown[]; faultPointCount: number }> {
+async function runScenario(
+  graph: Graph,
+  fault?: Fault,
+  faultPoint = 0,
+): Promise<{ results: unknown[]; faultPointCount: number }> {
   const store = new Store();
   const { plan } = fromLangGraph(graph);
   const results: unknown[] = [];
@@ -105,7 +120,7 @@ async function runScenario(graph: Graph, fault?: Fault, at = 0): Promise<{ resul
   const attempt = (record: RunRecord) => {
     let isHit = false;
     const hits = () => {
-      const isNow = ++faultPointCount === at;
+      const isNow = ++faultPointCount === faultPoint;
       isHit ||= isNow;
       return fault === "failed" ? isNow : isHit;
     };
@@ -136,8 +151,8 @@ async function expectSameResultAtEveryFault(graph: Graph, count: number, fault: 
   const { results, faultPointCount } = await runScenario(graph, fault);
   expect(results).toHaveLength(count + 1);
   const faultPoints = Array.from({ length: faultPointCount }, (_, index) => index + 1);
-  for (const at of sampled(faultPoints, 4, count))
-    expect((await runScenario(graph, fault, at)).results, `fault at point ${at}`).toEqual(results);
+  for (const faultPoint of sampled(faultPoints, 4, count))
+    expect((await runScenario(graph, fault, faultPoint)).results, `fault at point ${faultPoint}`).toEqual(results);
 }
 
 describe.each(Object.entries(graphs))("%s", (name, [graph, count]) => {
@@ -149,13 +164,17 @@ describe.each(Object.entries(graphs))("%s", (name, [graph, count]) => {
 });
 
 it("passes a nested stateful subgraph its next input, wherever an attempt is drained", async () => {
-  await expectSameResultAtEveryFault(linearGraph({ outer: twice(remembering({ ask: asks("pay?") })) }), 3, "drained");
+  await expectSameResultAtEveryFault(
+    linearGraph({ outer: runTwice(statefulSubgraph({ ask: interruptNode("pay?") })) }),
+    3,
+    "drained",
+  );
 });
 
 it("reports the interrupts of parallel subgraphs together, wherever an attempt is drained", async () => {
   const graph = new StateGraph(State)
-    .addNode("one", linearGraph({ ask: asks("one?") }) as never)
-    .addNode("other", linearGraph({ first: says("first"), ask: asks("other?") }) as never)
+    .addNode("one", linearGraph({ ask: interruptNode("one?") }) as never)
+    .addNode("other", linearGraph({ first: logNode("first"), ask: interruptNode("other?") }) as never)
     .addEdge(START, "one")
     .addEdge(START, "other")
     .compile();
@@ -163,16 +182,16 @@ it("reports the interrupts of parallel subgraphs together, wherever an attempt i
 });
 
 it("keeps a resume value if the attempt is drained before using it", async () => {
-  const compiled = linearGraph({ ask: asks("pay?") });
+  const compiled = linearGraph({ ask: interruptNode("pay?") });
   const stream = compiled.stream.bind(compiled);
-  let drives = 0;
+  let attempts = 0;
   compiled.stream = ((input, options) => {
-    if (++drives === 2) options?.control?.requestDrain();
+    if (++attempts === 2) options?.control?.requestDrain();
     return stream(input, options);
   }) as typeof stream;
   const graph = fromLangGraph(compiled, { checkpointer: new Store() });
   await graph.invoke({ log: [] }, { threadId: "t" });
   const answer = new Command({ resume: "yes", update: { log: ["resumed"] } });
   expect(await graph.invoke(answer, { threadId: "t" })).toEqual({ log: ["resumed", "pay? yes"] });
-  expect(drives).toBe(3);
+  expect(attempts).toBe(3);
 });

@@ -63,10 +63,10 @@ describe("state", () => {
 
   it.each(["a worker", "the application"])("shows and resumes a subgraph's interrupt that %s raised", async (by) => {
     const { runs, run, saver } = await serveHosted(featureGraph(new MemorySaver()));
-    await using own = new AgentmaticSaver(saver);
+    await using checkpointer = new AgentmaticSaver(saver);
     await (by === "a worker"
       ? run({ log: [] })
-      : featureGraph(own).invoke({ log: [] }, { configurable: { thread_id: "t" } }));
+      : featureGraph(checkpointer).invoke({ log: [] }, { configurable: { thread_id: "t" } }));
     const { interrupts, tasks = [] } = await runs.getState(thread);
     expect(interrupts).toEqual([{ id: expect.stringMatching(/^[0-9a-f]{32}$/), value: "what?" }]);
     const inner = await runs.getState({ ...thread, ns: tasks[0]!.ns! });
@@ -140,7 +140,7 @@ describe("whenBusy", () => {
     ["rollback", [], []],
     ["rollback", ["first"], ["first", "charge", "ship"]],
     ["interrupt", [], ["stuck", "charge"]],
-  ] as const)("%s after the runs %j", async (whenBusy, earlier, kept) => {
+  ] as const)("%s after the runs %j", async (whenBusy, earlier, retained) => {
     const stuck = Promise.withResolvers<void>();
     const graph = orderGraph(
       (node, log) => node === "ship" && log.at(-2) === "stuck" && new Promise(() => stuck.resolve()),
@@ -149,7 +149,7 @@ describe("whenBusy", () => {
     for (const text of earlier) await run({ log: [text] });
     const displaced = run({ log: ["stuck"] });
     await stuck.promise;
-    const values = { log: [...kept, "new", "charge", "ship"] };
+    const values = { log: [...retained, "new", "charge", "ship"] };
     expect((await run({ log: ["new"] }, { whenBusy })).output).toEqual(values);
     expect((await displaced).run.status).toBe("cancelled");
     expect((await runs.getState(thread)).values).toEqual(values);

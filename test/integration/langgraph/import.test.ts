@@ -21,7 +21,7 @@ import { run } from "../../support/process.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { chainGraph, featureGraph } from "./sample-graphs.ts";
 
-interface Origin {
+interface SourceDatabase {
   readonly url: string;
   readonly checkpointer: BaseCheckpointSaver;
   execute(sql: string): unknown;
@@ -29,14 +29,14 @@ interface Origin {
 }
 
 let folder: string;
-const open: { close(): Promise<void> }[] = [];
+const resources: { close(): Promise<void> }[] = [];
 
 beforeEach(async () => {
   folder = await mkdtemp(join(tmpdir(), "agentmatic-import-"));
 });
 
 afterEach(async () => {
-  for (const one of open.splice(0)) await one.close();
+  for (const resource of resources.splice(0)) await resource.close();
   await rm(folder, { recursive: true, force: true });
 });
 
@@ -45,7 +45,7 @@ async function importLangGraphPackage(name: string): Promise<Record<string, unkn
   return (await import(pathToFileURL(path).href)) as Record<string, unknown>;
 }
 
-async function postgresOrigin(): Promise<Origin> {
+async function createPostgresSource(): Promise<SourceDatabase> {
   const { PostgresSaver } = (await importLangGraphPackage("langgraph-checkpoint-postgres")) as {
     PostgresSaver: {
       fromConnString(url: string): BaseCheckpointSaver & { setup(): Promise<void>; end(): Promise<void> };
@@ -62,7 +62,7 @@ async function postgresOrigin(): Promise<Origin> {
 }
 
 /** Runs LangGraph's SqliteSaver on node:sqlite, because its own driver needs a native build. */
-async function sqliteOrigin(): Promise<Origin> {
+async function createSqliteSource(): Promise<SourceDatabase> {
   const { SqliteSaver } = (await importLangGraphPackage("langgraph-checkpoint-sqlite")) as {
     SqliteSaver: new (database: unknown) => BaseCheckpointSaver;
   };
@@ -90,38 +90,38 @@ async function sqliteOrigin(): Promise<Origin> {
   };
 }
 
-const at = (threadId: string) => ({ configurable: { thread_id: threadId } });
+const threadConfig = (threadId: string) => ({ configurable: { thread_id: threadId } });
 
 /** Creates a finished and forked thread, one interrupted in a subgraph, and one resumed from that interrupt. */
 async function seedThreads(checkpointer: BaseCheckpointSaver): Promise<void> {
   const graph = chainGraph(checkpointer, "1");
-  await graph.invoke({ log: ["in"] }, at("done"));
-  await graph.invoke({ log: ["more"] }, at("done"));
+  await graph.invoke({ log: ["in"] }, threadConfig("done"));
+  await graph.invoke({ log: ["more"] }, threadConfig("done"));
   const states = await history(checkpointer, "done");
   await chainGraph(checkpointer, "fork").invoke(null, states.find(({ next }) => next[0] === "b")!.config);
-  await featureGraph(checkpointer).invoke({ log: ["in"] }, at("waits"));
-  await featureGraph(checkpointer).invoke({ log: ["in"] }, at("answered"));
-  await featureGraph(checkpointer).invoke(new Command({ resume: "yes" }), at("answered"));
+  await featureGraph(checkpointer).invoke({ log: ["in"] }, threadConfig("waits"));
+  await featureGraph(checkpointer).invoke({ log: ["in"] }, threadConfig("answered"));
+  await featureGraph(checkpointer).invoke(new Command({ resume: "yes" }), threadConfig("answered"));
 }
 
 async function history(checkpointer: BaseCheckpointSaver, threadId: string): Promise<StateSnapshot[]> {
   const states: StateSnapshot[] = [];
-  for await (const state of chainGraph(checkpointer).getStateHistory(at(threadId))) states.push(state);
+  for await (const state of chainGraph(checkpointer).getStateHistory(threadConfig(threadId))) states.push(state);
   return states;
 }
 
 /** Reads the thread counts from the command's last line, skipping the numbers of checkpoints and writes. */
 function summaryCounts(output: string): object {
-const numbers = output.trim().split("\n").at(-1)!.match(/\d+/g) ?? [];
-const [imported, , , existing, conflicting, empty, failed] = numbers.map(Number);
-return { imported, existing, conflicting, empty, failed };
+  const numbers = output.trim().split("\n").at(-1)!.match(/\d+/g) ?? [];
+  const [imported, , , existing, conflicting, empty, failed] = numbers.map(Number);
+  return { imported, existing, conflicting, empty, failed };
 }
 
 /** Returns a thread's checkpoint tuples in a stable order. */
 async function allTuples(checkpointer: BaseCheckpointSaver, threadId: string): Promise<unknown[]> {
   const tuples: Omit<CheckpointTuple, "pendingWrites">[] = [];
   for await (const { config, checkpoint, metadata, parentConfig, pendingWrites = [] } of checkpointer.list(
-    at(threadId),
+    threadConfig(threadId),
   )) {
     // LangGraph's tables store no task path, so the order of writes is not comparable.
     const writes = pendingWrites.map((write) => JSON.stringify(write)).sort();
@@ -134,70 +134,73 @@ async function allTuples(checkpointer: BaseCheckpointSaver, threadId: string): P
 }
 
 describe.each([
-  ["postgres", postgresOrigin],
-  ["sqlite", sqliteOrigin],
-] as const)("an import from LangGraph.js's %s", (_name, origin) => {
-  async function made(): Promise<Origin> {
-    const from = await origin();
-    open.push(from);
+  ["postgres", createPostgresSource],
+  ["sqlite", createSqliteSource],
+] as const)("an import from LangGraph.js's %s", (_name, createSource) => {
+  async function createSeededSource(): Promise<SourceDatabase> {
+    const from = await createSource();
+    resources.push(from);
     await seedThreads(from.checkpointer);
     return from;
   }
 
-  it.each(["memory:", "sqlite", "postgres"])("copies every checkpoint and write into %s, where the threads continue", async (kind) => {
-    const from = await made();
-    const to =
-      kind === "memory:" ? kind : kind === "sqlite" ? `sqlite:${join(folder, "ours.db")}` : await createDatabase();
-    const store = await openStore(to);
-    open.push(store);
-    await store.setup();
-    const source = await openSource(from.url);
-    open.push(source);
-    const counts = await importThreads(source, store);
-    expect(counts.threads).toEqual({ imported: 3, there: 0, taken: 0, empty: 0, failed: 0 });
-    const ours = new AgentmaticSaver(store);
-    let checkpoints = 0;
-    for (const threadId of ["done", "waits", "answered"]) {
-      const imported = await allTuples(ours, threadId);
-      expect(imported).toEqual(await allTuples(from.checkpointer, threadId));
-      checkpoints += imported.length;
-    }
-    expect(counts.checkpoints).toBe(checkpoints);
-    // Compares with the source instead of a literal, because in LangGraph's Postgres tables a fork shares values with
-    // the original branch.
-    const stands = async (checkpointer: BaseCheckpointSaver) =>
-      (await chainGraph(checkpointer).getState(at("done"))).values;
-    expect(await stands(ours)).toEqual(await stands(from.checkpointer));
-    const answered = await featureGraph(ours).invoke(new Command({ resume: "here" }), at("waits"));
-    expect((answered.log as string[]).at(-1)).toBe("resumed here");
-    const next = await chainGraph(ours, "2").invoke({ log: ["next"] }, at("done"));
-    expect((next.log as string[]).slice(-4)).toEqual(["next", "2a", "2b", "2c"]);
-    // A second import must not overwrite threads that have continued.
-    expect((await importThreads(source, store)).threads).toMatchObject({ imported: 0, there: 3 });
-    expect((await chainGraph(ours).getState(at("done"))).values.log.at(-1)).toBe("2c");
-  });
+  it.each(["memory:", "sqlite", "postgres"])(
+    "copies every checkpoint and write into %s, where the threads continue",
+    async (kind) => {
+      const from = await createSeededSource();
+      const to =
+        kind === "memory:" ? kind : kind === "sqlite" ? `sqlite:${join(folder, "ours.db")}` : await createDatabase();
+      const store = await openStore(to);
+      resources.push(store);
+      await store.setup();
+      const source = await openSource(from.url);
+      resources.push(source);
+      const counts = await importThreads(source, store);
+      expect(counts.threads).toEqual({ imported: 3, there: 0, taken: 0, empty: 0, failed: 0 });
+      const ours = new AgentmaticSaver(store);
+      let checkpoints = 0;
+      for (const threadId of ["done", "waits", "answered"]) {
+        const imported = await allTuples(ours, threadId);
+        expect(imported).toEqual(await allTuples(from.checkpointer, threadId));
+        checkpoints += imported.length;
+      }
+      expect(counts.checkpoints).toBe(checkpoints);
+      // Compares with the source instead of a literal, because in LangGraph's Postgres tables a fork shares values with
+      // the original branch.
+      const currentValues = async (checkpointer: BaseCheckpointSaver) =>
+        (await chainGraph(checkpointer).getState(threadConfig("done"))).values;
+      expect(await currentValues(ours)).toEqual(await currentValues(from.checkpointer));
+      const answered = await featureGraph(ours).invoke(new Command({ resume: "here" }), threadConfig("waits"));
+      expect((answered.log as string[]).at(-1)).toBe("resumed here");
+      const next = await chainGraph(ours, "2").invoke({ log: ["next"] }, threadConfig("done"));
+      expect((next.log as string[]).slice(-4)).toEqual(["next", "2a", "2b", "2c"]);
+      // A second import must not overwrite threads that have continued.
+      expect((await importThreads(source, store)).threads).toMatchObject({ imported: 0, there: 3 });
+      expect((await chainGraph(ours).getState(threadConfig("done"))).values.log.at(-1)).toBe("2c");
+    },
+  );
 
   /** Creates the thread "long" with `count` checkpoints. Each ID occurs in three namespaces. */
-  async function long(count: number) {
-    const from = await made();
+  async function createLongThread(count: number) {
+    const from = await createSeededSource();
     await from.execute(`WITH RECURSIVE each_one (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM each_one WHERE n + 1 < ${count})
       INSERT INTO checkpoints (thread_id, checkpoint_ns, checkpoint_id, type, checkpoint, metadata)
       SELECT 'long', substr('ab', 1, n % 3), 'c' || (100000 + n / 3), 'json', '{}', '{}' FROM each_one`);
     const source = await openSource(from.url);
-    open.push(source);
+    resources.push(source);
     return { from, source };
   }
 
   it("reads each checkpoint once and in order across pages", async () => {
     const length = keysPerPage + 150;
-    const { source } = await long(length);
+    const { source } = await createLongThread(length);
     const read: string[] = [];
     for await (const { checkpointId, ns } of source.checkpoints("long")) read.push(checkpointId + ns);
     expect(read).toEqual(Array.from({ length }, (_, n) => `c${100_000 + Math.floor(n / 3)}${"ab".slice(0, n % 3)}`));
   });
 
   it("fails with Conflict if the thread is deleted while it is read", async () => {
-    const { from, source } = await long(rowsPerPage * 2);
+    const { from, source } = await createLongThread(rowsPerPage * 2);
     const read = async () => {
       for await (const { checkpointId } of source.checkpoints("long")) {
         if (checkpointId === "c100000") await from.checkpointer.deleteThread("long");
@@ -207,9 +210,9 @@ describe.each([
   });
 
   it("reports counts and writes nothing in a dry run", async () => {
-    const from = await made();
+    const from = await createSeededSource();
     const source = await openSource(from.url);
-    open.push(source);
+    resources.push(source);
     const store = new MemorySaver();
     const dry = await importThreads(source, store, { dryRun: true });
     expect(await store.threads({ limit: 10 })).toEqual([]);
@@ -217,9 +220,9 @@ describe.each([
   });
 
   it("completes a failed import when run again", async () => {
-    const from = await made();
+    const from = await createSeededSource();
     const source = await openSource(from.url);
-    open.push(source);
+    resources.push(source);
     const inner = new MemorySaver();
     let commits = 0;
     const broken: Saver = new Proxy(inner, {
@@ -243,11 +246,11 @@ describe.each([
   });
 
   it("runs as a command and does not overwrite existing threads", async () => {
-    const from = await made();
+    const from = await createSeededSource();
     const to = `sqlite:${join(folder, "ours.db")}`;
     const store = await openStore(to);
     await store.setup();
-    await chainGraph(new AgentmaticSaver(store), "own").invoke({ log: [] }, at("waits"));
+    await chainGraph(new AgentmaticSaver(store), "own").invoke({ log: [] }, threadConfig("waits"));
     await store.close();
     const command = join(root, "bin", "agentmatic-import.ts");
     const args = [command, "--from", from.url, "--to", to];
@@ -261,7 +264,7 @@ describe.each([
     const early = await run(process.execPath, [command, "--from", from.url, "--to", fresh, "--dry-run"]);
     expect(summaryCounts(early.output)).toMatchObject({ imported: 3 });
     const untouched = await openStore(fresh);
-    open.push(untouched);
+    resources.push(untouched);
     await expect(untouched.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
     const wrong = await run(process.execPath, [command, "--from", "mysql://secret@host/x", "--to", to]);
     expect(wrong.code).toBe(2);
@@ -269,21 +272,21 @@ describe.each([
   });
 
   it("encrypts imported data if AGENTMATIC_ENCRYPTION_KEYS is set", async () => {
-    const from = await made();
+    const from = await createSeededSource();
     const to = `sqlite:${join(folder, "encrypted.db")}`;
     const key = `k1:${Buffer.alloc(32, 1).toString("base64")}`;
     const env = { AGENTMATIC_ENCRYPTION_KEYS: key };
     const args = [join(root, "bin", "agentmatic-import.ts"), "--from", from.url, "--to", to];
     expect(await run(process.execPath, args, { env })).toMatchObject({ code: 0 });
     const store = await openStore(to);
-    open.push(store);
+    resources.push(store);
     const encrypting = new AgentmaticSaver(encrypted(store, { keys: KeyRing.parse(key) }));
     const threads = await store.threads({ limit: 100 });
     expect(threads).toHaveLength(3);
     for (const threadId of ["done", "waits", "answered"]) {
-expect(await allTuples(encrypting, threadId)).toEqual(await allTuples(from.checkpointer, threadId));
-}
-for (const threadId of threads) {
+      expect(await allTuples(encrypting, threadId)).toEqual(await allTuples(from.checkpointer, threadId));
+    }
+    for (const threadId of threads) {
       for (const { checkpoint, writes } of await store.commits({ threadId, afterSeq: 0, limit: 1000 })) {
         const all = [...Object.values(checkpoint.values), checkpoint.body, ...writes.map(({ data }) => data)];
         expect(all.map((bytes) => bytes[0])).toEqual(all.map(() => 0xe1));
@@ -293,9 +296,9 @@ for (const threadId of threads) {
 });
 
 it("fails with Conflict if Postgres values are deleted after their checkpoint was read", async () => {
-  const from = await postgresOrigin();
+  const from = await createPostgresSource();
   const source = await openSource(from.url);
-  open.push(from, source);
+  resources.push(from, source);
   await seedThreads(from.checkpointer);
   const { value: first } = await source.checkpoints("done")[Symbol.asyncIterator]().next();
   expect((await first.values(["never written"])).size).toBe(0);
@@ -305,8 +308,8 @@ it("fails with Conflict if Postgres values are deleted after their checkpoint wa
 
 describe("the Postgres source", () => {
   it("works through PgBouncer and accepts the store's URL parameters", async () => {
-    const from = await postgresOrigin();
-    open.push(from);
+    const from = await createPostgresSource();
+    resources.push(from);
     await seedThreads(from.checkpointer);
     await using pooler = await startPgBouncer(from.url);
     const url = `${pooler.url}?pgbouncer=true&channel_binding=prefer&sslmode=disable&sslrootcert=system`;
@@ -319,13 +322,13 @@ describe("the Postgres source", () => {
   });
 
   it("works with bytea_output set to escape", async () => {
-    const from = await postgresOrigin();
-    open.push(from);
+    const from = await createPostgresSource();
+    resources.push(from);
     await seedThreads(from.checkpointer);
     const theirs = await allTuples(from.checkpointer, "done");
     await from.execute(`ALTER DATABASE "${new URL(from.url).pathname.slice(1)}" SET bytea_output = 'escape'`);
     const source = await openSource(from.url);
-    open.push(source);
+    resources.push(source);
     const store = new MemorySaver();
     await importThreads(source, store);
     expect(await allTuples(new AgentmaticSaver(store), "done")).toEqual(theirs);
@@ -353,8 +356,8 @@ describe("the Postgres source", () => {
   });
 
   it("is closed, so that the command exits, if the target URL is invalid", async () => {
-    const from = await postgresOrigin();
-    open.push(from);
+    const from = await createPostgresSource();
+    resources.push(from);
     const args = [join(root, "bin", "agentmatic-import.ts"), "--from", from.url, "--to", "nowhere://x"];
     expect(await run(process.execPath, args)).toMatchObject({ code: 2 });
   });

@@ -24,7 +24,7 @@ const stores: readonly (readonly [name: string, url: () => Promise<string>])[] =
   ["postgres", createDatabase],
 ];
 
-async function replica(url: string, ...args: string[]): Promise<Child> {
+async function startReplica(url: string, ...args: string[]): Promise<Child> {
   const child = await start(process.execPath, [script, url, ...args]);
   children.push(child);
   await child.line(/^ready$/, { timeoutMs: 30_000 });
@@ -35,21 +35,21 @@ async function replica(url: string, ...args: string[]): Promise<Child> {
 async function invoke(...replicas: Child[]): Promise<string[]> {
   const from = replicas.map(({ lineCount }) => lineCount);
   for (const child of replicas) child.signal("SIGUSR2");
-  return await Promise.all(replicas.map((child, index) => outcome(child, from[index]!)));
+  return await Promise.all(replicas.map((child, index) => waitForOutcome(child, from[index]!)));
 }
 
-async function outcome(child: Child, from: number): Promise<string> {
+async function waitForOutcome(child: Child, from: number): Promise<string> {
   const [, text = ""] = await child.line(/^((?:done|failed).*)$/, { from, timeoutMs: 30_000 });
   return text;
 }
 
 /** Matches any number of partial invocations by x or y, followed by a complete one. */
-const whole = /^((x( xa( xb( xc)?)?)?|y( ya( yb( yc)?)?)?) )*(x xa xb xc|y ya yb yc)$/;
+const validLogPattern = /^((x( xa( xb( xc)?)?)?|y( ya( yb( yc)?)?)?) )*(x xa xb xc|y ya yb yc)$/;
 
 describe.each(stores)("two processes with LangGraph.js over %s", (_name, url) => {
   it("P24 concurrent invocations succeed or are fenced out, and later ones continue the thread", async () => {
     const store = await url();
-    const [x, y] = await Promise.all([replica(store, "x"), replica(store, "y")]);
+    const [x, y] = await Promise.all([startReplica(store, "x"), startReplica(store, "y")]);
     let log: string[] = [];
     for (let round = 0; round < 10; round++) {
       const outcomes = await invoke(x, y);
@@ -58,9 +58,9 @@ describe.each(stores)("two processes with LangGraph.js over %s", (_name, url) =>
       expect(logs.length).toBeGreaterThan(0);
       for (const text of outcomes) expect(text).toMatch(/^(done |failed FencedOut$)/);
       const before = log;
-      log = logs.sort((one, other) => one.length - other.length).at(-1)!;
+      log = logs.sort((a, b) => a.length - b.length).at(-1)!;
       expect(log.slice(0, before.length)).toEqual(before);
-      expect(log.slice(before.length).join(" ")).toMatch(whole);
+      expect(log.slice(before.length).join(" ")).toMatch(validLogPattern);
       const [later] = await invoke(round % 2 ? x : y);
       expect(later).toMatch(/^done /);
       expect(later!.split(" ").slice(1, log.length + 1)).toEqual(log);
@@ -70,7 +70,7 @@ describe.each(stores)("two processes with LangGraph.js over %s", (_name, url) =>
 
   it("P24 fences out a paused process and takes over from a killed one", async () => {
     const store = await url();
-    const [old, newer] = await Promise.all([replica(store, "old", "hold"), replica(store, "new")]);
+    const [old, newer] = await Promise.all([startReplica(store, "old", "hold"), startReplica(store, "new")]);
     old.signal("SIGUSR2");
     await old.line(/^in b$/);
     old.signal("SIGSTOP");
@@ -79,8 +79,8 @@ describe.each(stores)("two processes with LangGraph.js over %s", (_name, url) =>
     old.signal("SIGCONT");
     const from = old.lineCount;
     old.signal("SIGUSR2");
-    expect(await outcome(old, from)).toBe("failed FencedOut");
-    const killed = await replica(store, "killed", "hold");
+    expect(await waitForOutcome(old, from)).toBe("failed FencedOut");
+    const killed = await startReplica(store, "killed", "hold");
     killed.signal("SIGUSR2");
     await killed.line(/^in b$/);
     await killed.kill();

@@ -11,8 +11,8 @@ import { openStore } from "../../../adapters/host/config/store-url.ts";
 import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
 
 const [url = "", name = "", hold] = process.argv.slice(2);
-const say = (text: string) => process.stdout.write(`${text}\n`);
-const asked = () => once(process, "SIGUSR2");
+const print = (text: string) => process.stdout.write(`${text}\n`);
+const nextSignal = () => once(process, "SIGUSR2");
 // SIGUSR2 would end the process without a listener. The timer keeps it alive between signals.
 process.on("SIGUSR2", () => {});
 setInterval(() => {}, 60_000);
@@ -25,9 +25,9 @@ const state = Annotation.Root({
 const graph = new StateGraph(state)
   .addNode("a", () => ({ log: [`${name}a`] }))
   .addNode("b", async () => {
-    const on = hold ? asked() : undefined;
-    say("in b");
-    await on;
+    const released = hold ? nextSignal() : undefined;
+    print("in b");
+    await released;
     return { log: [`${name}b`] };
   })
   .addNode("c", () => ({ log: [`${name}c`] }))
@@ -37,16 +37,16 @@ const graph = new StateGraph(state)
   .addEdge("c", END)
   .compile({ checkpointer: new AgentmaticSaver(store) });
 
-for (let next = asked(), first = true; ; first = false) {
-  if (first) say("ready");
+for (let next = nextSignal(), first = true; ; first = false) {
+  if (first) print("ready");
   await next;
   try {
     const config = { configurable: { thread_id: "shared" }, durability: "sync" } as const;
     const { log } = await graph.invoke({ log: [name] }, config);
-    next = asked();
-    say(`done ${log.join(" ")}`);
+    next = nextSignal();
+    print(`done ${log.join(" ")}`);
   } catch (error) {
-    next = asked();
-    say(`failed ${(error as { code?: string }).code ?? error}`);
+    next = nextSignal();
+    print(`failed ${(error as { code?: string }).code ?? error}`);
   }
 }

@@ -25,11 +25,11 @@ export type Graph = CompiledStateGraph<any, any, any>;
 
 /** Blocks callers of `pass()` until the test calls `open()`. `reached` resolves when the first caller arrives. */
 export class Gate {
-  readonly #begun: PromiseWithResolvers<void> = Promise.withResolvers();
+  readonly #reached: PromiseWithResolvers<void> = Promise.withResolvers();
   readonly #open: PromiseWithResolvers<void> = Promise.withResolvers();
 
-  get begun(): Promise<void> {
-    return this.#begun.promise;
+  get reached(): Promise<void> {
+    return this.#reached.promise;
   }
 
   open(): void {
@@ -37,7 +37,7 @@ export class Gate {
   }
 
   async pass(): Promise<void> {
-    this.#begun.resolve();
+    this.#reached.resolve();
     await this.#open.promise;
   }
 }
@@ -60,15 +60,15 @@ export function chainGraph(checkpointer: BaseCheckpointSaver, name = "", gate?: 
 
 /** Interrupts twice at the same root checkpoint, either in one node or in two nodes of a subgraph. */
 export function twoInterruptsGraph(checkpointer: BaseCheckpointSaver, where: "node" | "subgraph"): Graph {
-  const told = (name: string) => `${name} ${interrupt(`${name}?`)}`;
+  const interruptAndLog = (name: string) => `${name} ${interrupt(`${name}?`)}`;
   const inner = new StateGraph(State)
-    .addNode("pay", () => ({ log: [told("pay")] }))
-    .addNode("mail", () => ({ log: [told("mail")] }))
+    .addNode("pay", () => ({ log: [interruptAndLog("pay")] }))
+    .addNode("mail", () => ({ log: [interruptAndLog("mail")] }))
     .addEdge(START, "pay")
     .addEdge("pay", "mail")
     .compile();
   return new StateGraph(State)
-    .addNode("ask", where === "node" ? () => ({ log: [told("pay"), told("mail")] }) : inner)
+    .addNode("ask", where === "node" ? () => ({ log: [interruptAndLog("pay"), interruptAndLog("mail")] }) : inner)
     .addEdge(START, "ask")
     .compile({ checkpointer });
 }
@@ -107,10 +107,10 @@ export function featureGraph(checkpointer: BaseCheckpointSaver): Graph {
 
 /** Has two parallel interrupts, a join, and a node that only a caller's goto reaches. */
 export function interruptGraph(checkpointer?: BaseCheckpointSaver): Graph {
-  const told = (name: string) => () => ({ log: [`${name} ${JSON.stringify(interrupt(`${name}?`))}`] });
+  const interruptAndLog = (name: string) => () => ({ log: [`${name} ${JSON.stringify(interrupt(`${name}?`))}`] });
   return new StateGraph(State)
-    .addNode("one", told("one"))
-    .addNode("two", told("two"))
+    .addNode("one", interruptAndLog("one"))
+    .addNode("two", interruptAndLog("two"))
     .addNode("end", ({ last }) => ({ log: [`end ${last}`] }), { ends: ["aside"] })
     .addNode("aside", () => ({ log: ["aside"] }))
     .addEdge(START, "one")

@@ -97,9 +97,9 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))(
       await checkpointer.copyThread("one", "two");
       expect(await readHistory(graph, "two")).toEqual(await readHistory(graph, "one"));
       await checkpointer.deleteForRuns(["run-1"]);
-      const left = (await readHistory(graph, "one")) as { values: { log: string[] } }[];
-      expect(left).not.toEqual([]);
-expect(left.every(({ values }) => values.log.includes("2") || values.log.length === 3 + 1)).toBe(true);
+      const remaining = (await readHistory(graph, "one")) as { values: { log: string[] } }[];
+      expect(remaining).not.toEqual([]);
+      expect(remaining.every(({ values }) => values.log.includes("2") || values.log.length === 3 + 1)).toBe(true);
       await checkpointer.prune(["one"]);
       expect(await readHistory(graph, "one")).toEqual((await readHistory(graph, "two")).slice(0, 1));
       expect((await graph.invoke({ log: ["3"] }, one)).log).toEqual("1abc2abc3abc".split(""));
@@ -115,26 +115,26 @@ expect(left.every(({ values }) => values.log.includes("2") || values.log.length 
         if (round < 2) await graph.invoke(new Command({ resume: "on" }), { configurable: { thread_id: "t" } });
       }
       await checkpointer.prune(["t"]);
-      const places = new Map<string, number>();
+      const countsByNamespace = new Map<string, number>();
       for await (const { config } of checkpointer.list({ configurable: { thread_id: "t" } })) {
         const ns: string = config.configurable?.checkpoint_ns;
-        places.set(ns, (places.get(ns) ?? 0) + 1);
+        countsByNamespace.set(ns, (countsByNamespace.get(ns) ?? 0) + 1);
       }
       // The root and the interrupted subgraph each keep one checkpoint.
-      expect([...places.values()]).toEqual([1, 1]);
+      expect([...countsByNamespace.values()]).toEqual([1, 1]);
       const { log } = await graph.invoke(new Command({ resume: "at last" }), { configurable: { thread_id: "t" } });
       expect((log as string[]).slice(-2)).toEqual(["first", "resumed at last"]);
     });
   },
 );
 
-const at = { configurable: { thread_id: "t" } };
+const thread = { configurable: { thread_id: "t" } };
 
 it("the copy of a thread's first checkpoint has its values", async () => {
   const graph = chainGraph(new AgentmaticSaver(new Store()));
-  const values = await graph.invoke({ log: ["in"] }, { ...at, durability: "exit" });
-  await graph.updateState(at, null, "__copy__");
-  expect((await graph.getState(at)).values).toEqual(values);
+  const values = await graph.invoke({ log: ["in"] }, { ...thread, durability: "exit" });
+  await graph.updateState(thread, null, "__copy__");
+  expect((await graph.getState(thread)).values).toEqual(values);
 });
 
 it("resuming a fork leaves the original branch's DeltaChannel unchanged", async () => {
@@ -144,10 +144,10 @@ it("resuming a fork leaves the original branch's DeltaChannel unchanged", async 
     .addEdge(START, "ask")
     .compile({ checkpointer: new AgentmaticSaver(new Store()) });
   const answer = (by: string) => new Command({ resume: "yes", update: { log: [by] } }) as never;
-  await graph.invoke({ log: ["in"] }, at);
-  const asked = await graph.getState(at);
-  await graph.invoke(answer("Ann"), at);
-  const first = await graph.getState(at);
+  await graph.invoke({ log: ["in"] }, thread);
+  const asked = await graph.getState(thread);
+  await graph.invoke(answer("Ann"), thread);
+  const first = await graph.getState(thread);
   expect((await graph.invoke(answer("Bob"), asked.config)).log).toEqual(["in", "Bob", "yes"]);
   expect((await graph.getState(first.config)).values.log).toEqual(["in", "Ann", "yes"]);
 });
@@ -161,15 +161,15 @@ it.each(["get", "list"] as const)(
       .addNode("add", () => ({ log: ["a"] }))
       .addEdge(START, "add");
     const writer = new AgentmaticSaver(store);
-    for (let turn = 0; turn < 25; turn++) await builder.compile({ checkpointer: writer }).invoke({ log: [] }, at);
-    const { config } = (await writer.getTuple(at))!;
+    for (let turn = 0; turn < 25; turn++) await builder.compile({ checkpointer: writer }).invoke({ log: [] }, thread);
+    const { config } = (await writer.getTuple(thread))!;
     let calls = 0;
-    const late = async (...given: unknown[]) => {
-      if (++calls === 2) await writer.deleteThread(at.configurable.thread_id);
-      return Reflect.apply(store[call], store, given);
+    const deleteOnSecondCall = async (...args: unknown[]) => {
+      if (++calls === 2) await writer.deleteThread(thread.configurable.thread_id);
+      return Reflect.apply(store[call], store, args);
     };
-    const checkpointer = new AgentmaticSaver(overrideMethods<Saver>(store, { [call]: late }));
-    await expect(builder.compile({ checkpointer }).getState(at)).rejects.toMatchObject({ code: "Conflict" });
+    const checkpointer = new AgentmaticSaver(overrideMethods<Saver>(store, { [call]: deleteOnSecondCall }));
+    await expect(builder.compile({ checkpointer }).getState(thread)).rejects.toMatchObject({ code: "Conflict" });
     // One reader sees the deletion while another still holds the checkpoint and has yet to read its history.
     expect(await checkpointer.getTuple(config)).toBeUndefined();
     const asked = { config, channels: ["log"] };
@@ -185,9 +185,9 @@ it("a second resume of one node does not wait for the previous claim", async () 
   const ports = { ...systemPorts, clock: { ...systemPorts.clock, monotonicMs: () => 0 } };
   await using checkpointer = new AgentmaticSaver(new Store(), { ports, releaseAfterMs: 600_000 });
   const graph = twoInterruptsGraph(checkpointer, "node");
-  await graph.invoke({}, at);
-  await graph.invoke(new Command({ resume: "yes" }), at);
-  expect((await graph.invoke(new Command({ resume: "no" }), at)).log).toEqual(["pay yes", "mail no"]);
+  await graph.invoke({}, thread);
+  await graph.invoke(new Command({ resume: "yes" }), thread);
+  expect((await graph.invoke(new Command({ resume: "no" }), thread)).log).toEqual(["pay yes", "mail no"]);
 });
 
 it.each([
@@ -198,9 +198,9 @@ it.each([
     .addNode("ask", () => ({ by: ["one", "two", "three"].map((question) => interrupt(question)).join() }))
     .addEdge(START, "ask")
     .compile({ checkpointer: checkpointer() });
-  const answer = (by: string) => graph.invoke(new Command({ resume: "yes", update: { by } }), at);
-  await graph.invoke({}, at);
+  const answer = (by: string) => graph.invoke(new Command({ resume: "yes", update: { by } }), thread);
+  await graph.invoke({}, thread);
   await answer("Ann");
   expect((await answer("Bob")).by).toBe("Bob");
-  expect((await graph.getState(at)).values.by).toBe(stored);
+  expect((await graph.getState(thread)).values.by).toBe(stored);
 });

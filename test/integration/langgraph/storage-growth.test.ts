@@ -34,18 +34,18 @@ describe("a growing list in a LangGraph.js graph", () => {
   }, async () => {
     const store = new MemorySaver();
     const { log } = await graph(store).invoke({ log: [] }, config);
-    let [values, writes, rest] = [0, 0, 0];
-    let newest = 0;
-    for await (const { checkpoint, writes: beside } of commits(store)) {
+    let [values, writes, bodies] = [0, 0, 0];
+    let maxDeltas = 0;
+    for await (const { checkpoint, writes: pendingWrites } of commits(store)) {
       values += sum(Object.values(checkpoint.values)) + sum(Object.values(checkpoint.changes ?? {}));
-      writes += sum(beside.map(({ data }) => data));
-      rest += checkpoint.body.length;
-      newest = Math.max(newest, ...Object.values(checkpoint.deltas ?? {}).map(({ length }) => length));
+      writes += sum(pendingWrites.map(({ data }) => data));
+      bodies += checkpoint.body.length;
+      maxDeltas = Math.max(maxDeltas, ...Object.values(checkpoint.deltas ?? {}).map(({ length }) => length));
     }
     expect(values / payload).toBeLessThan(2.2);
     expect(writes / payload).toBeLessThan(1.3);
-    expect(rest / steps).toBeLessThan(1_024);
-    expect(newest).toBeGreaterThan(100);
+    expect(bodies / steps).toBeLessThan(1_024);
+    expect(maxDeltas).toBeGreaterThan(100);
     // A new checkpointer has no cache, so this reads from the store.
     const state = await graph(store).getState(config);
     expect(state.values.log).toEqual(log);

@@ -20,7 +20,7 @@ afterEach(async () => {
   for (const context of contexts.splice(0)) await context.dispose();
 });
 
-const at = { configurable: { thread_id: "t" } };
+const thread = { configurable: { thread_id: "t" } };
 const append = (all: string[] | undefined, more: readonly string[][]) => [...(all ?? []), ...more.flat()];
 
 /** Builds a graph and a stateful subgraph that each have a DeltaChannel. */
@@ -47,16 +47,16 @@ function deltaGraph(checkpointer: AgentmaticSaver, snapshotFrequency = 100): Gra
 }
 
 async function sendInput(graph: Graph, text: string): Promise<void> {
-  await graph.invoke({ log: [text] }, { ...at, metadata: { run_id: text } });
+  await graph.invoke({ log: [text] }, { ...thread, metadata: { run_id: text } });
 }
 
 async function logOf(graph: Graph): Promise<unknown> {
-  return (await graph.getState(at)).values.log;
+  return (await graph.getState(thread)).values.log;
 }
 
 async function statesOf(graph: Graph): Promise<unknown[]> {
   const states = [];
-  for await (const { values } of graph.getStateHistory(at)) states.push(values.log);
+  for await (const { values } of graph.getStateHistory(thread)) states.push(values.log);
   return states;
 }
 
@@ -104,24 +104,24 @@ describe("a DeltaChannel", () => {
     // In one of these cases the newest checkpoint is a snapshot and needs no ancestors.
     for (const earlier of [[], ["1"], ["1", "2"], ["1", "2", "3"]]) {
       const store = new MemorySaver();
-      const own = new AgentmaticSaver(store);
+      const writer = new AgentmaticSaver(store);
       const graph = new StateGraph(Log)
         .addNode("a", () => ({}))
         .addEdge(START, "a")
-        .compile({ checkpointer: own });
+        .compile({ checkpointer: writer });
       const turn = async (id: string) => {
-        await graph.invoke({ log: [id] }, at);
-        await own.release();
+        await graph.invoke({ log: [id] }, thread);
+        await writer.release();
       };
       for (const id of [...earlier, "last"]) await turn(id);
       let between: Promise<void> | undefined;
-      const late = async (request: PruneRequest) => {
+      const invokeThenPrune = async (request: PruneRequest) => {
         between ??= turn("new");
         await between;
         return await store.prune(request);
       };
-      await new AgentmaticSaver(overrideMethods<Saver>(store, { prune: late })).prune(["t"]);
-      expect((await graph.getState(at)).values.log).toEqual([...earlier, "last", "new"]);
+      await new AgentmaticSaver(overrideMethods<Saver>(store, { prune: invokeThenPrune })).prune(["t"]);
+      expect((await graph.getState(thread)).values.log).toEqual([...earlier, "last", "new"]);
     }
   });
 
@@ -140,14 +140,14 @@ describe("a DeltaChannel", () => {
       }))
       .addEdge(START, "call")
       .compile({ checkpointer });
-    for (let turn = 0; turn < 20; turn++) await graph.invoke({ text: "in" }, at);
-    await graph.invoke({ text: "ask" }, at);
+    for (let turn = 0; turn < 20; turn++) await graph.invoke({ text: "in" }, thread);
+    await graph.invoke({ text: "ask" }, thread);
     await checkpointer.prune(["t"]);
-    const left = new Set<string>();
-    for await (const { config } of checkpointer.list(at)) left.add(config.configurable?.checkpoint_ns);
+    const remaining = new Set<string>();
+    for await (const { config } of checkpointer.list(thread)) remaining.add(config.configurable?.checkpoint_ns);
     // Calls that ended within the same millisecond may stay.
-    expect(left.size).toBeLessThan(10);
-    expect(await graph.invoke(new Command({ resume: "yes" }), at)).toEqual({ text: "ask,a,yes" });
+    expect(remaining.size).toBeLessThan(10);
+    expect(await graph.invoke(new Command({ resume: "yes" }), thread)).toEqual({ text: "ask,a,yes" });
   });
 
   it.each([
@@ -155,7 +155,7 @@ describe("a DeltaChannel", () => {
     ["cleaned with deleteForRuns", (checkpointer: AgentmaticSaver) => checkpointer.deleteForRuns(["1"])],
   ])(
     "in a subgraph beyond the first page of namespaces is listed, and kept when the thread is %s",
-    async (_, tidy) => {
+    async (_, cleanUp) => {
       const checkpointer = new AgentmaticSaver(new MemorySaver());
       const Count = Annotation.Root({ count: Annotation<number>() });
       const Notes = Annotation.Root({ log: () => new DeltaChannel<string[], string[]>(append) });
@@ -167,7 +167,7 @@ describe("a DeltaChannel", () => {
         .addNode("notes", async (_state, config) => ({ count: (await notes.invoke({}, config)).log.length }))
         .addEdge(START, "notes")
         .compile({ checkpointer });
-      const note = async (id: string) => (await graph.invoke({}, { ...at, metadata: { run_id: id } })).count;
+      const note = async (id: string) => (await graph.invoke({}, { ...thread, metadata: { run_id: id } })).count;
       for (const id of ["1", "2"]) await note(id);
       // Simulates subgraph calls, which each leave one namespace.
       for (let call = 0; call < checkpointQueryMax; call++) {
@@ -176,8 +176,8 @@ describe("a DeltaChannel", () => {
       }
       expect(await note("3")).toBe(3);
       const listed = new Set<string>();
-      for await (const { config } of checkpointer.list(at)) listed.add(config.configurable?.checkpoint_ns);
-      await tidy(checkpointer);
+      for await (const { config } of checkpointer.list(thread)) listed.add(config.configurable?.checkpoint_ns);
+      await cleanUp(checkpointer);
       expect([await note("4"), listed.size]).toEqual([4, checkpointQueryMax + 2]);
     },
   );
@@ -186,21 +186,21 @@ describe("a DeltaChannel", () => {
 describe("a prune", () => {
   it("retries a limited number of times after concurrent invocations", async () => {
     const store = new MemorySaver();
-    const own = new AgentmaticSaver(store);
-    const graph = chainGraph(own);
+    const writer = new AgentmaticSaver(store);
+    const graph = chainGraph(writer);
     await sendInput(graph, "first");
-    await own.release();
-    const disturbed = (times: number) => {
-      let left = times;
+    await writer.release();
+    const pruneWithConflicts = (times: number) => {
+      let remaining = times;
       const prune = async (request: PruneRequest) => {
-        if (left-- > 0) await sendInput(graph, "between");
-        await own.release();
+        if (remaining-- > 0) await sendInput(graph, "between");
+        await writer.release();
         return await store.prune(request);
       };
       return new AgentmaticSaver(overrideMethods<Saver>(store, { prune })).prune(["t"]);
     };
-    await expect(disturbed(Number.POSITIVE_INFINITY)).rejects.toMatchObject({ code: "ThreadBusy" });
-    await disturbed(2);
+    await expect(pruneWithConflicts(Number.POSITIVE_INFINITY)).rejects.toMatchObject({ code: "ThreadBusy" });
+    await pruneWithConflicts(2);
     expect(await statesOf(graph)).toHaveLength(1);
   });
 
@@ -241,32 +241,35 @@ describe("a thread in a zone", () => {
       }
     }
     await checkpointer.deleteForRuns(["one"]);
-    const left = await store.listRuns({ limit: 10 });
-    expect(left.map(({ spec }) => spec.runId.split("/").slice(0, 2).join("/"))).toEqual(["eu::lg/two", "us::lg/two"]);
+    const remaining = await store.listRuns({ limit: 10 });
+    expect(remaining.map(({ spec }) => spec.runId.split("/").slice(0, 2).join("/"))).toEqual([
+      "eu::lg/two",
+      "us::lg/two",
+    ]);
   });
 });
 
 describe("a claim", () => {
   /** Simulates a dead or paused process, whose timers never fire. */
-  const gone: Ports = { ...systemPorts, timers: { after: () => () => undefined } };
-  const later = (ms: number): Ports => {
+  const frozenTimers: Ports = { ...systemPorts, timers: { after: () => () => undefined } };
+  const portsAheadBy = (ms: number): Ports => {
     const { clock } = systemPorts;
     return { ...systemPorts, clock: { wallMs: () => clock.wallMs() + ms, monotonicMs: () => clock.monotonicMs() } };
   };
 
   it("of a dead process blocks pruning, deletion and expiry only until it expires", async () => {
     const store = new MemorySaver();
-    await sendInput(chainGraph(new AgentmaticSaver(store, { ports: gone })), "1");
-    const soon = new AgentmaticSaver(store, { ports: later(9_000) });
+    await sendInput(chainGraph(new AgentmaticSaver(store, { ports: frozenTimers })), "1");
+    const soon = new AgentmaticSaver(store, { ports: portsAheadBy(9_000) });
     await expect(soon.prune(["t"])).rejects.toMatchObject({ code: "ThreadBusy" });
     await expect(soon.deleteForRuns(["1"])).rejects.toMatchObject({ code: "ThreadBusy" });
-    await new AgentmaticSaver(store, { ports: later(11_000) }).prune(["t"]);
+    await new AgentmaticSaver(store, { ports: portsAheadBy(11_000) }).prune(["t"]);
     expect(await statesOf(chainGraph(new AgentmaticSaver(store)))).toHaveLength(1);
 
-    await sendInput(chainGraph(new AgentmaticSaver(store, { ports: gone })), "2");
-    expect(await new ThreadExpiry(store, { ttlMs: 1_000, ports: later(9_000) }).sweep()).toBe(0);
-    expect(await new ThreadExpiry(store, { ttlMs: 60_000, ports: later(11_000) }).sweep()).toBe(0);
-    expect(await new ThreadExpiry(store, { ttlMs: 1_000, ports: later(11_000) }).sweep()).toBe(1);
+    await sendInput(chainGraph(new AgentmaticSaver(store, { ports: frozenTimers })), "2");
+    expect(await new ThreadExpiry(store, { ttlMs: 1_000, ports: portsAheadBy(9_000) }).sweep()).toBe(0);
+    expect(await new ThreadExpiry(store, { ttlMs: 60_000, ports: portsAheadBy(11_000) }).sweep()).toBe(0);
+    expect(await new ThreadExpiry(store, { ttlMs: 1_000, ports: portsAheadBy(11_000) }).sweep()).toBe(1);
   });
 
   it("does not expire right after writing many interrupts", async () => {
@@ -281,19 +284,19 @@ describe("a claim", () => {
       .addNode("ask", () => interrupt("what?") as never)
       .addEdge(START, "slow")
       .addConditionalEdges("slow", () => Array.from({ length: 20 }, () => new Send("ask", {})), ["ask"])
-      .compile({ checkpointer: new AgentmaticSaver(store, { ports: { ...gone, clock } }) });
-    await graph.invoke({}, { ...at, durability: "sync" });
-    const pruning = new AgentmaticSaver(store, { ports: later(12_000) }).prune(["t"]);
+      .compile({ checkpointer: new AgentmaticSaver(store, { ports: { ...frozenTimers, clock } }) });
+    await graph.invoke({}, { ...thread, durability: "sync" });
+    const pruning = new AgentmaticSaver(store, { ports: portsAheadBy(12_000) }).prune(["t"]);
     await expect(pruning).rejects.toMatchObject({ code: "ThreadBusy" });
   });
 
   it("is acquired again by a slow invocation after it expired", async () => {
     const store = new MemorySaver();
     const gate = new Gate();
-    const graph = chainGraph(new AgentmaticSaver(store, { ports: gone }), "", gate);
-    const running = graph.invoke({ log: ["in"] }, { ...at, durability: "sync" });
-    await gate.begun;
-    await new AgentmaticSaver(store, { ports: later(11_000) }).prune(["t"]);
+    const graph = chainGraph(new AgentmaticSaver(store, { ports: frozenTimers }), "", gate);
+    const running = graph.invoke({ log: ["in"] }, { ...thread, durability: "sync" });
+    await gate.reached;
+    await new AgentmaticSaver(store, { ports: portsAheadBy(11_000) }).prune(["t"]);
     gate.open();
     expect((await running).log).toEqual(["in", "a", "b", "c"]);
   });

@@ -4,8 +4,9 @@
 import { afterEach, expect, test, vi } from "vitest";
 import { fromPlainData } from "../../../adapters/langgraph/hosted-graph/wire-values.ts";
 
-const made = (id: readonly string[], kwargs: object) => ({ lc: 1, type: "constructor", id, kwargs });
-const message = (content: unknown) => made(["langchain_core", "messages", "HumanMessage"], { content });
+const serializedConstructor = (id: readonly string[], kwargs: object) => ({ lc: 1, type: "constructor", id, kwargs });
+const message = (content: unknown) =>
+  serializedConstructor(["langchain_core", "messages", "HumanMessage"], { content });
 
 afterEach(() => vi.unstubAllEnvs());
 
@@ -18,5 +19,7 @@ test("revives messages but does not resolve secrets from the environment", async
 });
 
 test("does not load a module named in the input", async () => {
-  await expect(fromPlainData(made(["node:events", "EventEmitter"], {}))).rejects.toMatchObject({ code: "DataLoss" });
+  await expect(fromPlainData(serializedConstructor(["node:events", "EventEmitter"], {}))).rejects.toMatchObject({
+    code: "DataLoss",
+  });
 });

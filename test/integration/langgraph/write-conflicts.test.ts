@@ -1,7 +1,6 @@
 // Which writes between an invocation's read and its claim count as conflicts. The rules do not depend on the store.
 import { interrupt, RunControl, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
-import { mentioning } from "../features/helpers.ts";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
@@ -10,10 +9,11 @@ import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { queueManyRuns } from "../../support/queue-many-runs.ts";
 import { until } from "../../support/wait.ts";
+import { mentioning } from "../features/helpers.ts";
 import { chainGraph, Gate, type Graph, State, twoInterruptsGraph, withDelayedClaim } from "./sample-graphs.ts";
 
-const at = { configurable: { thread_id: "t" } };
-const sync = { ...at, durability: "sync" } as const;
+const thread = { configurable: { thread_id: "t" } };
+const sync = { ...thread, durability: "sync" } as const;
 const fenced = { code: "FencedOut" };
 
 /** Creates two replicas on one store. `slow` waits at the `claim` gate after reading. */
@@ -49,10 +49,10 @@ const nothing = () => ({});
 it("a late subgraph write of a failed invocation is not a conflict", async () => {
   const { store, claim, quick, slow } = setUp();
   const node = new Gate();
-  const fail = () => node.begun.then(() => Promise.reject(new Error("no")));
+  const fail = () => node.reached.then(() => Promise.reject(new Error("no")));
   await expect(twoNodeGraph(quick, fail, buildSubgraph(node)).invoke({}, sync)).rejects.toThrow("no");
   const again = twoNodeGraph(slow, nothing, buildSubgraph()).invoke(null, sync);
-  await claim.begun;
+  await claim.reached;
   const { seq } = (await store.head("lg/t"))!;
   node.open();
   await until(async () => (await store.head("lg/t"))!.seq > seq, { what: "a late commit" });
@@ -68,7 +68,7 @@ it.each([
   const node = new Gate();
   const config = { ...sync, ...shared };
   const older = twoNodeGraph(checkpointer, nothing, buildSubgraph(node, ["b"])).invoke({}, config);
-  await node.begun;
+  await node.reached;
   await twoNodeGraph(checkpointer, nothing, buildSubgraph(undefined, ["b"])).invoke(null, config);
   const before = await store.head("lg/t");
   node.open();
@@ -94,9 +94,9 @@ it("an interrupt is a conflict even if it is the only write", async () => {
       .addEdge(START, "one")
       .compile({ checkpointer });
   const asking = graph(quick, ask).invoke({}, sync);
-  await node.begun;
+  await node.reached;
   const late = graph(slow, nothing).invoke(null, sync);
-  await claim.begun;
+  await claim.reached;
   node.open();
   await asking;
   claim.open();
@@ -115,9 +115,9 @@ it.each([
       .addEdge(START, "one")
       .compile({ checkpointer });
   const handling = graph(quick, () => handler.pass().then(then)).invoke({}, sync);
-  await handler.begun;
+  await handler.reached;
   const late = graph(slow, nothing).invoke({ log: ["late"] }, sync);
-  await claim.begun;
+  await claim.reached;
   handler.open();
   await handling;
   claim.open();
@@ -130,7 +130,7 @@ it("a subgraph step between two breakpoints is a conflict", async () => {
     twoNodeGraph(checkpointer, nothing, buildSubgraph(undefined, ["a", "b"]));
   await graph(quick).invoke({}, sync);
   const late = graph(slow).invoke(null, sync);
-  await claim.begun;
+  await claim.reached;
   await graph(quick).invoke(null, sync);
   claim.open();
   await expect(late).rejects.toMatchObject(fenced);
@@ -143,9 +143,9 @@ it("a node's result is a conflict while a parallel subgraph is still running", a
     {},
     sync,
   );
-  await other.begun;
+  await other.reached;
   const late = twoNodeGraph(slow, nothing, buildSubgraph()).invoke(null, sync);
-  await claim.begun;
+  await claim.reached;
   one.open();
   await until(async () => (await store.get("lg/t", ""))!.writes.length > 0, { what: "the result" });
   claim.open();
@@ -156,14 +156,14 @@ it("a node's result is a conflict while a parallel subgraph is still running", a
 
 it("rejects a copy of the latest checkpoint if the thread has advanced", async () => {
   const { claim, quick, slow } = setUp();
-  await chainGraph(quick).invoke({}, at);
-  const copy = chainGraph(slow).updateState(at, null, "__copy__");
-  await claim.begun;
-  await chainGraph(quick).invoke({}, at);
+  await chainGraph(quick).invoke({}, thread);
+  const copy = chainGraph(slow).updateState(thread, null, "__copy__");
+  await claim.reached;
+  await chainGraph(quick).invoke({}, thread);
   claim.open();
   await expect(copy).rejects.toMatchObject(fenced);
-  await chainGraph(slow).updateState(at, null, "__copy__");
-  expect((await chainGraph(quick).getState(at)).values.log).toHaveLength(6);
+  await chainGraph(slow).updateState(thread, null, "__copy__");
+  expect((await chainGraph(quick).getState(thread)).values.log).toHaveLength(6);
 });
 
 it("accepts an update of an unstarted subgraph after another replica updated the thread", async () => {
@@ -172,9 +172,9 @@ it("accepts an update of an unstarted subgraph after another replica updated the
     twoInterruptsGraph(new AgentmaticSaver(store), "subgraph"),
     twoInterruptsGraph(new AgentmaticSaver(store), "subgraph"),
   ];
-  await one.invoke({}, { ...at, interruptBefore: ["ask"] });
-  for (const graph of [one, two]) await graph.updateState(at, { log: ["edit"] }, START);
-  const inside = (await one.getState(at)).tasks[0]!.state as typeof at;
+  await one.invoke({}, { ...thread, interruptBefore: ["ask"] });
+  for (const graph of [one, two]) await graph.updateState(thread, { log: ["edit"] }, START);
+  const inside = (await one.getState(thread)).tasks[0]!.state as typeof thread;
   await one.updateState(inside, { log: ["inside"] });
   expect((await two.getState(inside)).values.log).toEqual(["inside"]);
 });
@@ -187,9 +187,9 @@ it("a hosted run reads again after a conflict on its first write", async () => {
       return await store.admit(admission);
     },
   });
-  const run = fromLangGraph(chainGraph(quick), { checkpointer }).invoke({ log: ["run"] }, at);
-  await claim.begun;
-  await chainGraph(quick, "x").invoke({}, at);
+  const run = fromLangGraph(chainGraph(quick), { checkpointer }).invoke({ log: ["run"] }, thread);
+  await claim.reached;
+  await chainGraph(quick, "x").invoke({}, thread);
   claim.open();
   expect(await run).toMatchObject({ log: ["xa", "xb", "xc", "run", "a", "b", "c"] });
 });
@@ -197,9 +197,9 @@ it("a hosted run reads again after a conflict on its first write", async () => {
 it("a hosted run fails on a later conflict, because a retry would apply its input twice", async () => {
   const { store, quick } = setUp();
   const node = new Gate();
-  const run = fromLangGraph(chainGraph(quick, "", node), { checkpointer: store }).invoke({ log: ["run"] }, at);
-  await node.begun;
-  await chainGraph(quick, "x").invoke({}, at);
+  const run = fromLangGraph(chainGraph(quick, "", node), { checkpointer: store }).invoke({ log: ["run"] }, thread);
+  await node.reached;
+  await chainGraph(quick, "x").invoke({}, thread);
   node.open();
   await expect(run).rejects.toMatchObject({ cause: fenced });
 });
@@ -208,9 +208,10 @@ it("ThreadBusy names the active run even behind more than a page of queued runs"
   const store = new Store();
   await admitRun(store, { threadId: langgraphThread("t"), runId: "z" });
   await queueManyRuns(store, langgraphThread("t"));
-  let looks = 0;
+  let lookups = 0;
   // A busy loop would keep the test's timeout from firing.
-  const getRun = (runId: string) => (++looks > 100 ? Promise.reject(new Error("The lookup does not terminate")) : store.getRun(runId));
+  const getRun = (runId: string) =>
+    ++lookups > 100 ? Promise.reject(new Error("The lookup does not terminate")) : store.getRun(runId);
   const run = chainGraph(new AgentmaticSaver(overrideMethods<Saver>(store, { getRun }))).invoke({}, sync);
   await expect(run).rejects.toMatchObject({ code: "ThreadBusy", message: mentioning("z") });
 });
