@@ -45,7 +45,7 @@ test.each(["sync", "async", "exit"] as const)(
     await cluster.until(() => starts.includes("two@1"));
     await cluster.addWorker("w1");
     coordinator.addWorker("w1");
-    await cluster.until(() => false, 1_000);
+    await cluster.advance(1_000);
     const drained = addWorker.drain(10_000);
     release();
     await cluster.settle(drained);

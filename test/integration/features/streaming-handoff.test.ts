@@ -53,14 +53,14 @@ async function killWorkerInStepSeven(runSettings: RunSettings, onStepFour: (clus
   const handle = await cluster.settle(coordinator.start(request));
   const events = collectEvents(handle);
   await cluster.until(() => reached === 7);
-  await cluster.until(() => false, 100);
+  await cluster.advance(100);
   await cluster.addWorker("w1");
   coordinator.addWorker("w1");
-  await cluster.until(() => false, 500);
+  await cluster.advance(500);
   proc.kill();
   cluster.cutLinks();
   expect((await cluster.settle(handle.end)).status).toBe("succeeded");
-  await cluster.until(() => false, 100);
+  await cluster.advance(100);
   return { events, stage: cluster };
 }
 
@@ -74,8 +74,8 @@ test("sync: streams each step once and retracts the lost attempt's custom events
 });
 
 test("async: retracts and repeats lost steps, but not stored ones", async () => {
-  const { events, stage: cluster } = await killWorkerInStepSeven({ durability: "async" }, (world) =>
-    world.world.outage({ name: "w0" } as never, 1_000_000),
+  const { events, stage: cluster } = await killWorkerInStepSeven({ durability: "async" }, (cluster) =>
+    cluster.world.outage({ name: "w0" } as never, 1_000_000),
   );
   const claimed = cluster.runState().claimSeq!;
   expect(claimed).toBeGreaterThan(0);
@@ -113,14 +113,14 @@ test("async: replays events missed during a disconnect once they are stored", as
   const handle = await cluster.settle(coordinator.start(request));
   const events = collectEvents(handle);
   await cluster.until(() => stepsAfterRetractions(events).length === 4);
-  await cluster.until(() => false, 100);
+  await cluster.advance(100);
   cluster.world.outage(proc, 500);
   cluster.cutLinks();
   release();
-  await cluster.until(() => false, 50);
+  await cluster.advance(50);
   release();
   expect((await cluster.settle(handle.end)).status).toBe("succeeded");
-  await cluster.until(() => false, 100);
+  await cluster.advance(100);
   expect(stepsAfterRetractions(events)).toEqual(oneToTen);
   expect(events.map(({ kind, seq }) => `${kind} ${seq}`)).toEqual(oneToTen.map((n) => `updates ${n + 1}`));
   expect(cluster.runState().attempt).toBe(1);
@@ -145,9 +145,9 @@ test("exit: fails the stream after a disconnect, because missed events cannot be
     for await (const _ of handle.events);
   })();
   reading.catch(() => undefined);
-  await cluster.until(() => false, 200);
+  await cluster.advance(200);
   cluster.cutLinks();
-  await cluster.until(() => false, 500);
+  await cluster.advance(500);
   release();
   expect((await cluster.settle(handle.end)).status).toBe("succeeded");
   await expect(cluster.settle(reading)).rejects.toMatchObject({
@@ -189,17 +189,17 @@ test("replays each missed subgraph commit exactly once after a hand-off", async 
   const handle = await cluster.settle(coordinator.start(request));
   const events = collectEvents(handle);
   await cluster.until(() => events.length >= 4);
-  await cluster.until(() => false, 100);
+  await cluster.advance(100);
   cluster.world.refuse.add("w0");
   cluster.cutLinks();
-  await cluster.until(() => false, 20);
+  await cluster.advance(20);
   gate();
-  await cluster.until(() => false, 200);
+  await cluster.advance(200);
   proc.kill();
   await cluster.addWorker("w1");
   coordinator.addWorker("w1");
   expect((await cluster.settle(handle.end)).status).toBe("succeeded");
-  await cluster.until(() => false, 100);
+  await cluster.advance(100);
   const eventsOfKind = (kind: string) =>
     events
       .filter((event) => event.kind === kind)
