@@ -15,7 +15,7 @@ export class RestProxy implements AsyncDisposable {
   /** Requests so far. */
   requests = 0;
   /** Called after a request executes. Return false to drop the response and the connection. */
-  onAnswer: () => boolean = () => true;
+  onResponse: () => boolean = () => true;
   /** Called before a request executes. Return false to drop the request and the connection. */
   onRequest: () => boolean | Promise<boolean> = () => true;
   /** Lua that runs before every script, to imitate a service whose Lua differs from Redis'. */
@@ -66,7 +66,7 @@ export class RestProxy implements AsyncDisposable {
     const replies = await Promise.all(
       (isPipeline ? (body as unknown[][]) : [body]).map((args) => this.#call(args, encode)),
     );
-    if (!this.onAnswer()) {
+    if (!this.onResponse()) {
       request.socket.destroy();
       return;
     }

@@ -15,14 +15,14 @@ import { runtimes } from "../../support/runtimes.ts";
 import { until } from "../../support/wait.ts";
 import { type Fault, FaultProxy } from "./fault-proxy.ts";
 
-const testMsMax = 120_000;
+const testTimeoutMs = 120_000;
 /** Long enough that no lease expires or is renewed during a fault. */
-const quietMs = 60_000;
+const longLeaseMs = 60_000;
 
 const frozenLeaseMs = 2_000;
 
 /** A clock at 20 times the speed, which shortens the client's ten-second retry deadline. */
-const hasty: Ports = {
+const fastClockPorts: Ports = {
   ...systemPorts,
   clock: { ...systemPorts.clock, monotonicMs: () => systemPorts.clock.monotonicMs() * 20 },
 };
@@ -33,27 +33,27 @@ interface Peer extends AsyncDisposable {
   readonly ownership: Ownership;
   readonly coordinatorId: string;
   readonly taken: string[];
-  readonly gone: string[];
+  readonly departed: string[];
 }
 
-async function enter(
+async function joinPeer(
   endpoints: readonly string[],
   cluster: string,
   peer: string,
   options: Partial<EtcdOptions> = {},
 ): Promise<Peer> {
-  const ownership = openEtcdOwnership({ endpoints, cluster, peer, leaseMs: quietMs, ...options });
-  const [taken, gone]: [string[], string[]] = [[], []];
+  const ownership = openEtcdOwnership({ endpoints, cluster, peer, leaseMs: longLeaseMs, ...options });
+  const [taken, departed]: [string[], string[]] = [[], []];
   const coordinatorId = `coordinator-${peer}`;
   await ownership.enter(
     { coordinatorId, workerId: `worker-${peer}` },
-    { take: (runIds) => taken.push(...runIds), departed: (process) => gone.push(process.coordinatorId) },
+    { take: (runIds) => taken.push(...runIds), departed: (process) => departed.push(process.coordinatorId) },
   );
-  return { ownership, coordinatorId, taken, gone, [Symbol.asyncDispose]: () => ownership[Symbol.asyncDispose]() };
+  return { ownership, coordinatorId, taken, departed, [Symbol.asyncDispose]: () => ownership[Symbol.asyncDispose]() };
 }
 
 /** Reads the runs directly from etcd, bypassing the client under test. */
-async function runsIn(server: EtcdServer, cluster: string): Promise<ReadonlyMap<string, OwnedRun>> {
+async function readRuns(server: EtcdServer, cluster: string): Promise<ReadonlyMap<string, OwnedRun>> {
   const keys = new KeyLayout(cluster, "");
   const { kvs = [] } = (await server.post("kv/range", {
     key: btoa(keys.runs.from),
@@ -70,7 +70,7 @@ async function runsIn(server: EtcdServer, cluster: string): Promise<ReadonlyMap<
 }
 
 /** Admits and assigns runs through several peers, with retries, and finishes every third run. */
-class Load {
+class Workload {
   readonly peers: readonly Peer[];
   /** The run and worker pairs that each epoch was granted to. */
   readonly #owners: Map<number, Set<string>> = new Map();
@@ -83,20 +83,20 @@ class Load {
 
   async run(count: number): Promise<void> {
     let next = 0;
-    const lane = async () => {
-      while (next < count) await this.#one(next++);
+    const runWorker = async () => {
+      while (next < count) await this.#processRun(next++);
     };
-    await Promise.all(Array.from({ length: 30 }, lane));
+    await Promise.all(Array.from({ length: 30 }, runWorker));
   }
 
-  async #one(index: number): Promise<void> {
+  async #processRun(index: number): Promise<void> {
     const runId = `run-${index}`;
     const peer = this.peers[index % this.peers.length]!;
-    await insist(() => peer.ownership.admit(runId));
+    await retryWhileUnavailable(() => peer.ownership.admit(runId));
     // Two peers propose concurrently, and only one may win.
     const proposals = this.peers.slice(0, 2).map(async ({ ownership, coordinatorId }) => {
-      const wish = { runId, attempt: 1, workerId: `worker-of-${coordinatorId}`, coordinatorId };
-      const { epoch, workerId } = await insist(() => ownership.assign(wish));
+      const proposal = { runId, attempt: 1, workerId: `worker-of-${coordinatorId}`, coordinatorId };
+      const { epoch, workerId } = await retryWhileUnavailable(() => ownership.assign(proposal));
       const owners = this.#owners.get(epoch) ?? new Set();
       this.#owners.set(epoch, owners.add(`${runId} ${workerId}`));
     });
@@ -108,14 +108,14 @@ class Load {
 
   async check(server: EtcdServer, cluster: string): Promise<void> {
     expect([...this.#owners.values()].filter(({ size }) => size !== 1)).toEqual([]);
-    const found = async () => [...(await runsIn(server, cluster)).keys()];
+    const found = async () => [...(await readRuns(server, cluster)).keys()];
     const isSettled = async () => (await found()).length <= this.#expected.size;
     await until(isSettled, { what: "finished runs to be deleted", timeoutMs: 30_000 });
     expect((await found()).sort()).toEqual([...this.#expected].sort());
   }
 }
 
-async function insist<Answer>(call: () => Promise<Answer>): Promise<Answer> {
+async function retryWhileUnavailable<T>(call: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
       return await call();
@@ -128,11 +128,11 @@ async function insist<Answer>(call: () => Promise<Answer>): Promise<Answer> {
 const faults: readonly (readonly [string, Fault])[] = [
   ["a disconnect before the request", { on: "request", after: 0, action: "cut" }],
   ["a disconnect during the request", { on: "request", after: 0, action: "tear" }],
-  ["a disconnect before the response", { on: "answer", after: 0, action: "cut" }],
-  ["a disconnect during the response", { on: "answer", after: 0, action: "tear" }],
+  ["a disconnect before the response", { on: "response", after: 0, action: "cut" }],
+  ["a disconnect during the response", { on: "response", after: 0, action: "tear" }],
   ["a dropped request", { on: "request", after: 0, action: "silence" }],
   ["a request delivered after its timeout", { on: "request", after: 0, action: "late" }],
-  ["a dropped response", { on: "answer", after: 0, action: "silence" }],
+  ["a dropped response", { on: "response", after: 0, action: "silence" }],
 ];
 
 describe("one server", () => {
@@ -142,61 +142,61 @@ describe("one server", () => {
   beforeAll(async () => {
     etcd = await startEtcd();
     server = etcd.servers[0]!;
-  }, testMsMax);
+  }, testTimeoutMs);
   afterAll(() => etcd?.[Symbol.asyncDispose]());
 
   test.concurrent.each(faults)(
     "every call survives %s",
     async (_, fault) => {
       const cluster = `cut-${clusters++}`;
-      await using relay = await FaultProxy.to(server.port);
-      const endpoint = `http://127.0.0.1:${relay.port}`;
-      const hit = async <Answer>(call: () => Promise<Answer>): Promise<Answer> => {
-        const wasHit = relay.arm(fault);
-        const answer = await call();
+      await using proxy = await FaultProxy.to(server.port);
+      const endpoint = `http://127.0.0.1:${proxy.port}`;
+      const withFault = async <T>(call: () => Promise<T>): Promise<T> => {
+        const wasHit = proxy.arm(fault);
+        const result = await call();
         await wasHit;
-        relay.heal();
-        return answer;
+        proxy.heal();
+        return result;
       };
-      await using peer = await hit(() => enter([endpoint], cluster, "a"));
+      await using peer = await withFault(() => joinPeer([endpoint], cluster, "a"));
       const { ownership, coordinatorId } = peer;
-      const wish = (attempt: number) => ({ runId: "run", attempt, workerId: `worker-${attempt}`, coordinatorId });
-      await hit(() => ownership.admit("run"));
-      expect([...(await runsIn(server, cluster)).keys()]).toEqual(["run"]);
-      const first = await hit(() => ownership.assign(wish(1)));
-      const second = await hit(() => ownership.assign(wish(2)));
-      expect([first, second]).toMatchObject([wish(1), wish(2)]);
+      const proposal = (attempt: number) => ({ runId: "run", attempt, workerId: `worker-${attempt}`, coordinatorId });
+      await withFault(() => ownership.admit("run"));
+      expect([...(await readRuns(server, cluster)).keys()]).toEqual(["run"]);
+      const first = await withFault(() => ownership.assign(proposal(1)));
+      const second = await withFault(() => ownership.assign(proposal(2)));
+      expect([first, second]).toMatchObject([proposal(1), proposal(2)]);
       expect(second.epoch).toBeGreaterThan(first.epoch);
-      const found = (await runsIn(server, cluster)).get("run");
+      const found = (await readRuns(server, cluster)).get("run");
       expect(found?.assigned).toEqual({ attempt: 2, workerId: "worker-2", epoch: second.epoch });
-      await expect(hit(() => ownership.assign(wish(1)))).rejects.toMatchObject({ code: "StaleAttempt" });
-      relay.heal();
-      await hit(async () => ownership.finish("run"));
-      await until(async () => (await runsIn(server, cluster)).size === 0, { what: "the run to be deleted" });
+      await expect(withFault(() => ownership.assign(proposal(1)))).rejects.toMatchObject({ code: "StaleAttempt" });
+      proxy.heal();
+      await withFault(async () => ownership.finish("run"));
+      await until(async () => (await readRuns(server, cluster)).size === 0, { what: "the run to be deleted" });
       await ownership.admit("left");
-      await using other = await enter([server.url], cluster, "b");
-      await hit(() => ownership.leave());
+      await using other = await joinPeer([server.url], cluster, "b");
+      await withFault(() => ownership.leave());
       await until(() => other.taken.length > 0, { what: "the other peer to take over the run" });
-      expect([other.gone, other.taken]).toEqual([[coordinatorId], ["left"]]);
+      expect([other.departed, other.taken]).toEqual([[coordinatorId], ["left"]]);
     },
-    testMsMax,
+    testTimeoutMs,
   );
 
   test.concurrent.each([1, 2, 3, 4, 5])(
     "completes a takeover after a long outage that starts at response chunk %i",
     async (after) => {
       const cluster = `taking-${after}`;
-      await using relay = await FaultProxy.to(server.port);
-      await using peer = await enter([`http://127.0.0.1:${relay.port}`], cluster, "a", { ports: hasty });
-      await using leaving = await enter([server.url], cluster, "b");
+      await using proxy = await FaultProxy.to(server.port);
+      await using peer = await joinPeer([`http://127.0.0.1:${proxy.port}`], cluster, "a", { ports: fastClockPorts });
+      await using leaving = await joinPeer([server.url], cluster, "b");
       const runIds = ["1", "2", "3"];
       await Promise.all(runIds.map((runId) => leaving.ownership.admit(runId)));
       // The peer is notified of the departure, reads the runs and takes them over. One of these responses is lost.
-      const wasHit = relay.arm({ on: "answer", after, action: "cut", away: true });
+      const wasHit = proxy.arm({ on: "response", after, action: "cut", outage: true });
       await leaving.ownership.leave();
       await Promise.race([wasHit, until(() => peer.taken.length > 0, { what: "the runs to be taken" })]);
-      if (relay.wasHit) await expect(peer.ownership.admit("late")).rejects.toMatchObject({ code: "Unavailable" });
-      relay.heal();
+      if (proxy.wasHit) await expect(peer.ownership.admit("late")).rejects.toMatchObject({ code: "Unavailable" });
+      proxy.heal();
       await until(() => peer.taken.length > 0, { what: "the takeover notification" });
       expect(peer.taken.sort()).toEqual(runIds);
     },
@@ -206,11 +206,11 @@ describe("one server", () => {
     "keeps all assignments when the server is killed under load",
     async () => {
       const cluster = "restart";
-      const peers = await Promise.all(["a", "b", "c"].map((peer) => enter([server.url], cluster, peer)));
-      const load = new Load(peers);
+      const peers = await Promise.all(["a", "b", "c"].map((peer) => joinPeer([server.url], cluster, peer)));
+      const load = new Workload(peers);
       const running = load.run(3_000);
-      for (const part of [500, 1_500]) {
-        await until(() => load.done > part, { what: "the workload to make progress", timeoutMs: 60_000 });
+      for (const threshold of [500, 1_500]) {
+        await until(() => load.done > threshold, { what: "the workload to make progress", timeoutMs: 60_000 });
         await server.kill();
         await server.start();
       }
@@ -218,32 +218,32 @@ describe("one server", () => {
       await load.check(server, cluster);
       for (const peer of peers) await peer[Symbol.asyncDispose]();
     },
-    testMsMax,
+    testTimeoutMs,
   );
 
   test(
     "catches up when history is compacted while a peer is disconnected",
     async () => {
       const cluster = "compacted";
-      await using relay = await FaultProxy.to(server.port);
-      await using peer = await enter([`http://127.0.0.1:${relay.port}`], cluster, "a");
-      const leaving = await enter([server.url], cluster, "b");
+      await using proxy = await FaultProxy.to(server.port);
+      await using peer = await joinPeer([`http://127.0.0.1:${proxy.port}`], cluster, "a");
+      const leaving = await joinPeer([server.url], cluster, "b");
       await leaving.ownership.admit("run");
-      void relay.arm({ on: "request", after: 0, action: "cut", away: true });
+      void proxy.arm({ on: "request", after: 0, action: "cut", outage: true });
       const admitted = peer.ownership.admit("own");
-      await until(() => relay.wasHit, { what: "the peer to be disconnected" });
+      await until(() => proxy.wasHit, { what: "the peer to be disconnected" });
       await leaving.ownership.leave();
       await leaving[Symbol.asyncDispose]();
       const { header } = (await server.post("kv/put", { key: btoa("x"), value: "" })) as {
         header: { revision: string };
       };
       await server.post("kv/compaction", { revision: header.revision, physical: true });
-      relay.heal();
+      proxy.heal();
       await admitted;
       await until(() => peer.taken.length > 0, { what: "the peer to catch up" });
-      expect([peer.gone, peer.taken]).toEqual([["coordinator-b"], ["run"]]);
+      expect([peer.departed, peer.taken]).toEqual([["coordinator-b"], ["run"]]);
     },
-    testMsMax,
+    testTimeoutMs,
   );
 
   test.each(runtimes().map((runtime) => [runtime.name, runtime] as const))(
@@ -254,19 +254,19 @@ describe("one server", () => {
       const { cmd, args } = command([program, server.url, cluster, "b", String(frozenLeaseMs)]);
       await using child = await start(cmd, args);
       await child.line(/^admitted b-3$/, { timeoutMs: 30_000 });
-      await using peer = await enter([server.url], cluster, "a");
+      await using peer = await joinPeer([server.url], cluster, "a");
       child.signal("SIGSTOP");
       await until(() => peer.taken.length > 3, { what: "its runs to be taken", timeoutMs: 30_000 });
-      expect(peer.gone).toEqual(["coordinator-b"]);
+      expect(peer.departed).toEqual(["coordinator-b"]);
       const from = child.lineCount;
       child.signal("SIGCONT");
       await child.line(/^gone coordinator-b$/, { from, timeoutMs: 30_000 });
       const next = await child.line(/^admitted (b-\d+)$/, { from: child.lineCount, timeoutMs: 30_000 });
-      const runs = await runsIn(server, cluster);
+      const runs = await readRuns(server, cluster);
       expect(runs.get(next[1]!)?.by.coordinatorId).toBe("coordinator-b");
       for (const runId of peer.taken) expect(runs.get(runId)?.by.coordinatorId).toBe("coordinator-a");
     },
-    testMsMax,
+    testTimeoutMs,
   );
 });
 
@@ -275,10 +275,10 @@ test(
   async () => {
     await using etcd = await startEtcd();
     const [server] = etcd.servers as [EtcdServer];
-    await using peer = await enter([server.url], "away", "a", { leaseMs: 3_000, ports: hasty });
+    await using peer = await joinPeer([server.url], "away", "a", { leaseMs: 3_000, ports: fastClockPorts });
     const { ownership } = peer;
-    const heard: (string | undefined)[] = [];
-    ownership.onChange(() => heard.push(ownership.problem));
+    const problems: (string | undefined)[] = [];
+    ownership.onChange(() => problems.push(ownership.problem));
     await server.kill();
     // The peer must detect the outage without a call to trigger it.
     await until(() => ownership.problem, { what: "the peer to notice" });
@@ -286,14 +286,14 @@ test(
     await server.start();
     await until(() => ownership.problem === undefined, { what: "the peer to recover" });
     await ownership.admit("run");
-    expect(heard[0]).toMatch(/ECONNREFUSED|closed|reset|hang up/);
-    expect(heard.at(-1)).toBeUndefined();
+    expect(problems[0]).toMatch(/ECONNREFUSED|closed|reset|hang up/);
+    expect(problems.at(-1)).toBeUndefined();
     // Leaving during an outage must not block shutdown, even with the normal retry deadline.
-    await using patient = await enter([server.url], "away", "b");
+    await using normalPeer = await joinPeer([server.url], "away", "b");
     await server.kill();
-    await patient.ownership.leave();
+    await normalPeer.ownership.leave();
   },
-  testMsMax,
+  testTimeoutMs,
 );
 
 test(
@@ -301,10 +301,10 @@ test(
   async () => {
     await using etcd = await startEtcd();
     const [server] = etcd.servers as [EtcdServer];
-    await using a = await enter([server.url], "lost", "a");
+    await using a = await joinPeer([server.url], "lost", "a");
     for (let count = 0; count < 100; count++) await a.ownership.admit(`old-${count}`);
     // This peer's last seen revision will be far ahead of the wiped server's.
-    await using b = await enter([server.url], "lost", "b");
+    await using b = await joinPeer([server.url], "lost", "b");
     await server.wipe();
     await server.start();
     const own = Array.from({ length: 20 }, (_, index) => `own-${index}`);
@@ -313,9 +313,9 @@ test(
     await b.ownership.admit("new");
     await b.ownership.leave();
     await until(() => a.taken.includes("new"), { what: "the new run to be taken over", timeoutMs: 30_000 });
-    expect([...(await runsIn(server, "lost")).keys()].sort()).toEqual(["new", ...own].sort());
+    expect([...(await readRuns(server, "lost")).keys()].sort()).toEqual(["new", ...own].sort());
   },
-  testMsMax,
+  testTimeoutMs,
 );
 
 describe("three servers", () => {
@@ -324,14 +324,14 @@ describe("three servers", () => {
     async () => {
       await using etcd = await startEtcd(3);
       const cluster = "leader";
-      const peers = await Promise.all(["a", "b", "c"].map((peer) => enter(etcd.endpoints, cluster, peer)));
-      const load = new Load(peers);
+      const peers = await Promise.all(["a", "b", "c"].map((peer) => joinPeer(etcd.endpoints, cluster, peer)));
+      const load = new Workload(peers);
       const running = load.run(3_000);
-      for (const part of [500, 1_500]) {
-        await until(() => load.done > part, { what: "the workload to make progress", timeoutMs: 60_000 });
+      for (const threshold of [500, 1_500]) {
+        await until(() => load.done > threshold, { what: "the workload to make progress", timeoutMs: 60_000 });
         const leader = await etcd.leader();
         await leader.kill();
-        await until(() => load.done > part + 200, { what: "progress under a new leader", timeoutMs: 60_000 });
+        await until(() => load.done > threshold + 200, { what: "progress under a new leader", timeoutMs: 60_000 });
         await leader.start();
         await leader.ready();
       }
@@ -339,6 +339,6 @@ describe("three servers", () => {
       await load.check(etcd.servers[0]!, cluster);
       for (const peer of peers) await peer[Symbol.asyncDispose]();
     },
-    testMsMax,
+    testTimeoutMs,
   );
 });

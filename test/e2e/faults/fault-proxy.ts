@@ -12,12 +12,12 @@ export type Action = "cut" | "tear" | "silence" | "late" | "delay";
 
 export interface Fault {
   /** The direction that the fault affects. */
-  readonly on: "request" | "answer";
+  readonly on: "request" | "response";
   /** The number of chunks to forward first. */
   readonly after: number;
   readonly action: Action;
   /** Also closes all connections and rejects new ones until `heal()`. */
-  readonly away?: boolean;
+  readonly outage?: boolean;
   /** Runs before the action, while the chunk is held back. */
   readonly meanwhile?: () => Promise<void>;
 }
@@ -38,15 +38,15 @@ export class FaultProxy {
   readonly #pairs: Set<Pair> = new Set();
   #fault: Fault | undefined;
   #passed = 0;
-  #isAway = false;
-  #hit: () => void = () => {};
+  #isDown = false;
+  #onHit: () => void = () => {};
   #wasHit = false;
 
   private constructor(listener: Server, port: number, target: number) {
     this.#listener = listener;
     this.port = port;
     this.#target = target;
-    listener.on("connection", (client) => this.#join(client));
+    listener.on("connection", (client) => this.#accept(client));
   }
 
   /** Opens a proxy to the given loopback port. */
@@ -64,7 +64,7 @@ export class FaultProxy {
     this.#wasHit = false;
     this.#fault = fault;
     return new Promise((resolve) => {
-      this.#hit = resolve;
+      this.#onHit = resolve;
     });
   }
 
@@ -76,23 +76,23 @@ export class FaultProxy {
   /** Ends the fault and delivers the delayed requests. */
   heal(): void {
     this.#fault = undefined;
-    this.#isAway = false;
+    this.#isDown = false;
     for (const { server, late } of this.#pairs) for (const chunk of late?.splice(0) ?? []) server.write(chunk);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     const closed = new Promise((resolve) => this.#listener.close(resolve));
-    for (const pair of this.#pairs) end(pair);
+    for (const pair of this.#pairs) closePair(pair);
     await closed;
   }
 
   #drop(pair: Pair): void {
     this.#pairs.delete(pair);
-    end(pair);
+    closePair(pair);
   }
 
-  #join(client: Socket): void {
-    if (this.#isAway) return void client.resetAndDestroy();
+  #accept(client: Socket): void {
+    if (this.#isDown) return void client.resetAndDestroy();
     const server = dial(this.#target, "127.0.0.1");
     const pair: Pair = { client, server, isSilent: false, late: undefined };
     this.#pairs.add(pair);
@@ -105,11 +105,11 @@ export class FaultProxy {
         other.destroy();
       });
     }
-    client.on("data", (chunk) => this.#pass(pair, "request", chunk));
-    server.on("data", (chunk) => this.#pass(pair, "answer", chunk));
+    client.on("data", (chunk) => this.#forward(pair, "request", chunk));
+    server.on("data", (chunk) => this.#forward(pair, "response", chunk));
   }
 
-  #pass(pair: Pair, on: Fault["on"], chunk: Buffer): void {
+  #forward(pair: Pair, on: Fault["on"], chunk: Buffer): void {
     if (pair.isSilent) {
       if (on === "request") pair.late?.push(chunk);
       return;
@@ -123,15 +123,15 @@ export class FaultProxy {
       // Pausing both directions keeps later chunks from overtaking this one.
       pair.client.pause();
       pair.server.pause();
-      void fault.meanwhile().then(() => this.#fail(pair, fault, to, chunk));
-    } else this.#fail(pair, fault, to, chunk);
+      void fault.meanwhile().then(() => this.#injectFault(pair, fault, to, chunk));
+    } else this.#injectFault(pair, fault, to, chunk);
   }
 
-  #fail(pair: Pair, fault: Fault, to: Socket, chunk: Buffer): void {
-    if (fault.away) this.#isAway = true;
-    if (fault.action === "cut") end(pair);
+  #injectFault(pair: Pair, fault: Fault, to: Socket, chunk: Buffer): void {
+    if (fault.outage) this.#isDown = true;
+    if (fault.action === "cut") closePair(pair);
     else if (fault.action === "tear") {
-      to.write(chunk.subarray(0, chunk.length >> 1), () => end(pair));
+      to.write(chunk.subarray(0, chunk.length >> 1), () => closePair(pair));
     } else if (fault.action === "delay") {
       const from = to === pair.server ? pair.client : pair.server;
       from.pause();
@@ -143,12 +143,12 @@ export class FaultProxy {
       pair.isSilent = true;
       pair.late = fault.action === "late" ? [chunk] : undefined;
     }
-    if (fault.away) for (const other of this.#pairs) if (!other.isSilent && fault.action !== "tear") end(other);
-    this.#hit();
+    if (fault.outage) for (const other of this.#pairs) if (!other.isSilent && fault.action !== "tear") closePair(other);
+    this.#onHit();
   }
 }
 
-function end({ client, server }: Pair): void {
+function closePair({ client, server }: Pair): void {
   client.destroy();
   server.destroy();
 }

@@ -1,26 +1,26 @@
 import postgres from "postgres";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
-import { OwnServer } from "../../integration/conformance/postgres/fixture.ts";
+import { RestartableServer } from "../../integration/conformance/postgres/fixture.ts";
 import { until } from "../../support/wait.ts";
 import type { FaultHarness } from "./harness.ts";
 
 export const harness: FaultHarness = {
   name: "postgres",
   async start() {
-    const server = await OwnServer.start();
+    const server = await RestartableServer.start();
     const { port } = new URL(server.url);
     return {
       port: Number(port),
-      async open(at, store) {
+      async open(targetPort, store) {
         const url = new URL(server.url);
-        url.port = String(at);
+        url.port = String(targetPort);
         const schema = store.toLowerCase().replaceAll(/\W/g, "_");
         return new PostgresSaver({ url: url.href, schema, connections: 1, statementTimeoutMs: 1_000 });
       },
       crash: () => server.stop("SIGQUIT"),
       async restart() {
-        server.startAgain();
-        const answers = async () => {
+        server.restart();
+        const acceptsQueries = async () => {
           const sql = postgres(server.url, { max: 1, connect_timeout: 2 });
           return sql`SELECT 1`
             .then(
@@ -29,7 +29,7 @@ export const harness: FaultHarness = {
             )
             .finally(() => sql.end());
         };
-        await until(answers, { what: "the server to accept queries", timeoutMs: 20_000 });
+        await until(acceptsQueries, { what: "the server to accept queries", timeoutMs: 20_000 });
       },
       [Symbol.asyncDispose]: () => server[Symbol.asyncDispose](),
     };

@@ -13,9 +13,9 @@ export interface Operation {
   /** Performs the operation. The same prefix always produces the same request. */
   act(saver: Saver, prefix: string): Promise<unknown>;
   /** Other results that a retry may return if the first call was applied. */
-  readonly done?: readonly string[];
+  readonly retryResults?: readonly string[];
   /** True for read-only operations. */
-  readonly reads?: boolean;
+  readonly isReadOnly?: boolean;
   /** A final check for effects that `snapshotThreads` cannot see. */
   verify?(saver: Saver): Promise<unknown>;
 }
@@ -37,8 +37,8 @@ export function spec(prefix: string, run: string, thread: string, createdAtMs = 
   };
 }
 
-function admit(saver: Saver, one: RunSpec) {
-  return saver.admit({ spec: one, coordinator: "c1", whenBusy: "enqueue" });
+function admit(saver: Saver, runSpec: RunSpec) {
+  return saver.admit({ spec: runSpec, coordinator: "c1", whenBusy: "enqueue" });
 }
 
 function claim(saver: Saver, prefix: string, run: string, thread: string) {
@@ -51,11 +51,11 @@ interface Step extends Partial<NewCheckpoint> {
   readonly epoch?: number;
   readonly writes?: readonly TaskWrites[];
   readonly finish?: RunFinish["status"];
-  readonly bare?: boolean;
+  readonly omitCheckpoint?: boolean;
 }
 
 export function commitOf(prefix: string, run: string, thread: string, given: Step): Commit {
-  const { seq, epoch = 1, writes, finish, bare = false, ...more } = given;
+  const { seq, epoch = 1, writes, finish, omitCheckpoint = false, ...more } = given;
   const [runId, threadId] = [`${prefix}${run}`, `${prefix}${thread}`];
   const checkpointId = `${threadId}.${seq}`;
   const checkpoint: NewCheckpoint = {
@@ -75,7 +75,7 @@ export function commitOf(prefix: string, run: string, thread: string, given: Ste
     expectedHead: seq === 1 ? null : `${threadId}-${seq - 1}`,
     commitId: `${threadId}-${seq}`,
     seq,
-    ...(bare ? {} : { checkpoint }),
+    ...(omitCheckpoint ? {} : { checkpoint }),
     ...(writes ? { writes } : {}),
     ...(finish ? { finish: { runId, status: finish, outcome: { checkpointId } } } : {}),
   };
@@ -93,44 +93,50 @@ export async function prepareThreads(saver: Saver, prefix: string, on: readonly 
 
 type Maker = (saver: Saver, prefix: string) => Promise<unknown>;
 
-async function committed(saver: Saver, ...commits: Commit[]): Promise<void> {
-  for (const one of commits) {
-    const [result] = await saver.commit([one]);
+async function commitAll(saver: Saver, ...commits: Commit[]): Promise<void> {
+  for (const commit of commits) {
+    const [result] = await saver.commit([commit]);
     if (!result?.ok) throw result?.error;
   }
 }
 
-async function begun(saver: Saver, prefix: string, thread: string, createdAtMs?: number): Promise<void> {
+async function startRun(saver: Saver, prefix: string, thread: string, createdAtMs?: number): Promise<void> {
   await admit(saver, spec(prefix, `${thread}-1`, thread, createdAtMs));
   await claim(saver, prefix, `${thread}-1`, thread);
 }
 
-async function busy(saver: Saver, prefix: string, thread: string): Promise<void> {
-  await begun(saver, prefix, thread);
-  await committed(saver, commitOf(prefix, `${thread}-1`, thread, { seq: 1 }));
+async function createBusyThread(saver: Saver, prefix: string, thread: string): Promise<void> {
+  await startRun(saver, prefix, thread);
+  await commitAll(saver, commitOf(prefix, `${thread}-1`, thread, { seq: 1 }));
   await admit(saver, spec(prefix, `${thread}-2`, thread));
 }
 
-async function old(saver: Saver, prefix: string, thread: string): Promise<void> {
-  await begun(saver, prefix, thread, 10);
-  await committed(saver, commitOf(prefix, `${thread}-1`, thread, { seq: 1, atMs: 20, finish: "failed" }));
+async function createOldThread(saver: Saver, prefix: string, thread: string): Promise<void> {
+  await startRun(saver, prefix, thread, 10);
+  await commitAll(saver, commitOf(prefix, `${thread}-1`, thread, { seq: 1, atMs: 20, finish: "failed" }));
 }
 
 const makers: Readonly<Record<ThreadName, Maker>> = {
-  busy: (saver, prefix) => busy(saver, prefix, "busy"),
-  "also-busy": (saver, prefix) => busy(saver, prefix, "also-busy"),
-  old: (saver, prefix) => old(saver, prefix, "old"),
-  older: (saver, prefix) => old(saver, prefix, "older"),
+  busy: (saver, prefix) => createBusyThread(saver, prefix, "busy"),
+  "also-busy": (saver, prefix) => createBusyThread(saver, prefix, "also-busy"),
+  old: (saver, prefix) => createOldThread(saver, prefix, "old"),
+  older: (saver, prefix) => createOldThread(saver, prefix, "older"),
   queued: (saver, prefix) => admit(saver, spec(prefix, "queued-1", "queued")),
   new: async () => {},
   async idle(saver, prefix) {
-    await begun(saver, prefix, "idle");
-    const one = (given: Step) => commitOf(prefix, "idle-1", "idle", given);
-    await committed(
+    await startRun(saver, prefix, "idle");
+    const idleCommit = (given: Step) => commitOf(prefix, "idle-1", "idle", given);
+    await commitAll(
       saver,
-      one({ seq: 1, versions: { list: 1, n: 1 }, values: { list: bytes("full"), n: bytes("1") } }),
-      one({ seq: 2, versions: { list: 1, n: 1 }, values: {}, deltas: { list: [2] }, changes: { list: bytes("2") } }),
-      one({ seq: 3, versions: { list: 1, n: 3 }, deltas: { list: [2] }, finish: "succeeded" }),
+      idleCommit({ seq: 1, versions: { list: 1, n: 1 }, values: { list: bytes("full"), n: bytes("1") } }),
+      idleCommit({
+        seq: 2,
+        versions: { list: 1, n: 1 },
+        values: {},
+        deltas: { list: [2] },
+        changes: { list: bytes("2") },
+      }),
+      idleCommit({ seq: 3, versions: { list: 1, n: 3 }, deltas: { list: [2] }, finish: "succeeded" }),
     );
   },
 };
@@ -172,19 +178,19 @@ export function serializeResult(value: unknown): string {
 }
 
 /** Retrying an update that was already applied is a conflict. */
-const changed = ["throws Conflict"];
+const conflictOnRetry = ["throws Conflict"];
 
 function defineOperation(
   name: string,
   on: readonly ThreadName[],
   act: Operation["act"],
-  done: readonly string[] = [],
+  retryResults: readonly string[] = [],
 ): Operation {
-  return { name, on, act, done };
+  return { name, on, act, retryResults };
 }
 
 /** Returns the record as admitted, so that every retry sends the same request. */
-function queued(prefix: string): RunRecord {
+function queuedRecord(prefix: string): RunRecord {
   const state = initialState("c1");
   return { spec: spec(prefix, "queued-1", "queued"), state, ticket: 1, active: true, headSeq: 0 };
 }
@@ -193,8 +199,8 @@ function update(saver: Saver, prefix: string, next: RunState) {
   return saver.updateRun(`${prefix}queued-1`, next);
 }
 
-function read(name: string, on: readonly ThreadName[], act: Operation["act"]): Operation {
-  return { name, on, act, reads: true };
+function defineRead(name: string, on: readonly ThreadName[], act: Operation["act"]): Operation {
+  return { name, on, act, isReadOnly: true };
 }
 
 export const operations: readonly Operation[] = [
@@ -225,25 +231,25 @@ export const operations: readonly Operation[] = [
     return saver.commit([commitOf(prefix, "busy-1", "busy", { seq: 2, writes, finish: "succeeded" })]);
   }),
   defineOperation("commit that only ends its run", ["busy"], async (saver, prefix) => {
-    return saver.commit([commitOf(prefix, "busy-1", "busy", { seq: 2, bare: true, finish: "interrupted" })]);
+    return saver.commit([commitOf(prefix, "busy-1", "busy", { seq: 2, omitCheckpoint: true, finish: "interrupted" })]);
   }),
   defineOperation(
     "updateRun",
     ["queued"],
-    (saver, prefix) => update(saver, prefix, adopt(queued(prefix), "c2")),
-    changed,
+    (saver, prefix) => update(saver, prefix, adopt(queuedRecord(prefix), "c2")),
+    conflictOnRetry,
   ),
   defineOperation(
     "updateRun that hands off",
     ["queued"],
-    (saver, prefix) => update(saver, prefix, handOff(queued(prefix), "c2", "lost", 0)),
-    changed,
+    (saver, prefix) => update(saver, prefix, handOff(queuedRecord(prefix), "c2", "lost", 0)),
+    conflictOnRetry,
   ),
   defineOperation(
     "updateRun that ends a run",
     ["queued"],
-    (saver, prefix) => update(saver, prefix, end(queued(prefix), "cancelled", { checkpointId: null })),
-    changed,
+    (saver, prefix) => update(saver, prefix, end(queuedRecord(prefix), "cancelled", { checkpointId: null })),
+    conflictOnRetry,
   ),
   defineOperation("beat", [], (saver, prefix) => saver.beat(`${prefix}me`).then(() => "a beat")),
   defineOperation("removeMember", [], (saver, prefix) => saver.removeMember(`${prefix}me`)),
@@ -266,18 +272,20 @@ export const operations: readonly Operation[] = [
     async (saver) => (await saver.expire({ beforeMs: 100, limit: 1_000 })).length > 0,
     ["false"],
   ),
-  read("identity", [], async (saver) => (await saver.identity()).zone),
-  read("getRun", ["busy"], (saver, prefix) => saver.getRun(`${prefix}busy-1`)),
-  read("listRuns", ["busy"], (saver, prefix) => saver.listRuns({ threadId: `${prefix}busy`, limit: 10 })),
-  read("members", [], async (saver) => (await saver.members()).length),
-  read("head", ["idle"], (saver, prefix) => saver.head(`${prefix}idle`)),
-  read("get", ["idle"], (saver, prefix) => saver.get(`${prefix}idle`, "")),
-  read("list", ["idle"], (saver, prefix) => saver.list({ threadId: `${prefix}idle`, limit: 10 })),
-  read("namespaces", ["idle"], (saver, prefix) =>
+  defineRead("identity", [], async (saver) => (await saver.identity()).zone),
+  defineRead("getRun", ["busy"], (saver, prefix) => saver.getRun(`${prefix}busy-1`)),
+  defineRead("listRuns", ["busy"], (saver, prefix) => saver.listRuns({ threadId: `${prefix}busy`, limit: 10 })),
+  defineRead("members", [], async (saver) => (await saver.members()).length),
+  defineRead("head", ["idle"], (saver, prefix) => saver.head(`${prefix}idle`)),
+  defineRead("get", ["idle"], (saver, prefix) => saver.get(`${prefix}idle`, "")),
+  defineRead("list", ["idle"], (saver, prefix) => saver.list({ threadId: `${prefix}idle`, limit: 10 })),
+  defineRead("namespaces", ["idle"], (saver, prefix) =>
     saver.namespaces({ threadId: `${prefix}idle`, afterSeq: 0, limit: 10 }),
   ),
-  read("commits", ["idle"], (saver, prefix) => saver.commits({ threadId: `${prefix}idle`, afterSeq: 0, limit: 10 })),
-  read("threads", ["idle", "busy"], async (saver, prefix) => {
+  defineRead("commits", ["idle"], (saver, prefix) =>
+    saver.commits({ threadId: `${prefix}idle`, afterSeq: 0, limit: 10 }),
+  ),
+  defineRead("threads", ["idle", "busy"], async (saver, prefix) => {
     return (await saver.threads({ limit: 1_000 })).filter((id) => id.startsWith(prefix));
   }),
 ];

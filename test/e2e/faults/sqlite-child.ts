@@ -20,7 +20,7 @@ if (name === "setup") {
   writeSync(1, "go\n");
   await saver.setup();
 } else {
-  const operation = operations.find((one) => one.name === name);
+  const operation = operations.find((candidate) => candidate.name === name);
   if (!operation) throw new Error(`Unknown operation: ${name}`);
   await saver.identity();
   isActing = true;

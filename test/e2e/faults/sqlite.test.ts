@@ -11,13 +11,13 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { equal } from "../../../src/testing/assert.ts";
-import { read, tellFirst } from "../../fixtures/sqlite/story.ts";
+import { dumpStore, seedFormat1 } from "../../fixtures/sqlite/story.ts";
 import { type Child, start } from "../../support/process.ts";
 import { captureResult, operations, prepareThreads, snapshotThreads } from "./saver-operations.ts";
 
 const program = fileURLToPath(new URL("sqlite-child.ts", import.meta.url));
 const fixture = fileURLToPath(new URL("../../fixtures/sqlite/format-1.db", import.meta.url));
-const writes = operations.filter(({ reads }) => !reads);
+const writes = operations.filter(({ isReadOnly }) => !isReadOnly);
 const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 const moments = ["inside", "answered", ...Array.from({ length: isLong ? 10 : 0 }, () => "any")];
 const setups = isLong ? 60 : 4;
@@ -37,14 +37,14 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-async function opened(): Promise<SqliteSaver> {
+async function openSaver(): Promise<SqliteSaver> {
   const saver = new SqliteSaver({ path });
   savers.push(saver);
   await saver.setup();
   return saver;
 }
 
-async function killed(prefix: string, name: string, moment: string): Promise<Child> {
+async function runAndKill(prefix: string, name: string, moment: string): Promise<Child> {
   const child = await start(process.execPath, [program, path, prefix, name, moment]);
   if (moment === "any") {
     await child.line(/^go$/);
@@ -54,44 +54,44 @@ async function killed(prefix: string, name: string, moment: string): Promise<Chi
   return child;
 }
 
-function expectSound(): void {
+function expectIntegrity(): void {
   const db = new DatabaseSync(path);
   expect(db.prepare("PRAGMA integrity_check").get()).toEqual({ integrity_check: "ok" });
   db.close();
 }
 
 test.each(writes)("$name is atomic when its process is killed", { timeout: 120_000 }, async (operation) => {
-  const saver = await opened();
-  const twin = new MemorySaver();
+  const saver = await openSaver();
+  const reference = new MemorySaver();
   for (const [round, moment] of moments.entries()) {
     const prefix = `k${round}-`;
-    for (const one of [saver, twin]) await prepareThreads(one, prefix, operation.on);
-    const before = await snapshotThreads(twin, prefix, operation.on);
-    const expected = await captureResult(operation.act(twin, prefix));
-    const after = await snapshotThreads(twin, prefix, operation.on);
-    await killed(prefix, operation.name, moment);
+    for (const store of [saver, reference]) await prepareThreads(store, prefix, operation.on);
+    const before = await snapshotThreads(reference, prefix, operation.on);
+    const expected = await captureResult(operation.act(reference, prefix));
+    const after = await snapshotThreads(reference, prefix, operation.on);
+    await runAndKill(prefix, operation.name, moment);
     const found = await snapshotThreads(saver, prefix, operation.on);
     if (moment === "inside") expect(found).toEqual(before);
     else if (moment === "answered") expect(found).toEqual(after);
     else expect([before, after]).toContainEqual(found);
-    expect([expected, ...(operation.done ?? [])]).toContain(await captureResult(operation.act(saver, prefix)));
+    expect([expected, ...(operation.retryResults ?? [])]).toContain(await captureResult(operation.act(saver, prefix)));
     expect(await snapshotThreads(saver, prefix, operation.on), "settled").toEqual(after);
-    if (operation.verify) expect(await operation.verify(saver)).toEqual(await operation.verify(twin));
+    if (operation.verify) expect(await operation.verify(saver)).toEqual(await operation.verify(reference));
   }
-  expectSound();
+  expectIntegrity();
 });
 
 test("recovers when a process is killed during setup or migration", { timeout: 120_000 }, async () => {
   const memory = new MemorySaver({ region: "eu-west-1" });
-  await tellFirst(memory);
+  await seedFormat1(memory);
   for (let round = 0; round < setups; round++) {
     path = join(folder, `${round}.db`);
     const migrates = round % 2 === 0;
     if (migrates) await copyFile(fixture, path);
-    await killed("", "setup", "any");
-    const saver = await opened();
-    if (migrates) equal(await read(saver), await read(memory), "the store's contents");
+    await runAndKill("", "setup", "any");
+    const saver = await openSaver();
+    if (migrates) equal(await dumpStore(saver), await dumpStore(memory), "the store's contents");
     else await prepareThreads(saver, "a-", ["idle"]);
-    expectSound();
+    expectIntegrity();
   }
 });

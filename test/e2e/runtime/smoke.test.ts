@@ -11,7 +11,7 @@ import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { valueToJson } from "../../../src/checkpoint/codec/plain-json.ts";
 import { encodeValue } from "../../../src/mod.ts";
 import type { RunEnd } from "../../../src/run/worker-protocol.ts";
-import { steps, type WitnessLine } from "../../fixtures/graphs.ts";
+import { type ExecutionLogLine, steps } from "../../fixtures/graphs.ts";
 import { collectFrames, newRun } from "../../integration/rpc/worker-protocol-cases.ts";
 import { type Child, start } from "../../support/process.ts";
 import { type Runtime, runtimes } from "../../support/runtimes.ts";
@@ -53,7 +53,7 @@ async function startWorker(runtime: Runtime, folder: string): Promise<WorkerProc
   return { child, address, metrics, id };
 }
 
-function readExecutionLog(folder: string): WitnessLine[] {
+function readExecutionLog(folder: string): ExecutionLogLine[] {
   const file = join(folder, "witness.jsonl");
   const text = existsSync(file) ? readFileSync(file, "utf8") : "";
   return text

@@ -10,15 +10,15 @@ import { systemPorts } from "../../../src/ports.ts";
 import { type EtcdServer, startEtcd } from "../../support/etcd.ts";
 
 const process = { coordinatorId: "coordinator", workerId: "worker" };
-const testMsMax = 60_000;
+const testTimeoutMs = 60_000;
 
-async function works(options: Omit<EtcdOptions, "peer">, meanwhile = async () => {}): Promise<void> {
+async function expectToWork(options: Omit<EtcdOptions, "peer">, meanwhile = async () => {}): Promise<void> {
   await using ownership = openEtcdOwnership({ ...options, peer: "a" });
   await ownership.enter(process, { take: () => {}, departed: () => {} });
   await ownership.admit("run");
   await meanwhile();
-  const wish = { runId: "run", attempt: 1, ...process };
-  expect(await ownership.assign(wish)).toMatchObject(wish);
+  const proposal = { runId: "run", attempt: 1, ...process };
+  expect(await ownership.assign(proposal)).toMatchObject(proposal);
   await ownership.leave();
 }
 
@@ -29,10 +29,10 @@ test(
     const [certificate, key] = [join(folder, "server.crt"), join(folder, "server.key")];
     await using etcd = await startEtcd(1, { "cert-file": certificate, "key-file": key });
     const endpoints = [`https://localhost:${etcd.servers[0]!.port}`];
-    await works({ endpoints, tls: { ca: readFileSync(certificate, "utf8") } });
-    await expect(works({ endpoints })).rejects.toThrow(/certificate/);
+    await expectToWork({ endpoints, tls: { ca: readFileSync(certificate, "utf8") } });
+    await expect(expectToWork({ endpoints })).rejects.toThrow(/certificate/);
   },
-  testMsMax,
+  testTimeoutMs,
 );
 
 test(
@@ -40,18 +40,18 @@ test(
   async () => {
     await using etcd = await startEtcd();
     const server = etcd.servers[0]!;
-    await allow(server, "agentmatic", "secret", "agentmatic/prod/");
+    await enableAuth(server, "agentmatic", "secret", "agentmatic/prod/");
     const { endpoints } = etcd;
     const login = { endpoints, user: "agentmatic", password: "secret" };
-    await works({ ...login, cluster: "prod" }, async () => {
+    await expectToWork({ ...login, cluster: "prod" }, async () => {
       await server.kill();
       await server.start();
     });
-    await expect(works({ ...login, cluster: "other" })).rejects.toMatchObject({ code: "PermissionDenied" });
-    await expect(works({ ...login, password: "wrong" })).rejects.toThrow(/invalid user ID or password/);
-    await expect(works({ endpoints })).rejects.toThrow(/user name is empty/);
+    await expect(expectToWork({ ...login, cluster: "other" })).rejects.toMatchObject({ code: "PermissionDenied" });
+    await expect(expectToWork({ ...login, password: "wrong" })).rejects.toThrow(/invalid user ID or password/);
+    await expect(expectToWork({ endpoints })).rejects.toThrow(/user name is empty/);
   },
-  testMsMax,
+  testTimeoutMs,
 );
 
 test.each([
@@ -69,7 +69,7 @@ test.each([
   expect(open).not.toThrow(/secret/);
 });
 
-async function allow(server: EtcdServer, name: string, password: string, prefix: string): Promise<void> {
+async function enableAuth(server: EtcdServer, name: string, password: string, prefix: string): Promise<void> {
   await server.post("auth/user/add", { name: "root", password });
   await server.post("auth/user/grant", { user: "root", role: "root" });
   await server.post("auth/role/add", { name });
@@ -84,10 +84,10 @@ async function allow(server: EtcdServer, name: string, password: string, prefix:
 test("reports an earlier attempt's error when the last attempt times out", async () => {
   const servers = new FailoverClient({ endpoints: ["http://127.0.0.1:1"], peer: "a" }, systemPorts, () => {});
   let tries = 0;
-  const asked = servers.request(200, async (_, signal) => {
+  const request = servers.request(200, async (_, signal) => {
     if (++tries === 1) throw new AgentmaticError("Unavailable", "self-signed certificate");
     await once(signal, "abort");
     throw signal.reason;
   });
-  await expect(asked.finally(() => servers.close())).rejects.toThrow(/self-signed certificate/);
+  await expect(request.finally(() => servers.close())).rejects.toThrow(/self-signed certificate/);
 });

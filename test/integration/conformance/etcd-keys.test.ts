@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { openEtcdOwnership } from "../../../adapters/etcd/mod.ts";
 import { type EtcdServer, startEtcd } from "../../support/etcd.ts";
 
-const testMsMax = 60_000;
+const testTimeoutMs = 60_000;
 
 test(
   "scopes keys by cluster and zone, stores only IDs and epochs, and rejects runs of other zones",
@@ -18,23 +18,25 @@ test(
       const [own, other] = zone === "eu" ? ["eu::run", "run"] : ["run", "eu::run"];
       await ownership.admit(own);
       await expect(ownership.admit(other)).rejects.toMatchObject({ code: "ResidencyViolation" });
-      const wish = { attempt: 1, ...process };
-      await ownership.assign({ ...wish, runId: own });
-      await expect(ownership.assign({ ...wish, runId: other })).rejects.toMatchObject({ code: "ResidencyViolation" });
+      const proposal = { attempt: 1, ...process };
+      await ownership.assign({ ...proposal, runId: own });
+      await expect(ownership.assign({ ...proposal, runId: other })).rejects.toMatchObject({
+        code: "ResidencyViolation",
+      });
     }
     const by = (zone: string) => ({ coordinator: `c-${zone}`, worker: `w-${zone}` });
     const run = (zone: string) => ({ v: 1, by: by(zone), attempt: 1, worker: `w-${zone}`, place: 0 });
-    expect(await everything(etcd.servers[0]!)).toEqual({
+    expect(await readAllKeys(etcd.servers[0]!)).toEqual({
       "agentmatic/prod/-/peers/worker-1:9090": { v: 1, ...by("") },
       "agentmatic/prod/-/runs/run": run(""),
       "agentmatic/prod/eu/peers/worker-1:9090": { v: 1, ...by("eu") },
       "agentmatic/prod/eu/runs/eu::run": run("eu"),
     });
   },
-  testMsMax,
+  testTimeoutMs,
 );
 
-async function everything(server: EtcdServer): Promise<Record<string, unknown>> {
+async function readAllKeys(server: EtcdServer): Promise<Record<string, unknown>> {
   const { kvs } = await server.post("kv/range", { key: btoa("\0"), range_end: btoa("\0") });
   const entries = kvs as { key: string; value: string }[];
   return Object.fromEntries(entries.map(({ key, value }) => [atob(key), JSON.parse(atob(value)) as unknown]));

@@ -8,8 +8,8 @@ import { type OwnershipGroup, ownershipCases, type PeerName } from "./ownership-
 
 /** A busy machine can stall a process for a second or two. */
 const leaseMs = 5_000;
-const caseMsMax = 120_000;
-const goneMsMax = 60_000;
+const caseTimeoutMs = 120_000;
+const detectionTimeoutMs = 60_000;
 
 let groups = 0;
 
@@ -34,7 +34,7 @@ class Group implements OwnershipGroup, AsyncDisposable {
   }
 
   async until(condition: () => boolean, what: string): Promise<void> {
-    await until(condition, { what, timeoutMs: goneMsMax });
+    await until(condition, { what, timeoutMs: detectionTimeoutMs });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -51,18 +51,18 @@ describe.each([
   beforeAll(async () => {
     etcd = await startEtcd(size);
     for (const server of etcd.servers.slice(0, killed)) await server.kill();
-  }, caseMsMax);
+  }, caseTimeoutMs);
 
   afterAll(async () => {
     await etcd?.[Symbol.asyncDispose]();
   });
 
-  test.concurrent.each(ownershipCases.map((one) => [one.name, one] as const))(
+  test.concurrent.each(ownershipCases.map((testCase) => [testCase.name, testCase] as const))(
     "%s",
-    async (_name, one) => {
+    async (_name, testCase) => {
       await using group = new Group(etcd);
-      await one.run(group);
+      await testCase.run(group);
     },
-    caseMsMax,
+    caseTimeoutMs,
   );
 });

@@ -5,7 +5,10 @@ import { freshId } from "../../../src/testing/conformance/fixtures.ts";
 export const commitsOf = (store: Saver, threadId: string) => store.commits({ threadId, afterSeq: 0, limit: 100 });
 
 /** Builds a two-node graph. `seen` records the notes that each execution of the first node received. */
-export async function notes(checkpointer: Saver, during: (runId: string) => Promise<unknown> = async () => {}) {
+export async function createNotesGraph(
+  checkpointer: Saver,
+  during: (runId: string) => Promise<unknown> = async () => {},
+) {
   const seen: string[][] = [];
   const reducer = (a: string[], b: string[]) => [...a, ...b];
   const graph = new StateGraph({ notes: Annotation<string[]>({ reducer, default: () => [] }) })

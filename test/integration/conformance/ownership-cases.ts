@@ -24,32 +24,32 @@ export interface OwnershipCase {
 }
 
 /** A process that has joined the group, and the notifications it received. */
-class Seat {
+class Member {
   readonly process: PeerProcess;
   readonly ownership: Ownership;
   /** The IDs of departed coordinators and of runs to take over, in notification order. */
-  readonly heard: string[] = [];
+  readonly notifications: string[] = [];
 
   private constructor(process: PeerProcess, ownership: Ownership) {
     this.process = process;
     this.ownership = ownership;
   }
 
-  static async enter(group: OwnershipGroup, peer: PeerName, start = 1): Promise<Seat> {
+  static async enter(group: OwnershipGroup, peer: PeerName, start = 1): Promise<Member> {
     const process = { coordinatorId: `coordinator-${peer}${start}`, workerId: `worker-${peer}${start}` };
-    const seat = new Seat(process, await group.open(peer));
-    await seat.ownership.enter(process, {
-      take: (runIds) => seat.heard.push(...runIds),
+    const member = new Member(process, await group.open(peer));
+    await member.ownership.enter(process, {
+      take: (runIds) => member.notifications.push(...runIds),
       departed: ({ coordinatorId, workerId }) => {
         equal(workerId, coordinatorId.replace("coordinator", "worker"), "the departed process's worker ID");
-        seat.heard.push(coordinatorId);
+        member.notifications.push(coordinatorId);
       },
     });
-    return seat;
+    return member;
   }
 
   taken(): string[] {
-    return this.heard.filter((id) => !id.startsWith("coordinator"));
+    return this.notifications.filter((id) => !id.startsWith("coordinator"));
   }
 
   assign(runId: string, attempt = 1, workerId = this.process.workerId): Promise<Assignment> {
@@ -57,10 +57,10 @@ class Seat {
   }
 }
 
-type Seats = readonly [Seat, Seat, Seat];
+type Members = readonly [Member, Member, Member];
 
-function enterAll(group: OwnershipGroup): Promise<Seats> {
-  return Promise.all([Seat.enter(group, "a"), Seat.enter(group, "b"), Seat.enter(group, "c")]);
+function enterAll(group: OwnershipGroup): Promise<Members> {
+  return Promise.all([Member.enter(group, "a"), Member.enter(group, "b"), Member.enter(group, "c")]);
 }
 
 function ids(count: number, prefix = "run"): string[] {
@@ -68,14 +68,20 @@ function ids(count: number, prefix = "run"): string[] {
 }
 
 /** Asserts that each run is taken over once, by a peer that knew its previous owner had left. */
-async function shared(group: OwnershipGroup, seats: readonly Seat[], runIds: readonly string[], gone: string) {
-  const taken = () => seats.flatMap((seat) => seat.taken());
+async function expectTakeover(
+  group: OwnershipGroup,
+  members: readonly Member[],
+  runIds: readonly string[],
+  departedId: string,
+) {
+  const taken = () => members.flatMap((member) => member.taken());
   await group.until(() => new Set(taken()).size >= runIds.length, `${runIds.length} runs to be taken`);
   equal(taken().sort(), [...runIds].sort(), "runs that were taken");
-  for (const seat of seats) {
-    const [first] = seat.taken();
-    const wasTold = first === undefined || seat.heard.slice(0, seat.heard.indexOf(first)).includes(gone);
-    check(wasTold, `the departure of ${gone} to be reported before the takeover`);
+  for (const member of members) {
+    const [first] = member.taken();
+    const wasNotified =
+      first === undefined || member.notifications.slice(0, member.notifications.indexOf(first)).includes(departedId);
+    check(wasNotified, `the departure of ${departedId} to be reported before the takeover`);
   }
 }
 
@@ -87,8 +93,8 @@ const assignments: OwnershipCase = {
     const first = await a.assign("run", 1, "worker-b1");
     check(first.epoch > 0, "an epoch above 0");
     const { epoch, ...rest } = first;
-    const wish = { runId: "run", attempt: 1, workerId: "worker-b1", coordinatorId: a.process.coordinatorId };
-    equal(rest, wish, "the first assignment");
+    const proposal = { runId: "run", attempt: 1, workerId: "worker-b1", coordinatorId: a.process.coordinatorId };
+    equal(rest, proposal, "the first assignment");
     equal(await b.assign("run"), first, "the assignment returned to another proposer");
     const moved = await a.assign("run", 1, "worker-c1");
     equal([moved.workerId, moved.epoch > epoch], ["worker-c1", true], "the owner's reassignment");
@@ -103,16 +109,16 @@ const assignments: OwnershipCase = {
 const races: OwnershipCase = {
   name: "concurrent proposals for an attempt agree on one assignment, and epochs are unique",
   async run(group) {
-    const seats = await enterAll(group);
+    const members = await enterAll(group);
     const runIds = ids(60);
     const epochs = new Set<number>();
     for (const attempt of [1, 2, 3]) {
       await Promise.all(
         runIds.map(async (runId) => {
-          const answers = await Promise.all(seats.map((seat) => seat.assign(runId, attempt)));
-          const [one, ...others] = answers;
-          for (const other of others) equal(other, one, "the assignment returned to another proposer");
-          epochs.add(one!.epoch);
+          const results = await Promise.all(members.map((member) => member.assign(runId, attempt)));
+          const [first, ...others] = results;
+          for (const other of others) equal(other, first, "the assignment returned to another proposer");
+          epochs.add(first!.epoch);
         }),
       );
     }
@@ -135,7 +141,7 @@ const crash: OwnershipCase = {
     // Ending a run has no response to await, so the test relies on message order.
     await Promise.all(ended.map((runId) => b.assign(runId, 2)));
     await group.kill("c");
-    await shared(group, [a, b], [...admitted, ...assigned], c.process.coordinatorId);
+    await expectTakeover(group, [a, b], [...admitted, ...assigned], c.process.coordinatorId);
   },
 };
 
@@ -146,20 +152,20 @@ const takenOver: OwnershipCase = {
     const runIds = ids(40);
     const before = await Promise.all(runIds.map((runId) => c.assign(runId, 3)));
     await group.kill("c");
-    await shared(group, [a, b], runIds, c.process.coordinatorId);
+    await expectTakeover(group, [a, b], runIds, c.process.coordinatorId);
     const epochs = new Map(before.map(({ runId, epoch }) => [runId, epoch]));
-    for (const seat of [a, b]) {
-      for (const runId of seat.taken()) {
-        const anew = await seat.assign(runId, 3);
-        equal(anew.coordinatorId, seat.process.coordinatorId, "the run's coordinator");
-        check(anew.epoch > epochs.get(runId)!, "a reassignment to have a higher epoch");
+    for (const member of [a, b]) {
+      for (const runId of member.taken()) {
+        const reassigned = await member.assign(runId, 3);
+        equal(reassigned.coordinatorId, member.process.coordinatorId, "the run's coordinator");
+        check(reassigned.epoch > epochs.get(runId)!, "a reassignment to have a higher epoch");
       }
     }
-    const again = await Seat.enter(group, "c", 2);
+    const restarted = await Member.enter(group, "c", 2);
     const own = a.taken();
     await group.kill("a");
-    await group.until(() => b.taken().length + again.taken().length >= runIds.length, "the runs to be taken again");
-    equal([...b.taken(), ...again.taken()].sort(), [...runIds].sort(), "the runs of the surviving peers");
+    await group.until(() => b.taken().length + restarted.taken().length >= runIds.length, "the runs to be taken again");
+    equal([...b.taken(), ...restarted.taken()].sort(), [...runIds].sort(), "the runs of the surviving peers");
     check(own.length > 0 && own.length < runIds.length, "both peers to have taken over runs");
   },
 };
@@ -171,8 +177,8 @@ const restart: OwnershipCase = {
     const runIds = ids(50);
     await Promise.all(runIds.map((runId) => c.ownership.admit(runId)));
     await group.kill("c");
-    const next = await Seat.enter(group, "c", 2);
-    await shared(group, [a, b, next], runIds, c.process.coordinatorId);
+    const next = await Member.enter(group, "c", 2);
+    await expectTakeover(group, [a, b, next], runIds, c.process.coordinatorId);
     await next.ownership.admit("fresh");
     // Repeating the call is harmless.
     await next.ownership.enter(next.process, { take: () => {}, departed: () => {} });
@@ -188,11 +194,11 @@ const leaving: OwnershipCase = {
     await Promise.all(runIds.map((runId) => c.ownership.admit(runId)));
     await c.ownership.leave();
     await rejects(c.ownership.admit("late"), "Unavailable", "FailedPrecondition");
-    await shared(group, [a, b], runIds, c.process.coordinatorId);
+    await expectTakeover(group, [a, b], runIds, c.process.coordinatorId);
   },
 };
 
-const endings: OwnershipCase = {
+const readmission: OwnershipCase = {
   name: "tracks a run that is admitted again after it finished",
   async run(group) {
     const [a, b, c] = await enterAll(group);
@@ -204,19 +210,19 @@ const endings: OwnershipCase = {
     }
     await Promise.all(runIds.map((runId) => c.ownership.admit(runId)));
     await group.kill("c");
-    await shared(group, [a, b], [...runIds, "between"], c.process.coordinatorId);
+    await expectTakeover(group, [a, b], [...runIds, "between"], c.process.coordinatorId);
   },
 };
 
-const allGone: OwnershipCase = {
+const fullRestart: OwnershipCase = {
   name: "admitted runs survive a crash of all processes",
   async run(group) {
-    const seats = await enterAll(group);
-    const runIds = seats.flatMap((seat) => ids(30, seat.process.coordinatorId.at(-2)));
-    await Promise.all(runIds.map((runId, index) => seats[Math.floor(index / 30)]!.ownership.admit(runId)));
+    const members = await enterAll(group);
+    const runIds = members.flatMap((member) => ids(30, member.process.coordinatorId.at(-2)));
+    await Promise.all(runIds.map((runId, index) => members[Math.floor(index / 30)]!.ownership.admit(runId)));
     await Promise.all(peerNames.map((peer) => group.kill(peer)));
-    const next = await Promise.all(peerNames.map((peer) => Seat.enter(group, peer, 2)));
-    const taken = () => next.flatMap((seat) => seat.taken());
+    const next = await Promise.all(peerNames.map((peer) => Member.enter(group, peer, 2)));
+    const taken = () => next.flatMap((member) => member.taken());
     await group.until(() => taken().length >= runIds.length, "the runs to be taken");
     equal(taken().sort(), [...runIds].sort(), "runs that were taken");
   },
@@ -229,6 +235,6 @@ export const ownershipCases: readonly OwnershipCase[] = [
   takenOver,
   restart,
   leaving,
-  endings,
-  allGone,
+  readmission,
+  fullRestart,
 ];

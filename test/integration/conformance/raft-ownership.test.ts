@@ -30,7 +30,7 @@ class Group implements OwnershipGroup {
   }
 }
 
-test.each(ownershipCases.map((one) => [one.name, one] as const))("%s", async (_name, one) => {
+test.each(ownershipCases.map((testCase) => [testCase.name, testCase] as const))("%s", async (_name, testCase) => {
   const group = new Group();
-  await group.cluster.settle(one.run(group), 300_000);
+  await group.cluster.settle(testCase.run(group), 300_000);
 });

@@ -7,11 +7,11 @@ import type { Harness, HarnessContext } from "./harness.ts";
 
 export const harness: Harness = {
   name: "redis",
-  available: () => available(sharedRedis),
+  available: () => findMissingDependency(sharedRedis),
   create: async () => redisContext({ url: await sharedRedis() }),
 };
 
-export async function available(open: () => Promise<unknown>): Promise<string | undefined> {
+export async function findMissingDependency(open: () => Promise<unknown>): Promise<string | undefined> {
   try {
     await open();
     return undefined;
@@ -21,12 +21,12 @@ export async function available(open: () => Promise<unknown>): Promise<string | 
 }
 
 /** Prefixes are never reused, so the keys need no cleanup. */
-export function redisContext(place: Pick<RedisSaverOptions, "url" | "token" | "durability">): HarnessContext {
+export function redisContext(connection: Pick<RedisSaverOptions, "url" | "token" | "durability">): HarnessContext {
   const prefix = `case-${randomBytes(6).toString("hex")}`;
   const clients: RedisSaver[] = [];
   return {
     async open({ store = "main", zone = "", region = "", setup = true }: OpenOptions = {}) {
-      const client = new RedisSaver({ ...place, prefix: `${prefix}-${store}`, zone, region });
+      const client = new RedisSaver({ ...connection, prefix: `${prefix}-${store}`, zone, region });
       clients.push(client);
       if (setup) await client.setup();
       return client;

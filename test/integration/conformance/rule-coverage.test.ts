@@ -8,8 +8,8 @@ const forEverySaver = ["P1", "P2", "P3", "P4", "P5", "P6", "P7", "P8", "P9", "P1
 const forOneStore = { postgres: ["P17", "P18", "P19"], sqlite: ["P20"], redis: ["P21"], s3: ["P22", "P23"] };
 
 test("every rule that applies to all savers has a conformance case", () => {
-  const shown = new Set<string>(saverCases.flatMap(({ rules }) => rules));
-  expect(forEverySaver.filter((rule) => !shown.has(rule))).toEqual([]);
+  const covered = new Set<string>(saverCases.flatMap(({ rules }) => rules));
+  expect(forEverySaver.filter((rule) => !covered.has(rule))).toEqual([]);
 });
 
 test.each(Object.entries(forOneStore))("every %s-specific rule appears in a test title", (store, rules) => {
@@ -25,7 +25,7 @@ test.each(Object.entries(forOneStore))("every %s-specific rule appears in a test
 
 test.each(Object.entries({ title, displayTitle }))("%s() is unique for every case", (_, format) => {
   const titles = saverCases.map(format);
-  expect(titles.filter((one, index) => titles.indexOf(one) !== index)).toEqual([]);
+  expect(titles.filter((text, index) => titles.indexOf(text) !== index)).toEqual([]);
 });
 
 test("every case has a description", () => {

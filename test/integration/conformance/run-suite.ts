@@ -17,13 +17,13 @@ export function runSuite(
   describe(name, () => {
     test("has its test dependencies", () => expect(missing).toBeUndefined());
     if (missing !== undefined) return;
-    test.each(cases.map((one) => [displayTitle(one), one] as const))(
+    test.each(cases.map((testCase) => [displayTitle(testCase), testCase] as const))(
       "%s",
-      async (_, one) => {
+      async (_, testCase) => {
         await using stack = new AsyncDisposableStack();
         const context = await create();
         stack.defer(() => context.dispose());
-        await one.run({ ...context, raceRounds });
+        await testCase.run({ ...context, raceRounds });
       },
       caseTimeoutMs,
     );

@@ -16,10 +16,10 @@ export const harness: Harness = {
     if (!process.env.AGENTMATIC_TEST_S3) requireTool("ceph", findGateway);
     return undefined;
   },
-  create: async () => contextOn(await place()),
+  create: async () => contextOn(await sharedBucket()),
 };
 
-function place(): Promise<TestBucket> {
+function sharedBucket(): Promise<TestBucket> {
   bucket ??= createBucket();
   return bucket;
 }
@@ -33,10 +33,10 @@ export function contextOn({ options }: TestBucket): HarnessContext {
     async open({ store = "main", zone = "", region = "", setup = true }: OpenOptions = {}) {
       const client = new S3Saver({ ...options(), prefix: `${folder}/${store}`, zone, region });
       clients.push(client);
-      const which = JSON.stringify([store, zone, region]);
-      if (setup && !setUp.has(which)) {
+      const storeKey = JSON.stringify([store, zone, region]);
+      if (setup && !setUp.has(storeKey)) {
         await client.setup();
-        setUp.add(which);
+        setUp.add(storeKey);
       }
       return client;
     },

@@ -25,13 +25,13 @@ describe.each(["memory", ...savers])("%s saver", async (name) => {
   test("has its test dependencies", () => expect(missing).toBeUndefined());
   if (missing !== undefined) return;
 
-  test.each(saverCases.map((one) => [displayTitle(one), one] as const))(
+  test.each(saverCases.map((testCase) => [displayTitle(testCase), testCase] as const))(
     "%s",
-    async (_, one) => {
+    async (_, testCase) => {
       await using stack = new AsyncDisposableStack();
       const context = await harness.create();
       stack.defer(() => context.dispose());
-      await one.run({ ...context, raceRounds });
+      await testCase.run({ ...context, raceRounds });
     },
     caseTimeoutMs,
   );

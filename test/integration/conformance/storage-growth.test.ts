@@ -11,14 +11,14 @@ import type { Commit, Saver } from "../../../src/checkpoint/saver.ts";
 import { Annotation, END, START, StateGraph } from "../../../src/mod.ts";
 import { startPostgres } from "../../support/postgres.ts";
 import { createBucket } from "../../support/s3.ts";
-import { Stage } from "./postgres/fixture.ts";
+import { PostgresFixture } from "./postgres/fixture.ts";
 
 const steps = 500;
 /** The limit on stored bytes per payload byte. */
-const ratioMax = 2;
+const maxRatio = 2;
 
 /** Returns the total payload size and each commit's size, in bytes. */
-async function talk(saver: Saver): Promise<{ payload: number; perStep: readonly number[] }> {
+async function runConversation(saver: Saver): Promise<{ payload: number; perStep: readonly number[] }> {
   const perStep: number[] = [];
   const counted = new Proxy(saver, {
     get: (target, name) => {
@@ -34,14 +34,14 @@ async function talk(saver: Saver): Promise<{ payload: number; perStep: readonly 
   });
   const text = () => randomBytes(768).toString("base64");
   const graph = new StateGraph({
-    said: Annotation<{ text: string }[]>({ reducer: (all, more) => [...all, ...more], default: () => [] }),
+    messages: Annotation<{ text: string }[]>({ reducer: (all, more) => [...all, ...more], default: () => [] }),
   })
-    .addNode("say", () => ({ said: [{ text: text() }] }))
+    .addNode("say", () => ({ messages: [{ text: text() }] }))
     .addEdge(START, "say")
-    .addConditionalEdges("say", ({ said }) => (said.length < steps ? "say" : END), ["say", END])
+    .addConditionalEdges("say", ({ messages }) => (messages.length < steps ? "say" : END), ["say", END])
     .compile({ name: "talk", checkpointer: counted });
-  const { said } = await graph.invoke({}, { threadId: "t", maxSteps: steps + 1 });
-  return { payload: JSON.stringify(said).length, perStep };
+  const { messages } = await graph.invoke({}, { threadId: "t", maxSteps: steps + 1 });
+  return { payload: JSON.stringify(messages).length, perStep };
 }
 
 function bytesOf({ checkpoint }: Commit): number {
@@ -51,9 +51,9 @@ function bytesOf({ checkpoint }: Commit): number {
 }
 
 function expectFlat(perStep: readonly number[]): void {
-  const around = (step: number) => perStep.slice(step - 20, step + 20).sort((a, b) => a - b)[20]!;
+  const medianAround = (step: number) => perStep.slice(step - 20, step + 20).sort((a, b) => a - b)[20]!;
   // The margin covers longer commit numbers and the delta list, which stores encode as ranges.
-  expect(around(475)).toBeLessThan(around(50) + 2_000);
+  expect(medianAround(475)).toBeLessThan(medianAround(50) + 2_000);
 }
 
 test("SQLite stores at most twice the payload", async () => {
@@ -66,9 +66,9 @@ test("SQLite stores at most twice the payload", async () => {
     const schemaBytes = (await stat(path)).size;
     const saver = new SqliteSaver({ path });
     await saver.setup();
-    const { payload, perStep } = await talk(saver);
+    const { payload, perStep } = await runConversation(saver);
     await saver.close();
-    expect(((await stat(path)).size - schemaBytes) / payload).toBeLessThan(ratioMax);
+    expect(((await stat(path)).size - schemaBytes) / payload).toBeLessThan(maxRatio);
     expectFlat(perStep);
   } finally {
     await rm(folder, { recursive: true, force: true });
@@ -79,17 +79,17 @@ test("Postgres stores at most twice the payload, including indexes", async () =>
   // Needs a dedicated server: another test's open transaction, in any database, would keep dead head rows alive.
   const server = await startPostgres();
   onTestFinished(server.stop);
-  await using stage = await Stage.open(server.url);
-  const saver = await stage.saver();
+  await using fixture = await PostgresFixture.open(server.url);
+  const saver = await fixture.saver();
   const size = async () => {
-    const [row] = await stage.admin<{ bytes: string }[]>`
+    const [row] = await fixture.admin<{ bytes: string }[]>`
       SELECT sum(pg_total_relation_size(c.oid)) AS bytes FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-      WHERE n.nspname = ${stage.schema} AND c.relkind = 'r'`;
+      WHERE n.nspname = ${fixture.schema} AND c.relkind = 'r'`;
     return Number(row!.bytes);
   };
   const before = await size();
-  const { payload, perStep } = await talk(saver);
-  expect(((await size()) - before) / payload).toBeLessThan(ratioMax);
+  const { payload, perStep } = await runConversation(saver);
+  expect(((await size()) - before) / payload).toBeLessThan(maxRatio);
   expectFlat(perStep);
 });
 
@@ -98,9 +98,9 @@ test("S3 stores at most twice the payload, in few objects", async () => {
   const { client } = options();
   await using saver = new S3Saver({ bucket, client });
   await saver.setup();
-  const { payload, perStep } = await talk(saver);
+  const { payload, perStep } = await runConversation(saver);
   const { Contents = [] } = await client.send(new ListObjectsV2Command({ Bucket: bucket }));
-  expect(Contents.reduce((sum, { Size = 0 }) => sum + Size, 0) / payload).toBeLessThan(ratioMax);
+  expect(Contents.reduce((sum, { Size = 0 }) => sum + Size, 0) / payload).toBeLessThan(maxRatio);
   expect(Contents.length).toBeLessThan(40);
   expectFlat(perStep);
 }, 120_000);

@@ -24,26 +24,26 @@ const layers: Readonly<Record<string, (saver: Saver) => Saver>> = {
 };
 
 /** On SQLite, testing both wrappers together covers each of them. */
-const all: readonly (readonly [string, Harness, (saver: Saver) => Saver])[] = [memory, sqlite].flatMap((harness) =>
+const variants: readonly (readonly [string, Harness, (saver: Saver) => Saver])[] = [memory, sqlite].flatMap((harness) =>
   Object.entries(layers)
     .slice(harness === memory || isLong ? 0 : -1)
     .map(([name, wrap]) => [`${name}: ${harness.name}`, harness, wrap] as const),
 );
 
-const casesMax = Math.ceil(saverCases.length / 3);
+const maxCases = Math.ceil(saverCases.length / 3);
 
-describe.each(all)("%s", (_, harness, wrap) => {
+describe.each(variants)("%s", (_, harness, wrap) => {
   test.each(
-    sampled(saverCases, harness === memory ? saverCases.length : casesMax).map(
-      (one) => [displayTitle(one), one] as const,
+    sampled(saverCases, harness === memory ? saverCases.length : maxCases).map(
+      (testCase) => [displayTitle(testCase), testCase] as const,
     ),
   )(
     "%s",
-    async (_, one) => {
+    async (_, testCase) => {
       await using stack = new AsyncDisposableStack();
       const context = await harness.create();
       stack.defer(() => context.dispose());
-      await one.run({
+      await testCase.run({
         ...context,
         raceRounds,
         open: async (options?: OpenOptions) => wrap(await context.open(options)),

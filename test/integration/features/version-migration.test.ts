@@ -18,7 +18,7 @@ import {
   StateGraph,
   systemPorts,
 } from "../../../src/mod.ts";
-import { first, hashed, migrate, third } from "../../fixtures/threads/graphs.ts";
+import { buildUnversioned, buildVersion1, buildVersion3, migrate } from "../../fixtures/threads/graphs.ts";
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { isQuick } from "../../support/tier.ts";
@@ -61,7 +61,7 @@ async function dump(threadId: string): Promise<unknown> {
 
 describe("migrating threads from version 1 through 2 to 3", () => {
   test("migrates renamed, retyped, removed and added channels in the state and history", async () => {
-    const graph = third({ checkpointer: saver });
+    const graph = buildVersion3({ checkpointer: saver });
     const values = (await valuesOf(graph, "finished"))!;
     expect(Object.keys(values).sort()).toEqual(["count", "log", "tags", "title"]);
     expect(values).toMatchObject({ title: "finished", count: 1, tags: ["new"] });
@@ -78,14 +78,14 @@ describe("migrating threads from version 1 through 2 to 3", () => {
   });
 
   test("runs a scheduled node that was renamed", async () => {
-    const graph = third({ checkpointer: saver });
+    const graph = buildVersion3({ checkpointer: saver });
     expect((await graph.getState({ threadId: "before-publish" }))?.next).toEqual(["release"]);
     const end = (await graph.invoke(null, { threadId: "before-publish" })) as unknown as Values;
     expect([end.log.at(-1), end.count]).toEqual(["released", 2]);
   });
 
   test("resumes a pending interrupt", async () => {
-    const graph = third({ checkpointer: saver });
+    const graph = buildVersion3({ checkpointer: saver });
     const state = (await graph.getState({ threadId: "asked" }))!;
     expect([state.next, state.interrupts]).toMatchObject([["review"], [{ value: "fine?" }]]);
     const answer = new Command({ resume: { [state.interrupts[0]!.id]: "yes" } });
@@ -96,7 +96,7 @@ describe("migrating threads from version 1 through 2 to 3", () => {
   });
 
   test("resumes an interrupt in a subgraph that also changed", async () => {
-    const graph = third({ checkpointer: saver });
+    const graph = buildVersion3({ checkpointer: saver });
     const deep = await graph.getState({ threadId: "asked-inside" }, { subgraphs: true });
     expect(deep?.tasks[0]?.state).toMatchObject({ values: { log: [...drafted, "review: yes"] }, next: ["ask"] });
     const end = await graph.invoke(new Command({ resume: "sure" }), { threadId: "asked-inside" });
@@ -104,7 +104,7 @@ describe("migrating threads from version 1 through 2 to 3", () => {
   });
 
   test("continues pending Send tasks and a partly completed join", async () => {
-    const graph = third({ checkpointer: saver });
+    const graph = buildVersion3({ checkpointer: saver });
     const called = (await graph.invoke(null, { threadId: "calls-due" })) as unknown as Values;
     expect(called.log).toEqual(drafted);
     const joined = (await graph.invoke(null, { threadId: "pictures-due" })) as unknown as Values;
@@ -119,7 +119,7 @@ describe("migrating threads from version 1 through 2 to 3", () => {
   test("migrates a long list that is stored as deltas", async () => {
     const before = (await saver.get("long", ""))!.checkpoint;
     expect(before.deltas).toHaveProperty("notes");
-    const graph = third({ checkpointer: saver });
+    const graph = buildVersion3({ checkpointer: saver });
     const log = (await valuesOf(graph, "long"))!.log;
     expect([log.length, log[0]!.slice(0, 6), log.at(-1)]).toEqual([105, "note 0", "more 4"]);
     await graph.invoke(null, { threadId: "long" });
@@ -127,7 +127,7 @@ describe("migrating threads from version 1 through 2 to 3", () => {
   });
 
   test("updates, forks and branches from old checkpoints", async () => {
-    const graph = third({ checkpointer: saver });
+    const graph = buildVersion3({ checkpointer: saver });
     await graph.updateState({ threadId: "before-publish" }, { tags: ["edited"] }, "check");
     expect(await graph.getState({ threadId: "before-publish" })).toMatchObject({
       values: { tags: ["edited"], count: 1 },
@@ -147,7 +147,7 @@ describe("migrating threads from version 1 through 2 to 3", () => {
       from.push(`${versions.from} to ${versions.to}`);
       return migrate(stored, versions);
     };
-    const graph = third({ checkpointer: saver, migrate: watched });
+    const graph = buildVersion3({ checkpointer: saver, migrate: watched });
     expect(await valuesOf(graph, "second")).toMatchObject({ count: 2, log: ["drafted"] });
     expect(new Set(from)).toEqual(new Set(["2 to 3"]));
     expect(((await graph.invoke(null, { threadId: "second" })) as unknown as Values).log).toEqual([
@@ -160,7 +160,11 @@ describe("migrating threads from version 1 through 2 to 3", () => {
 describe("a crashed run of the old version", () => {
   test("is resumed with a migration, repeating its uncommitted tasks with the same keys", async () => {
     const keys: string[] = [];
-    const graph = third({ checkpointer: saver, ports, onNode: ({ idempotencyKey }) => keys.push(idempotencyKey) });
+    const graph = buildVersion3({
+      checkpointer: saver,
+      ports,
+      onNode: ({ idempotencyKey }) => keys.push(idempotencyKey),
+    });
     const end = (await graph.invoke({ title: "next", log: [] }, { threadId: "in-flight" })) as unknown as Values;
     expect((await saver.getRun("in-flight-0"))?.state).toMatchObject({ status: "interrupted", attempt: 2 });
     expect(keys.slice(0, 2).sort()).toEqual(["in-flight/in-flight-0.2|layout", "in-flight/in-flight-0.2|pictures"]);
@@ -169,14 +173,14 @@ describe("a crashed run of the old version", () => {
 
   test("blocks the thread without a migration, and the error names both versions", async () => {
     const before = await dump("in-flight");
-    const { plan } = third({ checkpointer: saver });
-    const graph = third({ checkpointer: saver, ports, migrate: undefined as never });
+    const { plan } = buildVersion3({ checkpointer: saver });
+    const graph = buildVersion3({ checkpointer: saver, ports, migrate: undefined as never });
     const error = (await graph.invoke({ title: "next" }, { threadId: "in-flight" }).catch((thrown) => thrown)) as Error;
     expect(error).toMatchObject({ code: "FailedPrecondition" });
     expect(error.message).toEqual(mentioning("in-flight-0", "paper", 1, 3));
     expect(await dump("in-flight")).toEqual(before);
     expect(plan.version).toBe("3");
-    const old = first({ checkpointer: saver, ports });
+    const old = buildVersion1({ checkpointer: saver, ports });
     // The original version can still take over the run.
     const waiting = old.invoke({ title: "next", hang: false }, { threadId: "in-flight", timeout: 2_000 });
     await expect(waiting).rejects.toMatchObject({ code: "DeadlineExceeded" });
@@ -184,13 +188,16 @@ describe("a crashed run of the old version", () => {
   });
 
   test("waits for a worker of its version on a cluster, which rejects outdated clients", async () => {
-    const plans = { old: first({ checkpointer: saver }).plan, new: third({ checkpointer: saver }).plan };
+    const plans = {
+      old: buildVersion1({ checkpointer: saver }).plan,
+      new: buildVersion3({ checkpointer: saver }).plan,
+    };
     await using cluster = await InProcessCluster.start([plans.new], { workers: 1, saver: () => saver });
-    const remote = cluster.bind(third({ checkpointer: saver }));
+    const remote = cluster.bind(buildVersion3({ checkpointer: saver }));
     // The worker migrates idle threads.
     const end = (await remote.invoke(null, { threadId: "before-publish" })) as unknown as Values;
     expect(end.log.at(-1)).toBe("released");
-    const stale = cluster.bind(first({ checkpointer: saver }));
+    const stale = cluster.bind(buildVersion1({ checkpointer: saver }));
     const error = (await stale
       .invoke({ title: "x" }, { threadId: "new" })
       .catch((thrown) => thrown)) as AgentmaticError;
@@ -225,7 +232,7 @@ describe("migrations that fail", () => {
     "rejects a migration that %s, and leaves the thread unchanged",
     async (_what, migration, identifiers) => {
       const before = await dump("before-publish");
-      const graph = third({ checkpointer: saver, migrate: migration as Migrate });
+      const graph = buildVersion3({ checkpointer: saver, migrate: migration as Migrate });
       const config = { threadId: "before-publish" };
       for (const call of [
         () => graph.getState(config),
@@ -243,13 +250,13 @@ describe("migrations that fail", () => {
         (before as [{ checkpointId: string }])[0].checkpointId,
         (before as unknown[])[1],
       ]);
-      const fine = third({ checkpointer: saver });
+      const fine = buildVersion3({ checkpointer: saver });
       expect(((await fine.invoke(null, config)) as unknown as Values).log.at(-1)).toBe("released");
     },
   );
 
   test("rejects an unserializable result with its path, and leaves the thread unchanged", async () => {
-    const graph = third({
+    const graph = buildVersion3({
       checkpointer: saver,
       migrate: (stored, versions) => {
         const { values, ...rest } = migrate(stored, versions);
@@ -283,7 +290,7 @@ describe("without a migration", () => {
   });
 
   test("reads the state but fails to resume if a scheduled node was removed", async () => {
-    const graph = third({ checkpointer: saver, migrate: undefined as never });
+    const graph = buildVersion3({ checkpointer: saver, migrate: undefined as never });
     expect((await graph.getState({ threadId: "before-publish" }))?.next).toEqual(["publish"]);
     await expect(graph.invoke(null, { threadId: "before-publish" })).rejects.toMatchObject({
       code: "FailedPrecondition",
@@ -297,7 +304,7 @@ describe("the default version hash", () => {
   const version = async () => decodeBody((await saver.get("hashed", ""))!.checkpoint).version;
 
   test("matches the one stored in the fixture", async () => {
-    const { plan } = hashed({ checkpointer: saver });
+    const { plan } = buildUnversioned({ checkpointer: saver });
     expect(plan.version).toMatch(/^h-[0-9a-f]{16}$/);
     expect(await version()).toBe(plan.version);
   });

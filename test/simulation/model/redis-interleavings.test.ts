@@ -18,7 +18,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts as ports } from "../../../src/ports.ts";
 import { isTerminal } from "../../../src/run/record.ts";
 import { admitRun, endState, newSpec } from "../../../src/testing/conformance/fixtures.ts";
-import { Stage } from "../../integration/conformance/redis/fixture.ts";
+import { RedisFixture } from "../../integration/conformance/redis/fixture.ts";
 import { isLong, replayable } from "../../support/seed.ts";
 
 const trials = isLong ? 5_000 : 100;
@@ -108,7 +108,7 @@ async function problem(store: RedisStore): Promise<string | undefined> {
 test(
   "P12: Redis' index knows of every run, in whatever order the scripts of several clients arrive",
   async () => {
-    await using stage = await Stage.open();
+    await using stage = await RedisFixture.open();
     const saver = await stage.saver();
     await using stack = new AsyncDisposableStack();
     const transport = stack.adopt(new TcpTransport({ url: stage.url, timeoutMs: 10_000, ports }), (one) => one.close());
@@ -128,7 +128,7 @@ test(
       const stores = await Promise.all(Array.from({ length: clients }, () => open({ line, chance })));
       let evicted = 0;
       for (let trial = 0; trial < trials; trial++) {
-        await stage.ask(
+        await stage.command(
           "DEL",
           ...observer.keys.index,
           ...threads.flatMap((threadId) => observer.keys.thread(threadId)),

@@ -9,7 +9,7 @@ import {
   type Value,
 } from "../../../../adapters/postgres/sql/batch-table.ts";
 import { bytes } from "../../../../adapters/postgres/sql/rows.ts";
-import { Stage } from "./fixture.ts";
+import { PostgresFixture } from "./fixture.ts";
 
 const columns: Columns = [
   ["thread_id", "text"],
@@ -43,8 +43,8 @@ const batches: Readonly<Record<string, Value[][]>> = {
 };
 
 test.each([true, false])("round-trips every row and distinguishes empty from null (prepare: %s)", async (prepare) => {
-  await using stage = await Stage.open();
-  const sql = postgres(stage.url, { max: 1, fetch_types: false });
+  await using fixture = await PostgresFixture.open();
+  const sql = postgres(fixture.url, { max: 1, fetch_types: false });
   const statement = `SELECT e.*, $${nextParameterNumber(columns)}::text FROM (${batchTableSql(columns)}) e`;
   try {
     for (const [name, rows] of Object.entries(batches)) {

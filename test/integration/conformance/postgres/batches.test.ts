@@ -15,7 +15,7 @@ import {
   taskWrites,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { Stage } from "./fixture.ts";
+import { PostgresFixture } from "./fixture.ts";
 
 const threads = 48;
 const batches = 600;
@@ -36,9 +36,9 @@ function shuffled<T>(items: readonly T[], next: () => number): T[] {
   return items.map(() => rest.splice(Math.floor(next() * rest.length), 1)[0]!);
 }
 
-async function deadlocks(stage: Stage): Promise<number> {
+async function countDeadlocks(fixture: PostgresFixture): Promise<number> {
   // A backend flushes this counter only when it goes idle or exits.
-  const [row] = await stage.rows("SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()");
+  const [row] = await fixture.query("SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()");
   return Number(row?.deadlocks);
 }
 
@@ -46,8 +46,12 @@ test("P18: 600 shuffled batches from three pools never deadlock or store a zombi
   const seed = Number(process.env.SEED ?? Math.floor(Math.random() * 2 ** 31));
   console.log(`replay with SEED=${seed}`);
   const next = seeded(seed);
-  await using stage = await Stage.open();
-  const savers = [await stage.saver({ lanes: 2 }), await stage.saver({ lanes: 2 }), await stage.saver({ lanes: 2 })];
+  await using fixture = await PostgresFixture.open();
+  const savers = [
+    await fixture.saver({ lanes: 2 }),
+    await fixture.saver({ lanes: 2 }),
+    await fixture.saver({ lanes: 2 }),
+  ];
   const records = await Promise.all(Array.from({ length: threads }, () => admitRun(savers[0]!)));
   const zombies = await Promise.all(
     records.map(async (record) => toHeldClaim(await savers[0]!.claim(claimRequest(record)))),
@@ -55,7 +59,7 @@ test("P18: 600 shuffled batches from three pools never deadlock or store a zombi
   const owners = await Promise.all(
     records.map(async (record) => toHeldClaim(await savers[0]!.claim(claimRequest(record)))),
   );
-  const kept = new Map<string, string[]>(records.map(({ spec }) => [spec.threadId, []]));
+  const committedIds = new Map<string, string[]>(records.map(({ spec }) => [spec.threadId, []]));
   let sent = 0;
 
   /** Owns a third of the threads and is a zombie on the rest, so that all batches overlap. */
@@ -76,22 +80,22 @@ test("P18: 600 shuffled batches from three pools never deadlock or store a zombi
       });
       entries.forEach((commit, at) => {
         advanceHead(own[at]!, commit);
-        kept.get(commit.fence.threadId)!.push(commit.checkpoint!.checkpointId);
+        committedIds.get(commit.fence.threadId)!.push(commit.checkpoint!.checkpointId);
       });
     }
   };
   await Promise.all(savers.map(caller));
 
-  for (const [threadId, ids] of kept) {
-    const rows = await stage.admin.unsafe(
-      `SELECT checkpoint_id FROM "${stage.schema}".checkpoints WHERE thread_id = $1 ORDER BY seq`,
+  for (const [threadId, ids] of committedIds) {
+    const rows = await fixture.admin.unsafe(
+      `SELECT checkpoint_id FROM "${fixture.schema}".checkpoints WHERE thread_id = $1 ORDER BY seq`,
       [threadId],
     );
     expect(rows.map((row) => row.checkpoint_id)).toEqual(ids);
   }
-  expect(await stage.rows("SELECT * FROM $.writes")).toEqual([]);
+  expect(await fixture.query("SELECT * FROM $.writes")).toEqual([]);
   for (const saver of savers) await saver.close();
-  expect(await deadlocks(stage)).toBe(0);
+  expect(await countDeadlocks(fixture)).toBe(0);
 }, 60_000);
 
 function lateCommit(zombie: HeldClaim, owner: HeldClaim): Commit {
@@ -99,53 +103,51 @@ function lateCommit(zombie: HeldClaim, owner: HeldClaim): Commit {
 }
 
 test("P18: locks heads in ID order behind a pooler, where the planner may scan a small table", async () => {
-  await using stage = await Stage.open();
-  const [a, b] = [await stage.saver({ pooler: true }), await stage.saver({ pooler: true })];
-  const holdings: HeldClaim[] = [];
+  await using fixture = await PostgresFixture.open();
+  const [a, b] = [await fixture.saver({ pooler: true }), await fixture.saver({ pooler: true })];
+  const claims: HeldClaim[] = [];
   // Inserts the rows in reverse ID order.
-  for (let index = 120; index > 100; index--) holdings.push(await admitAndClaim(a, { threadId: `t${index}` }));
-  await stage.rows("ANALYZE $.threads");
-  const release = await stage.lockHead("t110");
-  const commits = a.commit(holdings.map((holding) => nextCommit(holding)));
-  await stage.waiting(1);
-  const renewals = b.renew(holdings.map(({ fence, runId }) => ({ fence, runId })));
-  await stage.waiting(2);
+  for (let index = 120; index > 100; index--) claims.push(await admitAndClaim(a, { threadId: `t${index}` }));
+  await fixture.query("ANALYZE $.threads");
+  const release = await fixture.lockHead("t110");
+  const commits = a.commit(claims.map((held) => nextCommit(held)));
+  await fixture.waitForBlocked(1);
+  const renewals = b.renew(claims.map(({ fence, runId }) => ({ fence, runId })));
+  await fixture.waitForBlocked(2);
   await release();
   expect([...(await commits), ...(await renewals)].every(({ ok }) => ok)).toBe(true);
-  expect(await deadlocks(stage)).toBe(0);
+  expect(await countDeadlocks(fixture)).toBe(0);
 });
 
 test("P18: entries that the server rejects do not fail the rest of their batch", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver({ lanes: 1 });
-  const holdings = await Promise.all(Array.from({ length: 16 }, () => admitAndClaim(saver)));
-  const commits = holdings.map((holding, index) => {
+  await using fixture = await PostgresFixture.open();
+  const saver = await fixture.saver({ lanes: 1 });
+  const claims = await Promise.all(Array.from({ length: 16 }, () => admitAndClaim(saver)));
+  const commits = claims.map((held, index) => {
     // Even compressed, this exceeds the 2,704-byte index entry limit, which fails the whole statement.
-    if (index === 5 || index === 11) return nextCommit(holding, { ns: noise(9_000) });
-    if (index === 7) return nextCommit(holding, { checkpointId: "nul\0" });
-    return nextCommit(holding);
+    if (index === 5 || index === 11) return nextCommit(held, { ns: incompressibleText(9_000) });
+    if (index === 7) return nextCommit(held, { checkpointId: "nul\0" });
+    return nextCommit(held);
   });
   const results = await saver.commit(commits);
   const code = (result: WriteResult | undefined) => (result?.ok ? "ok" : result?.error.code);
   expect(results.map(code)).toEqual(
-    holdings.map((_, index) =>
-      index === 7 ? "InvalidArgument" : [5, 11].includes(index) ? "ResourceExhausted" : "ok",
-    ),
+    claims.map((_, index) => (index === 7 ? "InvalidArgument" : [5, 11].includes(index) ? "ResourceExhausted" : "ok")),
   );
-  const rows = await stage.rows("SELECT count(*)::int AS n FROM $.checkpoints");
+  const rows = await fixture.query("SELECT count(*)::int AS n FROM $.checkpoints");
   expect(rows).toEqual([{ n: 13 }]);
-  for (const index of [5, 7, 11]) expect(await saver.head(holdings[index]!.threadId)).toBeUndefined();
+  for (const index of [5, 7, 11]) expect(await saver.head(claims[index]!.threadId)).toBeUndefined();
 });
 
-function noise(length: number): string {
+function incompressibleText(length: number): string {
   let text = "";
   while (text.length < length) text += systemPorts.ids.next();
   return text;
 }
 
 test("P12, P18: concurrent admissions of one run ID from two pools create one run", async () => {
-  await using stage = await Stage.open();
-  const savers = [await stage.saver(), await stage.saver()];
+  await using fixture = await PostgresFixture.open();
+  const savers = [await fixture.saver(), await fixture.saver()];
   const spec = newSpec();
   const elsewhere = newSpec({ runId: spec.runId, inputHash: "another" });
   const others = Array.from({ length: 40 }, () => newSpec());
@@ -167,53 +169,53 @@ test("P12, P18: concurrent admissions of one run ID from two pools create one ru
   expect(losers.map((result) => ("code" in result ? result.code : "admitted"))).toEqual(
     Array(20).fill("AlreadyExists"),
   );
-  expect(await stage.rows("SELECT count(*)::int AS n FROM $.runs")).toEqual([{ n: 41 }]);
-  expect(await stage.rows("SELECT count(*)::int AS n FROM $.specs")).toEqual([{ n: 41 }]);
+  expect(await fixture.query("SELECT count(*)::int AS n FROM $.runs")).toEqual([{ n: 41 }]);
+  expect(await fixture.query("SELECT count(*)::int AS n FROM $.specs")).toEqual([{ n: 41 }]);
 });
 
 test("P12: an admission waits for a concurrent one with the same ID and returns its run", async () => {
-  await using stage = await Stage.open();
-  const [a, b] = [await stage.saver(), await stage.saver()];
+  await using fixture = await PostgresFixture.open();
+  const [a, b] = [await fixture.saver(), await fixture.saver()];
   // The trigger pauses an admission between its last write and its commit.
-  await stage.rows(`CREATE FUNCTION $.hold() RETURNS trigger LANGUAGE plpgsql AS
+  await fixture.query(`CREATE FUNCTION $.hold() RETURNS trigger LANGUAGE plpgsql AS
       'BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN NULL; END';
     CREATE TRIGGER hold AFTER INSERT ON $.specs FOR EACH ROW EXECUTE FUNCTION $.hold()`);
-  const gate = await stage.admin.reserve();
+  const gate = await fixture.admin.reserve();
   await gate`SELECT pg_advisory_lock(7)`;
   const spec = newSpec();
   const first = a.admit({ spec, coordinator: null, whenBusy: "reject" });
-  await stage.waiting(1);
+  await fixture.waitForBlocked(1);
   const same = b.admit({ spec, coordinator: null, whenBusy: "reject" });
   const other = b.admit({ spec: newSpec({ runId: spec.runId }), coordinator: null, whenBusy: "reject" });
   // This call may reject before it is awaited, so it needs a handler now.
-  const refused = b
+  const rejected = b
     .admit({ spec: { ...spec, threadId: "t2", inputHash: "2" }, coordinator: null, whenBusy: "reject" })
     .catch((thrown: unknown) => thrown);
-  await stage.waiting(2);
+  await fixture.waitForBlocked(2);
   await gate`SELECT pg_advisory_unlock(7)`;
   gate.release();
   expect(await first).toMatchObject({ created: true });
   expect(await same).toMatchObject({ created: false });
   expect(await other).toMatchObject({ created: false });
-  expect(await refused).toMatchObject({ code: "AlreadyExists" });
-  expect(await stage.rows("SELECT run_id FROM $.runs")).toEqual([{ run_id: spec.runId }]);
+  expect(await rejected).toMatchObject({ code: "AlreadyExists" });
+  expect(await fixture.query("SELECT run_id FROM $.runs")).toEqual([{ run_id: spec.runId }]);
 });
 
 test("P10, P18: batches the writes of 100 tasks that finish together", async () => {
-  await using stage = await Stage.open();
-  const seen: string[] = [];
-  const sql = postgres(stage.url, { max: 4, fetch_types: false, debug: (_, query) => void seen.push(query) });
+  await using fixture = await PostgresFixture.open();
+  const queries: string[] = [];
+  const sql = postgres(fixture.url, { max: 4, fetch_types: false, debug: (_, query) => void queries.push(query) });
   try {
-    const saver = await stage.saver({ sql });
+    const saver = await fixture.saver({ sql });
     const owner = await admitAndClaim(saver);
     await commitStep(saver, owner);
     const tasks = Array.from({ length: 100 }, (_, index) => `task-${String(index).padStart(3, "0")}`);
-    seen.length = 0;
+    queries.length = 0;
     const results = await Promise.all(
       tasks.map((task) => saver.putWrites([{ fence: owner.fence, writes: [taskWrites(owner, task)] }])),
     );
     expect(results.flat().every(({ ok }) => ok)).toBe(true);
-    expect(seen.length).toBeLessThan(tasks.length / 4);
+    expect(queries.length).toBeLessThan(tasks.length / 4);
     expect((await saver.get(owner.threadId, ""))?.writes.map(({ taskId }) => taskId)).toEqual(tasks);
   } finally {
     await sql.end();
@@ -221,29 +223,29 @@ test("P10, P18: batches the writes of 100 tasks that finish together", async () 
 });
 
 test("rejects only the entries that overflow the queue, with ResourceExhausted", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver({ lanes: 1 });
+  await using fixture = await PostgresFixture.open();
+  const saver = await fixture.saver({ lanes: 1 });
   const owner = await admitAndClaim(saver);
-  const release = await stage.lockHead(owner.threadId);
-  const queueMax = 10_000;
+  const release = await fixture.lockHead(owner.threadId);
+  const maxQueued = 10_000;
   const write = { fence: owner.fence, writes: [taskWrites(owner, "task")] };
   const blocked = saver.putWrites([write]);
-  await stage.waiting(1);
-  const results = saver.putWrites(Array.from({ length: queueMax + 5 }, () => write));
+  await fixture.waitForBlocked(1);
+  const results = saver.putWrites(Array.from({ length: maxQueued + 5 }, () => write));
   await release();
   expect(await blocked).toEqual([{ ok: true }]);
-  const refused = (await results).filter((result) => !result.ok);
-  expect(refused).toHaveLength(5);
-  expect(refused[0]).toMatchObject({ error: { code: "ResourceExhausted", retryable: true } });
+  const rejected = (await results).filter((result) => !result.ok);
+  expect(rejected).toHaveLength(5);
+  expect(rejected[0]).toMatchObject({ error: { code: "ResourceExhausted", retryable: true } });
 });
 
 test("applies concurrent commit calls in call order, whatever their size", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
-  const holding = await admitAndClaim(saver);
+  await using fixture = await PostgresFixture.open();
+  const saver = await fixture.saver();
+  const held = await admitAndClaim(saver);
   const commits = Array.from({ length: 4 }, () => {
-    const commit = nextCommit(holding);
-    advanceHead(holding, commit);
+    const commit = nextCommit(held);
+    advanceHead(held, commit);
     return commit;
   });
   const results = await Promise.all([

@@ -12,7 +12,7 @@ import { createDatabase, type PostgresServer, startPostgres } from "../../../sup
 import { until } from "../../../support/wait.ts";
 
 /** An isolated schema and the savers opened on it. */
-export class Stage {
+export class PostgresFixture {
   readonly url: string;
   readonly schema: string = `stage_${randomBytes(6).toString("hex")}`;
   /** A superuser pool that is separate from the savers' pools. */
@@ -25,20 +25,20 @@ export class Stage {
     this.admin = postgres(url, { max: 4, onnotice: () => {} });
   }
 
-  static async open(url?: string): Promise<Stage> {
-    return new Stage(url ?? (await createDatabase()));
+  static async open(url?: string): Promise<PostgresFixture> {
+    return new PostgresFixture(url ?? (await createDatabase()));
   }
 
   async saver(options: PostgresSaverOptions = {}): Promise<PostgresSaver> {
-    const place = options.sql || options.url ? {} : { url: this.url };
-    const saver = new PostgresSaver({ ...place, schema: this.schema, ...options });
+    const location = options.sql || options.url ? {} : { url: this.url };
+    const saver = new PostgresSaver({ ...location, schema: this.schema, ...options });
     this.#savers.push(saver);
     await saver.setup();
     return saver;
   }
 
   /** Runs a statement in which `$.` stands for the schema. */
-  rows(statement: string): Promise<readonly Record<string, unknown>[]> {
+  query(statement: string): Promise<readonly Record<string, unknown>[]> {
     return this.admin.unsafe(statement.replaceAll("$.", `"${this.schema}".`));
   }
 
@@ -63,7 +63,7 @@ export class Stage {
   }
 
   /** Waits until `count` statements are blocked on a lock, and returns their backend PIDs. */
-  async waiting(count: number): Promise<readonly number[]> {
+  async waitForBlocked(count: number): Promise<readonly number[]> {
     return until(
       async () => {
         const rows = await this.admin<{ pid: number }[]>`SELECT pid FROM pg_stat_activity
@@ -83,31 +83,31 @@ export class Stage {
 }
 
 /** A TCP proxy that can drop responses, stop forwarding or refuse connections. */
-export class Network {
+export class PostgresProxy {
   /** The URL that connects through this proxy. */
   readonly url: string;
   /** Called for each statement's response. Returning false drops it and closes the connection. */
-  onAnswer: () => boolean = () => true;
+  onResponse: () => boolean = () => true;
   /** The server for new connections. */
   target: URL;
-  readonly #relay: Server;
+  readonly #listener: Server;
   readonly #sockets: Set<Socket> = new Set();
   readonly #silent: Set<Socket> = new Set();
 
-  private constructor(target: URL, relay: Server, port: number) {
+  private constructor(target: URL, listener: Server, port: number) {
     const url = new URL(target);
     url.port = String(port);
     this.url = url.href;
     this.target = target;
-    this.#relay = relay;
-    relay.on("connection", (client) => this.#join(client));
+    this.#listener = listener;
+    listener.on("connection", (client) => this.#accept(client));
   }
 
-  static async to(target: string): Promise<Network> {
-    const relay = createServer();
-    await new Promise<void>((resolve) => relay.listen(0, "127.0.0.1", resolve));
-    const address = relay.address();
-    return new Network(new URL(target), relay, typeof address === "object" && address ? address.port : 0);
+  static async to(target: string): Promise<PostgresProxy> {
+    const listener = createServer();
+    await new Promise<void>((resolve) => listener.listen(0, "127.0.0.1", resolve));
+    const address = listener.address();
+    return new PostgresProxy(new URL(target), listener, typeof address === "object" && address ? address.port : 0);
   }
 
   /** The number of connections that still forward data. */
@@ -132,18 +132,18 @@ export class Network {
   /** Refuses connections until the returned function is called. */
   async refuse(): Promise<() => Promise<void>> {
     const { port } = new URL(this.url);
-    const closed = new Promise((resolve) => this.#relay.close(resolve));
+    const closed = new Promise((resolve) => this.#listener.close(resolve));
     this.cut();
     await closed;
-    return () => new Promise((resolve) => this.#relay.listen(Number(port), "127.0.0.1", resolve));
+    return () => new Promise((resolve) => this.#listener.listen(Number(port), "127.0.0.1", resolve));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const socket of [...this.#sockets, ...this.#silent]) socket.destroy();
-    if (this.#relay.listening) await new Promise((resolve) => this.#relay.close(resolve));
+    if (this.#listener.listening) await new Promise((resolve) => this.#listener.close(resolve));
   }
 
-  #join(client: Socket): void {
+  #accept(client: Socket): void {
     const server = dial(Number(this.target.port), this.target.hostname);
     for (const [socket, other] of [[client, server] as const, [server, client] as const]) {
       this.#sockets.add(socket);
@@ -155,14 +155,14 @@ export class Network {
     }
     client.on("data", (data) => server.write(data));
     server.on("data", (data) => {
-      if (!isAnswer(data) || this.onAnswer()) client.write(data);
+      if (!hasCommandComplete(data) || this.onResponse()) client.write(data);
       else client.destroy();
     });
   }
 }
 
 /** Checks for a CommandComplete message, which shows that a statement was executed and not just parsed. */
-function isAnswer(data: Buffer): boolean {
+function hasCommandComplete(data: Buffer): boolean {
   for (let at = 0; at + 5 <= data.length; at += 1 + data.readUInt32BE(at + 1)) {
     if (data[at] === 0x43) return true;
   }
@@ -170,13 +170,13 @@ function isAnswer(data: Buffer): boolean {
 }
 
 /** A dedicated server that a test can crash, stop and restart with the same data and port. */
-export class OwnServer {
+export class RestartableServer {
   readonly url: string;
   readonly #first: PostgresServer;
   readonly #command: readonly string[];
   readonly #folder: string;
   #pid: number;
-  #again: ChildProcess | undefined;
+  #restarted: ChildProcess | undefined;
 
   private constructor(first: PostgresServer, folder: string, pid: number, command: readonly string[]) {
     this.url = first.url;
@@ -184,10 +184,10 @@ export class OwnServer {
     this.#folder = folder;
     this.#pid = pid;
     this.#command = command;
-    process.on("exit", () => this.#again?.kill("SIGKILL"));
+    process.on("exit", () => this.#restarted?.kill("SIGKILL"));
   }
 
-  static async start(): Promise<OwnServer> {
+  static async start(): Promise<RestartableServer> {
     const first = await startPostgres();
     const sql = postgres(first.url, { max: 1 });
     const [row] = await sql`SELECT current_setting('data_directory') AS folder, pg_read_file('postmaster.pid') AS pid,
@@ -196,7 +196,7 @@ export class OwnServer {
     const words = [...String(row?.command).matchAll(/"([^"]*)"|(\S+)/g)].map(
       ([, quoted, plain]) => quoted ?? plain ?? "",
     );
-    return new OwnServer(first, String(row?.folder), Number.parseInt(row?.pid, 10), words);
+    return new RestartableServer(first, String(row?.folder), Number.parseInt(row?.pid, 10), words);
   }
 
   /** Writes files to the data directory as its owner, applies the settings and reloads the configuration. */
@@ -214,7 +214,7 @@ export class OwnServer {
   }
 
   /** Starts a standby that uses streaming replication. */
-  async follower(): Promise<Follower> {
+  async startStandby(): Promise<Standby> {
     const home = mkdtempSync(join(tmpdir(), "agentmatic-follower-"));
     const data = join(home, "data");
     const sql = postgres(this.url, { max: 1 });
@@ -236,24 +236,24 @@ export class OwnServer {
       chownSync(path, uid, gid);
     }
     chmodSync(data, 0o700);
-    const own = await freePort();
+    const standbyPort = await freePort();
     const [program = "", ...args] = this.#command.map((word) =>
-      word === this.#folder ? data : word.replace(/^port=.*/, `port=${own}`),
+      word === this.#folder ? data : word.replace(/^port=.*/, `port=${standbyPort}`),
     );
     const env = { ...process.env, LC_ALL: "C" };
     const child = spawn(program, args, { uid, gid, cwd: data, env, stdio: "ignore" });
     const kill = () => child.kill("SIGKILL");
     process.on("exit", kill);
     const url = new URL(this.url);
-    url.port = String(own);
+    url.port = String(standbyPort);
     return {
       url: url.href,
       [Symbol.asyncDispose]: async () => {
         process.removeListener("exit", kill);
         if (child.exitCode === null && child.signalCode === null) {
-          const gone = new Promise((resolve) => child.once("exit", resolve));
+          const exited = new Promise((resolve) => child.once("exit", resolve));
           child.kill("SIGQUIT");
-          await gone;
+          await exited;
         }
         rmSync(home, { recursive: true, force: true });
       },
@@ -267,26 +267,26 @@ export class OwnServer {
   }
 
   /** Does not wait for recovery, during which the server refuses connections. */
-  startAgain(): void {
+  restart(): void {
     const [program = "", ...args] = this.#command;
     const { uid, gid } = statSync(this.#folder);
     const env = { ...process.env, LC_ALL: "C" };
-    this.#again = spawn(program, args, { uid, gid, cwd: this.#folder, env, stdio: "ignore" });
-    this.#pid = this.#again.pid ?? 0;
+    this.#restarted = spawn(program, args, { uid, gid, cwd: this.#folder, env, stdio: "ignore" });
+    this.#pid = this.#restarted.pid ?? 0;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    const again = this.#again;
-    if (again && again.exitCode === null && again.signalCode === null) {
-      const gone = new Promise((resolve) => again.once("exit", resolve));
-      again.kill("SIGQUIT");
-      await gone;
+    const restarted = this.#restarted;
+    if (restarted && restarted.exitCode === null && restarted.signalCode === null) {
+      const exited = new Promise((resolve) => restarted.once("exit", resolve));
+      restarted.kill("SIGQUIT");
+      await exited;
     }
     await this.#first.stop();
   }
 }
 
-export interface Follower extends AsyncDisposable {
+export interface Standby extends AsyncDisposable {
   readonly url: string;
 }
 

@@ -20,49 +20,49 @@ import {
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDatabase } from "../../../support/postgres.ts";
-import { Network, Stage } from "./fixture.ts";
-import { longThread } from "./long-thread.ts";
+import { PostgresFixture, PostgresProxy } from "./fixture.ts";
+import { createLongThread } from "./long-thread.ts";
 
-const long = 100_000;
+const longThreadCommits = 100_000;
 
-let stage: Stage;
+let fixture: PostgresFixture;
 
 beforeEach(async () => {
-  stage = await Stage.open();
+  fixture = await PostgresFixture.open();
 });
-afterEach(() => stage[Symbol.asyncDispose]());
+afterEach(() => fixture[Symbol.asyncDispose]());
 
 async function rowsOf(threadId: string): Promise<number[]> {
-  const rows = await stage.admin.unsafe(
-    `SELECT seq::int FROM "${stage.schema}".checkpoints WHERE thread_id = $1 ORDER BY seq`,
+  const rows = await fixture.admin.unsafe(
+    `SELECT seq::int FROM "${fixture.schema}".checkpoints WHERE thread_id = $1 ORDER BY seq`,
     [threadId],
   );
   return rows.map(({ seq }) => Number(seq));
 }
 
-test(`prunes a thread of ${long} commits without exceeding the statement timeout`, async () => {
-  const saver = await stage.saver({ statementTimeoutMs: 1_000 });
-  const { threadId } = await longThread(stage, saver, long);
+test(`prunes a thread of ${longThreadCommits} commits without exceeding the statement timeout`, async () => {
+  const saver = await fixture.saver({ statementTimeoutMs: 1_000 });
+  const { threadId } = await createLongThread(fixture, saver, longThreadCommits);
   const before = await saver.get(threadId, "");
   expect(Object.keys(before!.checkpoint.values)).toHaveLength(3);
-  expect(await saver.prune({ threadId, beforeMs: long - 10 })).toBe(long - 12);
+  expect(await saver.prune({ threadId, beforeMs: longThreadCommits - 10 })).toBe(longThreadCommits - 12);
   expect(await saver.list({ threadId, limit: 1_000 })).toHaveLength(11);
   expect(await saver.prune({ threadId })).toBe(10);
   expect(await saver.get(threadId, "")).toEqual(before);
-  expect(await rowsOf(threadId)).toEqual([1, long - 1, long]);
-  const [left] = await stage.rows("SELECT count(*)::int AS n FROM $.writes");
+  expect(await rowsOf(threadId)).toEqual([1, longThreadCommits - 1, longThreadCommits]);
+  const [left] = await fixture.query("SELECT count(*)::int AS n FROM $.writes");
   expect(left).toEqual({ n: 1 });
 }, 120_000);
 
 test("P3, P17: an admission aborts a concurrent prune and keeps the history", async () => {
-  const saver = await stage.saver();
-  const { threadId } = await longThread(stage, saver, 2_000);
-  const release = await stage.lockHead(threadId);
+  const saver = await fixture.saver();
+  const { threadId } = await createLongThread(fixture, saver, 2_000);
+  const release = await fixture.lockHead(threadId);
   const admitting = admitRun(saver, { threadId });
-  await stage.waiting(1);
+  await fixture.waitForBlocked(1);
   // The prune has read the index, and its first statement waits behind the admission.
   const pruning = saver.prune({ threadId }).catch((error: unknown) => error);
-  await stage.waiting(2);
+  await fixture.waitForBlocked(2);
   await release();
   const record = await admitting;
   expect(await pruning).toMatchObject({ code: "ThreadBusy" });
@@ -73,14 +73,14 @@ test("P3, P17: an admission aborts a concurrent prune and keeps the history", as
 });
 
 test("P3, P17: a prune that is aborted midway leaves the remaining checkpoints intact", async () => {
-  const saver = await stage.saver();
-  const { threadId } = await longThread(stage, saver, 1_000);
-  const release = await stage.lockHead(threadId);
+  const saver = await fixture.saver();
+  const { threadId } = await createLongThread(fixture, saver, 1_000);
+  const release = await fixture.lockHead(threadId);
   const pruning = saver.prune({ threadId }).catch((error: unknown) => error);
-  await stage.waiting(1);
+  await fixture.waitForBlocked(1);
   // The admission runs between the prune's first and second statements.
   const admitting = admitRun(saver, { threadId });
-  await stage.waiting(2);
+  await fixture.waitForBlocked(2);
   await release();
   await admitting;
   expect(await pruning).toMatchObject({ code: "ThreadBusy" });
@@ -92,35 +92,35 @@ test("P3, P17: a prune that is aborted midway leaves the remaining checkpoints i
 });
 
 test("P17: a prune replans when the head changes between its statements", async () => {
-  const saver = await stage.saver();
-  const { threadId } = await longThread(stage, saver, 1_000);
-  const release = await stage.lockHead(threadId);
+  const saver = await fixture.saver();
+  const { threadId } = await createLongThread(fixture, saver, 1_000);
+  const release = await fixture.lockHead(threadId);
   const pruning = saver.prune({ threadId });
-  await stage.waiting(1);
+  await fixture.waitForBlocked(1);
   const touching = saver.touch(threadId, Number.MAX_SAFE_INTEGER);
-  await stage.waiting(2);
+  await fixture.waitForBlocked(2);
   await release();
   await touching;
   expect(await pruning).toBe(998);
-  const second = await longThread(stage, saver, 3_000);
+  const second = await createLongThread(fixture, saver, 3_000);
   const counts = await Promise.all([
     saver.prune({ threadId: second.threadId, keepLast: 100 }),
-    (await stage.saver()).prune({ threadId: second.threadId, keepLast: 40 }),
+    (await fixture.saver()).prune({ threadId: second.threadId, keepLast: 40 }),
   ]);
   expect(counts[0] + counts[1]).toBe(2_999 - 40);
   expect(await rowsOf(second.threadId)).toHaveLength(42);
 });
 
 test("P17: the second of two concurrent prunes applies keepLast to what the first one left", async () => {
-  const saver = await stage.saver();
-  const { threadId } = await longThread(stage, saver, 10);
+  const saver = await fixture.saver();
+  const { threadId } = await createLongThread(fixture, saver, 10);
   // Simulates a writer whose clock was behind.
-  await stage.rows("UPDATE $.checkpoints SET at_ms = CASE WHEN seq IN (8, 9) THEN 1 ELSE 100 END");
-  const release = await stage.lockHead(threadId);
+  await fixture.query("UPDATE $.checkpoints SET at_ms = CASE WHEN seq IN (8, 9) THEN 1 ELSE 100 END");
+  const release = await fixture.lockHead(threadId);
   const byAge = saver.prune({ threadId, beforeMs: 50 });
-  await stage.waiting(1);
+  await fixture.waitForBlocked(1);
   const byCount = saver.prune({ threadId, keepLast: 3 });
-  await stage.waiting(2);
+  await fixture.waitForBlocked(2);
   await release();
   expect(await Promise.all([byAge, byCount])).toEqual([2, 4]);
   const left = await saver.list({ threadId, limit: 10 });
@@ -128,28 +128,28 @@ test("P17: the second of two concurrent prunes applies keepLast to what the firs
 });
 
 test("concurrent prunes of a long thread all finish and count each checkpoint once", async () => {
-  const saver = await stage.saver();
-  const { threadId } = await longThread(stage, saver, 6_000);
+  const saver = await fixture.saver();
+  const { threadId } = await createLongThread(fixture, saver, 6_000);
   const counts = await Promise.all(Array.from({ length: 6 }, () => saver.prune({ threadId })));
   expect(counts.reduce((sum, count) => sum + count)).toBe(5_998);
   expect(await rowsOf(threadId)).toEqual([1, 5_999, 6_000]);
 });
 
 test("a prune keeps only referenced values, and does not rewrite a fully referenced row", async () => {
-  const saver = await stage.saver();
-  const holding = await admitAndClaim(saver);
-  const { threadId } = holding;
+  const saver = await fixture.saver();
+  const held = await admitAndClaim(saver);
+  const { threadId } = held;
   const big = () => bytes(Array.from({ length: 20_000 }, () => Math.random().toString(36)).join(""));
-  await commitStep(saver, holding, { checkpointId: "a", values: { big: big(), small: bytes("s") } });
-  await commitStep(saver, holding, { checkpointId: "b", values: { other: big() } });
-  await commitFinalStep(saver, { ...holding });
+  await commitStep(saver, held, { checkpointId: "a", values: { big: big(), small: bytes("s") } });
+  await commitStep(saver, held, { checkpointId: "b", values: { other: big() } });
+  await commitFinalStep(saver, { ...held });
   const sizes = () =>
-    stage.rows(`SELECT seq::int, octet_length(written) > 100000 AS large, hollow FROM $.checkpoints ORDER BY seq`);
-  await stage.rows(
+    fixture.query(`SELECT seq::int, octet_length(written) > 100000 AS large, hollow FROM $.checkpoints ORDER BY seq`);
+  await fixture.query(
     `UPDATE $.checkpoints SET versions = convert_to('{"small":1,"other":2,"count":3}', 'UTF8') WHERE seq = 3`,
   );
   const toast = () =>
-    stage.rows(
+    fixture.query(
       `SELECT pg_relation_size(reltoastrelid)::int AS size FROM pg_class WHERE oid = '$.checkpoints'::regclass`,
     );
   const before = await toast();
@@ -164,46 +164,46 @@ test("a prune keeps only referenced values, and does not rewrite a fully referen
 });
 
 test("P7: prune, deleteRun and expire return correct results after a lost response", async () => {
-  await using network = await Network.to(stage.url);
-  const saver = await stage.saver({ url: network.url, connections: 1 });
+  await using network = await PostgresProxy.to(fixture.url);
+  const saver = await fixture.saver({ url: network.url, connections: 1 });
   const make = async () => {
-    const holding = await admitAndClaim(saver, { createdAtMs: 1_000 });
-    for (let n = 0; n < 4; n++) await commitStep(saver, holding, { writes: [taskWrites(holding, "t")] });
-    await commitFinalStep(saver, holding);
-    return holding;
+    const held = await admitAndClaim(saver, { createdAtMs: 1_000 });
+    for (let n = 0; n < 4; n++) await commitStep(saver, held, { writes: [taskWrites(held, "t")] });
+    await commitFinalStep(saver, held);
+    return held;
   };
   /** Makes the call once beforehand to prepare its statements, so that the lost response is an actual result. */
-  const losing = async <T>(call: (holding: HeldClaim) => Promise<T>, nth: number): Promise<T> => {
+  const withLostResponse = async <T>(call: (held: HeldClaim) => Promise<T>, nth: number): Promise<T> => {
     await call(await make());
-    const holding = await make();
-    let answers = 0;
-    network.onAnswer = () => ++answers !== nth;
-    const answer = await call(holding);
-    network.onAnswer = () => true;
-    expect(answers).toBeGreaterThanOrEqual(nth);
-    return answer;
+    const held = await make();
+    let responses = 0;
+    network.onResponse = () => ++responses !== nth;
+    const result = await call(held);
+    network.onResponse = () => true;
+    expect(responses).toBeGreaterThanOrEqual(nth);
+    return result;
   };
-  for (const nth of [1, 2, 3]) expect(await losing(({ threadId }) => saver.prune({ threadId }), nth)).toBe(4);
-  for (const nth of [1, 2, 3, 4, 5]) await losing(({ runId }) => saver.deleteRun(runId), nth);
-  const old = () => saver.expire({ beforeMs: 2_000, limit: 1_000 });
-  await old();
-  for (const nth of [1, 2]) expect(await losing(old, nth)).toHaveLength(1);
-  expect(await old()).toEqual([]);
+  for (const nth of [1, 2, 3]) expect(await withLostResponse(({ threadId }) => saver.prune({ threadId }), nth)).toBe(4);
+  for (const nth of [1, 2, 3, 4, 5]) await withLostResponse(({ runId }) => saver.deleteRun(runId), nth);
+  const expireOld = () => saver.expire({ beforeMs: 2_000, limit: 1_000 });
+  await expireOld();
+  for (const nth of [1, 2]) expect(await withLostResponse(expireOld, nth)).toHaveLength(1);
+  expect(await expireOld()).toEqual([]);
 });
 
 test("commits use heap-only updates, which do not write to the expiry index", async () => {
-  const saver = await stage.saver();
-  const holding = await admitAndClaim(saver, { createdAtMs: 1_700_000_000_000 });
+  const saver = await fixture.saver();
+  const held = await admitAndClaim(saver, { createdAtMs: 1_700_000_000_000 });
   const step = async (atMs: number) => {
-    const commit = nextCommit(holding);
-    const whole: Commit = { ...commit, checkpoint: { ...commit.checkpoint!, atMs } };
-    expect(await saver.commit([whole])).toEqual([{ ok: true }]);
-    advanceHead(holding, whole);
+    const commit = nextCommit(held);
+    const timestamped: Commit = { ...commit, checkpoint: { ...commit.checkpoint!, atMs } };
+    expect(await saver.commit([timestamped])).toEqual([{ ok: true }]);
+    advanceHead(held, timestamped);
   };
   for (let n = 0; n < 200; n++) await step(1_700_000_000_000 + n * 1_000);
   const updates = async () => {
-    await stage.rows("SELECT pg_stat_force_next_flush()");
-    const [row] = await stage.rows(
+    await fixture.query("SELECT pg_stat_force_next_flush()");
+    const [row] = await fixture.query(
       `SELECT n_tup_upd::int AS all, n_tup_hot_upd::int AS hot FROM pg_stat_all_tables WHERE relid = '$.threads'::regclass`,
     );
     return row as { all: number; hot: number };
@@ -216,28 +216,28 @@ test("commits use heap-only updates, which do not write to the expiry index", as
 
 test("deleting two runs concurrently removes values that only they referenced", async () => {
   const url = await createDatabase();
-  await using one = new PostgresSaver({ url });
-  await using two = new PostgresSaver({ url });
-  await one.setup();
+  await using first = new PostgresSaver({ url });
+  await using second = new PostgresSaver({ url });
+  await first.setup();
   const graph = new StateGraph({ a: Annotation<string>(), b: Annotation<string>() })
     .addNode("rest", () => ({}))
     .addEdge(START, "rest")
-    .compile({ name: "pair", checkpointer: one });
+    .compile({ name: "pair", checkpointer: first });
   for (let n = 0; n < 10; n++) {
     const threadId = `t${n}`;
     // The second run references the first one's value, and the third overwrites both.
     await graph.invoke({ a: "first" }, { threadId, runId: `${threadId}-1` });
     await graph.invoke({ b: "second" }, { threadId, runId: `${threadId}-2` });
     await graph.invoke({ a: "third", b: "third" }, { threadId, runId: `${threadId}-3` });
-    await Promise.all([one.deleteRun(`${threadId}-1`), two.deleteRun(`${threadId}-2`)]);
-    const left = await one.commits({ threadId, afterSeq: 0, limit: 100 });
+    await Promise.all([first.deleteRun(`${threadId}-1`), second.deleteRun(`${threadId}-2`)]);
+    const left = await first.commits({ threadId, afterSeq: 0, limit: 100 });
     expect(left.map(({ checkpoint }) => checkpoint.runId)).toEqual([`${threadId}-3`, `${threadId}-3`]);
   }
 });
 
 test("finds live runs by index even if one thread owns all runs", async () => {
-  const saver = await stage.saver();
-  await longThread(stage, saver, 3);
+  const saver = await fixture.saver();
+  await createLongThread(fixture, saver, 3);
   for (const statement of [
     `INSERT INTO $.runs SELECT 'old' || g, thread_id, 1 + g, status, revision, attempt, poison, owner, coordinator, lease,
       claimed_seq, base_set, base, cancel_requested, outcome, history FROM $.runs, generate_series(1, 20000) g`,
@@ -245,10 +245,10 @@ test("finds live runs by index even if one thread owns all runs", async () => {
     "UPDATE $.threads SET tickets = 20001",
     "ANALYZE $.runs, $.specs, $.threads",
   ]) {
-    await stage.rows(statement);
+    await fixture.query(statement);
   }
-  const { listThreadRuns } = statements(stage.schema, false);
-  const scans = await stage.admin.begin(async (sql) => {
+  const { listThreadRuns } = statements(fixture.schema, false);
+  const scans = await fixture.admin.begin(async (sql) => {
     for (const [name, value] of Object.entries(plannerSettings)) await sql.unsafe(`SET LOCAL ${name} = ${value}`);
     await sql.unsafe(`PREPARE listing AS ${listThreadRuns}`);
     const rows = await sql.unsafe("EXPLAIN (COSTS OFF) EXECUTE listing(NULL, NULL, NULL, NULL, NULL, NULL)");

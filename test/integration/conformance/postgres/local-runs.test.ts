@@ -8,21 +8,21 @@ import {
   handOffRun,
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { notes } from "../notes-graph.ts";
-import { Stage } from "./fixture.ts";
+import { createNotesGraph } from "../notes-graph.ts";
+import { PostgresFixture } from "./fixture.ts";
 
-let stage: Stage;
+let fixture: PostgresFixture;
 let saver: PostgresSaver;
 
 beforeEach(async () => {
-  stage = await Stage.open();
-  saver = await stage.saver();
+  fixture = await PostgresFixture.open();
+  saver = await fixture.saver();
 });
 
-afterEach(() => stage[Symbol.asyncDispose]());
+afterEach(() => fixture[Symbol.asyncDispose]());
 
 test("concurrent calls on a new thread keep their order", async () => {
-  const { graph } = await notes(await stage.saver());
+  const { graph } = await createNotesGraph(await fixture.saver());
   const results = await Promise.all([
     graph.invoke({ notes: ["1"] }, { threadId: "t" }),
     graph.invoke({ notes: ["2"] }, { threadId: "t", durability: "exit" }),
@@ -48,7 +48,7 @@ test("lists a thread's first run until it is deleted, even if its ID is reused",
 });
 
 test("does not store the default durability", async () => {
-  const { graph } = await notes(saver);
+  const { graph } = await createNotesGraph(saver);
   const hasSettings = async (durability: "sync" | "exit") => {
     await graph.invoke({ notes: [] }, { threadId: durability, runId: durability, durability });
     return (await requireRun(saver, durability)).spec.settings !== undefined;
@@ -58,7 +58,7 @@ test("does not store the default durability", async () => {
 
 test("P3: a fenced-out call waits for its run's result, and the input is applied once", async () => {
   let isTaken = false;
-  const { graph, seen } = await notes(saver, async (runId) => {
+  const { graph, seen } = await createNotesGraph(saver, async (runId) => {
     if (runId !== "r" || isTaken) return;
     isTaken = true;
     await saver.claim({

@@ -17,44 +17,44 @@ import {
   taskWrites,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { Stage } from "./fixture.ts";
+import { PostgresFixture } from "./fixture.ts";
 
 test("P17: fences out writes, commits and renewals that waited behind a newer claim", async () => {
-  await using stage = await Stage.open();
-  const [a, b] = [await stage.saver(), await stage.saver()];
+  await using fixture = await PostgresFixture.open();
+  const [a, b] = [await fixture.saver(), await fixture.saver()];
   const record = await admitRun(a);
   const zombie = toHeldClaim(await a.claim(claimRequest(record)));
   await commitStep(a, zombie);
-  const release = await stage.lockHead(zombie.threadId);
+  const release = await fixture.lockHead(zombie.threadId);
   const claiming = b.claim(claimRequest(record));
-  await stage.waiting(1);
+  await fixture.waitForBlocked(1);
   // Their snapshots show the old claim, which is replaced before they get the lock.
   const writing = a.putWrites([{ fence: zombie.fence, writes: [taskWrites(zombie, "late")] }]);
   const renewing = a.renew([{ fence: zombie.fence, runId: zombie.runId }]);
   const committing = a.commit([nextCommit(zombie, { checkpointId: "late" })]);
-  await stage.waiting(4);
+  await fixture.waitForBlocked(4);
   await release();
   const claim = await claiming;
   for (const results of [await writing, await renewing, await committing]) {
     expect(results).toEqual([{ ok: false, error: expect.objectContaining({ code: "FencedOut" }) }]);
   }
   expect(claim.head).toEqual(zombie.head);
-  expect(await stage.rows("SELECT * FROM $.writes")).toEqual([]);
-  expect(await stage.rows("SELECT checkpoint_id FROM $.checkpoints WHERE checkpoint_id = 'late'")).toEqual([]);
+  expect(await fixture.query("SELECT * FROM $.writes")).toEqual([]);
+  expect(await fixture.query("SELECT checkpoint_id FROM $.checkpoints WHERE checkpoint_id = 'late'")).toEqual([]);
   expect((await requireRun(b, zombie.runId)).state.lease).toBe(claim.record.state.lease);
 });
 
 test("P17: a claim sees the task writes that got the lock before it", async () => {
-  await using stage = await Stage.open();
-  const [a, b] = [await stage.saver(), await stage.saver()];
+  await using fixture = await PostgresFixture.open();
+  const [a, b] = [await fixture.saver(), await fixture.saver()];
   const record = await admitRun(a);
   const owner = toHeldClaim(await a.claim(claimRequest(record)));
   await commitStep(a, owner);
-  const release = await stage.lockHead(owner.threadId);
+  const release = await fixture.lockHead(owner.threadId);
   const writing = a.putWrites([{ fence: owner.fence, writes: [taskWrites(owner, "early")] }]);
-  await stage.waiting(1);
+  await fixture.waitForBlocked(1);
   const claiming = b.claim(claimRequest(record));
-  await stage.waiting(2);
+  await fixture.waitForBlocked(2);
   await release();
   expect(await writing).toEqual([{ ok: true }]);
   await claiming;
@@ -62,17 +62,17 @@ test("P17: a claim sees the task writes that got the lock before it", async () =
 });
 
 test("P17: an admission retried while its run finishes returns a consistent run and thread", async () => {
-  await using stage = await Stage.open();
-  const [a, b] = [await stage.saver(), await stage.saver()];
+  await using fixture = await PostgresFixture.open();
+  const [a, b] = [await fixture.saver(), await fixture.saver()];
   const owner = await admitAndClaim(a);
   const { spec } = await requireRun(a, owner.runId);
-  const [, repeated] = await stage.admin
+  const [, repeated] = await fixture.admin
     .begin(async (sql) => {
-      await sql`SELECT FROM ${sql(stage.schema)}.runs FOR UPDATE`;
+      await sql`SELECT FROM ${sql(fixture.schema)}.runs FOR UPDATE`;
       const ending = commitStep(a, owner, { finish: finishOf(owner) });
-      await stage.waiting(1);
+      await fixture.waitForBlocked(1);
       const repeating = b.admit({ spec, coordinator: null, whenBusy: "reject" });
-      await stage.waiting(2);
+      await fixture.waitForBlocked(2);
       return { calls: Promise.all([ending, repeating]) };
     })
     .then(({ calls }) => calls);
@@ -80,8 +80,8 @@ test("P17: an admission retried while its run finishes returns a consistent run 
 });
 
 test("P7: an admission retried during another worker's claim returns a consistent run and claim", async () => {
-  await using stage = await Stage.open();
-  const [a, b] = [await stage.saver(), await stage.saver()];
+  await using fixture = await PostgresFixture.open();
+  const [a, b] = [await fixture.saver(), await fixture.saver()];
   const { spec } = await admitRun(a);
   const admission: Admission = {
     spec: { ...spec, threadId: "contested", runId: "contested-run" },
@@ -90,13 +90,13 @@ test("P7: an admission retried during another worker's claim returns a consisten
     claimer: { owner: "first", nonce: "first-nonce" },
   };
   const first = await a.admit(admission);
-  const [taken, repeated] = await stage.admin
+  const [taken, repeated] = await fixture.admin
     .begin(async (sql) => {
-      await sql`SELECT FROM ${sql(stage.schema)}.runs FOR UPDATE`;
+      await sql`SELECT FROM ${sql(fixture.schema)}.runs FOR UPDATE`;
       const claiming = b.claim(claimRequest(first.record));
-      await stage.waiting(1);
+      await fixture.waitForBlocked(1);
       const repeating = a.admit(admission);
-      await stage.waiting(2);
+      await fixture.waitForBlocked(2);
       return { calls: Promise.all([claiming, repeating]) };
     })
     .then(({ calls }) => calls);
@@ -119,15 +119,15 @@ const endings = [
 ] as const;
 
 test.each(endings)("P9, P17: %s activates a run that was enqueued while it waited", async (_, end) => {
-  await using stage = await Stage.open();
-  const [a, b] = [await stage.saver(), await stage.saver()];
+  await using fixture = await PostgresFixture.open();
+  const [a, b] = [await fixture.saver(), await fixture.saver()];
   const owner = await admitAndClaim(a);
-  const release = await stage.lockHead(owner.threadId);
+  const release = await fixture.lockHead(owner.threadId);
   const admitting = admitRun(b, { threadId: owner.threadId });
-  await stage.waiting(1);
+  await fixture.waitForBlocked(1);
   // This statement's snapshot does not include the second run.
   const ending = end(a, owner);
-  await stage.waiting(2);
+  await fixture.waitForBlocked(2);
   await release();
   const result = await ending;
   if ("length" in result) expect(result).toEqual([{ ok: true }]);
@@ -137,17 +137,17 @@ test.each(endings)("P9, P17: %s activates a run that was enqueued while it waite
 });
 
 test.each(endings)("P9, P17: %s skips a run that was cancelled while it waited", async (_, end) => {
-  await using stage = await Stage.open();
-  const [a, b] = [await stage.saver(), await stage.saver()];
+  await using fixture = await PostgresFixture.open();
+  const [a, b] = [await fixture.saver(), await fixture.saver()];
   const owner = await admitAndClaim(a);
   const second = await admitRun(a, { threadId: owner.threadId });
   const third = await admitRun(a, { threadId: owner.threadId });
-  const release = await stage.lockHead(owner.threadId);
+  const release = await fixture.lockHead(owner.threadId);
   const cancelling = b.updateRun(second.spec.runId, endState(second, "cancelled"));
-  await stage.waiting(1);
+  await fixture.waitForBlocked(1);
   // This statement's snapshot still shows the second run as queued.
   const ending = end(a, owner);
-  await stage.waiting(2);
+  await fixture.waitForBlocked(2);
   await release();
   const result = await ending;
   if ("length" in result) expect(result).toEqual([{ ok: true }]);
@@ -157,34 +157,34 @@ test.each(endings)("P9, P17: %s skips a run that was cancelled while it waited",
 });
 
 test("P17: a deletion that waited behind a run's last commit removes that commit too", async () => {
-  await using stage = await Stage.open();
-  const [a, b] = [await stage.saver(), await stage.saver()];
+  await using fixture = await PostgresFixture.open();
+  const [a, b] = [await fixture.saver(), await fixture.saver()];
   const owner = await admitAndClaim(a);
   const last = nextCommit(owner, { finish: finishOf(owner) });
-  const release = await stage.lockHead(owner.threadId);
+  const release = await fixture.lockHead(owner.threadId);
   const finishing = a.commit([last]);
-  await stage.waiting(1);
+  await fixture.waitForBlocked(1);
   const deleting = b.deleteThread(owner.threadId);
-  await stage.waiting(2);
+  await fixture.waitForBlocked(2);
   await release();
   expect(await finishing).toEqual([{ ok: true }]);
   await deleting;
   for (const table of ["runs", "specs", "checkpoints", "writes"]) {
-    expect(await stage.rows(`SELECT * FROM $.${table}`), table).toEqual([]);
+    expect(await fixture.query(`SELECT * FROM $.${table}`), table).toEqual([]);
   }
 });
 
 test("P18, P19: a locked thread's commit times out, and the rest of its batch succeeds", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver({ statementTimeoutMs: 300, lanes: 1 });
-  const holdings = await Promise.all(Array.from({ length: 8 }, () => admitAndClaim(saver)));
-  const locked = holdings[3]!;
-  const release = await stage.lockHead(locked.threadId);
-  const commits = holdings.map((holding) => nextCommit(holding));
+  await using fixture = await PostgresFixture.open();
+  const saver = await fixture.saver({ statementTimeoutMs: 300, lanes: 1 });
+  const claims = await Promise.all(Array.from({ length: 8 }, () => admitAndClaim(saver)));
+  const locked = claims[3]!;
+  const release = await fixture.lockHead(locked.threadId);
+  const commits = claims.map((held) => nextCommit(held));
   const results = await saver.commit(commits);
   await release();
   for (const [index, result] of results.entries()) {
-    if (holdings[index] !== locked) expect(result).toEqual({ ok: true });
+    if (claims[index] !== locked) expect(result).toEqual({ ok: true });
     else expect(result).toMatchObject({ ok: false, error: { code: "DeadlineExceeded" } });
   }
   expect(await saver.head(locked.threadId)).toBeUndefined();
@@ -192,45 +192,45 @@ test("P18, P19: a locked thread's commit times out, and the rest of its batch su
 });
 
 test("P4, P19: a locked thread delays the other renewals and commits of its batch only once", async () => {
-  await using stage = await Stage.open();
-  const seen: string[] = [];
-  const sql = postgres(stage.url, {
+  await using fixture = await PostgresFixture.open();
+  const queries: string[] = [];
+  const sql = postgres(fixture.url, {
     connection: { statement_timeout: 300 },
-    debug: (_, query) => void seen.push(query),
+    debug: (_, query) => void queries.push(query),
   });
   onTestFinished(() => sql.end());
-  const saver = await stage.saver({ sql });
-  const holdings = await Promise.all(Array.from({ length: 16 }, () => admitAndClaim(saver)));
-  await stage.lockHead(holdings[3]!.threadId);
-  const expected = holdings.map((_, index) => (index === 3 ? { error: { code: "DeadlineExceeded" } } : { ok: true }));
-  expect(await saver.renew(holdings.map(({ fence, runId }) => ({ fence, runId })))).toMatchObject(expected);
-  seen.length = 0;
-  expect(await saver.commit(holdings.map((holding) => nextCommit(holding)))).toMatchObject(expected);
-  expect(seen.filter((query) => query.includes("checkpoints"))).toHaveLength(2);
+  const saver = await fixture.saver({ sql });
+  const claims = await Promise.all(Array.from({ length: 16 }, () => admitAndClaim(saver)));
+  await fixture.lockHead(claims[3]!.threadId);
+  const expected = claims.map((_, index) => (index === 3 ? { error: { code: "DeadlineExceeded" } } : { ok: true }));
+  expect(await saver.renew(claims.map(({ fence, runId }) => ({ fence, runId })))).toMatchObject(expected);
+  queries.length = 0;
+  expect(await saver.commit(claims.map((held) => nextCommit(held)))).toMatchObject(expected);
+  expect(queries.filter((query) => query.includes("checkpoints"))).toHaveLength(2);
 });
 
 test("P19: a blocked statement times out, and no session is ever idle in a transaction", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
-  const holdings = await Promise.all(Array.from({ length: 32 }, () => admitAndClaim(saver)));
-  const release = await stage.lockHead(holdings[0]!.threadId);
-  expect(await saver.commit([nextCommit(holdings[0]!)])).toMatchObject([{ ok: false }]);
+  await using fixture = await PostgresFixture.open();
+  const saver = await fixture.saver();
+  const claims = await Promise.all(Array.from({ length: 32 }, () => admitAndClaim(saver)));
+  const release = await fixture.lockHead(claims[0]!.threadId);
+  expect(await saver.commit([nextCommit(claims[0]!)])).toMatchObject([{ ok: false }]);
   await release();
   let running = true;
   const idle: unknown[] = [];
   const watching = (async () => {
     while (running) {
       idle.push(
-        ...(await stage.admin`SELECT query FROM pg_stat_activity
+        ...(await fixture.admin`SELECT query FROM pg_stat_activity
           WHERE application_name = 'agentmatic' AND state LIKE 'idle in transaction%'`),
       );
     }
   })();
   for (let step = 0; step < 20; step++) {
-    const commits = holdings.map((holding) => nextCommit(holding));
+    const commits = claims.map((held) => nextCommit(held));
     await Promise.all(commits.map((commit) => saver.commit([commit])));
     commits.forEach((commit, index) => {
-      advanceHead(holdings[index]!, commit);
+      advanceHead(claims[index]!, commit);
     });
   }
   running = false;
@@ -239,21 +239,21 @@ test("P19: a blocked statement times out, and no session is ever idle in a trans
 });
 
 test("P18: commits a superstep in one statement, and batches concurrent supersteps", async () => {
-  await using stage = await Stage.open();
-  const seen: string[] = [];
-  const sql = postgres(stage.url, { max: 4, fetch_types: false, debug: (_, query) => void seen.push(query) });
+  await using fixture = await PostgresFixture.open();
+  const queries: string[] = [];
+  const sql = postgres(fixture.url, { max: 4, fetch_types: false, debug: (_, query) => void queries.push(query) });
   try {
-    const saver = await stage.saver({ sql });
+    const saver = await fixture.saver({ sql });
     const alone = await admitAndClaim(saver);
     await commitStep(saver, alone);
-    seen.length = 0;
+    queries.length = 0;
     await commitStep(saver, alone, { writes: [taskWrites(alone, "last")] });
-    expect(seen).toHaveLength(1);
+    expect(queries).toHaveLength(1);
     const many = await Promise.all(Array.from({ length: 64 }, () => admitAndClaim(saver)));
-    seen.length = 0;
-    const results = await Promise.all(many.map((holding) => saver.commit([nextCommit(holding)])));
+    queries.length = 0;
+    const results = await Promise.all(many.map((held) => saver.commit([nextCommit(held)])));
     expect(results.flat().every(({ ok }) => ok)).toBe(true);
-    expect(seen.length).toBeLessThan(many.length / 4);
+    expect(queries.length).toBeLessThan(many.length / 4);
   } finally {
     await sql.end();
   }

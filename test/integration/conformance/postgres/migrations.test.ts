@@ -16,20 +16,20 @@ import {
   nextCommit,
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { read, tellFirst, tellSecond, tellThird } from "../../../fixtures/sqlite/story.ts";
+import { dumpStore, seedFormat1, seedFormat2, seedFormat3 } from "../../../fixtures/sqlite/story.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { start } from "../../../support/process.ts";
 import { until } from "../../../support/wait.ts";
 import { errorWith } from "../error-with.ts";
-import { Stage } from "./fixture.ts";
+import { PostgresFixture } from "./fixture.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/postgres");
 const program = join(import.meta.dirname, "../../../../bin/agentmatic-worker.ts");
 const dayMs = 24 * 60 * 60 * 1000;
 
 /** Creates a database from the fixture of the given format, and returns its URL. */
-async function older(version: number): Promise<string> {
+async function restoreFormat(version: number): Promise<string> {
   const url = await createDatabase();
   const sql = postgres(url, { max: 1, onnotice: () => {} });
   await sql.unsafe(readFileSync(join(fixtures, `format-${version}.sql`), "utf8"));
@@ -38,15 +38,15 @@ async function older(version: number): Promise<string> {
 }
 
 test("setup() migrates format 1, which stays readable and writable", async () => {
-  const url = await older(1);
+  const url = await restoreFormat(1);
   const saver = new PostgresSaver({ url });
   await expect(saver.identity()).rejects.toThrow(
     errorWith("FailedPrecondition", { reason: "older-format", format: 1 }),
   );
   await saver.setup();
   const reference = new MemorySaver({ region: "eu-west-1" });
-  await tellFirst(reference);
-  expect(await read(saver)).toEqual(await read(reference));
+  await seedFormat1(reference);
+  expect(await dumpStore(saver)).toEqual(await dumpStore(reference));
   expect(await saver.identity()).toMatchObject({ id: "YyV0vvQeWk8qxngBq9e0f-", region: "eu-west-1", format });
   // Existing threads count as last used at the time of the migration.
   expect(await saver.expire({ beforeMs: Date.now() - dayMs, limit: 100 })).toEqual([]);
@@ -66,20 +66,20 @@ test("every format has a fixture", () => {
 });
 
 test.each([
-  [2, tellSecond],
-  [3, tellThird],
-  [4, tellThird],
-])("reads data stored in format %i", async (version, tell) => {
-  const saver = new PostgresSaver({ url: await older(version) });
+  [2, seedFormat2],
+  [3, seedFormat3],
+  [4, seedFormat3],
+])("reads data stored in format %i", async (version, seed) => {
+  const saver = new PostgresSaver({ url: await restoreFormat(version) });
   await saver.setup();
   const reference = new MemorySaver({ region: "eu-west-1" });
-  await tell(reference);
-  expect(canonical(await read(saver))).toBe(canonical(await read(reference)));
+  await seed(reference);
+  expect(canonical(await dumpStore(saver))).toBe(canonical(await dumpStore(reference)));
   await saver.close();
 });
 
 test.each([3, 4])("lists, activates and deletes runs stored in format %i alongside new ones", async (version) => {
-  const url = await older(version);
+  const url = await restoreFormat(version);
   await using saver = new PostgresSaver({ url });
   await saver.setup();
   const runsOf = async (threadId: string) =>
@@ -93,7 +93,7 @@ test.each([3, 4])("lists, activates and deletes runs stored in format %i alongsi
 });
 
 test("format 3 statements that use claims or run records fail on a migrated store", async () => {
-  const url = await older(3);
+  const url = await restoreFormat(3);
   await using saver = new PostgresSaver({ url });
   const sql = postgres(url, { max: 1 });
   const statements = [
@@ -107,7 +107,7 @@ test("format 3 statements that use claims or run records fail on a migrated stor
 });
 
 test("concurrent migrations by many processes all succeed", async () => {
-  const url = await older(1);
+  const url = await restoreFormat(1);
   const command = [program, "--migrate", "--store", url];
   const children = await Promise.all(Array.from({ length: 3 }, () => start(process.execPath, command)));
   const savers = Array.from({ length: 12 }, () => new PostgresSaver({ url }));
@@ -121,7 +121,7 @@ test("concurrent migrations by many processes all succeed", async () => {
 });
 
 test("format 1 statements that write or read checkpoints fail on a migrated store", async () => {
-  const url = await older(1);
+  const url = await restoreFormat(1);
   const saver = new PostgresSaver({ url });
   const sql = postgres(url, { max: 1 });
   const writes = () => sql`UPDATE agentmatic.threads SET commit_id = commit_id WHERE nonce <> ''`;
@@ -134,18 +134,18 @@ test("format 1 statements that write or read checkpoints fail on a migrated stor
 });
 
 test("every call reports the newer format after another version migrates the store", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
-  const holding = await admitAndClaim(saver);
-  await commitStep(saver, holding);
-  await stage.rows(`ALTER TABLE $.threads RENAME COLUMN held_by TO other; ALTER TABLE $.checkpoints RENAME COLUMN written
+  await using fixture = await PostgresFixture.open();
+  const saver = await fixture.saver();
+  const held = await admitAndClaim(saver);
+  await commitStep(saver, held);
+  await fixture.query(`ALTER TABLE $.threads RENAME COLUMN held_by TO other; ALTER TABLE $.checkpoints RENAME COLUMN written
     TO other; UPDATE $.meta SET format = ${format + 1}`);
-  const plain = {
+  const newerFormat = {
     code: "FailedPrecondition",
     details: { reason: "newer-format", format: format + 1 },
   };
-  const { threadId, runId, fence } = holding;
-  expect(await saver.commit([nextCommit(holding)])).toMatchObject([{ ok: false, error: plain }]);
+  const { threadId, runId, fence } = held;
+  expect(await saver.commit([nextCommit(held)])).toMatchObject([{ ok: false, error: newerFormat }]);
   for (const call of [
     () => admitRun(saver),
     () => saver.renew([{ fence, runId }]),
@@ -155,12 +155,12 @@ test("every call reports the newer format after another version migrates the sto
     () => saver.identity(),
     () => saver.setup(),
   ]) {
-    await expect(call(), String(call)).rejects.toMatchObject(plain);
+    await expect(call(), String(call)).rejects.toMatchObject(newerFormat);
   }
 });
 
 test("a migration may exceed the statement timeout", async () => {
-  const url = await older(1);
+  const url = await restoreFormat(1);
   const sql = postgres(url, { max: 2, onnotice: () => {} });
   const reader = await sql.reserve();
   await reader`BEGIN`;

@@ -8,17 +8,17 @@ import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { admitRun, newSpec } from "../../../../src/testing/conformance/fixtures.ts";
 import { until } from "../../../support/wait.ts";
-import { type Follower, Network, OwnServer, Stage } from "./fixture.ts";
+import { PostgresFixture, PostgresProxy, RestartableServer, type Standby } from "./fixture.ts";
 
 const hostOf = (url: string) => new URL(url).host;
 const withHosts = (url: string, ...hosts: string[]) => url.replace(hostOf(url), hosts.join());
 
 /** Starts a TCP listener that is not a Postgres server. `dials` counts its connections. */
-async function stranger(greet: (socket: Socket) => void) {
+async function startFakeHost(onConnection: (socket: Socket) => void) {
   const sockets: Socket[] = [];
   const server = createServer((socket) => {
     sockets.push(socket.on("error", () => {}));
-    greet(socket);
+    onConnection(socket);
   }).listen(0, "127.0.0.1");
   onTestFinished(() => {
     server.close();
@@ -29,80 +29,83 @@ async function stranger(greet: (socket: Socket) => void) {
 }
 
 describe("with a standby", () => {
-  let first: OwnServer;
-  let second: Follower;
-  let stage: Stage;
+  let primary: RestartableServer;
+  let standby: Standby;
+  let fixture: PostgresFixture;
 
   beforeAll(async () => {
-    first = await OwnServer.start();
-    stage = await Stage.open(first.url);
-    await stage.saver();
-    second = await first.follower();
-    const follows = async () =>
-      (await stage.admin`SELECT FROM pg_stat_replication WHERE state = 'streaming'`).length > 0;
-    await until(follows, { what: "the standby to stream", timeoutMs: 30_000 });
+    primary = await RestartableServer.start();
+    fixture = await PostgresFixture.open(primary.url);
+    await fixture.saver();
+    standby = await primary.startStandby();
+    const isStreaming = async () =>
+      (await fixture.admin`SELECT FROM pg_stat_replication WHERE state = 'streaming'`).length > 0;
+    await until(isStreaming, { what: "the standby to stream", timeoutMs: 30_000 });
   }, 60_000);
 
   afterAll(async () => {
-    await second?.[Symbol.asyncDispose]();
-    await stage?.admin.end();
-    await first?.[Symbol.asyncDispose]();
+    await standby?.[Symbol.asyncDispose]();
+    await fixture?.admin.end();
+    await primary?.[Symbol.asyncDispose]();
   });
 
   test.each(["", "?target_session_attrs=read-write", "?target_session_attrs=any&keepalives=1"])(
     "skips a standby that is listed first: %s",
     async (query) => {
-      const url = withHosts(first.url, hostOf(second.url), hostOf(first.url)) + query;
-      await using saver = new PostgresSaver({ url, schema: stage.schema });
+      const url = withHosts(primary.url, hostOf(standby.url), hostOf(primary.url)) + query;
+      await using saver = new PostgresSaver({ url, schema: fixture.schema });
       await admitRun(saver);
     },
   );
 
   test("rejects a standby, and reconnects once the address points to the primary", async () => {
-    await using network = await Network.to(first.url);
-    await using saver = new PostgresSaver({ url: network.url, schema: stage.schema });
+    await using network = await PostgresProxy.to(primary.url);
+    await using saver = new PostgresSaver({ url: network.url, schema: fixture.schema });
     await admitRun(saver);
-    network.target = new URL(second.url);
+    network.target = new URL(standby.url);
     network.cut();
     await expect(saver.identity()).rejects.toMatchObject({ code: "Unavailable", cause: { code: "READ_ONLY" } });
-    network.target = new URL(first.url);
+    network.target = new URL(primary.url);
     await admitRun(saver);
   });
 
   test("P7: an admission interrupted during synchronous replication waits for the standby again", async () => {
-    await using saver = new PostgresSaver({ url: first.url, schema: stage.schema, statementTimeoutMs: 0 });
+    await using saver = new PostgresSaver({ url: primary.url, schema: fixture.schema, statementTimeoutMs: 0 });
     await saver.identity();
-    await first.configure({}, { synchronous_standby_names: "absent" });
-    await until(async () => (await stage.admin`SHOW synchronous_standby_names`)[0]?.synchronous_standby_names !== "", {
-      what: "the setting to take effect",
-    });
-    await stage.admin`CHECKPOINT`;
-    let isAnswered = false;
+    await primary.configure({}, { synchronous_standby_names: "absent" });
+    await until(
+      async () => (await fixture.admin`SHOW synchronous_standby_names`)[0]?.synchronous_standby_names !== "",
+      {
+        what: "the setting to take effect",
+      },
+    );
+    await fixture.admin`CHECKPOINT`;
+    let isSettled = false;
     const admitting = saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "enqueue" }).finally(() => {
-      isAnswered = true;
+      isSettled = true;
     });
     const waiter = (other: number) =>
       until(
         async () => {
-          const [row] = await stage.admin`SELECT pid FROM pg_stat_activity
+          const [row] = await fixture.admin`SELECT pid FROM pg_stat_activity
             WHERE wait_event = 'SyncRep' AND application_name = 'agentmatic' AND pid <> ${other}`;
-          return isAnswered ? -1 : (row?.pid ?? false);
+          return isSettled ? -1 : (row?.pid ?? false);
         },
         { what: "a statement that waits for the standby" },
       );
     const pid = await waiter(0);
-    await stage.admin`SELECT pg_terminate_backend(${pid})`;
+    await fixture.admin`SELECT pg_terminate_backend(${pid})`;
     await waiter(pid);
-    expect(isAnswered).toBe(false);
-    await first.configure({}, { synchronous_standby_names: "" });
+    expect(isSettled).toBe(false);
+    await primary.configure({}, { synchronous_standby_names: "" });
     expect(await admitting).toMatchObject({ created: false });
   });
 });
 
 test("dials an unresponsive first host only once", async () => {
-  await using stage = await Stage.open();
-  const silent = await stranger(() => {});
-  const saver = await stage.saver({ url: withHosts(stage.url, silent.host, hostOf(stage.url)) });
+  await using fixture = await PostgresFixture.open();
+  const silent = await startFakeHost(() => {});
+  const saver = await fixture.saver({ url: withHosts(fixture.url, silent.host, hostOf(fixture.url)) });
   await Promise.all(Array.from({ length: 12 }, () => saver.members()));
   expect(silent.dials()).toBe(1);
 });
@@ -110,7 +113,9 @@ test("dials an unresponsive first host only once", async () => {
 test.each(["disable", "require"])(
   "dials a load balancer that drops connections once per attempt (sslmode=%s)",
   async (mode) => {
-    const ending = await stranger((socket) => socket.once("data", () => socket.write("S", () => socket.destroy())));
+    const ending = await startFakeHost((socket) =>
+      socket.once("data", () => socket.write("S", () => socket.destroy())),
+    );
     await using saver = new PostgresSaver({ url: `postgres://me@${ending.host}/db?sslmode=${mode}` });
     await expect(saver.identity()).rejects.toMatchObject({ code: "Unavailable" });
     expect(ending.dials()).toBe(2);
@@ -124,7 +129,7 @@ test("reports an immediate connect failure as Unavailable", async () => {
 });
 
 test("reports that the server does not support TLS", async () => {
-  const plain = await stranger((socket) => socket.once("data", () => socket.write("N")));
+  const plain = await startFakeHost((socket) => socket.once("data", () => socket.write("N")));
   await using saver = new PostgresSaver({ url: `postgres://me@${plain.host}/db?sslmode=require` });
   await expect(saver.identity()).rejects.toMatchObject({
     code: "FailedPrecondition",
@@ -134,7 +139,7 @@ test("reports that the server does not support TLS", async () => {
 
 test("makes fewer attempts when each one is slow", async () => {
   let skippedMs = 0;
-  const slow = await stranger((socket) => {
+  const slow = await startFakeHost((socket) => {
     skippedMs += 3_000;
     socket.destroy();
   });
@@ -145,7 +150,7 @@ test("makes fewer attempts when each one is slow", async () => {
 });
 
 test("a failed dial fails all calls that are waiting for a connection", async () => {
-  const silent = await stranger(() => {});
+  const silent = await startFakeHost(() => {});
   const timers = { after: (ms: number, run: () => void) => systemPorts.timers.after(ms / 30, run) };
   await using saver = new PostgresSaver({
     url: `postgres://me@${silent.host}/db`,
@@ -158,16 +163,17 @@ test("a failed dial fails all calls that are waiting for a connection", async ()
 });
 
 test("closes unresponsive connections, including the listener's", async () => {
-  await using stage = await Stage.open();
-  await using network = await Network.to(stage.url);
+  await using fixture = await PostgresFixture.open();
+  await using network = await PostgresProxy.to(fixture.url);
   const connect = vi.spyOn(Socket.prototype, "connect");
   onTestFinished(() => connect.mockRestore());
-  const saver = await stage.saver({ url: network.url, statementTimeoutMs: 200 });
+  const saver = await fixture.saver({ url: network.url, statementTimeoutMs: 200 });
   saver.releases?.listen(() => {});
   const port = Number(new URL(network.url).port);
-  const open = () => (connect.mock.contexts as Socket[]).filter((one) => !one.destroyed && one.remotePort === port);
+  const open = () =>
+    (connect.mock.contexts as Socket[]).filter((socket) => !socket.destroyed && socket.remotePort === port);
   const listens = async () =>
-    (await stage.admin`SELECT FROM pg_stat_activity WHERE query = ${`LISTEN "${stage.schema}"`}`).length;
+    (await fixture.admin`SELECT FROM pg_stat_activity WHERE query = ${`LISTEN "${fixture.schema}"`}`).length;
   await until(async () => (await listens()) > 0, { what: "the listener" });
   const before = open();
   expect(before).toHaveLength(2);
@@ -180,43 +186,43 @@ test("closes unresponsive connections, including the listener's", async () => {
 });
 
 describe("a different store at the same address", () => {
-  const astray = { code: "Unavailable", details: { reason: "store-replaced" } };
+  const storeReplaced = { code: "Unavailable", details: { reason: "store-replaced" } };
 
   test("is detected on a new connection", async () => {
-    await using stage = await Stage.open();
-    const saver = await stage.saver();
+    await using fixture = await PostgresFixture.open();
+    const saver = await fixture.saver();
     await saver.members();
-    await stage.rows("UPDATE $.meta SET store_id = store_id || 'x'");
-    await stage.admin`SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity
+    await fixture.query("UPDATE $.meta SET store_id = store_id || 'x'");
+    await fixture.admin`SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity
       WHERE application_name = 'agentmatic' AND datname = current_database()`;
-    await expect(admitRun(saver)).rejects.toMatchObject(astray);
-    expect(await stage.rows("SELECT FROM $.runs")).toEqual([]);
-    await stage.rows("UPDATE $.meta SET store_id = left(store_id, -1)");
+    await expect(admitRun(saver)).rejects.toMatchObject(storeReplaced);
+    expect(await fixture.query("SELECT FROM $.runs")).toEqual([]);
+    await fixture.query("UPDATE $.meta SET store_id = left(store_id, -1)");
     await admitRun(saver);
   });
 
   test("is detected on existing connections after one loses a response", async () => {
-    await using stage = await Stage.open();
-    await using network = await Network.to(stage.url);
-    const saver = await stage.saver({ url: network.url });
+    await using fixture = await PostgresFixture.open();
+    await using network = await PostgresProxy.to(fixture.url);
+    const saver = await fixture.saver({ url: network.url });
     await Promise.all([saver.members(), saver.members(), saver.members()]);
-    await stage.rows("UPDATE $.meta SET store_id = 'another'");
-    network.onAnswer = () => {
-      network.onAnswer = () => true;
+    await fixture.query("UPDATE $.meta SET store_id = 'another'");
+    network.onResponse = () => {
+      network.onResponse = () => true;
       return false;
     };
-    await expect(saver.members()).rejects.toMatchObject(astray);
+    await expect(saver.members()).rejects.toMatchObject(storeReplaced);
   });
 
-  test.each(["own", "shared"])("gets no writes once identity() has detected it (%s pool)", async (whose) => {
-    await using stage = await Stage.open();
-    const sql = postgres(stage.url);
+  test.each(["own", "shared"])("gets no writes once identity() has detected it (%s pool)", async (pool) => {
+    await using fixture = await PostgresFixture.open();
+    const sql = postgres(fixture.url);
     onTestFinished(() => sql.end());
-    const saver = await stage.saver(whose === "own" ? {} : { sql, shareConnections: true });
+    const saver = await fixture.saver(pool === "own" ? {} : { sql, shareConnections: true });
     await saver.members();
-    await stage.rows("UPDATE $.meta SET store_id = 'another'");
-    await expect(saver.identity()).rejects.toMatchObject(astray);
-    await expect(admitRun(saver)).rejects.toMatchObject(astray);
+    await fixture.query("UPDATE $.meta SET store_id = 'another'");
+    await expect(saver.identity()).rejects.toMatchObject(storeReplaced);
+    await expect(admitRun(saver)).rejects.toMatchObject(storeReplaced);
   });
 });
 
@@ -224,6 +230,6 @@ test.each([
   ["postgres://me@[2001:db8::1]:6000,[::1],db:7000/x", {}, ["2001:db8::1 6000", "::1 6000", "db 7000"]],
   ["postgres://me:a%40b@db/x?y=:1", { PGPORT: "6000" }, ["db 6000"]],
   [undefined, { PGHOST: "::1,b" }, ["::1 5432", "b 5432"]],
-])("parses the hosts of %s and %o", (url, env, places) => {
-  expect(parseHosts(url, env).map(({ host, port }) => `${host} ${port}`)).toEqual(places);
+])("parses the hosts of %s and %o", (url, env, expected) => {
+  expect(parseHosts(url, env).map(({ host, port }) => `${host} ${port}`)).toEqual(expected);
 });

@@ -10,7 +10,7 @@ import { type PgBouncer, startPgBouncer } from "../../../support/pgbouncer.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { sampled } from "../../../support/seed.ts";
 import { contextAt } from "../postgres.ts";
-import { Meter } from "./traffic-meter.ts";
+import { TrafficMeter } from "./traffic-meter.ts";
 
 const caseTimeoutMs = 120_000;
 
@@ -23,22 +23,24 @@ beforeAll(async () => {
 });
 afterAll(() => pooler?.[Symbol.asyncDispose]());
 
-test.each(sampled(saverCases, Math.ceil(saverCases.length / 3)).map((one) => [displayTitle(one), one] as const))(
+test.each(
+  sampled(saverCases, Math.ceil(saverCases.length / 3)).map((testCase) => [displayTitle(testCase), testCase] as const),
+)(
   "through PgBouncer: %s",
-  async (_, one) => {
+  async (_, testCase) => {
     await using stack = new AsyncDisposableStack();
     const context = contextAt(pooler.url, { pooler: true });
     stack.defer(() => context.dispose());
-    await one.run(context);
+    await testCase.run(context);
   },
   caseTimeoutMs,
 );
 
 test("a pooler flag in the URL omits the startup settings that the pooler rejects", async () => {
   const sql = postgres(direct, { max: 1, onnotice: () => {} });
-  for (const word of ["agentmatic_pooler=true", "pgbouncer=true"]) {
-    await using meter = await Meter.at(pooler.url);
-    const saver = PostgresSaver.fromUrl(`${meter.url}?${word}`);
+  for (const parameter of ["agentmatic_pooler=true", "pgbouncer=true"]) {
+    await using meter = await TrafficMeter.at(pooler.url);
+    const saver = PostgresSaver.fromUrl(`${meter.url}?${parameter}`);
     await saver.setup();
     await admitRun(saver);
     await saver.close();
@@ -58,7 +60,7 @@ test("stores values correctly with prepared statements, whether or not the poole
   await using saver = new PostgresSaver({ url: pooler.url, pooler: true, prepare: true });
   await saver.setup();
   // With more concurrent calls than sessions, a statement reaches a session that has not prepared it.
-  const lane = async (index: number) => {
+  const runClient = async (index: number) => {
     for (let round = 0; round < 10; round++) {
       const put = { key: `pooled/${index}-${round}`, version: "1", expected: null, value: bytes(`value ${round}`) };
       await saver.putDocument(put);
@@ -66,7 +68,7 @@ test("stores values correctly with prepared statements, whether or not the poole
       expect((await requireRun(saver, (await admitRun(saver)).spec.runId)).spec.input).toEqual(bytes("hello"));
     }
   };
-  await Promise.all(Array.from({ length: 6 }, (_, index) => lane(index)));
+  await Promise.all(Array.from({ length: 6 }, (_, index) => runClient(index)));
 });
 
 test("reports the pooler's login failure as Unauthenticated", async () => {

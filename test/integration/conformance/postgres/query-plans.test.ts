@@ -2,7 +2,7 @@
 import postgres from "postgres";
 import { expect, test } from "vitest";
 import { statements } from "../../../../adapters/postgres/sql/statements.ts";
-import { Stage } from "./fixture.ts";
+import { PostgresFixture } from "./fixture.ts";
 
 interface Node {
   "Node Type": string;
@@ -21,12 +21,12 @@ const small = new Set(["meta", "members"]);
 const batches = new Set(["admit", "claim", "commit", "putWrites", "renew"]);
 
 test("statements planned on empty tables use an index condition on every table that grows", async () => {
-  await using stage = await Stage.open();
-  await stage.saver();
+  await using fixture = await PostgresFixture.open();
+  await fixture.saver();
   const connection = { enable_seqscan: "off", jit: "off", plan_cache_mode: "force_generic_plan" };
-  const sql = postgres(stage.url, { max: 1, fetch_types: false, connection });
+  const sql = postgres(fixture.url, { max: 1, fetch_types: false, connection });
   try {
-    const all = statements(stage.schema, false);
+    const all = statements(fixture.schema, false);
     const either = [true, false];
     const forms = ["one", "many", "diagnostic"] as const;
     const shapes = forms.flatMap((form) =>

@@ -13,69 +13,71 @@ import {
   requireRun,
   taskWrites,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { Stage } from "./fixture.ts";
-import { Meter } from "./traffic-meter.ts";
+import { PostgresFixture } from "./fixture.ts";
+import { TrafficMeter } from "./traffic-meter.ts";
 
 const heartbeatLimitMs = 3000;
 
-let stage: Stage;
-let meter: Meter;
+let fixture: PostgresFixture;
+let meter: TrafficMeter;
 /** Uses a single connection, so that the meter's count is exact. */
 let saver: PostgresSaver;
 
 beforeEach(async () => {
-  stage = await Stage.open();
-  meter = await Meter.at(stage.url);
-  saver = await stage.saver({ url: meter.url, connections: 1 });
+  fixture = await PostgresFixture.open();
+  meter = await TrafficMeter.at(fixture.url);
+  saver = await fixture.saver({ url: meter.url, connections: 1 });
 });
 
 afterEach(async () => {
-  await stage[Symbol.asyncDispose]();
+  await fixture[Symbol.asyncDispose]();
   await meter[Symbol.asyncDispose]();
 });
 
 /** Measures the second call, since the first needs an extra round trip to prepare its statement. */
-async function turnsOf(work: () => Promise<unknown>): Promise<number> {
+async function countRoundTrips(work: () => Promise<unknown>): Promise<number> {
   await work();
-  const before = meter.turns;
+  const before = meter.roundTrips;
   await work();
-  return meter.turns - before;
+  return meter.roundTrips - before;
 }
 
 test("P19: a commit takes one round trip, even if it has writes and finishes the run", async () => {
-  const holding = await admitAndClaim(saver);
-  expect(await turnsOf(() => commitStep(saver, holding))).toBe(1);
-  expect(await turnsOf(() => commitStep(saver, holding, { writes: [taskWrites(holding, "t")] }))).toBe(1);
+  const held = await admitAndClaim(saver);
+  expect(await countRoundTrips(() => commitStep(saver, held))).toBe(1);
+  expect(await countRoundTrips(() => commitStep(saver, held, { writes: [taskWrites(held, "t")] }))).toBe(1);
   const ending = [await admitAndClaim(saver), await admitAndClaim(saver)];
   const end = () => {
-    const one = ending.pop()!;
-    return commitStep(saver, one, { writes: [taskWrites(one, "t")], finish: finishOf(one) });
+    const owner = ending.pop()!;
+    return commitStep(saver, owner, { writes: [taskWrites(owner, "t")], finish: finishOf(owner) });
   };
-  expect(await turnsOf(end)).toBe(1);
+  expect(await countRoundTrips(end)).toBe(1);
 });
 
 test("P18, P19: a batch of commits, writes or renewals for 100 threads takes one round trip", async () => {
-  const other = await stage.saver();
+  const other = await fixture.saver();
   const all = await Promise.all(Array.from({ length: 100 }, () => admitAndClaim(other)));
   const commit = async () => {
-    const commits = all.map((holding) => nextCommit(holding));
+    const commits = all.map((held) => nextCommit(held));
     expect((await saver.commit(commits)).every((result) => result.ok)).toBe(true);
-    for (const [index, holding] of all.entries()) advanceHead(holding, commits[index]!);
+    for (const [index, held] of all.entries()) advanceHead(held, commits[index]!);
   };
-  const write = () => saver.putWrites(all.map((one) => ({ fence: one.fence, writes: [taskWrites(one, "t")] })));
+  const write = () => saver.putWrites(all.map((owner) => ({ fence: owner.fence, writes: [taskWrites(owner, "t")] })));
   const renew = () => saver.renew(all.map(({ fence, runId }) => ({ fence, runId })));
-  expect([await turnsOf(commit), await turnsOf(write), await turnsOf(renew)]).toEqual([1, 1, 1]);
+  expect([await countRoundTrips(commit), await countRoundTrips(write), await countRoundTrips(renew)]).toEqual([
+    1, 1, 1,
+  ]);
 });
 
 test("P19: a claim, an update and a read take one round trip each", async () => {
   const { runId, threadId } = await admitAndClaim(saver);
   const record = await requireRun(saver, runId);
-  expect(await turnsOf(() => saver.claim(claimRequest(record)))).toBe(1);
-  expect(await turnsOf(() => saver.get(threadId, ""))).toBe(1);
+  expect(await countRoundTrips(() => saver.claim(claimRequest(record)))).toBe(1);
+  expect(await countRoundTrips(() => saver.get(threadId, ""))).toBe(1);
   const first = adopt(await requireRun(saver, runId), "coordinator-1");
   const second: RunState = { ...first, coordinator: "coordinator-2", revision: first.revision + 1 };
   const states = [second, first];
-  expect(await turnsOf(() => saver.updateRun(runId, states.pop()!))).toBe(1);
+  expect(await countRoundTrips(() => saver.updateRun(runId, states.pop()!))).toBe(1);
 });
 
 test("P19: every session has server-side timeouts below the heartbeat timeout", () => {

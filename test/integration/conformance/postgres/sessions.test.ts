@@ -13,25 +13,25 @@ import {
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { errorWith } from "../error-with.ts";
-import { Stage } from "./fixture.ts";
+import { PostgresFixture } from "./fixture.ts";
 
 /** Creates a database in which every session starts with the setting. */
-async function stageWith(setting: string): Promise<Stage> {
-  const stage = await Stage.open();
-  await stage.rows(`ALTER DATABASE "${new URL(stage.url).pathname.slice(1)}" SET ${setting}`);
-  return stage;
+async function openWithSetting(setting: string): Promise<PostgresFixture> {
+  const fixture = await PostgresFixture.open();
+  await fixture.query(`ALTER DATABASE "${new URL(fixture.url).pathname.slice(1)}" SET ${setting}`);
+  return fixture;
 }
 
 test("P19: stores bytes and booleans correctly after a prepared statement is deallocated", async () => {
-  await using stage = await Stage.open();
-  const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
-  const saver = await stage.saver({ sql, shareConnections: true, connections: 1 });
+  await using fixture = await PostgresFixture.open();
+  const sql = postgres(fixture.url, { max: 1, onnotice: () => {} });
+  const saver = await fixture.saver({ sql, shareConnections: true, connections: 1 });
   for (const round of ["prepared", "forgotten"]) {
-    const holding = await admitAndClaim(saver);
-    await commitStep(saver, holding, { values: { text: bytes(round) } });
-    await saver.updateRun(holding.runId, requestCancel(await requireRun(saver, holding.runId)));
-    expect((await saver.get(holding.threadId, ""))?.checkpoint.values).toEqual({ text: bytes(round) });
-    const { spec, state } = await requireRun(saver, holding.runId);
+    const held = await admitAndClaim(saver);
+    await commitStep(saver, held, { values: { text: bytes(round) } });
+    await saver.updateRun(held.runId, requestCancel(await requireRun(saver, held.runId)));
+    expect((await saver.get(held.threadId, ""))?.checkpoint.values).toEqual({ text: bytes(round) });
+    const { spec, state } = await requireRun(saver, held.runId);
     expect([spec.input, state.cancelRequested]).toEqual([bytes("hello"), true]);
     // The pool's owner may do this, and a pooler without prepared statement support has the same effect.
     await sql`DEALLOCATE ALL`;
@@ -47,9 +47,9 @@ const document = (name: string, version = "1") => ({
 });
 
 test("P19: two deallocated statements on a shared connection each get their own result", async () => {
-  await using stage = await Stage.open();
-  const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
-  const saver = await stage.saver({ sql, shareConnections: true });
+  await using fixture = await PostgresFixture.open();
+  const sql = postgres(fixture.url, { max: 1, onnotice: () => {} });
+  const saver = await fixture.saver({ sql, shareConnections: true });
   await saver.putDocument(document("there"));
   await sql`DEALLOCATE ALL`;
   const puts = [document("new"), document("there", "2")].map((put) => saver.putDocument(put));
@@ -58,30 +58,30 @@ test("P19: two deallocated statements on a shared connection each get their own 
 });
 
 test("P19: the application's use of its pool does not affect the saver's connections", async () => {
-  await using stage = await Stage.open();
-  const sql = postgres(stage.url, { max: 1, onnotice: () => {} });
-  const saver = await stage.saver({ sql });
+  await using fixture = await PostgresFixture.open();
+  const sql = postgres(fixture.url, { max: 1, onnotice: () => {} });
+  const saver = await fixture.saver({ sql });
   await sql`BEGIN`;
   await saver.putDocument(document("kept"));
   await sql`ROLLBACK`;
   // An invalid query behind one in flight makes the driver mismatch all later responses on that connection.
   for (const query of [sql`SELECT 1`, sql`SELECT ${undefined as never}`]) query.catch(() => {});
   const found = await Promise.all(["kept", "absent"].map((name) => saver.getDocument(document(name).key)));
-  expect(found.map((one) => one?.value)).toEqual([bytes("kept"), undefined]);
+  expect(found.map((stored) => stored?.value)).toEqual([bytes("kept"), undefined]);
   await sql.end({ timeout: 0 });
 });
 
 test.each(["read committed", "repeatable read"])(
   "a setup that waited for another one sees its schema under %s",
   async (level) => {
-    await using stage = await stageWith(`default_transaction_isolation = '${level}'`);
-    const pools = [1, 2].map(() => postgres(stage.url, { max: 1, onnotice: () => {} }));
+    await using fixture = await openWithSetting(`default_transaction_isolation = '${level}'`);
+    const pools = [1, 2].map(() => postgres(fixture.url, { max: 1, onnotice: () => {} }));
     // A session caches that the schema is missing, and waiting for an advisory lock does not refresh that cache.
-    for (const sql of pools) await sql`SELECT to_regnamespace(${stage.schema})`;
-    const holder = await stage.admin.reserve();
-    await holder`SELECT pg_advisory_lock(hashtextextended(${`agentmatic ${stage.schema}`}, 0))`;
-    const savers = Promise.allSettled(pools.map((sql) => stage.saver({ sql, shareConnections: true })));
-    await stage.waiting(2);
+    for (const sql of pools) await sql`SELECT to_regnamespace(${fixture.schema})`;
+    const holder = await fixture.admin.reserve();
+    await holder`SELECT pg_advisory_lock(hashtextextended(${`agentmatic ${fixture.schema}`}, 0))`;
+    const savers = Promise.allSettled(pools.map((sql) => fixture.saver({ sql, shareConnections: true })));
+    await fixture.waitForBlocked(2);
     await holder`SELECT pg_advisory_unlock_all()`;
     holder.release();
     expect((await savers).filter(({ status }) => status === "rejected")).toEqual([]);
@@ -93,33 +93,33 @@ test.each([
   ["bytea_output", "escape"],
   ["array_nulls", "off"],
 ])("overrides %s = %s in its own sessions, and rejects it behind a pooler", async (name, value) => {
-  await using stage = await stageWith(`${name} = '${value}'`);
-  const saver = await stage.saver();
-  const holding = await admitAndClaim(saver);
-  await commitStep(saver, holding, { values: { text: bytes("text") } });
-  expect((await saver.get(holding.threadId, ""))?.checkpoint.values).toEqual({ text: bytes("text") });
-  const refusal = { code: "FailedPrecondition", message: expect.stringContaining(name) };
-  await expect(stage.saver({ pooler: true })).rejects.toMatchObject(refusal);
+  await using fixture = await openWithSetting(`${name} = '${value}'`);
+  const saver = await fixture.saver();
+  const held = await admitAndClaim(saver);
+  await commitStep(saver, held, { values: { text: bytes("text") } });
+  expect((await saver.get(held.threadId, ""))?.checkpoint.values).toEqual({ text: bytes("text") });
+  const expectedError = { code: "FailedPrecondition", message: expect.stringContaining(name) };
+  await expect(fixture.saver({ pooler: true })).rejects.toMatchObject(expectedError);
 });
 
 test("uses read committed regardless of the database's default", async () => {
-  await using stage = await stageWith("default_transaction_isolation = 'serializable'");
-  const saver = await stage.saver();
-  await stage.rows(`ALTER TABLE $.members ADD COLUMN level text DEFAULT current_setting('transaction_isolation')`);
+  await using fixture = await openWithSetting("default_transaction_isolation = 'serializable'");
+  const saver = await fixture.saver();
+  await fixture.query(`ALTER TABLE $.members ADD COLUMN level text DEFAULT current_setting('transaction_isolation')`);
   await saver.beat("member");
-  expect(await stage.rows("SELECT level FROM $.members")).toEqual([{ level: "read committed" }]);
+  expect(await fixture.query("SELECT level FROM $.members")).toEqual([{ level: "read committed" }]);
 });
 
 test("reports a failure in the driver's retry of a deallocated statement as Unavailable", async () => {
-  await using stage = await Stage.open();
-  const sql = postgres(stage.url, { max: 1, onnotice: () => {}, connection: { statement_timeout: 500 } });
-  const saver = await stage.saver({ sql, shareConnections: true });
-  const holding = await admitAndClaim(saver);
-  await saver.touch(holding.threadId, 2_000_000_000_000);
+  await using fixture = await PostgresFixture.open();
+  const sql = postgres(fixture.url, { max: 1, onnotice: () => {}, connection: { statement_timeout: 500 } });
+  const saver = await fixture.saver({ sql, shareConnections: true });
+  const held = await admitAndClaim(saver);
+  await saver.touch(held.threadId, 2_000_000_000_000);
   await sql`DEALLOCATE ALL`;
-  await stage.lockHead(holding.threadId);
+  await fixture.lockHead(held.threadId);
   const failure = { code: "Unavailable", details: { sqlstate: "26000" } };
-  await expect(saver.touch(holding.threadId, 2_000_000_000_001)).rejects.toMatchObject(failure);
+  await expect(saver.touch(held.threadId, 2_000_000_000_001)).rejects.toMatchObject(failure);
   await sql.end();
 });
 
@@ -130,12 +130,12 @@ test("rejects shareConnections without a pool", () => {
 });
 
 test("reads pruned commits with standard_conforming_strings off", async () => {
-  await using stage = await stageWith("standard_conforming_strings = off");
-  const saver = await stage.saver();
-  const holding = await admitAndClaim(saver);
-  const { threadId } = holding;
-  for (const name of ["old", "new"]) await commitStep(saver, holding, { values: { [name]: bytes(name) } });
-  await commitFinalStep(saver, holding);
+  await using fixture = await openWithSetting("standard_conforming_strings = off");
+  const saver = await fixture.saver();
+  const held = await admitAndClaim(saver);
+  const { threadId } = held;
+  for (const name of ["old", "new"]) await commitStep(saver, held, { values: { [name]: bytes(name) } });
+  await commitFinalStep(saver, held);
   await saver.prune({ threadId, keepLast: 1 });
   const [first] = await saver.commits({ threadId, afterSeq: 0, limit: 1 });
   expect(first?.checkpoint).toMatchObject({ versions: {}, values: { old: bytes("old") } });

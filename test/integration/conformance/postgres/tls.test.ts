@@ -14,22 +14,22 @@ import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { run } from "../../../support/process.ts";
 import { runtimes } from "../../../support/runtimes.ts";
 import { errorWith } from "../error-with.ts";
-import { OwnServer } from "./fixture.ts";
+import { RestartableServer } from "./fixture.ts";
 
 const folder = join(import.meta.dirname, "../../../fixtures/tls");
-const authority = join(folder, "server.crt");
+const caFile = join(folder, "server.crt");
 const names = ["DATABASE_URL", "PGSSLMODE", "PGSSLROOTCERT", "PGSSLCERT", "PGSSLKEY"];
 
-let server: OwnServer;
+let server: RestartableServer;
 /** Uses the host name in the certificate. */
 let url: string;
 
 beforeAll(async () => {
-  server = await OwnServer.start();
-  const own = (name: string) => readFileSync(join(folder, name), "utf8");
+  server = await RestartableServer.start();
+  const readFixture = (name: string) => readFileSync(join(folder, name), "utf8");
   const files = {
-    "server.crt": own("server.crt"),
-    "server.key": own("server.key"),
+    "server.crt": readFixture("server.crt"),
+    "server.key": readFixture("server.key"),
     "pg_hba.conf": [
       "hostnossl template1 all 127.0.0.1/32 scram-sha-256",
       "hostssl template1 all 127.0.0.1/32 reject",
@@ -44,7 +44,7 @@ afterEach(() => {
   vi.unstubAllEnvs();
 });
 
-async function works(saver: PostgresSaver): Promise<void> {
+async function setUpAndAdmit(saver: PostgresSaver): Promise<void> {
   try {
     await saver.setup();
     await admitRun(saver);
@@ -53,47 +53,49 @@ async function works(saver: PostgresSaver): Promise<void> {
   }
 }
 
-test.each(["require", "prefer", `verify-full&sslrootcert=${authority}`, `verify-ca&sslrootcert=${authority}`])(
+test.each(["require", "prefer", `verify-full&sslrootcert=${caFile}`, `verify-ca&sslrootcert=${caFile}`])(
   "connects with sslmode=%s",
-  (mode) => works(PostgresSaver.fromUrl(`${url}?sslmode=${mode}`)),
+  (mode) => setUpAndAdmit(PostgresSaver.fromUrl(`${url}?sslmode=${mode}`)),
 );
 
 test("rejects an untrusted certificate and one for another host", async () => {
-  const refused = { code: "FailedPrecondition", message: expect.stringMatching(/SELF_SIGNED_CERT/) };
-  await expect(works(PostgresSaver.fromUrl(`${url}?sslmode=verify-full`))).rejects.toMatchObject(refused);
-  const elsewhere = `${server.url}?sslmode=verify-full&sslrootcert=${authority}`;
-  await expect(works(PostgresSaver.fromUrl(elsewhere))).rejects.toThrow(/ERR_TLS_CERT_ALTNAME_INVALID/);
-  await works(PostgresSaver.fromUrl(elsewhere.replace("verify-full", "verify-ca")));
+  const untrusted = { code: "FailedPrecondition", message: expect.stringMatching(/SELF_SIGNED_CERT/) };
+  await expect(setUpAndAdmit(PostgresSaver.fromUrl(`${url}?sslmode=verify-full`))).rejects.toMatchObject(untrusted);
+  const elsewhere = `${server.url}?sslmode=verify-full&sslrootcert=${caFile}`;
+  await expect(setUpAndAdmit(PostgresSaver.fromUrl(elsewhere))).rejects.toThrow(/ERR_TLS_CERT_ALTNAME_INVALID/);
+  await setUpAndAdmit(PostgresSaver.fromUrl(elsewhere.replace("verify-full", "verify-ca")));
 });
 
 test("channel_binding=require verifies the certificate and host name, and logs that", async () => {
   const log = vi.fn();
   const connect = (base: string, more = "") =>
-    works(
+    setUpAndAdmit(
       PostgresSaver.fromUrl(`${base}?sslmode=require&channel_binding=require${more}`, {
         ports: { ...systemPorts, logger: { log } },
       }),
     );
-  await connect(url, `&sslrootcert=${authority}`);
+  await connect(url, `&sslrootcert=${caFile}`);
   expect(log).toHaveBeenCalledExactlyOnceWith("warn", expect.stringContaining("verify-full"));
   await expect(connect(url)).rejects.toMatchObject({ code: "FailedPrecondition" });
-  await expect(connect(server.url, `&sslrootcert=${authority}`)).rejects.toMatchObject({ code: "FailedPrecondition" });
+  await expect(connect(server.url, `&sslrootcert=${caFile}`)).rejects.toMatchObject({ code: "FailedPrecondition" });
 });
 
 test.each(["ssl=true", "sslaccept=strict"])("%s verifies the certificate", async (query) => {
-  await expect(works(PostgresSaver.fromUrl(`${url}?${query}`))).rejects.toMatchObject({ code: "FailedPrecondition" });
+  await expect(setUpAndAdmit(PostgresSaver.fromUrl(`${url}?${query}`))).rejects.toMatchObject({
+    code: "FailedPrecondition",
+  });
 });
 
 test("falls back to plaintext if pg_hba.conf rejects TLS, unless TLS is required", async () => {
-  await works(PostgresSaver.fromUrl(`${url}?dbname=template1`));
-  await expect(works(PostgresSaver.fromUrl(`${url}?dbname=template1&sslmode=require`))).rejects.toMatchObject({
+  await setUpAndAdmit(PostgresSaver.fromUrl(`${url}?dbname=template1`));
+  await expect(setUpAndAdmit(PostgresSaver.fromUrl(`${url}?dbname=template1&sslmode=require`))).rejects.toMatchObject({
     code: "Unauthenticated",
   });
 });
 
 test("uses TLS unless sslmode disables it", async () => {
-  await works(PostgresSaver.fromUrl(url));
-  await expect(works(PostgresSaver.fromUrl(`${url}?sslmode=disable`))).rejects.toMatchObject({
+  await setUpAndAdmit(PostgresSaver.fromUrl(url));
+  await expect(setUpAndAdmit(PostgresSaver.fromUrl(`${url}?sslmode=disable`))).rejects.toMatchObject({
     code: "Unauthenticated",
   });
 });
@@ -113,19 +115,19 @@ test("reads TLS settings from the environment if the URL has none", async () => 
   for (const name of names) vi.stubEnv(name, undefined);
   vi.stubEnv("DATABASE_URL", url);
   vi.stubEnv("PGSSLMODE", "verify-full");
-  await expect(works(PostgresSaver.fromEnv())).rejects.toMatchObject({ code: "FailedPrecondition" });
-  vi.stubEnv("PGSSLROOTCERT", authority);
-  await works(PostgresSaver.fromEnv());
+  await expect(setUpAndAdmit(PostgresSaver.fromEnv())).rejects.toMatchObject({ code: "FailedPrecondition" });
+  vi.stubEnv("PGSSLROOTCERT", caFile);
+  await setUpAndAdmit(PostgresSaver.fromEnv());
   vi.stubEnv("DATABASE_URL", undefined);
   const { hostname, port, username, password, pathname } = new URL(url);
   const pg = { PGHOST: hostname, PGPORT: port, PGUSER: username, PGPASSWORD: password, PGDATABASE: pathname.slice(1) };
   for (const [name, value] of Object.entries(pg)) vi.stubEnv(name, value);
-  await works(PostgresSaver.fromEnv());
+  await setUpAndAdmit(PostgresSaver.fromEnv());
 });
 
 test("uses the TLS settings of a user-supplied pool", async () => {
-  const sql = postgres(url, { max: 2, ssl: { ca: readFileSync(authority, "utf8") } });
-  await works(new PostgresSaver({ sql, connections: 2 }));
+  const sql = postgres(url, { max: 2, ssl: { ca: readFileSync(caFile, "utf8") } });
+  await setUpAndAdmit(new PostgresSaver({ sql, connections: 2 }));
   await sql.end();
 });
 
@@ -145,27 +147,27 @@ test("rejects invalid TLS settings by name", () => {
   expect(resolveTls({}, {})).toBeUndefined();
   expect(resolveTls({ sslmode: "disable" }, { PGSSLMODE: "require" })).toBe(false);
   expect(resolveTls({ sslrootcert: "system" })).toEqual({ rejectUnauthorized: true });
-  expect(resolveTls({ sslmode: "require", sslrootcert: authority })).toMatchObject({ rejectUnauthorized: true });
+  expect(resolveTls({ sslmode: "require", sslrootcert: caFile })).toMatchObject({ rejectUnauthorized: true });
 });
 
 // Destroying only the underlying socket would fail a later handshake write with no handler, crashing the process.
 test("close() destroys the TLS socket during a handshake", async () => {
-  const stranger = createServer().listen(0, "127.0.0.1");
-  await once(stranger, "listening");
+  const fakeServer = createServer().listen(0, "127.0.0.1");
+  await once(fakeServer, "listening");
   const saver = new PostgresSaver({
-    url: `postgres://me@127.0.0.1:${(stranger.address() as AddressInfo).port}/db?sslmode=require`,
+    url: `postgres://me@127.0.0.1:${(fakeServer.address() as AddressInfo).port}/db?sslmode=require`,
   });
-  const asking = expect(saver.identity()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "closed" }));
-  const [socket] = (await once(stranger, "connection")) as [Socket];
+  const rejection = expect(saver.identity()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "closed" }));
+  const [socket] = (await once(fakeServer, "connection")) as [Socket];
   await once(socket, "data");
   socket.write("S");
   await once(socket, "data");
   const destroy = vi.spyOn(TLSSocket.prototype, "destroy");
   const closing = saver.close();
-  const atOnce = destroy.mock.calls.length;
+  const destroyCalls = destroy.mock.calls.length;
   destroy.mockRestore();
-  await Promise.all([closing, asking]);
+  await Promise.all([closing, rejection]);
   socket.destroy();
-  stranger.close();
-  expect(atOnce).toBeGreaterThan(0);
+  fakeServer.close();
+  expect(destroyCalls).toBeGreaterThan(0);
 });

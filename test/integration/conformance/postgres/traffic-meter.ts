@@ -1,11 +1,11 @@
 import { connect, createServer, type Server, type Socket } from "node:net";
 
 /** A TCP proxy that counts round trips to Postgres and records startup messages. */
-export class Meter implements AsyncDisposable {
+export class TrafficMeter implements AsyncDisposable {
   /** The URL that connects through this proxy. */
   readonly url: string;
   /** Counts each time a client starts sending after a response. */
-  turns = 0;
+  roundTrips = 0;
   /** Each connection's startup message, which contains its session settings. */
   readonly startups: string[] = [];
   readonly #server: Server;
@@ -16,14 +16,14 @@ export class Meter implements AsyncDisposable {
     url.host = `127.0.0.1:${port}`;
     this.url = url.href;
     this.#server = server;
-    server.on("connection", (client) => this.#join(client, connect(Number(target.port || 5432), target.hostname)));
+    server.on("connection", (client) => this.#accept(client, connect(Number(target.port || 5432), target.hostname)));
   }
 
-  static async at(target: string): Promise<Meter> {
+  static async at(target: string): Promise<TrafficMeter> {
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const address = server.address();
-    return new Meter(new URL(target), server, typeof address === "object" && address ? address.port : 0);
+    return new TrafficMeter(new URL(target), server, typeof address === "object" && address ? address.port : 0);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -31,8 +31,8 @@ export class Meter implements AsyncDisposable {
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
-  #join(client: Socket, server: Socket): void {
-    let clientMaySpeak = true;
+  #accept(client: Socket, server: Socket): void {
+    let awaitsRequest = true;
     let started = false;
     for (const [socket, other] of [[client, server] as const, [server, client] as const]) {
       this.#sockets.add(socket);
@@ -48,12 +48,12 @@ export class Meter implements AsyncDisposable {
         this.startups.push(chunk.toString("latin1"));
         started = true;
       }
-      if (clientMaySpeak) this.turns += 1;
-      clientMaySpeak = false;
+      if (awaitsRequest) this.roundTrips += 1;
+      awaitsRequest = false;
       server.write(chunk);
     });
     server.on("data", (chunk) => {
-      clientMaySpeak = true;
+      awaitsRequest = true;
       client.write(chunk);
     });
   }

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { readCommands, readIdentity, writeCommands } from "../../../../adapters/redis/lua/store-identity.ts";
 import { admitAndClaim } from "../../../../src/testing/conformance/fixtures.ts";
 import { type RedisServer, startRedis, startValkey } from "../../../support/redis.ts";
-import { Stage } from "./fixture.ts";
+import { RedisFixture } from "./fixture.ts";
 
 const commands = Object.keys({ ...writeCommands, ...readCommands });
 
@@ -29,33 +29,33 @@ describe.each([
   });
   afterAll(() => server[Symbol.asyncDispose]());
 
-  async function userOf(stage: Stage, ...rules: string[]) {
-    await stage.ask("ACL", "SETUSER", stage.prefix, "on", ">pass", `~${stage.prefix}:*`, ...rules);
-    return await stage.saver({ url: server.url.replace("//", `//${stage.prefix}:pass@`) }, false);
+  async function openAsUser(fixture: RedisFixture, ...rules: string[]) {
+    await fixture.command("ACL", "SETUSER", fixture.prefix, "on", ">pass", `~${fixture.prefix}:*`, ...rules);
+    return await fixture.saver({ url: server.url.replace("//", `//${fixture.prefix}:pass@`) }, false);
   }
 
   test.each(commands)("a user without %s can neither create a store nor write to one", async (command) => {
-    await using stage = await Stage.open(server.url);
-    const saver = await userOf(stage, "+@all", `-${command}`);
-    const refused = { code: "PermissionDenied", details: { commands: command } };
-    await expect(saver.setup()).rejects.toMatchObject(refused);
-    expect(await stage.ask("KEYS", `${stage.prefix}:*`)).toEqual([]);
-    await stage.saver();
-    await expect(admitAndClaim(saver)).rejects.toMatchObject(refused);
-    expect(await stage.ask("KEYS", `${stage.prefix}:*`)).toEqual([`${stage.prefix}:{meta}`]);
+    await using fixture = await RedisFixture.open(server.url);
+    const saver = await openAsUser(fixture, "+@all", `-${command}`);
+    const denied = { code: "PermissionDenied", details: { commands: command } };
+    await expect(saver.setup()).rejects.toMatchObject(denied);
+    expect(await fixture.command("KEYS", `${fixture.prefix}:*`)).toEqual([]);
+    await fixture.saver();
+    await expect(admitAndClaim(saver)).rejects.toMatchObject(denied);
+    expect(await fixture.command("KEYS", `${fixture.prefix}:*`)).toEqual([`${fixture.prefix}:{meta}`]);
   });
 
   test("skips the permission check on servers that do not support it", async () => {
-    await using stage = await Stage.open(server.url);
-    const { id } = await (await stage.saver()).identity();
-    const without = `local redis = { call = redis.call }${readIdentity}`;
-    expect(await stage.ask("EVAL", without, "1", `${stage.prefix}:{meta}`)).toContain(id);
+    await using fixture = await RedisFixture.open(server.url);
+    const { id } = await (await fixture.saver()).identity();
+    const scriptWithoutAclCheck = `local redis = { call = redis.call }${readIdentity}`;
+    expect(await fixture.command("EVAL", scriptWithoutAclCheck, "1", `${fixture.prefix}:{meta}`)).toContain(id);
   });
 
   test("a read-only user can read, and gets PermissionDenied for writes", async () => {
-    await using stage = await Stage.open(server.url);
-    const { runId } = await admitAndClaim(await stage.saver());
-    const saver = await userOf(stage, "+@read", "+@scripting", "+@connection");
+    await using fixture = await RedisFixture.open(server.url);
+    const { runId } = await admitAndClaim(await fixture.saver());
+    const saver = await openAsUser(fixture, "+@read", "+@scripting", "+@connection");
     expect((await saver.getRun(runId))?.state.status).toBe("running");
     await expect(admitAndClaim(saver)).rejects.toMatchObject({ code: "PermissionDenied" });
   });

@@ -27,30 +27,30 @@ else throw new Error(`unknown mode ${mode}`);
 await saver.close();
 
 async function write(): Promise<void> {
-  const holding = toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, runId))));
-  console.log(`claimed ${holding.fence.epoch} ${holding.head.seq}`);
+  const held = toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, runId))));
+  console.log(`claimed ${held.fence.epoch} ${held.head.seq}`);
   for (let count = 0; count < Number(commits); count++) {
-    const commit = nextCommit(holding, { checkpointId: `${name}-${holding.head.seq + 1}` });
-    const [answer] = await saver.commit([commit]);
-    if (!answer?.ok) return console.log(`over ${answer?.error.code}`);
-    advanceHead(holding, commit);
+    const commit = nextCommit(held, { checkpointId: `${name}-${held.head.seq + 1}` });
+    const [result] = await saver.commit([commit]);
+    if (!result?.ok) return console.log(`over ${result?.error.code}`);
+    advanceHead(held, commit);
     console.log(`done ${commit.checkpoint!.checkpointId}`);
   }
   console.log("over all");
 }
 
 async function check(): Promise<void> {
-  const holding = toHeldClaim(
+  const held = toHeldClaim(
     await saver.claim(claimRequest(await requireRun(saver, runId), { owner: "w", nonce: "n".repeat(22) })),
   );
-  const { threadId } = holding;
+  const { threadId } = held;
   const values = { bytes: new Uint8Array([0, 128, 255]), text: new TextEncoder().encode("\ufeff é \u{1f600}\0") };
-  const first = nextCommit(holding, { checkpointId: "first", values });
+  const first = nextCommit(held, { checkpointId: "first", values });
   const committed = await saver.commit([{ ...first, commitId: "commit-1" }]);
-  advanceHead(holding, { ...first, commitId: "commit-1" });
-  const writes = [taskWrites(holding, "\u{1f600}"), taskWrites(holding, "\ufffd", { data: new Uint8Array([255]) })];
-  const written = await saver.putWrites([{ fence: holding.fence, writes }]);
-  const last = nextCommit(holding, { checkpointId: "last", finish: finishOf(holding) });
+  advanceHead(held, { ...first, commitId: "commit-1" });
+  const writes = [taskWrites(held, "\u{1f600}"), taskWrites(held, "\ufffd", { data: new Uint8Array([255]) })];
+  const written = await saver.putWrites([{ fence: held.fence, writes }]);
+  const last = nextCommit(held, { checkpointId: "last", finish: finishOf(held) });
   const ended = await saver.commit([{ ...last, commitId: "commit-2" }]);
   const read = {
     results: [...committed, ...written],

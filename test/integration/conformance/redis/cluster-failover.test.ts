@@ -50,25 +50,25 @@ test.concurrent("a slot map is fresh only until the next refresh is allowed", as
 test.concurrent("P7: detects a frozen node while another responds, and fails over to its replica", async () => {
   await using cluster = await RedisCluster.start(2, { "cluster-node-timeout": "30000" });
   const replica = await cluster.addReplica(0);
-  let silences = 0;
-  await using saver = await saverOn(cluster, { logger: onSilence(() => silences++) });
-  const [frozen, well] = [await heldOn(cluster, saver, 0), await heldOn(cluster, saver, 1)];
+  let timeouts = 0;
+  await using saver = await openSaver(cluster, { logger: timeoutLogger(() => timeouts++) });
+  const [frozen, healthy] = [await claimOnNode(cluster, saver, 0), await claimOnNode(cluster, saver, 1)];
   await cluster.waitForReplication(0, replica);
   const before = await connectionsTo(cluster.nodes[1]!);
-  const ports = { ...systemPorts, logger: onSilence(() => silences++) };
+  const ports = { ...systemPorts, logger: timeoutLogger(() => timeouts++) };
   const discovery = new ClusterDiscovery({ url: cluster.nodes[0]!.url, timeoutMs: 5_000, ports });
   await discovery.refresh();
   using _ = await freeze(cluster.nodes[0]!);
   // Each node is queried first once. Discovery must not wait for the frozen one to time out.
   for (const _node of cluster.nodes) await discovery.refresh();
-  expect(silences).toBe(0);
-  let isOver = false;
+  expect(timeouts).toBe(0);
+  let isSettled = false;
   const waiting = commitStep(saver, frozen).finally(() => {
-    isOver = true;
+    isSettled = true;
   });
-  await renewingUntil(saver, well, "a second connection to time out", () => silences >= 2);
+  await renewUntil(saver, healthy, "a second connection to time out", () => timeouts >= 2);
   await sendCommand(replica, "CLUSTER", "FAILOVER", "TAKEOVER");
-  await renewingUntil(saver, well, "the commit to the frozen node", () => isOver);
+  await renewUntil(saver, healthy, "the commit to the frozen node", () => isSettled);
   await waiting;
   expect((await saver.head(frozen.threadId))?.seq).toBe(1);
   // The healthy node keeps its connections, since reconnecting through the frozen one could delay lease renewals.
@@ -81,8 +81,8 @@ test.concurrent("P7: follows a thread's migration to a node without slots, even 
     "cluster-allow-replica-migration": "no",
   });
   const [source, target] = [cluster.nodes[0]!, await cluster.addMaster()];
-  let silences = 0;
-  await using saver = await saverOn(cluster, { logger: onSilence(() => silences++) });
+  let timeouts = 0;
+  await using saver = await openSaver(cluster, { logger: timeoutLogger(() => timeouts++) });
   const [staying, moving] = [
     await admitAndClaim(saver, { threadId: "staying" }),
     await admitAndClaim(saver, { threadId: "moving" }),
@@ -99,62 +99,62 @@ test.concurrent("P7: follows a thread's migration to a node without slots, even 
   let waiting: Promise<unknown>;
   {
     using _ = await freeze(target);
-    const before = silences;
+    const before = timeouts;
     waiting = commitStep(saver, moving);
-    await renewingUntil(saver, staying, "the target to time out", () => silences > before);
+    await renewUntil(saver, staying, "the target to time out", () => timeouts > before);
   }
   await waiting;
   for (const node of [target, source]) await sendCommand(node, "CLUSTER", "SETSLOT", slot, "NODE", await idOf(target));
   await commitStep(saver, moving);
-  const goesStraight = async () => {
+  const isRoutedDirectly = async () => {
     await sendCommand(source, "CONFIG", "RESETSTAT");
     expect((await saver.head(moving.threadId))?.seq).toBe(3);
     return !String(await sendCommand(source, "INFO", "errorstats")).includes("MOVED");
   };
-  await until(goesStraight, { what: "calls to reach the new owner without a redirect" });
+  await until(isRoutedDirectly, { what: "calls to reach the new owner without a redirect" });
   await moveKeys(target, source);
   for (const node of [source, target]) await sendCommand(node, "CLUSTER", "SETSLOT", slot, "NODE", await idOf(source));
   await commitStep(saver, moving);
-  const isLeft = async () => !String(await sendCommand(target, "CLIENT", "LIST")).includes("name=agentmatic");
-  await until(isLeft, { what: "the connections to the empty node to close" });
+  const isDisconnected = async () => !String(await sendCommand(target, "CLIENT", "LIST")).includes("name=agentmatic");
+  await until(isDisconnected, { what: "the connections to the empty node to close" });
 });
 
 test.concurrent("P7: fails over to the replica when the only master, which is also the seed node, dies", async () => {
   await using cluster = await RedisCluster.start(1);
   const clock = new VirtualClock();
-  await using saver = await saverOn(cluster, { clock });
+  await using saver = await openSaver(cluster, { clock });
   // The replica joins after the saver has discovered the cluster.
   const replica = await cluster.addReplica(0);
   await cluster.waitForReplication(0, replica);
-  const holding = await admitAndClaim(saver);
+  const held = await admitAndClaim(saver);
   await cluster.waitUntilAdvertised(replica);
   await sendCommand(replica, "CONFIG", "RESETSTAT");
   const isKnown = async () => {
     await clock.advance(60_000);
-    await saver.head(holding.threadId);
+    await saver.head(held.threadId);
     return String(await sendCommand(replica, "INFO", "commandstats")).includes("cmdstat_cluster|slots");
   };
   await until(isKnown, { what: "the saver to discover the replica" });
   await cluster.waitForReplication(0, replica);
   await cluster.nodes[0]!.kill();
   await sendCommand(replica, "CLUSTER", "FAILOVER", "TAKEOVER");
-  await commitStep(saver, holding);
-  expect((await saver.get(holding.threadId, ""))?.checkpoint.seq).toBe(1);
+  await commitStep(saver, held);
+  expect((await saver.get(held.threadId, ""))?.checkpoint.seq).toBe(1);
 });
 
 test.concurrent("P7: does not write to a different cluster at a node's address, and keeps using the other nodes", async () => {
   await using cluster = await RedisCluster.start(2, { "cluster-require-full-coverage": "no" });
   const warnings: unknown[] = [];
-  await using saver = await saverOn(cluster, {
+  await using saver = await openSaver(cluster, {
     logger: { log: (_level, _message, fields) => void warnings.push(fields) },
   });
   const home = cluster.nodeOf(slotOf(keys.meta[0]!));
-  const [kept, lost] = [await heldOn(cluster, saver, home), await heldOn(cluster, saver, 1 - home)];
-  const stranger = cluster.nodes[1 - home]!;
-  await estrange(stranger, "HARD");
+  const [reachable, lost] = [await claimOnNode(cluster, saver, home), await claimOnNode(cluster, saver, 1 - home)];
+  const foreignNode = cluster.nodes[1 - home]!;
+  await resetAsNewCluster(foreignNode, "HARD");
   for (const node of cluster.nodes) await sendCommand(node, "CLIENT", "KILL", "TYPE", "normal");
-  await expectUnwritten(stranger, saver, lost);
-  await commitStep(saver, kept);
+  await expectUnwritten(foreignNode, saver, lost);
+  await commitStep(saver, reachable);
   await saver.setup();
   expect(warnings).toContainEqual(expect.objectContaining({ needed: expect.any(String) }));
 });
@@ -162,11 +162,11 @@ test.concurrent("P7: does not write to a different cluster at a node's address, 
 test.concurrent("P7: does not write to a different cluster at the seed address over existing connections", async () => {
   await using cluster = await RedisCluster.start(1);
   const clock = new VirtualClock();
-  await using saver = await saverOn(cluster, { clock });
-  const holding = await admitAndClaim(saver);
-  await estrange(cluster.nodes[0]!, "HARD");
+  await using saver = await openSaver(cluster, { clock });
+  const held = await admitAndClaim(saver);
+  await resetAsNewCluster(cluster.nodes[0]!, "HARD");
   await clock.advance(60_000);
-  await expectUnwritten(cluster.nodes[0]!, saver, holding);
+  await expectUnwritten(cluster.nodes[0]!, saver, held);
 });
 
 test.concurrent("P7: does not write to a different cluster formed by a replica that kept its node ID", async () => {
@@ -175,17 +175,17 @@ test.concurrent("P7: does not write to a different cluster formed by a replica t
   await cluster.waitForReplication(0, replica);
   await sendCommand(cluster.nodes[0]!, "SET", "written", "");
   await cluster.waitUntilAdvertised(replica);
-  await using saver = await saverOn(cluster);
-  const holding = await admitAndClaim(saver);
+  await using saver = await openSaver(cluster);
+  const held = await admitAndClaim(saver);
   await cluster.nodes[0]!.kill();
-  await estrange(replica, "SOFT");
-  await expectUnwritten(replica, saver, holding);
+  await resetAsNewCluster(replica, "SOFT");
+  await expectUnwritten(replica, saver, held);
 });
 
 test.concurrent("P7: recognizes the cluster by its store ID after all node IDs change", async () => {
   await using cluster = await RedisCluster.start(1);
-  await using saver = await saverOn(cluster);
-  const holding = await admitAndClaim(saver);
+  await using saver = await openSaver(cluster);
+  const held = await admitAndClaim(saver);
   const node = cluster.nodes[0]!;
   const [id, [, folder]] = [await idOf(node), (await sendCommand(node, "CONFIG", "GET", "dir")) as string[]];
   await sendCommand(node, "CLUSTER", "SAVECONFIG");
@@ -195,7 +195,7 @@ test.concurrent("P7: recognizes the cluster by its store ID after all node IDs c
   await node.start();
   await cluster.waitUntilReady();
   expect(await idOf(node)).not.toBe(id);
-  await commitStep(saver, holding);
+  await commitStep(saver, held);
 });
 
 test.concurrent("P21: checks every master's settings, and reports a wrong password as Unauthenticated", async () => {
@@ -215,8 +215,8 @@ test.concurrent("P21: checks every master's settings, and reports a wrong passwo
 
 test.concurrent("rejects a standalone server in cluster mode", async () => {
   await using saver = new RedisSaver({ url: await sharedRedis(), cluster: true });
-  const said = { code: "FailedPrecondition", message: expect.stringContaining("cluster") };
-  await expect(saver.setup()).rejects.toMatchObject(said);
+  const expectedError = { code: "FailedPrecondition", message: expect.stringContaining("cluster") };
+  await expect(saver.setup()).rejects.toMatchObject(expectedError);
 });
 
 test.concurrent("uses TLS for discovered nodes with a rediss: URL", async () => {
@@ -243,43 +243,48 @@ test.concurrent("uses TLS for discovered nodes with a rediss: URL", async () => 
 });
 
 /** Turns the node into a separate cluster that has a store with the same prefix. */
-async function estrange(node: RedisServer, how: "HARD" | "SOFT"): Promise<void> {
+async function resetAsNewCluster(node: RedisServer, how: "HARD" | "SOFT"): Promise<void> {
   // CLUSTER RESET clears a replica's data, but fails on a master that has any.
   if (String(await sendCommand(node, "ROLE")).startsWith("master")) await sendCommand(node, "FLUSHALL");
   await sendCommand(node, "CLUSTER", "RESET", how);
   await sendCommand(node, "CLUSTER", "ADDSLOTSRANGE", "0", "16383");
   const isUp = async () => String(await sendCommand(node, "CLUSTER", "INFO")).includes("cluster_state:ok");
   await until(isUp, { what: "the new cluster", everyMs: 50 });
-  await (await saverOn({ nodes: [node] })).close();
+  await (await openSaver({ nodes: [node] })).close();
   await sendCommand(node, "CONFIG", "RESETSTAT");
 }
 
-async function expectUnwritten(stranger: RedisServer, saver: RedisSaver, holding: HeldClaim): Promise<void> {
-  expect(await saver.commit([nextCommit(holding)])).toMatchObject([{ ok: false, error: { code: "Unavailable" } }]);
-  const calls = String(await sendCommand(stranger, "INFO", "commandstats"));
+async function expectUnwritten(foreignNode: RedisServer, saver: RedisSaver, held: HeldClaim): Promise<void> {
+  expect(await saver.commit([nextCommit(held)])).toMatchObject([{ ok: false, error: { code: "Unavailable" } }]);
+  const calls = String(await sendCommand(foreignNode, "INFO", "commandstats"));
   expect([calls.includes("cmdstat_cluster|slots"), calls.includes("cmdstat_eval")]).toEqual([true, false]);
 }
 
 /** Only the warning about an unresponsive node has a `port` field. */
-function onSilence(count: () => void): Logger {
+function timeoutLogger(count: () => void): Logger {
   return { log: (_level, _message, fields) => void (fields?.port !== undefined && count()) };
 }
 
-async function saverOn({ nodes }: Pick<RedisCluster, "nodes">, ports: Partial<Ports> = {}): Promise<RedisSaver> {
-  const place = { url: nodes[0]!.url, cluster: true, prefix };
-  const saver = new RedisSaver({ ...place, durability: "none", timeoutMs: 500, ports: { ...systemPorts, ...ports } });
+async function openSaver({ nodes }: Pick<RedisCluster, "nodes">, ports: Partial<Ports> = {}): Promise<RedisSaver> {
+  const connection = { url: nodes[0]!.url, cluster: true, prefix };
+  const saver = new RedisSaver({
+    ...connection,
+    durability: "none",
+    timeoutMs: 500,
+    ports: { ...systemPorts, ...ports },
+  });
   await saver.setup();
   return saver;
 }
 
-function heldOn(cluster: RedisCluster, saver: RedisSaver, node: number): Promise<HeldClaim> {
+function claimOnNode(cluster: RedisCluster, saver: RedisSaver, node: number): Promise<HeldClaim> {
   const threadIds = Array.from({ length: 100 }, () => freshId("thread"));
   return admitAndClaim(saver, {
     threadId: threadIds.find((id) => cluster.nodeOf(slotOf(keys.thread(id)[0]!)) === node)!,
   });
 }
 
-function renewingUntil(saver: RedisSaver, { fence, runId }: HeldClaim, what: string, condition: () => boolean) {
+function renewUntil(saver: RedisSaver, { fence, runId }: HeldClaim, what: string, condition: () => boolean) {
   const renewed = async () => {
     expect(await saver.renew([{ fence, runId }])).toMatchObject([{ ok: true }]);
     return condition();

@@ -5,24 +5,24 @@ import { admitAndClaim, commitStep } from "../../../../src/testing/conformance/f
 import { saverCases } from "../../../../src/testing/mod.ts";
 import type { RedisServer } from "../../../support/redis.ts";
 import { RedisCluster, sendCommand } from "../../../support/redis-cluster.ts";
-import { available, redisContext } from "../redis.ts";
+import { findMissingDependency, redisContext } from "../redis.ts";
 import { runSuite } from "../run-suite.ts";
 
 let cluster: RedisCluster | undefined;
 let nodes: readonly RedisServer[] = [];
 afterAll(() => cluster?.[Symbol.asyncDispose]());
 
-const missing = await available(makeCluster);
-const place = () => ({ url: `${nodes[0]!.url}?agentmatic_cluster=true` });
+const missing = await findMissingDependency(makeCluster);
+const connection = () => ({ url: `${nodes[0]!.url}?agentmatic_cluster=true` });
 
-runSuite("redis saver on a cluster", async () => redisContext(place()), missing, saverCases);
+runSuite("redis saver on a cluster", async () => redisContext(connection()), missing, saverCases);
 
 test("P21: spreads threads over both nodes and keeps each thread on one", async () => {
-  const saver = new RedisSaver({ ...place(), prefix: "spread" });
+  const saver = new RedisSaver({ ...connection(), prefix: "spread" });
   await saver.setup();
   for (let index = 0; index < 20; index++) {
-    const holding = await admitAndClaim(saver, { threadId: `thread-${index}` });
-    await commitStep(saver, holding);
+    const held = await admitAndClaim(saver, { threadId: `thread-${index}` });
+    await commitStep(saver, held);
   }
   await saver.close();
   const keys = await Promise.all(nodes.map((node) => sendCommand(node, "KEYS", "spread:{t:*") as Promise<string[]>));
@@ -36,10 +36,10 @@ test("rejects a cluster node when cluster mode is off", async () => {
   const setups = await Promise.allSettled(
     Array.from({ length: 20 }, (_, index) => new RedisSaver({ url: nodes[0]!.url, prefix: `alone-${index}` }).setup()),
   );
-  const refused = setups.filter((one) => one.status === "rejected");
-  expect(refused.length).toBeGreaterThan(0);
-  for (const { reason } of refused) expect(reason).toMatchObject({ code: "FailedPrecondition" });
-  expect(String(refused[0]!.reason)).toContain("cluster");
+  const rejected = setups.filter((result) => result.status === "rejected");
+  expect(rejected.length).toBeGreaterThan(0);
+  for (const { reason } of rejected) expect(reason).toMatchObject({ code: "FailedPrecondition" });
+  expect(String(rejected[0]!.reason)).toContain("cluster");
   await saver.close();
 });
 

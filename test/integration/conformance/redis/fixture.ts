@@ -6,9 +6,9 @@ import { RedisSaver, type RedisSaverOptions } from "../../../../adapters/redis/m
 import { sharedRedis } from "../../../support/redis.ts";
 
 /** An isolated key prefix and the savers opened on it. */
-export class Stage implements AsyncDisposable {
+export class RedisFixture implements AsyncDisposable {
   readonly url: string;
-  readonly prefix: string = `stage-${randomBytes(6).toString("hex")}`;
+  readonly prefix: string = `fixture-${randomBytes(6).toString("hex")}`;
   readonly #savers: RedisSaver[] = [];
   readonly #client: ReturnType<typeof clientOf>;
 
@@ -18,10 +18,10 @@ export class Stage implements AsyncDisposable {
     this.#client.on("error", () => {});
   }
 
-  static async open(url?: string): Promise<Stage> {
-    const stage = new Stage(url ?? (await sharedRedis()));
-    await stage.#client.connect();
-    return stage;
+  static async open(url?: string): Promise<RedisFixture> {
+    const fixture = new RedisFixture(url ?? (await sharedRedis()));
+    await fixture.#client.connect();
+    return fixture;
   }
 
   async saver(options: Partial<RedisSaverOptions> = {}, setup = true): Promise<RedisSaver> {
@@ -32,18 +32,18 @@ export class Stage implements AsyncDisposable {
   }
 
   /** Sends a command on a connection that no saver uses. */
-  ask(...args: string[]): Promise<unknown> {
+  command(...args: string[]): Promise<unknown> {
     return this.#client.sendCommand(args);
   }
 
   async keys(): Promise<string[]> {
-    return ((await this.ask("KEYS", `${this.prefix}:*`)) as string[]).sort();
+    return ((await this.command("KEYS", `${this.prefix}:*`)) as string[]).sort();
   }
 
   /** Returns the server memory that a thread's keys use, in bytes. */
   async bytesOf(threadId: string): Promise<number> {
     const sizes = ["head", "data", "order"].map(async (name) =>
-      Number((await this.ask("MEMORY", "USAGE", this.key(threadId, name), "SAMPLES", "0")) ?? 0),
+      Number((await this.command("MEMORY", "USAGE", this.key(threadId, name), "SAMPLES", "0")) ?? 0),
     );
     return (await Promise.all(sizes)).reduce((sum, size) => sum + size, 0);
   }
@@ -63,35 +63,35 @@ function clientOf(url: string) {
 }
 
 /** A TCP proxy that measures traffic and can drop responses, stop forwarding or refuse connections. */
-export class Network implements AsyncDisposable {
+export class RedisProxy implements AsyncDisposable {
   readonly url: string;
   /** Called for each response chunk. Returning false drops it and closes the connection. */
-  onAnswer: () => boolean = () => true;
+  onResponse: () => boolean = () => true;
   /** Counts each time a client starts sending after a response. It is exact only for sequential calls. */
-  turns = 0;
+  roundTrips = 0;
   sentBytes = 0;
   /** If true, new connections are accepted but never get a response. */
   ignoresNew = false;
   readonly #target: URL;
-  readonly #relay: Server;
+  readonly #listener: Server;
   readonly #sockets: Set<Socket> = new Set();
   readonly #silent: Set<Socket> = new Set();
   #held: (() => void)[] | undefined;
 
-  private constructor(target: URL, relay: Server, port: number) {
+  private constructor(target: URL, listener: Server, port: number) {
     const url = new URL(target);
     url.port = String(port);
     this.url = url.href;
     this.#target = target;
-    this.#relay = relay;
-    relay.on("connection", (client) => this.#join(client));
+    this.#listener = listener;
+    listener.on("connection", (client) => this.#accept(client));
   }
 
-  static async to(target: string): Promise<Network> {
-    const relay = createServer();
-    await new Promise<void>((resolve) => relay.listen(0, "127.0.0.1", resolve));
-    const address = relay.address();
-    return new Network(new URL(target), relay, typeof address === "object" && address ? address.port : 0);
+  static async to(target: string): Promise<RedisProxy> {
+    const listener = createServer();
+    await new Promise<void>((resolve) => listener.listen(0, "127.0.0.1", resolve));
+    const address = listener.address();
+    return new RedisProxy(new URL(target), listener, typeof address === "object" && address ? address.port : 0);
   }
 
   /** Closes all current connections, but accepts new ones. */
@@ -109,7 +109,7 @@ export class Network implements AsyncDisposable {
   }
 
   /** Buffers responses until the returned function is called. */
-  holdAnswers(): () => void {
+  holdResponses(): () => void {
     const held: (() => void)[] = [];
     this.#held = held;
     return () => {
@@ -121,24 +121,24 @@ export class Network implements AsyncDisposable {
   /** Refuses connections until the returned function is called. */
   async refuse(): Promise<() => Promise<void>> {
     const { port } = new URL(this.url);
-    const closed = new Promise((resolve) => this.#relay.close(resolve));
+    const closed = new Promise((resolve) => this.#listener.close(resolve));
     this.cut();
     await closed;
-    return () => new Promise((resolve) => this.#relay.listen(Number(port), "127.0.0.1", resolve));
+    return () => new Promise((resolve) => this.#listener.listen(Number(port), "127.0.0.1", resolve));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const socket of [...this.#sockets, ...this.#silent]) socket.destroy();
-    if (this.#relay.listening) await new Promise((resolve) => this.#relay.close(resolve));
+    if (this.#listener.listening) await new Promise((resolve) => this.#listener.close(resolve));
   }
 
-  #join(client: Socket): void {
+  #accept(client: Socket): void {
     if (this.ignoresNew) {
       this.#silent.add(client.on("error", () => {}));
       return;
     }
     const server = dial(Number(this.#target.port), this.#target.hostname);
-    let clientMaySpeak = true;
+    let awaitsRequest = true;
     for (const [socket, other] of [[client, server] as const, [server, client] as const]) {
       this.#sockets.add(socket);
       socket.on("error", () => {});
@@ -148,15 +148,15 @@ export class Network implements AsyncDisposable {
       });
     }
     client.on("data", (data) => {
-      if (clientMaySpeak) this.turns += 1;
-      clientMaySpeak = false;
+      if (awaitsRequest) this.roundTrips += 1;
+      awaitsRequest = false;
       this.sentBytes += data.length;
       server.write(data);
     });
     server.on("data", (data) => {
-      clientMaySpeak = true;
+      awaitsRequest = true;
       if (this.#held) this.#held.push(() => client.write(data));
-      else if (this.onAnswer()) client.write(data);
+      else if (this.onResponse()) client.write(data);
       else client.destroy();
     });
   }

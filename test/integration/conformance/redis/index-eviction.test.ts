@@ -15,44 +15,44 @@ import {
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { startRedis } from "../../../support/redis.ts";
 import { RestProxy } from "../../../support/redis-rest.ts";
-import { Stage } from "./fixture.ts";
+import { RedisFixture } from "./fixture.ts";
 
 /** `retry` simulates the client's retry after `send` got no response. */
-type Around = (send: () => Promise<Reply>, again: () => Promise<Reply>) => Promise<Reply>;
+type Interceptor = (send: () => Promise<Reply>, retry: () => Promise<Reply>) => Promise<Reply>;
 
 const run = { runId: "r", threadId: "t" };
 const original = ScriptClient.prototype.run;
-const hooks = new Map<string, Around>();
+const hooks = new Map<string, Interceptor>();
 
 /** Replaces the next call of the script with `interceptor`. */
-function once(script: string, around: Around): void {
-  hooks.set(script, around);
+function interceptOnce(script: string, interceptor: Interceptor): void {
+  hooks.set(script, interceptor);
   vi.spyOn(ScriptClient.prototype, "run").mockImplementation(function (this: ScriptClient, ...call) {
     const [source, , , options] = call;
     const hook = hooks.get(source);
     hooks.delete(source);
     const send = () => original.apply(this, call);
-    const again = () => {
+    const retry = () => {
       options?.onLost?.();
       return send();
     };
-    return hook ? hook(send, again) : send();
+    return hook ? hook(send, retry) : send();
   });
 }
 
 /** Fails the next admission request. The returned function then delivers it late. */
 function delayAdmission(meanwhile?: () => unknown): () => Promise<string> {
   const { fetch } = globalThis;
-  let kept: Parameters<typeof fetch>;
-  once(admit, (send) => {
+  let delayedRequest: Parameters<typeof fetch>;
+  interceptOnce(admit, (send) => {
     vi.spyOn(globalThis, "fetch").mockImplementationOnce(async (...request) => {
-      kept = request;
+      delayedRequest = request;
       await meanwhile?.();
       throw new TypeError("fetch failed");
     });
     return send();
   });
-  return async () => (await fetch(...kept)).text();
+  return async () => (await fetch(...delayedRequest)).text();
 }
 
 afterEach(() => {
@@ -62,38 +62,38 @@ afterEach(() => {
   expect(unused).toBe(0);
 });
 
-const cancelled = async (saver: Saver) => saver.updateRun("r", endState(await requireRun(saver, "r"), "cancelled"));
-const queued = (saver: Saver) => saver.listRuns({ statuses: ["queued"], limit: 10 });
+const cancelRun = async (saver: Saver) => saver.updateRun("r", endState(await requireRun(saver, "r"), "cancelled"));
+const listQueued = (saver: Saver) => saver.listRuns({ statuses: ["queued"], limit: 10 });
 
 test("indexes an admission that is resent after its run was deleted", async () => {
-  await using stage = await Stage.open();
-  const [saver, other] = [await stage.saver(), await stage.saver()];
-  once(admit, async (send) => {
+  await using fixture = await RedisFixture.open();
+  const [saver, other] = [await fixture.saver(), await fixture.saver()];
+  interceptOnce(admit, async (send) => {
     await send();
-    await cancelled(other);
+    await cancelRun(other);
     await other.deleteRun("r");
     // Deno's fetch resends requests silently like this.
     return send();
   });
-  expect([await admitRun(saver, run)]).toEqual(await queued(other));
+  expect([await admitRun(saver, run)]).toEqual(await listQueued(other));
 });
 
 test("indexes a slow admission even if duplicates are admitted and deleted meanwhile", async () => {
-  await using stage = await Stage.open();
-  const [saver, other] = [await stage.saver(), await stage.saver()];
-  once(admit, async (send) => {
+  await using fixture = await RedisFixture.open();
+  const [saver, other] = [await fixture.saver(), await fixture.saver()];
+  interceptOnce(admit, async (send) => {
     await Promise.all(Array.from({ length: 30 }, () => admitRun(other, run)));
-    await cancelled(other);
+    await cancelRun(other);
     await other.deleteRun("r");
     return send();
   });
-  expect([await admitRun(saver, run)]).toEqual(await queued(other));
+  expect([await admitRun(saver, run)]).toEqual(await listQueued(other));
 });
 
 test("a rejected admission creates no run when its first request arrives late", async () => {
-  await using stage = await Stage.open();
-  await using proxy = await RestProxy.start(stage.url);
-  const saver = await stage.saver({ url: proxy.url, token: proxy.token });
+  await using fixture = await RedisFixture.open();
+  await using proxy = await RestProxy.start(fixture.url);
+  const saver = await fixture.saver({ url: proxy.url, token: proxy.token });
   const ahead = await admitAndClaim(saver, { threadId: "t" });
   const late = delayAdmission();
   await expect(admitRun(saver, run, "reject")).rejects.toMatchObject({ code: "ThreadBusy" });
@@ -103,27 +103,27 @@ test("a rejected admission creates no run when its first request arrives late", 
 });
 
 test("leaves no index entry when a run's completion reaches the index during its deletion", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
+  await using fixture = await RedisFixture.open();
+  const saver = await fixture.saver();
   await admitRun(saver, run);
-  once(index.settle, async (settle) => {
-    once(absent, (send) => settle().then(send));
+  interceptOnce(index.settle, async (settle) => {
+    interceptOnce(absent, (send) => settle().then(send));
     return 1;
   });
-  await cancelled(saver);
+  await cancelRun(saver);
   await saver.deleteRun("r");
-  expect(await stage.ask("ZCARD", `${stage.prefix}:{index}:runs`)).toBe(0);
+  expect(await fixture.command("ZCARD", `${fixture.prefix}:{index}:runs`)).toBe(0);
 });
 
 test("a slow deletion does not mark a run ID that another thread has reused", async () => {
-  await using stage = await Stage.open();
-  const [saver, other] = [await stage.saver(), await stage.saver()];
+  await using fixture = await RedisFixture.open();
+  const [saver, other] = [await fixture.saver(), await fixture.saver()];
   await admitRun(saver, run);
-  await cancelled(saver);
-  once(index.mark, async (send) => {
+  await cancelRun(saver);
+  interceptOnce(index.mark, async (send) => {
     await admitRun(other, { runId: "r", threadId: "elsewhere" });
-    await cancelled(other);
-    await expect.poll(() => stage.ask("HLEN", `${stage.prefix}:{index}:open`)).toBe(0);
+    await cancelRun(other);
+    await expect.poll(() => fixture.command("HLEN", `${fixture.prefix}:{index}:open`)).toBe(0);
     const marked = await send();
     expect(marked).toEqual([]);
     return marked;
@@ -133,57 +133,57 @@ test("a slow deletion does not mark a run ID that another thread has reused", as
 });
 
 test("one of several slow admissions of an ID wins, and the rest get AlreadyExists", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
+  await using fixture = await RedisFixture.open();
+  const saver = await fixture.saver();
   vi.spyOn(ScriptClient.prototype, "run").mockImplementation(async function (this: ScriptClient, ...call) {
     for (let trips = call[0] === admit ? 30 : 0; trips > 0; trips--) await this.command(["PING"]);
     return original.apply(this, call);
   });
   const rivals = [..."abcdefgh"].map((name) => admitRun(saver, { runId: "r", threadId: name, inputHash: name }));
-  const ends = await Promise.allSettled(rivals);
-  expect(ends.flatMap((one) => (one.status === "rejected" ? one.reason.code : []))).toEqual(
+  const results = await Promise.allSettled(rivals);
+  expect(results.flatMap((result) => (result.status === "rejected" ? result.reason.code : []))).toEqual(
     Array(7).fill("AlreadyExists"),
   );
 }, 30_000);
 
 test("expiry gets past a recently touched thread when the server is out of memory", async () => {
   await using server = await startRedis();
-  await using stage = await Stage.open(server.url);
-  const saver = await stage.saver();
+  await using fixture = await RedisFixture.open(server.url);
+  const saver = await fixture.saver();
   for (const threadId of ["a", "b"]) await commitFinalStep(saver, await admitAndClaim(saver, { threadId }));
   const beforeMs = 2 ** 50;
   await saver.touch("a", beforeMs);
-  await stage.ask("CONFIG", "SET", "maxmemory", "1");
+  await fixture.command("CONFIG", "SET", "maxmemory", "1");
   expect(await saver.expire({ beforeMs, limit: 1 })).toEqual(["b"]);
 });
 
 test("an admission succeeds if its late first request creates the run before the barrier is set", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
+  await using fixture = await RedisFixture.open();
+  const saver = await fixture.saver();
   const ahead = await admitAndClaim(saver, { threadId: "t" });
-  once(admit, (late, again) => {
-    once(absent, async (send) => {
+  interceptOnce(admit, (late, retry) => {
+    interceptOnce(absent, async (send) => {
       await saver.listRuns({ limit: 10 });
       await commitFinalStep(saver, ahead);
       await late();
       return send();
     });
-    return again();
+    return retry();
   });
-  expect([await admitRun(saver, run, "reject")]).toEqual(await queued(saver));
+  expect([await admitRun(saver, run, "reject")]).toEqual(await listQueued(saver));
 });
 
 test.each(["the same", "another"])(
   "a late request does not resurrect a deleted run that %s client created",
   async (maker) => {
-    await using stage = await Stage.open();
-    await using proxy = await RestProxy.start(stage.url);
-    const [saver, other] = [await stage.saver({ url: proxy.url, token: proxy.token }), await stage.saver()];
+    await using fixture = await RedisFixture.open();
+    await using proxy = await RestProxy.start(fixture.url);
+    const [saver, other] = [await fixture.saver({ url: proxy.url, token: proxy.token }), await fixture.saver()];
     const late = delayAdmission(() => maker === "another" && admitRun(other, run));
     await admitRun(saver, run);
-    await cancelled(saver);
-    await expect.poll(() => stage.ask("HLEN", `${stage.prefix}:{index}:open`)).toBe(0);
-    await ended(saver, "second");
+    await cancelRun(saver);
+    await expect.poll(() => fixture.command("HLEN", `${fixture.prefix}:{index}:open`)).toBe(0);
+    await admitAndCancel(saver, "second");
     await saver.deleteThread("t");
     expect(await late()).toContain("barred");
     expect(await saver.listRuns({ threadId: "t", limit: 10 })).toEqual([]);
@@ -191,25 +191,25 @@ test.each(["the same", "another"])(
 );
 
 test("a recreated run stays live when its predecessor's completion reaches the index late", async () => {
-  await using stage = await Stage.open();
-  const [saver, other] = [await stage.saver(), await stage.saver()];
+  await using fixture = await RedisFixture.open();
+  const [saver, other] = [await fixture.saver(), await fixture.saver()];
   let late: (() => Promise<Reply>) | undefined;
-  once(index.settle, async (send) => {
+  interceptOnce(index.settle, async (send) => {
     late = send;
     return 1;
   });
-  once(admit, async (send, again) => {
+  interceptOnce(admit, async (send, retry) => {
     await send();
-    await cancelled(other);
+    await cancelRun(other);
     await other.deleteRun("r");
-    return again();
+    return retry();
   });
   const record = await admitRun(saver, run);
   await late!();
-  expect(await queued(other)).toEqual([record]);
+  expect(await listQueued(other)).toEqual([record]);
 });
 
-async function ended(saver: Saver, runId: string): Promise<string> {
+async function admitAndCancel(saver: Saver, runId: string): Promise<string> {
   await saver.updateRun(runId, endState(await admitRun(saver, { runId, threadId: "t" }), "cancelled"));
   return runId;
 }
@@ -217,16 +217,16 @@ async function ended(saver: Saver, runId: string): Promise<string> {
 test.each([0, maxListedBarriers])(
   "keeps a deleted run's barrier between %i old barriers and a new one",
   async (count) => {
-    await using stage = await Stage.open();
-    const saver = await stage.saver();
-    for (let made = 0; made < count; made++) await saver.deleteRun(await ended(saver, `other${made}`));
-    await saver.deleteRun(await ended(saver, "r"));
+    await using fixture = await RedisFixture.open();
+    const saver = await fixture.saver();
+    for (let made = 0; made < count; made++) await saver.deleteRun(await admitAndCancel(saver, `other${made}`));
+    await saver.deleteRun(await admitAndCancel(saver, "r"));
     const { mock } = vi.spyOn(ScriptClient.prototype, "run");
-    await ended(saver, "r");
+    await admitAndCancel(saver, "r");
     const at = mock.calls.findLastIndex(([script]) => script === admit);
-    await stage.ask("HINCRBY", stage.key("t", "head"), "barredAt", "-3600");
+    await fixture.command("HINCRBY", fixture.key("t", "head"), "barredAt", "-3600");
     await saver.deleteRun("r");
-    await saver.deleteRun(await ended(saver, "later"));
+    await saver.deleteRun(await admitAndCancel(saver, "later"));
     expect(await original.apply(mock.contexts[at], mock.calls[at]!)).toContain("barred");
   },
 );
@@ -242,12 +242,12 @@ test.each([
   [maxListedBarriers, 1],
   [maxListedBarriers + 1, 2],
 ])("after %i other runs were deleted an admission takes %i calls, and leaves no token", async (count, calls) => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
-  for (let made = 0; made < count; made++) await saver.deleteRun(await ended(saver, `other${made}`));
+  await using fixture = await RedisFixture.open();
+  const saver = await fixture.saver();
+  for (let made = 0; made < count; made++) await saver.deleteRun(await admitAndCancel(saver, `other${made}`));
   expect(await callsToAdmit(saver)).toBe(calls);
-  await cancelled(saver);
-  await expect.poll(() => stage.ask("HLEN", `${stage.prefix}:{index}:open`)).toBe(0);
+  await cancelRun(saver);
+  await expect.poll(() => fixture.command("HLEN", `${fixture.prefix}:{index}:open`)).toBe(0);
 });
 
 test.each([
@@ -255,18 +255,18 @@ test.each([
   [3_500, maxBarrierBatch + 1, 2],
   [3_600, maxBarrierBatch + 1, 1],
 ])("%i seconds after a thread of %i runs was deleted an admission takes %i calls", async (seconds, count, calls) => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
-  for (let made = 0; made < count; made++) await ended(saver, `other${made}`);
+  await using fixture = await RedisFixture.open();
+  const saver = await fixture.saver();
+  for (let made = 0; made < count; made++) await admitAndCancel(saver, `other${made}`);
   await saver.deleteThread("t");
-  expect(await stage.ask("OBJECT", "ENCODING", stage.key("t", "head"))).toBe("listpack");
-  await stage.ask("HINCRBY", stage.key("t", "head"), "barredAt", String(-seconds));
+  expect(await fixture.command("OBJECT", "ENCODING", fixture.key("t", "head"))).toBe("listpack");
+  await fixture.command("HINCRBY", fixture.key("t", "head"), "barredAt", String(-seconds));
   expect(await callsToAdmit(saver)).toBe(calls);
 });
 
 test("evicts threads with many runs from the index one at a time", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
+  await using fixture = await RedisFixture.open();
+  const saver = await fixture.saver();
   for (const threadId of ["a", "b"]) {
     for (let made = 0; made < 60; made++) await commitFinalStep(saver, await admitAndClaim(saver, { threadId }));
   }

@@ -11,17 +11,17 @@ import {
 import { type Child, start } from "../../../support/process.ts";
 import { RestProxy } from "../../../support/redis-rest.ts";
 import { type Runtime, runtimes } from "../../../support/runtimes.ts";
-import { Stage } from "./fixture.ts";
+import { RedisFixture } from "./fixture.ts";
 
 const program = join(import.meta.dirname, "child-process.ts");
 
 test("P2, P6, P21: a fenced-out process writes nothing more, and its acknowledged commits are kept", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
+  await using fixture = await RedisFixture.open();
+  const saver = await fixture.saver();
   const record = await admitRun(saver);
   const { runId, threadId } = record.spec;
   const child = (name: string): Promise<Child> =>
-    start(process.execPath, [program, stage.url, stage.prefix, "write", runId, name, "100000"]);
+    start(process.execPath, [program, fixture.url, fixture.prefix, "write", runId, name, "100000"]);
   await using first = await child("a");
   await first.line(/^done a-50$/);
   await using second = await child("b");
@@ -42,40 +42,40 @@ test("P2, P6, P21: a fenced-out process writes nothing more, and its acknowledge
     if (page.length < 1_000) break;
     afterSeq = page.at(-1)!.seq;
   }
-  const told = (one: Child) => [...one.output.matchAll(/^done (\S+)$/gm)].map(([, id]) => id!);
+  const acknowledged = (writer: Child) => [...writer.output.matchAll(/^done (\S+)$/gm)].map(([, id]) => id!);
   const [ofFirst, ofSecond] = [ids.filter((id) => id.startsWith("a-")), ids.filter((id) => id.startsWith("b-"))];
   expect(ids).toEqual([...ofFirst, ...ofSecond, "c"]);
   expect(ofFirst.length).toBe(Number(seen));
-  expect(ofFirst.slice(0, told(first).length)).toEqual(told(first));
-  expect(ofSecond.slice(0, told(second).length)).toEqual(told(second));
+  expect(ofFirst.slice(0, acknowledged(first).length)).toEqual(acknowledged(first));
+  expect(ofSecond.slice(0, acknowledged(second).length)).toEqual(acknowledged(second));
   // An in-flight commit may have been applied before the claim without being acknowledged.
-  expect(ofSecond.length - told(second).length).toBeLessThanOrEqual(1);
+  expect(ofSecond.length - acknowledged(second).length).toBeLessThanOrEqual(1);
 }, 60_000);
 
-const ways = ["TCP", "REST"] as const;
+const transports = ["TCP", "REST"] as const;
 
-test.each(ways)(
+test.each(transports)(
   "P21: every runtime writes and reads identical bytes over %s",
-  async (way) => {
-    await using stage = await Stage.open();
-    await using proxy = await RestProxy.start(stage.url);
-    const answers: unknown[] = [];
+  async (transport) => {
+    await using fixture = await RedisFixture.open();
+    await using proxy = await RestProxy.start(fixture.url);
+    const results: unknown[] = [];
     for (const runtime of runtimes()) {
-      const prefix = `${stage.prefix}-${runtime.name}`;
-      const saver = await stage.saver({ prefix });
+      const prefix = `${fixture.prefix}-${runtime.name}`;
+      const saver = await fixture.saver({ prefix });
       await admitRun(saver, { runId: "run", threadId: "thread" });
-      const url = way === "REST" ? proxy.url : stage.url;
-      const answer = await checkOn(runtime, [url, prefix, "check", "run"], proxy.token);
+      const url = transport === "REST" ? proxy.url : fixture.url;
+      const result = await checkOn(runtime, [url, prefix, "check", "run"], proxy.token);
       const other = await saver.list({ threadId: "thread", limit: 10 });
-      expect(asJson(other), `${runtime.name}, read over TCP here`).toEqual(answer.list);
-      answers.push(answer);
+      expect(asJson(other), `${runtime.name}, read over TCP here`).toEqual(result.list);
+      results.push(result);
     }
-    expect(answers[0]).toMatchObject({
+    expect(results[0]).toMatchObject({
       results: [{ ok: true }, { ok: true }],
       ended: [{ ok: true }],
       run: { state: { status: "succeeded" } },
     });
-    expect(answers.slice(1)).toEqual([answers[0], answers[0]]);
+    expect(results.slice(1)).toEqual([results[0], results[0]]);
   },
   60_000,
 );
@@ -89,5 +89,5 @@ async function checkOn(runtime: Runtime, given: readonly string[], token: string
 }
 
 function asJson(value: unknown): unknown {
-  return JSON.parse(JSON.stringify(value, (_, one: unknown) => (one instanceof Uint8Array ? [...one] : one)));
+  return JSON.parse(JSON.stringify(value, (_, item: unknown) => (item instanceof Uint8Array ? [...item] : item)));
 }

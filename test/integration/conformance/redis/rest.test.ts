@@ -5,7 +5,7 @@ import { afterAll, expect, test } from "vitest";
 import { jsonLists } from "../../../../adapters/redis/lua/helpers.ts";
 import { sharedRedis } from "../../../support/redis.ts";
 import { RestProxy } from "../../../support/redis-rest.ts";
-import { available, redisContext } from "../redis.ts";
+import { findMissingDependency, redisContext } from "../redis.ts";
 import { runSuite } from "../run-suite.ts";
 
 /** Upstash's cjson reportedly drops nulls. This one fails any script that decodes a null. */
@@ -21,7 +21,7 @@ end}
 let proxy: RestProxy | undefined;
 afterAll(() => proxy?.[Symbol.asyncDispose]());
 
-const missing = await available(async () => {
+const missing = await findMissingDependency(async () => {
   proxy = await RestProxy.start(await sharedRedis());
   proxy.prelude = withoutJsonNull;
 });

@@ -15,9 +15,9 @@ import { type RedisServer, startRedis } from "../../../support/redis.ts";
 import { RedisCluster, sendCommand } from "../../../support/redis-cluster.ts";
 import { RestProxy } from "../../../support/redis-rest.ts";
 import { errorWith } from "../error-with.ts";
-import { Network, Stage } from "./fixture.ts";
+import { RedisFixture, RedisProxy } from "./fixture.ts";
 
-const strong = {
+const safeSettings = {
   "maxmemory-policy": "noeviction",
   appendonly: "yes",
   appendfsync: "always",
@@ -25,25 +25,25 @@ const strong = {
 };
 
 let server: RedisServer;
-let stage: Stage;
+let fixture: RedisFixture;
 
 beforeAll(async () => {
   server = await startRedis();
-  stage = await Stage.open(server.url);
+  fixture = await RedisFixture.open(server.url);
 });
 
 afterAll(async () => {
-  await stage[Symbol.asyncDispose]();
+  await fixture[Symbol.asyncDispose]();
   await server[Symbol.asyncDispose]();
 });
 
-beforeEach(() => configure(strong));
+beforeEach(() => configure(safeSettings));
 
 async function configure(settings: Readonly<Record<string, string>>): Promise<void> {
-  await stage.ask("CONFIG", "SET", ...Object.entries(settings).flat());
+  await fixture.command("CONFIG", "SET", ...Object.entries(settings).flat());
 }
 
-const weak: readonly [string, string, Durability | undefined][] = [
+const unsafeSettings: readonly [string, string, Durability | undefined][] = [
   ["maxmemory-policy", "allkeys-lru", "none"],
   ["maxmemory-policy", "allkeys-random", "none"],
   ["appendonly", "no", "none"],
@@ -52,36 +52,39 @@ const weak: readonly [string, string, Durability | undefined][] = [
   ["no-appendfsync-on-rewrite", "yes", "everysec"],
 ];
 
-test.each(weak)("P21: setup() rejects %s %s unless the durability option allows it", async (name, value, level) => {
-  await configure({ [name]: value });
-  await expect(stage.saver()).rejects.toMatchObject({ code: "FailedPrecondition", details: { setting: name } });
-  await expect(stage.saver()).rejects.toThrow(`"${level}"`);
-  if (level === "none") {
-    await expect(stage.saver({ durability: "everysec" })).rejects.toMatchObject({ code: "FailedPrecondition" });
-  }
-  await stage.saver({ durability: level });
-});
+test.each(unsafeSettings)(
+  "P21: setup() rejects %s %s unless the durability option allows it",
+  async (name, value, level) => {
+    await configure({ [name]: value });
+    await expect(fixture.saver()).rejects.toMatchObject({ code: "FailedPrecondition", details: { setting: name } });
+    await expect(fixture.saver()).rejects.toThrow(`"${level}"`);
+    if (level === "none") {
+      await expect(fixture.saver({ durability: "everysec" })).rejects.toMatchObject({ code: "FailedPrecondition" });
+    }
+    await fixture.saver({ durability: level });
+  },
+);
 
 test("P21: accepts volatile eviction policies, since no key has a TTL", async () => {
   await configure({ "maxmemory-policy": "volatile-lru" });
-  const saver = await stage.saver();
-  const holding = await admitAndClaim(saver);
-  await commitStep(saver, holding);
-  const expiries = await Promise.all((await stage.keys()).map((key) => stage.ask("TTL", key)));
+  const saver = await fixture.saver();
+  const held = await admitAndClaim(saver);
+  await commitStep(saver, held);
+  const expiries = await Promise.all((await fixture.keys()).map((key) => fixture.command("TTL", key)));
   expect(new Set(expiries)).toEqual(new Set([-1]));
 });
 
 test("P21: full durability requires min-replicas-to-write if there are replicas", async () => {
   await using replica = await startRedis({ replicaof: `127.0.0.1 ${server.port}` });
-  const link = async () => String(await stage.ask("INFO", "replication")).includes("connected_slaves:1");
+  const link = async () => String(await fixture.command("INFO", "replication")).includes("connected_slaves:1");
   await expect.poll(link, { timeout: 10_000 }).toBe(true);
-  await expect(stage.saver()).rejects.toMatchObject({ details: { setting: "min-replicas-to-write" } });
-  await stage.saver({ durability: "everysec" });
+  await expect(fixture.saver()).rejects.toMatchObject({ details: { setting: "min-replicas-to-write" } });
+  await fixture.saver({ durability: "everysec" });
   await configure({ "min-replicas-to-write": "1" });
   await expect
     .poll(
       () =>
-        stage.saver().then(
+        fixture.saver().then(
           () => true,
           () => false,
         ),
@@ -96,11 +99,11 @@ test("P21: accepts a server that hides its settings, with a warning", async () =
   const lines: object[] = [];
   const logger: Logger = { log: (level, _message, fields) => void lines.push({ level, ...fields }) };
   const ports = { ...systemPorts, logger };
-  await stage.ask("ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
+  await fixture.command("ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
   const url = server.url.replace("redis://", "redis://limited:pass@");
-  await stage.saver({ url, ports });
+  await fixture.saver({ url, ports });
   await using proxy = await RestProxy.start(server.url);
-  await stage.saver({ url: proxy.url, token: proxy.token, ports });
+  await fixture.saver({ url: proxy.url, token: proxy.token, ports });
   const warning = expect.objectContaining({ level: "warn", needed: expect.stringContaining("appendfsync") });
   expect(lines).toEqual([warning, warning]);
 });
@@ -108,18 +111,18 @@ test("P21: accepts a server that hides its settings, with a warning", async () =
 test("P21: falls back to INFO without CONFIG, and warns only about settings it cannot confirm", async () => {
   const fields: unknown[] = [];
   const logger: Logger = { log: (_level, _message, given) => void fields.push(given) };
-  await stage.ask("ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
+  await fixture.command("ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
   await using proxy = await RestProxy.start(server.url);
-  const ways = [{ url: server.url.replace("//", "//limited:pass@") }, { url: proxy.url, token: proxy.token }];
-  for (const way of ways) {
+  const transports = [{ url: server.url.replace("//", "//limited:pass@") }, { url: proxy.url, token: proxy.token }];
+  for (const transport of transports) {
     await configure({ "maxmemory-policy": "allkeys-lru", appendonly: "no" });
-    const refusal = { code: "FailedPrecondition", details: { setting: "maxmemory-policy" } };
-    await expect(stage.saver(way)).rejects.toMatchObject(refusal);
-    await stage.saver({ ...way, durability: "none" });
+    const expectedError = { code: "FailedPrecondition", details: { setting: "maxmemory-policy" } };
+    await expect(fixture.saver(transport)).rejects.toMatchObject(expectedError);
+    await fixture.saver({ ...transport, durability: "none" });
     await configure({ "maxmemory-policy": "noeviction" });
-    await stage.saver({ ...way, ports: { ...systemPorts, logger } });
-    const told = { store: "redis", needed: "appendonly yes, appendfsync always", found: "aof_enabled:0" };
-    expect(fields.splice(0)).toEqual([told]);
+    await fixture.saver({ ...transport, ports: { ...systemPorts, logger } });
+    const expectedFields = { store: "redis", needed: "appendonly yes, appendfsync always", found: "aof_enabled:0" };
+    expect(fields.splice(0)).toEqual([expectedFields]);
   }
 });
 
@@ -142,61 +145,61 @@ test("P21: rejects a writable replica, or only warns with durability none", asyn
   const logger: Logger = { log: (level, _message, fields) => void lines.push({ level, ...fields }) };
   const options = { url: replica.url, ports: { ...systemPorts, logger } };
   // The setting has no effect on a master.
-  await stage.saver(options);
+  await fixture.saver(options);
   // The master never responds, so the replica keeps its data.
-  await using master = await Network.to(server.url);
+  await using master = await RedisProxy.to(server.url);
   master.ignoresNew = true;
   await sendCommand(replica, "REPLICAOF", "127.0.0.1", new URL(master.url).port);
   for (const durability of ["always", "everysec"] as const) {
-    const refusal = { code: "FailedPrecondition", details: { setting: "replica-read-only" } };
-    await expect(stage.saver({ ...options, durability })).rejects.toMatchObject(refusal);
+    const expectedError = { code: "FailedPrecondition", details: { setting: "replica-read-only" } };
+    await expect(fixture.saver({ ...options, durability })).rejects.toMatchObject(expectedError);
   }
-  await stage.saver({ ...options, durability: "none" });
+  await fixture.saver({ ...options, durability: "none" });
   await sendCommand(replica, "CONFIG", "SET", "replica-read-only", "yes");
-  await stage.saver(options);
+  await fixture.saver(options);
   expect(lines).toMatchObject([{ level: "warn", setting: "replica-read-only" }]);
 });
 
 test("rejects an unknown database number without leaking the password", async () => {
-  await stage.ask("ACL", "SETUSER", "whole", "on", ">secret", "~*", "+@all");
+  await fixture.command("ACL", "SETUSER", "whole", "on", ">secret", "~*", "+@all");
   const url = server.url.replace("//", "//whole:secret@");
-  const refused = stage.saver({ url: `${url}/99` });
-  await expect(refused).rejects.toMatchObject({ code: "FailedPrecondition" });
-  await expect(refused).rejects.toThrow("database");
-  await expect(refused).rejects.not.toThrow("secret");
-  await stage.saver({ url: `${url}/3` });
+  const opening = fixture.saver({ url: `${url}/99` });
+  await expect(opening).rejects.toMatchObject({ code: "FailedPrecondition" });
+  await expect(opening).rejects.toThrow("database");
+  await expect(opening).rejects.not.toThrow("secret");
+  await fixture.saver({ url: `${url}/3` });
 });
 
 test("distinguishes bad credentials from missing privileges without leaking secrets", async () => {
-  await stage.ask("ACL", "SETUSER", "reader", "on", ">pass", "~*", "+@read", "+info", "+config");
+  await fixture.command("ACL", "SETUSER", "reader", "on", ">pass", "~*", "+@read", "+info", "+config");
   const as = (user: string) => server.url.replace("redis://", `redis://${user}@`);
-  await expect(stage.saver({ url: as("reader:wrong-secret") })).rejects.toMatchObject({ code: "Unauthenticated" });
-  await expect(stage.saver({ url: as("reader:wrong-secret") })).rejects.not.toThrow("wrong-secret");
-  await expect(stage.saver({ url: as("reader:pass") })).rejects.toMatchObject({ code: "PermissionDenied" });
+  await expect(fixture.saver({ url: as("reader:wrong-secret") })).rejects.toMatchObject({ code: "Unauthenticated" });
+  await expect(fixture.saver({ url: as("reader:wrong-secret") })).rejects.not.toThrow("wrong-secret");
+  await expect(fixture.saver({ url: as("reader:pass") })).rejects.toMatchObject({ code: "PermissionDenied" });
   await using proxy = await RestProxy.start(server.url);
   const rest = { url: proxy.url, token: "wrong-secret" };
-  await expect(stage.saver(rest)).rejects.toMatchObject({ code: "Unauthenticated" });
-  await expect(stage.saver(rest)).rejects.not.toThrow("wrong-secret");
+  await expect(fixture.saver(rest)).rejects.toMatchObject({ code: "Unauthenticated" });
+  await expect(fixture.saver(rest)).rejects.not.toThrow("wrong-secret");
 });
 
 test("works with the minimal privileges listed in the docs", async () => {
   const guide = await readFile(join(import.meta.dirname, "../../../../docs/operations/stores/redis.md"), "utf8");
   const rules = /or `(\+@read [^`]*)` at least/.exec(guide)![1]!.split(" ");
-  await stage.ask("ACL", "SETUSER", "least", "on", ">pass", `~${stage.prefix}:*`, ...rules);
-  const saver = await stage.saver({ url: server.url.replace("redis://", "redis://least:pass@") });
-  const holding = await admitAndClaim(saver);
-  await commitStep(saver, holding, { writes: [taskWrites(holding, "t")] });
-  await commitFinalStep(saver, holding);
+  await fixture.command("ACL", "SETUSER", "least", "on", ">pass", `~${fixture.prefix}:*`, ...rules);
+  const saver = await fixture.saver({ url: server.url.replace("redis://", "redis://least:pass@") });
+  const held = await admitAndClaim(saver);
+  await commitStep(saver, held, { writes: [taskWrites(held, "t")] });
+  await commitFinalStep(saver, held);
   await saver.beat("member");
   expect((await saver.listRuns({ statuses: ["succeeded"], limit: 10 })).length).toBe(1);
-  expect(await saver.prune({ threadId: holding.threadId })).toBe(1);
-  expect((await saver.list({ threadId: holding.threadId, limit: 10 })).length).toBe(1);
-  await saver.deleteRun(holding.runId);
-  expect(await saver.expire({ beforeMs: Number.MAX_SAFE_INTEGER, limit: 10 })).toContain(holding.threadId);
+  expect(await saver.prune({ threadId: held.threadId })).toBe(1);
+  expect((await saver.list({ threadId: held.threadId, limit: 10 })).length).toBe(1);
+  await saver.deleteRun(held.runId);
+  expect(await saver.expire({ beforeMs: Number.MAX_SAFE_INTEGER, limit: 10 })).toContain(held.threadId);
 });
 
 test("rejects a store that is not set up, has a newer format, or has a different zone or region", async () => {
-  await using other = await Stage.open(server.url);
+  await using other = await RedisFixture.open(server.url);
   const fresh = await other.saver({}, false);
   await expect(fresh.identity()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "not-set-up" }));
   await expect(admitAndClaim(fresh)).rejects.toMatchObject({ code: "FailedPrecondition" });
@@ -206,18 +209,20 @@ test("rejects a store that is not set up, has a newer format, or has a different
   );
   await expect(other.saver({ region: "us-east-1" })).rejects.toMatchObject({ code: "FailedPrecondition" });
   expect(await (await other.saver()).identity()).toMatchObject({ zone: "eu", region: "eu-west-1", format: 3 });
-  await other.ask("HSET", `${other.prefix}:{meta}`, "format", "4");
+  await other.command("HSET", `${other.prefix}:{meta}`, "format", "4");
   await expect(other.saver()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "newer-format", format: 4 }));
 });
 
 test("reports foreign data under the key prefix as FailedPrecondition", async () => {
-  await using other = await Stage.open(server.url);
-  await other.ask("SET", `${other.prefix}:{meta}`, "somebody else's");
+  await using other = await RedisFixture.open(server.url);
+  await other.command("SET", `${other.prefix}:{meta}`, "somebody else's");
   await expect(other.saver()).rejects.toMatchObject({ code: "FailedPrecondition" });
 });
 
 test("finds the unsafe settings for each durability level", () => {
-  const settings = new Map(Object.entries({ ...strong, appendfsync: "everysec", "maxmemory-policy": "allkeys-lfu" }));
+  const settings = new Map(
+    Object.entries({ ...safeSettings, appendfsync: "everysec", "maxmemory-policy": "allkeys-lfu" }),
+  );
   const names = (replicas: number, level: Durability) =>
     findUnsafeSettings(settings, replicas, level).map(({ setting }) => setting);
   expect(names(1, "always")).toEqual(["maxmemory-policy", "appendfsync", "min-replicas-to-write"]);

@@ -9,16 +9,16 @@ import {
   type HeldClaim,
   nextCommit,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { Network, Stage } from "./fixture.ts";
+import { RedisFixture, RedisProxy } from "./fixture.ts";
 
 const steps = 500;
 const payload = 1_024;
 
 /** Builds a commit of a growing list: a full value first, and then one delta per step. */
-function listStep(holding: HeldClaim, pieces: number[], full: { at: number }) {
-  const seq = holding.head.seq + 1;
+function listStep(held: HeldClaim, pieces: number[], full: { at: number }) {
+  const seq = held.head.seq + 1;
   const text = bytes(String(seq).padEnd(payload - 2, "x"));
-  const commit = nextCommit(holding, { values: {} });
+  const commit = nextCommit(held, { values: {} });
   const base = { ...commit.checkpoint!, versions: { list: full.at } };
   if (seq === 1) {
     full.at = 1;
@@ -30,20 +30,20 @@ function listStep(holding: HeldClaim, pieces: number[], full: { at: number }) {
 }
 
 test("memory and traffic grow linearly over 500 steps of 1 KiB", async () => {
-  await using stage = await Stage.open();
-  await using network = await Network.to(stage.url);
-  const saver = await stage.saver({ url: network.url });
-  const holding = await admitAndClaim(saver);
+  await using fixture = await RedisFixture.open();
+  await using network = await RedisProxy.to(fixture.url);
+  const saver = await fixture.saver({ url: network.url });
+  const held = await admitAndClaim(saver);
   const pieces: number[] = [];
   const full = { at: 0 };
   const sizes: number[] = [];
   const wire: number[] = [];
   for (let step = 1; step <= steps; step++) {
-    const commit = listStep(holding, pieces, full);
+    const commit = listStep(held, pieces, full);
     expect(await saver.commit([commit])).toEqual([{ ok: true }]);
-    advanceHead(holding, commit);
+    advanceHead(held, commit);
     if (step % 50 !== 0) continue;
-    sizes.push(await stage.bytesOf(holding.threadId));
+    sizes.push(await fixture.bytesOf(held.threadId));
     wire.push(network.sentBytes);
   }
   expect(sizes.at(-1)! / (steps * payload)).toBeLessThan(2);
@@ -55,16 +55,16 @@ test("memory and traffic grow linearly over 500 steps of 1 KiB", async () => {
 });
 
 test("pruning frees memory", async () => {
-  await using stage = await Stage.open();
-  const saver = await stage.saver();
-  const holding = await admitAndClaim(saver);
+  await using fixture = await RedisFixture.open();
+  const saver = await fixture.saver();
+  const held = await admitAndClaim(saver);
   for (let step = 0; step < 100; step++) {
-    const commit = nextCommit(holding, { values: { text: bytes("x".repeat(payload)) } });
+    const commit = nextCommit(held, { values: { text: bytes("x".repeat(payload)) } });
     expect(await saver.commit([commit])).toEqual([{ ok: true }]);
-    advanceHead(holding, commit);
+    advanceHead(held, commit);
   }
-  await commitFinalStep(saver, holding);
-  const before = await stage.bytesOf(holding.threadId);
-  expect(await saver.prune({ threadId: holding.threadId, keepLast: 2 })).toBe(99);
-  expect(await stage.bytesOf(holding.threadId)).toBeLessThan(before / 10);
+  await commitFinalStep(saver, held);
+  const before = await fixture.bytesOf(held.threadId);
+  expect(await saver.prune({ threadId: held.threadId, keepLast: 2 })).toBe(99);
+  expect(await fixture.bytesOf(held.threadId)).toBeLessThan(before / 10);
 });

@@ -15,40 +15,42 @@ import { RedisCluster, sendCommand } from "../../../support/redis-cluster.ts";
 import { RestProxy } from "../../../support/redis-rest.ts";
 
 const keys = makeKeys("agentmatic");
-const another = { code: "Unavailable", details: { reason: "store-replaced" } };
+const storeReplaced = { code: "Unavailable", details: { reason: "store-replaced" } };
 
 test.concurrent("does not write to or set up a server that restarted empty", async () => {
   await using server = await startRedis({ appendonly: "no" });
   await using saver = new RedisSaver({ url: server.url, durability: "none" });
   await saver.setup();
-  const holding = await admitAndClaim(saver);
+  const held = await admitAndClaim(saver);
   await server.kill();
   await server.start();
-  expect(await saver.commit([nextCommit(holding)])).toMatchObject([{ ok: false, error: { code: "Unavailable" } }]);
-  await expect(admit(saver)).rejects.toMatchObject(another);
-  await expect(saver.head(holding.threadId)).rejects.toMatchObject(another);
-  await expect(saver.setup()).rejects.toMatchObject(another);
+  expect(await saver.commit([nextCommit(held)])).toMatchObject([{ ok: false, error: { code: "Unavailable" } }]);
+  await expect(admit(saver)).rejects.toMatchObject(storeReplaced);
+  await expect(saver.head(held.threadId)).rejects.toMatchObject(storeReplaced);
+  await expect(saver.setup()).rejects.toMatchObject(storeReplaced);
   expect(await sendCommand(server, "DBSIZE")).toBe(0);
 });
 
 test.concurrent.for(["TCP", "REST"])(
   "rejects calls after detecting a different store, until the original returns (%s)",
-  async (way) => {
+  async (transport) => {
     await using server = await startRedis();
     await using proxy = await RestProxy.start(server.url);
-    await using saver = new RedisSaver(way === "TCP" ? { url: server.url } : { url: proxy.url, token: proxy.token });
+    await using saver = new RedisSaver(
+      transport === "TCP" ? { url: server.url } : { url: proxy.url, token: proxy.token },
+    );
     await saver.setup();
     const { id } = await saver.identity();
     await sendCommand(server, "FLUSHALL");
-    await expect(saver.setup()).rejects.toMatchObject(another);
+    await expect(saver.setup()).rejects.toMatchObject(storeReplaced);
     expect(await sendCommand(server, "DBSIZE")).toBe(0);
     await using newcomer = new RedisSaver({ url: server.url });
     await newcomer.setup();
     await sendCommand(server, "HSET", keys.meta[0]!, "id", id);
     await admit(saver);
     await sendCommand(server, "HSET", keys.meta[0]!, "id", "another");
-    await expect(saver.identity()).rejects.toMatchObject(another);
-    await expect(admit(saver)).rejects.toMatchObject(another);
+    await expect(saver.identity()).rejects.toMatchObject(storeReplaced);
+    await expect(admit(saver)).rejects.toMatchObject(storeReplaced);
     await sendCommand(server, "HSET", keys.meta[0]!, "id", id);
     await commitStep(saver, await admitAndClaim(saver));
   },
@@ -66,8 +68,8 @@ test.concurrent("stops using all cluster nodes when the store ID is lost", async
     await sendCommand(node, "FLUSHALL");
     await sendCommand(node, "CLIENT", "KILL", "TYPE", "normal");
   }
-  await expect(saver.head(threadOn(home))).rejects.toMatchObject(another);
-  await expect(saver.head(threadOn(1 - home))).rejects.toMatchObject(another);
+  await expect(saver.head(threadOn(home))).rejects.toMatchObject(storeReplaced);
+  await expect(saver.head(threadOn(1 - home))).rejects.toMatchObject(storeReplaced);
 });
 
 test.concurrent("reconnects to a node while it migrates the slot with the store ID", async () => {
@@ -75,7 +77,7 @@ test.concurrent("reconnects to a node while it migrates the slot with the store 
   const [source, target] = [cluster.nodes[0]!, await cluster.addMaster()];
   await using saver = new RedisSaver({ url: source.url, cluster: true });
   await saver.setup();
-  const holding = await admitAndClaim(saver, { threadId: "staying" });
+  const held = await admitAndClaim(saver, { threadId: "staying" });
   const slot = String(slotOf(keys.meta[0]!));
   await sendCommand(
     target,
@@ -95,7 +97,7 @@ test.concurrent("reconnects to a node while it migrates the slot with the store 
   );
   await sendCommand(source, "MIGRATE", "127.0.0.1", String(target.port), keys.meta[0]!, "0", "5000");
   await sendCommand(source, "CLIENT", "KILL", "TYPE", "normal");
-  await commitStep(saver, holding);
+  await commitStep(saver, held);
   await saver.identity();
 });
 

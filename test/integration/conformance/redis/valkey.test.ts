@@ -1,14 +1,14 @@
 /** P21: runs the conformance suite and the settings check on Valkey. */
 import { afterAll, expect, test } from "vitest";
 import { type RedisServer, startValkey } from "../../../support/redis.ts";
-import { available, redisContext } from "../redis.ts";
+import { findMissingDependency, redisContext } from "../redis.ts";
 import { runSuite } from "../run-suite.ts";
-import { Stage } from "./fixture.ts";
+import { RedisFixture } from "./fixture.ts";
 
 let server: RedisServer | undefined;
 afterAll(() => server?.[Symbol.asyncDispose]());
 
-const missing = await available(async () => {
+const missing = await findMissingDependency(async () => {
   server = await startValkey();
 });
 
@@ -19,8 +19,8 @@ test.runIf(missing === undefined).each([
   ["appendfsync", "everysec"],
 ])("rejects a Valkey server whose %s is %s", async (setting, value) => {
   await using weak = await startValkey();
-  await using stage = await Stage.open(weak.url);
-  expect(await stage.ask("INFO", "server")).toContain("server_name:valkey");
-  await stage.ask("CONFIG", "SET", setting, value);
-  await expect(stage.saver()).rejects.toMatchObject({ code: "FailedPrecondition", details: { setting } });
+  await using fixture = await RedisFixture.open(weak.url);
+  expect(await fixture.command("INFO", "server")).toContain("server_name:valkey");
+  await fixture.command("CONFIG", "SET", setting, value);
+  await expect(fixture.saver()).rejects.toMatchObject({ code: "FailedPrecondition", details: { setting } });
 });

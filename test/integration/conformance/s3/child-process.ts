@@ -13,19 +13,19 @@ import { clientOf } from "../../../support/s3.ts";
 
 const [url = "", bucket = "", prefix = "", runId = "", name = "", commits = ""] = process.argv.slice(2);
 await using saver = new S3Saver({ bucket, prefix, client: clientOf(new URL(url)) });
-const holding = toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, runId))));
-console.log(`claimed ${holding.fence.epoch} ${holding.head.seq}`);
+const held = toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, runId))));
+console.log(`claimed ${held.fence.epoch} ${held.head.seq}`);
 const paceMs = 10;
 for (let count = 0; count < Number(commits); count++) {
   // Simulates node execution time, which gives another process a chance to claim the thread.
   await sleep(paceMs);
-  const commit = nextCommit(holding, { checkpointId: `${name}-${holding.head.seq + 1}` });
-  const [answer] = await saver.commit([commit]);
-  if (!answer?.ok) {
-    console.log(`over ${answer?.error.code}`);
+  const commit = nextCommit(held, { checkpointId: `${name}-${held.head.seq + 1}` });
+  const [result] = await saver.commit([commit]);
+  if (!result?.ok) {
+    console.log(`over ${result?.error.code}`);
     process.exit(0);
   }
-  advanceHead(holding, commit);
+  advanceHead(held, commit);
   console.log(`done ${commit.checkpoint!.checkpointId}`);
 }
 console.log("over all");

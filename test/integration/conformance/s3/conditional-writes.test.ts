@@ -18,9 +18,9 @@ test.each<[string, S3Quirks]>([
   ["if-match-rejected", { refusesIfMatch: true }],
   ["if-none-match-not-atomic", { checksAhead: "if-none-match" }],
   ["if-match-not-atomic", { checksAhead: "if-match" }],
-])("P22: setup() rejects an unsafe endpoint (%s) and cleans up", async (reason, habits) => {
-  await using double = await FakeS3Server.open(habits);
-  await using saver = saverOn(double);
+])("P22: setup() rejects an unsafe endpoint (%s) and cleans up", async (reason, quirks) => {
+  await using server = await FakeS3Server.open(quirks);
+  await using saver = saverOn(server);
   const error = await saver.setup().then(
     () => undefined,
     (thrown: unknown) => thrown,
@@ -28,24 +28,24 @@ test.each<[string, S3Quirks]>([
   expect(AgentmaticError.is(error, "FailedPrecondition")).toBe(true);
   expect(error).toMatchObject({ details: { reason } });
   expect((error as Error).message).toContain("runs");
-  expect([...double.objects.keys()]).toEqual([]);
+  expect([...server.objects.keys()]).toEqual([]);
 });
 
 test("P22: the concurrency probe uses the endpoint's ETag format", async () => {
-  await using double = await FakeS3Server.open({ etags: "bare", checksAhead: "if-match" });
-  await using saver = saverOn(double);
+  await using server = await FakeS3Server.open({ etags: "bare", checksAhead: "if-match" });
+  await using saver = saverOn(server);
   await expect(saver.setup()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "if-match-not-atomic" }));
 });
 
 test.each(["bare", "quoted"] as const)(
   "P22: setup() accepts an endpoint that compares %s ETags, and records that for other clients",
   async (etags) => {
-    await using double = await FakeS3Server.open({ etags });
-    await using first = saverOn(double);
+    await using server = await FakeS3Server.open({ etags });
+    await using first = saverOn(server);
     await first.setup();
-    expect([...double.objects.keys()]).toEqual(["/runs/agentmatic"]);
+    expect([...server.objects.keys()]).toEqual(["/runs/agentmatic"]);
     expect(await first.beat("m")).toBe(1);
-    await using second = saverOn(double);
+    await using second = saverOn(server);
     // The second client reads the format object instead of probing again.
     expect(await second.beat("m")).toBe(2);
     expect(await first.beat("m")).toBe(3);
@@ -53,15 +53,15 @@ test.each(["bare", "quoted"] as const)(
 );
 
 test("rejects a store that is not set up", async () => {
-  await using double = await FakeS3Server.open();
-  await using saver = saverOn(double);
+  await using server = await FakeS3Server.open();
+  await using saver = saverOn(server);
   await expect(saver.identity()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "not-set-up" }));
   await expect(saver.getRun("r")).rejects.toThrow(errorWith("FailedPrecondition", { reason: "not-set-up" }));
 });
 
 test("rejects a region that differs from the store's, and defaults to the stored one", async () => {
-  await using double = await FakeS3Server.open();
-  const url = new URL(double.endpoint);
+  await using server = await FakeS3Server.open();
+  const url = new URL(server.endpoint);
   await using saver = new S3Saver({ bucket: "runs", client: clientOf(url), zone: "eu", region: "eu-west-1" });
   await saver.setup();
   await using other = new S3Saver({ bucket: "runs", client: clientOf(url), region: "us-east-1" });

@@ -7,14 +7,14 @@ import { encodeId } from "../../../../adapters/s3/keys.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
 import { admitAndClaim, commitFinalStep, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
-import { longId, prefix, read, tell, tellLong } from "../../../fixtures/s3/story.ts";
+import { dumpS3Store, longId, prefix, seedLongId, seedPagedThread } from "../../../fixtures/s3/story.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
 import { createBucket } from "../../../support/s3.ts";
 import { errorWith } from "../error-with.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/s3");
 
-async function stored(format: number, change: (key: string, body: Buffer) => Buffer = (_, body) => body) {
+async function restoreFormat(format: number, change: (key: string, body: Buffer) => Buffer = (_, body) => body) {
   const { bucket, options } = await createBucket();
   const { client } = options();
   const objects = JSON.parse(readFileSync(join(fixtures, `format-${format}.json`), "utf8")) as Record<string, string>;
@@ -30,26 +30,26 @@ async function stored(format: number, change: (key: string, body: Buffer) => Buf
 }
 
 test.each([1, 2])("reads and writes a store of format %i", async (format) => {
-  await using saver = await stored(format);
+  await using saver = await restoreFormat(format);
   await saver.setup();
   const memory = new MemorySaver({ region: "eu-west-1" });
-  await tell(memory);
-  if (format > 1) await tellLong(memory);
-  expect(canonical(await read(saver))).toBe(canonical(await read(memory)));
+  await seedPagedThread(memory);
+  if (format > 1) await seedLongId(memory);
+  expect(canonical(await dumpS3Store(saver))).toBe(canonical(await dumpS3Store(memory)));
   expect(await saver.identity()).toMatchObject({ region: "eu-west-1", format });
-  for (const one of [saver, memory]) {
-    expect(await one.prune({ threadId: "paged", keepLast: 5 })).toBe(76);
-    const holding = await admitAndClaim(one, { threadId: "paged", runId: "paged-2" });
-    await commitStep(one, holding, { checkpointId: "later", values: { v0: new Uint8Array([1]) } });
-    await commitFinalStep(one, holding);
+  for (const store of [saver, memory]) {
+    expect(await store.prune({ threadId: "paged", keepLast: 5 })).toBe(76);
+    const held = await admitAndClaim(store, { threadId: "paged", runId: "paged-2" });
+    await commitStep(store, held, { checkpointId: "later", values: { v0: new Uint8Array([1]) } });
+    await commitFinalStep(store, held);
   }
-  const listed = async (one: S3Saver | MemorySaver) => canonical(await one.list({ threadId: "paged", limit: 100 }));
+  const listed = async (store: S3Saver | MemorySaver) => canonical(await store.list({ threadId: "paged", limit: 100 }));
   expect(await listed(saver)).toBe(await listed(memory));
 });
 
 test("does not split long IDs in a format 1 store, so that older processes find them", async () => {
-  await using saver = await stored(1);
-  await tellLong(saver);
+  await using saver = await restoreFormat(1);
+  await seedLongId(saver);
   const id = encodeId(longId);
   expect(await saver.keys()).toEqual(expect.arrayContaining([`${prefix}/heads/${id}`, `${prefix}/runs/${id}`]));
   expect((await saver.get(longId, ""))?.checkpoint.checkpointId).toBe("l1");
@@ -58,7 +58,7 @@ test("does not split long IDs in a format 1 store, so that older processes find 
 test("rejects a store with a newer format", async () => {
   const newer = (key: string, body: Buffer) =>
     key.endsWith("/agentmatic") ? Buffer.from(body.toString().replace('"format":1', '"format":3')) : body;
-  await using saver = await stored(1, newer);
+  await using saver = await restoreFormat(1, newer);
   await expect(saver.setup()).rejects.toMatchObject({ code: "FailedPrecondition" });
   await expect(saver.head("paged")).rejects.toThrow(
     errorWith("FailedPrecondition", { reason: "newer-format", format: 3 }),
@@ -67,7 +67,7 @@ test("rejects a store with a newer format", async () => {
 
 test("reports a truncated object as DataLoss with its key, and still reads other threads", async () => {
   const cut = (key: string, body: Buffer) => (key.includes("/heads/long") ? body.subarray(0, 60) : body);
-  await using saver = await stored(1, cut);
+  await using saver = await restoreFormat(1, cut);
   await expect(saver.head("long")).rejects.toMatchObject({ code: "DataLoss" });
   await expect(saver.head("long")).rejects.toThrow(`${prefix}/heads/long`);
   expect((await saver.head("paged"))?.seq).toBe(81);
@@ -75,11 +75,11 @@ test("reports a truncated object as DataLoss with its key, and still reads other
 
 test("reports a corrupt page as DataLoss with its key", async () => {
   let page = "";
-  const lost = (key: string, body: Buffer) => {
+  const corruptFirstPage = (key: string, body: Buffer) => {
     if (page === "" && key.includes("/data/paged/") && body.toString("latin1", 0, 3) === "AMP") page = key;
     return key === page ? Buffer.from("gone") : body;
   };
-  await using saver = await stored(1, lost);
+  await using saver = await restoreFormat(1, corruptFirstPage);
   expect(page).not.toBe("");
   await expect(saver.get("paged", "", "p3")).rejects.toMatchObject({
     code: "DataLoss",

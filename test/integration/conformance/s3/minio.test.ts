@@ -18,5 +18,5 @@ beforeAll(async () => {
 afterAll(() => server?.stop());
 
 // The store cases always run, because MinIO differs from Ceph's gateway on IDs and members.
-const others = saverCases.filter((one) => !storeCases.includes(one));
+const others = saverCases.filter((testCase) => !storeCases.includes(testCase));
 runSuite("s3 saver on MinIO", async () => contextOn(bucket), undefined, [...storeCases, ...sampled(others, 8)]);

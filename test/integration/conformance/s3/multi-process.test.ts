@@ -49,14 +49,14 @@ test("P2, P6, P22: a fenced-out process writes nothing more, and its acknowledge
   process.kill(second.pid, "SIGCONT");
   await second.line(/^over FencedOut$/, { timeoutMs: 60_000 });
   const ids = (await saver.list({ threadId, limit: 1_000 })).map(({ checkpoint }) => checkpoint.checkpointId).reverse();
-  const told = (one: Child) => [...one.output.matchAll(/^done (\S+)$/gm)].map(([, id]) => id!);
+  const acknowledged = (writer: Child) => [...writer.output.matchAll(/^done (\S+)$/gm)].map(([, id]) => id!);
   const [ofFirst, ofSecond] = [ids.filter((id) => id.startsWith("a-")), ids.filter((id) => id.startsWith("b-"))];
   expect(ids).toEqual([...ofFirst, ...ofSecond, "c"]);
   expect(ofFirst.length).toBe(Number(seen));
-  expect(ofFirst.slice(0, told(first).length)).toEqual(told(first));
-  expect(ofSecond.slice(0, told(second).length)).toEqual(told(second));
+  expect(ofFirst.slice(0, acknowledged(first).length)).toEqual(acknowledged(first));
+  expect(ofSecond.slice(0, acknowledged(second).length)).toEqual(acknowledged(second));
   // An in-flight commit may have been applied before the claim without being acknowledged.
-  expect(ofSecond.length - told(second).length).toBeLessThanOrEqual(1);
+  expect(ofSecond.length - acknowledged(second).length).toBeLessThanOrEqual(1);
 }, 180_000);
 
 test.each(runtimes())(

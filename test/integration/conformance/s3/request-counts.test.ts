@@ -23,7 +23,7 @@ beforeAll(async () => {
 }, 60_000);
 
 /** Opens a saver whose `count` returns the requests that some work sends, by command name. */
-async function metered(prefix: string) {
+async function openMeteredSaver(prefix: string) {
   const options = bucket.options();
   let names: string[] = [];
   options.client.middlewareStack.add(
@@ -46,13 +46,12 @@ async function metered(prefix: string) {
   return { saver, count };
 }
 
-async function stepped(saver: S3Saver, holding: HeldClaim, steps: number, size = 1_024): Promise<void> {
-  for (let step = 0; step < steps; step++)
-    await commitStep(saver, holding, { values: { text: bytes("x".repeat(size)) } });
+async function commitSteps(saver: S3Saver, held: HeldClaim, steps: number, size = 1_024): Promise<void> {
+  for (let step = 0; step < steps; step++) await commitStep(saver, held, { values: { text: bytes("x".repeat(size)) } });
 }
 
 test("setup() of an existing store and a heartbeat take a fixed number of requests", async () => {
-  const { saver, count } = await metered(freshId("setup"));
+  const { saver, count } = await openMeteredSaver(freshId("setup"));
   await using _ = saver;
   // The higher count applies to endpoints that compare unquoted ETags, such as Ceph's gateway.
   expect(await count(() => saver.setup())).toBeOneOf(
@@ -63,7 +62,7 @@ test("setup() of an existing store and a heartbeat take a fixed number of reques
 });
 
 test("an admission takes one read and three writes, and each claim or commit takes one write", async () => {
-  const { saver, count } = await metered(freshId("run"));
+  const { saver, count } = await openMeteredSaver(freshId("run"));
   await using _ = saver;
   const spec = newSpec();
   expect(await count(() => saver.admit({ spec, coordinator: null, whenBusy: "reject" }))).toEqual({
@@ -71,19 +70,19 @@ test("an admission takes one read and three writes, and each claim or commit tak
     PutObject: 3,
   });
   const record = (await saver.getRun(spec.runId))!;
-  let holding: HeldClaim | undefined;
+  let held: HeldClaim | undefined;
   const claim = async () => {
-    holding = toHeldClaim(await saver.claim(claimRequest(record)));
+    held = toHeldClaim(await saver.claim(claimRequest(record)));
   };
   expect(await count(claim)).toEqual({ PutObject: 1 });
-  expect(await count(() => commitStep(saver, holding!))).toEqual({ PutObject: 1 });
-  const writes = [taskWrites(holding!, "t")];
-  expect(await count(() => saver.putWrites([{ fence: holding!.fence, writes }]))).toEqual({ PutObject: 1 });
-  const { fence, runId } = holding!;
+  expect(await count(() => commitStep(saver, held!))).toEqual({ PutObject: 1 });
+  const writes = [taskWrites(held!, "t")];
+  expect(await count(() => saver.putWrites([{ fence: held!.fence, writes }]))).toEqual({ PutObject: 1 });
+  const { fence, runId } = held!;
   expect(await count(() => saver.renew([{ fence, runId }]))).toEqual({ PutObject: 1 });
   // Closing waits for the background deletion of the run's live marker.
   const end = async () => {
-    await commitFinalStep(saver, holding!);
+    await commitFinalStep(saver, held!);
     await saver.close();
   };
   expect(await count(end)).toEqual({ PutObject: 1, DeleteObject: 1 });
@@ -91,46 +90,46 @@ test("an admission takes one read and three writes, and each claim or commit tak
 
 test("claiming an uncached thread takes two reads and one write", async () => {
   const prefix = freshId("other");
-  const { saver } = await metered(prefix);
+  const { saver } = await openMeteredSaver(prefix);
   await using _ = saver;
   const record = await admitRun(saver);
-  const other = await metered(prefix);
+  const other = await openMeteredSaver(prefix);
   await using _other = other.saver;
   await other.saver.head("any");
   expect(await other.count(() => other.saver.claim(claimRequest(record)))).toEqual({ GetObject: 2, PutObject: 1 });
 });
 
 test("a 1 KiB superstep takes about one request, however long the thread is", async () => {
-  const { saver, count } = await metered(freshId("long"));
+  const { saver, count } = await openMeteredSaver(freshId("long"));
   await using _ = saver;
-  const holding = await admitAndClaim(saver);
-  const early = await count(() => stepped(saver, holding, 100));
-  await stepped(saver, holding, 300);
-  const late = await count(() => stepped(saver, holding, 100));
+  const held = await admitAndClaim(saver);
+  const early = await count(() => commitSteps(saver, held, 100));
+  await commitSteps(saver, held, 300);
+  const late = await count(() => commitSteps(saver, held, 100));
   for (const counts of [early, late]) {
     expect(Object.keys(counts)).toEqual(["PutObject"]);
     expect(counts.PutObject).toBeLessThanOrEqual(104);
   }
-  expect(await count(() => saver.get(holding.threadId, ""))).toEqual({ GetObject: 1 });
+  expect(await count(() => saver.get(held.threadId, ""))).toEqual({ GetObject: 1 });
 }, 120_000);
 
 test("a value too large to inline in the head takes one extra request", async () => {
-  const { saver, count } = await metered(freshId("big"));
+  const { saver, count } = await openMeteredSaver(freshId("big"));
   await using _ = saver;
-  const holding = await admitAndClaim(saver);
-  expect(await count(() => stepped(saver, holding, 1, maxInlineBytes))).toEqual({ PutObject: 2 });
-  const beside = { ...taskWrites(holding, "t"), data: new Uint8Array(maxInlineBytes + 1) };
-  expect(await count(() => saver.putWrites([{ fence: holding.fence, writes: [beside] }]))).toEqual({ PutObject: 2 });
+  const held = await admitAndClaim(saver);
+  expect(await count(() => commitSteps(saver, held, 1, maxInlineBytes))).toEqual({ PutObject: 2 });
+  const largeWrite = { ...taskWrites(held, "t"), data: new Uint8Array(maxInlineBytes + 1) };
+  expect(await count(() => saver.putWrites([{ fence: held.fence, writes: [largeWrite] }]))).toEqual({ PutObject: 2 });
 });
 
 test("reading a thread takes a few GET requests, and only listing runs needs a LIST", async () => {
   const prefix = freshId("reads");
-  const { saver } = await metered(prefix);
+  const { saver } = await openMeteredSaver(prefix);
   await using _ = saver;
-  const holding = await admitAndClaim(saver);
-  const { threadId, runId } = holding;
-  await stepped(saver, holding, 300);
-  const reader = await metered(prefix);
+  const held = await admitAndClaim(saver);
+  const { threadId, runId } = held;
+  await commitSteps(saver, held, 300);
+  const reader = await openMeteredSaver(prefix);
   await using _reader = reader.saver;
   await reader.saver.head("any");
   expect(await reader.count(() => reader.saver.head(threadId))).toEqual({ GetObject: 1 });

@@ -32,19 +32,19 @@ import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { createBucket, type TestBucket } from "../../../support/s3.ts";
 import { until } from "../../../support/wait.ts";
 
-let place: TestBucket;
+let testBucket: TestBucket;
 beforeAll(async () => {
-  place = await createBucket();
+  testBucket = await createBucket();
 }, 60_000);
 
-async function stage() {
+async function createFixture() {
   const prefix = `${freshId("own").replaceAll(/[^A-Za-z0-9]/g, "x")}/`;
-  const { client, bucket } = place.options();
+  const { client, bucket } = testBucket.options();
   const saver = new S3Saver({ bucket, client, prefix });
   await saver.setup();
   const list = async (under = "") => keysUnder(client, bucket, prefix + under);
   const put = (key: string) => client.send(new PutObjectCommand({ Bucket: bucket, Key: key, Body: "left behind" }));
-  const open = () => new S3Saver({ ...place.options(), prefix });
+  const open = () => new S3Saver({ ...testBucket.options(), prefix });
   return { saver, prefix, open, list, put, keys: new S3Keys(prefix), [Symbol.asyncDispose]: () => saver.close() };
 }
 
@@ -59,23 +59,23 @@ async function keysUnder(client: S3Client, bucket: string, prefix: string): Prom
   }
 }
 
-async function steps(saver: S3Saver, holding: HeldClaim, from: number, to: number, size = 2_000): Promise<void> {
+async function commitSteps(saver: S3Saver, held: HeldClaim, from: number, to: number, size = 2_000): Promise<void> {
   for (let step = from; step <= to; step++) {
-    await commitStep(saver, holding, {
+    await commitStep(saver, held, {
       checkpointId: `c${step}`,
       values: { count: bytes(`${step} ${"x".repeat(size)}`) },
     });
-    if (step % 50 === 0) await saver.putWrites([{ fence: holding.fence, writes: [taskWrites(holding, `t${step}`)] }]);
+    if (step % 50 === 0) await saver.putWrites([{ fence: held.fence, writes: [taskWrites(held, `t${step}`)] }]);
   }
 }
 
 test("P23: another client reads a multi-page history by ID, by range and after a prune", async () => {
-  await using own = await stage();
-  const { saver, open, list } = own;
-  const holding = await admitAndClaim(saver);
-  const { threadId } = holding;
-  await commitStep(saver, holding, { ns: "line:/0", checkpointId: "s", values: { own: bytes("kept") } });
-  await steps(saver, holding, 1, 700);
+  await using fixture = await createFixture();
+  const { saver, open, list } = fixture;
+  const held = await admitAndClaim(saver);
+  const { threadId } = held;
+  await commitStep(saver, held, { ns: "line:/0", checkpointId: "s", values: { own: bytes("kept") } });
+  await commitSteps(saver, held, 1, 700);
   await using reader = open();
   for (const step of [1, 2, 350, 699, 700]) {
     const found = await reader.get(threadId, "", `c${step}`);
@@ -92,7 +92,7 @@ test("P23: another client reads a multi-page history by ID, by range and after a
   // Each page holds dozens of commits.
   const before = await list("data/");
   expect(before.length).toBeLessThan(40);
-  const ending = { ...nextCommit(holding, { finish: finishOf(holding) }) };
+  const ending = { ...nextCommit(held, { finish: finishOf(held) }) };
   expect(await saver.commit([ending])).toEqual([{ ok: true }]);
   expect(await reader.prune({ threadId, keepLast: 10 })).toBe(691);
   const after = await list("data/");
@@ -105,40 +105,40 @@ test("P23: another client reads a multi-page history by ID, by range and after a
 }, 180_000);
 
 test("P23: ignores an orphaned object, and deletes it once the thread has a later epoch", async () => {
-  await using own = await stage();
-  const { saver, put, list, keys } = own;
-  const holding = await admitAndClaim(saver);
-  const { threadId, fence } = holding;
+  await using fixture = await createFixture();
+  const { saver, put, list, keys } = fixture;
+  const held = await admitAndClaim(saver);
+  const { threadId, fence } = held;
   // These values are too large to inline, so the head references them as objects.
-  await steps(saver, holding, 1, 2, 20_000);
-  const named = await list("data/");
-  expect(named).toHaveLength(2);
+  await commitSteps(saver, held, 1, 2, 20_000);
+  const referenced = await list("data/");
+  expect(referenced).toHaveLength(2);
   const orphan = keys.data(threadId, fence.epoch, "orphan");
   await put(orphan);
   expect((await saver.list({ threadId, limit: 10 })).length).toBe(2);
   // The current owner may be about to reference the object.
   expect(await saver.repair({ limit: 10 })).toEqual({ marked: 0, dropped: 0 });
-  const next = toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, holding.runId))), holding.versions);
+  const next = toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, held.runId))), held.versions);
   expect(await saver.repair({ limit: 10 })).toEqual({ marked: 0, dropped: 1 });
-  expect(await list("data/")).toEqual(named);
+  expect(await list("data/")).toEqual(referenced);
   await commitFinalStep(saver, next);
   expect((await saver.list({ threadId, limit: 10 })).length).toBe(3);
 });
 
 test("P12: repair restores a missing live marker, and listings ignore stale markers", async () => {
-  await using own = await stage();
-  const { saver, open, list, put, keys } = own;
+  await using fixture = await createFixture();
+  const { saver, open, list, put, keys } = fixture;
   const record = await admitRun(saver);
-  const [mark] = await list("live/");
+  const [marker] = await list("live/");
   const ended = await admitRun(saver);
   await saver.updateRun(ended.spec.runId, endState(ended, "cancelled"));
   await until(async () => (await list("live/")).length === 1, { what: "the finished run's marker to be deleted" });
   // Simulates the markers left by a lost deletion and by an abandoned admission.
-  const token = mark!.split("!")[1]!;
-  await put(mark!.replace(token, "0000000000000000000000"));
+  const token = marker!.split("!")[1]!;
+  await put(marker!.replace(token, "0000000000000000000000"));
   await put(keys.liveRun("never-admitted", "0000000000000000000000"));
-  const { client, bucket } = place.options();
-  await client.send(new DeleteObjectCommand({ Bucket: bucket, Key: mark! }));
+  const { client, bucket } = testBucket.options();
+  await client.send(new DeleteObjectCommand({ Bucket: bucket, Key: marker! }));
   await using other = open();
   const queued = async () => (await other.listRuns({ statuses: ["queued"], limit: 10 })).map(({ spec }) => spec.runId);
   expect(await queued()).toEqual([]);
@@ -147,19 +147,19 @@ test("P12: repair restores a missing live marker, and listings ignore stale mark
 });
 
 test("repair paginates over threads", async () => {
-  await using own = await stage();
-  const { saver } = own;
+  await using fixture = await createFixture();
+  const { saver } = fixture;
   for (const threadId of ["a", "b", "c"]) await admitRun(saver, { threadId });
   expect(await saver.repair({ limit: 2 })).toEqual({ after: "b", marked: 0, dropped: 0 });
   expect(await saver.repair({ limit: 2, after: "b" })).toEqual({ marked: 0, dropped: 0 });
 });
 
 test("deleting a thread leaves only tombstones and frees its run IDs", async () => {
-  await using own = await stage();
-  const { saver, list } = own;
-  const holding = await admitAndClaim(saver, { threadId: "t", runId: "r" });
-  await steps(saver, holding, 1, 3, 20_000);
-  await commitFinalStep(saver, holding);
+  await using fixture = await createFixture();
+  const { saver, list } = fixture;
+  const held = await admitAndClaim(saver, { threadId: "t", runId: "r" });
+  await commitSteps(saver, held, 1, 3, 20_000);
+  await commitFinalStep(saver, held);
   await saver.deleteThread("t");
   await until(async () => (await list("live/")).length === 0, { what: "the live marker to be deleted" });
   expect((await list()).map((key) => key.split("/").slice(1).join("/"))).toEqual(["agentmatic", "heads/t", "runs/r"]);
@@ -168,8 +168,8 @@ test("deleting a thread leaves only tombstones and frees its run IDs", async () 
 });
 
 test("P12: a ThreadBusy rejection frees the run ID even if the cached head was stale", async () => {
-  await using own = await stage();
-  const { saver, open, list } = own;
+  await using fixture = await createFixture();
+  const { saver, open, list } = fixture;
   await using other = open();
   const threadId = "busy";
   const first = await admitAndClaim(saver, { threadId });
@@ -177,8 +177,8 @@ test("P12: a ThreadBusy rejection frees the run ID even if the cached head was s
   // The first saver's cache still shows the thread as free.
   await admitRun(other, { threadId });
   const spec = newSpec({ threadId, inputHash: "one" });
-  const refused = saver.admit({ spec, coordinator: null, whenBusy: "reject" });
-  await expect(refused).rejects.toMatchObject({ code: "ThreadBusy" });
+  const admission = saver.admit({ spec, coordinator: null, whenBusy: "reject" });
+  await expect(admission).rejects.toMatchObject({ code: "ThreadBusy" });
   expect(await other.getRun(spec.runId)).toBeUndefined();
   expect((await list("live/")).length).toBe(1);
   const another = { spec: { ...spec, inputHash: "two" }, coordinator: null, whenBusy: "enqueue" as const };
@@ -186,33 +186,34 @@ test("P12: a ThreadBusy rejection frees the run ID even if the cached head was s
 });
 
 test("P12: concurrent retries of an interrupted admission all succeed and keep its run", async () => {
-  await using own = await stage();
-  const { saver, open } = own;
-  const keys = own.keys;
+  await using fixture = await createFixture();
+  const { saver, open } = fixture;
+  const keys = fixture.keys;
   const spec = newSpec({ threadId: "taken-over" });
   // Simulates a crash after the run object was written but before the head was.
-  const { client, bucket } = place.options();
+  const { client, bucket } = testBucket.options();
   await saver.admit({ spec, coordinator: "c", whenBusy: "enqueue" });
   const half = await client.send(new GetObjectCommand({ Bucket: bucket, Key: keys.run(spec.runId) }));
   const Body = await half.Body!.transformToByteArray();
-  for (const key of await own.list("heads/")) await client.send(new DeleteObjectCommand({ Bucket: bucket, Key: key }));
+  for (const key of await fixture.list("heads/"))
+    await client.send(new DeleteObjectCommand({ Bucket: bucket, Key: key }));
   await client.send(new PutObjectCommand({ Bucket: bucket, Key: keys.run(spec.runId), Body }));
   const savers = Array.from({ length: 4 }, open);
   const all = await Promise.allSettled(
-    savers.map((one, index) =>
-      one.admit({ spec, coordinator: null, whenBusy: index % 2 === 0 ? "reject" : "enqueue" }),
+    savers.map((contender, index) =>
+      contender.admit({ spec, coordinator: null, whenBusy: index % 2 === 0 ? "reject" : "enqueue" }),
     ),
   );
   expect(all.map(({ status }) => status)).toEqual(["fulfilled", "fulfilled", "fulfilled", "fulfilled"]);
   const record = await savers[0]!.getRun(spec.runId);
   expect(record).toMatchObject({ ticket: 1, active: true });
   await savers[1]!.claim(claimRequest(record!));
-  for (const one of savers) await one.close();
+  for (const contender of savers) await contender.close();
 });
 
 test("many runs queued on one thread get distinct tickets", async () => {
-  await using own = await stage();
-  const { saver } = own;
+  await using fixture = await createFixture();
+  const { saver } = fixture;
   const specs = Array.from({ length: 260 }, () => newSpec({ threadId: "busy" }));
   const admissions = await Promise.all(
     specs.map((spec) => saver.admit({ spec, coordinator: null, whenBusy: "enqueue" })),
@@ -222,28 +223,28 @@ test("many runs queued on one thread get distinct tickets", async () => {
 }, 60_000);
 
 test("rejects an oversized commit with its channel and size", async () => {
-  await using own = await stage();
-  const holding = await admitAndClaim(own.saver);
-  const commit = nextCommit(holding, { values: { small: bytes("x"), film: new Uint8Array(2 * maxEncodedValueBytes) } });
-  const [answer] = await own.saver.commit([commit]);
-  expect(answer).toMatchObject({
+  await using fixture = await createFixture();
+  const held = await admitAndClaim(fixture.saver);
+  const commit = nextCommit(held, { values: { small: bytes("x"), film: new Uint8Array(2 * maxEncodedValueBytes) } });
+  const [result] = await fixture.saver.commit([commit]);
+  expect(result).toMatchObject({
     ok: false,
     error: { code: "StateNotSerializable", details: { path: "film", bytes: expect.any(Number) } },
   });
-  expect(answer?.ok === false && answer.error.message).toContain(String(2 * maxEncodedValueBytes));
+  expect(result?.ok === false && result.error.message).toContain(String(2 * maxEncodedValueBytes));
 });
 
 test("returns a full page of runs even if one is deleted during the read", async () => {
-  await using own = await stage();
+  await using fixture = await createFixture();
   for (const runId of ["r1", "r2", "r3", "r4"])
-    await commitFinalStep(own.saver, await admitAndClaim(own.saver, { threadId: "t", runId }));
-  const { client, bucket } = place.options();
-  const { prefix } = own;
+    await commitFinalStep(fixture.saver, await admitAndClaim(fixture.saver, { threadId: "t", runId }));
+  const { client, bucket } = testBucket.options();
+  const { prefix } = fixture;
   let deletion: Promise<void> | undefined;
   const send = async (command: GetObjectCommand, options: object) => {
     // The reader has already fetched the head at this point.
-    if (command.input.Key === own.keys.run("r1")) {
-      deletion ??= own.saver.deleteRun("r1");
+    if (command.input.Key === fixture.keys.run("r1")) {
+      deletion ??= fixture.saver.deleteRun("r1");
       await deletion;
     }
     return await client.send(command, options);

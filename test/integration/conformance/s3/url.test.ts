@@ -6,10 +6,10 @@ import { admitAndClaim, admitRun, commitFinalStep, commitStep } from "../../../.
 import { createBucket, sharedUrl, type TestBucket } from "../../../support/s3.ts";
 import { errorWith } from "../error-with.ts";
 
-let place: TestBucket;
+let testBucket: TestBucket;
 let server: URL;
 beforeAll(async () => {
-  place = await createBucket();
+  testBucket = await createBucket();
   server = new URL(process.env.AGENTMATIC_TEST_S3 ?? (await sharedUrl()));
 }, 60_000);
 
@@ -22,25 +22,25 @@ afterEach(() => {
 });
 
 test("--store s3://… takes the endpoint, path style and residency from the URL", async () => {
-  const query = `endpoint=${place.endpoint}&path_style=true&agentmatic_region=eu-west-1&agentmatic_zone=eu`;
-  const store = await openStore(`s3://${place.bucket}/by-url?${query}`);
+  const query = `endpoint=${testBucket.endpoint}&path_style=true&agentmatic_region=eu-west-1&agentmatic_zone=eu`;
+  const store = await openStore(`s3://${testBucket.bucket}/by-url?${query}`);
   await store.setup();
   expect(await store.identity()).toMatchObject({ region: "eu-west-1", zone: "eu", format: 2 });
-  const holding = await admitAndClaim(store, { threadId: "eu::t", runId: "eu::r" });
-  await commitStep(store, holding);
-  await commitFinalStep(store, holding);
+  const held = await admitAndClaim(store, { threadId: "eu::t", runId: "eu::r" });
+  await commitStep(store, held);
+  await commitFinalStep(store, held);
   await store.close();
   await expect(store.head("eu::t")).rejects.toMatchObject({ code: "FailedPrecondition" });
-  const again = await openStore(`s3://${place.bucket}/by-url?${query}`);
+  const again = await openStore(`s3://${testBucket.bucket}/by-url?${query}`);
   expect((await again.head("eu::t"))?.seq).toBe(2);
   await again.close();
 });
 
 test("--store s3: and fromEnv() take bucket, prefix and endpoint from the environment", async () => {
-  vi.stubEnv("AGENTMATIC_S3_BUCKET", place.bucket);
+  vi.stubEnv("AGENTMATIC_S3_BUCKET", testBucket.bucket);
   vi.stubEnv("AGENTMATIC_S3_PREFIX", "by-env");
   vi.stubEnv("AGENTMATIC_S3_PATH_STYLE", "true");
-  vi.stubEnv("AWS_ENDPOINT_URL", place.endpoint);
+  vi.stubEnv("AWS_ENDPOINT_URL", testBucket.endpoint);
   await using saver = S3Saver.fromEnv();
   await saver.setup();
   const record = await admitRun(saver);
@@ -56,12 +56,12 @@ test("reports invalid settings, a missing bucket and bad credentials", async () 
     message: expect.stringContaining("nope"),
   });
   await expect(openStore("s3:")).rejects.toThrow("AGENTMATIC_S3_BUCKET");
-  const query = `endpoint=${place.endpoint}&path_style=true`;
+  const query = `endpoint=${testBucket.endpoint}&path_style=true`;
   const missing = await openStore(`s3://no-such-bucket-here?${query}`);
   await expect(missing.setup()).rejects.toThrow(errorWith("FailedPrecondition", { status: 404 }));
   await missing.close();
   vi.stubEnv("AWS_SECRET_ACCESS_KEY", "wrong");
-  const refused = await openStore(`s3://${place.bucket}?${query}`);
-  await expect(refused.setup()).rejects.toMatchObject({ code: "PermissionDenied" });
-  await refused.close();
+  const unauthorized = await openStore(`s3://${testBucket.bucket}?${query}`);
+  await expect(unauthorized.setup()).rejects.toMatchObject({ code: "PermissionDenied" });
+  await unauthorized.close();
 });

@@ -25,32 +25,32 @@ else throw new Error(`unknown mode ${mode}`);
 async function write(pauseAt: number | undefined): Promise<void> {
   let inside = "";
   const store = await open({ inTransaction: () => inside !== "" && pause(inside) });
-  const { fence } = await own(store, name);
+  const { fence } = await claimThread(store, name);
   let head: string | null = null;
   for (let seq = 1; ; seq++) {
     const commitId: string = `${name}-${seq}`;
     inside = seq === pauseAt ? commitId : "";
     const [result] = await store.commit([commitOf(fence, head, commitId, seq)]);
     if (!result?.ok) throw result?.error;
-    say(`ack ${commitId}`);
+    printLine(`ack ${commitId}`);
     head = commitId;
   }
 }
 
 /** Blocks just before COMMIT, so that the test can freeze this process while it holds the write lock. */
 function pause(commitId: string): void {
-  say(`inside ${commitId}`);
+  printLine(`inside ${commitId}`);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60_000);
 }
 
-async function race(rounds: number, of: number, unfenced: boolean): Promise<void> {
+async function race(rounds: number, racers: number, unfenced: boolean): Promise<void> {
   const store = await open({ unsafeWithoutFence: unfenced });
   const spec = specOf("race");
   await store.admit({ spec, coordinator: null, whenBusy: "reject" });
   for (let round = 1; round <= rounds; round++) {
-    await meet(store, of);
+    await waitAtBarrier(store, racers);
     const { commitId: expectedHead = null } = (await store.head("race")) ?? {};
-    await meet(store, of);
+    await waitAtBarrier(store, racers);
     const claim = {
       threadId: "race",
       runId: spec.runId,
@@ -60,24 +60,24 @@ async function race(rounds: number, of: number, unfenced: boolean): Promise<void
     };
     const { fence } = await store.claim(claim);
     const [result] = await store.commit([commitOf(fence, expectedHead, `${round}-${name}`, round)]);
-    say(`round ${round} ${result?.ok ? "won" : result?.error.code} ${fence.epoch}`);
+    printLine(`round ${round} ${result?.ok ? "won" : result?.error.code} ${fence.epoch}`);
   }
   await store.close();
 }
 
 /** Waits for all racers to reach this point, using their heartbeat counters. */
-async function meet(store: SqliteSaver, of: number): Promise<void> {
-  const mine = await store.beat(name);
+async function waitAtBarrier(store: SqliteSaver, racers: number): Promise<void> {
+  const ownBeat = await store.beat(name);
   for (;;) {
     const members = await store.members();
-    if (members.length === of && members.every(({ beat }) => beat >= mine)) return;
+    if (members.length === racers && members.every(({ beat }) => beat >= ownBeat)) return;
     await delay(1);
   }
 }
 
 async function check(): Promise<void> {
   const store = await open({});
-  const { fence, record } = await own(store, name);
+  const { fence, record } = await claimThread(store, name);
   const first = commitOf(fence, null, `${name}-1`, 1);
   const write = { ns: "", checkpointId: `${name}-1`, kind: "done" } as const;
   const written = await store.putWrites([
@@ -92,19 +92,19 @@ async function check(): Promise<void> {
   const results = [...written, ...committed].map((result) => (result.ok ? "ok" : result.error.code));
   const read = await store.get(name, "", `${name}-1`);
   const again = await store.get(name, "");
-  say(`read ${JSON.stringify({ results, base: record.state.base, epoch: fence.epoch, read, again })}`);
+  printLine(`read ${JSON.stringify({ results, base: record.state.base, epoch: fence.epoch, read, again })}`);
   await store.close();
 }
 
 async function idle(): Promise<void> {
   const store = await open({});
-  const { fence } = await own(store, name);
+  const { fence } = await claimThread(store, name);
   process.on("SIGUSR2", async () => {
     const [result] = await store.commit([commitOf(fence, null, `${name}-1`, 1)]);
-    say(`late ${result?.ok ? "ok" : result?.error.code}`);
+    printLine(`late ${result?.ok ? "ok" : result?.error.code}`);
   });
   setInterval(() => {}, 60_000);
-  say("idle");
+  printLine("idle");
 }
 
 async function open(options: Partial<SqliteSaverOptions>): Promise<SqliteSaver> {
@@ -113,7 +113,7 @@ async function open(options: Partial<SqliteSaverOptions>): Promise<SqliteSaver> 
   return store;
 }
 
-async function own(store: SqliteSaver, threadId: string): Promise<Claim> {
+async function claimThread(store: SqliteSaver, threadId: string): Promise<Claim> {
   const spec = specOf(threadId);
   await store.admit({ spec, coordinator: null, whenBusy: "reject" });
   return store.claim({ threadId, runId: spec.runId, attempt: 1, owner: name, nonce: `${name}`.padEnd(22, "-") });
@@ -153,7 +153,7 @@ function commitOf(fence: Fence, expectedHead: string | null, commitId: string, s
   };
 }
 
-function say(line: string): void {
+function printLine(line: string): void {
   writeSync(1, `${line}\n`);
 }
 

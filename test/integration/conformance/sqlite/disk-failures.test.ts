@@ -40,12 +40,12 @@ test.each<[string, () => Promise<void>]>([
   ["stripped of its WAL", () => rm(`${path}-wal`)],
   ["stripped of its shared-memory file", () => rm(`${path}-shm`)],
   ["replaced", () => copyFile(path, `${path}.new`).then(() => rename(`${path}.new`, path))],
-])("rejects all calls after the open database is %s", async (_, spoil) => {
+])("rejects all calls after the open database is %s", async (_, damage) => {
   const ports = virtualPorts();
   await using saver = new SqliteSaver({ path, ports });
   await saver.setup();
   const commit = nextCommit(await admitAndClaim(saver));
-  await spoil();
+  await damage();
   await ports.clock.advance(100);
   expect(await saver.commit([commit])).toMatchObject([{ ok: false, error: { code: "FailedPrecondition" } }]);
   for (const call of [() => saver.identity(), () => saver.members(), () => saver.setup()]) {
@@ -56,26 +56,27 @@ test.each<[string, () => Promise<void>]>([
 test("rejects a hard link to an open database without affecting the original", async () => {
   await using saver = new SqliteSaver({ path });
   await saver.setup();
-  const holding = await admitAndClaim(saver);
+  const held = await admitAndClaim(saver);
   await link(path, `${path}.link`);
   await using other = new SqliteSaver({ path: `${path}.link` });
   const { size } = await stat(path);
-  const refusal = { code: "FailedPrecondition", details: { reason: "hard-links" } };
-  for (const call of [() => other.setup(), () => other.members()]) await expect(call()).rejects.toMatchObject(refusal);
+  const expectedError = { code: "FailedPrecondition", details: { reason: "hard-links" } };
+  for (const call of [() => other.setup(), () => other.members()])
+    await expect(call()).rejects.toMatchObject(expectedError);
   // All data is still in the first saver's WAL, so the second would have seen an empty file and created tables.
   expect((await stat(path)).size).toBe(size);
-  expect(await saver.commit([nextCommit(holding)])).toEqual([{ ok: true }]);
-  expect((await saver.head(holding.threadId))?.seq).toBe(1);
+  expect(await saver.commit([nextCommit(held)])).toEqual([{ ok: true }]);
+  expect((await saver.head(held.threadId))?.seq).toBe(1);
 });
 
 test("rejects a UTF-16 database, which sorts IDs differently, without changing it", async () => {
-  const theirs = new DatabaseSync(path);
-  theirs.exec("PRAGMA encoding = 'UTF-16le'; CREATE TABLE theirs (name)");
+  const db = new DatabaseSync(path);
+  db.exec("PRAGMA encoding = 'UTF-16le'; CREATE TABLE theirs (name)");
   await using saver = new SqliteSaver({ path });
   await expect(saver.setup()).rejects.toMatchObject({
     code: "FailedPrecondition",
     message: expect.stringContaining("UTF-16le"),
   });
-  expect(theirs.prepare("SELECT name FROM sqlite_schema").all()).toEqual([{ name: "theirs" }]);
-  theirs.close();
+  expect(db.prepare("SELECT name FROM sqlite_schema").all()).toEqual([{ name: "theirs" }]);
+  db.close();
 });

@@ -21,7 +21,7 @@ import {
   nextCommit,
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { stepTests } from "../plain-superstep-tests.ts";
+import { definePlainSuperstepTests } from "../plain-superstep-tests.ts";
 
 let folder: string;
 let path: string;
@@ -36,41 +36,41 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-async function ready(options: Partial<SqliteSaverOptions> = {}): Promise<SqliteSaver> {
+async function openSaver(options: Partial<SqliteSaverOptions> = {}): Promise<SqliteSaver> {
   const saver = new SqliteSaver({ path, ...options });
   await saver.setup();
   return saver;
 }
 
-stepTests(async () => {
-  const saver = await ready();
+definePlainSuperstepTests(async () => {
+  const saver = await openSaver();
   onTestFinished(() => saver.close());
   return saver;
 });
 
 test("a small plain superstep skips the thread row update, but other clients still see it", async () => {
-  await using saver = await ready();
-  await using other = await ready();
+  await using saver = await openSaver();
+  await using other = await openSaver();
   const db = new DatabaseSync(path);
-  const holding = await admitAndClaim(saver);
-  const told: unknown[] = [];
+  const held = await admitAndClaim(saver);
+  const storedSeqs: unknown[] = [];
   for (const size of [1, 1, 1, maxFastPathBytes, 1]) {
-    await commitStep(saver, holding, { values: { text: new Uint8Array(size) } });
-    expect(await other.head(holding.threadId)).toEqual(holding.head);
-    told.push(db.prepare("SELECT seq FROM agentmatic_threads").get()?.seq);
+    await commitStep(saver, held, { values: { text: new Uint8Array(size) } });
+    expect(await other.head(held.threadId)).toEqual(held.head);
+    storedSeqs.push(db.prepare("SELECT seq FROM agentmatic_threads").get()?.seq);
   }
   // Expiry reads only the thread rows, so an idle thread's row must be current.
-  await other.updateRun(holding.runId, endState(await requireRun(other, holding.runId), "cancelled"));
-  told.push(db.prepare("SELECT seq FROM agentmatic_threads").get()?.seq);
+  await other.updateRun(held.runId, endState(await requireRun(other, held.runId), "cancelled"));
+  storedSeqs.push(db.prepare("SELECT seq FROM agentmatic_threads").get()?.seq);
   db.close();
-  expect(told).toEqual([1, 1, 1, 4, 4, 5]);
+  expect(storedSeqs).toEqual([1, 1, 1, 4, 4, 5]);
 });
 
 test("does not commit to a cached row ID that was rolled back and reused by another thread", async () => {
   const inTransaction = vi.fn().mockImplementationOnce(() => {
     throw new Error("the disk is full");
   });
-  await using saver = await ready({ inTransaction });
+  await using saver = await openSaver({ inTransaction });
   const claimer = { owner: "worker", nonce: "the same" };
   const admit = (threadId: string) =>
     saver.admit({ spec: newSpec({ threadId }), coordinator: null, whenBusy: "reject", claimer });
@@ -82,18 +82,18 @@ test("does not commit to a cached row ID that was rolled back and reused by anot
 });
 
 test("a commit on a cached thread can finish only the active run", async () => {
-  await using saver = await ready();
-  const holding = await admitAndClaim(saver);
-  await commitStep(saver, holding);
+  await using saver = await openSaver();
+  const held = await admitAndClaim(saver);
+  await commitStep(saver, held);
   const { runId } = await admitAndClaim(saver);
-  const commit = nextCommit(holding, { finish: { ...finishOf(holding), runId } });
+  const commit = nextCommit(held, { finish: { ...finishOf(held), runId } });
   expect(await saver.commit([commit])).toMatchObject([{ ok: false, error: { code: "InvalidArgument" } }]);
-  expect((await saver.head(holding.threadId))?.seq).toBe(1);
+  expect((await saver.head(held.threadId))?.seq).toBe(1);
   expect((await saver.getRun(runId))?.state.status).toBe("running");
 });
 
 test("limits the row ID cache", async () => {
-  await (await ready()).close();
+  await (await openSaver()).close();
   const connection = await openExisting(path, "normal");
   for (let row = 0; row <= maxCachedRowIds; row++) cacheRowId(connection, `t${row}`, row);
   connection.close();
@@ -101,28 +101,28 @@ test("limits the row ID cache", async () => {
 });
 
 interface Authorizing {
-  setAuthorizer(ask: () => number): void;
+  setAuthorizer(authorizer: () => number): void;
 }
 
 // SQLite calls the authorizer only during compilation. Node exposes it since 24.10.
 test.runIf("setAuthorizer" in DatabaseSync.prototype)("no statement is compiled a second time", async () => {
-  await (await ready()).close();
+  await (await openSaver()).close();
   const prepare = vi.spyOn(DatabaseSync.prototype, "prepare");
   const connection = await openExisting(path, "normal");
-  const ask = vi.fn(() => 0);
-  (prepare.mock.contexts[0] as Authorizing).setAuthorizer(ask);
+  const authorizer = vi.fn(() => 0);
+  (prepare.mock.contexts[0] as Authorizing).setAuthorizer(authorizer);
   const filters = { thread: true, coordinator: true, notCoordinator: false, after: true, statuses: 2, live: true };
   const compiled = Object.entries(statements).filter(([, text]) => {
     const sql = typeof text === "string" ? text : text(filters);
     const statement = connection.sql(sql);
-    ask.mockClear();
+    authorizer.mockClear();
     try {
       statement.all(...Array.from(sql.matchAll(/\?(?!\d)/g), () => 1));
     } catch (thrown) {
       // Placeholder values may violate constraints, but only after compilation.
       expect(String(thrown)).toMatch(/cannot store|constraint failed/);
     }
-    return ask.mock.calls.length > 0;
+    return authorizer.mock.calls.length > 0;
   });
   connection.close();
   expect(compiled.map(([name]) => name)).toEqual([]);
@@ -133,7 +133,7 @@ test.each([
   { disk: "is slow", commitMs: 5, most: 1 },
 ])("a single writer yields to the event loop when the disk $disk", async ({ commitMs, most }) => {
   let [nowMs, inRow, longest] = [0, 0, 0];
-  await using saver = await ready({
+  await using saver = await openSaver({
     ports: { ...systemPorts, clock: { ...systemPorts.clock, monotonicMs: () => nowMs } },
     inTransaction() {
       nowMs += commitMs;
@@ -143,8 +143,8 @@ test.each([
       });
     },
   });
-  const holding = await admitAndClaim(saver);
-  for (let count = 0; count < 40; count++) await commitStep(saver, holding);
+  const held = await admitAndClaim(saver);
+  for (let count = 0; count < 40; count++) await commitStep(saver, held);
   expect(longest).toBeGreaterThan(0);
   expect(longest).toBeLessThanOrEqual(most);
 });
@@ -152,12 +152,12 @@ test.each([
 test("batches writes from separate callbacks, even after a period with a single writer", async () => {
   const inTransaction = vi.fn();
   const clock = { ...systemPorts.clock, monotonicMs: () => 0 };
-  await using saver = await ready({ inTransaction, ports: { ...systemPorts, clock } });
+  await using saver = await openSaver({ inTransaction, ports: { ...systemPorts, clock } });
   const all = await Promise.all(Array.from({ length: 64 }, () => admitAndClaim(saver)));
   await commitStep(saver, await admitAndClaim(saver));
   inTransaction.mockClear();
   const arrive = () => new Promise((resolve) => setImmediate(resolve));
-  const oneByOne = () => Promise.all(all.map((holding) => arrive().then(() => commitStep(saver, holding))));
+  const oneByOne = () => Promise.all(all.map((held) => arrive().then(() => commitStep(saver, held))));
   await oneByOne();
   const firstRound = inTransaction.mock.calls.length;
   expect(firstRound).toBeLessThan(all.length / 2);
@@ -168,10 +168,10 @@ test("batches writes from separate callbacks, even after a period with a single 
 });
 
 test("rejects writes with DataLoss if the format number is missing", async () => {
-  await using saver = await ready();
-  const holding = await admitAndClaim(saver);
+  await using saver = await openSaver();
+  const held = await admitAndClaim(saver);
   const db = new DatabaseSync(path);
   db.exec("DELETE FROM agentmatic_meta WHERE name = 'format'");
   db.close();
-  expect(await saver.commit([nextCommit(holding)])).toMatchObject([{ ok: false, error: { code: "DataLoss" } }]);
+  expect(await saver.commit([nextCommit(held)])).toMatchObject([{ ok: false, error: { code: "DataLoss" } }]);
 });

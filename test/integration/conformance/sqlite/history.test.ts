@@ -27,7 +27,7 @@ beforeEach(async () => {
   folder = await mkdtemp(join(tmpdir(), "agentmatic-sqlite-"));
   path = join(folder, "store.db");
   savers = [];
-  await opened();
+  await openSaver();
   db = new DatabaseSync(path);
 });
 
@@ -37,7 +37,7 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-async function opened(options: Partial<SqliteSaverOptions> = {}): Promise<SqliteSaver> {
+async function openSaver(options: Partial<SqliteSaverOptions> = {}): Promise<SqliteSaver> {
   const saver = new SqliteSaver({ path, ...options });
   savers.push(saver);
   await saver.setup();
@@ -45,24 +45,24 @@ async function opened(options: Partial<SqliteSaverOptions> = {}): Promise<Sqlite
 }
 
 /** Creates a thread with one value that every step overwrites and one that only the first step writes. */
-async function grown(saver: Saver, steps: number, threadId?: string): Promise<HeldClaim> {
-  const holding = await admitAndClaim(saver, threadId === undefined ? {} : { threadId });
+async function seedThread(saver: Saver, steps: number, threadId?: string): Promise<HeldClaim> {
+  const held = await admitAndClaim(saver, threadId === undefined ? {} : { threadId });
   for (let step = 1; step <= steps; step++) {
     const big = bytes(`${step}`.padEnd(20_000, "x"));
-    const writes = [taskWrites(holding, `task ${step}`)];
-    const commit = nextCommit(holding, { writes, values: step === 1 ? { big, kept: bytes("kept") } : { big } });
+    const writes = [taskWrites(held, `task ${step}`)];
+    const commit = nextCommit(held, { writes, values: step === 1 ? { big, kept: bytes("kept") } : { big } });
     assertOk(await saver.commit([commit]));
-    advanceHead(holding, commit);
+    advanceHead(held, commit);
   }
-  await commitFinalStep(saver, holding);
-  return holding;
+  await commitFinalStep(saver, held);
+  return held;
 }
 
 const pages = (name: "page_count" | "freelist_count") => Number(db.prepare(`PRAGMA ${name}`).get()?.[name]);
 
 test("reuses the pages that a prune frees, and VACUUM reclaims them", async () => {
-  const saver = await opened();
-  const { threadId } = await grown(saver, 50);
+  const saver = await openSaver();
+  const { threadId } = await seedThread(saver, 50);
   const full = pages("page_count");
   const before = pages("freelist_count");
   expect(await saver.prune({ threadId })).toBe(50);
@@ -75,7 +75,7 @@ test("reuses the pages that a prune frees, and VACUUM reclaims them", async () =
   const free = pages("freelist_count") - before;
   expect(free).toBeGreaterThan(48 * 2);
   expect(pages("page_count") - full).toBeLessThan(5);
-  await grown(saver, 30);
+  await seedThread(saver, 30);
   expect(pages("page_count") - full).toBeLessThan(5);
   db.exec("VACUUM");
   expect(pages("page_count")).toBeLessThan(full * 0.7);
@@ -83,8 +83,8 @@ test("reuses the pages that a prune frees, and VACUUM reclaims them", async () =
 });
 
 test("a prune of corrupt data changes nothing and fails no other call in its transaction", async () => {
-  const saver = await opened();
-  const { threadId } = await grown(saver, 5);
+  const saver = await openSaver();
+  const { threadId } = await seedThread(saver, 5);
   db.exec("UPDATE agentmatic_checkpoints SET changed = substr(changed, 1, 12) WHERE seq = 1");
   const rows = () => db.prepare("SELECT count(*) AS n FROM agentmatic_checkpoints").get();
   const before = rows();
@@ -101,26 +101,26 @@ test("finds expired threads by index", async () => {
 });
 
 test("looks up an unknown namespace by index", async () => {
-  const { threadId } = await grown(await opened(), 3);
-  const reader = await opened();
+  const { threadId } = await seedThread(await openSaver(), 3);
+  const reader = await openSaver();
   using prepare = vi.spyOn(DatabaseSync.prototype, "prepare");
   expect(await reader.get(threadId, "new")).toBeUndefined();
-  const asked = prepare.mock.calls
+  const queries = prepare.mock.calls
     .map(([text]) => text)
     .filter((text) => text.includes("agentmatic_checkpoints") && !text.includes("agentmatic_threads"));
-  const plans = asked.map((text) => JSON.stringify(db.prepare(`EXPLAIN QUERY PLAN ${text}`).all(1, "new")));
+  const plans = queries.map((text) => JSON.stringify(db.prepare(`EXPLAIN QUERY PLAN ${text}`).all(1, "new")));
   expect(plans).toEqual([expect.stringContaining("agentmatic_checkpoints_name (thread=? AND ns=?)")]);
 });
 
 test("expiry never deletes a run that is admitted concurrently", async () => {
-  const sweeper = await opened();
-  const other = await opened();
-  for (const threadId of ["a", "b", "c"]) await grown(sweeper, 1, threadId);
+  const sweeper = await openSaver();
+  const other = await openSaver();
+  for (const threadId of ["a", "b", "c"]) await seedThread(sweeper, 1, threadId);
   const expiring = sweeper.expire({ beforeMs: Number.MAX_SAFE_INTEGER, limit: 10 });
   const admitting = admitAndClaim(other, { threadId: "b" });
-  const [gone, holding] = await Promise.all([expiring, admitting]);
-  expect(["a", "c"].every((id) => gone.includes(id))).toBe(true);
+  const [expired, held] = await Promise.all([expiring, admitting]);
+  expect(["a", "c"].every((id) => expired.includes(id))).toBe(true);
   // Either the admission came first and the history was kept, or the run started on an empty thread.
-  expect(holding.head.seq).toBe(gone.includes("b") ? 0 : 2);
-  await commitFinalStep(other, holding);
+  expect(held.head.seq).toBe(expired.includes("b") ? 0 : 2);
+  await commitFinalStep(other, held);
 });

@@ -16,7 +16,7 @@ import {
   requireRun,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { read, tellFirst, tellSecond, tellSteps, tellThird } from "../../../fixtures/sqlite/story.ts";
+import { dumpStore, seedFormat1, seedFormat2, seedFormat3, seedPlainSteps } from "../../../fixtures/sqlite/story.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
 import { errorWith } from "../error-with.ts";
 
@@ -36,16 +36,16 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-async function opened(file?: string): Promise<SqliteSaver> {
+async function openSaver(file?: string): Promise<SqliteSaver> {
   if (file) await copyFile(join(fixtures, file), path);
   const saver = new SqliteSaver({ path });
   savers.push(saver);
   return saver;
 }
 
-async function told(): Promise<MemorySaver> {
+async function createReference(): Promise<MemorySaver> {
   const memory = new MemorySaver({ region: "eu-west-1" });
-  await tellFirst(memory);
+  await seedFormat1(memory);
   return memory;
 }
 
@@ -56,59 +56,63 @@ test("every format has a fixture", async () => {
 });
 
 test("rejects a format 1 file until setup() migrates it, and then reads all its data", async () => {
-  const before = await opened("format-1.db");
+  const before = await openSaver("format-1.db");
   await expect(before.head("asked")).rejects.toThrow(
     errorWith("FailedPrecondition", { reason: "older-format", format: 1 }),
   );
-  const processes = await Promise.all(Array.from({ length: 5 }, () => opened()));
+  const processes = await Promise.all(Array.from({ length: 5 }, () => openSaver()));
   await Promise.all(processes.map((saver) => saver.setup()));
-  const saver = await opened();
-  const memory = await told();
-  equal(await read(saver), await read(memory), "the store's contents");
+  const saver = await openSaver();
+  const memory = await createReference();
+  equal(await dumpStore(saver), await dumpStore(memory), "the store's contents");
   expect(await saver.identity()).toMatchObject({ region: "eu-west-1", format });
-  const plain = (one: SqliteSaver | MemorySaver) => one.commits({ threadId: "forked", afterSeq: 0, limit: 10 });
+  const readCommits = (store: SqliteSaver | MemorySaver) =>
+    store.commits({ threadId: "forked", afterSeq: 0, limit: 10 });
   equal(
-    (await plain(saver)).map(({ checkpoint, ...row }) => ({ ...row, checkpoint: { ...checkpoint, atMs: undefined } })),
-    await plain(memory),
+    (await readCommits(saver)).map(({ checkpoint, ...row }) => ({
+      ...row,
+      checkpoint: { ...checkpoint, atMs: undefined },
+    })),
+    await readCommits(memory),
     "commits",
   );
 });
 
 test("reads, prunes and expires a format 2 file", async () => {
-  const saver = await opened("format-2.db");
+  const saver = await openSaver("format-2.db");
   await saver.setup();
   const memory = new MemorySaver({ region: "eu-west-1" });
-  await tellSecond(memory);
-  expect(canonical(await read(saver))).toBe(canonical(await read(memory)));
-  const gone: (readonly string[])[] = [];
-  for (const one of [saver, memory]) {
-    expect(await one.prune({ threadId: "long", beforeMs: 1_700_000_000_012 })).toBe(2);
-    gone.push(await one.expire({ beforeMs: 1_700_000_000_012, limit: 10 }));
+  await seedFormat2(memory);
+  expect(canonical(await dumpStore(saver))).toBe(canonical(await dumpStore(memory)));
+  const expired: (readonly string[])[] = [];
+  for (const store of [saver, memory]) {
+    expect(await store.prune({ threadId: "long", beforeMs: 1_700_000_000_012 })).toBe(2);
+    expired.push(await store.expire({ beforeMs: 1_700_000_000_012, limit: 10 }));
   }
-  expect(gone[0]).toEqual(gone[1]);
-  expect(canonical(await read(saver))).toBe(canonical(await read(memory)));
+  expect(expired[0]).toEqual(expired[1]);
+  expect(canonical(await dumpStore(saver))).toBe(canonical(await dumpStore(memory)));
 });
 
 test.each([
-  { number: 3, tell: tellThird },
-  { number: 4, tell: tellSteps },
-])("reads a format $number file", async ({ number, tell }) => {
-  const saver = await opened(`format-${number}.db`);
+  { number: 3, seed: seedFormat3 },
+  { number: 4, seed: seedPlainSteps },
+])("reads a format $number file", async ({ number, seed }) => {
+  const saver = await openSaver(`format-${number}.db`);
   await saver.setup();
   const memory = new MemorySaver({ region: "eu-west-1" });
-  await tell(memory);
-  expect(canonical(await read(saver))).toBe(canonical(await read(memory)));
+  await seed(memory);
+  expect(canonical(await dumpStore(saver))).toBe(canonical(await dumpStore(memory)));
 });
 
 test("a migrated file supports commits, pruning and deletion", async () => {
-  const saver = await opened("format-1.db");
+  const saver = await openSaver("format-1.db");
   await saver.setup();
-  const memory = await told();
-  for (const one of [saver, memory]) {
-    await expect(one.prune({ threadId: "in-flight" })).rejects.toMatchObject({ code: "ThreadBusy" });
-    expect(await one.prune({ threadId: "forked" })).toBe(4);
-    await one.deleteRun("asked-1");
-    const record = await requireRun(one, "flying-1");
+  const memory = await createReference();
+  for (const store of [saver, memory]) {
+    await expect(store.prune({ threadId: "in-flight" })).rejects.toMatchObject({ code: "ThreadBusy" });
+    expect(await store.prune({ threadId: "forked" })).toBe(4);
+    await store.deleteRun("asked-1");
+    const record = await requireRun(store, "flying-1");
     const request = {
       threadId: "in-flight",
       runId: "flying-1",
@@ -116,13 +120,13 @@ test("a migrated file supports commits, pruning and deletion", async () => {
       owner: "w",
       nonce: "another one".repeat(2),
     };
-    const holding = toHeldClaim(await one.claim(request), { n: 1 });
-    expect(holding.fence.epoch).toBe(2);
+    const held = toHeldClaim(await store.claim(request), { n: 1 });
+    expect(held.fence.epoch).toBe(2);
     expect(record.state.owner).toBe("worker");
-    await commitStep(one, holding, { checkpointId: "b" });
+    await commitStep(store, held, { checkpointId: "b" });
   }
-  const [mine, theirs] = [await read(saver), await read(memory)];
-  const shown = (all: Record<string, unknown>) =>
+  const [actual, expected] = [await dumpStore(saver), await dumpStore(memory)];
+  const selectPruned = (all: Record<string, unknown>) =>
     ["forked, ", "forked, , current", "asked, "].map((name) =>
       (Array.isArray(all[name]) ? all[name] : [all[name]]).map(({ checkpoint, writes }) => ({
         ...checkpoint,
@@ -130,14 +134,14 @@ test("a migrated file supports commits, pruning and deletion", async () => {
         writes,
       })),
     );
-  equal(shown(mine), shown(theirs), "pruned threads");
+  equal(selectPruned(actual), selectPruned(expected), "pruned threads");
   expect(await saver.head("deleted")).toBeUndefined();
   const again = await admitAndClaim(saver, { threadId: "deleted" });
   expect(again.fence.epoch).toBe(3);
 });
 
 test("format 1 commits inherit their run's timestamp, and threads that of their last run", async () => {
-  const saver = await opened("format-1.db");
+  const saver = await openSaver("format-1.db");
   await saver.setup();
   expect(await saver.prune({ threadId: "forked", beforeMs: 1_700_000_000_000 })).toBe(0);
   expect(await saver.expire({ beforeMs: 1_700_000_000_000, limit: 10 })).toEqual([]);
@@ -164,7 +168,7 @@ test("a format 1 process cannot write to a file that was migrated while it was o
     }
   };
   const before = old.prepare(head).get();
-  await (await opened()).setup();
+  await (await openSaver()).setup();
   // 1811 is SQLITE_CONSTRAINT_TRIGGER.
   const abortedByTrigger = expect.objectContaining({ errcode: 1811 });
   expect(commit).toThrow(abortedByTrigger);
@@ -176,27 +180,27 @@ test("a format 1 process cannot write to a file that was migrated while it was o
 });
 
 test("rejects calls after a newer version migrates the open file", async () => {
-  const saver = await opened();
+  const saver = await openSaver();
   await saver.setup();
-  const holding = await admitAndClaim(saver);
+  const held = await admitAndClaim(saver);
   const later = new DatabaseSync(path);
   later.exec(`UPDATE agentmatic_meta SET value = '${format + 1}' WHERE name = 'format'`);
   const [result] = await saver.commit([
-    { fence: holding.fence, expectedHead: null, commitId: "late", seq: 1, checkpoint: undefined } as never,
+    { fence: held.fence, expectedHead: null, commitId: "late", seq: 1, checkpoint: undefined } as never,
   ]);
   expect(result).toMatchObject({ ok: false, error: { code: "FailedPrecondition" } });
-  await expect(saver.head(holding.threadId)).rejects.toThrow(
+  await expect(saver.head(held.threadId)).rejects.toThrow(
     errorWith("FailedPrecondition", { reason: "newer-format", format: format + 1 }),
   );
   await expect(admitRun(saver)).rejects.toMatchObject({ code: "FailedPrecondition" });
   later.exec(`UPDATE agentmatic_meta SET value = '${format}' WHERE name = 'format'`);
   later.close();
-  expect(await saver.head(holding.threadId)).toBeUndefined();
-  await commitFinalStep(saver, holding);
+  expect(await saver.head(held.threadId)).toBeUndefined();
+  await commitFinalStep(saver, held);
 });
 
 test("a new file omits the insert triggers that block format 1 processes", async () => {
-  await (await opened()).setup();
+  await (await openSaver()).setup();
   const db = new DatabaseSync(path);
   expect(db.prepare("SELECT name FROM sqlite_schema WHERE type = 'trigger' AND sql LIKE '%INSERT ON%'").all()).toEqual(
     [],

@@ -34,7 +34,7 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-async function child(mode: string, name: string, ...args: (string | number)[]): Promise<Child> {
+async function startChild(mode: string, name: string, ...args: (string | number)[]): Promise<Child> {
   const started = await start(process.execPath, [program, mode, path, name, ...args.map(String)]);
   children.push(started);
   return started;
@@ -55,25 +55,25 @@ async function storedIds(threadId: string): Promise<string[]> {
 }
 
 /** Acts as a supervisor: kills and returns the given processes that are stuck holding the write lock. */
-async function guard(among: readonly Child[]): Promise<Child[]> {
+async function killStuckHolders(among: readonly Child[]): Promise<Child[]> {
   const stuck = await stuckHolders(
     path,
     among.map(({ pid }) => pid),
     { forMs },
   );
   const killed = among.filter(({ pid }) => stuck.includes(pid));
-  await Promise.all(killed.map((one) => one.kill()));
+  await Promise.all(killed.map((target) => target.kill()));
   return killed;
 }
 
 /** Sends SIGSTOP and waits for it to take effect. */
-async function freeze(one: Child): Promise<void> {
-  one.signal("SIGSTOP");
-  const state = async () => /\) (\w)/.exec(await readFile(`/proc/${one.pid}/stat`, "utf8"))?.[1];
-  await until(async () => (await state()) === "T", { what: `process ${one.pid} to stop`, everyMs: 1 });
+async function freeze(target: Child): Promise<void> {
+  target.signal("SIGSTOP");
+  const state = async () => /\) (\w)/.exec(await readFile(`/proc/${target.pid}/stat`, "utf8"))?.[1];
+  await until(async () => (await state()) === "T", { what: `process ${target.pid} to stop`, everyMs: 1 });
 }
 
-async function goesOn(writer: Child): Promise<void> {
+async function waitForProgress(writer: Child): Promise<void> {
   const before = acknowledged(writer).length;
   await until(() => acknowledged(writer).length > before, { what: "another acknowledged commit", timeoutMs: 5_000 });
 }
@@ -84,11 +84,11 @@ interface Round {
   epoch: number;
 }
 
-async function raceOf(names: string[], rounds: number, ...flags: string[]): Promise<Map<string, Round[]>> {
-  const racers = await Promise.all(names.map((name) => child("race", name, rounds, names.length, ...flags)));
-  const endings = await Promise.all(racers.map((racer) => racer.exited));
+async function runRace(names: string[], rounds: number, ...flags: string[]): Promise<Map<string, Round[]>> {
+  const racers = await Promise.all(names.map((name) => startChild("race", name, rounds, names.length, ...flags)));
+  const exits = await Promise.all(racers.map((racer) => racer.exited));
   expect(
-    endings.map(({ code }) => code),
+    exits.map(({ code }) => code),
     racers.map(({ output }) => output.slice(-500)).join("\n"),
   ).toEqual(names.map(() => 0));
   return new Map(
@@ -104,7 +104,7 @@ async function raceOf(names: string[], rounds: number, ...flags: string[]): Prom
 
 test(`P6: stores exactly one winner in each of ${raceRounds} races between three processes`, async () => {
   const rounds = raceRounds;
-  const results = await raceOf(["a", "b", "c"], rounds);
+  const results = await runRace(["a", "b", "c"], rounds);
   const winners: string[] = [];
   const epochs = new Set<number>();
   const losers = new Set<string>();
@@ -125,21 +125,21 @@ test(`P6: stores exactly one winner in each of ${raceRounds} races between three
 }, 90_000);
 
 test("P6: races have several winners when fencing is disabled", async () => {
-  const results = await raceOf(["a", "b"], 30, "unfenced");
+  const results = await runRace(["a", "b"], 30, "unfenced");
   const wins = [...results.values()].flat().filter(({ result }) => result === "won");
   expect(wins.length).toBeGreaterThan(30);
 }, 60_000);
 
 test("P7: after SIGKILL the store has every acknowledged commit, and at most one more", async () => {
   for (let round = 0; round < 3; round++) {
-    const writer = await child("write", `w${round}`);
+    const writer = await startChild("write", `w${round}`);
     const enough = 20 + ((round * 67) % 200);
     await until(() => acknowledged(writer).length >= enough, { what: `${enough} commits`, everyMs: 1 });
     await writer.kill();
-    const told = acknowledged(writer);
+    const acknowledgedIds = acknowledged(writer);
     const ids = await storedIds(`w${round}`);
-    expect(ids.slice(0, told.length)).toEqual(told);
-    expect(ids.length - told.length, `${told.length} were acknowledged`).toBeLessThanOrEqual(1);
+    expect(ids.slice(0, acknowledgedIds.length)).toEqual(acknowledgedIds);
+    expect(ids.length - acknowledgedIds.length, `${acknowledgedIds.length} were acknowledged`).toBeLessThanOrEqual(1);
     const newest = await store.get(`w${round}`, "");
     expect(new TextDecoder().decode(newest?.checkpoint.values.value)).toBe(ids.at(-1));
   }
@@ -148,27 +148,31 @@ test("P7: after SIGKILL the store has every acknowledged commit, and at most one
 onLinux(
   "P20: killing a writer that froze during a commit rolls it back and unblocks the others",
   async () => {
-    const [b, c, bystander] = await Promise.all([child("write", "b"), child("write", "c"), child("idle", "d")]);
+    const [b, c, bystander] = await Promise.all([
+      startChild("write", "b"),
+      startChild("write", "c"),
+      startChild("idle", "d"),
+    ]);
     await bystander.line(/^idle$/);
     await freeze(bystander);
-    const a = await child("write", "a", "pause-at", 10);
+    const a = await startChild("write", "a", "pause-at", 10);
     await a.line(/^inside a-10$/);
     await freeze(a);
 
     // The other writers make no progress while the lock is held.
     expect(await writeLockHeld(path, { forMs })).toBe(true);
-    const before = [b, c].map((one) => acknowledged(one).length);
+    const before = [b, c].map((target) => acknowledged(target).length);
     expect(await writeLockHeld(path, { forMs })).toBe(true);
-    expect([b, c].map((one) => acknowledged(one).length)).toEqual(before);
+    expect([b, c].map((target) => acknowledged(target).length)).toEqual(before);
     // Reads are not blocked.
     expect(await storedIds("a")).toHaveLength(9);
 
     expect(await lockHolders(path)).toEqual([a.pid]);
     // A supervisor that did not start the lock holder kills nothing.
-    expect(await guard([b, c, bystander])).toEqual([]);
-    expect(await guard([a, b, c, bystander])).toEqual([a]);
+    expect(await killStuckHolders([b, c, bystander])).toEqual([]);
+    expect(await killStuckHolders([a, b, c, bystander])).toEqual([a]);
 
-    await Promise.all([goesOn(b), goesOn(c)]);
+    await Promise.all([waitForProgress(b), waitForProgress(c)]);
     expect(acknowledged(a)).toHaveLength(9);
     expect(await storedIds("a")).toEqual(acknowledged(a));
     expect(bystander.exitStatus).toBeUndefined();
@@ -182,13 +186,17 @@ onLinux(
 onLinux(
   "P20: does not report busy writers or a frozen process without the lock as stuck",
   async () => {
-    const [b, c, idle] = await Promise.all([child("write", "b"), child("write", "c"), child("idle", "d")]);
+    const [b, c, idle] = await Promise.all([
+      startChild("write", "b"),
+      startChild("write", "c"),
+      startChild("idle", "d"),
+    ]);
     await idle.line(/^idle$/);
     await freeze(idle);
-    for (let look = 0; look < 5; look++) {
+    for (let poll = 0; poll < 5; poll++) {
       expect(await writeLockHeld(path, { forMs: 2_000 })).toBe(false);
-      expect(await guard([b, c, idle])).toEqual([]);
-      await Promise.all([goesOn(b), goesOn(c)]);
+      expect(await killStuckHolders([b, c, idle])).toEqual([]);
+      await Promise.all([waitForProgress(b), waitForProgress(c)]);
     }
   },
   60_000,
@@ -197,28 +205,28 @@ onLinux(
 onLinux(
   "P20: kills a randomly frozen writer only if it holds the lock, and the others continue",
   async () => {
-    const other = await child("write", "other");
+    const other = await startChild("write", "other");
     const rounds = isLong ? 8 : 4;
     let killed = 0;
     for (let round = 0; round < rounds; round++) {
-      const victim = await child("write", `v${round}`);
+      const victim = await startChild("write", `v${round}`);
       const enough = 5 + ((round * 23) % 60);
       await until(() => acknowledged(victim).length >= enough, { what: "the writer's commits", everyMs: 1 });
       await freeze(victim);
-      const holding = (await lockHolders(path)).includes(victim.pid);
-      const gone = await guard([victim, other]);
-      expect(gone).toEqual(holding ? [victim] : []);
-      killed += gone.length;
-      await goesOn(other);
-      if (gone.length === 0) {
+      const holdsLock = (await lockHolders(path)).includes(victim.pid);
+      const killedNow = await killStuckHolders([victim, other]);
+      expect(killedNow).toEqual(holdsLock ? [victim] : []);
+      killed += killedNow.length;
+      await waitForProgress(other);
+      if (killedNow.length === 0) {
         victim.signal("SIGCONT");
-        await goesOn(victim);
+        await waitForProgress(victim);
         await victim.kill();
       }
-      const told = acknowledged(victim);
+      const acknowledgedIds = acknowledged(victim);
       const ids = await storedIds(`v${round}`);
-      expect(ids.slice(0, told.length)).toEqual(told);
-      expect(ids.length - told.length).toBeLessThanOrEqual(1);
+      expect(ids.slice(0, acknowledgedIds.length)).toEqual(acknowledgedIds);
+      expect(ids.length - acknowledgedIds.length).toBeLessThanOrEqual(1);
     }
     console.info(`frozen at random: ${killed} of ${rounds} held the lock and were killed`);
   },
@@ -228,7 +236,7 @@ onLinux(
 test("P20: a lock wait times out as Unavailable without blocking the event loop", async () => {
   const impatient = new SqliteSaver({ path, busyTimeoutMs: 1_500 });
   await impatient.setup();
-  const a = await child("write", "a", "pause-at", 3);
+  const a = await startChild("write", "a", "pause-at", 3);
   await a.line(/^inside a-3$/);
   let ticks = 0;
   const ticker = setInterval(() => ticks++, 1);

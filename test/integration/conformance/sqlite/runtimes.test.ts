@@ -27,9 +27,9 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-async function child(runtime: RuntimeName, mode: string, name: string, ...args: string[]): Promise<Child> {
+async function startChild(runtime: RuntimeName, mode: string, name: string, ...args: string[]): Promise<Child> {
   const { cmd, args: all } = runtimes()
-    .find((one) => one.name === runtime)!
+    .find((candidate) => candidate.name === runtime)!
     .command([program, mode, path, name, ...args]);
   const started = await start(cmd, all);
   children.push(started);
@@ -37,15 +37,15 @@ async function child(runtime: RuntimeName, mode: string, name: string, ...args: 
 }
 
 test("claims, writes, commits and reads give identical results on all runtimes", async () => {
-  const answers: string[] = [];
+  const results: string[] = [];
   for (const runtime of names) {
-    const one = await child(runtime, "check", "thread");
-    expect((await one.exited).code, one.output).toBe(0);
-    answers.push(/^read (.*)$/m.exec(one.output)?.[1] ?? one.output);
-    expect(one.output.split("\n").filter((line) => line !== "" && !line.startsWith("read "))).toEqual([]);
+    const writer = await startChild(runtime, "check", "thread");
+    expect((await writer.exited).code, writer.output).toBe(0);
+    results.push(/^read (.*)$/m.exec(writer.output)?.[1] ?? writer.output);
+    expect(writer.output.split("\n").filter((line) => line !== "" && !line.startsWith("read "))).toEqual([]);
     await rm(path);
   }
-  const [first, ...others] = answers;
+  const [first, ...others] = results;
   expect(JSON.parse(first!)).toMatchObject({
     results: ["ok", "ok", "FencedOut", "ok", "ok", "ok"],
     base: null,
@@ -63,20 +63,22 @@ test("claims, writes, commits and reads give identical results on all runtimes",
 test.runIf(process.platform === "linux")(
   "P20: all runtimes share a file, and a frozen lock holder is detected on each",
   async () => {
-    const acks = (one: Child) => one.output.match(/^ack /gm)?.length ?? 0;
-    const writers = await Promise.all(names.map((name) => child(name, "write", `w-${name}`)));
+    const acks = (writer: Child) => writer.output.match(/^ack /gm)?.length ?? 0;
+    const writers = await Promise.all(names.map((name) => startChild(name, "write", `w-${name}`)));
     for (const name of names) {
-      const frozen = await child(name, "write", `frozen-${name}`, "pause-at", "5");
+      const frozen = await startChild(name, "write", `frozen-${name}`, "pause-at", "5");
       await frozen.line(/inside frozen-\w+-5$/);
       frozen.signal("SIGSTOP");
       expect(await lockHolders(path)).toEqual([frozen.pid]);
       expect(await stuckHolders(path, [frozen.pid], { forMs: 200 })).toEqual([frozen.pid]);
       await frozen.kill();
       const before = writers.map(acks);
-      await until(() => writers.every((one, index) => acks(one) > before[index]!), { what: "all writers to resume" });
+      await until(() => writers.every((writer, index) => acks(writer) > before[index]!), {
+        what: "all writers to resume",
+      });
       expect(acks(frozen)).toBe(4);
     }
-    await Promise.all(writers.map((one) => one.kill()));
+    await Promise.all(writers.map((writer) => writer.kill()));
     const store = new SqliteSaver({ path });
     for (const [index, name] of names.entries()) {
       const seq = (await store.head(`w-${name}`))!.seq;

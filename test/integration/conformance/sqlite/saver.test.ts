@@ -27,14 +27,14 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-function made(options: Partial<SqliteSaverOptions> = {}): SqliteSaver {
+function createSaver(options: Partial<SqliteSaverOptions> = {}): SqliteSaver {
   const store = new SqliteSaver({ path, ...options });
   stores.push(store);
   return store;
 }
 
-async function ready(options: Partial<SqliteSaverOptions> = {}): Promise<SqliteSaver> {
-  const store = made(options);
+async function openSaver(options: Partial<SqliteSaverOptions> = {}): Promise<SqliteSaver> {
+  const store = createSaver(options);
   await store.setup();
   return store;
 }
@@ -54,7 +54,7 @@ function specOf(threadId: string): RunSpec {
   };
 }
 
-async function own(store: SqliteSaver, threadId: string): Promise<Fence> {
+async function claimThread(store: SqliteSaver, threadId: string): Promise<Fence> {
   await store.admit({ spec: specOf(threadId), coordinator: null, whenBusy: "reject" });
   const request = { threadId, runId: `run-${threadId}`, attempt: 1, owner: "worker", nonce: "n".repeat(22) };
   return (await store.claim(request)).fence;
@@ -106,7 +106,7 @@ describe("configuration", () => {
   });
 
   test("takes the path from the environment", () => {
-    const kept = { ...process.env };
+    const originalEnv = { ...process.env };
     try {
       delete process.env.AGENTMATIC_SQLITE_PATH;
       delete process.env.AGENTMATIC_STORE;
@@ -116,7 +116,7 @@ describe("configuration", () => {
       process.env.AGENTMATIC_SQLITE_PATH = "/var/c.db";
       expect(SqliteSaver.fromEnv().path).toBe("/var/c.db");
     } finally {
-      process.env = kept;
+      process.env = originalEnv;
     }
   });
 
@@ -132,29 +132,29 @@ describe("configuration", () => {
   });
 
   test("rejects a missing file, a missing directory and a file that is not a database", async () => {
-    await expect(made().identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
-    await expect(made({ path: join(folder, "no", "x.db") }).setup()).rejects.toThrow(join(folder, "no"));
+    await expect(createSaver().identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
+    await expect(createSaver({ path: join(folder, "no", "x.db") }).setup()).rejects.toThrow(join(folder, "no"));
     await writeFile(
       path,
       "this is a text and not a database, and long enough that SQLite looks at all of it".repeat(20),
     );
-    await expect(made().setup()).rejects.toMatchObject({ code: "FailedPrecondition" });
-    await expect(made().beat("a")).rejects.toMatchObject({ code: "FailedPrecondition" });
+    await expect(createSaver().setup()).rejects.toMatchObject({ code: "FailedPrecondition" });
+    await expect(createSaver().beat("a")).rejects.toMatchObject({ code: "FailedPrecondition" });
   });
 });
 
 describe("setup and identity", () => {
   test("concurrent first setups create one store", async () => {
-    const all = await Promise.all(Array.from({ length: 20 }, () => ready()));
+    const all = await Promise.all(Array.from({ length: 20 }, () => openSaver()));
     const ids = await Promise.all(all.map(async (store) => (await store.identity()).id));
     expect(new Set(ids).size).toBe(1);
   });
 
   test("rejects a different zone or region, and defaults to the stored ones", async () => {
-    await ready({ zone: "eu", region: "eu-west-1" });
-    expect(await (await ready()).identity()).toMatchObject({ zone: "eu", region: "eu-west-1" });
+    await openSaver({ zone: "eu", region: "eu-west-1" });
+    expect(await (await openSaver()).identity()).toMatchObject({ zone: "eu", region: "eu-west-1" });
     for (const other of [{ region: "us-east-1" }, { zone: "us" }, { region: "" }]) {
-      const store = made(other);
+      const store = createSaver(other);
       const [field, given] = Object.entries(other)[0]!;
       const failure = await store.setup().catch((error: unknown) => error);
       expect(failure).toMatchObject({ code: "FailedPrecondition", details: { field, given } });
@@ -164,12 +164,12 @@ describe("setup and identity", () => {
   });
 
   test("rejects a newer format without changing the file", async () => {
-    await ready();
+    await openSaver();
     const db = new DatabaseSync(path);
     const newer = String(format + 1);
     db.exec(`UPDATE agentmatic_meta SET value = '${newer}' WHERE name = 'format'`);
-    await expect(made().setup()).rejects.toMatchObject({ code: "FailedPrecondition" });
-    await expect(made().beat("a")).rejects.toThrow(
+    await expect(createSaver().setup()).rejects.toMatchObject({ code: "FailedPrecondition" });
+    await expect(createSaver().beat("a")).rejects.toThrow(
       errorWith("FailedPrecondition", { reason: "newer-format", format: format + 1 }),
     );
     expect(db.prepare("SELECT value FROM agentmatic_meta WHERE name = 'format'").get()).toMatchObject({ value: newer });
@@ -179,14 +179,14 @@ describe("setup and identity", () => {
   test("shares a file with the application's tables", async () => {
     const db = new DatabaseSync(path);
     db.exec("CREATE TABLE threads (mine TEXT); INSERT INTO threads VALUES ('kept')");
-    const store = await ready();
+    const store = await openSaver();
     expect(await store.beat("a")).toBe(1);
     expect(db.prepare("SELECT mine FROM threads").get()).toMatchObject({ mine: "kept" });
     db.close();
   });
 
   test("enables WAL mode", async () => {
-    await ready();
+    await openSaver();
     const db = new DatabaseSync(path);
     expect(db.prepare("PRAGMA journal_mode").get()).toMatchObject({ journal_mode: "wal" });
     db.close();
@@ -196,8 +196,8 @@ describe("setup and identity", () => {
 describe("writes", () => {
   test("concurrent commits of 64 threads share transactions", async () => {
     let transactions = 0;
-    const store = await ready({ inTransaction: () => transactions++ });
-    const fences = await Promise.all(Array.from({ length: 64 }, (_, index) => own(store, `t${index}`)));
+    const store = await openSaver({ inTransaction: () => transactions++ });
+    const fences = await Promise.all(Array.from({ length: 64 }, (_, index) => claimThread(store, `t${index}`)));
     transactions = 0;
     for (const seq of [1, 2, 3]) {
       const results = await Promise.all(fences.map((fence) => store.commit([commitOf(fence, seq)])));
@@ -208,8 +208,8 @@ describe("writes", () => {
   });
 
   test("rolls back an entry that SQLite rejects without failing its batch", async () => {
-    const store = await ready();
-    const fences = await Promise.all(["a", "b", "c"].map((name) => own(store, name)));
+    const store = await openSaver();
+    const fences = await Promise.all(["a", "b", "c"].map((name) => claimThread(store, name)));
     const batch = fences.map((fence) => commitOf(fence, 1));
     const broken = batch[1]!.checkpoint!;
     // The column type check fails only after the thread's head has been updated.
@@ -224,8 +224,8 @@ describe("writes", () => {
   });
 
   test("rejects strings with NUL or a lone surrogate, naming the field", async () => {
-    const store = await ready();
-    const fence = await own(store, "a");
+    const store = await openSaver();
+    const fence = await claimThread(store, "a");
     const write = {
       ns: "",
       checkpointId: "c",
@@ -249,17 +249,17 @@ describe("writes", () => {
   });
 
   test("limits the write queue", async () => {
-    const store = await ready();
+    const store = await openSaver();
     await store.beat("first");
     const all = await Promise.allSettled(Array.from({ length: 10_050 }, () => store.beat("m")));
-    const refused = all.filter((one) => one.status === "rejected");
-    expect(refused.length).toBe(50);
-    expect(refused[0]).toMatchObject({ reason: { code: "ResourceExhausted" } });
+    const rejected = all.filter((result) => result.status === "rejected");
+    expect(rejected.length).toBe(50);
+    expect(rejected[0]).toMatchObject({ reason: { code: "ResourceExhausted" } });
     expect(await store.beat("m")).toBe(10_001);
   });
 
   test("close() waits for pending writes and rejects later ones", async () => {
-    const store = await ready();
+    const store = await openSaver();
     const pending = Promise.all([store.beat("a"), store.beat("a")]);
     await Promise.resolve();
     const closing = store.close();
@@ -267,12 +267,12 @@ describe("writes", () => {
     await closing;
     await store.close();
     await expect(store.beat("a")).rejects.toMatchObject({ code: "FailedPrecondition" });
-    expect(await (await ready()).members()).toEqual([{ id: "a", beat: 2 }]);
+    expect(await (await openSaver()).members()).toEqual([{ id: "a", beat: 2 }]);
   });
 
   test("reports a corrupt value as DataLoss", async () => {
-    const store = await ready();
-    const fence = await own(store, "a");
+    const store = await openSaver();
+    const fence = await claimThread(store, "a");
     await store.commit([commitOf(fence, 1), commitOf(fence, 2)]);
     const db = new DatabaseSync(path);
     db.exec("UPDATE agentmatic_checkpoints SET changed = substr(changed, 1, 12) WHERE seq = 2");
@@ -285,18 +285,18 @@ describe("writes", () => {
 
 describe("P20: stuck lock detection", () => {
   test("does not mistake its own pause for a stuck lock holder", async () => {
-    await ready();
+    await openSaver();
     const holder = await openDatabase(path);
     holder.exec("BEGIN IMMEDIATE");
     let now = 0;
-    let looks = 0;
+    let polls = 0;
     const ports = {
       clock: { monotonicMs: () => now, wallMs: () => 0 },
       timers: {
         after(_: number, run: () => void) {
           // Simulates a one-minute machine pause, after which the holder resumes just after the watcher.
           now += 60_000;
-          if (++looks === 2) holder.exec("COMMIT");
+          if (++polls === 2) holder.exec("COMMIT");
           setImmediate(run);
           return () => {};
         },
@@ -316,12 +316,12 @@ describe("P20: stuck lock detection", () => {
 });
 
 test("rejects a NaN timestamp, which would prevent expiry", async () => {
-  const store = made();
+  const store = createSaver();
   await store.setup();
-  const refusal = (field: string) => ({ code: "InvalidArgument", details: { field } });
-  await expect(admitRun(store, { createdAtMs: Number.NaN })).rejects.toMatchObject(refusal("createdAtMs"));
+  const invalidField = (field: string) => ({ code: "InvalidArgument", details: { field } });
+  await expect(admitRun(store, { createdAtMs: Number.NaN })).rejects.toMatchObject(invalidField("createdAtMs"));
   const commit = nextCommit(await admitAndClaim(store));
   const results = await store.commit([{ ...commit, checkpoint: { ...commit.checkpoint!, atMs: Number.NaN } }]);
-  expect(results).toMatchObject([{ ok: false, error: refusal("checkpoint.atMs") }]);
+  expect(results).toMatchObject([{ ok: false, error: invalidField("checkpoint.atMs") }]);
   expect(await store.commit([commit])).toEqual([{ ok: true }]);
 });

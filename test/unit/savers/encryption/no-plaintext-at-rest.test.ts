@@ -8,7 +8,7 @@ import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { Annotation, decodeValue, END, MemorySaver, MemoryStore, START, StateGraph } from "../../../../src/mod.ts";
 import { compressed, encrypted } from "../../../../src/savers/mod.ts";
-import { build, fill, secret, secrets } from "../../../fixtures/savers/graph.ts";
+import { buildSecretsGraph, secret, secrets, seedSecretThreads } from "../../../fixtures/savers/graph.ts";
 import { newKey, oldKey, ring } from "../../../fixtures/savers/keys.ts";
 import { samples, writeSamples } from "../../../fixtures/savers/samples.ts";
 
@@ -53,7 +53,7 @@ describe("the files of a store", () => {
   it("contain every secret without encryption", async () => {
     const saver = sqlite();
     await saver.setup();
-    await fill(saver);
+    await seedSecretThreads(saver);
     expect(leakedSecrets()).toEqual([...secrets]);
   });
 
@@ -64,7 +64,7 @@ describe("the files of a store", () => {
     const inner = sqlite();
     const saver = wrap(inner);
     await saver.setup();
-    await fill(saver);
+    await seedSecretThreads(saver);
     expect(leakedSecrets()).toEqual([]);
     await expectStoredData(saver, 1);
   });
@@ -96,7 +96,7 @@ it("an encrypted list that grows by 1 KiB per step uses less than 2 KiB per step
 
 /** Asserts that the store has what `fill` wrote, after `edits` state updates. */
 async function expectStoredData(saver: Saver, edits: number): Promise<void> {
-  const graph = build(saver);
+  const graph = buildSecretsGraph(saver);
   const pieces = Array.from({ length: 80 }, () => secret("pieces"));
   const log = [
     `got ${secret("answer")}`,
@@ -140,7 +140,7 @@ describe("data stored by earlier versions", () => {
     await expect(other).rejects.toMatchObject({ code: "AlreadyExists" });
     const commits = await saver.commits({ threadId: "done", afterSeq: 0, limit: 100 });
     expect(commits).toHaveLength(8);
-    await build(saver).updateState({ threadId: "done" }, { log: [secret("edited")] }, "fail");
+    await buildSecretsGraph(saver).updateState({ threadId: "done" }, { log: [secret("edited")] }, "fail");
     await expectStoredData(saver, 3);
     expect(leakedSecrets()).toEqual([]);
     const without = encrypted(inner, { keys: ring(newKey) }).get("done", "");
