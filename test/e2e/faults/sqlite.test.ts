@@ -11,7 +11,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { equal } from "../../../src/testing/assert.ts";
-import { dumpStore, seedFormat1 } from "../../fixtures/sqlite/story.ts";
+import { dumpStore, seedFormat1 } from "../../fixtures/sqlite/sample-data.ts";
 import { type Child, start } from "../../support/process.ts";
 import { captureResult, operations, prepareThreads, snapshotThreads } from "./saver-operations.ts";
 

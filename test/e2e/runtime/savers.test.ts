@@ -4,7 +4,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { secret } from "../../fixtures/savers/graph.ts";
+import { secret } from "../../fixtures/savers/secrets-graph.ts";
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 

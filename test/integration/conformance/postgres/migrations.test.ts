@@ -16,7 +16,7 @@ import {
   nextCommit,
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { dumpStore, seedFormat1, seedFormat2, seedFormat3 } from "../../../fixtures/sqlite/story.ts";
+import { dumpStore, seedFormat1, seedFormat2, seedFormat3 } from "../../../fixtures/sqlite/sample-data.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { start } from "../../../support/process.ts";

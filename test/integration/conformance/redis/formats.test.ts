@@ -15,7 +15,7 @@ import {
   requireRun,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { dumpStore, seedEngineSteps, seedFormat1, seedPlainSteps } from "../../../fixtures/sqlite/story.ts";
+import { dumpStore, seedEngineSteps, seedFormat1, seedPlainSteps } from "../../../fixtures/sqlite/sample-data.ts";
 import { RedisFixture } from "./fixture.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/redis");

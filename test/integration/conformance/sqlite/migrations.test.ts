@@ -16,7 +16,7 @@ import {
   requireRun,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { dumpStore, seedFormat1, seedFormat2, seedFormat3, seedPlainSteps } from "../../../fixtures/sqlite/story.ts";
+import { dumpStore, seedFormat1, seedFormat2, seedFormat3, seedPlainSteps } from "../../../fixtures/sqlite/sample-data.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
 import { errorWith } from "../error-with.ts";
 

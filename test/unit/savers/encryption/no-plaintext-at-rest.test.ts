@@ -8,7 +8,7 @@ import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { Annotation, decodeValue, END, MemorySaver, MemoryStore, START, StateGraph } from "../../../../src/mod.ts";
 import { compressed, encrypted } from "../../../../src/savers/mod.ts";
-import { buildSecretsGraph, secret, secrets, seedSecretThreads } from "../../../fixtures/savers/graph.ts";
+import { buildSecretsGraph, secret, secrets, seedSecretThreads } from "../../../fixtures/savers/secrets-graph.ts";
 import { newKey, oldKey, ring } from "../../../fixtures/savers/keys.ts";
 import { samples, writeSamples } from "../../../fixtures/savers/samples.ts";
 
