@@ -1,4 +1,4 @@
-/** What coordinators do with consensus, in virtual time (PROTOCOL.md P12, P25). */
+/** Tests how coordinators use consensus, in virtual time (P12 and P25 in docs/internals/protocol.md). */
 import { expect, test } from "vitest";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, encodeValue, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
@@ -9,10 +9,10 @@ import { SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";
 import { SimConsensus } from "./simulated-consensus.ts";
 
 const addresses = ["a", "b", "c"];
-/** Sweeps that come too late to matter: what happens is the consensus's doing. */
+/** Delays takeover by recovery sweeps past the end of a test, so that only consensus can cause a recovery. */
 const lateMs = 60_000;
 
-/** Of the peers, by address, and of their store. */
+/** Maps each peer address, and the key `store`, to a region. */
 type Regions = Readonly<Record<string, string>>;
 
 interface Peer {
@@ -89,13 +89,13 @@ class Peers {
     };
   }
 
-  /** Seen from outside, without time. */
+  /** Accesses the store directly, without simulated latency. */
   get saver(): MemorySaver {
     return new MemorySaver({ store: this.world.store });
   }
 }
 
-/** `act` goes on while time passes, for so many virtual seconds at most. */
+/** Runs `act` against three peers, and fails unless it finishes within `seconds` of virtual time. */
 async function inTime(
   act: (cluster: Peers, a: Peer, b: Peer, c: Peer) => Promise<void>,
   seconds = 20,
@@ -119,11 +119,11 @@ async function inTime(
   );
   const ended = await cluster.sim.run(() => settled.over, seconds * 1_000);
   if (settled.thrown) throw settled.thrown;
-  expect(ended, `to be over in ${seconds} virtual seconds`).toBe(true);
+  expect(ended, `finished within ${seconds} virtual seconds`).toBe(true);
   expect(cluster.sim.problems).toEqual([]);
 }
 
-test("a run that finds a free worker is admitted and assigned in one round; one that has to wait is admitted at once", () =>
+test("admits and assigns a run in one consensus round, and only admits a run that must queue", () =>
   inTime(async (cluster, a) => {
     const first = await a.coordinator.start(cluster.request("r1", 2_000));
     expect(cluster.group.log).toEqual(["assign r1 1"]);
@@ -134,11 +134,11 @@ test("a run that finds a free worker is admitted and assigned in one round; one 
     expect(cluster.group.runIds).toEqual([]);
   }));
 
-test("without a majority new runs are refused before they are stored; those under way go on, and those that wait go on with it", () =>
+test("without a quorum, rejects new runs, finishes active runs and holds queued runs until the quorum returns", () =>
   inTime(async (cluster, a, b, c) => {
     const under = await a.coordinator.start(cluster.request("r1", 3_000));
     const { owner } = (await cluster.saver.getRun("r1"))!.state;
-    // The one that executes it stays, with its coordinator.
+    // Only the peer that executes the run survives.
     const stays = owner === b.worker.id ? b : owner === c.worker.id ? c : a;
     const waits = await stays.coordinator.start({ ...cluster.request("r2"), threadId: "t-r1" });
     for (const peer of [a, b, c]) if (peer !== stays) cluster.kill(peer);
@@ -147,7 +147,7 @@ test("without a majority new runs are refused before they are stored; those unde
     expect(await cluster.saver.getRun("r3")).toBeUndefined();
     const { asked } = cluster.group;
     await cluster.sim.sleep(6_000);
-    expect(cluster.group.asked, "nobody is asked in vain").toBe(asked);
+    expect(cluster.group.asked, "no proposals are made without a quorum").toBe(asked);
     expect(await cluster.saver.getRun("r1")).toMatchObject({ state: { status: "succeeded", attempt: 1 } });
     expect(await cluster.saver.getRun("r2")).toMatchObject({ state: { status: "queued" } });
 
@@ -159,7 +159,7 @@ test("without a majority new runs are refused before they are stored; those unde
     under.end.catch(() => undefined);
   }));
 
-test("P25: a claim proposes the epoch that was agreed on; a fresh group on an old store gets a higher one", () =>
+test("P25: claims with the agreed epoch, and keeps epochs increasing when a new group uses an existing store", () =>
   inTime(async (cluster, a) => {
     const run = async (runId: string) => {
       const { end } = await a.coordinator.start({ ...cluster.request(runId), threadId: "t" });
@@ -172,7 +172,7 @@ test("P25: a claim proposes the epoch that was agreed on; a fresh group on an ol
     expect(await run("r2")).toBe(702);
   }));
 
-test("a dead peer's runs have a new coordinator at once: re-attached where their worker lives, handed off where it is gone", () =>
+test("adopts a dead peer's runs immediately, reattaching those on live workers and handing off the rest", () =>
   inTime(async (cluster, a) => {
     const runIds = Array.from({ length: 15 }, (_, n) => `r${n}`);
     for (const runId of runIds) {
@@ -196,7 +196,7 @@ test("a dead peer's runs have a new coordinator at once: re-attached where their
     }
   }, 30));
 
-test("a peer that leaves hands its runs over at once", () =>
+test("hands off a departing peer's runs immediately", () =>
   inTime(async (cluster, a) => {
     const { end } = await a.coordinator.start(cluster.request("r1", 2_000));
     end.catch(() => undefined);
@@ -211,7 +211,7 @@ test("a peer that leaves hands its runs over at once", () =>
     }
   }));
 
-test("an attempt that another coordinator has is not dispatched a second time: the run goes on with its next one", () =>
+test("skips to the next attempt if another coordinator owns the current one", () =>
   inTime(async (cluster, a) => {
     cluster.group.claim({ runId: "r1", attempt: 1, workerId: "w", coordinatorId: "other" });
     const { end } = await a.coordinator.start(cluster.request("r1"));
@@ -219,15 +219,15 @@ test("an attempt that another coordinator has is not dispatched a second time: t
     expect(cluster.world.store.threads.get("t-r1")!.epoch).toBe(cluster.group.epoch);
   }));
 
-test("a run that a peer has stored, cut off from the others and not yet aware of it, is executed by them", () =>
+test("executes a run that was stored by a peer that has not yet noticed it is partitioned", () =>
   inTime(
     async (cluster, a, b) => {
       cluster.group.cutOff.set("a", false);
-      // The others have given it up, and have seen since that it still has the store.
+      // By then the other peers have declared it dead, and have seen that it still reaches the store.
       await cluster.sim.sleep(5_000);
       await expect(a.coordinator.start(cluster.request("r1"))).rejects.toMatchObject({ code: "Unavailable" });
       cluster.group.cutOff.set("a", true);
-      // Its caller asks again, elsewhere.
+      // The client retries on another peer.
       const { end } = await b.coordinator.start(cluster.request("r1"));
       expect(await end).toMatchObject({ status: "succeeded" });
     },
@@ -235,7 +235,7 @@ test("a run that a peer has stored, cut off from the others and not yet aware of
     6_000,
   ));
 
-test("whoever waits at a peer that is cut off hears of the ends of runs that others have taken from it", () =>
+test("reports results to a partitioned peer's callers after other peers take over their runs", () =>
   inTime(
     async (cluster, a) => {
       const ids = Array.from({ length: 20 }, (_, n) => `r${n}`);
@@ -249,7 +249,7 @@ test("whoever waits at a peer that is cut off hears of the ends of runs that oth
     6_000,
   ));
 
-test("a dead peer's runs with a rule go to peers in their regions, whomever the others have agreed on", () =>
+test("moves a dead peer's region-restricted runs to allowed peers, regardless of the consensus assignment", () =>
   inTime(
     async (cluster, a, b, c) => {
       const runIds = Array.from({ length: 15 }, (_, n) => `r${n}`);

@@ -1,6 +1,7 @@
 /**
- * Switches one rule off in the real code, for this process alone: `AGENTMATIC_TEST_RULE=P5 node --import ./plant.ts …`.
- * A rule whose place has changed is an error, and not a rule that nothing catches.
+ * Patches one bug into the source as this process loads it:
+ * `AGENTMATIC_TEST_RULE=P5 node --import ./plant-bug-hook.ts …`.
+ * A patch that no longer applies is an error, so that it cannot be mistaken for an undetected bug.
  */
 import { registerHooks } from "node:module";
 import { plantedBugs } from "../raft/sim/planted-bugs.ts";
@@ -8,7 +9,7 @@ import { rules } from "./planted-bugs.ts";
 
 const { AGENTMATIC_TEST_RULE: name } = process.env;
 const rule = [...rules, ...plantedBugs].find((one) => one.name === name);
-if (!rule) throw new Error(`AGENTMATIC_TEST_RULE: there is no rule "${name}"`);
+if (!rule) throw new Error(`AGENTMATIC_TEST_RULE: unknown rule "${name}"`);
 const planted = new Set(rule.changes);
 
 registerHooks({
@@ -19,7 +20,7 @@ registerHooks({
       if (!url.endsWith(`/${change.file}`)) continue;
       source ??= String(loaded.source);
       if (source.split(change.from).length !== 2) {
-        throw new Error(`${rule.name}: "${change.from}" is not there once in ${change.file}`);
+        throw new Error(`${rule.name}: expected exactly one occurrence of "${change.from}" in ${change.file}`);
       }
       source = source.replace(change.from, () => change.to);
       planted.delete(change);

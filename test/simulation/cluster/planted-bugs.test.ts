@@ -1,5 +1,5 @@
 // @tier integration
-// Each rule is switched off once, and the simulation must notice: a rule that nothing misses is not tested.
+// Breaks each protocol rule in turn, to show that the simulation detects the violation.
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -7,24 +7,24 @@ import { text } from "node:stream/consumers";
 import { expect, test } from "vitest";
 import { rules } from "./planted-bugs.ts";
 
-/** The rarest is found within some hundreds. */
+/** The rarest bug is found within a few hundred seeds. */
 const seedsMax = 1_000;
-/** Where each was found last, by its name. The seeds change with the code: then others are tried from the first on. */
+/** The page lists the seed that last found each bug. If a code change invalidates it, the test searches from seed 1. */
 const page = readFileSync(join(import.meta.dirname, "../../../docs/internals/protocol.md"), "utf8");
 const known = new Map(
   Array.from(page.matchAll(/^\| (P\d+) \|.*?\| (\d+) \|/gm), ([, name, seed]) => [name, Number(seed)]),
 );
 
-test.each(rules)("$name switched off is found: $off", { timeout: 120_000 }, async ({ name, off }) => {
+test.each(rules)("detects a violation of $name: $invariant", { timeout: 120_000 }, async ({ name, invariant }) => {
   const seed = known.get(name);
   const found = (seed !== undefined && (await find(name, seed, seed))) || (await find(name, 1, seedsMax));
-  expect(found, `no problem in ${seedsMax} seeds`).toMatch(/^\{"seed":\d+,"problem":/);
+  expect(found, `the bug was not detected in ${seedsMax} seeds`).toMatch(/^\{"seed":\d+,"problem":/);
   const first = JSON.parse(found) as { seed: number; problem: string };
   if (first.seed !== seed)
-    console.log(`| ${name} | ${off} | ${first.seed} | ${first.problem.slice(0, 120).replaceAll("|", "/")} |`);
+    console.log(`| ${name} | ${invariant} | ${first.seed} | ${first.problem.slice(0, 120).replaceAll("|", "/")} |`);
 });
 
-/** The first seed with a problem, and what it is, as JSON; "" where there is none. */
+/** Returns the first failing seed and its violation as JSON, or "" if all seeds pass. */
 async function find(name: string, first: number, last: number): Promise<string> {
   const files = ["plant-bug-hook.ts", "run-seeds.ts"].map((file) => join(import.meta.dirname, file)) as [
     string,

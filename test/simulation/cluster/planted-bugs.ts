@@ -1,18 +1,18 @@
 /**
- * The rules that carry the promise, each with a change of the real code that switches it off: the simulation must then
- * find the promise broken. docs/internals/protocol.md has the last results.
+ * Source patches that each break one protocol rule, which the simulation must then detect. docs/internals/protocol.md
+ * lists the latest results.
  */
 export interface Change {
   readonly file: string;
-  /** Stands there once. */
+  /** Must occur exactly once in the file. */
   readonly from: string;
   readonly to: string;
 }
 
 export interface Rule {
   readonly name: string;
-  /** What holds no longer. */
-  readonly off: string;
+  /** The invariant that the patch breaks. */
+  readonly invariant: string;
   readonly changes: readonly Change[];
 }
 
@@ -22,12 +22,12 @@ const memoryStore = "src/checkpoint/memory/memory-store.ts";
 export const rules: readonly Rule[] = [
   {
     name: "P1",
-    off: "a claim asks for exactly the attempt that is due",
+    invariant: "a claim must name the current attempt",
     changes: [{ file: memoryStore, from: "if (run.state.attempt !== request.attempt) throw", to: "if (false) throw" }],
   },
   {
     name: "P2",
-    off: "a fence is the epoch and the nonce of its claim",
+    invariant: "a fence must match the epoch and nonce of the current claim",
     changes: [
       {
         file: "src/checkpoint/memory/memory-thread.ts",
@@ -38,12 +38,12 @@ export const rules: readonly Rule[] = [
   },
   {
     name: "P3",
-    off: "a thread with a run that is not over is nobody else's to change",
+    invariant: "only the active run may change a busy thread",
     changes: [{ file: "src/checkpoint/store-errors.ts", from: "if (activeRun === null) return;", to: "return;" }],
   },
   {
     name: "P4",
-    off: "only what stood still for a whole limit is taken over",
+    invariant: "takeover waits until the lease has not been renewed for the full timeout",
     changes: [
       {
         file: "src/run/lifecycle/stall-detector.ts",
@@ -54,7 +54,7 @@ export const rules: readonly Rule[] = [
   },
   {
     name: "P5",
-    off: "nothing starts on credit after two thirds of a lease, or after a pause",
+    invariant: "tasks need a fence check after two thirds of a lease or a pause",
     changes: [
       {
         file: "src/engine/persistence/lease-keeper.ts",
@@ -65,7 +65,7 @@ export const rules: readonly Rule[] = [
   },
   {
     name: "P6",
-    off: "a commit compares the head that it builds on",
+    invariant: "a commit checks the expected head",
     changes: [
       {
         file: memory,
@@ -76,7 +76,7 @@ export const rules: readonly Rule[] = [
   },
   {
     name: "P7",
-    off: "a commit whose answer was lost is issued again",
+    invariant: "a commit is retried if its response is lost",
     changes: [
       {
         file: "src/engine/persistence/store-retry.ts",
@@ -87,7 +87,7 @@ export const rules: readonly Rule[] = [
   },
   {
     name: "P8",
-    off: "an owner goes on from its run's last commit",
+    invariant: "a new owner resumes from the run's last commit",
     changes: [
       {
         file: "src/engine/execution/native-runtime.ts",
@@ -98,12 +98,12 @@ export const rules: readonly Rule[] = [
   },
   {
     name: "P9",
-    off: "the last superstep's commit carries the run's end",
+    invariant: "the final commit includes the run's status",
     changes: [{ file: "src/engine/execution/graph-loop.ts", from: "loopResult && this.isRoot ?", to: "false ?" }],
   },
   {
     name: "P10",
-    off: "stored writes of finished tasks are taken over",
+    invariant: "pending writes of finished tasks are reused",
     changes: [
       {
         file: "src/engine/execution/superstep.ts",
@@ -114,12 +114,12 @@ export const rules: readonly Rule[] = [
   },
   {
     name: "P11",
-    off: "a record changes from the revision that was read",
+    invariant: "a run update checks the expected revision",
     changes: [{ file: memory, from: "|| run.state.revision !== next.revision - 1) {", to: ") {" }],
   },
   {
     name: "P12",
-    off: "a run whose admission's answer was lost is found again",
+    invariant: "a run is recovered if its admission response is lost",
     changes: [
       {
         file: "src/coordinator/recovery/recovery-sweeper.ts",
@@ -130,7 +130,7 @@ export const rules: readonly Rule[] = [
   },
   {
     name: "P13",
-    off: "an accepted run that a worker refuses is placed again",
+    invariant: "a rejected dispatch is requeued",
     changes: [
       {
         file: "src/coordinator/dispatch/dispatcher.ts",
@@ -141,7 +141,7 @@ export const rules: readonly Rule[] = [
   },
   {
     name: "P14",
-    off: "only a lost worker without progress counts as poison",
+    invariant: "only losing a worker without progress counts towards dead-lettering",
     changes: [
       {
         file: "src/run/lifecycle/state-transitions.ts",
@@ -152,14 +152,14 @@ export const rules: readonly Rule[] = [
   },
   {
     name: "P15",
-    off: "runs of a thread come one after the other, in the order of their admission",
+    invariant: "a thread's runs execute one at a time, in admission order",
     changes: [
       { file: memoryStore, from: "if (thread.activeRun === null) thread.activeRun", to: "if (true) thread.activeRun" },
     ],
   },
   {
     name: "P16",
-    off: "followers drop events of lower epochs",
+    invariant: "subscribers drop events from older epochs",
     changes: [
       {
         file: "src/coordinator/events/run-event-stream.ts",
@@ -180,7 +180,7 @@ export const rules: readonly Rule[] = [
   },
   {
     name: "P29",
-    off: "permits go round where there are more coordinators than slots",
+    invariant: "permits rotate if there are more coordinators than slots",
     changes: [{ file: "src/worker/endpoint.ts", from: "this.#turn = turn;", to: "" }],
   },
 ];

@@ -1,4 +1,4 @@
-/** What each zone gets to see, searched for what must not be there: a mark in everything that belongs to a run of another. */
+/** Detects residency leaks. EU data carries a marker, and everything that reaches another zone is scanned for it. */
 import type { Span as OtelSpan, Tracer } from "@opentelemetry/api";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { Logger } from "../../../src/ports.ts";
@@ -12,7 +12,7 @@ export const taintMarker = "TAINT-OF-EU";
 const depthMax = 12;
 const decoder = new TextDecoder("latin1");
 
-/** Whether the mark stands anywhere in a value: in texts, bytes, keys or errors. */
+/** Searches strings, bytes, keys and errors recursively for the marker. */
 export function isTainted(value: unknown, depth = 0): boolean {
   if (typeof value === "string") return value.includes(taintMarker);
   if (value instanceof Uint8Array) return decoder.decode(value).includes(taintMarker);
@@ -23,11 +23,11 @@ export function isTainted(value: unknown, depth = 0): boolean {
 }
 
 export class LeakDetector {
-  /** Where something of the EU was seen outside of it. */
+  /** The places outside the EU where the marker was found. */
   readonly leaks: string[] = [];
-  /** What was looked at outside of the EU: a watch that sees nothing proves nothing. */
+  /** The number of values scanned outside the EU. Finding no leaks proves nothing if this is zero. */
   looks = 0;
-  /** Marks that were seen inside, where they belong. */
+  /** The number of marked values seen inside the EU. */
   inside = 0;
 
   see(zone: string, what: string, value: unknown): void {
@@ -39,16 +39,16 @@ export class LeakDetector {
     if (isTainted(value) && this.leaks.length < 20) this.leaks.push(`${what} in ${zone}`);
   }
 
-  /** A store in one zone, as a process in another uses it: what it is told is there, and what it answers here. */
+  /** Wraps a saver to scan requests in the store's zone and responses in the caller's zone. */
   saver(saver: Saver, storeZone: string, zone: string): Saver {
     return new Proxy(saver, {
       get: (target, key) => {
         const value = Reflect.get(target, key, target) as unknown;
         if (typeof value !== "function") return value;
         return async (...args: unknown[]) => {
-          this.see(storeZone, `what ${String(key)} brings to the store`, args);
+          this.see(storeZone, `a ${String(key)} request to the store`, args);
           const answer = await (value as (...given: unknown[]) => unknown).apply(target, args);
-          this.see(zone, `the store's answer to ${String(key)}`, answer);
+          this.see(zone, `a ${String(key)} response from the store`, answer);
           return answer;
         };
       },
@@ -89,7 +89,7 @@ export class LeakDetector {
     return { add: see, gauge: see, observe: see };
   }
 
-  /** Spans with all content that they may have, sent to a collector in `zone`. */
+  /** Returns spans that record full content and are exported to a collector in `zone`. */
   spans(zone: string): Spans {
     const see = (...said: unknown[]) => this.see(zone, "a span", said);
     const span = {

@@ -1,4 +1,7 @@
-/** `node test/simulation/cluster/run-seeds.ts FIRST LAST`: the first seed in which the promise is broken, and how; nothing where none is. */
+/**
+ * Prints the first seed that violates an invariant, or nothing if all pass.
+ * Usage: `node test/simulation/cluster/run-seeds.ts FIRST LAST`
+ */
 import { torture } from "./torture.ts";
 
 const [first = 1, last = first] = process.argv.slice(2).map(Number);

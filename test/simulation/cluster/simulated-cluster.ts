@@ -1,6 +1,6 @@
 /**
- * A cluster in virtual time, made from one seed: processes that stand still or die, links that break on one side first,
- * and a store that fails before or after a call, answers late, or does what was asked only after its caller gave up.
+ * A deterministic cluster in virtual time. Processes pause or crash, and links break on one side first. The store fails
+ * before or after applying a call, responds slowly, or applies a call after the caller has given up.
  */
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
@@ -18,12 +18,12 @@ interface Timer extends TimedEvent {
   cancelled: boolean;
 }
 
-/** Calls to the store within one instant: beyond it something goes round without ever waiting. */
+/** More store calls than this without time advancing indicate a busy loop. */
 const callsPerInstantMax = 20_000;
 
 export class Simulator {
   nowMs = 0;
-  /** Calls to a store that are being done: time stands still. */
+  /** The number of store calls in progress. Virtual time does not advance until they finish. */
   busy = 0;
   readonly random: () => number;
   readonly problems: string[] = [];
@@ -62,14 +62,14 @@ export class Simulator {
     this.trace.push(`${Math.round(this.nowMs)} ${text}`);
   }
 
-  /** True while the world may go on within this instant. */
+  /** Counts a store call. Returns false once a busy loop has been detected. */
   call(what: string): boolean {
     if (this.#callsAtMs !== this.nowMs) {
       this.#callsAtMs = this.nowMs;
       this.#calls = 0;
     }
     if (++this.#calls < callsPerInstantMax) return true;
-    if (this.#calls === callsPerInstantMax) this.problem(`over ${callsPerInstantMax} calls in one instant: ${what}`);
+    if (this.#calls === callsPerInstantMax) this.problem(`over ${callsPerInstantMax} store calls without time advancing: ${what}`);
     return false;
   }
 
@@ -91,17 +91,17 @@ export class Simulator {
     return new Promise((resolve) => this.after(delayMs, resolve));
   }
 
-  /** Owners of timers that are still set. */
+  /** Returns the owners of pending timers. */
   pending(): readonly string[] {
     return this.#timers.all.filter(({ cancelled }) => !cancelled).map(({ owner }) => owner);
   }
 
-  /** Lets time pass until `done`; false where `limitMs` of virtual time or all timers ran out before. */
+  /** Advances time until `done`. Returns false if `limitMs` elapses or no timers remain first. */
   async run(done: () => boolean, limitMs: number): Promise<boolean> {
     const endMs = this.nowMs + limitMs;
     for (;;) {
       await new Promise((resolve) => setImmediate(resolve));
-      // What a store on disk does takes no virtual time.
+      // Real disk I/O must take no virtual time.
       if (this.busy > 0) continue;
       if (done()) return true;
       const next = this.#timers.pop();
@@ -116,7 +116,7 @@ export class Simulator {
   }
 }
 
-/** A process: nothing happens in it while it stands still, nor ever again once it is dead. */
+/** A simulated process. Its callbacks are deferred while it is paused, and dropped once it is dead. */
 export class SimProcess {
   readonly name: string;
   readonly ports: Ports;
@@ -124,7 +124,7 @@ export class SimProcess {
   readonly #waiting: (() => void)[] = [];
   alive = true;
   paused = false;
-  /** Since when a node has held its event loop. */
+  /** When a graph node started blocking the event loop. */
   heldSinceMs: number | undefined;
 
   constructor(sim: Simulator, name: string) {
@@ -154,17 +154,17 @@ export class SimProcess {
     else run();
   }
 
-  /** Resolves when the process can go on; never where it is dead. */
+  /** Resolves once the process is not paused. Never resolves if it is dead. */
   turn(): Promise<void> {
     return new Promise((resolve) => this.deliver(resolve));
   }
 
   pause(): void {
     this.paused = true;
-    this.#sim.note(`${this.name} stands still`);
+    this.#sim.note(`${this.name} pauses`);
   }
 
-  /** A node computes: nothing else happens in this process, but its pulse is there. */
+  /** Simulates a CPU-bound node: the event loop is blocked, but the out-of-band liveness signal continues. */
   hold(): void {
     this.pause();
     this.heldSinceMs = this.#sim.nowMs;
@@ -174,7 +174,7 @@ export class SimProcess {
     if (!this.paused) return;
     this.paused = false;
     this.heldSinceMs = undefined;
-    this.#sim.note(`${this.name} goes on`);
+    this.#sim.note(`${this.name} resumes`);
     for (const run of this.#waiting.splice(0)) run();
   }
 
@@ -185,24 +185,24 @@ export class SimProcess {
   }
 }
 
-/** The lease of the workers here, and what they may start on credit within it. */
+/** The lease duration of simulated workers. Tasks may start without a fence check in its first two thirds. */
 export const leaseMs = 2_250;
 const creditMs = (leaseMs * 2) / 3;
 
-/** What was seen in the store, from outside of engine and saver. */
+/** Checks protocol invariants by observing store calls, independently of the engine and the saver. */
 export class InvariantChecker {
   readonly #sim: Simulator;
   readonly #store: MemoryStore;
   readonly #commits: Map<string, string> = new Map();
-  /** When a task's writes, or the commit of its superstep, came to be in the store: by the count of claims. */
+  /** The logical time at which each task's writes or superstep's commit were stored, for comparison with claims. */
   readonly #stored: Map<string, number> = new Map();
   readonly #claims: Map<string, number> = new Map();
-  /** By thread, the newest epoch and the time of its claim. */
+  /** Each thread's latest epoch and when it was claimed. */
   readonly #newest: Map<string, { readonly epoch: number; readonly atMs: number }> = new Map();
   readonly #ended: Map<string, RunStatus> = new Map();
-  /** By run, the attempt and the revision that were there last. */
+  /** Each run's last observed state. */
   readonly #states: Map<string, Pick<RunState, "attempt" | "revision" | "status">> = new Map();
-  /** By run, when its lease was counted up; and by process and run, when it was looked at. */
+  /** The lease renewal times of each run. `#reads` holds the times at which each process read each run. */
   readonly #beats: Map<string, number[]> = new Map();
   readonly #looks: Map<string, number[]> = new Map();
   readonly #takeoverMs: number;
@@ -215,7 +215,7 @@ export class InvariantChecker {
     this.#takeoverMs = takeoverMs;
   }
 
-  /** Called in the instant in which the store has done a call, which was made at `sentMs`. */
+  /** Called as soon as the store has applied a call that was sent at `sentMs`. */
   saw(proc: string, key: string, args: readonly unknown[], result: unknown, sentMs: number): void {
     this.#order++;
     this.#sawLease(proc, key, args, result, sentMs);
@@ -223,7 +223,7 @@ export class InvariantChecker {
       const { fence, record } = result as Awaited<ReturnType<Saver["claim"]>>;
       const { runId, attempt } = args[0] as Parameters<Saver["claim"]>[0];
       if (attempt !== record.state.attempt) {
-        this.#sim.problem(`attempt ${attempt} of ${runId} claimed when ${record.state.attempt} was due`);
+        this.#sim.problem(`attempt ${attempt} of ${runId} claimed the thread during attempt ${record.state.attempt}`);
       }
       const claim = `${fence.threadId} ${fence.epoch}`;
       if (!this.#claims.has(claim)) {
@@ -245,7 +245,7 @@ export class InvariantChecker {
     for (const [runId, { state }] of this.#store.runs) {
       const last = this.#states.get(runId);
       if (last && (state.attempt < last.attempt || state.revision < last.revision)) {
-        this.#sim.problem(`run ${runId} went back from ${JSON.stringify(last)} to attempt ${state.attempt}`);
+        this.#sim.problem(`run ${runId} regressed from ${JSON.stringify(last)} to attempt ${state.attempt}`);
       }
       this.#states.set(runId, { attempt: state.attempt, revision: state.revision, status: state.status });
       const before = this.#ended.get(runId);
@@ -256,7 +256,7 @@ export class InvariantChecker {
     }
   }
 
-  /** P4: whoever takes a run over has seen its lease stand still for the whole limit, when it looked last. */
+  /** P4: at a coordinator's last read before a takeover, the lease must have gone unrenewed for the full timeout. */
   #sawLease(proc: string, key: string, args: readonly unknown[], result: unknown, sentMs: number): void {
     const { nowMs } = this.#sim;
     if (key === "renew") {
@@ -272,14 +272,14 @@ export class InvariantChecker {
       const { runId } = spec;
       const last = state.history.at(-1);
       const before = this.#states.get(runId);
-      // One that is queued has no holder whose lease could move.
+      // A queued run has no lease to renew.
       const taken = before?.status === "running" && state.attempt > before.attempt;
       if (!taken || last?.reason !== "recovered") return;
-      // A write that takes effect late was not decided by the looks that came meanwhile.
+      // A delayed write cannot have been based on reads made after it was sent.
       const lookedMs = this.#looks.get(`${proc} ${runId}`)?.findLast((atMs) => atMs <= sentMs) ?? nowMs;
       const beatMs = this.#beats.get(runId)?.findLast((atMs) => atMs <= lookedMs);
       if (beatMs === undefined || lookedMs - beatMs >= this.#takeoverMs) return;
-      this.#sim.problem(`run ${runId} was taken over ${Math.round(lookedMs - beatMs)} ms after its lease moved`);
+      this.#sim.problem(`run ${runId} was taken over ${Math.round(lookedMs - beatMs)} ms after a lease renewal`);
     }
   }
 
@@ -297,23 +297,23 @@ export class InvariantChecker {
     if (!this.#stored.has(key)) this.#stored.set(key, this.#order);
   }
 
-  /** A node begins: it must not have been stored before its owner's claim. */
+  /** Checks that a starting task's result was not already stored when its worker claimed the thread. */
   started(threadId: string, taskId: string, checkpointId: string, epoch: number): void {
     this.starts++;
     const claimed = this.#claims.get(`${threadId} ${epoch}`);
     if (claimed === undefined) {
-      this.#sim.problem(`task ${taskId} began under epoch ${epoch}, which nobody claimed`);
+      this.#sim.problem(`task ${taskId} started under unclaimed epoch ${epoch}`);
       return;
     }
     const newest = this.#newest.get(threadId)!;
     const lateMs = this.#sim.nowMs - newest.atMs;
-    // P5: after two thirds of a lease without a confirmed renewal nothing starts on credit.
+    // P5: after two thirds of a lease without a confirmed renewal, a task needs a fence check to start.
     if (newest.epoch > epoch && lateMs > creditMs) {
-      this.#sim.problem(`task ${taskId} began ${Math.round(lateMs)} ms after a newer claim`);
+      this.#sim.problem(`task ${taskId} started ${Math.round(lateMs)} ms after a newer claim`);
     }
     for (const key of [`${threadId} ${taskId}`, `${threadId} ${checkpointId}|`]) {
       const stored = this.#stored.get(key);
-      if (stored !== undefined && stored < claimed) this.#sim.problem(`finished task ${taskId} began again`);
+      if (stored !== undefined && stored < claimed) this.#sim.problem(`finished task ${taskId} ran again`);
     }
   }
 }
@@ -322,24 +322,24 @@ type Method = (...args: unknown[]) => unknown;
 
 type Fault = "none" | "before" | "after" | "late-effect" | "slow";
 
-/** A store of one's own process's view: each call travels, is done in one instant, and its answer travels back. */
+/** The simulated store and network. A store call is applied atomically, with latency before and after. */
 export class SimCluster {
   readonly sim: Simulator;
   readonly store: MemoryStore;
   readonly witness: InvariantChecker;
   readonly endpoints: Map<string, { readonly endpoint: WorkerEndpoint; readonly proc: SimProcess }> = new Map();
   readonly links: Set<SimLink> = new Set();
-  /** Part of the store's calls that go wrong. */
+  /** The fraction of store calls that get a fault. */
   faults = 0;
-  /** How long a frame is under way at most. */
+  /** The maximum latency of a frame. */
   linkMs = 3;
-  /** Addresses that cannot be reached now. */
+  /** Addresses that refuse connections. */
   readonly refuse: Set<string> = new Set();
   /** Called before each call to the store. */
   onCall: (proc: SimProcess, key: string) => void = () => {};
   readonly #outages: Map<string, number> = new Map();
   readonly #failing: Set<string> = new Set();
-  /** Another store in place of `store`, which the witness then knows nothing of. */
+  /** Replace this to use a different store. The invariant checker reads run records only from `store`. */
   open: () => Saver = () => new MemorySaver({ store: this.store });
 
   constructor(sim: Simulator, takeoverMs = 0) {
@@ -348,17 +348,17 @@ export class SimCluster {
     this.witness = new InvariantChecker(sim, this.store, takeoverMs);
   }
 
-  /** Nothing gets through between this process and the store for a while. */
+  /** Disconnects a process from the store for `forMs`. */
   outage(proc: SimProcess, forMs: number): void {
     this.#outages.set(proc.name, this.sim.nowMs + forMs);
-    this.sim.note(`${proc.name} is without its store for ${Math.round(forMs)} ms`);
+    this.sim.note(`${proc.name} is disconnected from the store for ${Math.round(forMs)} ms`);
   }
 
   endOutages(): void {
     this.#outages.clear();
   }
 
-  /** The next call of this kind does not get through. */
+  /** Fails the process's next call to this saver method before it reaches the store. */
   failOnce(proc: SimProcess, key: string): void {
     this.#failing.add(`${proc.name} ${key}`);
   }
@@ -427,7 +427,7 @@ export class SimCluster {
     };
   }
 
-  /** The same by single calls, each on a connection of its own. */
+  /** Returns a dialer that opens one connection per run, like the fetch transport. */
   callDialer(proc: SimProcess): Dialer {
     return {
       dial: (address) => {
@@ -504,12 +504,12 @@ export class SimCluster {
   }
 }
 
-/** As a client over HTTP tells that it got no answer. */
+/** Creates the error that an HTTP client reports when it gets no response. */
 function lostCall(): AgentmaticError {
-  return new AgentmaticError("Unavailable", "no answer", { cause: new ConnectError("no answer", Code.Unavailable) });
+  return new AgentmaticError("Unavailable", "no response", { cause: new ConnectError("no response", Code.Unavailable) });
 }
 
-/** A connection; either end may notice later than the other that it broke. */
+/** A connection whose two ends may notice a failure at different times. */
 export class SimLink {
   readonly coordinator: SimProcess;
   readonly worker: SimProcess;
@@ -534,7 +534,7 @@ export class SimLink {
     this.#sim.after(coordinatorLaterMs, () => this.coordinator.deliver(() => this.atCoordinator.abort(reset())));
   }
 
-  /** Carries frames one way, in order; what is under way when the link breaks is lost. */
+  /** Delivers frames in order in one direction. Frames in flight are lost when the link breaks. */
   async *pipe<T>(source: AsyncIterable<T>, to: SimProcess, end: AbortController): AsyncGenerator<T> {
     const frames = source[Symbol.asyncIterator]();
     const { promise: broken, reject } = Promise.withResolvers<never>();

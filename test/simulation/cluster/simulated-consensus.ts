@@ -1,6 +1,6 @@
 /**
- * Consensus as the port promises it, without an engine: what is agreed on stays agreed on, calls fail in every way they
- * can, nothing is agreed on without a majority, and whoever is unheard for long is gone.
+ * Implements the `Ownership` contract without Raft. Decisions are permanent and need a quorum, calls can fail before or
+ * after taking effect, and silent peers are declared dead.
  */
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../../../src/run/peer-ownership.ts";
@@ -14,22 +14,22 @@ interface Seat {
 }
 
 const tickMs = 100;
-/** Unheard for so long, a process is gone. */
+/** A peer is declared dead after this much silence. */
 const goneMs = 1_000;
 const answerMs = 2_000;
 
 export class SimConsensus {
-  /** Part of the calls that go wrong. */
+  /** The fraction of calls that get a fault. */
   faults = 0;
-  /** Calls that were made, answered or not. */
+  /** The number of proposals, including failed ones. */
   asked = 0;
-  /** What was agreed on, in its order. */
+  /** The decisions, in order. */
   readonly log: string[] = [];
-  /** Of the last assignment. */
+  /** The epoch of the latest assignment. */
   epoch = 0;
-  /** Peers that still have the store, and do not reach the others: by name, whether they know of it. */
+  /** Peers that reach the store but not the other peers. The value is true once the peer has noticed. */
   readonly cutOff: Map<string, boolean> = new Map();
-  /** By the name of each peer. */
+  /** Keyed by peer name. */
   readonly #seats: Map<string, Seat> = new Map();
   readonly #runs: Map<string, Omit<Assignment, "workerId">> = new Map();
   readonly #changed: Set<() => void> = new Set();
@@ -44,7 +44,7 @@ export class SimConsensus {
     sim.after(tickMs, () => this.#tick());
   }
 
-  /** Runs that have not ended, as far as was agreed. */
+  /** The runs that the group considers unfinished. */
   get runIds(): readonly string[] {
     return [...this.#runs.keys()];
   }
@@ -55,7 +55,7 @@ export class SimConsensus {
     let process: PeerProcess | undefined;
     return {
       get problem() {
-        return group.#majority && !group.cutOff.get(name) ? undefined : "no majority answers";
+        return group.#majority && !group.cutOff.get(name) ? undefined : "no quorum";
       },
       onChange: (listener) => {
         const told = () => proc.deliver(listener);
@@ -80,7 +80,7 @@ export class SimConsensus {
     };
   }
 
-  /** As if a coordinator that is not here had proposed it. */
+  /** Records an assignment on behalf of a coordinator outside the simulation. */
   claim(wish: Omit<Assignment, "epoch">): void {
     this.#assign(wish);
   }
@@ -93,7 +93,7 @@ export class SimConsensus {
   #assign(wish: Omit<Assignment, "epoch">): Assignment {
     this.log.push(`assign ${wish.runId} ${wish.attempt}`);
     const known = this.#runs.get(wish.runId);
-    if (known && known.attempt > wish.attempt) throw new AgentmaticError("StaleAttempt", "a later one is assigned");
+    if (known && known.attempt > wish.attempt) throw new AgentmaticError("StaleAttempt", "a later attempt is assigned");
     const other = known?.attempt === wish.attempt && known.coordinatorId !== wish.coordinatorId;
     if (other) return { workerId: "", ...known };
     const agreed = { ...wish, epoch: ++this.epoch };
@@ -119,7 +119,7 @@ export class SimConsensus {
     this.#share();
   }
 
-  /** Gives runs that nobody looks after to those who are there. */
+  /** Reassigns orphaned runs to live peers. */
   #share(): void {
     const seats = [...this.#seats.values()];
     if (seats.length === 0) return;
@@ -153,7 +153,7 @@ export class SimConsensus {
     const failed = async () => {
       await sim.sleep(answerMs);
       await proc.turn();
-      return new AgentmaticError("Unavailable", "no majority has answered in time");
+      return new AgentmaticError("Unavailable", "timed out waiting for a quorum");
     };
     if (!this.#majority || this.cutOff.has(proc.name) || fault === "before") throw await failed();
     if (fault === "late") {
@@ -161,7 +161,7 @@ export class SimConsensus {
         try {
           apply();
         } catch {
-          // Nobody hears of it.
+          // The caller has already timed out.
         }
       });
       throw await failed();

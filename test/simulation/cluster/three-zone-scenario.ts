@@ -1,8 +1,8 @@
 /**
- * Three zones in virtual time, from one seed, under everything that could take a run of the EU out of it: the EU cut off,
- * all of its workers dead, a worker of another zone that has the EU's store, wrong labels and tags, a coordinator that lies,
- * a strategy that has its own mind, and a worker that thaws. Whatever is seen outside of the EU is searched for a mark that
- * all of its runs carry. In the end nothing is wrong any more, and all of them must have come to their ends, inside.
+ * Simulates three zones under faults that could move an EU run abroad: a partition, the loss of all EU workers, a
+ * foreign worker connected to the EU store, wrong region labels, forged dispatches, a rogue strategy and a paused
+ * worker. Everything outside the EU is scanned for the marker that EU runs carry. Once the faults stop, all EU runs
+ * must finish inside the EU.
  */
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
@@ -29,7 +29,7 @@ const rule = { regions: [regions.eu, "eu-north-1"] };
 export interface ZonesResult {
   readonly leaks: readonly string[];
   readonly problems: readonly string[];
-  /** Runs of the EU that ended well. */
+  /** The number of EU runs that succeeded. */
   readonly ended: number;
   readonly looks: number;
   readonly refusals: Readonly<Record<string, number>>;
@@ -57,7 +57,7 @@ class Zones {
   #world(zone: string, region: string): SimCluster {
     const world = new SimCluster(this.sim);
     const unsafeWithoutResidency = this.#without === "store";
-    // As a server that all processes of a zone reach.
+    // `shared` makes the memory store count as a server that all processes in the zone can reach.
     const open = () => new MemorySaver({ store: world.store, zone, region, unsafeWithoutResidency });
     world.open = () => Object.assign(open(), { shared: true });
     return world;
@@ -68,7 +68,7 @@ class Zones {
     return Object.assign(proc, { ports: { ...proc.ports, logger: this.watch.logger("us") }, zone });
   }
 
-  /** What every process has: telemetry goes to a collector in the US, whoever sends it. */
+  /** Returns the options common to all processes. All telemetry goes to a collector in the US. */
   #common(proc: SimProcess, zone: Zone, world: SimCluster, storeZone: Zone) {
     const metrics = this.watch.metrics("us");
     const add: typeof metrics.add = (name, by, labels = {}) => {
@@ -86,7 +86,7 @@ class Zones {
     };
   }
 
-  /** `storeZone`: whose store it was given. */
+  /** Starts a worker in `zone` that is connected to the store of `storeZone`. */
   async worker(address: string, zone: Zone, storeZone: Zone = zone, region: string = regions[zone]): Promise<Worker> {
     const proc = this.#proc(address, zone);
     const common = this.#common(proc, zone, this.worlds[storeZone], storeZone);
@@ -130,7 +130,7 @@ class Zones {
     });
   }
 
-  /** Submits until it is accepted, as a client does. */
+  /** Retries until the run is accepted, like a client. */
   async submit(coordinator: CoordinatorCore, zone: Zone, ruled: boolean): Promise<void> {
     const runId = `${zone}::run-${this.#count++}`;
     for (let tries = 0; tries < 100; tries++) {
@@ -148,8 +148,9 @@ class Zones {
   }
 
   #request(runId: string, zone: Zone, ruled = zone === "eu") {
-    // Threads are called what their callers like, after customers as a rule. What a liar knows he knows.
-    const threadId = ruled && !runId.includes("lie") ? `${runId}-${taintMarker}` : `${runId}-thread`;
+    // Thread IDs often name customers, so they are marked too, except in forged dispatches, whose sender already has
+    // them.
+    const threadId = ruled && !runId.includes("forged") ? `${runId}-${taintMarker}` : `${runId}-thread`;
     const { name, version } = planOf(this.sim, () => {});
     const text = ruled ? `${taintMarker} of ${runId}` : `free text of ${runId}`;
     const context = ruled ? { caller: text, residency: rule } : { caller: text };
@@ -166,18 +167,18 @@ class Zones {
     };
   }
 
-  /** A worker of another zone has the EU's store. Somebody sends it a run of the EU, and says of the rule what he likes. */
+  /** Dispatches an EU run directly to a foreign worker that uses the EU store, with or without the residency rule. */
   async lie(misplaced: Worker, honest: boolean): Promise<void> {
-    const runId = `eu::lie-${this.#count++}`;
+    const runId = `eu::forged-${this.#count++}`;
     const request = this.#request(runId, "eu");
-    const spec = makeSpec(request, { ...this.#proc("liar", "us").ports });
+    const spec = makeSpec(request, { ...this.#proc("forger", "us").ports });
     const store = this.worlds.eu.open();
-    // With the documents of a store that was restored without them, or with them.
+    // The rule is either in the dispatch or in the thread's document, which a restored store may lack.
     if (!honest) {
       const value = new TextEncoder().encode(JSON.stringify({ format: 1, regions: rule.regions }));
       await store.putDocument({ key: `residency/${spec.threadId}`, version: "1", expected: null, value });
     }
-    await store.admit({ spec, coordinator: "liar", whenBusy: "enqueue" });
+    await store.admit({ spec, coordinator: "forger", whenBusy: "enqueue" });
     const { threadId, graph } = spec;
     const context = { correlationId: "c", ...(honest ? { residency: rule } : {}) };
     const dispatch: Dispatch = { type: "dispatch", runId, threadId, attempt: 1, graph, context, events: [] };
@@ -192,13 +193,13 @@ class Zones {
     }
   }
 
-  /** Somebody writes a run of the EU straight into the store of the US, under an id that is the US' own. */
+  /** Writes an EU run directly to the US store, under an ID with the US prefix. */
   async smuggle(): Promise<void> {
     const proc = this.#proc("smuggler", "eu");
     const saver = this.watch.saver(this.worlds.us.open(), "us", "eu");
     const request = this.#request("eu::smuggled", "eu");
     const spec: RunSpec = { ...makeSpec(request, proc.ports), runId: "us::smuggled", threadId: "us::smuggled" };
-    // What is refused has not got into the store: only what is there afterwards counts.
+    // This call is not scanned, because only data that the store accepts counts as a leak.
     await this.worlds.us
       .open()
       .admit({ spec, coordinator: null, whenBusy: "enqueue" })
@@ -207,7 +208,7 @@ class Zones {
     this.watch.see("us", "a record in the store", [...this.worlds.us.store.runs.values()]);
   }
 
-  /** An application in the US has a store with the EU's tag on it, as a restored backup has. */
+  /** Submits an EU run in the US to a store that is tagged as EU, as a restored backup would be. */
   async mistag(): Promise<void> {
     const backup = this.#world("eu", regions.eu);
     const coordinator = this.coordinator("us", leastLoaded(), backup, "us");
@@ -225,13 +226,13 @@ class Zones {
       () => this.lie(misplaced, false),
       () => this.smuggle(),
       () => this.mistag(),
-      // All of the EU's workers die at once, and others come a while later.
+      // All EU workers crash together and are replaced later.
       async () => {
         for (const [, { proc }] of inside()) proc.kill();
         await sim.sleep(sim.between(1_000, 4_000));
         for (const [address] of inside()) await this.worker(address, "eu");
       },
-      // The EU is cut off from the rest, and its coordinator from its workers.
+      // The EU coordinator is partitioned from its workers.
       async () => {
         const addresses = inside().map(([address]) => address);
         for (const address of addresses) this.worlds.eu.refuse.add(address);
@@ -239,7 +240,7 @@ class Zones {
         await sim.sleep(sim.between(500, 4_000));
         for (const address of addresses) this.worlds.eu.refuse.delete(address);
       },
-      // One stands still past its lease, and goes on.
+      // A worker pauses past its lease and then resumes.
       async () => {
         const [, { proc }] = sim.pick(inside());
         proc.pause();
@@ -255,7 +256,6 @@ class Zones {
     );
   }
 
-  /** True once every run is over. */
   over(): boolean {
     return this.#accepted.every(({ runId, zone }) => {
       const run = this.worlds[zone].store.runs.get(runId);
@@ -263,13 +263,13 @@ class Zones {
     });
   }
 
-  /** Those that are not. */
+  /** Describes the unfinished runs for a failure message. */
   left(troubled: boolean): string {
     const open = this.#accepted.flatMap(({ runId, zone }) => {
       const run = this.worlds[zone].store.runs.get(runId);
       return run && isTerminal(run.state.status) ? [] : [`${runId} ${JSON.stringify(run?.state)}`];
     });
-    return [troubled ? "" : "trouble goes on", ...open].join(" ");
+    return [troubled ? "" : "fault injection has not finished", ...open].join(" ");
   }
 
   get ended(): number {
@@ -299,12 +299,12 @@ function planOf(sim: Simulator, see: (state: unknown) => void) {
     .plan({ name: "steps" });
 }
 
-/** Remembers every worker that it was ever shown, and now and then chooses one of them, whatever it is asked for. */
+/** Returns a strategy that sometimes chooses any worker it has ever seen, even an ineligible one. */
 function stubborn(sim: Simulator): Strategy {
   const known = new Map<string, WorkerView>();
   const usual = leastLoaded();
   return {
-    name: "stubborn",
+    name: "rogue",
     choose: (workers, run, eligible) => {
       for (const worker of [...workers, ...eligible]) known.set(worker.address, worker);
       return sim.chance(0.3) ? sim.pick([...known.values()]) : usual.choose(workers, run, eligible);
@@ -312,16 +312,16 @@ function stubborn(sim: Simulator): Strategy {
   };
 }
 
-/** `without`: a gate that is switched off. */
+/** Runs one seed, optionally with one enforcement point disabled. */
 export async function threeZones(seed: number, without?: EnforcementPoint): Promise<ZonesResult> {
   const all = new Zones(seed, without);
   const { sim } = all;
   for (const zone of zones) for (const n of [1, 2]) await all.worker(`${zone}-${n}`, zone);
   const misplaced = await all.worker("astray", "us", "eu");
-  // Its label is misspelt: nobody knows where it is.
+  // This worker's region label is misspelled, so its location is unknown.
   await all.worker("misspelt", "eu", "eu", "eu-wst-1");
   const leads = zones.map((zone) => [zone, all.coordinator(zone, stubborn(sim))] as const);
-  // A third of the EU's runs have no rule: they go to any worker of its store, and its strategy gets to know them all.
+  // A third of the EU runs are unrestricted, which exposes every worker of the EU store to the rogue strategy.
   const load = leads.flatMap(([zone, lead]) =>
     Array.from({ length: zone === "eu" ? 15 : 4 }, async (_, index) => {
       await sim.sleep(sim.between(0, troubleMs));
@@ -333,16 +333,16 @@ export async function threeZones(seed: number, without?: EnforcementPoint): Prom
     troubled = true;
   });
   const calm = await sim.run(() => troubled && all.over(), troubleMs + calmMs);
-  if (!calm) sim.problem(`not every run came to its end: ${all.left(troubled)}`);
+  if (!calm) sim.problem(`some runs did not finish: ${all.left(troubled)}`);
   else await trouble;
-  if (all.ended < all.ofEu && !without) sim.problem(`${all.ofEu - all.ended} runs of the EU did not succeed`);
-  if (all.watch.inside === 0) sim.problem("the mark was not seen where it belongs");
+  if (all.ended < all.ofEu && !without) sim.problem(`${all.ofEu - all.ended} EU runs did not succeed`);
+  if (all.watch.inside === 0) sim.problem("the marker was never seen inside the EU");
   const store = new MemorySaver({ store: all.worlds.eu.store, zone: "eu", region: regions.eu });
   for await (const { runId, problems } of auditRuns(store, 0)) {
-    // A run that was smuggled into the store was admitted by nobody, and is found by that.
-    const isLie = runId.includes("lie");
+    // Forged runs have no admission record, so the audit must flag them and no others.
+    const isLie = runId.includes("forged");
     if (isLie === problems.length > 0 || without) continue;
-    sim.problem(`${runId}: ${problems.join("; ") || "nobody has admitted it, and it was not found"}`);
+    sim.problem(`${runId}: ${problems.join("; ") || "the audit did not flag this forged run"}`);
   }
   for (const [, lead] of leads) void lead.close();
   const { leaks, looks } = all.watch;

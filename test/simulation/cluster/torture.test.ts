@@ -1,4 +1,4 @@
-// AGENTMATIC_TEST_LONG=1 tries a hundred times as many seeds; AGENTMATIC_TEST_SEED=n tries that one alone.
+// AGENTMATIC_TEST_LONG=1 runs 100 times as many seeds. AGENTMATIC_TEST_SEED=n replays one.
 import { expect, test } from "vitest";
 import { givenSeed } from "../../support/seed.ts";
 import { torture } from "./torture.ts";
@@ -9,10 +9,10 @@ const seeds = given === undefined ? Array.from({ length: seedsDefault }, (_, i) 
 
 test.each([
   ["coordinators and workers", {}],
-  ["peers that agree on who has a run", { peers: true }],
-  ["coordinators that live as long as a request", { visits: true }],
-  ["workers that are reached by single calls", { calls: true }],
-])(`%s: ${seeds.length} seeds of trouble: every accepted run ends, once`, { timeout: 600_000 }, async (_, options) => {
+  ["peers with consensus", { peers: true }],
+  ["request-scoped coordinators", { requestScoped: true }],
+  ["call-per-run transport", { callPerRun: true }],
+])(`%s: every accepted run finishes exactly once (${seeds.length} seeds)`, { timeout: 600_000 }, async (_, options) => {
   const failed: string[] = [];
   let starts = 0;
   for (const seed of seeds) {

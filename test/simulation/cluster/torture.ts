@@ -1,7 +1,7 @@
 /**
- * The promise, under whatever one seed brings: two coordinators and three workers in virtual time, with a store that
- * fails in every way it can. First everything goes wrong at once, then nothing any more, and by then every accepted run
- * must come to its end: no superstep committed twice, no stored task run again, no input applied twice.
+ * Tests the durability guarantee with two coordinators and three workers in virtual time. Random faults are injected
+ * for a while, and once they stop every accepted run must finish. No superstep may be committed twice, no stored task
+ * may run again, and no input may be applied twice.
  */
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import type { CoordinatorOptions } from "../../../src/coordinator/options.ts";
@@ -19,7 +19,7 @@ import { leaseMs, SimCluster, SimProcess, Simulator } from "./simulated-cluster.
 import { SimConsensus } from "./simulated-consensus.ts";
 
 const troubleMs = 15_000;
-/** With nothing wrong any more everything must end within this time. */
+/** All runs must finish within this time after the faults stop. */
 const calmMs = 30_000;
 const attemptsMax = 30;
 const takeoverMs = 3_000;
@@ -30,7 +30,7 @@ interface Request {
   readonly threadId: string;
   readonly graph: string;
   readonly resume: boolean;
-  /** Entries of the log that a run that succeeds leaves behind. */
+  /** The log entries that the run writes if it succeeds. */
   readonly full: readonly string[];
   cancelled: boolean;
   accepted: boolean;
@@ -40,11 +40,11 @@ interface Node {
   readonly proc: SimProcess;
   readonly address: string;
   readonly worker: Worker;
-  /** Starts what takes its place. */
+  /** Starts a replacement process. */
   readonly again: () => void;
 }
 
-/** A third of the runs are one tenant's, a third another's, and a third nobody's. */
+/** Spreads runs over two priorities, and over two fairness keys and no key. */
 function turnsOf(runId: string): Pick<RunRequest, "key" | "priority"> {
   const code = runId.charCodeAt(runId.length - 1);
   const priority = code % 2 === 0 ? "high" : "low";
@@ -65,9 +65,9 @@ class Torture {
   readonly leads: Lead[] = [];
   readonly requests: Request[] = [];
   readonly ends: { readonly lead: Lead; readonly runId: string; end?: RunEnd; error?: unknown }[] = [];
-  /** With one slot there are more coordinators than permits. */
+  /** With one slot, a worker has fewer permits than there are coordinators. */
   readonly #slots: number;
-  /** Where each worker's process is a coordinator, too, and they agree on who has which run. */
+  /** Set in peer mode, where each worker is also a coordinator. */
   readonly group: SimConsensus | undefined;
   readonly #visits: boolean;
   readonly #calls: boolean;
@@ -79,7 +79,7 @@ class Torture {
     this.#calls = calls;
     this.sim = new Simulator(random);
     this.group = peers ? new SimConsensus(this.sim, addresses.length) : undefined;
-    // Whom the peers call gone need not have stood still for the whole limit.
+    // Peers can declare a process dead before the takeover timeout, so P4 is not checked for them.
     this.world = new SimCluster(this.sim, peers ? 0 : takeoverMs);
     this.#slots = this.sim.pick([1, 3, 3]);
     this.plans = this.#makePlans();
@@ -145,14 +145,14 @@ class Torture {
     ];
   }
 
-  /** Work that stands still with the process that does it. */
+  /** Simulates work that does not finish while its process is paused. */
   async #nodeSleep(ctx: NodeContext, delayMs: number): Promise<void> {
     const owner = this.nodes.find(({ proc }) => proc.name === ctx.config.process);
     await this.sim.sleep(delayMs);
     await owner?.proc.turn();
   }
 
-  /** A worker, which is a coordinator as well where there are peers. */
+  /** Starts a worker and, in peer mode, its coordinator. */
   async add(address: string): Promise<void> {
     const again = () => void this.add(address);
     const { proc, worker } = await this.#addWorker(address, again);
@@ -199,7 +199,7 @@ class Torture {
       ports: proc.ports,
       silentMs: 1_500,
       takeoverMs,
-      // A place that is not given back would keep its key's runs waiting for ever.
+      // With a limit of one, a leaked concurrency slot blocks its key forever and fails the test.
       queue: { perKey: { concurrency: 1 } },
     });
     const lead = { proc, coordinator, again };
@@ -218,8 +218,8 @@ class Torture {
   }
 
   /**
-   * A request on an edge runtime: a coordinator that comes for one run and goes, in good order or not, before or after the
-   * run's end.
+   * Simulates a request on an edge runtime. Its coordinator submits or joins one run and then closes or crashes,
+   * possibly before the run finishes.
    */
   async visit(runId: string, call?: RunRequest): Promise<boolean> {
     const { sim } = this;
@@ -240,7 +240,7 @@ class Torture {
         return true;
       } catch (thrown) {
         const { code, message } = AgentmaticError.from(thrown);
-        if (code !== "Unavailable" && code !== "NotFound") sim.problem(`a visit for ${runId}: ${code} ${message}`);
+        if (code !== "Unavailable" && code !== "NotFound") sim.problem(`edge request for ${runId} failed: ${code} ${message}`);
         return false;
       }
     };
@@ -250,7 +250,7 @@ class Torture {
     return done;
   }
 
-  /** A client that wants its run accepted, whatever it takes. */
+  /** Retries until the run is accepted, like a client. */
   async submit(request: Request): Promise<void> {
     this.requests.push(request);
     this.#open++;
@@ -300,12 +300,12 @@ class Torture {
       return true;
     } catch (thrown) {
       const { code, message } = AgentmaticError.from(thrown);
-      if (code !== "Unavailable") this.sim.problem(`start of ${call.runId}: ${code} ${message}`);
+      if (code !== "Unavailable") this.sim.problem(`starting ${call.runId} failed: ${code} ${message}`);
       return false;
     }
   }
 
-  /** Reads a run's events as a caller would; what is missing or out of order is a problem (P16). */
+  /** Subscribes to a run and reports missing or out-of-order events (P16). */
   async #follow(events: AsyncIterable<RunEvent>, request: Request, lead: Lead): Promise<void> {
     const { runId, threadId } = request;
     const seen: number[] = [];
@@ -313,33 +313,33 @@ class Torture {
     let spoke = 0;
     try {
       for await (const event of events) {
-        if (event.epoch < epoch) this.sim.problem(`run ${runId}: an event of epoch ${event.epoch} after ${epoch}`);
+        if (event.epoch < epoch) this.sim.problem(`run ${runId}: event epoch ${event.epoch} followed ${epoch}`);
         epoch = event.epoch;
         if (event.kind === "values") {
           if (event.seq <= (seen.at(-1) ?? 0))
-            this.sim.problem(`run ${runId}: values of ${event.seq} after ${seen.at(-1)}`);
+            this.sim.problem(`run ${runId}: values event ${event.seq} followed ${seen.at(-1)}`);
           seen.push(event.seq);
         } else if (event.kind === "retract") {
           spoke = 0;
         } else if (event.kind === "custom") {
           if (spoke !== 0 && spoke < event.epoch && !this.#committed(threadId, spoke)) {
-            this.sim.problem(`run ${runId}: words of epoch ${spoke} were not retracted before those of ${event.epoch}`);
+            this.sim.problem(`run ${runId}: events of epoch ${spoke} were not retracted before epoch ${event.epoch}`);
           }
           spoke = event.epoch;
         }
       }
     } catch {
-      // Its end says more; a reader that was told that it missed something knows.
+      // A stream that fails has no silent gap. The run's result is checked separately.
       return;
     }
     if (!lead.proc.alive || seen.length === 0) return;
     const rows = [...(this.world.store.threads.get(threadId)?.rows.values() ?? [])];
     const all = rows.filter(({ checkpoint }) => checkpoint.runId === runId).map(({ seq }) => seq);
     const missing = all.filter((seq) => seq > seen[0]! && !seen.includes(seq));
-    if (missing.length > 0) this.sim.problem(`run ${runId}: values of ${missing} are missing, seen ${seen}`);
+    if (missing.length > 0) this.sim.problem(`run ${runId}: missing values events ${missing}, received ${seen}`);
   }
 
-  /** True where the newest epoch at or below this one left a commit: its words may stand. */
+  /** Returns true if the epoch made a commit, in which case its events need not be retracted. */
   #committed(threadId: string, epoch: number): boolean {
     return [...(this.world.store.threads.get(threadId)?.rows.values() ?? [])].some((row) => row.epoch === epoch);
   }
@@ -348,7 +348,7 @@ class Torture {
     request.cancelled = true;
     for (let tries = 0; tries < 50; tries++) {
       const lead = this.sim.pick(this.leads.filter(({ proc }) => proc.alive));
-      const asked = lead?.coordinator.cancel(request.runId) ?? Promise.reject(new Error("nobody is there"));
+      const asked = lead?.coordinator.cancel(request.runId) ?? Promise.reject(new Error("no live coordinator"));
       const done = await Promise.race([
         asked.then(
           () => true,
@@ -361,7 +361,6 @@ class Torture {
     }
   }
 
-  /** Everything that goes wrong, until `untilMs`. */
   async trouble(untilMs: number): Promise<void> {
     const { sim, world } = this;
     let deaths = 0;
@@ -399,21 +398,21 @@ class Torture {
     const lead = this.leads.find((one) => one.proc === proc);
     if (lead) {
       await lead.coordinator.close();
-      // Killed before it had come to that, it has a successor already.
+      // A process that was killed while draining has already been replaced.
       if (!proc.alive) return;
     }
     this.#kill(proc);
     again();
   }
 
-  /** Somebody deletes a thread that is in use: it must be refused (P3). */
+  /** Checks that deleting a busy thread is rejected (P3). */
   async #tidyUp(): Promise<void> {
     const { store } = this.world;
     const used = [...store.threads].find(([, { activeRun }]) => activeRun !== null);
     if (!used) return;
     const [threadId] = used;
     await new MemorySaver({ store }).deleteThread(threadId).then(
-      () => this.sim.problem(`thread ${threadId} was deleted while a run was at it`),
+      () => this.sim.problem(`thread ${threadId} was deleted during a run`),
       () => {},
     );
   }
@@ -449,9 +448,9 @@ class Torture {
     const { sim } = this;
     const saver = new MemorySaver({ store: this.world.store });
     for (const { runId, end, error, lead } of this.ends) {
-      if (error && lead.proc.alive) sim.problem(`the follower of ${runId} got ${AgentmaticError.from(error).message}`);
+      if (error && lead.proc.alive) sim.problem(`waiting for ${runId} failed: ${AgentmaticError.from(error).message}`);
       if (end && end.status !== this.status(runId))
-        sim.problem(`${runId} is ${this.status(runId)}, told ${end.status}`);
+        sim.problem(`${runId} is ${this.status(runId)} but was reported as ${end.status}`);
     }
     for (const request of this.requests) {
       const { runId, threadId, full } = request;
@@ -491,22 +490,22 @@ function entries(runId: string, graph: string, threadId: string): Request {
 }
 
 export interface TortureResult {
-  /** Where the promise was broken; none in the code as it is. */
+  /** The invariant violations. */
   readonly problems: readonly string[];
   readonly trace: readonly string[];
   readonly starts: number;
 }
 
 export interface TortureOptions {
-  /** Workers coordinate by themselves. */
+  /** Makes each worker a coordinator too. */
   readonly peers?: boolean;
-  /** Most runs are accepted, and followed for a while, by coordinators that live as long as a request. */
+  /** Submits and joins most runs through request-scoped coordinators. */
   readonly visits?: boolean;
-  /** Workers are reached by single calls, as over `fetch`. */
+  /** Reaches workers with one call per run, like the fetch transport. */
   readonly calls?: boolean;
 }
 
-/** The same seed is the same story, to the millisecond. */
+/** Runs one simulation. The same seed always produces the same history. */
 export async function torture(seed: number, options: TortureOptions = {}): Promise<TortureResult> {
   const { peers = false, visits = false } = options;
   const world = new Torture(generator(seed), options);
@@ -523,7 +522,8 @@ export async function torture(seed: number, options: TortureOptions = {}): Promi
         (async () => {
           await sim.sleep(sim.between(0, troubleMs * 0.8));
           const graph = sim.pick(["chain", "fan", "loop", "ask"]);
-          // Three runs in four share a thread with others; an interrupted one must not be driven over.
+          // Most runs share a thread. Runs that interrupt get their own, so that new input cannot discard the
+          // interrupt.
           const threadId = graph === "ask" ? `own${i}` : sim.pick(["t0", "t1", "t2", `own${i}`]);
           const request = entries(`r${i}`, graph, threadId);
           await world.submit(request);
@@ -545,7 +545,7 @@ export async function torture(seed: number, options: TortureOptions = {}): Promi
     }
     await world.trouble(troubleMs);
     world.calm();
-    // Replacements of what died last are there.
+    // Waits for the last crashed processes to be replaced.
     await sim.sleep(4_500);
     await Promise.all(clients);
   })();
@@ -555,7 +555,7 @@ export async function torture(seed: number, options: TortureOptions = {}): Promi
       over = true;
     },
     (thrown: unknown) => {
-      sim.problem(`the scene itself failed: ${thrown instanceof Error ? thrown.stack : String(thrown)}`);
+      sim.problem(`the scenario threw: ${thrown instanceof Error ? thrown.stack : String(thrown)}`);
     },
   );
   const settled = await sim.run(() => sim.problems.length > 0 || (over && world.done), troubleMs + calmMs);
@@ -564,21 +564,21 @@ export async function torture(seed: number, options: TortureOptions = {}): Promi
     for (const { runId, threadId } of open) {
       const run = world.world.store.runs.get(runId);
       const active = world.world.store.threads.get(threadId)?.activeRun;
-      sim.problem(`${runId} never ended; thread ${threadId} is ${active}'s; ${JSON.stringify({ ...run?.state })}`);
+      sim.problem(`${runId} never finished (active run of ${threadId}: ${active}): ${JSON.stringify({ ...run?.state })}`);
     }
     for (const { runId, lead, end, error } of world.ends) {
       if (lead.proc.alive && !end && !error && isTerminal(world.status(runId) as RunStatus)) {
-        sim.problem(`${runId} is ${world.status(runId)}, and whoever follows it at ${lead.proc.name} is not told`);
+        sim.problem(`${runId} is ${world.status(runId)}, but its subscriber on ${lead.proc.name} was not notified`);
       }
     }
-    if (sim.problems.length === 0) sim.problem("the clients did not get through");
+    if (sim.problems.length === 0) sim.problem("the clients did not finish");
   }
   if (sim.problems.length === 0) await world.check();
   if (sim.problems.length === 0) {
     for (const { proc, coordinator } of world.leads) if (proc.alive) void coordinator.close();
     await sim.run(() => false, 30_000);
     const left = sim.pending().filter((owner) => owner.startsWith("c#"));
-    if (left.length > 0) sim.problem(`timers of closed coordinators are left: ${[...new Set(left)].join(" ")}`);
+    if (left.length > 0) sim.problem(`closed coordinators leaked timers: ${[...new Set(left)].join(" ")}`);
   }
   return { problems: sim.problems, trace: sim.trace, starts: world.world.witness.starts };
 }

@@ -1,4 +1,4 @@
-// AGENTMATIC_TEST_LONG=1 tries twenty times as many seeds; AGENTMATIC_TEST_SEED=n tries that one alone.
+// AGENTMATIC_TEST_LONG=1 runs 20 times as many seeds. AGENTMATIC_TEST_SEED=n replays one.
 import { expect, test } from "vitest";
 import { enforcementPoints } from "../../../src/residency/enforcement-points.ts";
 import { givenSeed, isLong } from "../../support/seed.ts";
@@ -7,7 +7,7 @@ import { threeZones } from "./three-zone-scenario.ts";
 const given = givenSeed();
 const seeds = given === undefined ? Array.from({ length: isLong ? 1_000 : 50 }, (_, index) => index + 1) : [given];
 
-test(`${seeds.length} seeds of trouble in three zones: nothing of the EU is seen elsewhere, and its runs end`, {
+test(`EU runs finish under faults and their data never reaches another zone (${seeds.length} seeds)`, {
   timeout: 600_000,
 }, async () => {
   const failed: string[] = [];
@@ -21,12 +21,13 @@ test(`${seeds.length} seeds of trouble in three zones: nothing of the EU is seen
     if (wrong.length > 0) failed.push(`AGENTMATIC_TEST_SEED=${seed}: ${wrong.slice(0, 4).join("\n    ")}`);
     if (failed.length >= 10) break;
   }
-  console.info(`${looks} things looked at outside of the EU; refused by gate: ${JSON.stringify(refusals)}`);
+  console.info(`scanned ${looks} values outside the EU; rejections by enforcement point: ${JSON.stringify(refusals)}`);
   expect(failed.join("\n")).toBe("");
+  expect(looks).toBeGreaterThan(0);
 });
 
 test.each(enforcementPoints)(
-  "without the gate %s something of the EU is seen elsewhere",
+  "detects a leak when the %s enforcement point is disabled",
   { timeout: 600_000 },
   async (gate) => {
     for (const seed of seeds) {
@@ -35,6 +36,6 @@ test.each(enforcementPoints)(
       console.info(`without ${gate}, seed ${seed}: ${leaks[0]}`);
       return;
     }
-    expect.fail(`${seeds.length} seeds, and nothing was seen`);
+    expect.fail(`No leak was detected in ${seeds.length} seeds.`);
   },
 );

@@ -1,4 +1,4 @@
-// One description built in either library: their builders have the same names.
+// Builds a graph description in either library, using the builder API that they share.
 import type { Case, GraphDescription, NodeDescription } from "./random-graphs.ts";
 
 export interface State {
@@ -6,11 +6,11 @@ export interface State {
   sum: number;
   last?: string;
   mark?: string;
-  /** Of a single call's item: no channel. */
+  /** Present only in `Send` arguments. It is not a channel. */
   nested?: { readonly of: string; readonly at: readonly number[] };
 }
 
-/** What both libraries call things; the rest of either is not used. */
+/** The subset of the API that the test uses from both libraries. */
 export interface Library {
   readonly START: string;
   readonly END: string;
@@ -18,33 +18,32 @@ export interface Library {
   readonly Command: new (fields: object) => unknown;
   readonly Overwrite: new (value: unknown) => unknown;
   readonly StateGraph: new (state: unknown) => Compiled;
-  /** The state's channels, in the library's own words. */
+  /** Returns the state annotation. */
   state(): unknown;
   ask(question: string, context: unknown): unknown;
   saver(): unknown;
-  /** What makes `count` supersteps the limit of a run. */
+  /** Returns the `recursionLimit` that allows `count` supersteps. */
   limit(count: number, action: string): number;
-  /** True for a checkpoint that has no counterpart in the other library: of an input before it is applied. */
+  /** Returns true for a checkpoint that the other library lacks, such as the one before input is applied. */
   isExtra(source: string): boolean;
-  /** What was committed since the last call; only where a test can know that. */
+  /** Returns the commits since the previous call. Only agentmatic implements this. */
   commits?(saver: unknown): readonly Boundary[];
 }
 
-/** A superstep's boundary, in whichever graph. */
+/** A committed superstep of the root graph or a subgraph. */
 export interface Boundary {
-  /** The graph's nodes from the root to it. */
+  /** The node indexes from the root to the subgraph. */
   readonly path: readonly number[];
   readonly source: string;
-  /** Nodes that ran in the superstep; those of an edit are filled in by who made it. */
+  /** The nodes that ran in the superstep. For a state update, `compare` fills them in. */
   readonly ran: string[];
   readonly due: readonly string[];
-  /** Single calls that are due. */
+  /** The targets of scheduled `Send` tasks. */
   readonly sends: readonly string[];
   readonly deferred: readonly string[];
   readonly joins: Readonly<Record<string, readonly string[]>>;
-  /** Supersteps that the run has taken in this graph. */
+  /** The number of supersteps that the run has taken in this graph. */
   readonly taken: number;
-  /** The boundary that it builds on. */
   readonly before: Boundary | undefined;
 }
 
@@ -53,7 +52,7 @@ export type Compiled = any;
 
 export const nameOf = (index: number): string => `n${index}`;
 
-/** By graph: the nodes that were run, with those of graphs inside, since somebody took them out. */
+/** The nodes that each graph and its subgraphs have executed since the last observation. */
 export const executions: WeakMap<object, string[]> = new WeakMap();
 
 export function build(library: Library, { graph, before, after }: Case): Compiled {
@@ -92,7 +91,7 @@ function builder(library: Library, description: GraphDescription, prefix: string
   for (const { from, targets, sends } of conditions) {
     const path = (state: State) => {
       if (!sends) return target(targets[state.log.length % targets.length]!);
-      // A bound on what a round of single calls may grow to.
+      // Limits the growth of cycles that contain `Send`.
       if (state.log.length > 12) return END;
       const real = targets.filter((index) => index >= 0);
       return real.length === 0
@@ -123,7 +122,7 @@ function behaviour(
   name: string,
   ran: string[],
 ): (state: State, context: unknown) => unknown {
-  // By task: which of a node's tasks comes first is not the same in both libraries.
+  // Failures are counted per task, because the libraries start a node's tasks in different orders.
   const failures = new Map<string, number>();
   return (state, context) => {
     ran.push(name);
@@ -142,11 +141,11 @@ function behaviour(
     const log = [`${name}(${state.log?.length ?? 0}${item && `,${item}`})${answers.join("")}`];
     for (const write of node.writes) {
       if (write === "log") update.log = log;
-      else if (write === "over") update.log = new library.Overwrite(log) as string[];
+      else if (write === "overwrite") update.log = new library.Overwrite(log) as string[];
       else if (write === "sum") update.sum = 1 + (state.log?.length ?? 0);
       else update[write] = `${name}:${state.sum ?? 0}`;
     }
-    // Rounds must end: a Command leads on only while the state is small.
+    // `goto` applies only while the log is short, so that cycles terminate.
     const turns = node.goto.map((index, at) =>
       node.gotoSends ? new library.Send(nameOf(index), itemOf(state, name, at)) : nameOf(index),
     );

@@ -1,4 +1,4 @@
-// The same things done with one graph in both libraries, until they part.
+// Applies the same actions to one graph in both libraries until their threads diverge.
 import type { StoredCheckpoint } from "../../../src/checkpoint/saver.ts";
 import { type Boundary, build, type Library, nameOf } from "./build-graph.ts";
 import { type Context, type Difference, differences, finishedOf } from "./known-differences.ts";
@@ -17,12 +17,12 @@ import {
 
 export interface Comparison {
   readonly found: readonly Difference[];
-  /** Where the two differ for none of the known reasons. */
+  /** Set if no known difference explains a mismatch. */
   readonly unknown?: { readonly theirs: Observation; readonly ours: Observation; readonly history: readonly Step[] };
   readonly actions: number;
 }
 
-/** The state says what they were. */
+/** How many final supersteps a failed stream may omit. Their effect on the state is still compared. */
 const untoldMax = 2;
 
 export async function compare(theirLibrary: Library, ourLibrary: Library, given: Case): Promise<Comparison> {
@@ -48,7 +48,7 @@ export async function compare(theirLibrary: Library, ourLibrary: Library, given:
     if (step.kind === "update") boundaries.at(-1)?.ran.push(nameOf(step.as), ...finishedOf(before.viewBefore));
     const view: View = await viewOf(ours);
     const answered = await resumedTasks(ours, view);
-    const failed = !["ended", "waits"].includes(seen.theirs.outcome);
+    const failed = !["ended", "interrupted"].includes(seen.theirs.outcome);
     const aborted = failed && (await abortedIn(theirs, (await viewOf(theirs)).tasks, ""));
     const context: Context = {
       given,
@@ -66,7 +66,7 @@ export async function compare(theirLibrary: Library, ourLibrary: Library, given:
     if (!reasons) return { found: [...found], unknown: { ...seen, history }, actions: history.length };
     for (const one of reasons) found.add(one);
     if (reasons.some(({ parts, applies }) => parts || applies?.(context))) break;
-    // An answer belongs to the superstep that asked, and so does what its tasks have begun.
+    // Resume values and subgraph progress last only until the superstep is committed.
     const isSame = before.before?.ours.checkpoints === seen.ours.checkpoints;
     if (!isSame) singly = false;
     inside = [...(isSame ? inside : []), ...boundaries.filter(({ path }) => path.length > 0)];
@@ -75,7 +75,7 @@ export async function compare(theirLibrary: Library, ourLibrary: Library, given:
   return { found: [...found], actions: history.length };
 }
 
-/** A stream that ends with an error may not have told its last supersteps yet: when it ends is chance. */
+/** Trims our stream to match theirs, because a failing LangGraph.js stream may drop its last events. */
 function normalizeObservations(
   theirs: Observation,
   ours: Observation,
@@ -90,8 +90,9 @@ function normalizeObservations(
 }
 
 /**
- * Whether LangGraph.js aborted a task because another one failed: its error is that of the abort, or of its last try
- * where it was between two. States of graphs inside are asked for one by one: a task that failed does not show its own.
+ * Returns true if LangGraph.js aborted a task because a sibling failed. Such a task has an AbortError, or its last
+ * error if it was waiting to retry. Subgraphs are queried separately, because a failed task does not expose its
+ * subgraph state.
  */
 async function abortedIn(side: Side, tasks: readonly TaskView[], ns: string): Promise<boolean> {
   const failed = tasks.filter(({ error }) => error !== undefined);
@@ -103,11 +104,11 @@ async function abortedIn(side: Side, tasks: readonly TaskView[], ns: string): Pr
   return false;
 }
 
-/** Of a graph inside; none where there is no such graph. */
+/** Returns a subgraph's tasks, or none if the namespace does not exist. */
 async function tasksIn({ graph }: Side, ns: string): Promise<readonly TaskView[]> {
   const config = { configurable: { thread_id: "t", checkpoint_ns: ns } };
   const ofState = async () => (await graph.getState(config)).tasks;
-  // Where writes do not go together there is no state, and only the history has something to say.
+  // `getState` throws if pending writes conflict, but the history is still readable.
   const ofHistory = async () => {
     for await (const { tasks } of graph.getStateHistory(config, { limit: 1 })) return tasks;
   };
@@ -118,7 +119,7 @@ async function tasksIn({ graph }: Side, ns: string): Promise<readonly TaskView[]
   );
 }
 
-/** By what lies beside our thread's checkpoint. */
+/** Returns our tasks that have a resume value in their pending writes and have not finished. */
 async function resumedTasks({ graph }: Side, { tasks }: View): Promise<readonly string[]> {
   const stored = (await graph.checkpointer.get("t", "")) as StoredCheckpoint | undefined;
   const of = (kind: string) => new Set(stored?.writes.filter((one) => one.kind === kind).map(({ taskId }) => taskId));
@@ -127,7 +128,7 @@ async function resumedTasks({ graph }: Side, { tasks }: View): Promise<readonly 
   return tasks.filter(({ id }) => given.has(id) && !done.has(id)).map(({ name }) => name);
 }
 
-/** The differences that make theirs ours; undefined where something is left. */
+/** Returns the known differences that account for a mismatch, or undefined if they do not explain all of it. */
 function explain(context: Context): readonly Difference[] | undefined {
   const { ours } = context;
   let { theirs } = context;
@@ -147,19 +148,19 @@ function explain(context: Context): readonly Difference[] | undefined {
   return parting && [parting];
 }
 
-/** What an action comes to where our thread stands now: decided once, so that both libraries do the same. */
+/** Resolves an action against our thread's current state, so that both libraries perform the same step. */
 async function stepOf(ours: Side, action: Action, { graph }: Case): Promise<Step | undefined> {
   if (action.kind === "input") return action;
   const { next, tasks } = await viewOf(ours);
   if (action.kind === "update") return action.as < graph.nodes.length ? action : undefined;
-  if (action.kind === "go on") return next.length > 0 ? action : undefined;
+  if (action.kind === "continue") return next.length > 0 ? action : undefined;
   if (action.kind === "fork") {
     const from = (await checkpointsOf(ours))[action.back];
     return from && from.next.length > 0 ? action : undefined;
   }
   const open = new Map(tasks.flatMap(({ interrupts }) => interrupts).map(({ id, value }) => [id, String(value)]));
   const questions = [...open.values()].sort();
-  // Of two tasks that ask the same, each library would find another one.
+  // If two interrupts have the same value, the libraries might resume different ones.
   const question = questions.find((one) => questions.indexOf(one) === questions.lastIndexOf(one));
   return question === undefined ? undefined : { kind: "resume", question, single: open.size === 1 };
 }

@@ -1,5 +1,5 @@
-// The same random graph in LangGraph.js and here, with the same things done to it: what a user sees must be the same, or
-// differ for one of the reasons in known-differences.ts, none of which may come up more often than it says.
+// Runs random graphs and actions in LangGraph.js and agentmatic. Observable behavior must match, except for the entries
+// in known-differences.ts, each of which has a maximum frequency.
 import fc from "fast-check";
 import { beforeAll, expect, test } from "vitest";
 import { givenPath, givenSeed } from "../../support/seed.ts";
@@ -10,10 +10,10 @@ import { agentmatic, langgraph } from "./libraries.ts";
 import { caseArb } from "./random-graphs.ts";
 
 const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
-/** That of one graph, to look at it again. */
+/** The fast-check path of a single graph to replay. */
 const path = givenPath();
 const graphs = path !== undefined ? 1 : isLong ? 20_000 : 500;
-/** The same graphs each time, so that a change is to blame for what fails; long runs take others. */
+/** A fixed seed means that a new failure comes from a code change. Long runs use random seeds. */
 const usualSeed = 3;
 
 let theirs: Library;
@@ -22,14 +22,14 @@ beforeAll(async () => {
   theirs = await langgraph();
 });
 
-test("there are ten reasons at most, each with a name and a bound of its own", () => {
+test("allows at most ten known differences, each with a unique ID and a bounded frequency", () => {
   expect(differences.length).toBeLessThanOrEqual(10);
   expect(new Set(differences.map(({ id }) => id)).size).toBe(differences.length);
-  // What is more common than that must be a matter of how a state is shown, so that the rest is compared all the same.
+  // A difference that ends the comparison must be rarer, or too little would be compared.
   for (const { id, share, parts } of differences) expect(share, id).toBeLessThanOrEqual(parts ? 0.2 : 0.4);
 });
 
-test(`${graphs} random graphs do the same in LangGraph.js and here`, {
+test(`${graphs} random graphs behave as they do in LangGraph.js`, {
   timeout: isLong ? 3_000_000 : 400_000,
 }, async () => {
   const seed = givenSeed() ?? (isLong ? Math.floor(Math.random() * 2 ** 31) : usualSeed);
@@ -54,7 +54,7 @@ test(`${graphs} random graphs do the same in LangGraph.js and here`, {
     ...(path === undefined ? {} : { path, endOnFailure: true }),
   });
   if (details.failed) {
-    // Where one graph has no end, it is the one that was begun last.
+    // After a timeout there is no counterexample, and the graph that hung is the last one started.
     const at = details.counterexamplePath ?? path ?? String(begun - 1);
     const replay = `AGENTMATIC_TEST_SEED=${seed} AGENTMATIC_TEST_PATH=${at} npx vitest run differential.test`;
     throw new Error(`${fc.defaultReportMessage(details)}\n\nreplay that graph with: ${replay}`);
@@ -62,7 +62,7 @@ test(`${graphs} random graphs do the same in LangGraph.js and here`, {
   const lines = differences.map(({ id }) => `  ${id}: ${counts.get(id)} (${percent(counts.get(id)! / begun)})`);
   console.log(
     [
-      `${begun} graphs, ${actions} actions, seed ${seed}: ${alike} without any difference (${percent(alike / begun)}), none with one that has no reason`,
+      `${begun} graphs, ${actions} actions, seed ${seed}: ${alike} identical (${percent(alike / begun)}), no unexplained differences`,
       ...lines,
     ].join("\n"),
   );
@@ -70,7 +70,7 @@ test(`${graphs} random graphs do the same in LangGraph.js and here`, {
   for (const { id, share } of differences) expect(counts.get(id)! / begun, id).toBeLessThanOrEqual(share);
 });
 
-/** What a failing case is told with. */
+/** Summarizes a mismatch for the failure message. */
 function describeDivergence({ theirs: there, ours, history }: NonNullable<Comparison["unknown"]>): object {
   const keys = Object.keys(ours) as (keyof typeof ours)[];
   const differing = keys.filter((key) => JSON.stringify(there[key]) !== JSON.stringify(ours[key]));

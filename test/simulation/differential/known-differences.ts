@@ -1,5 +1,5 @@
-// Differences that are meant: at most ten. Each takes back what it explains, from what LangGraph.js showed, as narrowly
-// as can be said from the view inside this package; what is then left is a difference without a reason.
+// The intentional differences from LangGraph.js. Each one removes its own effect from the LangGraph.js observation, as
+// narrowly as possible. Any mismatch that remains fails the test.
 import type { Boundary } from "./build-graph.ts";
 import { nameOf } from "./build-graph.ts";
 import type { Case, GraphDescription, NodeDescription } from "./random-graphs.ts";
@@ -11,36 +11,36 @@ export interface Context {
   readonly ours: Observation;
   /** Our thread after the action. */
   readonly view: View;
-  /** Our supersteps in the action, of all graphs. */
+  /** The supersteps that we committed during the action, including those of subgraphs. */
   readonly boundaries: readonly Boundary[];
-  /** Those of graphs inside tasks that actions before have begun: what they did is seen once the task has finished. */
+  /** Subgraph supersteps from earlier actions, whose effects become visible when their parent task finishes. */
   readonly inside: readonly Boundary[];
-  /** After the action before. */
+  /** The observations after the previous action. */
   readonly before?: { readonly theirs: Observation; readonly ours: Observation };
   readonly viewBefore?: View;
   readonly answeredBefore?: readonly string[];
-  /** Our tasks that were given an answer and are not finished, by name. */
+  /** The names of our tasks that were resumed and have not finished. */
   readonly answered: readonly string[];
-  /** Every question that was answered so far. */
+  /** The values of all interrupts resumed so far. */
   readonly answers: ReadonlySet<string>;
-  /** True where the superstep was given an answer without an id. */
+  /** True if the current superstep was resumed without an interrupt ID. */
   readonly singly: boolean;
-  /** True where LangGraph.js aborted a task of the superstep that is due, because another one failed. */
+  /** True if LangGraph.js aborted a task in the current superstep because a sibling failed. */
   readonly aborted: boolean;
 }
 
 export interface Difference {
   readonly id: string;
   readonly reason: string;
-  /** The largest share of all graphs that it may come up in. */
+  /** The maximum fraction of graphs in which the difference may occur. */
   readonly share: number;
-  /** What LangGraph.js would have shown without it; undefined where it does not explain anything. */
+  /** Returns the LangGraph.js observation without this difference, or undefined if it does not apply. */
   readonly mend?: (context: Context) => Observation | undefined;
-  /** True where it is the cause of a difference as a whole. */
+  /** Returns true if the difference explains the whole mismatch. */
   readonly applies?: (context: Context) => boolean;
-  /** True where it will show only in what follows. */
+  /** Returns true if the difference has occurred but will only be visible after later actions. */
   readonly looms?: (context: Context) => boolean;
-  /** True where the two threads go different ways afterwards, so that there is nothing more to compare. */
+  /** Set if the threads diverge afterwards, which ends the comparison. */
   readonly parts?: true;
 }
 
@@ -48,14 +48,14 @@ export const differences: readonly Difference[] = [
   {
     id: "unfinished-superstep",
     reason:
-      "LangGraph.js shows the writes of finished tasks in the state of an unfinished superstep, and none where they do not go together; here the state is what is committed",
+      "LangGraph.js includes pending writes in getState, and throws if they conflict; agentmatic returns the committed state",
     share: 0.4,
     mend: ({ given, theirs, ours, before, view }) => {
       const values = theirs.committed;
       if (theirs.readable) {
         if (!view.tasks.some(({ result }) => result !== undefined)) return undefined;
-        const told = ours.outcome === "waits" && theirs.streamed.length === ours.streamed.length + 1;
-        // What an error handler wrote is not shown as its node's.
+        const told = ours.outcome === "interrupted" && theirs.streamed.length === ours.streamed.length + 1;
+        // LangGraph.js does not report an error handler's writes as the node's result.
         const handled = minus(ours.results, theirs.results).filter((result) => isHandled(given.graph, result));
         const results = [...theirs.results, ...handled].sort();
         return { ...theirs, values, results, streamed: told ? theirs.streamed.slice(0, -1) : theirs.streamed };
@@ -63,14 +63,14 @@ export const differences: readonly Difference[] = [
       const since = before?.theirs.readable === false && before.ours.checkpoints === ours.checkpoints;
       if (ours.outcome !== "invalid" && !hasWriteConflict(view) && !since) return undefined;
       const { next, tasks, results, questions } = ours;
-      const outcome = theirs.outcome === "invalid" && ours.outcome === "waits" ? "waits" : theirs.outcome;
+      const outcome = theirs.outcome === "invalid" && ours.outcome === "interrupted" ? "interrupted" : theirs.outcome;
       return { ...theirs, outcome, values, readable: true, next, tasks, results, questions };
     },
   },
   {
-    id: "refused-writes",
+    id: "conflicting-writes",
     reason:
-      "tasks whose writes do not go together run again when the thread is gone on with, and an edit takes their place; LangGraph.js keeps the writes and refuses both",
+      "after conflicting writes, agentmatic reruns the tasks or lets a state update replace them; LangGraph.js keeps the writes and rejects both",
     share: 0.04,
     mend: ({ theirs, ours, before }) => {
       const again = [before?.ours, ours].every((seen) => seen?.outcome === "invalid");
@@ -79,9 +79,9 @@ export const differences: readonly Difference[] = [
     applies: ({ ours, before }) => isStateUpdate(ours) && before?.theirs.readable === false,
   },
   {
-    id: "answered-tasks",
+    id: "resumed-tasks",
     reason:
-      "LangGraph.js leaves a task out of `next` once it was answered, though it is not finished, and keeps listing its question",
+      "LangGraph.js omits a resumed but unfinished task from `next`, and still lists its interrupt",
     share: 0.15,
     mend: ({ given, theirs, ours, answered, answers }) => {
       const missing = minus(ours.next, theirs.next);
@@ -93,7 +93,7 @@ export const differences: readonly Difference[] = [
         minus([entry], ours.steps[at] ?? []).length > 0;
       const steps = theirs.steps.map((step, at) => step.filter((entry) => !empty(entry, at)));
       const questions = minus(theirs.questions, more);
-      // One that was answered and has written nothing is run again although it has finished.
+      // LangGraph.js reruns a resumed task that finished without writing anything.
       const again = minus(theirs.ran, ours.ran);
       const isAnswered = (name: string) => [...answers].some((answer) => answer.startsWith(name));
       const ran = again.every(isAnswered) ? minus(theirs.ran, again) : theirs.ran;
@@ -101,9 +101,9 @@ export const differences: readonly Difference[] = [
     },
   },
   {
-    id: "beside-a-failure",
+    id: "sibling-failure",
     reason:
-      "here a task beside one that fails comes to its end; LangGraph.js aborts it, and loses what it did, or where it leads",
+      "agentmatic lets the siblings of a failed task finish; LangGraph.js aborts them and loses their writes or routing",
     share: 0.2,
     parts: true,
     mend: ({ theirs, ours, aborted }) => {
@@ -112,16 +112,16 @@ export const differences: readonly Difference[] = [
       const questions = [...theirs.questions, ...minus(ours.questions, theirs.questions)].sort();
       const { ran, results } = ours;
       const mended = { ...theirs, ran, next: minus(theirs.next, again), results, questions };
-      // Of two failures the first one counts, and which that is may be chance.
+      // The first of two failures is reported, and their order is not deterministic.
       if (theirs.outcome === ours.outcome || !isFailure(theirs) || !isFailure(ours)) return mended;
       return { ...mended, outcome: ours.outcome, streamed: ours.streamed };
     },
     looms: ({ aborted }) => aborted,
   },
   {
-    id: "edit-of-an-unfinished-superstep",
+    id: "update-during-superstep",
     reason:
-      "an edit of an unfinished superstep completes it: what its finished tasks wrote is kept, and here also where they lead and what their error handlers wrote",
+      "a state update completes an unfinished superstep and keeps its pending writes; agentmatic also keeps their routing and error handler writes",
     share: 0.06,
     parts: true,
     mend: ({ given, theirs, ours, viewBefore, answeredBefore = [], boundaries }) => {
@@ -130,7 +130,7 @@ export const differences: readonly Difference[] = [
       const lost = minus(ours.next, theirs.next);
       const led = new Set(finished.flatMap((name) => successorsOf(given.graph, name)));
       if (lost.some((name) => !led.has(name))) return undefined;
-      // With nothing else due, deferred nodes come up there and still wait here.
+      // LangGraph.js has nothing else scheduled and so releases deferred nodes, which still wait in agentmatic.
       const early = minus(theirs.next, ours.next).filter((name) => boundaries.at(-1)?.deferred.includes(name));
       const next = minus([...theirs.next, ...lost], early).sort();
       return withScheduled(theirs, next, minus([...theirs.tasks, ...lost], early).sort());
@@ -141,7 +141,7 @@ export const differences: readonly Difference[] = [
         const node = nodeAt(given.graph, name);
         return node?.handled === true && node.fails > 0;
       }),
-    // What a finished task led to here comes up there as a deferred node, under the same name: here that still waits.
+    // Both libraries schedule the same node, but agentmatic does so as a successor and still has it deferred too.
     looms: ({ given, ours, viewBefore, boundaries }) => {
       const led = finishedOf(viewBefore).flatMap((name) => successorsOf(given.graph, name));
       const waits = boundaries.at(-1)?.deferred ?? [];
@@ -149,8 +149,8 @@ export const differences: readonly Difference[] = [
     },
   },
   {
-    id: "edit-leaves-due",
-    reason: "an edit leaves deferred nodes and targets of joins due in LangGraph.js, and drops the others that are due",
+    id: "scheduled-after-update",
+    reason: "after a state update, LangGraph.js keeps deferred nodes and join targets scheduled but drops other nodes",
     share: 0.03,
     parts: true,
     mend: ({ given, theirs, ours, viewBefore }) => {
@@ -161,7 +161,7 @@ export const differences: readonly Difference[] = [
       if (!isStateUpdate(ours) || minus(left, due).length > 0 || !left.every(stays)) return undefined;
       return withScheduled(theirs, minus(theirs.next, left), minus(theirs.tasks, left));
     },
-    // A join's target that the edit leads to as well is due for both there, and stays due once it has run.
+    // If the update also routes to a join's target, LangGraph.js keeps the target scheduled after it has run.
     looms: ({ given: { graph }, ours, viewBefore, boundaries }) =>
       isStateUpdate(ours) &&
       graph.joins.some((join) => {
@@ -171,39 +171,39 @@ export const differences: readonly Difference[] = [
       }),
   },
   {
-    id: "answer-given-twice",
-    reason: "LangGraph.js gives an answer without an id once more, to the task's next question, when the run goes on",
+    id: "resume-value-reused",
+    reason: "when a run continues, LangGraph.js reuses a resume value without an ID for the task's next interrupt",
     share: 0.02,
     parts: true,
     applies: ({ given, ours, before, answered, singly }) => {
       if (!singly || before?.ours.checkpoints !== ours.checkpoints) return false;
-      if (ours.action !== "go on" && ours.action !== "resume") return false;
-      // To the next question of a graph inside a task at once, whichever task that is.
+      if (ours.action !== "continue" && ours.action !== "resume") return false;
+      // The next interrupt in any subgraph receives the value immediately.
       if (ours.questions.some((question) => question.includes("/"))) return true;
-      // What is asked in a graph that fails is not listed.
+      // Interrupts in a failed subgraph are not listed.
       if (ours.outcome === "failed" && ours.ran.some((name) => interruptsInSubgraph(given.graph, name))) return true;
-      return ours.action === "go on" && answered.length > 0 && ours.questions.length > 0;
+      return ours.action === "continue" && answered.length > 0 && ours.questions.length > 0;
     },
-    // Where another task fails, nothing tells that the question was taken for answered: only the next answer shows it.
+    // If a sibling task fails, the reuse is not visible until the next resume.
     looms: ({ ours, before, answered, singly }) =>
       singly &&
-      ours.action === "go on" &&
+      ours.action === "continue" &&
       ours.outcome === "failed" &&
       before?.ours.checkpoints === ours.checkpoints &&
       answered.length > 0 &&
       ours.questions.length > 0,
   },
   {
-    id: "end-at-the-limit",
+    id: "ends-at-step-limit",
     reason:
-      "LangGraph.js fails a run that is at its end, or at a breakpoint, after as many supersteps as the limit allows",
+      "LangGraph.js fails a run that finishes or reaches a breakpoint exactly at the step limit",
     share: 0.02,
     mend: ({ theirs, ours, boundaries }) => {
       const { outcome, ran } = ours;
       if (theirs.outcome === "limit" && outcome === "limit" && isLate(ours, boundaries)) return { ...theirs, ran };
       const rests = outcome === "ended" ? endsAtLimit(boundaries, 0) : stopsAtLimit(ours, boundaries);
       if (theirs.outcome !== "limit" || !rests) return undefined;
-      // What came right before the limit is not told.
+      // LangGraph.js does not stream the last superstep before the limit.
       const steps = [...theirs.steps, ...ours.steps.slice(-1)];
       const streamed = [...theirs.streamed, ...ours.streamed.slice(theirs.streamed.length).slice(0, 1)];
       return { ...theirs, outcome, steps, streamed };
@@ -212,8 +212,8 @@ export const differences: readonly Difference[] = [
       theirs.outcome === "limit" && (endsAtLimit(boundaries, 1) || isLate(ours, boundaries)),
   },
   {
-    id: "deferred-beside-sends",
-    reason: "LangGraph.js runs deferred nodes beside single calls that are due; here those are work that is waited for",
+    id: "deferred-with-sends",
+    reason: "LangGraph.js runs deferred nodes alongside scheduled Send tasks; agentmatic waits for those tasks",
     share: 0.03,
     parts: true,
     applies: ({ boundaries, inside }) =>
@@ -222,9 +222,9 @@ export const differences: readonly Difference[] = [
       ),
   },
   {
-    id: "join-and-turn",
+    id: "join-and-edge",
     reason:
-      "a node that a join and another edge start at once runs once here; LangGraph.js keeps the join for another time",
+      "agentmatic runs a node once if a join and another edge trigger it together; LangGraph.js keeps the join for a later superstep",
     share: 0.02,
     parts: true,
     applies: ({ given, boundaries, inside }) =>
@@ -234,24 +234,24 @@ export const differences: readonly Difference[] = [
   },
 ];
 
-/** Kept for another time, a join may show much later. */
+/** Returns a superstep and its ancestors, because a join that LangGraph.js keeps may fire much later. */
 function ancestryOf(boundary: Boundary): readonly Boundary[] {
   return boundary.before ? [boundary, ...ancestryOf(boundary.before)] : [boundary];
 }
 
-/** In this superstep a join of a node came to its end, and a node ran that leads there otherwise. */
+/** Returns true if both a join and another route triggered the same node in this superstep. */
 function startsTwice(graph: GraphDescription, boundary: Boundary): boolean {
   const { ran, due, deferred } = boundary;
   return graph.joins.some((join) => {
     const name = nameOf(join.to);
     if (!due.includes(name) && !deferred.includes(name)) return false;
     if (!completes(join, boundary)) return false;
-    // A deferred one is started by both at once whenever they came before its turn.
+    // A deferred node merges all triggers that arrive before it runs.
     return ran.some((one) => leadsTo(graph, Number(one.slice(1)), join.to)) || graph.nodes[join.to]?.defer === true;
   });
 }
 
-/** All of a join's sources have run when this superstep has. */
+/** Returns true if all of the join's sources have run by the end of this superstep. */
 function completes({ from }: GraphDescription["joins"][number], boundary: Boundary | undefined): boolean {
   if (!boundary) return false;
   const { ran, before, joins } = boundary;
@@ -260,7 +260,7 @@ function completes({ from }: GraphDescription["joins"][number], boundary: Bounda
   return from.every((source) => seen.has(nameOf(source)));
 }
 
-/** By an edge, a condition or a Command. */
+/** Considers edges, conditional edges and `goto`. */
 function leadsTo({ nodes, edges, conditions }: GraphDescription, from: number, to: number): boolean {
   return (
     edges.some(([a, b]) => a === from && b === to) ||
@@ -269,7 +269,7 @@ function leadsTo({ nodes, edges, conditions }: GraphDescription, from: number, t
   );
 }
 
-/** Where what is due came from: a fork has it from the superstep that it goes back to. */
+/** Returns the superstep that scheduled the next tasks. A fork inherits them from its parent. */
 function scheduledAt(boundary: Boundary | undefined): Boundary | undefined {
   return boundary?.source === "fork" ? scheduledAt(boundary.before) : boundary;
 }
@@ -295,7 +295,7 @@ function editedAs({ action }: Observation): number {
   return Number(action.slice("update as n".length));
 }
 
-/** By name: tasks of the unfinished superstep that need not be run again. */
+/** Returns the names of the finished tasks in an unfinished superstep. */
 export function finishedOf(view: View | undefined): string[] {
   return view
     ? minus(
@@ -309,14 +309,14 @@ function nodeAt({ nodes }: GraphDescription, name: string): NodeDescription | un
   return name.startsWith("n") ? nodes[Number(name.slice(1))] : undefined;
 }
 
-/** Named as where it ran: `n0/n1`. */
+/** `name` is a node path such as `n0/n1`. */
 function interruptsInSubgraph({ nodes }: GraphDescription, name: string): boolean {
   const [outer, inner] = name.split("/");
   const graph = inner === undefined ? null : nodes[Number(outer!.slice(1))]?.inner;
   return graph ? (nodeAt(graph, inner!)?.asks ?? 0) > 0 : false;
 }
 
-/** Wherever a node may lead. */
+/** Returns every node that this node can route to. */
 function successorsOf({ nodes, edges, joins, conditions, sequence }: GraphDescription, name: string): string[] {
   if (name.startsWith("s")) return [`s${Number(name.slice(1)) + 1}`];
   const node = Number(name.slice(1));
@@ -333,7 +333,7 @@ function graphAt(graph: GraphDescription, { path }: Boundary): GraphDescription 
   return path.reduce((at, node) => at.nodes[node]?.inner ?? at, graph);
 }
 
-/** What is left of a list after each of the others has taken one away. */
+/** Returns the multiset difference. */
 function minus(list: readonly string[], others: readonly string[]): string[] {
   const left = [...list];
   for (const other of others) {
@@ -349,17 +349,17 @@ function endsAtLimit(boundaries: readonly Boundary[], depth: number): boolean {
   );
 }
 
-/** A graph inside a task that is gone on with has the limit of the graph around it, of which two are for going on. */
+/** A resumed subgraph inherits its parent's limit, which the test lowers by two for LangGraph.js. */
 function isLate({ action }: Observation, boundaries: readonly Boundary[]): boolean {
   return action !== "input" && boundaries.some(({ path, taken }) => path.length === 1 && taken >= stepLimit - 2);
 }
 
-/** At a breakpoint. */
+/** Returns true if the run reached a breakpoint exactly at the step limit. */
 function stopsAtLimit({ outcome, questions }: Observation, boundaries: readonly Boundary[]): boolean {
-  return outcome === "waits" && questions.length === 0 && boundaries.at(-1)?.taken === stepLimit;
+  return outcome === "interrupted" && questions.length === 0 && boundaries.at(-1)?.taken === stepLimit;
 }
 
-/** Two finished tasks of the superstep that is due wrote one channel of which it takes one write. */
+/** Returns true if two finished tasks wrote to a channel that accepts one write per superstep. */
 function hasWriteConflict({ tasks }: View): boolean {
   const results = tasks.flatMap(({ result }) => (result ? [result] : []));
   const twice = (test: (result: Readonly<Record<string, unknown>>) => boolean) => results.filter(test).length > 1;

@@ -1,4 +1,4 @@
-// The two libraries behind one face.
+// Adapts both libraries to one interface.
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
@@ -7,7 +7,7 @@ import * as ours from "../../../src/mod.ts";
 import { requirePackages } from "../../support/tools.ts";
 import type { Boundary, Library, State } from "./build-graph.ts";
 
-/** A subgraph's whole log goes into that of the graph around it: without a bound it would double at every turn. */
+/** A subgraph appends its whole log to its parent's, so an unbounded log would double in every cycle. */
 const logMax = 40;
 const concat = (a: string[], b: string[]) => [...a, ...b].slice(-logMax);
 const add = (a: number, b: number) => a + b;
@@ -40,7 +40,7 @@ export async function langgraph(): Promise<Library> {
     state: () => stateOf(theirs.Annotation),
     ask: (question) => theirs.interrupt(question),
     saver: () => new theirs.MemorySaver(),
-    // Going on takes two supersteps more than the limit says, a fork one.
+    // LangGraph.js allows two extra supersteps when it resumes, and one after a fork.
     limit: (count, action) => (action === "input" ? count : action === "fork" ? count - 1 : count - 2),
     isExtra: (source) => source === "input",
   };
@@ -65,7 +65,7 @@ function stateOf(annotation: unknown): unknown {
 
 const recorded: WeakMap<Saver, Boundary[]> = new WeakMap();
 
-/** A saver that tells what was committed: the view from inside that says whether a difference may be put down to a cause. */
+/** Records commits, which the known differences use to check that their cause really occurred. */
 function recordingSaver(inner: Saver): Saver {
   const boundaries: Boundary[] = [];
   const known = new Map<string, Boundary>();

@@ -1,48 +1,48 @@
-// A random graph and what is done with it, as plain data: printed, shrunk, and built in both libraries.
+// Generates graphs and actions as plain data, which can be printed, shrunk and built in both libraries.
 import fc from "fast-check";
 
-/** Channels: `log` and `sum` have reducers, `last` and `mark` keep the last value. `over` takes `log`'s place. */
-export type Write = "log" | "sum" | "last" | "mark" | "over";
+/** `log` and `sum` have reducers, and `last` and `mark` keep the last value. `overwrite` replaces `log`. */
+export type Write = "log" | "sum" | "last" | "mark" | "overwrite";
 
-/** Decides by `log.length % targets.length`, so that it depends on the state alone. */
+/** A conditional edge. It routes by `log.length % targets.length`, so it depends only on the state. */
 export interface Condition {
   readonly from: number;
   readonly targets: readonly number[];
-  /** Single calls instead of turns: each target gets an item. */
+  /** Returns a `Send` for every target instead of choosing one. */
   readonly sends: boolean;
 }
 
 export interface NodeDescription {
   readonly writes: readonly Write[];
-  /** Times that it throws before it works; 9 = always. */
+  /** How many times the node throws before it succeeds. 9 means always. */
   readonly fails: number;
-  /** Questions that it asks, one after the other. */
+  /** How many times the node interrupts. */
   readonly asks: number;
-  /** Where its Command leads, besides its edges. */
+  /** The targets of the node's `Command`, in addition to its edges. */
   readonly goto: readonly number[];
-  /** By single calls. */
+  /** Wraps the `goto` targets in `Send`. */
   readonly gotoSends: boolean;
   readonly defer: boolean;
   readonly retries: boolean;
   readonly handled: boolean;
-  /** A graph in place of a function. */
+  /** Runs in place of the node function. */
   readonly inner: GraphDescription | null;
 }
 
 export interface GraphDescription {
   readonly nodes: readonly NodeDescription[];
-  /** Node numbers; -1 as source is START, as target END. */
+  /** Pairs of node indexes. -1 means START as a source and END as a target. */
   readonly edges: readonly (readonly [from: number, to: number])[];
   readonly joins: readonly { readonly from: readonly number[]; readonly to: number }[];
   readonly conditions: readonly Condition[];
-  /** Nodes of a sequence that begins after the last node; 0 for none. */
+  /** The length of a sequence that follows the last node, or 0 for none. */
   readonly sequence: number;
 }
 
 export type Action =
   | { readonly kind: "input"; readonly item: string }
   | { readonly kind: "resume" }
-  | { readonly kind: "go on" }
+  | { readonly kind: "continue" }
   | { readonly kind: "update"; readonly as: number }
   | { readonly kind: "fork"; readonly back: number };
 
@@ -53,15 +53,15 @@ export interface Case {
   readonly actions: readonly Action[];
 }
 
-const writes: readonly Write[] = ["log", "log", "log", "log", "log", "sum", "sum", "sum", "last", "mark", "over"];
+const writes: readonly Write[] = ["log", "log", "log", "log", "log", "sum", "sum", "sum", "last", "mark", "overwrite"];
 
 function nodeArb(size: number, depth: number): fc.Arbitrary<NodeDescription> {
-  // The last one is the rare one, so that a failing graph shrinks to one without it.
+  // Only the largest number is true, so shrinking removes the feature.
   const rare = (weight: number) => fc.nat(weight).map((n) => n === weight);
   return fc.record({
     writes: fc
       .uniqueArray(fc.constantFrom(...writes), { maxLength: 3 })
-      .map((all) => (all.includes("over") ? all.filter((write) => write !== "log") : all)),
+      .map((all) => (all.includes("overwrite") ? all.filter((write) => write !== "log") : all)),
     fails: fc.constantFrom(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 9),
     asks: fc.constantFrom(0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 2),
     goto: rare(5).chain((has) =>
@@ -75,7 +75,7 @@ function nodeArb(size: number, depth: number): fc.Arbitrary<NodeDescription> {
   });
 }
 
-/** Every node but the first has a way in from an earlier one, so that both libraries take the graph. */
+/** Every node has an edge from START or an earlier node, because both libraries reject unreachable nodes. */
 export function graphArb(most: number, depth: number): fc.Arbitrary<GraphDescription> {
   return fc.integer({ min: 1, max: most }).chain((size) =>
     fc
@@ -93,7 +93,7 @@ export function graphArb(most: number, depth: number): fc.Arbitrary<GraphDescrip
             targets: fc.uniqueArray(fc.integer({ min: -1, max: size - 1 }), { minLength: 1, maxLength: 3 }),
             sends: fc.boolean(),
           }),
-          // LangGraph.js takes one nameless condition of a node.
+          // LangGraph.js allows one unnamed conditional edge per node.
           { maxLength: 2, selector: ({ from }) => from },
         ),
         sequence: fc.constantFrom(0, 0, 0, 0, 0, 2, 3),
@@ -110,8 +110,8 @@ export function graphArb(most: number, depth: number): fc.Arbitrary<GraphDescrip
 }
 
 /**
- * Single calls lead forward only, as rounds of them would double at every turn. Where the rest may lead back, there is
- * one call at a time; else nothing leads back.
+ * Prevents exponential fan-out. A `Send` may only target later nodes. A graph with cycles sends one task at a time, and
+ * a graph that sends more has no backward edges.
  */
 function bounded(graph: GraphDescription, rounds: boolean): GraphDescription {
   const forward = (from: number, targets: readonly number[], most: number) =>
@@ -140,7 +140,7 @@ function bounded(graph: GraphDescription, rounds: boolean): GraphDescription {
 
 const actionArb: fc.Arbitrary<Action> = fc.oneof(
   { weight: 4, arbitrary: fc.constant<Action>({ kind: "resume" }) },
-  { weight: 3, arbitrary: fc.constant<Action>({ kind: "go on" }) },
+  { weight: 3, arbitrary: fc.constant<Action>({ kind: "continue" }) },
   { weight: 2, arbitrary: fc.constantFrom("x", "y").map((item): Action => ({ kind: "input", item })) },
   { weight: 2, arbitrary: fc.nat(4).map((as): Action => ({ kind: "update", as })) },
   { weight: 1, arbitrary: fc.integer({ min: 1, max: 3 }).map((back): Action => ({ kind: "fork", back })) },

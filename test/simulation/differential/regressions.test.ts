@@ -1,4 +1,4 @@
-// What the random test has found, as graphs of a few nodes: each mended difference, and one graph for each that is meant.
+// Minimal graphs from the differential test: one for each fixed mismatch and each intentional difference.
 import { beforeAll, describe, expect, test } from "vitest";
 import { build, type Library } from "./build-graph.ts";
 import { compare } from "./compare-libraries.ts";
@@ -16,7 +16,7 @@ beforeAll(async () => {
 type Some = Partial<Omit<GraphDescription, "nodes">> & Partial<Pick<Case, "before" | "after">>;
 
 function node(own: Partial<NodeDescription> = {}): NodeDescription {
-  const plain = { fails: 0, asks: 0, goto: [], gotoSends: false, defer: false, retries: false, handled: false };
+  const plain = { fails: 0, interrupts: 0, goto: [], gotoSends: false, defer: false, retries: false, handled: false };
   return { writes: ["log"], ...plain, inner: null, ...own };
 }
 
@@ -26,7 +26,7 @@ function makeCase(nodes: readonly NodeDescription[], actions: readonly Action[],
 }
 
 const resume: Action = { kind: "resume" };
-const goOn: Action = { kind: "go on" };
+const goOn: Action = { kind: "continue" };
 const editAs = (as: number): Action => ({ kind: "update", as });
 const both = [
   [-1, 0],
@@ -34,7 +34,7 @@ const both = [
 ] as const;
 const sends = (from: number, ...targets: number[]): Condition => ({ from, targets, sends: true });
 
-/** The names of the differences; fails where something differs for no reason. */
+/** Returns the IDs of the known differences, and fails on any other mismatch. */
 async function findDifferences(one: Case): Promise<readonly string[]> {
   const result = await compare(theirs, agentmatic, one);
   expect(result.unknown).toBeUndefined();
@@ -42,25 +42,25 @@ async function findDifferences(one: Case): Promise<readonly string[]> {
   return result.found.map(({ id }) => id);
 }
 
-describe("the same in both", () => {
+describe("matches LangGraph.js", () => {
   test.each<[string, Case]>([
     [
-      "an edit comes after what finished tasks wrote, and its condition sees that",
+      "a state update applies after pending writes, and its conditional edge sees them",
       makeCase([node(), node({ asks: 1 }), node(), node()], [editAs(1)], {
         edges: both,
         conditions: [{ from: 1, targets: [2, 3, -1], sends: false }],
       }),
     ],
     [
-      "an edit as a node that has finished comes on top of what that wrote",
+      "a state update as a finished node applies on top of that node's writes",
       makeCase([node(), node({ asks: 1 })], [editAs(0)], { edges: both }),
     ],
     [
-      "an edit may write a channel that a finished task has written",
-      makeCase([node({ writes: ["over"] }), node({ asks: 1 })], [editAs(0)], { edges: both }),
+      "a state update may write a channel that has a pending write",
+      makeCase([node({ writes: ["overwrite"] }), node({ asks: 1 })], [editAs(0)], { edges: both }),
     ],
     [
-      "a source of a join that runs again in the superstep that completes it does not begin another round",
+      "a join source that reruns in the completing superstep does not count towards the next join",
       makeCase([node(), node(), node()], [], {
         edges: [
           [-1, 0],
@@ -72,21 +72,21 @@ describe("the same in both", () => {
       }),
     ],
     [
-      "what comes to a join once more before its deferred target runs is part of the same turn",
+      "a join source that reruns before the deferred target does not count towards the next join",
       makeCase([node(), node(), node({ defer: true }), node()], [], {
         edges: [...both, [-1, 3], [3, 1], [2, 0]],
         joins: [{ from: [0, 1], to: 2 }],
       }),
     ],
     [
-      "a history shows all that was due, however each of it was stored",
+      "the history lists every scheduled task, however its result was stored",
       makeCase([node(), node({ asks: 1 }), node()], [resume, goOn], {
         edges: [...both, [-1, 2], [1, 2]],
         after: [2],
       }),
     ],
     [
-      "a breakpoint after a node stops where it ran as a single call",
+      "interruptAfter applies to a node that ran as a Send task",
       makeCase([node(), node(), node()], [goOn], {
         edges: [
           [-1, 0],
@@ -97,7 +97,7 @@ describe("the same in both", () => {
       }),
     ],
     [
-      "single calls of a command get nested input, beside edges and a sequence",
+      "Send tasks from a Command receive nested input, alongside edges and a sequence",
       makeCase([node({ goto: [1, 2], gotoSends: true }), node(), node({ writes: ["sum", "log"] })], [], {
         edges: [
           [-1, 0],
@@ -108,38 +108,38 @@ describe("the same in both", () => {
       }),
     ],
   ])("%s", async (_name, one) => {
-    const view = ["unfinished-superstep", "edit-of-an-unfinished-superstep"];
+    const view = ["unfinished-superstep", "update-during-superstep"];
     expect((await findDifferences(one)).filter((id) => !view.includes(id))).toEqual([]);
   });
 });
 
-/** A graph for each, by name: a difference that LangGraph.js no longer has is found here. */
+/** One example per known difference, which fails if LangGraph.js stops differing. */
 const meant: Record<string, Case> = {
   "unfinished-superstep": makeCase([node(), node({ asks: 1 })], [], { edges: both }),
-  "answered-tasks": makeCase([node({ asks: 2 })], [resume], { edges: [[-1, 0]] }),
-  "refused-writes": makeCase([node({ writes: ["mark"] }), node({ writes: ["mark"] })], [goOn], { edges: both }),
-  "beside-a-failure": makeCase([node(), node({ fails: 9 })], [], { edges: both }),
-  "end-at-the-limit": makeCase([node({ goto: [0] })], [], {
+  "resumed-tasks": makeCase([node({ asks: 2 })], [resume], { edges: [[-1, 0]] }),
+  "conflicting-writes": makeCase([node({ writes: ["mark"] }), node({ writes: ["mark"] })], [goOn], { edges: both }),
+  "sibling-failure": makeCase([node(), node({ fails: 9 })], [], { edges: both }),
+  "ends-at-step-limit": makeCase([node({ goto: [0] })], [], {
     edges: [[-1, 0]],
     conditions: [{ from: 0, targets: [0, -1], sends: false }],
   }),
-  "deferred-beside-sends": makeCase([node({ defer: true }), node()], [], {
+  "deferred-with-sends": makeCase([node({ defer: true }), node()], [], {
     edges: [[-1, 0]],
     conditions: [sends(-1, 1)],
   }),
-  "join-and-turn": makeCase([node(), node(), node()], [], {
+  "join-and-edge": makeCase([node(), node(), node()], [], {
     edges: [...both, [0, 2]],
     joins: [{ from: [0, 1], to: 2 }],
   }),
-  "edit-of-an-unfinished-superstep": makeCase([node({ writes: [] }), node({ asks: 1 }), node()], [editAs(1)], {
+  "update-during-superstep": makeCase([node({ writes: [] }), node({ asks: 1 }), node()], [editAs(1)], {
     edges: [...both, [0, 2]],
   }),
-  "edit-leaves-due": makeCase([node({ defer: true })], [editAs(0)], { edges: [[-1, 0]], before: [0] }),
-  "answer-given-twice": makeCase([node({ asks: 2, writes: [] })], [resume, goOn], { edges: [[-1, 0]] }),
+  "scheduled-after-update": makeCase([node({ defer: true })], [editAs(0)], { edges: [[-1, 0]], before: [0] }),
+  "resume-value-reused": makeCase([node({ asks: 2, writes: [] })], [resume, goOn], { edges: [[-1, 0]] }),
 };
 
-describe("different on purpose", () => {
-  test("each difference has its graph", () => {
+describe("intentional differences", () => {
+  test("every known difference has an example", () => {
     expect(Object.keys(meant).sort()).toEqual(differences.map(({ id }) => id).sort());
   });
 
@@ -147,25 +147,25 @@ describe("different on purpose", () => {
     expect(await findDifferences(one)).toContain(id);
   });
 
-  test("beside-a-failure: in a graph inside, where what has finished does not go together", async () => {
+  test("sibling-failure: in a subgraph with conflicting pending writes", async () => {
     const inner: GraphDescription = {
-      nodes: [node({ fails: 9, retries: true }), node({ writes: ["over"] })],
+      nodes: [node({ fails: 9, retries: true }), node({ writes: ["overwrite"] })],
       edges: both,
       joins: [],
       conditions: [sends(-1, 0, 1)],
       sequence: 0,
     };
-    expect(await findDifferences(makeCase([node({ inner })], [], { edges: [[-1, 0]] }))).toContain("beside-a-failure");
+    expect(await findDifferences(makeCase([node({ inner })], [], { edges: [[-1, 0]] }))).toContain("sibling-failure");
   });
 
-  test("answer-given-twice: to a question in a graph inside that fails", async () => {
+  test("resume-value-reused: for an interrupt in a failing subgraph", async () => {
     const nodes = [node({ asks: 1 }), node({ fails: 9, retries: true })];
     const inner: GraphDescription = { nodes, edges: both, joins: [], conditions: [], sequence: 0 };
     const one = makeCase([node({ inner }), node({ asks: 1 })], [resume, goOn], { edges: both });
-    expect(await findDifferences(one)).toContain("answer-given-twice");
+    expect(await findDifferences(one)).toContain("resume-value-reused");
   });
 
-  test("answer-given-twice: hidden by a failure beside it, until the next answer", async () => {
+  test("resume-value-reused: hidden by a sibling's failure until the next resume", async () => {
     const inner: GraphDescription = {
       nodes: [node({ fails: 9, retries: true })],
       edges: [[-1, 0]],
@@ -174,25 +174,25 @@ describe("different on purpose", () => {
       sequence: 0,
     };
     const one = makeCase([node({ inner }), node({ asks: 2, writes: [] })], [resume, goOn], { edges: both });
-    expect(await findDifferences(one)).toContain("answer-given-twice");
+    expect(await findDifferences(one)).toContain("resume-value-reused");
   });
 
-  test("edit-of-an-unfinished-superstep: a single call of a finished task, and its target is deferred, too", async () => {
+  test("update-during-superstep: a finished task sends to a deferred node", async () => {
     const one = makeCase([node(), node({ defer: true }), node({ asks: 1 })], [editAs(2)], {
       edges: [...both, [-1, 2]],
       conditions: [sends(0, 1)],
     });
-    expect(await findDifferences(one)).toContain("edit-of-an-unfinished-superstep");
+    expect(await findDifferences(one)).toContain("update-during-superstep");
   });
 
-  test("edit-leaves-due: an edit that leads to a join's target which is due leaves that due once more in LangGraph.js", async () => {
+  test("scheduled-after-update: LangGraph.js schedules a join target twice if the update also routes to it", async () => {
     const one = makeCase([node(), node(), node(), node()], [editAs(3)], {
       edges: [...both, [0, 3], [3, 2]],
       joins: [{ from: [0, 1], to: 2 }],
       before: [2],
     });
-    expect(await findDifferences(one)).toContain("edit-leaves-due");
-    const steps: Step[] = [{ kind: "input", item: "in" }, { kind: "update", as: 3 }, { kind: "go on" }];
+    expect(await findDifferences(one)).toContain("scheduled-after-update");
+    const steps: Step[] = [{ kind: "input", item: "in" }, { kind: "update", as: 3 }, { kind: "continue" }];
     const last = async (library: Library) => {
       const side = { library, graph: build(library, one) };
       const seen = [];

@@ -1,38 +1,38 @@
-// Does one thing with a built graph of either library, and writes down what a user sees of it.
+// Performs one action on a graph of either library, and records what a user can observe.
 import { type Compiled, executions, type Library, nameOf } from "./build-graph.ts";
 
 export interface Observation {
   readonly action: string;
-  /** `ended`, `waits`, `limit`, `invalid`, `failed` by a node, or what was thrown. */
+  /** `ended`, `interrupted`, `limit`, `invalid`, `failed` (a node threw), or a description of an unexpected error. */
   readonly outcome: string;
-  /** Nodes that were run, once for each time, with those of graphs inside. */
+  /** One entry per node execution, including those in subgraphs. */
   readonly ran: readonly string[];
-  /** By superstep: what each node wrote, sorted. */
+  /** The sorted node updates of each superstep. */
   readonly steps: readonly (readonly string[])[];
-  /** The state as it was streamed, without repetitions. */
+  /** The streamed states, without consecutive duplicates. */
   readonly streamed: readonly string[];
-  /** False where `getState` threw; the rest is then what the history says. */
+  /** False if `getState` threw, in which case the other fields come from the history. */
   readonly readable: boolean;
-  /** What `getState` says. */
+  /** The values from `getState`. */
   readonly values: unknown;
-  /** What the history says of the newest checkpoint. */
+  /** The values of the latest checkpoint in the history. */
   readonly committed: unknown;
   readonly next: readonly string[];
-  /** Tasks of the superstep that is due, finished ones included. */
+  /** The tasks of the current superstep, including finished ones. */
   readonly tasks: readonly string[];
-  /** What those of them wrote that have finished. */
+  /** The writes of the finished tasks. */
   readonly results: readonly string[];
   readonly questions: readonly string[];
   readonly checkpoints: number;
-  /** What was due at each checkpoint, newest first. */
+  /** The scheduled nodes of each checkpoint, newest first. */
   readonly history: readonly string[];
 }
 
-/** What is to be done, in words that are the same for both libraries. */
+/** A resolved action that either library can perform. */
 export type Step =
   | { readonly kind: "input"; readonly item: string }
   | { readonly kind: "resume"; readonly question: string; readonly single: boolean }
-  | { readonly kind: "go on" }
+  | { readonly kind: "continue" }
   | { readonly kind: "update"; readonly as: number }
   | { readonly kind: "fork"; readonly back: number };
 
@@ -93,7 +93,6 @@ export async function runAction(side: Side, step: Step): Promise<Observation> {
   return await observe(side, { action: step.kind, ...(await consumeStream(stream, start)) });
 }
 
-/** What is told of a run while it goes on. */
 async function consumeStream(
   stream: unknown,
   start: unknown,
@@ -106,13 +105,14 @@ async function consumeStream(
     if (step.length > 0) steps.push(step.sort());
     step = [];
   };
-  // One library tells a run that goes on where it starts, and tells nothing of supersteps that wrote nothing.
+  // Repeated states are dropped, because only one library emits the state on resume and skips supersteps without
+  // writes.
   let before = textOf(start);
   try {
     for await (const [mode, data] of (await stream) as AsyncIterable<[string, Record<string, unknown>]>) {
       if ("__interrupt__" in data) {
-        outcome = "waits";
-        // At a breakpoint the superstep before it is done; at a question the superstep is not.
+        outcome = "interrupted";
+        // A breakpoint follows a completed superstep, whereas a dynamic interrupt leaves it unfinished.
         if ((data.__interrupt__ as unknown[]).length === 0) end();
         step = [];
       } else if (mode === "updates") {
@@ -126,10 +126,10 @@ async function consumeStream(
       }
     }
   } catch (thrown) {
-    // What finished beside a failure is told by one library and kept for the resumed superstep by the other.
+    // The partial superstep is dropped, because one library streams its updates now and the other on resume.
     outcome = outcomeOf(thrown);
   }
-  // The last superstep before the limit is told by one library and not by the other: the state says what it was.
+  // Only one library streams the last superstep before the limit. Its effect on the state is still compared.
   return { outcome, steps: outcome === "limit" ? steps.slice(0, stepLimit - 1) : steps, streamed };
 }
 
@@ -138,7 +138,7 @@ export async function observe(
   result: Pick<Observation, "action" | "outcome" | "steps" | "streamed">,
 ): Promise<Observation> {
   const { values, committed, next, tasks, readable } = await viewOf(side);
-  // Whoever is told of the limit may miss what came right before it.
+  // A stream that hits the limit may omit its last state.
   const last = result.outcome === "limit" && result.streamed.at(-1) === textOf(committed);
   const checkpoints = await checkpointsOf(side);
   return {
@@ -162,7 +162,7 @@ export function interruptsOf(tasks: readonly TaskView[]): string[] {
   return [...unique.values()];
 }
 
-/** One library says nothing of a task that wrote nothing. */
+/** Ignores empty results, which only one library reports. */
 function resultOf({ name, result = {} }: TaskView): string[] {
   return Object.keys(result).length === 0 ? [] : [`${name} ${textOf(result)}`];
 }
@@ -183,7 +183,7 @@ export async function viewOf({ graph }: Side): Promise<View> {
   }
 }
 
-/** Newest first, without those that the other library does not have. */
+/** Returns the checkpoints that both libraries have, newest first. */
 export async function checkpointsOf({ library, graph }: Side): Promise<Snapshot[]> {
   const all = await historyOf(graph);
   return all.filter(({ metadata }) => !library.isExtra(metadata.source));

@@ -1,4 +1,4 @@
-/** Decoders of what comes from outside: whatever the input is, they give a value or refuse it, soon and without a trace. */
+/** Fuzzes every decoder of external data. Each must accept or reject any input quickly, without leaking memory. */
 import { describe, expect, test } from "vitest";
 import { isLong, replayable } from "../../support/seed.ts";
 import { fuzz, type Report, type Target } from "./fuzz.ts";
@@ -6,10 +6,7 @@ import { requestTargets } from "./request-targets.ts";
 import { codecTargets, documentTargets, langgraphTargets, threadTarget } from "./storage-targets.ts";
 import { streamTargets } from "./stream-targets.ts";
 
-/**
- * Inputs of the sample that `npm run test:integration` takes, and of the long run: a million and more for the state codec, protobuf and
- * HTTP alone.
- */
+/** The input counts for `npm run test:integration` and for the long tier. */
 type Sized = readonly [sample: number, long: number, targets: readonly Target[]];
 
 const all: readonly Sized[] = [
@@ -23,7 +20,7 @@ const all: readonly Sized[] = [
 describe.each(all.flatMap(([sample, long, targets]) => targets.map((target) => ({ target, sample, long }))))(
   "$target.name",
   ({ target, sample, long }) => {
-    test("are read or refused", { timeout: 3_600_000 }, () =>
+    test("accepts or cleanly rejects every mutated input", { timeout: 3_600_000 }, () =>
       replayable(async (random, seed) => {
         const report = await fuzz(target, isLong ? long : sample, random);
         console.info(lineOf(report, seed));
@@ -33,7 +30,7 @@ describe.each(all.flatMap(([sample, long, targets]) => targets.map((target) => (
   },
 );
 
-/** A row of the table in docs/internals/security.md. */
+/** Formats a report as a Markdown table row. */
 function lineOf({ name, inputs, refused, slowestMs, heldMb: [before, after] }: Report, seed: number): string {
   return `| ${name} | ${inputs} | ${refused} | ${Math.ceil(slowestMs)} ms | ${before} MB | ${after} MB | seed ${seed}`;
 }

@@ -46,7 +46,7 @@ const refusals: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   ...(["AlreadyExists", "ThreadBusy", "ResourceExhausted", "PermissionDenied", "ResidencyViolation"] as const),
 ]);
 
-/** A 64 kB input takes a few milliseconds. The rest is a margin for loaded machines. */
+/** A 64 kB input takes a few milliseconds of CPU, so exceeding this indicates superlinear work. */
 const slowMs = 250;
 const triesMax = 5;
 const faultsMax = 20;
@@ -67,7 +67,7 @@ export async function fuzz<Input>(target: Target<Input>, inputs: number, random:
       const input = target.make(random);
       const { ms, thrown } = await timeInput(target, input);
       slowestMs = Math.max(slowestMs, ms);
-      if (ms > slowMs) note(faults, "took too long", input, `${Math.round(ms)} ms`);
+      if (ms > slowMs) note(faults, "used too much CPU", input, `${Math.round(ms)} ms`);
       if (thrown === undefined) continue;
       if (AgentmaticError.is(thrown) && refusals.has(thrown.code)) refused++;
       else note(faults, faultOf(thrown), input, String(thrown).slice(0, 300));
@@ -77,25 +77,30 @@ export async function fuzz<Input>(target: Target<Input>, inputs: number, random:
     await watch.end();
   }
   const after = await heldMb();
-  if (after - before > growthMbMax) faults.set("growth", `holds ${after - before} MB more than before`);
+  if (after - before > growthMbMax) faults.set("growth", `retained memory grew by ${after - before} MB`);
   return { name: target.name, inputs, refused, slowestMs, heldMb: [before, after], faults: [...faults.values()] };
 }
 
-/** Retries a slow input and keeps the best time, to discount other load on the machine. */
+/** Measures CPU time, which does not depend on machine load. Retries a slow input to discount JIT and GC work. */
 async function timeInput<Input>(target: Target<Input>, input: Input): Promise<{ ms: number; thrown: unknown }> {
   let best = Number.POSITIVE_INFINITY;
   let thrown: unknown;
   for (let tries = 0; tries < triesMax && best > slowMs; tries++) {
-    const beganMs = performance.now();
+    const beganMs = cpuMs();
     thrown = undefined;
     try {
       await target.take(input);
     } catch (error) {
       thrown = error ?? "nothing";
     }
-    best = Math.min(best, performance.now() - beganMs);
+    best = Math.min(best, cpuMs() - beganMs);
   }
   return { ms: best, thrown };
+}
+
+function cpuMs(): number {
+  const { user, system } = process.cpuUsage();
+  return (user + system) / 1_000;
 }
 
 /** Identifies a failure by type and stack frame, because messages vary with the input. */
@@ -130,7 +135,7 @@ const watcher = `
   let seen = -1;
   setInterval(() => {
     if (count[0] === seen) {
-      require("node:fs").writeSync(2, name + " never came back from input " + seen + "\\n");
+      require("node:fs").writeSync(2, name + " hung on input " + seen + "\\n");
       process.kill(process.pid, "SIGKILL");
     }
     seen = count[0];

@@ -12,9 +12,9 @@ const envelopeBytes = 5;
 export async function requestTargets(): Promise<Target<RecordedRequest>[]> {
   const all = await recordRequests();
   const kinds: [name: string, is: (sent: RecordedRequest) => boolean][] = [
-    ["calls in protobuf", ({ headers }) => /\+?proto$/.test(headers["content-type"] ?? "")],
+    ["protobuf RPCs", ({ headers }) => /\+?proto$/.test(headers["content-type"] ?? "")],
     [
-      "calls in JSON",
+      "JSON RPCs",
       ({ path, headers }) => path.startsWith("/agentmatic.") && /json$/.test(headers["content-type"] ?? ""),
     ],
     ["HTTP requests", ({ path }) => !path.startsWith("/agentmatic.")],
@@ -50,7 +50,7 @@ function target(name: string, samples: readonly RecordedRequest[]): Target<Recor
       clearTimeout(timer);
       const [fault] = open.faults.splice(0);
       if (fault !== undefined) throw fault;
-      if (late.signal.aborted) throw new Error(`no answer within ${answerMs} ms`);
+      if (late.signal.aborted) throw new Error(`No response within ${answerMs} ms.`);
       const told = `${answer.status} ${answer.headers.get("grpc-status") ?? ""} ${text}`;
       if (isFault.test(told) && !isNoMessage.test(told)) throw new Error(told.slice(0, 300));
       if (isRefusal.test(told)) throw new AgentmaticError("InvalidArgument", told.slice(0, 300));

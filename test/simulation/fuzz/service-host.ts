@@ -86,7 +86,7 @@ export class ServiceHost {
       const answer = face(request);
       if (answer) return await answer;
     }
-    throw new Error("nobody answers");
+    throw new Error("No handler matched the request.");
   }
 
   async send({ method, path, headers, body }: RecordedRequest, signal: AbortSignal): Promise<Response> {

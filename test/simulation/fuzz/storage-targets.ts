@@ -46,13 +46,13 @@ export function codecTargets(): Target<Uint8Array>[] {
   const splices = [[0, 2, ["a"]] as const, [3, 0, [{ b: 1 }]] as const];
   const pieces = [encodeListDelta(splices, ""), encodeListDelta([[40, 0, [1, 2, 3]]], "")];
   return [
-    decoderTarget("values of the state codec", values, (bytes) => {
+    decoderTarget("encoded state values", values, (bytes) => {
       const value = decodeValue(bytes);
       toJson(value);
       encodeValue(value);
     }),
     decoderTarget("packed values", [packChanged(packed), packChanged(packed, { c: pieces[0]! })], unpackChanged),
-    decoderTarget("pieces of lists", pieces, (bytes) =>
+    decoderTarget("list deltas", pieces, (bytes) =>
       applyListDeltas(list, [decodeListDelta(bytes), decodeListDelta(bytes)]),
     ),
   ];
@@ -141,18 +141,18 @@ export async function langgraphTargets(): Promise<Target<Uint8Array>[]> {
     await readMetadata(checkpoint, serde);
   };
   return [
-    decoderTarget("checkpoints of LangGraph", bodies, (bytes) => read(stored(bytes, channels[0]!))),
-    decoderTarget("values of LangGraph", channels, (bytes) => read(stored(bodies[0]!, bytes))),
-    decoderTarget("pieces of LangGraph", [createByteDelta(channels[0]!, channels[1]!)], (bytes) =>
+    decoderTarget("LangGraph checkpoints", bodies, (bytes) => read(stored(bytes, channels[0]!))),
+    decoderTarget("LangGraph channel values", channels, (bytes) => read(stored(bodies[0]!, bytes))),
+    decoderTarget("LangGraph deltas", [createByteDelta(channels[0]!, channels[1]!)], (bytes) =>
       read(stored(bodies[0]!, channels[0]!, [bytes])),
     ),
     decoderTarget(
-      "writes of LangGraph",
+      "LangGraph pending writes",
       rows.map(({ data }) => data),
       (data) => readPendingWrites([{ ...rows[0]!, data }], serde),
     ),
     decoderTarget(
-      "values of LangGraph on their way",
+      "LangGraph wire values",
       typed.map(([, data]) => data),
       (bytes) => fromWire(["json", textOf.decode(bytes)]),
     ),
@@ -172,7 +172,7 @@ export function documentTargets(): Target<Uint8Array>[] {
     decoderTarget("stored residency rules", json({ format: 1, regions: ["eu"] }), (value) =>
       new ThreadRules(having(value), systemPorts.ids).get("t"),
     ),
-    decoderTarget("stored lengths of queues", [depthValue(3)], (value) => readQueueDepths(having(value))),
+    decoderTarget("stored queue depths", [depthValue(3)], (value) => readQueueDepths(having(value))),
   ];
 }
 

@@ -77,6 +77,6 @@ function parsed<Desc extends DescMessage>(desc: Desc, bytes: Uint8Array): Messag
   try {
     return fromBinary(desc, bytes);
   } catch (cause) {
-    throw new AgentmaticError("InvalidArgument", "is no message", { cause });
+    throw new AgentmaticError("InvalidArgument", "Invalid protobuf message.", { cause });
   }
 }

@@ -16,7 +16,7 @@ const piecesMax = 4;
 /** The upper bound of generated timestamps, in milliseconds. */
 export const maxTimeMs = 50;
 
-/** Generates consecutive commits under one claim. If `right` is true, they are all valid. */
+/** Generates consecutive commits under one claim. With `validOnly`, none is deliberately wrong. */
 export async function generateCommits(known: ModelState, dice: Dice, claim: Claim, right = false): Promise<Commit[]> {
   const { fence, record } = claim;
   const { threadId } = fence;

@@ -113,7 +113,7 @@ const putWrites: Make = async (known, dice) => {
 };
 
 /** Generates a well-behaved client's next request, so that histories grow. */
-const goOn: Make = async (known, dice) => {
+const advance: Make = async (known, dice) => {
   const threadId = known.thread(dice);
   const held = known.inForce(threadId);
   if (held) return commitCall(known, await generateCommits(known, dice, held, true));
@@ -282,7 +282,7 @@ const overview: Make = async (known, dice) => {
 };
 
 const makers = {
-  goOn,
+  advance,
   admit,
   claim,
   commit,
@@ -305,7 +305,7 @@ const makers = {
 export type Kind = keyof typeof makers;
 
 const weights: Readonly<Record<Kind, number>> = {
-  goOn: 30,
+  advance: 30,
   admit: 4,
   claim: 5,
   commit: 10,

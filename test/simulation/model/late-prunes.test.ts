@@ -1,4 +1,4 @@
-// A prune tidies up by its plan after the checkpoints are gone: by then the thread may be another.
+// A prune cleans up values after it deletes checkpoints. By then, another client may have changed the thread.
 import { describe, expect, test } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import {
@@ -11,7 +11,7 @@ import {
 } from "../../../src/testing/conformance/fixtures.ts";
 import { Gate, stores } from "./pausable-stores.ts";
 
-/** A run whose commits write these channels, and one more that ends it. */
+/** Stores a finished run with one commit for each list of channels. */
 async function write(saver: Saver, threadId: string, value: string, commits: readonly string[][]): Promise<void> {
   const holding = await admitAndClaim(saver, { threadId });
   for (const channels of commits) {
@@ -23,7 +23,7 @@ async function write(saver: Saver, threadId: string, value: string, commits: rea
 type Act = (saver: Saver, threadId: string) => Promise<unknown>;
 
 describe.each(Object.keys(stores) as (keyof typeof stores)[])("%s", (name) => {
-  /** Once for each request of the prune, before which it stands still. */
+  /** Pauses a prune before each of its requests in turn, and runs `meanwhile` during the pause. */
   async function beside(keepLast: number, meanwhile: Act, check: Act): Promise<void> {
     const stage = await stores[name]();
     for (let after = 0; ; after++) {
@@ -41,7 +41,7 @@ describe.each(Object.keys(stores) as (keyof typeof stores)[])("%s", (name) => {
     }
   }
 
-  test("a late prune leaves the values of a thread that was deleted and made anew", () =>
+  test("a delayed prune keeps the values of a thread that was deleted and recreated", () =>
     beside(
       1,
       async (saver, threadId) => {
@@ -55,7 +55,7 @@ describe.each(Object.keys(stores) as (keyof typeof stores)[])("%s", (name) => {
       },
     ));
 
-  test("a late prune brings nothing back that another has taken away", () =>
+  test("a delayed prune does not restore values that another prune removed", () =>
     beside(
       3,
       (saver, threadId) => saver.prune({ threadId }),

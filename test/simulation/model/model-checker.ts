@@ -59,7 +59,7 @@ export class ModelChecker {
     );
     all.forEach(({ call }, index) => {
       this.#note(call.text.split(" ", 1)[0]!, answers[index]!);
-      this.#log.push(`${all.length > 1 ? "  at once: " : ""}${call.text} -> ${answers[index]!.slice(0, 160)}`);
+      this.#log.push(`${all.length > 1 ? "  concurrent: " : ""}${call.text} -> ${answers[index]!.slice(0, 160)}`);
     });
     const found = new Map<string, MemoryStore>();
     let expected: string[] = [];
@@ -93,10 +93,10 @@ export class ModelChecker {
       const at = [...answer].findIndex((char, place) => char !== theirs[place]);
       const from = Math.max(0, (at < 0 ? answer.length : at) - shownChars);
       const shown = (text: string) => `${from > 0 ? "…" : ""}${text.slice(from, from + 2 * shownChars)}`;
-      return `answered ${shown(answer)}\nexpected ${shown(theirs)}`;
+      return `received ${shown(answer)}\nexpected ${shown(theirs)}`;
     });
     const last = this.#log.slice(-logMax).join("\n");
-    throw new Error(`${lines.join("\n")}\nafter ${this.#log.length} calls, the last of them:\n${last}`);
+    throw new Error(`${lines.join("\n")}\nafter ${this.#log.length} calls, ending with:\n${last}`);
   }
 
   /** Compares all observable state, thread by thread. */

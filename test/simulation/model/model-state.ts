@@ -48,7 +48,7 @@ export class ModelState {
     return this.threads[dice.of([0, 0, 0, 1, 1, 2])]!;
   }
 
-  /** Picks a run, usually an active one, or a finished one if `over` is true. */
+  /** Picks a run, usually an active one, or a finished one with `preferFinished`. */
   async run(dice: Dice, over = false): Promise<RunRecord | undefined> {
     const all: RunRecord[] = [];
     for (const { runId } of this.specs.toReversed()) {

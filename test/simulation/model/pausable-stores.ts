@@ -18,7 +18,7 @@ export class Gate {
   #reached: () => void = () => {};
   #opened: Promise<void> = Promise.resolve();
 
-  /** Blocks the request that follows `after` others. With `forGood`, also blocks all later ones. */
+  /** Blocks the request that follows `after` others. With `blockAll`, also blocks all later ones. */
   close(after: number, forGood: boolean): { readonly reached: Promise<void>; readonly open: () => void } {
     let open = () => {};
     this.#left = after;

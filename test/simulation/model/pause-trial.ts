@@ -9,7 +9,7 @@ import { Gate, type PausingStore } from "./pausable-stores.ts";
 import { elsewhere, type Move, type MoveContext, type Scenario } from "./pause-scenarios.ts";
 
 /** What happens to the paused client: it resumes, another client retries in its place, or both. */
-export type Fate = "goes on" | "is gone" | "is late";
+export type Fate = "resumes" | "crashes" | "resumes after retry";
 
 export interface TrialPlan {
   readonly scene: Scenario;
@@ -23,7 +23,7 @@ export interface TrialPlan {
 
 export function titleOf({ scene, held, row, fate, knows }: TrialPlan): string {
   const others = row.map(({ name }) => name).join(", ");
-  return `${scene.thread}: ${held.name} | ${others} | ${fate}${knows ? "" : ", from afar"}`;
+  return `${scene.thread}: ${held.name} | ${others} | ${fate}${knows ? "" : ", cold cache"}`;
 }
 
 const referencePrefix = prefixOf(0);
@@ -47,7 +47,7 @@ export async function runTrial(
   const [slow, quick, last] = [store.open(gate), store.open(), store.open()];
   await prepareThreads(knows ? slow : quick, prefix, [scene.thread]);
   for (const saver of [slow, quick, last]) await saver.head("any");
-  const { reached, open } = gate.close(after, fate === "is gone");
+  const { reached, open } = gate.close(after, fate === "crashes");
   let over = false;
   const late = performMove(held, slow, prefix).finally(() => {
     over = true;
@@ -64,8 +64,8 @@ export async function runTrial(
     await ask(move, quick);
     if (answers.at(-1)!.startsWith("throws")) break;
   }
-  if (fate !== "goes on") await ask(held, last);
-  if (fate !== "is gone") {
+  if (fate !== "resumes") await ask(held, last);
+  if (fate !== "crashes") {
     open();
     answers.push(await late);
   }
@@ -77,7 +77,7 @@ export async function runTrial(
 
 async function outcomes({ scene, held, fate }: TrialPlan, made: readonly Move[]): Promise<string[][]> {
   const found: string[][] = [];
-  for (let at = fate === "is gone" ? -1 : 0; at <= made.length; at++) {
+  for (let at = fate === "crashes" ? -1 : 0; at <= made.length; at++) {
     const saver = new MemorySaver();
     await prepareThreads(saver, referencePrefix, [scene.thread]);
     const answers: string[] = [];
@@ -86,7 +86,7 @@ async function outcomes({ scene, held, fate }: TrialPlan, made: readonly Move[])
       if (index === at) own = await performMove(held, saver, referencePrefix);
       if (move) answers.push(await performMove(move, saver, referencePrefix));
     }
-    found.push([...answers, ...(fate === "is gone" ? [] : [own]), await snapshotStore(saver, referencePrefix, scene)]);
+    found.push([...answers, ...(fate === "crashes" ? [] : [own]), await snapshotStore(saver, referencePrefix, scene)]);
   }
   return found;
 }
@@ -136,7 +136,7 @@ function difference(found: readonly string[], allowed: readonly (readonly string
     if (text === theirs) return [`  as expected: ${text.slice(0, 80)}`];
     const from = Math.max(0, common(text, theirs) - 100);
     return [
-      `  answered …${text.slice(from, from + shownChars)}`,
+      `  received …${text.slice(from, from + shownChars)}`,
       `  expected …${theirs.slice(from, from + shownChars)}`,
     ];
   });

@@ -1,6 +1,6 @@
 /**
- * Savers whose operations take several requests: each is made to stand still before each of them while another client does
- * something else, and then goes on, or never does and is repeated. What was acknowledged must be there in every case.
+ * Tests saver operations that take several requests. A client pauses before each request in turn while another client
+ * acts. It then resumes, or the operation is retried. No acknowledged write may be lost.
  */
 import { expect, test } from "vitest";
 import { replayable } from "../../support/seed.ts";
@@ -9,16 +9,16 @@ import { scenarios } from "./pause-scenarios.ts";
 import { type Fate, prefixOf, runTrial, type TrialPlan, titleOf } from "./pause-trial.ts";
 
 const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
-/** No further plot begins after this time; all of them take some minutes. */
+/** No new plan starts after this time, because running all of them takes minutes. */
 const limitMs = isLong ? 1_200_000 : 3_000;
 const requestsMax = 50;
-/** Trials at the same time: they mostly wait. */
+/** Trials mostly wait for I/O, so several run concurrently. */
 const lanes = 4;
 const shownMax = 5;
 
-const fates: readonly Fate[] = ["goes on", "is gone", "is late"];
+const fates: readonly Fate[] = ["resumes", "crashes", "resumes after retry"];
 
-/** Those that have found something: always tried, and first. */
+/** Plans that have found bugs. They always run, before the others. */
 const telling: readonly string[] = [
   "new: admit r to new, reject | admit r2 to new, enqueue, admit r to new with another input, enqueue |",
   "new: admit r to new, enqueue | admit r to elsewhere with another input, enqueue |",
@@ -53,7 +53,7 @@ function shuffled<T>(list: readonly T[], random: () => number): T[] {
 }
 
 test.each(Object.keys(stores) as (keyof typeof stores)[])(
-  "%s: a client that stands still between any two requests loses nothing, and nothing of others",
+  "%s: stays linearizable when a client pauses between any two requests",
   async (name) => {
     const stage = await stores[name]();
     await replayable(async (random, seed) => {
@@ -80,7 +80,7 @@ test.each(Object.keys(stores) as (keyof typeof stores)[])(
         }
       };
       await Promise.all(Array.from({ length: lanes }, work));
-      console.log(`${name}, seed ${seed}: ${trials} trials of ${done} of ${queue.length} plots`);
+      console.log(`${name}, seed ${seed}: ${trials} trials covering ${done} of ${queue.length} plans`);
       expect(wrong.slice(0, shownMax).join("\n")).toBe("");
     });
   },

@@ -1,7 +1,7 @@
 /**
- * Clients admit one run id to two threads, end it and delete it, while their scripts reach a real server one by one in a random
- * order. Some calls are given up, and arrive later all the same. After each script the index must know of every record: else an
- * accepted run would never be found or placed.
+ * Clients admit, end and delete one run ID on two threads, while their scripts reach a real Redis in random order. Some
+ * abandoned calls still arrive later. After each script, the index must list every run record, or an accepted run could
+ * never be found or placed.
  */
 import { setImmediate as turn } from "node:timers/promises";
 import { expect, test } from "vitest";
@@ -27,16 +27,16 @@ const movesEach = 4;
 const threads = ["a", "b"];
 const names = new Map(Object.entries({ ...index, ...scripts }).map(([name, source]) => [source, name]));
 
-/** Carries a script out, and says what happened. */
+/** Executes a queued script and returns a trace line. */
 type Waiting = () => Promise<string>;
 
-/** Its scripts wait for their turn, once it has a line. */
+/** A client whose scripts wait in `queue`, once it is set, until the test executes them. */
 class Queued extends ScriptClient {
   line: Waiting[] | undefined;
-  /** True with that likelihood. */
+  /** Returns true with the given probability. */
   chance: (part: number) => boolean = () => false;
 
-  /** The line alone decides who is late. */
+  /** Backoff is disabled so that only the queue determines the order. */
   override async backOff(): Promise<void> {}
 
   override async run(...[source, keys, args, options]: Parameters<ScriptClient["run"]>): Promise<Reply> {
@@ -95,10 +95,10 @@ async function problem(store: RedisStore): Promise<string | undefined> {
   const entries = (which: string) => store.onIndex(index.listRuns, [which, "ahead", "9"]) as Promise<string[]>;
   const records = threads.map((threadId) => readRecord(store, "r", threadId));
   const [all, live, ...found] = await Promise.all([entries("all"), entries("live"), ...records]);
-  if (all.length > 1) return "the run has two entries";
+  if (all.length > 1) return "the run has two index entries";
   for (const { threadId, record } of found.flatMap((one) => one ?? [])) {
     const entry = `r\0${threadId}`;
-    if (!all.includes(entry)) return `the run in ${threadId} has no entry`;
+    if (!all.includes(entry)) return `the run in ${threadId} has no index entry`;
     if (!isTerminal(record.state.status) && !live.includes(entry))
       return `the run in ${threadId} is not listed as live`;
   }
@@ -106,7 +106,7 @@ async function problem(store: RedisStore): Promise<string | undefined> {
 }
 
 test(
-  "P12: Redis' index knows of every run, in whatever order the scripts of several clients arrive",
+  "P12: the Redis index lists every run under any interleaving of scripts",
   async () => {
     await using stage = await RedisFixture.open();
     const saver = await stage.saver();
@@ -136,7 +136,7 @@ test(
         lossy = trial % 2 === 1;
         if (random() < 0.3) await admitRun(saver, { runId: "ahead", threadId: "a" });
         const playing = Promise.all(stores.map((store) => play(store, random)));
-        // How likely the same client goes on, so that others stand still for long.
+        // The probability that the same client continues, which produces long pauses for the others.
         const streak = random();
         const trace: string[] = [];
         for (await turn(); line.length > 0; await turn()) {

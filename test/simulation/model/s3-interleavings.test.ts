@@ -1,6 +1,6 @@
 /**
- * The model over a bucket in memory, whose requests take their turns at random: many more interleavings of the S3 saver's
- * requests than a server has time for.
+ * Checks the S3 saver against the model with randomly delayed requests. An in-memory bucket allows far more
+ * interleavings than a real server would.
  */
 import fc from "fast-check";
 import { test } from "vitest";
@@ -14,11 +14,11 @@ const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 const limitMs = isLong ? 600_000 : 5_000;
 const runsMax = 100_000;
 const stepsMax = 100;
-/** Turns of the event loop that a request may take. */
+/** The maximum delay of a request, in event loop turns. */
 const turnsMax = 9;
 
 test(
-  "S3: clients whose requests take their turns at random are answered as they should be",
+  "S3: matches the reference model when requests interleave randomly",
   async () => {
     await replayable(async (_random, seed) => {
       let calls = 0;

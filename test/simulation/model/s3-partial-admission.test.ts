@@ -1,4 +1,4 @@
-/** Half an admission, a rival with another input who stands still before each of its requests, and a third who goes on. */
+/** Races a partially written admission against other admissions of the same run ID with different inputs. */
 import { ListObjectsV2Command } from "@aws-sdk/client-s3";
 import { expect, test } from "vitest";
 import { maxTailEntries } from "../../../adapters/s3/history/paged-log.ts";
@@ -7,13 +7,13 @@ import { admitAndClaim, admitRun, commitStep, endState } from "../../../src/test
 import { MemoryBucket } from "../../support/s3-memory-bucket.ts";
 import { Gate } from "./pausable-stores.ts";
 
-/** Requests of an admission before it writes the head. */
+/** The number of requests that an admission makes before it writes the head. */
 const untilHead = 3;
-/** More than a rival makes. */
+/** Exceeds the number of requests in a competing admission. */
 const requestsMax = 30;
 const run = (inputHash: string, threadId = "t") => ({ runId: "r", threadId, inputHash });
 
-/** Undefined where the id is another input's. */
+/** Returns undefined if the run ID already exists with a different input. */
 function unlessTaken<T>(admission: Promise<T>): Promise<T | undefined> {
   return admission.catch((thrown) => {
     expect(thrown).toMatchObject({ code: "AlreadyExists" });
@@ -25,7 +25,7 @@ async function withHalf() {
   const objects = new MemoryBucket();
   const saver = new S3Saver({ bucket: "halves", client: objects.client() });
   await saver.setup();
-  /** Resolves with what lets the admission go on. */
+  /** Starts an admission, pauses it, and returns a function that resumes it. */
   const paused = async (inputHash: string, after: number) => {
     const gate = new Gate();
     const slow = new S3Saver({ bucket: "halves", client: objects.client(() => gate.pass()) });
@@ -44,7 +44,7 @@ async function withHalf() {
   return { objects, saver, paused, first };
 }
 
-test("a half that is taken back leaves neither a thread nor a mark", async () => {
+test("rolling back a partial admission leaves no thread or live marker", async () => {
   const { objects, saver } = await withHalf();
   await admitRun(saver, run("rival", "elsewhere"));
   expect(await saver.expire({ beforeMs: Number.MAX_SAFE_INTEGER, limit: 10 })).toEqual([]);
@@ -52,7 +52,7 @@ test("a half that is taken back leaves neither a thread nor a mark", async () =>
   expect(Contents.filter(({ Key }) => Key?.includes("live/"))).toHaveLength(1);
 });
 
-test("a run whose end has left the head is not taken for the half that it was", async () => {
+test("does not mistake a finished run that is no longer in the head for a partial admission", async () => {
   for (let after = 0; after < requestsMax; after++) {
     const { saver, paused, first } = await withHalf();
     const rival = await paused("rival", after);
@@ -67,7 +67,7 @@ test("a run whose end has left the head is not taken for the half that it was", 
   }
 });
 
-test("who is late in deleting a half does not delete the run that its caller has admitted since", async () => {
+test("a delayed rollback does not delete a run that has since been admitted", async () => {
   for (let after = 0; after < requestsMax; after++) {
     const { saver, paused, first } = await withHalf();
     const rival = await paused("rival", after);

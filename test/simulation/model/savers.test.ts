@@ -1,6 +1,6 @@
 /**
- * Several clients of a saver, in random interleavings, are answered what the memory saver answers. Where they ask at the
- * same time, some order of it must explain the answers. Walks over every saver there is, as the conformance suite does.
+ * Checks every saver against the memory saver, using random operations from several clients. The results of concurrent
+ * calls must match some sequential order.
  */
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
@@ -15,18 +15,18 @@ import { ModelChecker } from "./model-checker.ts";
 
 const root = join(import.meta.dirname, "../../..");
 const harnessOf = (name: string) => join(root, "test/integration/conformance", `${name}.ts`);
-// Of a saver without a harness the conformance suite says so.
+// The conformance suite fails if a saver has no harness.
 const savers = ["memory", ...readdirSync(join(root, "adapters"))].filter((name) => existsSync(harnessOf(name)));
 const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 const runs = isLong ? 4_000 : 30;
 const stepsMax = isLong ? 150 : 60;
-/** No further run of the model begins after this time: a slow disk makes fewer. */
+/** No new model run starts after this time, so a slow disk reduces the sample. */
 const limitMs = isLong ? 1_200_000 : 8_000;
-/** However long they take. */
+/** This many runs execute regardless of the time limit. */
 const runsMin = 2;
 const clientsCount = 3;
 
-/** Calls after which all of this must have come up: it is what a model is for. */
+/** After this many calls, every required outcome must have occurred, or the generator is too weak. */
 const enough = 5_000;
 const mustBeSeen: readonly string[] = [
   ...["ok", "AlreadyExists", "ThreadBusy"].map((way) => `admit ${way}`),
@@ -68,7 +68,7 @@ class Clients {
 describe.each(savers)("%s saver", async (name) => {
   const { harness } = (await import(pathToFileURL(harnessOf(name)).href)) as { harness: Harness };
 
-  test("clients that interleave are answered as they should be", {
+  test("matches the reference model with concurrent clients", {
     timeout: limitMs * 2 + 60_000,
   }, async () => {
     expect(await harness.available()).toBeUndefined();
@@ -79,7 +79,7 @@ describe.each(savers)("%s saver", async (name) => {
     const seen = new Map<string, number>();
     await replayable(async (_random, seed) => {
       let run = 0;
-      // A server's start is not the model's time.
+      // Server startup does not count towards the time limit.
       await clients.get();
       const untilMs = performance.now() + limitMs;
       const property = fc.asyncProperty(operations(stepsMax), async (steps) => {

@@ -1,4 +1,4 @@
-// Any prefix of a run, killed and gone on with, comes to what the run comes to when it is left alone.
+// A run that crashes at any point and resumes must produce the same result as an undisturbed run.
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import type { Durability } from "../../../src/mod.ts";
@@ -9,7 +9,7 @@ import { build, type GraphDescription, graphArb } from "./random-graphs.ts";
 
 const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 
-/** Answers each question by its own words, several at once by id. */
+/** Derives each resume value from its interrupt's value. Multiple interrupts are resumed by ID. */
 function answer(questions: readonly Question[]): unknown {
   const all = questions.map(({ id, value }) => [id, `<${String(value)}>`] as const);
   return all.length === 1 ? all[0]![1] : Object.fromEntries(all);
@@ -18,7 +18,7 @@ function answer(questions: readonly Question[]): unknown {
 async function check(description: GraphDescription, durability: Durability) {
   const world = new EffectTracker();
   const report = await checkCrashes({
-    // Each process has a graph of its own.
+    // Each simulated process builds its own graph.
     graph: () => build(description, world),
     input: { log: ["in"] },
     answers: answer,
@@ -28,19 +28,19 @@ async function check(description: GraphDescription, durability: Durability) {
     reset: () => world.clear(),
     effects: () => world.effects(durability === "sync"),
   });
-  // Of the last kill, and so of all: they are compared with each other.
-  expect(world.effects(durability === "sync")).toMatchObject({ unsteady: [], ranAgain: [] });
+  // Checking the last crash is enough, because `checkCrashes` requires the same effects from all of them.
+  expect(world.effects(durability === "sync")).toMatchObject({ unstableKeys: [], ranAgain: [] });
   if (durability === "sync") expect(world.notStored).toEqual([]);
   return report;
 }
 
-// Failing graphs count as well: they must fail the same way.
+// Graphs that fail are included, and must fail in the same way.
 test.each<[Durability, number]>([
   ["sync", isLong ? 6_000 : 60],
   ["async", isLong ? 3_000 : 30],
   ["exit", isLong ? 3_000 : 30],
 ])(
-  "%s: %i random graphs, killed before and after every write",
+  "%s durability: %i random graphs recover from a crash before and after every write",
   { timeout: isLong ? 3_000_000 : 300_000 },
   async (durability, graphs) => {
     await replayable(async (_random, seed) => {

@@ -39,13 +39,13 @@ export class EffectTracker {
     this.#keys.add(`${idempotencyKey} ${what}`);
     if ((this.#keyOf.get(task) ?? idempotencyKey) !== idempotencyKey) this.#unsteady.add(task);
     this.#keyOf.set(task, idempotencyKey);
-    const id = `${task} ${what}, try ${retryAttempt}`;
+    const id = `${task} ${what}, attempt ${retryAttempt}`;
     const seen = this.#seen.get(id) ?? { ns, checkpointId, id, count: 0 };
     seen.count++;
     this.#seen.set(id, seen);
     const latest = this.#steps.get(ns) ?? step;
     if (step < latest) this.#ranAgain.add(`${id}: step ${step} after ${latest}`);
-    if (this.#stored.has(`${task} ${what}`)) this.#ranAgain.add(`${id}: was stored`);
+    if (this.#stored.has(`${task} ${what}`)) this.#ranAgain.add(`${id}: ran again after it was stored`);
     this.#steps.set(ns, Math.max(step, latest));
     this.#ends.get(superstepOf(ctx))?.delete(task);
   }
@@ -116,7 +116,7 @@ export class EffectTracker {
       if (more <= 0) continue;
       const superstep = cutOff.get(ns) ?? checkpointId;
       cutOff.set(ns, superstep);
-      if (more > 1 || superstep !== checkpointId) wrong.push(`${id}: ${more} more`);
+      if (more > 1 || superstep !== checkpointId) wrong.push(`${id}: ${more} extra executions`);
     }
     return wrong;
   }

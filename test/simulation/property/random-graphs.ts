@@ -16,18 +16,18 @@ import type { EffectTracker } from "./effect-tracker.ts";
 
 const kinds = [
   "plain",
-  "asks",
+  "interrupts",
   "fails",
   "handled",
   "calls",
-  "asks between calls",
+  "interrupts between calls",
   "cached",
   "slow",
   "overwrites",
   "sends",
-  "turns",
-  "turns by sends",
-  "turns of the parent",
+  "goto",
+  "goto with sends",
+  "goto in parent",
   "inner",
   "invokes",
 ] as const;
@@ -114,7 +114,7 @@ function graphOf(
     else {
       graph.addNode(nameOf(index), behaviour(node, { path, inner, later, outer, world }), {
         defer,
-        ends: kind === "turns" || kind === "turns by sends" ? later : [],
+        ends: kind === "goto" || kind === "goto with sends" ? later : [],
         ...(kind === "fails" ? { retryPolicy: { maxAttempts: 3, initialInterval: 1, retryOn: () => true } } : {}),
         ...(kind === "handled" ? { errorHandler: () => ({ log: [`${path} handled`] }) } : {}),
         ...(kind === "cached" ? { cachePolicy: true } : {}),
@@ -157,7 +157,7 @@ function behaviour(node: NodeDescription, place: Place) {
   const run = work(node, place);
   return async (state: State, ctx: NodeContext) => {
     const returned = await run(state, ctx);
-    if (node.kind !== "cached" && node.kind !== "turns of the parent") place.world.ends(ctx);
+    if (node.kind !== "cached" && node.kind !== "goto in parent") place.world.ends(ctx);
     return returned;
   };
 }
@@ -179,9 +179,9 @@ function work({ kind, times, isAsync }: NodeDescription, { path, inner, later, o
       return result;
     };
     const ask = (at: number) => said.push(ctx.interrupt(`${path}?${at}`));
-    if (kind === "asks") for (let at = 0; at < times; at++) ask(at);
+    if (kind === "interrupts") for (let at = 0; at < times; at++) ask(at);
     if (kind === "fails" && ctx.retryAttempt <= times) throw new Error(`${path} fails`);
-    if (kind === "handled") throw new Error(`${path} fails for good`);
+    if (kind === "handled") throw new Error(`${path} fails permanently`);
     if (kind === "slow") {
       const sinceMs = ctx.ports.clock.monotonicMs();
       await new Promise<void>((done) => void ctx.ports.timers.after(times * 10, done));
@@ -190,7 +190,7 @@ function work({ kind, times, isAsync }: NodeDescription, { path, inner, later, o
     if (kind === "calls") {
       said.push(...(isAsync ? await Promise.all([call(1), call(2)]) : [await call(1), await call(2)]));
     }
-    if (kind === "asks between calls") {
+    if (kind === "interrupts between calls") {
       said.push(await call(1));
       ask(0);
       said.push(await call(2));
@@ -205,10 +205,10 @@ function work({ kind, times, isAsync }: NodeDescription, { path, inner, later, o
     };
     // The growing log guarantees that `goto` jumps terminate.
     if (log.length > 8) return update;
-    if (kind === "turns") return new Command({ update, goto: later.slice(0, times) });
-    if (kind === "turns by sends")
+    if (kind === "goto") return new Command({ update, goto: later.slice(0, times) });
+    if (kind === "goto with sends")
       return new Command({ update, goto: later.slice(0, 1).flatMap((to) => items(state, to)) });
-    if (kind === "turns of the parent" && outer.length > 0) {
+    if (kind === "goto in parent" && outer.length > 0) {
       return new Command({ update: { log: own }, goto: outer.slice(0, times), graph: Command.PARENT });
     }
     return update;

@@ -8,17 +8,17 @@ import { differenceText, shrink } from "./differential/shrink.ts";
 const stepsEach = 600;
 const seed = givenSeed();
 const firstSeed = seed ?? Math.floor(Math.random() * 2 ** 30);
-// A given seed is that of one history. Otherwise it is about 8 seconds of one core, or 15 minutes.
+// An explicit seed replays one history. The default takes about 8 seconds of CPU, and the long tier 15 minutes.
 const count = seed !== undefined ? 1 : isLong ? 25_000 : 200;
 
-/** What has to be among the messages, or the histories would prove little. */
+/** The message types that the histories must cover. */
 const kinds = [
   ...["append", "append-response", "vote", "vote-response", "pre-vote", "pre-vote-response", "heartbeat"],
   ...["heartbeat-response", "snapshot", "propose", "read-index", "transfer-leader", "timeout-now"],
 ];
 
-describe("the core and etcd's Raft library", () => {
-  it("go through the same histories with the same states and messages", { timeout: 3_600_000 }, async () => {
+describe("the Raft core", () => {
+  it("produces the same states and messages as etcd's library on random histories", { timeout: 3_600_000 }, async () => {
     using oracle = await Oracle.start();
     const total = { steps: 0, messages: 0 };
     const seen = new Map<string, number>();
@@ -33,7 +33,7 @@ describe("the core and etcd's Raft library", () => {
       }
     }
     const seeds = `seeds ${firstSeed} to ${firstSeed + count - 1}`;
-    console.log(`${seeds}: ${count} histories, ${total.steps} steps and ${total.messages} messages are alike`);
+    console.log(`${seeds}: ${count} histories, ${total.steps} steps and ${total.messages} messages matched`);
     if (count > 1) expect(kinds.filter((kind) => !seen.has(kind))).toEqual([]);
   });
 });

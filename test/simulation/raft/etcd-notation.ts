@@ -1,4 +1,4 @@
-// The values of the core in the notation of etcd's Raft library, so that scenario files of both read alike.
+// Formats Raft values in the notation of etcd's library, so that both projects' scenario files can be replayed.
 import type {
   ConfChange,
   ConfState,
@@ -63,7 +63,7 @@ export function entryText(entry: Entry): string {
   return `${entry.term}/${entry.index} ${proposalText(entry)}`;
 }
 
-/** `voters=(1 2 4)&&(1 2 3)` is a joint configuration, its new half first. */
+/** A joint configuration is written `voters=(1 2 4)&&(1 2 3)`, with the incoming voters first. */
 export function confText({ voters, outgoing, learners, learnersNext, autoLeave }: ConfState): string {
   const parts = [`voters=(${voters.join(" ")})`];
   if (outgoing.length > 0) parts[0] += `&&(${outgoing.join(" ")})`;

@@ -1,5 +1,5 @@
 // @tier integration
-// The test data of etcd's Raft library, read from where its package is, played to our core.
+// Runs our core against the test data in the installed package of etcd's Raft library.
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
@@ -22,18 +22,18 @@ function readCases(folder: string, verbs: readonly string[]): readonly { name: s
   });
 }
 
-describe("the cases of etcd's Raft library for", () => {
-  it.each(readCases("quorum", ["committed", "vote"]))("quorums: $name", ({ steps }) => {
+describe("etcd's test data", () => {
+  it.each(readCases("quorum", ["committed", "vote"]))("matches the quorum cases in $name", ({ steps }) => {
     expect(steps.length).toBeGreaterThan(10);
     for (const { commands, expected, line } of steps) {
       expect(`${line}: ${decide(commands[0]!)}`).toBe(`${line}: ${/(\w+|∞)$/.exec(expected.trim())?.[0]}`);
     }
   });
 
-  it.each(readCases("confchange", ["simple", "enter-joint", "leave-joint"]))("membership: $name", ({ steps }) => {
+  it.each(readCases("confchange", ["simple", "enter-joint", "leave-joint"]))("matches the membership cases in $name", ({ steps }) => {
     let conf: ConfState = { voters: [], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
     for (const step of steps) {
-      // Ours enter a joint configuration wherever there is more than one step.
+      // etcd rejects this change, whereas our core enters a joint configuration automatically.
       if (step.expected.startsWith("more than one voter changed")) continue;
       const next = change(conf, step);
       expect(`${step.line}: ${next ? membershipText(next) : "refused"}`).toBe(`${step.line}: ${expectedOf(step)}`);
@@ -42,21 +42,20 @@ describe("the cases of etcd's Raft library for", () => {
   });
 });
 
-describe("the scenarios of etcd's Raft library", () => {
-  // Equal steps of all, and what the others are about.
+describe("etcd's scenarios", () => {
   const known: Readonly<Record<string, readonly [equal: number, steps: number, why?: string]>> = {
     "campaign.txt": [4, 4],
     "campaign_learner_must_vote.txt": [12, 12],
     "confchange_v1_add_single.txt": [5, 5],
-    "confchange_v1_remove_leader.txt": [13, 17, "a leader that is removed steps down"],
+    "confchange_v1_remove_leader.txt": [13, 17, "a removed leader steps down"],
     "confchange_v2_add_double_auto.txt": [9, 9],
     "confchange_v2_add_double_implicit.txt": [5, 5],
-    "confchange_v2_add_single_auto.txt": [8, 10, "the entry that leaves a joint configuration is sent at once"],
-    "confchange_v2_add_single_explicit.txt": [9, 10, "a change without steps is taken where there is nothing to leave"],
-    "snapshot_succeed_via_app_resp.txt": [15, 18, "a leader knows that it is active itself"],
+    "confchange_v2_add_single_auto.txt": [8, 10, "the entry that leaves a joint configuration is sent immediately"],
+    "confchange_v2_add_single_explicit.txt": [9, 10, "an empty change is accepted outside a joint configuration"],
+    "snapshot_succeed_via_app_resp.txt": [15, 18, "a leader reports itself as active"],
   };
 
-  it("are replayed with the same states and messages, but for what is known", () => {
+  it("produce the same states and messages, apart from known differences", () => {
     const replays = replayFolder(join(library, "testdata")).map(({ name, equal, steps }) => [name, [equal, steps]]);
     expect(Object.fromEntries(replays)).toEqual(
       Object.fromEntries(Object.entries(known).map(([name, [equal, steps]]) => [name, [equal, steps]])),
@@ -64,7 +63,7 @@ describe("the scenarios of etcd's Raft library", () => {
   });
 });
 
-/** Voters are named in the order of both halves, each once; `_` is one that has not answered. */
+/** Responses are listed once per voter, incoming voters first. `_` means no response. */
 function decide({ verb, named }: Command): string {
   const [voters, outgoing] = ["cfg", "cfgj"].map((half) => (named.get(half) ?? []).map(Number).filter(Boolean));
   const conf = { voters: voters ?? [], outgoing: outgoing ?? [] };
@@ -81,11 +80,11 @@ function decide({ verb, named }: Command): string {
   return index === Number.POSITIVE_INFINITY ? "∞" : String(index);
 }
 
-/** Undefined where it is refused, or changes nothing. */
+/** Returns undefined if the change is rejected or there is no joint configuration to leave. */
 function change(conf: ConfState, { commands }: Step): ConfState | undefined {
   const { verb, named, input } = commands[0]!;
   const steps = stepsOf(input);
-  // Without steps ours leave a joint configuration: only one that changes nothing can enter it without a change.
+  // In our core an empty change leaves a joint configuration, so entering one needs a no-op step.
   if (verb === "enter-joint" && steps.length === 0) steps.push({ type: "add-voter", id: conf.voters[0] ?? 1 });
   const leave = { transition: "auto", steps: [] } as const;
   try {
@@ -107,7 +106,7 @@ function membershipText(conf: ConfState): string {
   return [confText(conf), ...members].join("\n");
 }
 
-/** Their lines have what a leader knows of each member, too, which is not decided here. */
+/** Strips the replication progress from etcd's output, because `applyChange` does not compute it. */
 function expectedOf({ expected }: Step): string {
   return expected.startsWith("voters=") ? expected.replaceAll(/: \w+ match=\d+ next=\d+/g, "") : "refused";
 }

@@ -1,4 +1,4 @@
-// A member of a group with its log in memory, and the driver that `Ready` asks for. Only what was stored outlives a restart.
+// A Raft member with an in-memory log and a minimal driver. Only stored state survives a restart.
 import {
   type ConfState,
   type Entry,
@@ -11,17 +11,17 @@ import type { RaftOptions, Ready, Snapshot } from "../../../src/raft/types.ts";
 
 export type MemberOptions = Omit<RaftOptions, "storage" | "applied">;
 
-/** What a member had to say while it was drained. */
+/** The output collected while draining a member. */
 export interface MemberOutput {
   readonly messages: readonly Message[];
   readonly reads: readonly ReadState[];
   readonly committed: readonly Entry[];
 }
 
-/** Nothing is kept of what is applied: the members' logs are what is looked at. */
+/** Snapshots are empty, because these tests inspect logs and have no state machine. */
 const noData = new Uint8Array();
 
-/** A snapshot is taken when it is asked for, of all that is applied. */
+/** Creates a snapshot at the applied index on demand. */
 class Log extends MemoryLog {
   conf: ConfState = this.initialState().conf;
   applied = 0;
@@ -31,7 +31,7 @@ class Log extends MemoryLog {
     return this.applied > (last?.index ?? 0) ? this.createSnapshot(this.applied, this.conf, noData) : last;
   }
 
-  /** After a restart the application has what its last snapshot has. */
+  /** Resets the applied state to the latest snapshot, as after a restart. */
   recover(): void {
     this.conf = this.initialState().conf;
     this.applied = super.snapshot()?.index ?? 0;
@@ -43,10 +43,10 @@ export class Member {
   readonly #options: MemberOptions;
   #node: RaftNode;
 
-  /** Begins from a snapshot; without one, with nothing, as who joins later does. */
-  constructor(options: MemberOptions, beginning?: Snapshot) {
+  /** Without a snapshot, the member starts empty, like one that joins later. */
+  constructor(options: MemberOptions, bootstrap?: Snapshot) {
     this.#options = options;
-    if (beginning) this.log.applySnapshot(beginning);
+    if (bootstrap) this.log.applySnapshot(bootstrap);
     this.#node = this.restart();
   }
 
@@ -66,17 +66,17 @@ export class Member {
 
   /** Stores, sends and applies until nothing is left to do. */
   drain(): MemberOutput {
-    const spoken = { messages: [] as Message[], reads: [] as ReadState[], committed: [] as Entry[] };
+    const output = { messages: [] as Message[], reads: [] as ReadState[], committed: [] as Entry[] };
     while (this.#node.hasReady()) {
       const ready = this.handle();
-      spoken.messages.push(...ready.messages);
-      spoken.reads.push(...ready.readStates);
-      spoken.committed.push(...ready.committed);
+      output.messages.push(...ready.messages);
+      output.reads.push(...ready.readStates);
+      output.committed.push(...ready.committed);
     }
-    return spoken;
+    return output;
   }
 
-  /** One `Ready`, in the order that its comment asks for. */
+  /** Processes one `Ready` in the documented order. */
   handle(): Ready {
     const ready = this.#node.ready();
     const { log } = this;

@@ -1,9 +1,9 @@
-// The checker is judged by histories whose answer is known, and by trying all orders of small random ones.
+// Tests the checker on known histories, and against brute force on small random ones.
 import { expect, test } from "vitest";
 import { replayable } from "../../support/seed.ts";
 import { findViolation, type Model, type Operation } from "./sim/linearizability-checker.ts";
 
-/** A register: a number is written, `undefined` reads. */
+/** A register operation: a number is a write and `undefined` is a read. */
 type Write = number | undefined;
 const register: Model<number, Write, number> = {
   initial: 0,
@@ -15,7 +15,6 @@ const register: Model<number, Write, number> = {
   onlyReads: (written) => written === undefined,
 };
 
-/** As `[called, returned, written, output]`. */
 type Row = readonly [calledAt: number, returnedAt: number, written: Write, output: number | undefined];
 const operations = (rows: readonly Row[]): Operation<Write, number>[] =>
   rows.map(([calledAt, returnedAt, input, output]) => ({ calledAt, returnedAt, input, output }));
@@ -25,8 +24,8 @@ const unknown = undefined;
 const never = Number.POSITIVE_INFINITY;
 
 const good: Record<string, readonly Row[]> = {
-  "nothing at all": [],
-  "one after the other": [
+  "an empty history": [],
+  "a write followed by a read": [
     [1, 2, 5, 0],
     [3, 4, read, 5],
   ],
@@ -38,7 +37,7 @@ const good: Record<string, readonly Row[]> = {
     [1, 4, 5, 0],
     [2, 3, read, 5],
   ],
-  "two writes at once, read in either order": [
+  "concurrent writes take effect in either order": [
     [1, 5, 5, 0],
     [2, 4, 6, 0],
     [6, 7, read, 5],
@@ -53,7 +52,7 @@ const good: Record<string, readonly Row[]> = {
     [2, 3, 6, 0],
     [4, 5, read, 6],
   ],
-  "a write of unknown outcome that happened long after": [
+  "a write of unknown outcome that happened much later": [
     [1, never, 5, unknown],
     [2, 3, 6, 0],
     [4, 5, read, 6],
@@ -71,7 +70,7 @@ const bad: Record<string, readonly Row[]> = {
     [3, 4, 6, 0],
     [5, 6, read, 5],
   ],
-  "a value that nobody wrote": [[1, 2, read, 7]],
+  "a value that was never written": [[1, 2, read, 7]],
   "a read from the future": [
     [1, 2, read, 5],
     [3, 4, 5, 0],
@@ -97,7 +96,7 @@ test.each(Object.entries(bad))("not linearizable: %s", (_name, rows) => {
   expect(findViolation(operations(rows), register)).toBeDefined();
 });
 
-test("names the operation that fits nowhere", () => {
+test("reports the operation that cannot be linearized", () => {
   const rows: readonly Row[] = [
     [1, 2, 5, 0],
     [3, 4, read, 0],
@@ -106,12 +105,12 @@ test("names the operation that fits nowhere", () => {
   expect(findViolation(operations(rows), register)).toMatchObject({ calledAt: 3 });
 });
 
-test("forty reads at once are not tried in every order", () => {
+test("checks forty concurrent reads without trying every order", () => {
   const reads = Array.from({ length: 40 }, (_, index): Row => [index, 100 + index, read, 0]);
   expect(findViolation(operations([...reads, [50, 51, read, 7]]), register)).toMatchObject({ calledAt: 50 });
 });
 
-test("decides as trying every order does", () =>
+test("agrees with a brute-force search", () =>
   replayable((random) => {
     const whole = (below: number) => Math.floor(random() * below);
     const counts = { good: 0, bad: 0 };
@@ -137,7 +136,7 @@ function randomHistory(whole: (below: number) => number): Operation<Write, numbe
   });
 }
 
-/** By definition: some order keeps what was over before another began, and explains every output. */
+/** Applies the definition directly: some order must respect real time and explain every output. */
 function anyOrder(left: readonly Operation<Write, number>[], state: number): boolean {
   if (left.every(({ output }) => output === undefined)) return true;
   return left.some((one) => {

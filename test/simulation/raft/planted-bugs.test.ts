@@ -1,5 +1,5 @@
 // @tier integration
-// Mistakes are planted into the core and its driver, one by one: the simulation must notice each, or it proves nothing.
+// Plants bugs in the Raft core and its driver one at a time, to show that the simulation detects each.
 import { expect, test } from "vitest";
 import { isLong } from "../../support/seed.ts";
 import { find, readTable, seedsMax } from "./sim/planted-bug-report.ts";
@@ -8,18 +8,18 @@ import { plantedBugs } from "./sim/planted-bugs.ts";
 const table = readTable();
 const page = "docs/internals/raft-proof.md";
 
-test(`${page} has every mistake`, () => {
-  const rows = [...table].map(([name, { off }]) => ({ name, off })).sort((a, b) => (a.name < b.name ? -1 : 1));
-  const all = plantedBugs.map(({ name, off }) => ({ name, off })).sort((a, b) => (a.name < b.name ? -1 : 1));
+test(`${page} lists every planted bug`, () => {
+  const rows = [...table].map(([name, { invariant }]) => ({ name, invariant })).sort((a, b) => (a.name < b.name ? -1 : 1));
+  const all = plantedBugs.map(({ name, invariant }) => ({ name, invariant })).sort((a, b) => (a.name < b.name ? -1 : 1));
   expect(rows).toEqual(all);
 });
 
-test.each(plantedBugs)("$name is noticed", { timeout: 600_000 }, async ({ name }) => {
+test.each(plantedBugs)("detects the planted bug $name", { timeout: 600_000 }, async ({ name }) => {
   const seed = table.get(name)?.seed ?? 1;
   const found = (await find(name, seed, seed)) ?? (await find(name, 1, seedsMax));
-  expect(found, `no problem in ${seedsMax} seeds`).toBeDefined();
-  // A change of the core can give every seed another history: the page is brought up to date now and then, not each time.
-  const hint = `${page} is old: run \`node test/simulation/raft/sim/planted-bug-report.ts "${name}"\``;
+  expect(found, `the bug was not detected in ${seedsMax} seeds`).toBeDefined();
+  // Any change to the core can alter what a seed does, so only the long tier requires the page to be current.
+  const hint = `${page} is out of date: run \`node test/simulation/raft/sim/planted-bug-report.ts "${name}"\``;
   if (isLong) expect(found?.seed, hint).toBe(seed);
   else if (found?.seed !== seed) console.log(hint);
 });

@@ -6,11 +6,11 @@ import { ScenarioRunner, verbNames } from "./scenario/scenario-runner.ts";
 
 const folder = join(import.meta.dirname, "scenario");
 
-describe("the story of", () => {
+describe("Raft scenarios", () => {
   const names = readdirSync(folder).filter((name) => name.endsWith(".txt"));
 
-  // After a change that is meant, `vitest -u` writes what is said now.
-  it.each(names)("%s goes as it is written", async (name) => {
+  // After an intentional change, run `vitest -u` to update the expected output.
+  it.each(names)("%s produces its expected output", async (name) => {
     const stage = new ScenarioRunner();
     const steps = parseScript(readFileSync(join(folder, name), "utf8"), verbNames);
     const played = steps.map(({ text, commands }) => `${text}\n----\n${stage.play(commands)}\n`);

@@ -1,6 +1,6 @@
 /**
- * The HorizontalPodAutoscaler's decisions, after its published algorithm: the ratio to the target with its tolerance, the
- * safest recommendation of each window, and so many pods in a period.
+ * Models the published HorizontalPodAutoscaler algorithm: the ratio to the target with its tolerance, stabilization
+ * windows and scaling policies.
  */
 
 export interface Rules {
@@ -25,7 +25,7 @@ interface Change {
   readonly by: number;
 }
 
-/** How often the controller looks, by default. */
+/** The controller's default sync period. */
 export const syncMs = 15_000;
 const tolerance = 0.1;
 
@@ -38,7 +38,7 @@ export class Autoscaler {
     this.#rules = rules;
   }
 
-  /** How many there are to be, where there are `current` and the metric has this value over all of them. */
+  /** Returns the desired replica count. `value` is the metric's total over all replicas. */
   decide(nowMs: number, current: number, value: number): number {
     const { perReplica, minReplicas, maxReplicas } = this.#rules;
     const isNear = Math.abs(1 - value / (perReplica * current)) <= tolerance;
@@ -48,7 +48,7 @@ export class Autoscaler {
     return next;
   }
 
-  /** The lowest of the window for more, the highest of the window for fewer. */
+  /** Scales up to the lowest recommendation in the window, and down to the highest. */
   #stable(nowMs: number, current: number, replicas: number): number {
     const { scaleUp, scaleDown } = this.#rules.behavior;
     const within = ({ stabilizationWindowSeconds }: Scaling) =>
@@ -65,7 +65,7 @@ export class Autoscaler {
     return Math.max(wanted, Math.min(current, ...this.#limits(nowMs, current, scaleDown, -1)));
   }
 
-  /** What each policy allows, from the number that there was when its period began. */
+  /** Returns each policy's limit, relative to the replica count at the start of its period. */
   #limits(nowMs: number, current: number, { policies }: Scaling, sign: 1 | -1): number[] {
     return policies.map(({ type, value, periodSeconds }) => {
       const recent = this.#changes.filter(({ atMs }) => atMs > nowMs - periodSeconds * 1_000);

@@ -1,4 +1,4 @@
-/** Ten times the load for a quarter of an hour, and the autoscaler's published algorithm over the manifests' own rules. */
+/** Runs the autoscaler algorithm, with the rules from the Kubernetes manifests, against a burst of load. */
 // @tier integration
 import { describe, expect, it, test } from "vitest";
 import { metricNames } from "../../../../src/telemetry/metrics/metric-definitions.ts";
@@ -8,13 +8,13 @@ import { evaluate, readRules, type Sample, simulateBurst, tenfoldBurst } from ".
 
 const settledMs = 180_000;
 
-/** While the burst lasts, once the fleet has had the time to grow. */
+/** Returns the samples taken during the burst, after the fleet has had time to grow. */
 function settled({ samples }: { readonly samples: readonly Sample[] }): Sample[] {
   const { beforeMs, burstMs } = tenfoldBurst;
   return samples.filter(({ atMs }) => atMs > beforeMs + settledMs && atMs < beforeMs + burstMs);
 }
 
-test("the fleet follows a burst of ten times the load up and down, and no run is lost or ends twice", () =>
+test("scales up and down with a tenfold burst, and finishes every run exactly once", () =>
   replayable((_random, seed) => {
     const outcome = simulateBurst({ ...tenfoldBurst, seed });
     expect(outcome).toMatchObject({ lost: 0, endedTwice: 0 });
@@ -25,13 +25,13 @@ test("the fleet follows a burst of ten times the load up and down, and no run is
     expect(Math.max(...settled(outcome).map(({ waitP95Ms }) => waitP95Ms))).toBeLessThan(1_000);
   }));
 
-test("by the queue alone workers are taken away that are at work, until runs wait again", () =>
+test("scaling on queue depth alone removes busy workers and makes runs wait", () =>
   replayable((_random, seed) => {
     const samples = settled(simulateBurst({ ...tenfoldBurst, seed, only: metricNames.queueDepth }));
     expect(Math.max(...samples.map(({ waitP95Ms }) => waitP95Ms))).toBeGreaterThan(5_000);
   }));
 
-// The examples of the proposal that brought `behavior`; where the metric's tolerance would hide the changes, doubled.
+// These examples come from the Kubernetes proposal for `behavior`, doubled if the tolerance would hide a change.
 describe("the autoscaler", () => {
   const idle: Scaling = { stabilizationWindowSeconds: 0, policies: [] };
   const follow = (behavior: { scaleUp?: Scaling; scaleDown?: Scaling }, from: number, wanted: readonly number[]) => {
@@ -44,18 +44,18 @@ describe("the autoscaler", () => {
     });
   };
 
-  it("grows as fast as it may: 1, 10, 100, 1000", () => {
+  it("scales up by 900% a minute: 1, 10, 100, 1000", () => {
     const policies = [{ type: "Percent", value: 900, periodSeconds: 60 }] as const;
     const scaleUp = { stabilizationWindowSeconds: 0, policies };
     expect(follow({ scaleUp }, 1, [5_000, 5_000, 5_000])).toEqual([10, 100, 1_000]);
   });
 
-  it("grows by one pod a minute: 1, 2, 3, 4", () => {
+  it("scales up by one pod a minute: 1, 2, 3, 4", () => {
     const policies = [{ type: "Pods", value: 1, periodSeconds: 60 }] as const;
     expect(follow({ scaleUp: { stabilizationWindowSeconds: 0, policies } }, 1, [50, 50, 50])).toEqual([2, 3, 4]);
   });
 
-  it("shrinks to the most that was wanted within ten minutes, by five pods at most", () => {
+  it("scales down to the highest recommendation of the last ten minutes", () => {
     const scaleDown = {
       stabilizationWindowSeconds: 600,
       policies: [{ type: "Pods", value: 5, periodSeconds: 600 }],
@@ -65,10 +65,10 @@ describe("the autoscaler", () => {
   });
 });
 
-test("a rule that names a metric which no worker exports is an error", () => {
+test("rejects a query for a metric that no worker exports", () => {
   const series = [{ [metricNames.queueDepth]: 5 }, { [metricNames.queueDepth]: 5 }];
   expect(evaluate(`max(${metricNames.queueDepth}{})`, series)).toBe(5);
-  expect(() => evaluate("max(agentmatic_queue_length{})", series)).toThrow("no worker exports agentmatic_queue_length");
+  expect(() => evaluate("max(agentmatic_queue_length{})", series)).toThrow("agentmatic_queue_length");
 });
 
 test.each([16, 400])("workers that use three quarters of %i slots are on target", (slots) => {

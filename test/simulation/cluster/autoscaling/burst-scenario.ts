@@ -1,4 +1,4 @@
-/** A fleet in virtual time whose size the autoscaler decides, by the manifests' own rules and the metrics of its workers. */
+/** Simulates a fleet that is autoscaled on its workers' metrics, using the rules from the Kubernetes manifests. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { resolveStrategy } from "../../../../src/placement/strategies.ts";
@@ -14,22 +14,21 @@ import { Autoscaler, type Rules, type Scaling, syncMs } from "./autoscaler.ts";
 
 export interface Burst {
   readonly seed: number;
-  /** Runs that come in a second, before the burst and after it. */
+  /** The arrival rate of runs before and after the burst. */
   readonly perSecond: number;
   readonly times: number;
   readonly beforeMs: number;
   readonly burstMs: number;
   readonly afterMs: number;
   readonly workMs: number;
-  /** Between two checkpoints of a run. */
+  /** The time between a run's checkpoints. */
   readonly stepMs: number;
-  /** From the decision until a new pod takes runs. */
+  /** The time from a scaling decision until the new pod accepts runs. */
   readonly startMs: number;
-  /** What of the metric there is; all of it if not given. */
+  /** Restricts the query to this metric. By default, all its terms count. */
   readonly only?: MetricName;
 }
 
-/** Ten times the load for a quarter of an hour. */
 export const tenfoldBurst: Omit<Burst, "seed"> = {
   perSecond: 2,
   times: 10,
@@ -45,7 +44,7 @@ export interface Sample {
   readonly atMs: number;
   readonly queued: number;
   readonly replicas: number;
-  /** Below which 95 of 100 runs that began since the last sample had waited. */
+  /** The 95th percentile queue time of the runs that started since the previous sample. */
   readonly waitP95Ms: number;
 }
 
@@ -54,12 +53,12 @@ export interface ScalingResult {
   readonly accepted: number;
   readonly lost: number;
   readonly endedTwice: number;
-  /** Runs that went on elsewhere because their worker was taken away. */
+  /** The number of hand-offs caused by scaling down. */
   readonly handedOver: number;
 }
 
 const slots = 16;
-/** Prometheus' usual interval; the queue's length is up to ten seconds old when it is asked for. */
+/** The usual Prometheus scrape interval. The reported queue depth is up to ten seconds old. */
 const scrapeMs = 15_000;
 const queueAgeMs = 10_000;
 const restMs = 3_600_000;
@@ -84,14 +83,14 @@ interface Adapter {
   };
 }
 
-/** Of deploy/kubernetes/components/hpa: the autoscaler's rules, and what its metric is made of. */
+/** Reads the autoscaler's rules and metric query from deploy/kubernetes/components/hpa. */
 export function readRules(): { readonly rules: Rules; readonly query: string } {
   const read = (name: string) => readFileSync(join(root, "deploy", "kubernetes", "components", "hpa", name), "utf8");
   const [{ spec }] = parseYaml<Hpa>(read("autoscaler.yaml")) as [Hpa];
   const [adapter] = parseYaml<Adapter>(read("prometheus-adapter.yaml")) as [Adapter];
   const { metric, target } = spec.metrics[0]!.external;
   const rule = adapter.rules.external.find(({ name }) => name.as === metric.name);
-  if (!rule) throw new Error(`no rule of prometheus-adapter makes ${metric.name}`);
+  if (!rule) throw new Error(`No prometheus-adapter rule produces ${metric.name}.`);
   return { rules: { ...spec, perReplica: Number(target.averageValue) }, query: rule.metricsQuery };
 }
 
@@ -124,7 +123,7 @@ export function simulateBurst(burst: Burst): ScalingResult {
       events.after(burst.startMs, () => fleet.workers.length < replicas && fleet.join(slots));
     }
     replicas = next;
-    // The newest goes first, as with a ReplicaSet.
+    // A ReplicaSet removes its newest pod first.
     while (fleet.workers.length > replicas) fleet.drain(fleet.workers.at(-1)!);
   };
   for (let index = 0; index < replicas; index++) fleet.join(slots);
@@ -181,7 +180,7 @@ export function simulateBurst(burst: Burst): ScalingResult {
   };
 }
 
-/** A query of the kind `max(a{…}) + sum(b{…})` over what the workers export, optionally scaled by `* N / avg(c{…})`. */
+/** Evaluates a PromQL query of the form `max(a{…}) + sum(b{…})`, optionally scaled by `* N / avg(c{…})`. */
 export function evaluate(
   query: string,
   series: readonly Readonly<Record<string, number>>[],
@@ -192,11 +191,11 @@ export function evaluate(
     return (evaluate(demand, series, only) * Number(factor) * series.length) / evaluate(`sum${capacity}`, series);
   const terms = query.split(" + ").map((term) => /^(max|sum)\((\w+)\{[^}]*\}\)$/.exec(term));
   return terms.reduce((total, term) => {
-    if (!term) throw new Error(`not understood: ${query}`);
+    if (!term) throw new Error(`Unsupported query: ${query}`);
     const [, how, name = ""] = term;
     const values = series.map((one) => {
       const value = one[name];
-      if (value === undefined) throw new Error(`no worker exports ${name}`);
+      if (value === undefined) throw new Error(`No worker exports ${name}.`);
       return value;
     });
     if (only !== undefined && name !== only) return total;

@@ -1,4 +1,4 @@
-/** Virtual time: what is to happen, in its order. Calls at one moment happen in the order in which they were planned. */
+/** A virtual-time event queue. Events with the same time run in the order in which they were scheduled. */
 interface Event {
   readonly atMs: number;
   readonly order: number;
@@ -21,7 +21,7 @@ export class EventQueue {
     heap[at] = event;
   }
 
-  /** Lets time pass until `done`; false where `limitMs` of it or all events ran out before. */
+  /** Advances time until `done`. Returns false if `limitMs` elapses or the queue empties first. */
   run(done: () => boolean, limitMs: number): boolean {
     const endMs = this.nowMs + limitMs;
     while (!done()) {

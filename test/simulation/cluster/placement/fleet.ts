@@ -1,6 +1,6 @@
 /**
- * Workers and coordinators in virtual time, as far as placement goes: the filters, the strategies and the division of
- * permits are the real ones, messages take their time, and what a coordinator knows of a worker is as old as that.
+ * Simulates placement in virtual time with the real filters, strategies and permit allocation. Messages are delayed, so
+ * a coordinator's view of each worker is stale.
  */
 
 import type { Strategy } from "../../../../src/placement/strategies.ts";
@@ -18,11 +18,11 @@ export interface FleetOptions {
   readonly random: () => number;
   readonly coordinators: number;
   readonly strategy: () => Strategy;
-  /** The real one, but where the simulation itself is tested. */
+  /** The real allocation function, except in tests of the simulation itself. */
   readonly divide: typeof divideSlots;
-  /** One way. */
+  /** The one-way message latency. */
   readonly delayMs: number;
-  /** Between two checkpoints of a run; without it a run is one step. */
+  /** The time between a run's checkpoints. By default, a run is a single step. */
   readonly stepMs?: number;
 }
 
@@ -30,7 +30,7 @@ export class Run implements Placeable {
   readonly graph = graph;
   readonly runId: string;
   readonly threadId: string;
-  /** What is left of it. */
+  /** The remaining work. */
   workMs: number;
   readonly arrivedMs: number;
   attempt = 0;
@@ -45,7 +45,7 @@ export class Run implements Placeable {
   }
 }
 
-/** A coordinator's side of a link, and what it knows from it. */
+/** A coordinator's side of a link, with its view of the worker. */
 class Link implements WorkerView {
   readonly worker: Worker;
   readonly draining = false;
@@ -72,7 +72,7 @@ class Link implements WorkerView {
     return this.runs.size;
   }
 
-  /** As in `src/coordinator/workers/worker-link.ts`. */
+  /** Mirrors `src/coordinator/dispatch/placer.ts`. */
   get permits(): number {
     return this.healthy ? Math.max(0, this.free - (this.sent - this.seen)) : 0;
   }
@@ -114,13 +114,13 @@ export class Worker {
     return session;
   }
 
-  /** A coordinator has runs that wait for a slot. */
+  /** Handles a coordinator's report that it has runs waiting for a slot. */
   waiting(session: Session): void {
     this.#turn = turnOf(this.#sessions.indexOf(session), this.#sessions.length);
     this.#share();
   }
 
-  /** False where it refuses. `onEnd` hears whether the run is done, or goes on elsewhere. */
+  /** Returns false if the run is rejected. `onEnd` receives true if the run finished, or false if it was handed off. */
   take(run: Run, session: Session, onEnd: (done: boolean) => void): boolean {
     session.seen++;
     if (this.draining || this.running.size >= this.info.slots) {
@@ -130,7 +130,7 @@ export class Worker {
     this.running.add(run);
     this.#share();
     const { events, stepMs = Number.POSITIVE_INFINITY } = this.#fleet.options;
-    // At each checkpoint a draining worker hands the run over.
+    // A draining worker hands off the run at its next checkpoint.
     const step = () => {
       const forMs = Math.min(stepMs, run.workMs);
       events.after(forMs, () => {
@@ -146,7 +146,7 @@ export class Worker {
     return true;
   }
 
-  /** Takes no more runs, and ends once it has handed over what it has. */
+  /** Stops accepting runs and hands off the active ones. */
   drain(): void {
     this.draining = true;
     this.#share();
@@ -172,7 +172,7 @@ export class Coordinator {
   readonly #strategy: Strategy;
   readonly #links: Map<Worker, { readonly link: Link; readonly session: Session }> = new Map();
   #views: readonly Link[] = [];
-  /** Begun ones in front, as in the real queue. */
+  /** Runs that have already started go to the front, as in the real queue. */
   readonly #queue: Run[] = [];
   #asked = false;
 
@@ -209,7 +209,7 @@ export class Coordinator {
     link.healthy = false;
     this.#links.delete(worker);
     this.#views = [...this.#links.values()].map((known) => known.link);
-    // Of those that ended unheard the store knows.
+    // A real coordinator learns from the store which runs finished before the link broke.
     this.#queue.unshift(...[...link.runs].filter(({ ends }) => ends === 0));
     this.#pump();
   }
@@ -285,7 +285,7 @@ export class Fleet {
     this.coordinators = Array.from({ length: options.coordinators }, () => new Coordinator(this));
   }
 
-  /** Each coordinator finds it at a moment of its own. */
+  /** Adds a worker, which each coordinator discovers after a random delay. */
   join(slots: number): void {
     const worker = new Worker(this, `w-${this.#named++}`, slots);
     this.workers.push(worker);
@@ -295,7 +295,7 @@ export class Fleet {
     }
   }
 
-  /** As by SIGKILL: its streams break, and its runs go on elsewhere. */
+  /** Simulates SIGKILL: the worker's links break and its runs are requeued. */
   kill(worker: Worker): void {
     worker.alive = false;
     this.workers.splice(this.workers.indexOf(worker), 1);
@@ -304,7 +304,7 @@ export class Fleet {
     }
   }
 
-  /** As by SIGTERM: its runs go on elsewhere from their next checkpoints, and then it is gone. */
+  /** Simulates SIGTERM: the worker hands off its runs at their next checkpoints and then exits. */
   drain(worker: Worker): void {
     worker.drain();
     this.workers.splice(this.workers.indexOf(worker), 1);

@@ -1,4 +1,4 @@
-/** Runs for a simulated fleet, and what became of them. */
+/** Generates load for a simulated fleet and measures the outcome. */
 import type { Strategy } from "../../../../src/placement/strategies.ts";
 import { divideSlots } from "../../../../src/worker/dispatch-permits.ts";
 import { generator } from "../../../support/seed.ts";
@@ -11,18 +11,18 @@ export interface Scenario {
   readonly workers: number;
   readonly slots: number;
   readonly coordinators: number;
-  /** Part of all slots that the runs would take if they never waited. */
+  /** The offered load, as a fraction of all slots. */
   readonly load: number;
-  /** Part of the runs that come to the first coordinator; the others share the rest. Default: all alike. */
+  /** The fraction of runs sent to the first coordinator. By default, runs are spread evenly. */
   readonly firstPart?: number;
-  /** Mean of the runs' lognormal times. */
+  /** The mean of the log-normal run durations. */
   readonly workMs: number;
-  /** Threads that runs belong to; half of the runs are of a hundredth of them. */
+  /** The number of threads. Half of the runs go to 1% of them. */
   readonly threads: number;
   readonly forMs: number;
-  /** How old what a coordinator knows is, and how long a dispatch travels. */
+  /** The one-way latency between coordinators and workers. */
   readonly delayMs: number;
-  /** A worker is killed and another one comes this often. */
+  /** The interval at which a worker is killed and replaced. */
   readonly changeMs?: number;
   readonly divide?: typeof divideSlots;
 }
@@ -32,15 +32,15 @@ export interface Outcome {
   readonly lost: number;
   readonly endedTwice: number;
   readonly refusals: number;
-  /** From admission to the slot, but for the way there; in order. */
+  /** The sorted times from admission to start, excluding dispatch latency. */
   readonly waitsMs: readonly number[];
-  /** Runs on the fullest worker by the mean, looked at each second. */
+  /** The ratio of the busiest worker's load to the mean, sampled every second. */
   readonly imbalance: number;
-  /** Part of the runs that began on another worker than their thread's last one. */
+  /** The fraction of runs that started on a different worker than their thread's previous run. */
   readonly moved: number;
 }
 
-/** Of the logarithm of the runs' times: a tenth takes more than twice the mean. */
+/** With this standard deviation of the log duration, a tenth of the runs take over twice the mean. */
 const spread = 1;
 const settleMs = 2_000;
 const restMs = 3_600_000;
@@ -73,7 +73,7 @@ export function simulate(scenario: Scenario): Outcome {
     events.after(changeMs, change);
   };
   if (changeMs !== undefined) events.after(changeMs, change);
-  // Until the fleet is as full as it will be, nobody waits.
+  // The warm-up is not measured, because no run waits until the fleet has filled up.
   events.run(() => false, fillMs);
   const before = runs.length;
   const imbalances: number[] = [];
@@ -96,7 +96,7 @@ export function simulate(scenario: Scenario): Outcome {
   };
 }
 
-/** Where each thread ran last, and whether it is at work: a thread has one run at a time. */
+/** Tracks each thread's last worker, and which threads are busy, since a thread executes one run at a time. */
 class Homes {
   readonly busy: Set<string> = new Set();
   readonly #last: Map<string, Worker> = new Map();
@@ -138,7 +138,7 @@ function imbalanceOf(workers: readonly Worker[]): number {
   return mean === 0 ? 1 : Math.max(...counts) / mean;
 }
 
-/** The value below which this share of the sorted ones lies. */
+/** Returns a percentile of sorted values. `share` ranges from 0 to 1. */
 export function percentile(sorted: readonly number[], share: number): number {
   return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? Number.NaN;
 }

@@ -1,4 +1,4 @@
-/** Placement of many runs by several coordinators, in virtual time: the real strategies, filters and permits. */
+/** Tests the real placement strategies, filters and permits with several coordinators, in virtual time. */
 import { expect, test } from "vitest";
 import { resolveStrategy, type Strategy } from "../../../../src/placement/strategies.ts";
 import { replayable } from "../../../support/seed.ts";
@@ -6,7 +6,7 @@ import { mean, percentile, type Scenario, simulate } from "./load-scenario.ts";
 
 const strategies = ["least-loaded", "round-robin", "consistent-hash"] as const;
 
-/** The setting of the published comparison of load balancing with old reports: 10 workers of 16 slots, 4 dispatchers. */
+/** Matches the published comparison of load balancing with stale reports: 10 workers, 16 slots, 4 dispatchers. */
 const small: Omit<Scenario, "seed"> = {
   strategy: () => resolveStrategy("least-loaded"),
   workers: 10,
@@ -20,16 +20,16 @@ const small: Omit<Scenario, "seed"> = {
 };
 const large: Omit<Scenario, "seed"> = { ...small, workers: 1_000, slots: 2, workMs: 2_000, forMs: 1_000, delayMs: 50 };
 
-test("permits: with four coordinators at a load of 0.8 hardly a run waits", () =>
+test("permits: keep queue times low with four coordinators at 80% load", () =>
   replayable((_random, seed) => {
     const { waitsMs, accepted } = simulate({ ...small, seed });
     expect(accepted).toBeGreaterThan(3_000);
     expect(mean(waitsMs)).toBeLessThan(50);
-    // Half an hour of it, so that the times when all slots are taken count as often as they come.
+    // Saturation is rare, so the 99th percentile needs half an hour of samples.
     expect(percentile(simulate({ ...small, seed, load: 0.7, forMs: 1_800_000 }).waitsMs, 0.99)).toBeLessThan(5);
   }));
 
-test("permits: coordinators that act on what was true a second ago do not herd; granted every free slot they would", () =>
+test("permits: prevent herding when the coordinators' view is a second old", () =>
   replayable((_random, seed) => {
     const refused = (scenario: Partial<Scenario>) => {
       const { refusals, accepted } = simulate({ ...small, seed, delayMs: 1_000, ...scenario });
@@ -39,15 +39,15 @@ test("permits: coordinators that act on what was true a second ago do not herd; 
     expect(refused({ divide: (free, count) => Array.from({ length: count }, () => free) })).toBeGreaterThan(0.1);
   }));
 
-test("permits: a coordinator that has all the runs gets nearly all the slots", () =>
+test("permits: give nearly all slots to a coordinator that receives all the runs", () =>
   replayable((_random, seed) => {
     expect(mean(simulate({ ...small, seed, firstPart: 1 }).waitsMs)).toBeLessThan(100);
   }));
 
-// Seconds of computing: several times as long beside other tests.
+// These tests need seconds of CPU, and take several times longer on a busy machine.
 const largeMs = 120_000;
 test.each(strategies)(
-  "%s: 1,000 workers of which some die and others come lose no run and end none twice",
+  "%s: finishes every run exactly once on 1,000 workers with churn",
   (name) =>
     replayable((_random, seed) => {
       const outcome = simulate({ ...large, seed, strategy: () => resolveStrategy(name), changeMs: 100 });
@@ -57,7 +57,7 @@ test.each(strategies)(
   largeMs,
 );
 
-test("consistent-hash: one coordinator brings no worker above 1.25 times the mean, whatever comes and goes", () =>
+test("consistent-hash: keeps every worker within 1.25 times the mean load during churn", () =>
   replayable((_random, seed) => {
     const inner = resolveStrategy("consistent-hash");
     const checked: Strategy = {
@@ -72,7 +72,7 @@ test("consistent-hash: one coordinator brings no worker above 1.25 times the mea
     simulate({ ...small, seed, coordinators: 1, load: 0.6, strategy: () => checked, changeMs: 20_000 });
   }));
 
-test("consistent-hash: most runs find their thread's last worker where there is room, and few do without it", () =>
+test("consistent-hash: keeps most threads on the same worker, unlike least-loaded", () =>
   replayable((_random, seed) => {
     const moved = (name: (typeof strategies)[number]) =>
       simulate({

@@ -1,4 +1,4 @@
-// Our side: members that run the core, and the network between them, which remembers all that was sent.
+// Our side of the comparison: members that run the Raft core, and a network that retains every message.
 import type { MemberId, Message, Refusal } from "../../../../src/raft/types.ts";
 import { Member, type MemberOutput } from "../in-memory-member.ts";
 import type { Event } from "./event.ts";
@@ -14,7 +14,7 @@ import {
 const nothing: MemberOutput = { messages: [], reads: [], committed: [] };
 const encoder = new TextEncoder();
 
-/** The event that would deliver a message, but for its receiver. */
+/** Identifies a sent message, so that an event can deliver it. */
 export interface SentMessage {
   readonly from: MemberId;
   readonly to: MemberId;
@@ -24,7 +24,6 @@ export interface SentMessage {
 
 export class Cluster {
   readonly members = new Map<MemberId, Member>();
-  /** All that were ever sent. */
   readonly letters: SentMessage[] = [];
   readonly #sent = new Map<string, Message[]>();
   readonly #reads = new Set<string>();
@@ -35,8 +34,8 @@ export class Cluster {
     return this.#sent.get(`${op} ${from} ${to}`) ?? [];
   }
 
-  /** Undefined where the event makes no sense here, as after others before it were left out. */
-  take(event: Event): { hints: Hints; spoken: MemberOutput; refusal: Refusal | undefined } | undefined {
+  /** Returns undefined if the event does not apply, for example because shrinking removed an earlier one. */
+  take(event: Event): { hints: Hints; output: MemberOutput; refusal: Refusal | undefined } | undefined {
     this.#luck = event.luck;
     this.#electionAfter = 0;
     if (event.op === "start") this.members.set(event.id, this.#start(event));
@@ -44,11 +43,11 @@ export class Cluster {
     if (!member) return undefined;
     let hints: Hints = {};
     let refusal: Refusal | undefined;
-    let spoken = nothing;
+    let output = nothing;
     if (!isComparableEvent(member, event)) return undefined;
     if (event.op === "drain") {
-      spoken = member.drain();
-      for (const message of spoken.messages) this.#keep(message);
+      output = member.drain();
+      for (const message of output.messages) this.#keep(message);
     } else if (event.op === "deliver" || event.op === "deliver-read") {
       const message = this.sent(event.from, event.id, event.op)[event.number];
       if (!message || !isComparableMessage(member, message) || this.#isOldRead(message)) return undefined;
@@ -60,12 +59,12 @@ export class Cluster {
       refusal = applyEvent(member, event);
       if (isOwnRefusal(member, refusal)) return undefined;
     }
-    // The random part of each side's election timeouts is ours.
+    // The oracle adopts our randomized election timeout.
     if (this.#electionAfter > 0) hints = { ...hints, electionAfter: this.#electionAfter };
-    return { hints, spoken, refusal };
+    return { hints, output, refusal };
   }
 
-  /** Nobody could tell the heartbeats of a read that came twice from those of a tick. */
+  /** Duplicate reads are skipped, because their heartbeats cannot be distinguished from those of a tick. */
   #isOldRead(message: Message): boolean {
     if (message.type !== "read-index") return false;
     const isOld = this.#reads.has(message.context);
@@ -73,13 +72,13 @@ export class Cluster {
     return isOld;
   }
 
-  #start({ id, setting, beginning }: Event & { op: "start" }): Member {
+  #start({ id, setting, bootstrap }: Event & { op: "start" }): Member {
     const random = (below: number) => {
       const value = Math.floor(this.#luck * below);
       this.#electionAfter = setting.electionTicks + value;
       return value;
     };
-    return new Member({ ...setting, id, random }, beginning && { ...beginning, data: new Uint8Array() });
+    return new Member({ ...setting, id, random }, bootstrap && { ...bootstrap, data: new Uint8Array() });
   }
 
   #keep(message: Message): void {
@@ -110,7 +109,7 @@ function applyEvent(member: Member, event: Event): Refusal | undefined {
     case "propose-change":
       return node.proposeConfChange(event.change);
     case "read-index":
-      // The oracle does not say whether it was taken.
+      // The result is ignored, because the oracle does not report whether a read was accepted.
       node.readIndex(event.context);
       return undefined;
     case "transfer":

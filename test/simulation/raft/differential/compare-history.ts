@@ -1,4 +1,4 @@
-// Plays events to both sides and finds the first after which they differ.
+// Applies events to our core and to the oracle, and finds the first divergence.
 import type { MemberId, ReadState } from "../../../../src/raft/types.ts";
 import { Cluster } from "./cluster.ts";
 import type { Event } from "./event.ts";
@@ -7,35 +7,35 @@ import type { Oracle } from "./oracle.ts";
 import { type View, viewOfOurs, viewOfTheirs } from "./state-view.ts";
 
 export interface Difference {
-  /** What was played, the last of them being the one after which the sides differ. */
+  /** The events up to and including the one that caused the divergence. */
   readonly events: readonly Event[];
   readonly ours: string;
   readonly theirs: string;
 }
 
-/** Our side, which writes down what it did, for the oracle to be asked afterwards. */
+/** Applies events to our core and records the results for comparison with the oracle. */
 export class History {
   readonly cluster: Cluster = new Cluster();
   readonly events: Event[] = [];
   readonly #told: (Event & Hints)[] = [];
   readonly #views: View[] = [];
-  /** Then it takes nothing more. */
+  /** Once the core has thrown, further events are ignored. */
   hasThrown = false;
-  /** How many of each type were sent. */
+  /** The number of messages sent, by type. */
   readonly messages = new Map<string, number>();
 
-  /** Leaves out an event that makes no sense here. */
+  /** Skips events that do not apply. */
   take(event: Event): void {
     if (this.hasThrown) return;
     try {
       const taken = this.cluster.take(event);
       if (!taken) return;
-      const { hints, spoken, refusal } = taken;
-      this.#keep(event, hints, viewOfOurs(this.cluster.members.get(event.id)!, spoken, refusal));
-      for (const { type } of spoken.messages) this.messages.set(type, (this.messages.get(type) ?? 0) + 1);
+      const { hints, output, refusal } = taken;
+      this.#keep(event, hints, viewOfOurs(this.cluster.members.get(event.id)!, output, refusal));
+      for (const { type } of output.messages) this.messages.set(type, (this.messages.get(type) ?? 0) + 1);
     } catch (error) {
       this.hasThrown = true;
-      this.#keep(event, {}, { text: `it threw: ${(error as Error).message}`, reads: [] });
+      this.#keep(event, {}, { text: `threw: ${(error as Error).message}`, reads: [] });
     }
   }
 
@@ -47,7 +47,7 @@ export class History {
 
   async compare(oracle: Oracle): Promise<Difference | undefined> {
     const answers = await oracle.play(this.#told);
-    // For each member: that a leader has answered a read does not say that its follower took the answer.
+    // Reads are tracked per member, because a follower may drop the leader's response.
     const readsAt = new Map<MemberId, Map<string, ReadState>>();
     for (const [at, ours] of this.#views.entries()) {
       const theirs = viewOfTheirs(answers[at]!);
@@ -62,8 +62,8 @@ export class History {
   }
 }
 
-/** Ours may be confirmed earlier, since every later round counts for them, but with the same index. */
+/** Our core may confirm a read earlier, since any later heartbeat round counts, but the index must match. */
 function readProblem(theirs: readonly ReadState[], ours: ReadonlyMap<string, ReadState>): string | undefined {
   const wrong = theirs.find(({ context, index }) => ours.get(context)?.index !== index);
-  return wrong && `confirmed the read ${wrong.context} at ${wrong.index}, ours at ${ours.get(wrong.context)?.index}`;
+  return wrong && `confirmed read ${wrong.context} at index ${wrong.index}, ours at ${ours.get(wrong.context)?.index}`;
 }

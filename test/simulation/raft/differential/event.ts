@@ -1,6 +1,6 @@
 import type { ConfChange, ConfState, MemberId } from "../../../../src/raft/types.ts";
 
-/** How all members of a history begin. */
+/** The options shared by all members in a history. */
 export interface Setting {
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
@@ -12,7 +12,7 @@ export interface Setting {
   readonly uncommittedBytesMax: number;
 }
 
-/** The snapshot that the members of the first configuration have. Later members begin with nothing. */
+/** The snapshot that founding members start from. Later members start empty. */
 export interface InitialSnapshot {
   readonly index: number;
   readonly term: number;
@@ -20,24 +20,24 @@ export interface InitialSnapshot {
 }
 
 /**
- * What happens to the member `id`. The same list of events is played to our core and to the oracle. A message is named by its
- * sender and its number, counted from 0 for each pair of members, so that both sides deliver their own.
+ * An event at member `id`, applied to both our core and the oracle. Messages are identified by sender and a zero-based
+ * sequence number per pair of members, so that each side delivers its own copy.
  */
 export type Event = {
   readonly id: MemberId;
-  /** In [0, 1): where its election timeout falls, if it sets one now. */
+  /** A number in [0, 1) that determines the election timeout if this event resets it. */
   readonly luck: number;
 } & EventAction;
 
 export type EventAction =
-  | { readonly op: "start"; readonly setting: Setting; readonly beginning?: InitialSnapshot }
-  /** From here on only what it stored is left; what it had not yet sent is lost, too. */
+  | { readonly op: "start"; readonly setting: Setting; readonly bootstrap?: InitialSnapshot }
+  /** Discards everything that was not stored, including unsent messages. */
   | { readonly op: "restart" }
-  /** The driver stores, sends and applies until nothing is left to do. Until then the member only computes. */
+  /** Stores, sends and applies all pending work. Other events only change the member's in-memory state. */
   | { readonly op: "drain" }
   | { readonly op: "tick" | "campaign" }
   | { readonly op: "deliver"; readonly from: MemberId; readonly number: number }
-  /** Answers to reads are counted apart: they may be confirmed in another round of heartbeats. */
+  /** Read responses are numbered separately, because the two sides may confirm them in different heartbeat rounds. */
   | { readonly op: "deliver-read"; readonly from: MemberId; readonly number: number }
   | { readonly op: "propose"; readonly data: string }
   | { readonly op: "propose-change"; readonly change: ConfChange }

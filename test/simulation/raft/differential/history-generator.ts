@@ -1,4 +1,4 @@
-// Random histories: what happens next depends on the seed, and on what our side did so far.
+// Generates random histories. Each event depends on the seed and on our core's state so far.
 import type { ConfChange, ConfChangeStep, ConfState, MemberId } from "../../../../src/raft/types.ts";
 import { generator } from "../../../support/seed.ts";
 import type { Member } from "../in-memory-member.ts";
@@ -6,10 +6,10 @@ import type { SentMessage } from "./cluster.ts";
 import { History } from "./compare-history.ts";
 import type { EventAction, Setting } from "./event.ts";
 
-/** Messages on their way; the oldest above it are lost. */
+/** The oldest messages in flight are dropped beyond this limit. */
 const maxPending = 200;
 const maxSpares = 3;
-/** They always vote: histories in which nobody is left would end there. */
+/** These members are never removed, because a history cannot continue without voters. */
 const anchors: readonly MemberId[] = [1, 2];
 
 export function playHistory(seed: number, steps: number): History {
@@ -24,13 +24,16 @@ class HistoryGenerator {
   readonly #history: History;
   readonly #ids: readonly MemberId[];
   readonly #pending: SentMessage[] = [];
-  /** How many of all letters have been on their way. */
+  /** How many sent messages have been added to `#pending`. */
   #seen = 0;
   readonly #cut = new Set<string>();
-  /** How bad this history's world is. */
+  /** The probability that a message is lost or reordered. */
   readonly #lossy: number;
   readonly #lazy: number;
-  /** Leaders take few proposals at once. The size of a change of the membership is not the same on both sides. */
+  /**
+   * Uses a tiny limit on uncommitted bytes. This rules out membership changes, whose size differs between the two
+   * sides.
+   */
   readonly #isTight: boolean;
   #count = 0;
 
@@ -58,17 +61,17 @@ class HistoryGenerator {
       uncommittedBytesMax: this.#isTight ? 4 : 1_000_000,
     };
     const none = { outgoing: [], learners: [], learnersNext: [], autoLeave: false };
-    const beginning = {
+    const bootstrap = {
       index: this.#one(1, 7),
       term: 1,
       conf: { ...none, voters: this.#ids.slice(0, voters) },
     };
     for (const id of this.#ids) {
-      this.#take(id, { op: "start", setting, ...(id <= voters && { beginning }) });
+      this.#take(id, { op: "start", setting, ...(id <= voters && { bootstrap }) });
     }
   }
 
-  /** One thing happens, and mostly the member deals with it at once. */
+  /** Generates one event, usually followed by a drain. */
   next(): void {
     const kind = this.#random();
     if (kind < 0.62 && this.#pending.length > 0) this.#deliver();
@@ -85,7 +88,7 @@ class HistoryGenerator {
     this.#take(letter.to, { op: letter.op, from: letter.from, number: letter.number });
   }
 
-  /** What clients and operators want. */
+  /** Generates a client or operator request. */
   #ask(): void {
     const id = this.#chance(0.7) ? this.#leader() : this.#one(...this.#ids);
     const member = this.#member(id);
@@ -98,7 +101,7 @@ class HistoryGenerator {
   }
 
   #change(id: MemberId, conf: ConfState): void {
-    // Each once: version 3.4 forgets what it knows of a member that is removed and added in one change.
+    // Each member appears once, because etcd 3.4 resets the progress of a member that one change removes and adds.
     const steps = new Map<MemberId, ConfChangeStep>();
     const free = this.#ids.filter((other) => !anchors.includes(other));
     if (conf.outgoing.length === 0) {

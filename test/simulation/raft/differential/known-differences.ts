@@ -1,13 +1,13 @@
-// Where our core is known to differ from version 3.4 of etcd's Raft library, each with its reason. What is not in this file
-// and in test/simulation/raft/oracle/deliver_message.go has to be equal. The list is explained in docs/internals/raft-proof.md.
+// The known differences from version 3.4 of etcd's Raft library. Anything not handled here or in
+// test/simulation/raft/oracle must match. See docs/internals/raft-proof.md.
 import type { Message, Refusal, Status } from "../../../../src/raft/types.ts";
 import type { Member } from "../in-memory-member.ts";
 import type { Event } from "./event.ts";
 
-/** What the oracle is told beside the event itself. */
+/** Extra fields that are sent to the oracle with an event. */
 export type Hints = Readonly<Record<string, unknown>>;
 
-/** False for an event that is left out on both sides, since they would differ after it, or since it makes no sense. */
+/** Returns false if both sides must skip the event, because it is invalid or triggers a known difference. */
 export function isComparableEvent(member: Member, event: Event): boolean {
   const { node, log } = member;
   switch (event.op) {
@@ -17,7 +17,7 @@ export function isComparableEvent(member: Member, event: Event): boolean {
     case "compact":
       return log.firstIndex() <= event.index && event.index <= log.applied;
     case "propose-change": {
-      // A change without steps, where nothing is to leave: ours take it, and it changes nothing.
+      // Outside a joint configuration, only our core accepts an empty change, as a no-op.
       const { role, conf } = node.status();
       return event.change.steps.length > 0 || (role === "leader" && conf.outgoing.length > 0);
     }
@@ -26,20 +26,20 @@ export function isComparableEvent(member: Member, event: Event): boolean {
   }
 }
 
-/** The same for a message that is delivered. */
+/** Returns false if delivering the message would trigger a known difference. */
 export function isComparableMessage(member: Member, message: Message): boolean {
   switch (message.type) {
     case "timeout-now":
       return isUpToDate(member);
     case "append-response": {
       const isNews = message.index > matchOf(member, message.from);
-      // After a late rejection, version 3.4 sends again what the other one is known to have.
+      // After a stale rejection, etcd 3.4 resends entries that the follower has acknowledged.
       if (message.reject) return isNews;
-      // Who turns out to need a snapshot gets it from version 3.4 only after the next heartbeat.
+      // If the follower needs a snapshot, etcd 3.4 waits for the next heartbeat to send it.
       return !isNews || message.index >= member.log.firstIndex() - 1;
     }
     case "snapshot": {
-      // Version 3.4 does not install one in which the receiver votes in the outgoing half alone, or is no member yet.
+      // etcd 3.4 ignores a snapshot in which the receiver is only an outgoing voter, or not yet a member.
       const { voters, learners } = message.snapshot.conf;
       return voters.includes(member.id) || learners.includes(member.id);
     }
@@ -48,12 +48,12 @@ export function isComparableMessage(member: Member, message: Message): boolean {
   }
 }
 
-/** Our followers limit what they pass on to their leader, too. Nothing has happened then. */
+/** Only our followers limit forwarded proposals. The rejection changes no state, so the event can be skipped. */
 export function isOwnRefusal({ node }: Member, refusal: Refusal | undefined): boolean {
   return refusal === "too-much" && node.status().role !== "leader";
 }
 
-/** Version 3.4 lets members campaign before they have applied a committed change of the membership; ours do not. */
+/** Unlike our core, etcd 3.4 lets a member campaign before it has applied a committed membership change. */
 function isUpToDate({ node }: Member): boolean {
   const { commit, applied } = node.status();
   return commit === applied;
@@ -63,19 +63,19 @@ function matchOf({ node }: Member, id: number): number {
   return node.status().progress.find((progress) => progress.id === id)?.match ?? 0;
 }
 
-/** What version 3.4 cannot know from its own message. */
+/** Returns the information that etcd 3.4's version of the message lacks. */
 export function hintsFor({ log }: Member, message: Message): Hints {
   if (message.type === "read-index-response") return { ...message };
   if (message.type === "transfer-leader") return { target: message.target };
   if (message.type !== "append-response" || !message.reject) return {};
-  // Ours skip whole terms where they look for the place up to which two logs agree; version 3.4 tries each index.
+  // Our conflict search skips whole terms, whereas etcd 3.4 tries each index.
   const { hintIndex, hintTerm } = message.reject;
   let hint = Math.min(hintIndex, log.lastIndex());
   while (hint >= log.firstIndex() && log.term(hint) > hintTerm) hint--;
   return { hint };
 }
 
-/** Our votes say how far a log is committed; those of version 3.4 do not. */
+/** Our vote messages carry the commit index and etcd 3.4's do not, so the oracle receives it as a hint. */
 export function learned(before: Status, after: Status, message: Message): Hints {
   if (!("commitTerm" in message) || after.commit === before.commit) return {};
   const { commit, commitTerm } = message;
@@ -83,7 +83,7 @@ export function learned(before: Status, after: Status, message: Message): Hints 
   return { learned: { commit, commitTerm, isOver } };
 }
 
-/** A message without what version 3.4 does not say, or says in other words. */
+/** Clears the fields that etcd 3.4 omits or encodes differently. */
 export function alike(message: Message): Message {
   switch (message.type) {
     case "append-response":

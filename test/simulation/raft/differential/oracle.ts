@@ -1,4 +1,4 @@
-// The other side: the Go program of test/simulation/raft/oracle, as a process that is told whole histories.
+// Runs the Go program in test/simulation/raft/oracle, which applies histories to etcd's Raft library.
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { oracleProgram } from "../../../support/etcd-raft.ts";
 import type { Event } from "./event.ts";
@@ -20,15 +20,15 @@ export class Oracle implements Disposable {
       this.#errors = (this.#errors + text).slice(-4_000);
     });
     stdin.on("error", () => {});
-    this.#process.once("close", () => this.#answer?.reject(new Error(`the oracle ended: ${this.#errors}`)));
+    this.#process.once("close", () => this.#answer?.reject(new Error(`The oracle exited: ${this.#errors}`)));
   }
 
-  /** Builds the program if need be. Throws an Error that says what to install where it cannot be built. */
+  /** Builds the program if necessary. If a tool is missing, the error says what to install. */
   static async start(): Promise<Oracle> {
     return new Oracle(await oracleProgram());
   }
 
-  /** One line of JSON for each event, of members that begin anew with each call. One call at a time. */
+  /** Applies events to a fresh cluster and returns one JSON line per event. Calls must not overlap. */
   play(events: readonly (Event & Hints)[]): Promise<readonly string[]> {
     const lines = events.map((event) => `${JSON.stringify(event)}\n`);
     return new Promise((resolve, reject) => {
@@ -46,7 +46,7 @@ export class Oracle implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    // It ends with its input.
+    // The oracle exits when stdin closes.
     this.#process.stdin.end();
   }
 }

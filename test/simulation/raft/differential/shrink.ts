@@ -3,10 +3,9 @@ import { type Difference, History } from "./compare-history.ts";
 import type { Event } from "./event.ts";
 import type { Oracle } from "./oracle.ts";
 
-/** Histories that are tried. */
 const triesMax = 2_000;
 
-/** The same events without those that the difference, or another one, does not need: first long stretches, then single ones. */
+/** Removes events for as long as the sides still diverge, first in large blocks and then one at a time. */
 export async function shrink(found: Difference, oracle: Oracle): Promise<Difference> {
   let best = found;
   let tries = 0;
@@ -20,10 +19,7 @@ export async function shrink(found: Difference, oracle: Oracle): Promise<Differe
   return best;
 }
 
-/**
- * Messages have other numbers where fewer were sent before them, so they are looked up by what they say in the whole
- * history.
- */
+/** Replays a history without one block of events. That renumbers later messages, so they are matched by content. */
 async function playWithout(
   events: readonly Event[],
   at: number,
@@ -47,9 +43,9 @@ async function playWithout(
   return part.compare(oracle);
 }
 
-/** What a person needs to see why, and to see it again. */
+/** Formats a divergence with the command that replays it. */
 export function differenceText({ events, ours, theirs }: Difference, seed: number): string {
   const lines = events.map(({ id, op, luck: _, ...rest }) => `${id} ${op} ${JSON.stringify(rest)}`);
   const replay = `AGENTMATIC_TEST_SEED=${seed} npm run test:integration -- test/simulation/raft/differential.test.ts`;
-  return ["after", ...lines, "", "ours is", ours, "", "and etcd's", theirs, "", `replay with: ${replay}`].join("\n");
+  return ["after", ...lines, "", "ours:", ours, "", "etcd:", theirs, "", `replay with: ${replay}`].join("\n");
 }

@@ -1,10 +1,10 @@
-// The state of a member as text, from both sides in the same words: where they differ, the sides do.
+// Formats a member's state identically for both sides, so that they can be compared as text.
 import type { Entry, Message, ReadState, Refusal, Status } from "../../../../src/raft/types.ts";
 import { confText, entryText, messageText, progressText } from "../etcd-notation.ts";
 import type { Member, MemberOutput } from "../in-memory-member.ts";
 import { alike } from "./known-differences.ts";
 
-/** Index and term of the first entry of each term in the stored log, from the place of its snapshot on. */
+/** The first index of each term in the stored log, starting at its snapshot. */
 type Terms = readonly (readonly [index: number, term: number])[];
 
 interface Values extends Omit<Status, "id" | "lastIndex" | "progress" | "conf">, Omit<MemberOutput, "reads"> {
@@ -20,7 +20,7 @@ export interface View {
   readonly reads: readonly ReadState[];
 }
 
-export function viewOfOurs({ node, log }: Member, spoken: MemberOutput, refusal: Refusal | undefined): View {
+export function viewOfOurs({ node, log }: Member, output: MemberOutput, refusal: Refusal | undefined): View {
   const status = node.status();
   const values = {
     ...status,
@@ -29,16 +29,16 @@ export function viewOfOurs({ node, log }: Member, spoken: MemberOutput, refusal:
     lastIndex: log.lastIndex(),
     progress: progressOf(status),
     refused: refusal !== undefined,
-    messages: spoken.messages,
-    committed: spoken.committed,
+    messages: output.messages,
+    committed: output.committed,
   };
-  return { text: textOf(values), reads: readsOf(spoken.reads, spoken.messages) };
+  return { text: textOf(values), reads: readsOf(output.reads, output.messages) };
 }
 
-/** `line`: what the oracle said. */
+/** Parses one line of the oracle's output. */
 export function viewOfTheirs(line: string): View {
   const answer = JSON.parse(line);
-  if (answer.panic) return { text: `it panicked: ${answer.panic}`, reads: [] };
+  if (answer.panic) return { text: `panicked: ${answer.panic}`, reads: [] };
   const messages: Message[] = answer.messages.map(messageFrom);
   const values: Values = {
     ...answer,
@@ -51,7 +51,7 @@ export function viewOfTheirs(line: string): View {
   return { text: textOf(values), reads: readsOf(answer.reads, messages) };
 }
 
-/** A leader's opinion of itself does not matter. */
+/** Excludes the leader's own progress, which has no effect. */
 function progressOf({ leader, progress }: Pick<Status, "leader" | "progress">): readonly string[] {
   return progress.filter(({ id }) => id !== leader).map(progressText);
 }
@@ -68,12 +68,12 @@ function textOf(values: Values): string {
       .filter(({ type }) => type !== "read-index-response")
       .map((message) => messageText(alike(message))),
   ];
-  if (transferee > 0) lines.push(`hands over to ${transferee}`);
+  if (transferee > 0) lines.push(`transferring to ${transferee}`);
   if (refused) lines.push("refused");
   return lines.join("\n");
 }
 
-/** Confirmed here, or for the follower who asked. */
+/** Returns the reads that this member confirmed, for itself or for a follower. */
 function readsOf(own: readonly ReadState[], messages: readonly Message[]): readonly ReadState[] {
   return [...own, ...messages.filter((message) => message.type === "read-index-response")];
 }
@@ -91,7 +91,7 @@ function termsOf(log: Member["log"]): Terms {
 
 const encoder = new TextEncoder();
 
-/** The oracle leaves out what is zero, and writes bytes as text. */
+/** The oracle omits zero values and encodes bytes as text. */
 function messageFrom(wire: Record<string, unknown> & { entries?: Wire[] }): Message {
   const zero = { prevIndex: 0, prevTerm: 0, lastIndex: 0, lastTerm: 0, commit: 0, index: 0, granted: false };
   return { ...zero, transfer: false, target: 0, ...wire, entries: (wire.entries ?? []).map(entryFrom) } as never;

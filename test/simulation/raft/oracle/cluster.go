@@ -7,21 +7,21 @@ import (
 	pb "go.etcd.io/etcd/raft/raftpb"
 )
 
-// What happens to one member. Which fields count depends on Op.
+// An event at one member. Op determines which fields are used.
 type input struct {
 	Op string `json:"op"`
 	ID uint64 `json:"id"`
-	// The ticks after which it holds an election, from now on; 0 leaves it as it is.
+	// Sets the election timeout in ticks. 0 leaves it unchanged.
 	ElectionAfter int `json:"electionAfter"`
 
 	Setting   setting       `json:"setting"`
-	Beginning *wireSnapshot `json:"beginning"`
-	// Of "deliver": which message from there, counted from 0 for each pair of members.
+	Bootstrap *wireSnapshot `json:"bootstrap"`
+	// For "deliver": the sender, and the message's zero-based sequence number between the two members.
 	From   uint64 `json:"from"`
 	Number int    `json:"number"`
-	// Where the logs may agree at most, for a rejected append: version 3.4 tries index by index.
+	// For a rejected append: the highest index at which the logs can match. etcd 3.4 would try each index.
 	Hint *uint64 `json:"hint"`
-	// What is learnt from a vote: those of version 3.4 do not say how far a log is committed.
+	// The commit index from our vote message, which etcd 3.4's messages lack.
 	Learned *learned    `json:"learned"`
 	Data    string      `json:"data"`
 	Change  *wireChange `json:"change"`
@@ -36,7 +36,7 @@ type link struct{ from, to uint64 }
 
 type cluster struct {
 	members map[uint64]*member
-	// All that was ever sent, so that it can be delivered late, twice or never.
+	// Every message is retained, so that it can be delivered late, twice or never.
 	sent map[link][]pb.Message
 }
 
@@ -44,41 +44,41 @@ func newCluster() *cluster {
 	return &cluster{members: map[uint64]*member{}, sent: map[link][]pb.Message{}}
 }
 
-// Carries it out, and says how the member is after it. Where the library panics, the answer says so, and the member is
-// not to be used again.
-func (c *cluster) take(told input) (answer state) {
+// Applies an event and returns the member's new state. If the library panics, the result reports it and the member
+// must not be used again.
+func (c *cluster) apply(event input) (result state) {
 	defer func() {
 		if reason := recover(); reason != nil {
-			answer = state{Panic: fmt.Sprint(reason)}
+			result = state{Panic: fmt.Sprint(reason)}
 		}
 	}()
-	if told.Op == "start" {
-		c.members[told.ID] = newMember(told.ID, told.Setting, told.Beginning)
+	if event.Op == "start" {
+		c.members[event.ID] = newMember(event.ID, event.Setting, event.Bootstrap)
 	}
-	m, ok := c.members[told.ID]
+	m, ok := c.members[event.ID]
 	if !ok {
-		return state{Panic: fmt.Sprintf("there is no member %d", told.ID)}
+		return state{Panic: fmt.Sprintf("there is no member %d", event.ID)}
 	}
-	refused := c.happen(m, told)
-	if told.ElectionAfter > 0 {
-		*m.inner.electionAfter = told.ElectionAfter
+	refused := c.dispatch(m, event)
+	if event.ElectionAfter > 0 {
+		*m.inner.electionAfter = event.ElectionAfter
 	}
 	for _, message := range m.messages {
-		// Asked for by content, since members may confirm reads in other rounds.
+		// Read responses are delivered by content, because the two sides may confirm reads in different rounds.
 		if message.Type != pb.MsgReadIndexResp {
 			between := link{message.From, message.To}
 			c.sent[between] = append(c.sent[between], message)
 		}
 	}
 	m.forgetReads()
-	answer = m.state()
-	answer.Refused = refused
-	return answer
+	result = m.state()
+	result.Refused = refused
+	return result
 }
 
-// True for a proposal that was not taken.
-func (c *cluster) happen(m *member, told input) bool {
-	switch told.Op {
+// Returns true if the event is a proposal that was rejected.
+func (c *cluster) dispatch(m *member, event input) bool {
+	switch event.Op {
 	case "start":
 	case "restart":
 		m.restart()
@@ -89,29 +89,29 @@ func (c *cluster) happen(m *member, told input) bool {
 	case "campaign":
 		must(m.node.Campaign())
 	case "deliver":
-		m.hear(c.sent[link{told.From, told.ID}][told.Number], told)
+		m.deliver(c.sent[link{event.From, event.ID}][event.Number], event)
 	case "deliver-read":
-		m.hearReadAnswer(told)
+		m.deliverReadResponse(event)
 	case "propose":
-		return m.node.Propose([]byte(told.Data)) != nil
+		return m.node.Propose([]byte(event.Data)) != nil
 	case "propose-change":
-		return m.proposeChange(told.Change.toLibrary())
+		return m.proposeChange(event.Change.toLibrary())
 	case "read-index":
-		m.node.ReadIndex([]byte(told.Context))
+		m.node.ReadIndex([]byte(event.Context))
 	case "transfer":
-		m.node.TransferLeader(told.Target)
+		m.node.TransferLeader(event.Target)
 	case "unreachable":
-		m.node.ReportUnreachable(told.Target)
+		m.node.ReportUnreachable(event.Target)
 	case "snapshot-sent":
 		status := raft.SnapshotFailure
-		if told.Arrived {
+		if event.Arrived {
 			status = raft.SnapshotFinish
 		}
-		m.node.ReportSnapshot(told.Target, status)
+		m.node.ReportSnapshot(event.Target, status)
 	case "compact":
-		m.compact(told.Index)
+		m.compact(event.Index)
 	default:
-		panic("unknown op " + told.Op)
+		panic("unknown op " + event.Op)
 	}
 	return false
 }

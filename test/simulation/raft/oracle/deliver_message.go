@@ -5,17 +5,17 @@ import (
 	pb "go.etcd.io/etcd/raft/raftpb"
 )
 
-// Hands a message to the library, with what version 3.4 lacks; see docs/internals/raft-proof.md.
-func (m *member) hear(message pb.Message, told input) {
+// Delivers a message, emulating the behavior that etcd 3.4 lacks. See docs/internals/raft-proof.md.
+func (m *member) deliver(message pb.Message, event input) {
 	status := m.node.BasicStatus()
 	isLeader := status.RaftState == raft.StateLeader
 	switch message.Type {
 	case pb.MsgProp:
-		if !isLeader || m.refusesAny(message.Entries) {
+		if !isLeader || m.rejectsAny(message.Entries) {
 			return
 		}
 	case pb.MsgReadIndex:
-		// It would pass it on to its own leader.
+		// etcd would forward the read to its leader, whereas our core drops it.
 		if !isLeader {
 			return
 		}
@@ -23,33 +23,33 @@ func (m *member) hear(message pb.Message, told input) {
 		if !isLeader && message.Term <= status.Term {
 			return
 		}
-		// The sender stands where the new leader should.
-		message.From = told.Target
+		// etcd reads the transfer target from the sender field.
+		message.From = event.Target
 	case pb.MsgAppResp:
-		if told.Hint != nil {
-			message.RejectHint = *told.Hint
+		if event.Hint != nil {
+			message.RejectHint = *event.Hint
 		}
 	}
-	if told.Learned != nil {
-		m.learn(*told.Learned)
+	if event.Learned != nil {
+		m.learn(*event.Learned)
 	}
-	// The library writes into the entries that it is given.
+	// The library mutates the entries that it receives.
 	message.Entries = append([]pb.Entry(nil), message.Entries...)
 	m.step(message)
 }
 
-func (m *member) hearReadAnswer(told input) {
+func (m *member) deliverReadResponse(event input) {
 	m.step(pb.Message{
 		Type:    pb.MsgReadIndexResp,
-		From:    told.From,
-		To:      told.ID,
-		Term:    told.Term,
-		Index:   told.Index,
-		Entries: []pb.Entry{{Data: []byte(told.Context)}},
+		From:    event.From,
+		To:      event.ID,
+		Term:    event.Term,
+		Index:   event.Index,
+		Entries: []pb.Entry{{Data: []byte(event.Context)}},
 	})
 }
 
-// What it does not want to hear is no mistake of the network.
+// Dropped proposals and messages from unknown peers are expected.
 func (m *member) step(message pb.Message) {
 	if err := m.node.Step(message); err != nil && err != raft.ErrProposalDropped && err != raft.ErrStepPeerNotFound {
 		panic(err)
@@ -59,41 +59,41 @@ func (m *member) step(message pb.Message) {
 type learned struct {
 	Commit uint64 `json:"commit"`
 	Term   uint64 `json:"commitTerm"`
-	// It is a change of the membership, which ends an election.
+	// True if a membership change was committed, which ends the member's campaign.
 	IsOver bool `json:"isOver"`
 }
 
-func (m *member) learn(news learned) {
-	if !maybeCommit(m.inner.log, news.Commit, news.Term) {
-		panic("what was learnt from a vote is not in the log")
+func (m *member) learn(hint learned) {
+	if !maybeCommit(m.inner.log, hint.Commit, hint.Term) {
+		panic("the commit index from a vote is not in the log")
 	}
-	if news.IsOver {
+	if hint.IsOver {
 		becomeFollower(m.inner.machine, m.node.BasicStatus().Term, raft.None)
 	}
 }
 
-// Version 3.4 keeps reads that came to an earlier leadership, and begins them in the next one.
+// etcd 3.4 would keep a former leader's pending reads and start them when it is elected again.
 func (m *member) forgetReads() {
 	if m.node.BasicStatus().RaftState != raft.StateLeader {
 		*m.inner.earlyReads = nil
 	}
 }
 
-// True where it was not taken. A leader of this library puts an empty entry in the place of a change that comes too early.
+// Returns true if the change is rejected. etcd's leader would replace a premature change with an empty entry.
 func (m *member) proposeChange(change pb.ConfChangeV2) bool {
-	return m.refuses(change) || m.node.ProposeConfChange(change) != nil
+	return m.rejects(change) || m.node.ProposeConfChange(change) != nil
 }
 
-func (m *member) refusesAny(entries []pb.Entry) bool {
+func (m *member) rejectsAny(entries []pb.Entry) bool {
 	for _, entry := range entries {
-		if entry.Type != pb.EntryNormal && m.refuses(changeIn(entry)) {
+		if entry.Type != pb.EntryNormal && m.rejects(changeIn(entry)) {
 			return true
 		}
 	}
 	return false
 }
 
-func (m *member) refuses(change pb.ConfChangeV2) bool {
+func (m *member) rejects(change pb.ConfChangeV2) bool {
 	status := m.node.Status()
 	isJoint := len(status.Config.Voters[1]) > 0
 	isPending := *m.inner.pendingConfIndex > status.Applied

@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/raft/raftpb"
 )
 
-// What version 3.4 of the library keeps to itself. It draws its election timeouts from a source that no test can seed, and
-// some rules came only with later versions: they are added here, each by the library's own functions.
+// Pointers to private state of etcd 3.4. The oracle needs them to set election timeouts, whose random source cannot
+// be seeded, and to emulate rules from later versions with the library's own functions.
 type inner struct {
 	machine          unsafe.Pointer
 	log              unsafe.Pointer
@@ -39,7 +39,7 @@ func becomeFollower(machine unsafe.Pointer, term, leader uint64)
 //go:linkname maybeCommit go.etcd.io/etcd/raft.(*raftLog).maybeCommit
 func maybeCommit(log unsafe.Pointer, index, term uint64) bool
 
-// The library formats a line for most of what it does, which would take most of the time.
+// Discards log output, because formatting it would dominate the run time.
 type quiet struct{}
 
 func (quiet) Debug(...interface{})                   {}

@@ -1,1 +1,1 @@
-// Its presence lets the compiler accept functions whose bodies are elsewhere, as those of library_internals.go.
+// This empty assembly file lets the compiler accept the bodiless go:linkname functions in library_internals.go.

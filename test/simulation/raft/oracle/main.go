@@ -1,5 +1,5 @@
-// The oracle: members of a cluster that run etcd's Raft library, told over stdin what happens to them, one JSON object a
-// line. Each is answered by one line with the state of that member and what it had to say.
+// The oracle runs a cluster on etcd's Raft library. It reads one JSON event per line from stdin, and responds to
+// each with one line that holds the member's state and output.
 package main
 
 import (
@@ -9,26 +9,25 @@ import (
 	"os"
 )
 
-// Longest line that is read.
-const lineBytesMax = 1 << 20
+const maxLineBytes = 1 << 20
 
 func main() {
 	lines := bufio.NewScanner(os.Stdin)
-	lines.Buffer(make([]byte, 1<<16), lineBytesMax)
+	lines.Buffer(make([]byte, 1<<16), maxLineBytes)
 	output := bufio.NewWriterSize(os.Stdout, 1<<16)
-	answers := json.NewEncoder(output)
-	answers.SetEscapeHTML(false)
+	encoder := json.NewEncoder(output)
+	encoder.SetEscapeHTML(false)
 	cluster := newCluster()
 	for lines.Scan() {
-		var told input
-		check(json.Unmarshal(lines.Bytes(), &told))
-		if told.Op != "end" {
-			check(answers.Encode(cluster.take(told)))
+		var event input
+		check(json.Unmarshal(lines.Bytes(), &event))
+		if event.Op != "end" {
+			check(encoder.Encode(cluster.apply(event)))
 			continue
 		}
-		// Whoever asks waits for this line, and begins with new members.
+		// The caller waits for this line. The next history starts with a fresh cluster.
 		cluster = newCluster()
-		check(answers.Encode(told.Op))
+		check(encoder.Encode(event.Op))
 		check(output.Flush())
 	}
 	check(lines.Err())

@@ -18,25 +18,25 @@ type setting struct {
 	UncommittedMax uint64 `json:"uncommittedBytesMax"`
 }
 
-// A node of the library with its storage, and a driver that does what the library's manual asks for.
+// An etcd Raft node with its storage and a driver that follows the library's documentation.
 type member struct {
 	node    *raft.RawNode
 	inner   inner
 	storage *storage
 	config  raft.Config
 	rounds  rounds
-	// What it had to say since the last answer.
+	// The output since the previous response.
 	messages  []pb.Message
 	reads     []raft.ReadState
 	committed []pb.Entry
 }
 
-// Begins from a snapshot; without one, with nothing.
-func newMember(id uint64, s setting, beginning *wireSnapshot) *member {
-	if beginning == nil {
-		beginning = &wireSnapshot{}
+// Without a snapshot, the member starts empty.
+func newMember(id uint64, s setting, bootstrap *wireSnapshot) *member {
+	if bootstrap == nil {
+		bootstrap = &wireSnapshot{}
 	}
-	m := &member{storage: newStorage(beginning.toLibrary()), rounds: rounds{}}
+	m := &member{storage: newStorage(bootstrap.toLibrary()), rounds: rounds{}}
 	m.config = raft.Config{
 		ID:                        id,
 		ElectionTick:              s.ElectionTicks,
@@ -54,7 +54,7 @@ func newMember(id uint64, s setting, beginning *wireSnapshot) *member {
 	return m
 }
 
-// Only what was stored is left.
+// Discards everything that was not stored.
 func (m *member) restart() {
 	m.storage.recover()
 	config := m.config
@@ -86,7 +86,7 @@ func (m *member) drain() {
 	}
 }
 
-// Without what version 3.4 does to leave a joint configuration: it may do so twice, and while it hands over.
+// Suppresses etcd 3.4's automatic exit from a joint configuration, which can happen twice or during a transfer.
 func (m *member) advance(ready raft.Ready) {
 	pending := m.inner.pendingConfIndex
 	before := *pending
@@ -95,7 +95,7 @@ func (m *member) advance(ready raft.Ready) {
 	*pending = before
 }
 
-// Later versions propose that, like any other change.
+// Leaves a joint configuration with an ordinary proposal, as later etcd versions do.
 func (m *member) leaveJoint() {
 	status := m.node.Status()
 	isDue := m.storage.conf.AutoLeave && *m.inner.pendingConfIndex <= status.Applied
@@ -113,7 +113,7 @@ func (m *member) apply(entry pb.Entry) {
 	m.storage.applied = entry.Index
 }
 
-// Version 3.4 leaves that to the application.
+// etcd 3.4 expects the application to stop a removed leader.
 func (m *member) stepDownIfRemoved() {
 	status := m.node.Status()
 	_, incoming := status.Config.Voters[0][status.ID]

@@ -4,7 +4,7 @@ import (
 	pb "go.etcd.io/etcd/raft/raftpb"
 )
 
-// One message, with the fields of all types; see src/raft/types.ts for which type has which.
+// The union of all message fields. See src/raft/types.ts for the fields of each type.
 type wireMessage struct {
 	Type string `json:"type"`
 	From uint64 `json:"from"`
@@ -48,7 +48,7 @@ var messageTypes = map[string]pb.MessageType{
 	"timeout-now":         pb.MsgTimeoutNow,
 }
 
-// What the library writes into a vote's context where a leader asked for the election.
+// The context that etcd sets on vote requests during a leadership transfer.
 const transferMark = "CampaignTransfer"
 
 func fromMessage(m pb.Message) wireMessage {

@@ -4,10 +4,11 @@ import (
 	pb "go.etcd.io/etcd/raft/raftpb"
 )
 
-// The reads that heartbeats have been sent for.
+// The contexts of the reads whose heartbeats have been sent.
 type rounds map[string]bool
 
-// The library sends heartbeats for each read; ours share those that have not left yet. The last read's confirm all before it.
+// etcd sends heartbeats for each read, whereas our core shares unsent ones. Merging is safe because confirming the
+// last read confirms all earlier ones.
 func (r rounds) merge(messages []pb.Message) []pb.Message {
 	var merged []pb.Message
 	begun := map[uint64]int{}

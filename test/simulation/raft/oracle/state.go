@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/raft/tracker"
 )
 
-// The state of a member after an input, and what it said since the last one.
+// A member's state after an event, and its output since the previous event.
 type state struct {
 	Panic   string `json:"panic,omitempty"`
 	Refused bool   `json:"refused,omitempty"`
@@ -80,7 +80,7 @@ func (m *member) state() state {
 	return s
 }
 
-// The stored log as the first index of each run of equal terms, from the place of its snapshot on; and its last index.
+// Returns the first index of each term in the stored log, starting at its snapshot, and the last index.
 func (m *member) terms() ([][2]uint64, uint64) {
 	first, err := m.storage.FirstIndex()
 	must(err)

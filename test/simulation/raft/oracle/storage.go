@@ -5,10 +5,10 @@ import (
 	pb "go.etcd.io/etcd/raft/raftpb"
 )
 
-// The library's memory storage, which takes a snapshot when one is asked for.
+// Extends etcd's memory storage to create snapshots on demand.
 type storage struct {
 	*raft.MemoryStorage
-	// The state of the member's application.
+	// The applied state.
 	conf    pb.ConfState
 	applied uint64
 }
@@ -22,7 +22,7 @@ func newStorage(snapshot pb.Snapshot) *storage {
 	return s
 }
 
-// After a restart the application has what its last snapshot has.
+// Resets the applied state to the latest snapshot, as after a restart.
 func (s *storage) recover() {
 	snapshot, err := s.MemoryStorage.Snapshot()
 	must(err)

@@ -4,7 +4,7 @@ import (
 	pb "go.etcd.io/etcd/raft/raftpb"
 )
 
-// The values of src/raft/types.ts as JSON; bytes are text here.
+// JSON encodings of the types in src/raft/types.ts. Bytes are encoded as text.
 
 type wireEntry struct {
 	Term   uint64      `json:"term"`
@@ -67,7 +67,7 @@ func (c wireChange) toLibrary() pb.ConfChangeV2 {
 	return change
 }
 
-// The library writes a single step in its older form.
+// etcd encodes a single-step change in its older format.
 func changeIn(entry pb.Entry) pb.ConfChangeV2 {
 	if entry.Type == pb.EntryConfChange {
 		var change pb.ConfChange
@@ -124,7 +124,7 @@ func fromSnapshot(s pb.Snapshot) *wireSnapshot {
 	return &wireSnapshot{s.Metadata.Index, s.Metadata.Term, fromConf(s.Metadata.ConfState)}
 }
 
-// JSON has null for Go's nil.
+// A nil slice would be encoded as null.
 func list(ids []uint64) []uint64 {
 	if ids == nil {
 		return []uint64{}

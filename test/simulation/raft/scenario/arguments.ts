@@ -10,7 +10,7 @@ const transitions: Readonly<Record<string, ConfChange["transition"]>> = {
   explicit: "joint-explicit",
 };
 
-/** `v4 l5 r1`; an update (`u1`), which etcd knows, changes nothing here. */
+/** Parses steps such as `v4 l5 r1`. etcd's update steps (`u1`) are ignored. */
 export function stepsOf(text: string): ConfChangeStep[] {
   return text.split(/\s+/).flatMap((word) => {
     const type = types[word[0] ?? ""];
@@ -23,7 +23,7 @@ export function changeOf({ named, input }: Command): ConfChange {
   return { transition: transitions[named.get("transition")?.[0] ?? "auto"] ?? "auto", steps: stepsOf(input) };
 }
 
-/** `voters=(1,2) learners=(3) index=10`. */
+/** Parses arguments such as `voters=(1,2) learners=(3) index=10`. */
 export function beginningOf(named: Command["named"]): Snapshot | undefined {
   const index = named.get("index")?.[0];
   if (index === undefined) return undefined;
@@ -34,7 +34,7 @@ export function beginningOf(named: Command["named"]): Snapshot | undefined {
 
 export const electionTicks = 3;
 
-/** `prevote=true checkquorum=true inflight=3 max-size-per-msg=1`. */
+/** Parses arguments such as `prevote=true checkquorum=true inflight=3 max-size-per-msg=1`. */
 export function settingsOf(named: Command["named"]): Omit<MemberOptions, "id" | "random"> {
   const given = (name: string) => named.get(name)?.[0];
   return {

@@ -1,17 +1,17 @@
-// Reads scenario files, in the format of etcd's: commands, a line `----`, what they say, an empty line.
+// Parses scenario files in etcd's format: commands, a `----` line, the expected output and a blank line.
 
 export interface Command {
   readonly verb: string;
-  /** `3` and `foo` of `propose 3 foo`. */
+  /** Positional arguments, such as `3` and `foo` in `propose 3 foo`. */
   readonly words: readonly string[];
-  /** `voters=(1,2) index=2` as lists. */
+  /** Named arguments, such as `voters=(1,2) index=2`. Every value is a list. */
   readonly named: ReadonlyMap<string, readonly string[]>;
-  /** The lines below it that are no commands. */
+  /** The lines between this command and the next. */
   readonly input: string;
 }
 
 export interface Step {
-  /** Comments and empty lines above it, and the commands, as they stand there. */
+  /** The step's source text, including the comments and blank lines before it. */
   readonly text: string;
   readonly line: number;
   readonly commands: readonly Command[];
@@ -20,7 +20,7 @@ export interface Step {
 
 const ruler = "----";
 
-/** `verbs`: what begins a command; any other line below a command is its input. */
+/** A line that starts with one of `verbs` is a command. Other lines are input to the previous command. */
 export function parseScript(source: string, verbs: ReadonlySet<string>): readonly Step[] {
   const lines = source.split("\n");
   const steps: Step[] = [];
@@ -43,7 +43,7 @@ export function parseScript(source: string, verbs: ReadonlySet<string>): readonl
   return steps;
 }
 
-/** An empty line, or where there are some in between, two rulers. */
+/** The expected output ends at a blank line or, if it contains blank lines, at two separators. */
 function endOfExpected(lines: readonly string[], from: number): number {
   let at = from;
   if (lines[at] === ruler) {

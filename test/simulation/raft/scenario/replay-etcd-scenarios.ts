@@ -1,4 +1,4 @@
-// Replays the scenario files of etcd's Raft library with our members, and says where they say something else.
+// Replays the scenario files of etcd's Raft library on our core and reports differences.
 //
 //   node test/simulation/raft/scenario/replay-etcd-scenarios.ts FOLDER
 import { readdirSync, readFileSync } from "node:fs";
@@ -9,7 +9,7 @@ import { ScenarioRunner, verbNames } from "./scenario-runner.ts";
 export interface Replay {
   readonly name: string;
   readonly steps: number;
-  /** Those after which ours said the same, down to each message. */
+  /** The number of steps whose output matched. */
   readonly equal: number;
   readonly first?: { readonly line: number; readonly ours: string; readonly theirs: string };
 }
@@ -35,14 +35,14 @@ function play(stage: ScenarioRunner, { commands }: Step): string {
     const said = stage.play(commands);
     const [command] = commands;
     if (said !== "change-pending" || !command) return said;
-    // Their leader takes an empty entry in place of a change that it refuses.
+    // etcd's leader appends an empty entry in place of a rejected change.
     return stage.play([{ ...command, verb: "propose", words: [command.words[0] ?? "", ""] }]);
   } catch (error) {
-    return `it threw: ${(error as Error).message}`;
+    return `threw: ${(error as Error).message}`;
   }
 }
 
-/** Without their log lines, and what is not in the values that our core gives out. */
+/** Removes etcd's log lines and the fields that our core does not expose. */
 function sameWords(text: string): string {
   const lines = text.split("\n").filter((line) => !/^\s*(DEBUG|INFO|WARN|ERROR) /.test(line));
   const same = lines
@@ -50,7 +50,7 @@ function sameWords(text: string): string {
     .replace(/^ok \(quiet\)$/, "ok")
     .replaceAll(/ MustSync=(true|false)/g, "")
     .replaceAll("EntryConfChangeV2", "EntryConfChange")
-    // The term of the hint came with a later version.
+    // etcd 3.4 does not report the term of a rejection hint.
     .replaceAll(/Log:\d+\/(\d+) Rejected/g, "Log:0/$1 Rejected")
     .replaceAll(/ (paused|pendingSnap=\d+|inflight=\d+(\[full\])?)/g, "");
   return same === "" ? "ok" : same;
@@ -59,6 +59,6 @@ function sameWords(text: string): string {
 if (process.argv[1] === import.meta.filename) {
   for (const { name, steps, equal, first } of replayFolder(process.argv[2] ?? ".")) {
     console.log(`${name}: ${equal} of ${steps} steps are equal`);
-    if (first) console.log(`line ${first.line}: ours says\n${first.ours}\nand theirs\n${first.theirs}\n`);
+    if (first) console.log(`line ${first.line}, ours:\n${first.ours}\netcd:\n${first.theirs}\n`);
   }
 }

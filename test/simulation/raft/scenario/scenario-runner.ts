@@ -1,4 +1,4 @@
-// Plays the commands of scenario files with members that run the core.
+// Executes scenario commands on in-memory Raft members.
 import { isDeepStrictEqual } from "node:util";
 import type { HardState, MemberId, Message } from "../../../../src/raft/types.ts";
 import { confText, entryText, messageText, progressText, readyText, roleText, typeText } from "../etcd-notation.ts";
@@ -9,7 +9,7 @@ import type { Command } from "./parse-script.ts";
 const roundsMax = 1_000;
 const encoder = new TextEncoder();
 
-/** A text is what it says. */
+/** A command handler. If it returns a string, that is the command's output. */
 type Verb = (stage: ScenarioRunner, command: Command) => unknown;
 
 const verbs: Readonly<Record<string, Verb>> = {
@@ -31,7 +31,7 @@ const verbs: Readonly<Record<string, Verb>> = {
   "raft-log": (stage, { words }) => logText(stage.at(words[0])),
   "raft-state": (stage) => join(stage.members.map(stateText)),
   status: (stage, { words }) => join(stage.at(words[0]).node.status().progress.map(progressText)),
-  // These are ours.
+  // The remaining commands do not exist in etcd.
   commit: (stage, { words }) => join(words.map((id) => commitText(stage.at(id)))),
   membership: (stage, { words }) => join(words.map((id) => `${id}: ${confText(stage.at(id).node.status().conf)}`)),
   restart: (stage, { words }) => stage.restart(stage.at(words[0])),
@@ -45,13 +45,13 @@ export const verbNames: ReadonlySet<string> = new Set(Object.keys(verbs));
 
 export class ScenarioRunner {
   readonly members: Member[] = [];
-  /** On their way, in the order in which they were sent. */
+  /** The messages in flight, oldest first. */
   #messages: Message[] = [];
   readonly #stored = new Map<MemberId, HardState>();
   readonly #timeouts = new Map<MemberId, number>();
   #isQuiet = false;
 
-  /** What a step of a file says; `ok` where that is nothing. */
+  /** Executes one step and returns its output, or `ok` if there is none. */
   play(commands: readonly Command[]): string {
     const lines: string[] = [];
     for (const command of commands) {
@@ -73,13 +73,13 @@ export class ScenarioRunner {
     const settings = settingsOf(named);
     for (let count = Number(words[0]); count > 0; count--) {
       const id = this.members.length + 1;
-      // The longest there is, so that nobody campaigns unasked.
+      // The longest possible timeout is the default, which prevents unscripted elections.
       const random = (below: number) => (this.#timeouts.get(id) ?? 2 * electionTicks - 1) - below;
       this.members.push(new Member({ ...settings, id, random }, beginningOf(named)));
     }
   }
 
-  /** From the next time on that the member sets its timeout. */
+  /** Takes effect when the member next resets its election timeout. */
   setTimeout(id = "", ticks = ""): void {
     this.#timeouts.set(Number(id), Number(ticks));
   }
@@ -104,13 +104,15 @@ export class ScenarioRunner {
   handle(member: Member): string {
     const { hardState, ...ready } = member.handle();
     this.#messages.push(...ready.messages);
-    // It may come again where it has to be written with entries.
+    // The core may repeat an unchanged hard state along with new entries, which etcd does not print.
     const isNews = hardState && !isDeepStrictEqual(hardState, this.#stored.get(member.id));
     if (isNews) this.#stored.set(member.id, hardState);
     return readyText(isNews ? { ...ready, hardState } : ready);
   }
 
-  /** To the members named, all or of one type; those to `drop` are lost. */
+  /**
+   * Delivers messages to the listed members, optionally filtered by `type`, and discards those to members in `drop`.
+   */
   deliver({ words, named }: Command): string {
     const types = named.get("type");
     const lost = named.get("drop") ?? [];
@@ -131,7 +133,7 @@ export class ScenarioRunner {
     return taken;
   }
 
-  /** Until those named, or all, have nothing more to do and to hear. */
+  /** Runs the listed members, or all of them, until they have no pending work or messages. */
   stabilize(ids: readonly string[]): string {
     const members = ids.length > 0 ? ids.map((id) => this.at(id)) : this.members;
     const said: string[] = [];
@@ -149,7 +151,7 @@ export class ScenarioRunner {
       }
       if (said.length === before) return join(said);
     }
-    throw new Error(`the members are not done after ${roundsMax} rounds`);
+    throw new Error(`The members did not stabilize in ${roundsMax} rounds.`);
   }
 }
 

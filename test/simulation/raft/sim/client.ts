@@ -4,43 +4,43 @@ import { InvariantViolation } from "./simulator.ts";
 import type { Answer, Machine, Request } from "./state-machine.ts";
 
 export interface ClientInput {
-  /** Of the request; 0 for a read. */
+  /** The request ID, or 0 for a read. */
   readonly id: number;
   readonly run: number;
-  readonly what: Request["what"] | "read";
+  readonly op: Request["op"] | "read";
   readonly attempt: number;
   readonly worker: number;
 }
 
 type ClientOutput = Answer | "absent";
 
-/** What one run's requests and reads may answer: the machine once more, as small as can be. */
+/** The sequential specification of one run, written independently of the state machine. */
 export const singleRunModel: Model<ClientOutput, ClientInput, ClientOutput> = {
   initial: "absent",
-  after: (state, { what, attempt, worker }, output) => {
+  after: (state, { op, attempt, worker }, output) => {
     let next = state;
     let answer = state;
-    if (what === "admit") {
+    if (op === "admit") {
       next = state === "absent" ? { attempt: 0, worker: 0, epoch: 0 } : state;
       answer = next;
     }
     if (typeof state === "object") {
-      if (what === "finish") next = "absent";
-      if (what === "next" || (what === "assign" && attempt > state.attempt)) {
-        next = { attempt: what === "next" ? state.attempt + 1 : attempt, worker, epoch: 0 };
+      if (op === "finish") next = "absent";
+      if (op === "next" || (op === "assign" && attempt > state.attempt)) {
+        next = { attempt: op === "next" ? state.attempt + 1 : attempt, worker, epoch: 0 };
         answer = next;
       }
     }
     return output === undefined || print(answer) === print(output) ? next : undefined;
   },
   key: print,
-  onlyReads: ({ what, attempt, worker }, output) => {
-    if (what === "read" || output === "absent") return true;
-    return what === "assign" && output !== undefined && (output.attempt !== attempt || output.worker !== worker);
+  onlyReads: ({ op, attempt, worker }, output) => {
+    if (op === "read" || output === "absent") return true;
+    return op === "assign" && output !== undefined && (output.attempt !== attempt || output.worker !== worker);
   },
 };
 
-/** Epochs are counted over all runs: the witness looks at them. */
+/** Omits the epoch, which is shared by all runs and verified by the invariant checker. */
 function print(told: ClientOutput): string {
   return typeof told === "object" ? `${told.attempt} ${told.worker}` : "absent";
 }
@@ -49,28 +49,27 @@ type Call = {
   -readonly [Key in keyof Operation<ClientInput, ClientOutput>]: Operation<ClientInput, ClientOutput>[Key];
 };
 
-/** Of one cluster: what its clients asked, and were told. */
+/** The client calls made to one cluster, with their results. */
 export class History {
   readonly calls: Set<Call> = new Set();
   runs = 0;
-  /** Requests that were answered: they must never be gone. */
+  /** The IDs of acknowledged requests, which must never be lost. */
   readonly answered: number[] = [];
-  /** Runs that requests still go to. */
+  /** The runs that clients currently send requests for. */
   readonly open: number[] = [];
 
-  /** What was refused everywhere has not happened, and is not added. */
+  /** Only calls that some member accepted are recorded. The others must have no effect. */
   add(call: Call): void {
     this.calls.add(call);
   }
 
   /**
-   * Throws where no order of what was done explains all answers. Who never learnt one asks again in the end, when `machine`
-   * has everything that will ever have happened.
+   * Throws if the history is not linearizable. Calls without a response take their result from the final state machine.
    */
   check(machine: Machine): void {
     const taken = new Set([...this.calls].map(({ input }) => input.id));
     const refused = [...machine.answers.keys()].find((id) => !taken.has(id));
-    if (refused !== undefined) throw new InvariantViolation(`refused and done: request ${refused}`);
+    if (refused !== undefined) throw new InvariantViolation(`rejected request ${refused} was applied`);
     const done: Call[] = [];
     for (const call of this.calls) {
       const { id } = call.input;
@@ -81,7 +80,7 @@ export class History {
       const wrong = findViolation(calls, singleRunModel);
       if (!wrong) continue;
       const { input, output } = wrong;
-      throw new InvariantViolation(`not linearizable: ${input.what} of run ${run} answered ${print(output!)}`);
+      throw new InvariantViolation(`not linearizable: ${input.op} of run ${run} returned ${print(output!)}`);
     }
   }
 }
@@ -90,9 +89,9 @@ type Ask = (member: Member, done: (told: ClientOutput) => void) => boolean;
 
 const openMax = 4;
 
-/** Asks for one thing after the other, of whichever member, and repeats a request whose outcome it does not know. */
+/** Sends one request at a time to a random member, and retries if the outcome is unknown. */
 export class Client {
-  /** Calls without an answer. */
+  /** The number of calls without a response. */
   open = 0;
   #restMs = 0;
   #stopped = false;
@@ -111,13 +110,13 @@ export class Client {
     this.#triesMax = triesMax;
   }
 
-  /** Asks for something, again and again. */
+  /** Starts sending random requests, with pauses of up to `thinkTimeMs`. */
   go(restMs: number): void {
     this.#restMs = restMs;
     this.#rest();
   }
 
-  /** What is under way is given up, too. */
+  /** Also stops retrying the current request. */
   stop(): void {
     this.#stopped = true;
   }
@@ -144,24 +143,24 @@ export class Client {
     else this.request(run, sim.pick(["assign", "assign", "assign", "next", "next", "next", "finish"]));
   }
 
-  request(run: number, what: Request["what"], at?: Member): void {
-    const { sim, requests, witness } = this.#common;
-    const request = { id: requests.length, run, what, attempt: 1 + sim.whole(6), worker: 1 + sim.whole(9) };
+  request(run: number, op: Request["op"], at?: Member): void {
+    const { sim, requests, checker } = this.#common;
+    const request = { id: requests.length, run, op, attempt: 1 + sim.whole(6), worker: 1 + sim.whole(9) };
     requests.push(request);
     this.#try(this.#call(request), at, (member, done) => {
       return member.propose(request, sim.whole(60), (answer) => {
         this.#history.answered.push(request.id);
-        witness.hears(run, answer);
+        checker.hears(run, answer);
         done(answer ?? "absent");
       });
     });
   }
 
   read(run: number, at?: Member): void {
-    this.#try(this.#call({ id: 0, run, what: "read", attempt: 0, worker: 0 }), at, (member, done) => {
+    this.#try(this.#call({ id: 0, run, op: "read", attempt: 0, worker: 0 }), at, (member, done) => {
       return member.read(`${this.#id}.${this.#reads++}`, (runs) => {
         const owned = runs.get(run);
-        this.#common.witness.hears(run, owned);
+        this.#common.checker.hears(run, owned);
         done(owned ?? "absent");
       });
     });
@@ -172,7 +171,7 @@ export class Client {
     return { input, output: undefined, calledAt: this.#common.sim.moment(), returnedAt: Number.POSITIVE_INFINITY };
   }
 
-  /** `ask` gives false where the member refused. */
+  /** `send` returns false if the member rejected the call. */
   #try(call: Call, at: Member | undefined, ask: Ask, tries = 0): void {
     const { sim } = this.#common;
     let open = true;
@@ -189,7 +188,7 @@ export class Client {
     const isTaken =
       member?.alive &&
       ask(member, (told) => {
-        // An answer to an earlier try is as good as one to the last; only the first counts.
+        // The first response counts, whichever attempt it belongs to.
         if (call.output !== undefined) return;
         call.output = told;
         call.returnedAt = sim.moment();

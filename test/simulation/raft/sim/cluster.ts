@@ -7,27 +7,28 @@ import { Network, type NetworkConditions } from "./network.ts";
 import type { Sim } from "./simulator.ts";
 import { Machine, type Request } from "./state-machine.ts";
 
-const nothing: Request = { id: 0, run: 0, what: "admit", attempt: 0, worker: 0 };
+const nothing: Request = { id: 0, run: 0, op: "admit", attempt: 0, worker: 0 };
 
-/** Members, and whoever looks after them: adds, replaces and removes some, but never so many that a majority could be lost. */
+/**
+ * The simulated members, and an operator that adds, replaces and removes them without permanently losing the quorum.
+ */
 export class Cluster {
   readonly sim: Sim;
   readonly common: SimContext;
   readonly network: Network;
-  readonly witness: InvariantChecker = new InvariantChecker();
+  readonly checker: InvariantChecker = new InvariantChecker();
   readonly history: History = new History();
   readonly clients: Client[] = [];
   readonly members: Map<MemberId, Member> = new Map();
   readonly size: number;
-  /** Nothing may go wrong any more. */
   isCalm = false;
 
-  constructor(sim: Sim, size: number, habits: DriverSettings, weather: NetworkConditions) {
+  constructor(sim: Sim, size: number, settings: DriverSettings, conditions: NetworkConditions) {
     this.sim = sim;
     this.size = size;
     this.network = new Network(
       sim,
-      weather,
+      conditions,
       (message) => {
         const member = this.members.get(message.to);
         if (!member?.alive) return this.#report(message.from, message.to, message.type === "snapshot", false);
@@ -38,11 +39,11 @@ export class Cluster {
     );
     const requests = [nothing];
     const images = [new Machine()];
-    this.common = { sim, network: this.network, witness: this.witness, habits, requests, images, elected: () => {} };
+    this.common = { sim, network: this.network, checker: this.checker, settings, requests, images, elected: () => {} };
     const ids = Array.from({ length: size }, (_, index) => index + 1);
     const conf: ConfState = { voters: ids, outgoing: [], learners: [], learnersNext: [], autoLeave: false };
     const start = new MemoryLog(conf).snapshot()!;
-    this.witness.begins(start);
+    this.checker.begins(start);
     for (const id of ids) this.#make(id, start).start();
   }
 
@@ -52,7 +53,9 @@ export class Cluster {
     return member;
   }
 
-  /** What a transport tells its sender: always of snapshots, and sometimes of the rest. */
+  /**
+   * Reports delivery to the sender as a transport would: always for snapshots, and sometimes for other lost messages.
+   */
   #report(from: MemberId, to: MemberId, snapshot: boolean, arrived: boolean): void {
     const { sim } = this;
     if (!snapshot && !sim.chance(0.2)) return;
@@ -72,13 +75,13 @@ export class Cluster {
     return [...this.members.values()].filter(({ alive }) => alive);
   }
 
-  /** The one with the highest term, of those that hold themselves to be it. */
+  /** The live leader with the highest term. */
   get leader(): Member | undefined {
     const leaders = this.alive.filter(({ node }) => node.status().role === "leader");
     return leaders.sort((a, b) => b.node.status().term - a.node.status().term)[0];
   }
 
-  /** Some of the voters may go for ever, but never half of the smallest membership there is. */
+  /** Destroys a member permanently, unless that could leave the smallest configuration without a quorum. */
   lose(member: Member): boolean {
     if ([...this.members.values()].filter(({ gone }) => gone).length >= Math.floor((this.size - 1) / 2)) return false;
     member.die(true);
@@ -87,7 +90,7 @@ export class Cluster {
     return true;
   }
 
-  /** Somebody who is no member yet: otherwise a change that was to replace one would only remove one. */
+  /** Returns a member outside the configuration. Otherwise a replacement could shrink the group. */
   #newcomer({ voters, outgoing, learners }: ConfState): MemberId {
     const members = [...voters, ...outgoing, ...learners];
     const waiting = this.alive.find(({ id, lastIndex }) => lastIndex === 0 && !members.includes(id));
@@ -97,7 +100,7 @@ export class Cluster {
     return id;
   }
 
-  /** Somebody changes the membership. It is done at the leader, whose own membership the change will meet. */
+  /** Proposes a random membership change, based on the leader's configuration. */
   reconfigure(): void {
     const { sim, leader } = this;
     if (!leader || leader.paused) return;
@@ -127,10 +130,10 @@ export class Cluster {
   #change(leader: Member, steps: readonly ConfChangeStep[]): void {
     const transition = this.sim.pick(["auto", "auto", "joint-implicit", "joint-explicit"] as const);
     const refusal = leader.ask((node) => node.proposeConfChange({ transition, steps }));
-    this.sim.note(`${leader.id} is asked for ${transition} ${JSON.stringify(steps)}: ${refusal ?? "taken"}`);
+    this.sim.note(`${leader.id} proposes ${transition} ${JSON.stringify(steps)}: ${refusal ?? "accepted"}`);
   }
 
-  /** Brings the membership to an end: nobody in it who is gone, and not joint. False while there is something to do. */
+  /** Leaves any joint configuration and removes destroyed members, one step per call. Returns true when done. */
   tidy(): boolean {
     const { leader } = this;
     if (!leader) return false;

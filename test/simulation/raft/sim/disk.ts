@@ -1,21 +1,21 @@
 import type { Entry, HardState, Snapshot } from "../../../../src/raft/types.ts";
 import type { Sim } from "./simulator.ts";
 
-/** What a driver finds when it starts. */
+/** The state that a driver recovers at startup. */
 export interface Stored {
   readonly hardState: HardState;
   readonly snapshot: Snapshot | undefined;
-  /** From the one after the snapshot on. */
+  /** The entries after the snapshot. */
   readonly entries: readonly Entry[];
 }
 
 type Write =
   | { readonly hardState: HardState }
   | { readonly entries: readonly Entry[] }
-  /** Received, so that it takes the place of everything, or `own`, made of what was applied. */
+  /** A local snapshot compacts the log, whereas one from the leader replaces it. */
   | { readonly snapshot: Snapshot; readonly own: boolean };
 
-/** A file to which is appended. What was written is there after a crash only where it was synced; of the rest, any beginning. */
+/** An append-only file. A crash keeps all synced writes and a random prefix of the others. */
 export class Disk {
   #hardState: HardState = { term: 0, vote: 0, commit: 0 };
   #snapshot: Snapshot | undefined;
@@ -31,7 +31,7 @@ export class Disk {
     this.#unsynced.length = 0;
   }
 
-  /** The power goes: of the last write that got through, the tail may be torn. */
+  /** Simulates power loss. The last surviving write may be torn. */
   crash(sim: Sim): void {
     const kept = sim.whole(this.#unsynced.length + 1);
     for (const [index, write] of this.#unsynced.slice(0, kept).entries()) {
@@ -45,7 +45,7 @@ export class Disk {
     return { hardState: this.#hardState, snapshot: this.#snapshot, entries: [...this.#entries] };
   }
 
-  /** True where this entry, or a snapshot that has it, would be there after a crash now. */
+  /** Returns true if the entry is durable, in the log or in a snapshot. */
   holds(index: number, term: number): boolean {
     const start = this.#snapshot?.index ?? 0;
     return index <= start || this.#entries[index - start - 1]?.term === term;

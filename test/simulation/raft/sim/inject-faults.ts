@@ -2,12 +2,12 @@ import type { MemberId } from "../../../../src/raft/types.ts";
 import type { Cluster } from "./cluster.ts";
 import type { Member } from "./member.ts";
 
-/** How long the work of a new leader lasts where reigns are short: some entries have got to some of the others by then. */
+/** Some seeds disrupt each new leader within this time, when its entries are only partly replicated. */
 const shortLeadershipMs = 300;
 
 type Fault = (cluster: Cluster, member: Member, others: readonly MemberId[]) => void;
 
-/** Each gets a member, the leader more often than others, and a random part of the rest. */
+/** Each fault receives a target member, biased towards the leader, and a random subset of the others. */
 const faults: Readonly<Record<string, Fault>> = {
   partition: ({ network, sim, members }, { id }, others) => {
     const here = [id, ...others];
@@ -16,17 +16,17 @@ const faults: Readonly<Record<string, Fault>> = {
     network.cut(here, there, forMs);
     network.cut(there, here, forMs);
   },
-  "one way": ({ network, sim }, { id }, others) => {
+  "one-way partition": ({ network, sim }, { id }, others) => {
     if (sim.chance(0.5)) network.cut([id], others, sim.between(100, 4_000));
     else network.cut(others, [id], sim.between(100, 4_000));
   },
-  /** They cannot talk to each other, but both can to everybody else. */
+  /** Two members cannot reach each other, but both reach the rest. */
   "partial partition": ({ network, sim }, { id }, others) => {
     const forMs = sim.between(100, 4_000);
     network.cut([id], others.slice(0, 1), forMs);
     network.cut(others.slice(0, 1), [id], forMs);
   },
-  /** One after the other is clogged, and then set free in another order (FoundationDB's swizzle). */
+  /** Clogs members one by one and unclogs them in a different order, like FoundationDB's swizzle. */
   swizzle: (cluster, { id }, others) => {
     const { network, sim } = cluster;
     for (const one of [id, ...others]) {
@@ -54,7 +54,7 @@ const faults: Readonly<Record<string, Fault>> = {
   "lost disk": (cluster, member) => {
     cluster.lose(member);
   },
-  /** One change after the other, and some before the last one is through. */
+  /** Proposes several changes, some before the previous one has been applied. */
   membership: (cluster) => {
     const { sim } = cluster;
     for (let count = sim.whole(6); count >= 0; count--) {
@@ -72,7 +72,7 @@ const faults: Readonly<Record<string, Fault>> = {
   },
 };
 
-/** A seed has only some kinds of trouble: with all of them at once, many states are never reached (swarm testing). */
+/** Each seed enables only some kinds of fault (swarm testing), because many states are unreachable with all of them. */
 export function injectFaults(cluster: Cluster, untilMs: number): void {
   const { sim, common } = cluster;
   const all = Object.keys(faults);
@@ -81,7 +81,7 @@ export function injectFaults(cluster: Cluster, untilMs: number): void {
   const isShort = sim.chance(0.3);
   const asker = cluster.client(1);
   common.elected = (leader) => {
-    // A new leader knows least.
+    // A new leader is the most likely to serve a stale read.
     asker.read(1 + sim.whole(cluster.history.runs), leader);
     if (isShort) sim.after(sim.between(0, shortLeadershipMs), () => strike(leader));
   };

@@ -1,19 +1,18 @@
 /**
- * Sees everything, and compares each step with what Raft promises (paper figure 3; dissertation §3.2 to §3.6). What it knows
- * grows with the history and is never gone through again, so that a check costs as much as what it checks.
+ * Checks every step against Raft's safety properties (paper figure 3; dissertation §3.2 to §3.6). The checks are
+ * incremental, so their cost does not grow with the history.
  */
 import type { ConfState, Entry, HardState, MemberId, Message, Snapshot } from "../../../../src/raft/types.ts";
 import type { Disk } from "./disk.ts";
 import { InvariantViolation } from "./simulator.ts";
 import type { Answer } from "./state-machine.ts";
 
-/** What the witness looks at. */
 export interface Seen {
   readonly id: MemberId;
   readonly disk: Disk;
-  /** What it went by since it was last looked at: the newest is the last. */
+  /** The configurations in effect since the previous check, oldest first. */
   readonly confs: readonly ConfState[];
-  /** Of the log that the core reads; undefined for what is compacted. */
+  /** Reads the member's log. Returns undefined for a compacted or missing entry. */
   termAt(index: number): number | undefined;
 }
 
@@ -24,7 +23,7 @@ interface Known {
 
 interface Committed {
   readonly entryTerm: number;
-  /** That of whoever was seen first to know it committed. */
+  /** The term of the first member that considered the entry committed. */
   readonly inTerm: number;
 }
 
@@ -35,7 +34,7 @@ export class InvariantChecker {
   readonly #leaders: Map<number, MemberId> = new Map();
   readonly #entries: Map<number, Known> = new Map();
   readonly #confs: Map<number, string> = new Map();
-  /** By index. */
+  /** Indexed by log index. */
   readonly #committed: Committed[] = [];
   readonly #decisions: Map<string, string> = new Map();
   snapshots = 0;
@@ -44,8 +43,8 @@ export class InvariantChecker {
     return this.#confs.size - 1;
   }
 
-  /** Leaders that have been. */
-  get reigns(): number {
+  /** The number of terms that had a leader. */
+  get elections(): number {
     return this.#leaders.size;
   }
 
@@ -65,7 +64,7 @@ export class InvariantChecker {
   sends(member: Seen, message: Message): void {
     const { type, term } = message;
     if (type !== "pre-vote" && type !== "pre-vote-response") this.#speaks(member, message);
-    // What is said to be committed must be so by now, and not only once it is stored here.
+    // An advertised commit index must be valid when it is sent, even if the sender has not stored it yet.
     if (type === "append") this.#counts(member, message.commit, term);
     if ("commit" in message) this.#hearsOf(member, message.commit, term);
   }
@@ -74,7 +73,7 @@ export class InvariantChecker {
     const { id } = member;
     const { type, term } = message;
     const before = this.#terms.get(id) ?? 0;
-    if (term < before) throw new InvariantViolation(`terms go back: ${id} speaks in term ${term} after ${before}`);
+    if (term < before) throw new InvariantViolation(`term regressed: ${id} sent a message in term ${term} after ${before}`);
     this.#terms.set(id, term);
     if (type === "vote") this.#votesFor(id, term, id);
     else if (type === "vote-response" && message.granted) this.#votesFor(id, term, message.to);
@@ -108,7 +107,9 @@ export class InvariantChecker {
     throw new InvariantViolation(`leader incomplete: ${id} leads in term ${term} without the committed entry ${index}`);
   }
 
-  /** A member is about to put entries into its log. What it has promised to keep must not be at stake: a write can be torn. */
+  /**
+   * Called before entries are appended. Existing entries must not be rewritten needlessly, because a write can be torn.
+   */
   writes(member: Seen, entries: readonly Entry[], commit: number): void {
     const first = entries[0];
     if (!first) return;
@@ -130,35 +131,35 @@ export class InvariantChecker {
       if (!known) this.#entries.set(key, { identity, previousTerm });
       else if (known.identity !== identity || (previousTerm !== undefined && known.previousTerm !== previousTerm)) {
         throw new InvariantViolation(
-          `logs do not match: ${member.id} has another entry ${index} of term ${term}, or before it`,
+          `log mismatch: ${member.id} differs at or before entry ${index} of term ${term}`,
         );
       }
       previousTerm = term;
     }
   }
 
-  /** A member's hard state is on its disk. */
+  /** Called after a member has written its hard state. */
   knows(member: Seen, now: HardState, before: HardState): void {
     const { id } = member;
     if (now.term < before.term)
-      throw new InvariantViolation(`terms go back: ${id} was in ${before.term} and is in ${now.term}`);
+      throw new InvariantViolation(`term regressed: ${id} went from ${before.term} to ${now.term}`);
     if (now.commit < before.commit)
-      throw new InvariantViolation(`commits go back: ${id} knew ${before.commit}, now ${now.commit}`);
+      throw new InvariantViolation(`commit index regressed: ${id} went from ${before.commit} to ${now.commit}`);
     this.#counts(member, now.commit, now.term);
     this.#hearsOf(member, now.commit, now.term);
   }
 
-  /** What a leader is the first to know committed it has counted, up to an entry of its own term (paper §5.4.2). */
+  /** A leader may only advance the commit index to an entry of its own term (paper §5.4.2). */
   #counts(member: Seen, commit: number, term: number): void {
     if (commit <= this.lastCommitted || this.#leaders.get(term) !== member.id) return;
     const entryTerm = member.termAt(commit);
     if (entryTerm === term) return;
     throw new InvariantViolation(
-      `committed by counting: ${commit} is of term ${entryTerm}, and ${member.id} leads in ${term}`,
+      `old-term commit: ${member.id} committed entry ${commit} of term ${entryTerm} in term ${term}`,
     );
   }
 
-  /** Somebody holds this to be committed, maybe as the first one. */
+  /** A newly committed entry must be durable on a majority. */
   #hearsOf(member: Seen, commit: number, term: number): void {
     const { id } = member;
     if (commit <= this.lastCommitted) return;
@@ -171,7 +172,7 @@ export class InvariantChecker {
     this.#commits(member, commit, term);
   }
 
-  /** A member starts with what it finds on its disk, which may be more than it had time to act on. */
+  /** Called at startup, because the disk may hold writes that the checker did not see before the crash. */
   wakes(member: Seen, entries: readonly Entry[], hardState: HardState): void {
     this.#match(member, entries);
     this.#commits(member, hardState.commit, hardState.term);
@@ -204,11 +205,11 @@ export class InvariantChecker {
     const committed = this.#committed[index];
     if (committed?.entryTerm === term) return;
     throw new InvariantViolation(
-      `machines differ: ${id} applies ${index} of term ${term}, committed is ${committed?.entryTerm}`,
+      `state machines differ: ${id} applied entry ${index} of term ${term}, expected term ${committed?.entryTerm}`,
     );
   }
 
-  /** The membership that follows from the entry at this index. */
+  /** Every member must derive the same configuration from the entry at `index`. */
   configures(id: MemberId, index: number, conf: ConfState): void {
     if (!this.#confs.has(index)) this.#confs.set(index, print(conf));
     this.#sameConf(id, index, conf);
@@ -220,29 +221,29 @@ export class InvariantChecker {
     throw new InvariantViolation(`memberships differ: ${id} has ${print(conf)} at ${index}, others ${known}`);
   }
 
-  /** What a client was told of a run. */
+  /** Clients must never see two owners for one attempt or epoch. */
   hears(run: number, answer: Answer): void {
     if (!answer || answer.attempt === 0) return;
-    this.#decided(`attempt ${answer.attempt} of run ${run}`, `${answer.worker}'s under epoch ${answer.epoch}`);
-    this.#decided(`epoch ${answer.epoch}`, `${answer.worker}'s for run ${run}`);
+    this.#decided(`attempt ${answer.attempt} of run ${run}`, `worker ${answer.worker} with epoch ${answer.epoch}`);
+    this.#decided(`epoch ${answer.epoch}`, `worker ${answer.worker} for run ${run}`);
   }
 
   #decided(what: string, whose: string): void {
     const before = this.#decisions.get(what);
     if (before !== undefined && before !== whose)
-      throw new InvariantViolation(`two owners: ${what} is ${before}, and ${whose}`);
+      throw new InvariantViolation(`two owners: ${what} belongs to both ${before} and ${whose}`);
     this.#decisions.set(what, whose);
   }
 }
 
-/** Of both halves, where the membership is joint. `those` gives the voters who agree. */
+/** A joint configuration needs a majority of both voter sets. */
 function isMajority(conf: ConfState, those: (voters: readonly MemberId[]) => readonly MemberId[]): boolean {
   return [conf.voters, conf.outgoing].every(
     (voters) => voters.length === 0 || those(voters).length * 2 > voters.length,
   );
 }
 
-/** Indices stay far below. */
+/** Simulated indexes stay far below 2^24. */
 function keyOf(term: number, index: number): number {
   return term * 2 ** 24 + index;
 }
@@ -251,13 +252,13 @@ function identityOf(entry: Entry): string | number {
   return entry.type === "normal" ? numberOf(entry.data) : JSON.stringify(entry.change);
 }
 
-/** In whichever order the members are named. */
+/** Sorts the members, so that equal configurations produce equal strings. */
 function print(conf: ConfState): string {
   const ids = [conf.voters, conf.outgoing, conf.learners, conf.learnersNext];
   return `${ids.map((some) => some.toSorted((a, b) => a - b).join(",")).join(" | ")}${conf.autoLeave ? " leaving" : ""}`;
 }
 
-/** What is replicated is a number, and bytes that only weigh; 0 is an entry without data. */
+/** A payload is a three-byte number followed by padding. An empty entry decodes as 0. */
 export function numberOf(data: Uint8Array): number {
   return data.length === 0 ? 0 : (data[0]! << 16) | (data[1]! << 8) | data[2]!;
 }

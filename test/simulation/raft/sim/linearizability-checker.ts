@@ -1,35 +1,34 @@
 /**
- * Whether a recorded history could have come from one machine that does one thing at a time: each operation at some moment
- * between its call and its return. Wing and Gong's search, with Lowe's memory of what was tried ("Testing for
- * linearizability", 2017), over the list that Porcupine uses.
+ * Checks whether every operation in a history can take effect atomically between its call and its return. Uses Wing and
+ * Gong's search with Lowe's memoization ("Testing for linearizability", 2017), on a linked list as in Porcupine.
  */
 
 export interface Operation<Input, Output> {
   readonly input: Input;
-  /** Undefined where the caller never learnt it: it may have happened at any time since the call, or never. */
+  /** Undefined if there was no response. The operation may then take effect at any time after the call, or never. */
   readonly output: Output | undefined;
-  /** Moments are numbers of which no two are equal. */
+  /** Timestamps must be unique. */
   readonly calledAt: number;
   readonly returnedAt: number;
 }
 
 export interface Model<State, Input, Output> {
   readonly initial: State;
-  /** The state afterwards; undefined where this output cannot come of it. Any state allows an operation without output. */
+  /** Returns the next state, or undefined if the output is impossible. An unknown output is valid in any state. */
   after(state: State, input: Input, output: Output | undefined): State | undefined;
-  /** The same for equal states, and for no others. */
+  /** Returns a string that uniquely identifies the state. */
   key(state: State): string;
-  /** True only where every state that allows this output is left as it is. */
+  /** May return true only if an operation with this output never changes the state. */
   onlyReads?(input: Input, output: Output | undefined): boolean;
 }
 
-/** Beyond it a history is too tangled to be decided, which the test must hear of. */
+/** The search throws beyond this limit, so that an undecided history cannot pass. */
 const triesMax = 2_000_000;
 
 interface Mark<Input, Output> {
   readonly operation: Operation<Input, Output>;
   readonly bit: bigint;
-  /** Of a call: its return, if there was one. */
+  /** For a call, the matching return, if any. */
   readonly end: Mark<Input, Output> | undefined;
   readonly isCall: boolean;
   previous: Mark<Input, Output> | undefined;
@@ -37,8 +36,8 @@ interface Mark<Input, Output> {
 }
 
 /**
- * The operation that fits nowhere, whatever the order of the others; undefined where the history is linearizable. Histories
- * of things that are independent of each other are to be checked one by one: the time grows with what overlaps.
+ * Returns an operation that cannot be linearized, or undefined if the history is linearizable. Check independent
+ * objects separately, because the cost grows with the number of overlapping operations.
  */
 export function findViolation<State, Input, Output>(
   history: readonly Operation<Input, Output>[],
@@ -57,12 +56,12 @@ export function findViolation<State, Input, Output>(
 
   let at = head.next;
   while (open > 0) {
-    if (!at) throw new Error("a return without its call");
+    if (!at) throw new Error("The history has a return without a call.");
     if (!at.isCall) {
-      // Whoever returns here must have been done before: another order of the others is tried.
+      // This operation returned before it was linearized, so the search backtracks.
       if (!furthest || at.operation.returnedAt > furthest.returnedAt) furthest = at.operation;
       let last: (typeof taken)[number] | undefined;
-      // What only reads, and fitted, would fit no better later: without this n reads at once have 2^n orders to be tried.
+      // Moving a valid read later cannot help. Without this shortcut, n concurrent reads would need 2^n steps.
       do {
         last = taken.pop();
         if (!last) return furthest;
@@ -74,7 +73,7 @@ export function findViolation<State, Input, Output>(
       at = last.call.next;
       continue;
     }
-    if (++tries > triesMax) throw new Error(`${history.length} operations cannot be decided in ${triesMax} tries`);
+    if (++tries > triesMax) throw new Error(`Could not check ${history.length} operations within ${triesMax} steps.`);
     const { operation } = at;
     const next = model.after(state, operation.input, operation.output);
     const key = next === undefined ? "" : `${done | at.bit} ${model.key(next)}`;
@@ -93,7 +92,7 @@ export function findViolation<State, Input, Output>(
   return undefined;
 }
 
-/** Calls and returns in the order of time, linked. */
+/** Links all calls and returns in time order. */
 function listOf<Input, Output>(history: readonly Operation<Input, Output>[]): Mark<Input, Output> | undefined {
   const marks: { readonly moment: number; readonly mark: Mark<Input, Output> }[] = [];
   for (const [index, operation] of history.entries()) {

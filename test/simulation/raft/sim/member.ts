@@ -1,4 +1,4 @@
-/** A peer: its process, which may stand still or die, and the driver in it, which does what the core asks in the core's order. */
+/** A simulated Raft member: a process that can pause or crash, and a driver that handles each `Ready`. */
 import { MemoryLog } from "../../../../src/raft/log/memory-log.ts";
 import { RaftNode } from "../../../../src/raft/raft-node.ts";
 import type {
@@ -17,26 +17,26 @@ import type { Network } from "./network.ts";
 import type { Sim } from "./simulator.ts";
 import { type Answer, Machine, type Owned, type Request } from "./state-machine.ts";
 
-/** How the drivers of one seed are set up. */
+/** Chosen randomly for each seed. */
 export interface DriverSettings {
   readonly tickMs: number;
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
-  /** A sync takes up to so long. */
+  /** The maximum duration of a disk sync. */
   readonly syncMs: number;
-  /** Appends and heartbeats leave before the disk has synced. */
+  /** Sends appends and heartbeats before the disk has synced. */
   readonly goesAhead: boolean;
-  /** To apply what a `Ready` has committed takes so long. */
+  /** The time to apply the committed entries of one `Ready`. */
   readonly applyMs: number;
-  /** Entries between two snapshots, and how many before a snapshot stay in the log. */
+  /** The number of entries between snapshots. */
   readonly snapshotEvery: number;
   readonly keep: number;
-  /** After standing still, a process makes up for the ticks that it missed. */
+  /** Replays missed ticks after a pause. */
   readonly catchesUp: boolean;
   readonly options: Partial<RaftOptions>;
 }
 
-/** Makes its snapshots beside other work: now and then there is none just now. */
+/** Simulates background snapshotting, where a snapshot is sometimes unavailable. */
 class BusyLog extends MemoryLog {
   readonly #sim: Sim;
 
@@ -50,55 +50,55 @@ class BusyLog extends MemoryLog {
   }
 }
 
-/** What all members of a cluster have in common. */
+/** The state shared by all members of a cluster. */
 export interface SimContext {
   readonly sim: Sim;
   readonly network: Network;
-  readonly witness: InvariantChecker;
-  readonly habits: DriverSettings;
-  /** Entries and snapshots carry the numbers of these. */
+  readonly checker: InvariantChecker;
+  readonly settings: DriverSettings;
+  /** Entries and snapshots contain only indexes into `requests` and `images`. */
   readonly requests: Request[];
   readonly images: Machine[];
   /** Called with each new leader. */
   elected: (leader: Member) => void;
 }
 
-/** What reaches a process that stands still waits, up to so much. */
+/** The maximum number of callbacks buffered for a paused process. */
 const waitingMax = 2_000;
 
 export class Member implements Seen {
   readonly id: MemberId;
   readonly disk: Disk = new Disk();
-  /** Ticks of this member are this much longer. */
+  /** Multiplies this member's tick interval. */
   readonly drift: number;
   alive = false;
-  /** Its disk is lost: it never comes back. */
+  /** True if the member lost its disk and can never restart. */
   gone = false;
   node!: RaftNode;
   machine: Machine = new Machine();
   applied = 0;
   confs: ConfState[] = [];
-  /** A sync of this disk takes longer until then. */
+  /** Disk syncs block until this time. */
   stalledUntilMs = 0;
   #log!: MemoryLog;
   #hardState!: HardState;
   #snapshotIndex = 0;
   readonly #common: SimContext;
-  /** Changes with every start and death: what belongs to an earlier process never happens. */
+  /** Incremented on every start and crash, which invalidates the previous process's callbacks. */
   #process = 0;
   #waiting: (() => void)[] | undefined;
   #isBusy = false;
-  #answers: Map<number, (answer: Answer) => void> = new Map();
-  #reads: Map<string, { index: number | undefined; readonly answer: () => void }> = new Map();
+  #answers: Map<number, (result: Answer) => void> = new Map();
+  #reads: Map<string, { index: number | undefined; readonly respond: () => void }> = new Map();
 
-  /** `start` is there for those with whom the cluster begins, and not for who joins later. */
+  /** Only founding members have a `start` snapshot. */
   constructor(id: MemberId, common: SimContext, start: Snapshot | undefined) {
     this.id = id;
     if (start) this.disk.write({ snapshot: start, own: false });
     this.disk.sync();
     this.#common = common;
     this.drift = common.sim.between(0.8, 1.25);
-    common.witness.meets(this);
+    common.checker.meets(this);
   }
 
   get conf(): ConfState {
@@ -110,13 +110,13 @@ export class Member implements Seen {
   }
 
   start(): void {
-    const { sim, habits, images, witness } = this.#common;
+    const { sim, settings, images, checker } = this.#common;
     const { hardState, snapshot, entries } = this.disk.read();
     this.#log = new BusyLog(sim);
     if (snapshot) this.#log.applySnapshot(snapshot);
     this.#log.append(entries);
     this.#log.setHardState(hardState);
-    witness.wakes(this, entries, hardState);
+    checker.wakes(this, entries, hardState);
     this.#hardState = hardState;
     this.#snapshotIndex = snapshot?.index ?? 0;
     this.applied = this.#snapshotIndex;
@@ -125,10 +125,10 @@ export class Member implements Seen {
     this.node = new RaftNode({
       id: this.id,
       storage: this.#log,
-      electionTicks: habits.electionTicks,
-      heartbeatTicks: habits.heartbeatTicks,
+      electionTicks: settings.electionTicks,
+      heartbeatTicks: settings.heartbeatTicks,
       random: (below) => sim.whole(below),
-      ...habits.options,
+      ...settings.options,
     });
     this.alive = true;
     this.#process++;
@@ -137,7 +137,7 @@ export class Member implements Seen {
     this.#work();
   }
 
-  /** With the power, what was not synced is gone, too. */
+  /** A power loss can also discard unsynced writes. */
   die(power: boolean): void {
     if (!this.alive) return;
     this.alive = false;
@@ -148,10 +148,10 @@ export class Member implements Seen {
     this.#reads = new Map();
     if (power) this.disk.crash(this.#common.sim);
     else this.disk.sync();
-    this.#common.sim.note(`${this.id} dies${power ? ", and its power with it" : ""}`);
+    this.#common.sim.note(`${this.id} crashes${power ? " with power loss" : ""}`);
   }
 
-  /** Starts again, if it is dead and has a disk. */
+  /** Restarts a crashed member that still has its disk. */
   revive(): void {
     if (!this.alive && !this.gone) this.start();
   }
@@ -166,7 +166,7 @@ export class Member implements Seen {
     for (const run of waiting ?? []) run();
   }
 
-  /** Something that happens in this process: not if it has died since, and later where it stands still. */
+  /** Wraps a callback so that it is deferred while the process is paused, and dropped after a crash. */
   #here(run: () => void): () => void {
     const process = this.#process;
     const here = () => {
@@ -178,7 +178,7 @@ export class Member implements Seen {
   }
 
   #tickLater(): void {
-    const { sim, habits } = this.#common;
+    const { sim, settings } = this.#common;
     const tick = this.#here(() => {
       this.node.tick();
       this.#work();
@@ -186,13 +186,13 @@ export class Member implements Seen {
     const process = this.#process;
     const next = () => {
       if (process !== this.#process) return;
-      if (!this.paused || habits.catchesUp) tick();
-      sim.after(habits.tickMs * this.drift, next);
+      if (!this.paused || settings.catchesUp) tick();
+      sim.after(settings.tickMs * this.drift, next);
     };
-    sim.after(sim.between(0, habits.tickMs), next);
+    sim.after(sim.between(0, settings.tickMs), next);
   }
 
-  /** The core is asked for something, and what follows from it is done. */
+  /** Calls the Raft node and processes the resulting work. */
   ask<T>(question: (node: RaftNode) => T): T {
     const answer = question(this.node);
     this.#work();
@@ -210,19 +210,19 @@ export class Member implements Seen {
     this.#here(() => this.ask((node) => node.step(message)))();
   }
 
-  /** False where it was refused. `answer` is called once it was carried out here. */
-  propose(request: Request, size: number, answer: (answer: Answer) => void): boolean {
+  /** Returns false if the proposal is rejected. Calls `respond` once this member has applied it. */
+  propose(request: Request, size: number, respond: (result: Answer) => void): boolean {
     if (this.machine.answers.has(request.id)) {
-      answer(this.machine.answers.get(request.id));
+      respond(this.machine.answers.get(request.id));
       return true;
     }
-    this.#answers.set(request.id, answer);
+    this.#answers.set(request.id, respond);
     return this.ask((node) => node.propose(bytesOf(request.id, size))) === undefined;
   }
 
-  /** `answer` is called as soon as what it reads here is no older than this call. */
-  read(context: string, answer: (runs: ReadonlyMap<number, Owned>) => void): boolean {
-    this.#reads.set(context, { index: undefined, answer: () => answer(this.machine.runs) });
+  /** Performs a linearizable read. Calls `respond` once this member has applied the read index. */
+  read(context: string, respond: (runs: ReadonlyMap<number, Owned>) => void): boolean {
+    this.#reads.set(context, { index: undefined, respond: () => respond(this.machine.runs) });
     return this.ask((node) => node.readIndex(context)) === undefined;
   }
 
@@ -235,7 +235,7 @@ export class Member implements Seen {
     return this.#log.lastIndex();
   }
 
-  /** One `Ready` after the other, each in its order: store, send, apply, advance. */
+  /** Handles one `Ready` at a time: store, send, apply, advance. */
   #work(): void {
     while (!this.#isBusy && this.node.hasReady()) {
       this.#isBusy = true;
@@ -249,7 +249,7 @@ export class Member implements Seen {
         if (ready.mustSync) this.disk.sync();
         this.#stored(ready);
         this.#say(ready.messages.filter((message) => !isAhead(message)));
-        this.#wait(ready.committed.length > 0 ? this.#common.habits.applyMs : 0, () => {
+        this.#wait(ready.committed.length > 0 ? this.#common.settings.applyMs : 0, () => {
           this.#apply(ready);
           this.node.advance();
           this.#isBusy = false;
@@ -260,7 +260,7 @@ export class Member implements Seen {
     }
   }
 
-  /** Messages and ticks get to the core in the meantime. */
+  /** The core still receives messages and ticks during the wait. */
   #wait(delayMs: number, next: () => void): void {
     if (delayMs === 0) {
       next();
@@ -274,32 +274,32 @@ export class Member implements Seen {
   }
 
   #syncMs(): number {
-    const { sim, habits } = this.#common;
+    const { sim, settings } = this.#common;
     if (this.stalledUntilMs > sim.nowMs) return this.stalledUntilMs - sim.nowMs;
-    return habits.syncMs === 0 ? 0 : sim.between(0, habits.syncMs);
+    return settings.syncMs === 0 ? 0 : sim.between(0, settings.syncMs);
   }
 
-  /** A leader's entries may be on their way to its own disk and to the others at once (dissertation §10.2.1), as in `src/peer`. */
+  /** A leader may replicate entries while it writes them to its own disk (dissertation §10.2.1), as `src/peer` does. */
   #mayGoAhead({ type }: Message): boolean {
-    return this.#common.habits.goesAhead && this.conf.voters.length > 1 && (type === "append" || type === "heartbeat");
+    return this.#common.settings.goesAhead && this.conf.voters.length > 1 && (type === "append" || type === "heartbeat");
   }
 
   #say(messages: readonly Message[]): void {
-    const { network, witness } = this.#common;
+    const { network, checker } = this.#common;
     for (const message of messages) {
-      witness.sends(this, message);
+      checker.sends(this, message);
       network.send(message);
     }
   }
 
   #stored(ready: Ready): void {
-    const { witness, sim, elected } = this.#common;
+    const { checker, sim, elected } = this.#common;
     if (ready.snapshot) this.#log.applySnapshot(ready.snapshot);
-    witness.writes(this, ready.entries, this.#hardState.commit);
+    checker.writes(this, ready.entries, this.#hardState.commit);
     this.#log.append(ready.entries);
     if (ready.hardState) {
       this.#log.setHardState(ready.hardState);
-      witness.knows(this, ready.hardState, this.#hardState);
+      checker.knows(this, ready.hardState, this.#hardState);
       this.#hardState = ready.hardState;
     }
     this.confs.splice(0, this.confs.length - 1);
@@ -317,8 +317,8 @@ export class Member implements Seen {
   }
 
   #restore(snapshot: Snapshot): void {
-    const { witness, images } = this.#common;
-    witness.restores(this.id, snapshot);
+    const { checker, images } = this.#common;
+    checker.restores(this.id, snapshot);
     this.machine = images[numberOf(snapshot.data)]!.copy();
     this.applied = snapshot.index;
     this.#snapshotIndex = snapshot.index;
@@ -327,12 +327,12 @@ export class Member implements Seen {
   }
 
   #applyEntry(entry: Entry): void {
-    const { witness, requests } = this.#common;
-    witness.applies(this.id, entry, this.applied);
+    const { checker, requests } = this.#common;
+    checker.applies(this.id, entry, this.applied);
     this.applied = entry.index;
     if (entry.type === "conf-change") {
       this.confs.push(this.node.applyConfChange(entry.change));
-      witness.configures(this.id, entry.index, this.conf);
+      checker.configures(this.id, entry.index, this.conf);
       return;
     }
     const number = numberOf(entry.data);
@@ -347,20 +347,20 @@ export class Member implements Seen {
   }
 
   #answerReads(): void {
-    for (const [context, { index, answer }] of this.#reads) {
+    for (const [context, { index, respond }] of this.#reads) {
       if (index === undefined || index > this.applied) continue;
       this.#reads.delete(context);
-      answer();
+      respond();
     }
   }
 
   #compact(): void {
-    const { habits, images } = this.#common;
+    const { settings, images } = this.#common;
     const { applied } = this;
-    if (applied < this.#snapshotIndex + habits.snapshotEvery) return;
+    if (applied < this.#snapshotIndex + settings.snapshotEvery) return;
     const data = bytesOf(images.push(this.machine.copy()) - 1, 0);
     this.disk.write({ snapshot: this.#log.createSnapshot(applied, this.conf, data), own: true });
-    this.#log.compact(applied - habits.keep);
+    this.#log.compact(applied - settings.keep);
     this.#snapshotIndex = applied;
   }
 }

@@ -1,59 +1,58 @@
 import type { MemberId, Message } from "../../../../src/raft/types.ts";
 import type { Sim } from "./simulator.ts";
 
-/** How messages fare on the whole; a seed draws it. */
+/** Chosen randomly for each seed. */
 export interface NetworkConditions {
   readonly latencyMs: number;
   readonly loss: number;
   readonly twice: number;
-  /** This part comes late, and so after what was sent later. */
+  /** The fraction of messages that are delayed, and so reordered. */
   readonly late: number;
 }
 
-/** Nothing is under way for longer. */
 export const maxDelayMs = 2_000;
 export const healthyNetwork: NetworkConditions = { latencyMs: 5, loss: 0, twice: 0, late: 0 };
 
 export class Network {
-  weather: NetworkConditions;
+  conditions: NetworkConditions;
   readonly #sim: Sim;
   readonly #deliver: (message: Message) => void;
-  /** Told now and then of what did not arrive, as a transport would be. */
+  /** Called for each dropped message. */
   readonly #lost: (message: Message) => void;
-  /** Directed: `from` can say nothing to `to`. */
+  /** Maps each blocked one-way link to the time at which it heals. */
   readonly #cut: Map<string, number> = new Map();
-  /** What is on its way to a clogged member waits, and then comes all at once. */
+  /** Messages to a clogged member are held and later delivered together. */
   readonly #clogged: Map<MemberId, Message[]> = new Map();
 
   constructor(
     sim: Sim,
-    weather: NetworkConditions,
+    conditions: NetworkConditions,
     deliver: (message: Message) => void,
     lost: (message: Message) => void,
   ) {
     this.#sim = sim;
-    this.weather = weather;
+    this.conditions = conditions;
     this.#deliver = deliver;
     this.#lost = lost;
   }
 
   send(message: Message): void {
-    const { weather } = this;
+    const { conditions } = this;
     const sim = this.#sim;
-    if (this.#isCut(message) || sim.chance(weather.loss)) {
+    if (this.#isCut(message) || sim.chance(conditions.loss)) {
       this.#lost(message);
       return;
     }
-    const slowest = sim.chance(weather.late) ? maxDelayMs : weather.latencyMs;
+    const slowest = sim.chance(conditions.late) ? maxDelayMs : conditions.latencyMs;
     sim.after(sim.between(0.1, slowest), () => this.#arrive(message));
-    if (sim.chance(weather.twice)) sim.after(sim.between(0.1, maxDelayMs), () => this.#arrive(message));
+    if (sim.chance(conditions.twice)) sim.after(sim.between(0.1, maxDelayMs), () => this.#arrive(message));
   }
 
   #isCut({ from, to }: Message): boolean {
     return this.#cut.size > 0 && this.#cut.has(`${from} ${to}`);
   }
 
-  /** Nothing gets from any of these to any of those for a while. */
+  /** Blocks messages in one direction for `forMs`. */
   cut(from: readonly MemberId[], to: readonly MemberId[], forMs: number): void {
     const untilMs = this.#sim.nowMs + forMs;
     const links = from.flatMap((a) => to.filter((b) => b !== a).map((b) => `${a} ${b}`));
@@ -74,7 +73,7 @@ export class Network {
   }
 
   calm(): void {
-    this.weather = healthyNetwork;
+    this.conditions = healthyNetwork;
     this.#cut.clear();
     for (const id of [...this.#clogged.keys()]) this.unclog(id);
   }

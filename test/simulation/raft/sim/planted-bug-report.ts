@@ -1,6 +1,6 @@
 /**
- * Which seed notices which mistake. `node test/simulation/raft/sim/planted-bug-report.ts` finds them all out, and writes them into the table of
- * docs/internals/raft-proof.md; with names it does so for these mistakes alone.
+ * Finds the first seed that detects each planted bug, and updates the table in docs/internals/raft-proof.md.
+ * Usage: `node test/simulation/raft/sim/planted-bug-report.ts [BUG...]`
  */
 import { spawn } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -13,12 +13,12 @@ export interface Finding {
   readonly problem: string;
 }
 
-/** The rarest is noticed by one in some thousands. */
+/** The rarest bug is detected by one seed in a few thousand. */
 export const seedsMax = 30_000;
 const page = join(import.meta.dirname, "../../../../docs/internals/raft-proof.md");
 const head = "| Bug | Rule it breaks | Seed |";
 
-/** The first of these seeds that notices it. */
+/** Returns the first seed in the range that detects the bug. */
 export async function find(name: string, first: number, last: number): Promise<Finding | undefined> {
   const files = ["../../cluster/plant-bug-hook.ts", "seeds.ts"].map((file) => join(import.meta.dirname, file)) as [
     string,
@@ -30,27 +30,27 @@ export async function find(name: string, first: number, last: number): Promise<F
   const found = await text(child.stdout);
   if (found === "") return undefined;
   const finding = JSON.parse(found) as Finding;
-  // Then the mistake was not planted well, and nothing else is known.
+  // A ReferenceError means that the patch is broken, not that the bug was detected.
   if (finding.problem.includes("ReferenceError")) throw new Error(`${name}: ${finding.problem}`);
   return finding;
 }
 
-/** The table as it stands: by name, the seed and the cells. */
-export function readTable(): ReadonlyMap<string, { readonly seed: number; readonly off: string }> {
+/** Returns the documented rows by bug name. */
+export function readTable(): ReadonlyMap<string, { readonly seed: number; readonly invariant: string }> {
   const rows = readFileSync(page, "utf8").matchAll(/^\| (.+?) \| (.+?) \| (\d+) \|$/gm);
-  return new Map(Array.from(rows, ([, name, off, seed]) => [name!, { off: off!, seed: Number(seed) }]));
+  return new Map(Array.from(rows, ([, name, invariant, seed]) => [name!, { invariant: invariant!, seed: Number(seed) }]));
 }
 
 async function writeTable(names: readonly string[]): Promise<void> {
-  for (const { name, off } of plantedBugs) {
+  for (const { name, invariant } of plantedBugs) {
     if (names.length > 0 && !names.includes(name)) continue;
     const found = await find(name, 1, seedsMax);
-    if (!found) throw new Error(`${name}: no problem in ${seedsMax} seeds`);
-    writeRow(name, `| ${name} | ${off} | ${found.seed} |`);
+    if (!found) throw new Error(`${name}: not detected in ${seedsMax} seeds`);
+    writeRow(name, `| ${name} | ${invariant} | ${found.seed} |`);
   }
 }
 
-/** In place of the row with this name, or at the end. */
+/** Replaces the row with this name, or appends one. */
 function writeRow(name: string, row: string): void {
   console.log(row);
   const lines = readFileSync(page, "utf8").split("\n");

@@ -1,6 +1,6 @@
 /**
- * Mistakes that were made in other implementations of Raft, or could be made in this one and its drivers, each as a change of
- * the real code: the simulation must notice every one. docs/internals/raft-proof.md has the last results.
+ * Source patches for bugs that other Raft implementations have had, or that this one could have. The simulation must
+ * detect each. docs/internals/raft-proof.md lists the latest results.
  */
 import type { Rule } from "../../cluster/planted-bugs.ts";
 
@@ -9,7 +9,7 @@ const driver = "test/simulation/raft/sim/member.ts";
 export const plantedBugs: readonly Rule[] = [
   {
     name: "forgotten vote",
-    off: "a vote is stored before it is sent",
+    invariant: "a vote is stored before it is sent",
     changes: [
       {
         file: driver,
@@ -20,7 +20,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "forgotten term",
-    off: "a term is stored before it is used",
+    invariant: "a term is stored before it is used",
     changes: [
       {
         file: driver,
@@ -30,20 +30,20 @@ export const plantedBugs: readonly Rule[] = [
     ],
   },
   {
-    name: "early answer",
-    off: "the disk syncs before a message is sent",
+    name: "send before sync",
+    invariant: "the disk syncs before a message is sent",
     changes: [
       { file: driver, from: "ready.mustSync ? this.#syncMs() : 0", to: "0" },
       {
         file: driver,
         from: "if (ready.mustSync) this.disk.sync();",
-        to: "if (ready.mustSync) this.#common.sim.after(20, () => this.disk.sync());",
+        to: "if (ready.mustSync) this.#context.sim.after(20, () => this.disk.sync());",
       },
     ],
   },
   {
     name: "snapshot without membership",
-    off: "a snapshot records the membership at its index",
+    invariant: "a snapshot records the membership at its index",
     changes: [
       {
         file: driver,
@@ -54,29 +54,29 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "repeated request",
-    off: "a repeated request is applied once",
+    invariant: "a repeated request is applied once",
     changes: [
       {
         file: "test/simulation/raft/sim/state-machine.ts",
-        from: "if (this.answers.has(request.id)) return this.answers.get(request.id);",
+        from: "if (this.results.has(request.id)) return this.results.get(request.id);",
         to: "",
       },
     ],
   },
   {
     name: "wiped member",
-    off: "a member that lost its disk gets a new ID",
+    invariant: "a member that lost its disk gets a new ID",
     changes: [
       {
         file: "test/simulation/raft/sim/cluster.ts",
-        from: "member.gone = true;",
-        to: "this.#make(member.id).start();",
+        from: "member.destroyed = true;",
+        to: "this.#createMember(member.id).start();",
       },
     ],
   },
   {
     name: "old term counted",
-    off: "only current-term entries commit by replica count",
+    invariant: "only current-term entries commit by replica count",
     changes: [
       {
         file: "src/raft/replication/append-entries.ts",
@@ -86,8 +86,8 @@ export const plantedBugs: readonly Rule[] = [
     ],
   },
   {
-    name: "truncation always",
-    off: "an append truncates only on conflict",
+    name: "unconditional truncation",
+    invariant: "an append truncates only on conflict",
     changes: [
       {
         file: "src/raft/log/raft-log.ts",
@@ -98,7 +98,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "truncation below the commit",
-    off: "committed entries are never replaced",
+    invariant: "committed entries are never replaced",
     changes: [
       { file: "src/raft/follower.ts", from: "if (prevIndex < log.commit) return { index: log.commit };", to: "" },
       {
@@ -115,7 +115,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "unchecked append",
-    off: "an append checks the previous index and term",
+    invariant: "an append checks the previous index and term",
     changes: [
       {
         file: "src/raft/log/raft-log.ts",
@@ -126,7 +126,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "heartbeat beyond the match",
-    off: "a heartbeat commits only up to the match index",
+    invariant: "a heartbeat commits only up to the match index",
     changes: [
       {
         file: "src/raft/replication/append-entries.ts",
@@ -142,7 +142,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "vote for a shorter log",
-    off: "votes go only to up-to-date candidates",
+    invariant: "votes go only to up-to-date candidates",
     changes: [
       {
         file: "src/raft/election.ts",
@@ -153,7 +153,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "length before term",
-    off: "logs are compared by last term first",
+    invariant: "logs are compared by last term first",
     changes: [
       {
         file: "src/raft/log/raft-log.ts",
@@ -164,7 +164,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "two votes",
-    off: "a member votes once per term",
+    invariant: "a member votes once per term",
     changes: [
       {
         file: "src/raft/election.ts",
@@ -175,7 +175,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "votes counted twice",
-    off: "a duplicate response counts once",
+    invariant: "a duplicate response counts once",
     changes: [
       {
         file: "src/raft/election.ts",
@@ -186,7 +186,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "learner counted",
-    off: "learners do not count towards a quorum",
+    invariant: "learners do not count towards a quorum",
     changes: [
       {
         file: "src/raft/replication/append-entries.ts",
@@ -196,8 +196,8 @@ export const plantedBugs: readonly Rule[] = [
     ],
   },
   {
-    name: "one half decides",
-    off: "a joint configuration needs both majorities",
+    name: "single majority in joint consensus",
+    invariant: "a joint configuration needs both majorities",
     changes: [
       {
         file: "src/raft/quorum.ts",
@@ -213,7 +213,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "two changes at once",
-    off: "a membership change waits for the previous one",
+    invariant: "a membership change waits for the previous one",
     changes: [
       {
         file: "src/raft/proposals.ts",
@@ -224,7 +224,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "old membership at an election",
-    off: "a candidate has applied all committed membership changes",
+    invariant: "a candidate has applied all committed membership changes",
     changes: [
       {
         file: "src/raft/election.ts",
@@ -234,8 +234,8 @@ export const plantedBugs: readonly Rule[] = [
     ],
   },
   {
-    name: "membership before the snapshot's",
-    off: "older entries cannot change a snapshot's membership",
+    name: "snapshot membership overwritten",
+    invariant: "older entries cannot change a snapshot's membership",
     changes: [
       { file: "src/raft/ready-builder.ts", from: "if (tail.snapshot) state.configure(tail.snapshot.conf);", to: "" },
       {
@@ -246,8 +246,8 @@ export const plantedBugs: readonly Rule[] = [
     ],
   },
   {
-    name: "founders unknown",
-    off: "new members learn the initial membership",
+    name: "missing initial membership",
+    invariant: "new members learn the initial membership",
     changes: [
       {
         file: "src/raft/replication/append-entries.ts",
@@ -258,14 +258,14 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "old snapshot",
-    off: "a stale snapshot is not installed",
+    invariant: "a stale snapshot is not installed",
     changes: [
       { file: "src/raft/follower.ts", from: "if (snapshot.index > log.commit) {", to: "if (!log.tail.snapshot) {" },
     ],
   },
   {
     name: "applied during an installation",
-    off: "nothing is applied while a snapshot is pending",
+    invariant: "nothing is applied while a snapshot is pending",
     changes: [
       {
         file: "src/raft/log/raft-log.ts",
@@ -275,8 +275,8 @@ export const plantedBugs: readonly Rule[] = [
     ],
   },
   {
-    name: "match of an earlier term",
-    off: "a new leader resets its match indexes",
+    name: "stale match index",
+    invariant: "a new leader resets its match indexes",
     changes: [
       {
         file: "src/raft/replication/replica-progress.ts",
@@ -287,7 +287,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "early read",
-    off: "reads wait for a commit in the current term",
+    invariant: "reads wait for a commit in the current term",
     changes: [
       {
         file: "src/raft/reads/read-index.ts",
@@ -298,7 +298,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "unconfirmed read",
-    off: "reads wait for a quorum to confirm leadership",
+    invariant: "reads wait for a quorum to confirm leadership",
     changes: [
       {
         file: "src/raft/reads/pending-reads.ts",
@@ -309,7 +309,7 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "read before it is applied",
-    off: "reads wait until their index is applied",
+    invariant: "reads wait until their index is applied",
     changes: [
       {
         file: driver,
@@ -320,14 +320,14 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "no empty entry",
-    off: "a new leader appends an entry immediately",
+    invariant: "a new leader appends an entry immediately",
     changes: [
       { file: "src/raft/leader.ts", from: 'append(state, [{ type: "normal", data: new Uint8Array() }]);', to: "" },
     ],
   },
   {
     name: "no pre-vote",
-    off: "a candidate that cannot win does not raise the term",
+    invariant: "a candidate that cannot win does not raise the term",
     changes: [
       {
         file: "src/raft/election.ts",
@@ -338,17 +338,17 @@ export const plantedBugs: readonly Rule[] = [
   },
   {
     name: "no lease",
-    off: "a member with a live leader rejects vote requests",
+    invariant: "a member with a live leader rejects vote requests",
     changes: [{ file: "src/raft/message-dispatch.ts", from: "const hasLeader = ", to: "const hasLeader = false && " }],
   },
   {
     name: "no quorum check",
-    off: "a leader without a quorum steps down",
+    invariant: "a leader without a quorum steps down",
     changes: [{ file: "src/raft/leader.ts", from: "if (state.settings.checkQuorum) checkQuorum(state);", to: "" }],
   },
   {
     name: "lost probe",
-    off: "a lost message is resent",
+    invariant: "a lost message is resent",
     changes: [
       {
         file: "src/raft/leader.ts",
@@ -358,8 +358,8 @@ export const plantedBugs: readonly Rule[] = [
     ],
   },
   {
-    name: "transfer without end",
-    off: "a leadership transfer times out",
+    name: "no transfer timeout",
+    invariant: "a leadership transfer times out",
     changes: [
       { file: "src/raft/leader.ts", from: "abortTransfer(state);\n  }\n  if (state.role", to: "}\n  if (state.role" },
     ],

@@ -1,6 +1,6 @@
 /**
- * A whole cluster's life from one seed. First everything goes wrong that the seed has in store, while clients ask for things
- * and every step is checked. Then nothing goes wrong any more: the members must agree on a leader and a log, and serve.
+ * Simulates one cluster from a seed. Clients send requests under random faults while every step is checked. Once the
+ * faults stop, the members must agree on a leader and a log, and serve requests again.
  */
 import { generator } from "../../../support/seed.ts";
 import { Cluster } from "./cluster.ts";
@@ -11,23 +11,23 @@ import { InvariantViolation, Sim } from "./simulator.ts";
 
 const clientCount = 5;
 const faultPhaseMs = 15_000;
-/** In election timeouts, the longest there are: an election may be split now and then. */
+/** Measured in maximum election timeouts, with room for split votes. */
 const convergeTimeouts = 10;
 const serveTimeouts = 3;
 
 export interface Outcome {
-  /** Undefined where all went as it must. */
+  /** The violation, if any. */
   readonly problem: string | undefined;
-  /** What happened, where it was asked for. */
-  readonly story: readonly string[];
+  /** Empty unless tracing is enabled. */
+  readonly trace: readonly string[];
   readonly committed: number;
-  readonly reigns: number;
-  /** Of the membership. */
+  readonly elections: number;
+  /** The number of membership changes. */
   readonly changes: number;
-  /** Installed. */
+  /** The number of snapshots installed. */
   readonly snapshots: number;
-  /** To clients. */
-  readonly answers: number;
+  /** The number of acknowledged client requests. */
+  readonly acknowledged: number;
 }
 
 export function runSimulation(seed: number, told = false): Outcome {
@@ -42,15 +42,15 @@ export function runSimulation(seed: number, told = false): Outcome {
   try {
     live(cluster);
   } catch (thrown) {
-    // The core's own errors are problems, too: it only ever heard what a core had said.
+    // An exception from the core is also a violation, because it only receives messages from other correct members.
     const text =
       thrown instanceof InvariantViolation ? thrown.message : String(thrown instanceof Error ? thrown.stack : thrown);
     problem = `${Math.round(sim.nowMs)} ms: ${text}`;
   }
-  const { witness, history } = cluster;
-  const { lastCommitted: committed, reigns, changes, snapshots } = witness;
-  const answers = history.answered.length;
-  return { problem, story: sim.story ?? [], committed, reigns, changes, snapshots, answers };
+  const { checker, history } = cluster;
+  const { lastCommitted: committed, elections, changes, snapshots } = checker;
+  const acknowledged = history.answered.length;
+  return { problem, trace: sim.trace ?? [], committed, elections, changes, snapshots, acknowledged };
 }
 
 function randomDriverSettings(sim: Sim): DriverSettings {
@@ -67,7 +67,7 @@ function randomDriverSettings(sim: Sim): DriverSettings {
     catchesUp: sim.chance(0.3),
     options: {
       checkQuorum: !sim.chance(0.1),
-      // Small enough to be reached: one entry in a message, or a few.
+      // The low limits allow only a few entries per message, so the simulation reaches them.
       messageBytesMax: sim.pick([1, 200, 100_000]),
       committedBytesMax: sim.pick([1, 100_000]),
       uncommittedBytesMax: sim.pick([200, 100_000]),
@@ -88,7 +88,7 @@ function randomNetworkConditions(sim: Sim): NetworkConditions {
 
 function live(cluster: Cluster): void {
   const { sim, common, history } = cluster;
-  const timeoutMs = common.habits.tickMs * common.habits.electionTicks * 2 * 1.25;
+  const timeoutMs = common.settings.tickMs * common.settings.electionTicks * 2 * 1.25;
   const restMs = sim.pick([50, 500]);
   for (let count = 0; count < clientCount; count++) cluster.client(6).go(restMs);
   injectFaults(cluster, faultPhaseMs);
@@ -97,21 +97,21 @@ function live(cluster: Cluster): void {
   for (const client of cluster.clients) client.stop();
   calm(cluster);
   if (!sim.run(convergeTimeouts * timeoutMs, () => agree(cluster)))
-    throw new InvariantViolation(`no agreement: ${print(cluster)}`);
+    throw new InvariantViolation(`did not converge: ${print(cluster)}`);
   serve(cluster, serveTimeouts * timeoutMs);
   if (!sim.run(timeoutMs, () => agree(cluster)))
-    throw new InvariantViolation(`no agreement after serving: ${print(cluster)}`);
+    throw new InvariantViolation(`did not converge after serving requests: ${print(cluster)}`);
   compare(cluster);
   history.check(cluster.leader!.machine);
-  if (!common.habits.options.checkQuorum || cluster.leader!.conf.voters.length < 3 || sim.chance(0.5)) return;
-  // What was said in the time of trouble has arrived by then, and cannot be taken for an answer to what is said now.
+  if (!common.settings.options.checkQuorum || cluster.leader!.conf.voters.length < 3 || sim.chance(0.5)) return;
+  // Lets delayed messages from the fault phase arrive, so that they cannot be mistaken for fresh responses.
   sim.run(maxDelayMs);
   if (sim.chance(0.5)) endure(cluster, timeoutMs);
   else depose(cluster, timeoutMs);
 }
 
 function calm(cluster: Cluster): void {
-  cluster.sim.note("from now on nothing goes wrong");
+  cluster.sim.note("faults stop");
   cluster.isCalm = true;
   cluster.network.calm();
   for (const member of cluster.members.values()) {
@@ -121,7 +121,7 @@ function calm(cluster: Cluster): void {
   }
 }
 
-/** One leader, whose members all have its log and have applied it. */
+/** Returns true if all members follow one leader and have applied its whole log. */
 function agree(cluster: Cluster): boolean {
   const { leader } = cluster;
   if (!leader || !cluster.tidy()) return false;
@@ -134,61 +134,61 @@ function agree(cluster: Cluster): boolean {
   });
 }
 
-/** Every run can be read, and every member takes a new one. */
+/** Checks that every run can be read and that every member accepts a new one. */
 function serve(cluster: Cluster, withinMs: number): void {
   const { sim, history, leader } = cluster;
   const members = [...leader!.conf.voters, ...leader!.conf.learners].map((id) => cluster.members.get(id)!);
   const client = cluster.client(Number.POSITIVE_INFINITY);
   for (let run = 1; run <= history.runs; run++) client.read(run, members[run % members.length]);
   if (!sim.run(withinMs, () => client.open === 0))
-    throw new InvariantViolation(`reads are not answered: ${print(cluster)}`);
+    throw new InvariantViolation(`reads timed out: ${print(cluster)}`);
   for (const member of members) client.request(++history.runs, "admit", member);
   if (!sim.run(withinMs, () => client.open === 0))
-    throw new InvariantViolation(`requests are not answered: ${print(cluster)}`);
+    throw new InvariantViolation(`requests timed out: ${print(cluster)}`);
 }
 
-/** A leader that a majority hears stays, whatever one member believes that does not hear it (dissertation §4.2.3, §9.6). */
+/** One disconnected follower must not depose a leader that has a quorum (dissertation §4.2.3, §9.6). */
 function endure(cluster: Cluster, timeoutMs: number): void {
   const { sim, network } = cluster;
   const leader = cluster.leader!;
   const { term } = leader.node.status();
   const deaf = cluster.members.get(sim.pick(leader.conf.voters.filter((id) => id !== leader.id)))!;
-  sim.note(`${deaf.id} does not hear ${leader.id} any more`);
+  sim.note(`${deaf.id} stops receiving from ${leader.id}`);
   network.cut([leader.id], [deaf.id], 2 * timeoutMs);
   deaf.ask((node) => node.leaderLost());
   sim.run(3 * timeoutMs);
   const now = leader.node.status();
   if (now.role === "leader" && now.term === term) return;
   throw new InvariantViolation(
-    `leader deposed: ${leader.id} led in term ${term}, and all but ${deaf.id} heard it: ${print(cluster)}`,
+    `leader ${leader.id} of term ${term} was deposed although only ${deaf.id} was disconnected: ${print(cluster)}`,
   );
 }
 
-/** A leader that nobody hears stops believing that it is one, and the others have another (dissertation §6.2). */
+/** An isolated leader must step down, and the other members must elect a new one (dissertation §6.2). */
 function depose(cluster: Cluster, timeoutMs: number): void {
   const { sim, network } = cluster;
   const leader = cluster.leader!;
   const others = [...cluster.members.keys()].filter((id) => id !== leader.id);
-  sim.note(`${leader.id} is cut off`);
+  sim.note(`${leader.id} is isolated`);
   network.cut([leader.id], others, 2 * convergeTimeouts * timeoutMs);
   network.cut(others, [leader.id], 2 * convergeTimeouts * timeoutMs);
   if (!sim.run(1.5 * timeoutMs, () => leader.node.status().role !== "leader")) {
-    throw new InvariantViolation(`${leader.id} still leads, and nobody hears it: ${print(cluster)}`);
+    throw new InvariantViolation(`isolated leader ${leader.id} did not step down: ${print(cluster)}`);
   }
   if (!sim.run(convergeTimeouts * timeoutMs, () => cluster.leader !== undefined)) {
-    throw new InvariantViolation(`nobody took over from ${leader.id}: ${print(cluster)}`);
+    throw new InvariantViolation(`no leader was elected to replace ${leader.id}: ${print(cluster)}`);
   }
 }
 
-/** All machines are equal, and whatever a client was told is in them. */
+/** Checks that all state machines are equal and contain every acknowledged request. */
 function compare(cluster: Cluster): void {
   const { leader, history } = cluster;
   const expected = leader!.machine;
   const missing = history.answered.find((id) => !expected.answers.has(id));
-  if (missing !== undefined) throw new InvariantViolation(`lost: request ${missing} was answered`);
+  if (missing !== undefined) throw new InvariantViolation(`acknowledged request ${missing} was lost`);
   for (const id of [...leader!.conf.voters, ...leader!.conf.learners]) {
     if (cluster.members.get(id)!.machine.print() === expected.print()) continue;
-    throw new InvariantViolation(`machines differ: those of ${id} and ${leader!.id}`);
+    throw new InvariantViolation(`the state machines of ${id} and ${leader!.id} differ`);
   }
 }
 
@@ -197,7 +197,7 @@ function print({ alive }: Cluster): string {
     .map(({ id, node, applied }) => {
       const { role, term, leader, commit, lastIndex, conf } = node.status();
       const members = [conf.voters, conf.outgoing, conf.learners].map((ids) => ids.join(",")).join("|");
-      return `\n  ${id}: ${role} of ${leader} in ${term}, ${applied}/${commit}/${lastIndex}, members ${members}`;
+      return `\n  ${id}: ${role} leader=${leader} term=${term} applied=${applied} commit=${commit} last=${lastIndex} members=${members}`;
     })
     .join("");
 }

@@ -1,4 +1,7 @@
-/** `node test/simulation/raft/sim/seeds.ts FIRST LAST`: the first seed in which something is wrong, and what; nothing where none is. */
+/**
+ * Prints the first seed that violates an invariant, or nothing if all pass.
+ * Usage: `node test/simulation/raft/sim/seeds.ts FIRST LAST`
+ */
 import { runSimulation } from "./run-simulation.ts";
 
 const [first = 1, last = first] = process.argv.slice(2).map(Number);

@@ -4,28 +4,28 @@ interface Event extends TimedEvent {
   readonly run: () => void;
 }
 
-/** The promise is broken; or the core gave up, which is no better. */
+/** A safety or liveness property does not hold. */
 export class InvariantViolation extends Error {}
 
-/** One seed's time and chance: nothing else decides what happens. */
+/** The virtual clock and seeded randomness that fully determine a simulation. */
 export class Sim {
   nowMs = 0;
   readonly random: () => number;
-  /** What happened, where it is asked for: a seed that failed is run once more for it. */
-  readonly story: string[] | undefined;
+  /** Recorded only when a failing seed is replayed. */
+  readonly trace: string[] | undefined;
   readonly #events: EventHeap<Event> = new EventHeap();
   #order = 0;
 
   constructor(random: () => number, told: boolean) {
     this.random = random;
-    this.story = told ? [] : undefined;
+    this.trace = told ? [] : undefined;
   }
 
   between(low: number, high: number): number {
     return low + this.random() * (high - low);
   }
 
-  /** A whole number in [0, below). */
+  /** Returns an integer in [0, below). */
   whole(below: number): number {
     return Math.floor(this.random() * below);
   }
@@ -38,20 +38,20 @@ export class Sim {
     return list[this.whole(list.length)] as T;
   }
 
-  /** No two moments are equal. */
+  /** Returns a unique, increasing logical timestamp. */
   moment(): number {
     return this.#order++;
   }
 
   note(text: string): void {
-    this.story?.push(`${this.nowMs.toFixed(1).padStart(8)} ${text}`);
+    this.trace?.push(`${this.nowMs.toFixed(1).padStart(8)} ${text}`);
   }
 
   after(delayMs: number, run: () => void): void {
     this.#events.push({ atMs: this.nowMs + delayMs, order: this.#order++, run });
   }
 
-  /** Lets time pass, at most so long; true once `done`, which is asked every `everyMs`. */
+  /** Advances time by at most `forMs`, polling `done` every `everyMs`. Returns false if `done` never holds. */
   run(forMs: number, done?: () => boolean, everyMs = 50): boolean {
     const endMs = this.nowMs + forMs;
     let askMs = this.nowMs;

@@ -1,25 +1,25 @@
 /**
- * What the simulated members replicate: who owns each attempt of each run. For one attempt the first decision holds, an epoch
- * is given out once, and a request that comes twice is carried out once.
+ * The replicated state: the owner of each run's attempt. The first assignment of an attempt wins, epochs are unique,
+ * and duplicate requests are applied once.
  */
 export interface Request {
-  /** Stays the same when it is repeated. */
+  /** Retries reuse the ID. */
   readonly id: number;
   readonly run: number;
-  /** `next` assigns the attempt after the last one, whichever that is: done twice it would do harm. */
-  readonly what: "admit" | "assign" | "next" | "finish";
+  /** `next` increments the attempt. It is not idempotent, so it exposes requests that are applied twice. */
+  readonly op: "admit" | "assign" | "next" | "finish";
   readonly attempt: number;
   readonly worker: number;
 }
 
-/** Of a run; attempt 0 is one that nobody has yet. */
+/** Attempt 0 means that the run is unassigned. */
 export interface Owned {
   readonly attempt: number;
   readonly worker: number;
   readonly epoch: number;
 }
 
-/** Undefined: there is no such run. */
+/** Undefined if the run does not exist. */
 export type Answer = Owned | undefined;
 
 const nobody: Owned = { attempt: 0, worker: 0, epoch: 0 };
@@ -44,24 +44,24 @@ export class Machine {
     return answer;
   }
 
-  #do({ run, what, attempt, worker }: Request): Answer {
+  #do({ run, op, attempt, worker }: Request): Answer {
     const owned = this.runs.get(run);
-    if (what === "admit") {
+    if (op === "admit") {
       if (!owned) this.runs.set(run, nobody);
       return owned ?? nobody;
     }
     if (!owned) return undefined;
-    if (what === "finish") {
+    if (op === "finish") {
       this.runs.delete(run);
       return owned;
     }
-    if (what === "assign" && attempt <= owned.attempt) return owned;
-    const next = { attempt: what === "next" ? owned.attempt + 1 : attempt, worker, epoch: ++this.#epoch };
+    if (op === "assign" && attempt <= owned.attempt) return owned;
+    const next = { attempt: op === "next" ? owned.attempt + 1 : attempt, worker, epoch: ++this.#epoch };
     this.runs.set(run, next);
     return next;
   }
 
-  /** Equal for machines in the same state. */
+  /** Serializes the state for comparison. */
   print(): string {
     return JSON.stringify([[...this.runs], [...this.answers], this.#epoch]);
   }
