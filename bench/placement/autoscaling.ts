@@ -40,15 +40,18 @@ if (file) {
     line("workers", ({ replicas }) => replicas),
     line("wait for a slot, p95, seconds", ({ waitP95Ms }) => waitP95Ms / 1_000),
   ];
-  writeFileSync(file, plot({ panels, marked: { from, to, title: `${burst.times} times the load` }, unit: "minutes" }));
+  writeFileSync(
+    file,
+    plot({ panels, marked: { from, to, title: `${burst.loadFactor} times the load` }, unit: "minutes" }),
+  );
 }
 
-function row(name: string, { samples, lost, handedOver }: ScalingResult): void {
+function row(name: string, { samples, lost, handOffs }: ScalingResult): void {
   const since = ({ atMs }: Sample) => atMs - burst.beforeMs;
   const longest = (chosen: readonly Sample[]) =>
     `${(Math.max(...chosen.map(({ waitP95Ms }) => waitP95Ms)) / 1_000).toFixed(1)} s`;
   const during = samples.filter((sample) => since(sample) > 0);
   const [first, later] = [during.filter((one) => since(one) <= 180_000), during.filter((one) => since(one) > 180_000)];
   const most = Math.max(...samples.map(({ replicas }) => replicas));
-  console.log(`| ${name} | ${most} | ${longest(first)} / ${longest(later)} | ${handedOver} | ${lost} |`);
+  console.log(`| ${name} | ${most} | ${longest(first)} / ${longest(later)} | ${handOffs} | ${lost} |`);
 }

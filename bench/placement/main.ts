@@ -21,7 +21,7 @@ const usual: Omit<Scenario, "seed" | "strategy"> = {
   load: 0.8,
   workMs: 10_000,
   threads: 20_000,
-  forMs: 7_200_000,
+  durationMs: 7_200_000,
   delayMs: 1,
 };
 
@@ -29,10 +29,10 @@ const workloads: Readonly<Record<string, Partial<Scenario>>> = {
   "10 workers of 16 slots, 4 coordinators, load 0.8": {},
   "… load 0.5": { load: 0.5 },
   "… load 0.5, 1 coordinator": { load: 0.5, coordinators: 1 },
-  "… one coordinator gets 90% of the runs": { firstPart: 0.9 },
+  "… one coordinator gets 90% of the runs": { firstCoordinatorShare: 0.9 },
   "… load reports are 1 s old": { delayMs: 1_000 },
-  "… a worker is killed each minute": { changeMs: 60_000 },
-  "1,000 workers of 4 slots": { workers: 1_000, slots: 4, forMs: 20_000 },
+  "… a worker is killed each minute": { churnIntervalMs: 60_000 },
+  "1,000 workers of 4 slots": { workers: 1_000, slots: 4, durationMs: 20_000 },
 };
 const strategies = ["least-loaded", "round-robin", "consistent-hash"] as const;
 

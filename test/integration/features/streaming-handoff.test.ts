@@ -190,7 +190,7 @@ test("replays each missed subgraph commit exactly once after a hand-off", async 
   const events = collectEvents(handle);
   await cluster.until(() => events.length >= 4);
   await cluster.advance(100);
-  cluster.world.refuse.add("w0");
+  cluster.world.unreachable.add("w0");
   cluster.cutLinks();
   await cluster.advance(20);
   gate();

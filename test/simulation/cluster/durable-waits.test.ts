@@ -53,7 +53,7 @@ class ChaoticCluster {
   /** Crashes and freezes processes at random store calls, and restarts all of them halfway. */
   async runChaos(): Promise<void> {
     const sim = this.#sim;
-    this.world.faults = 0.03;
+    this.world.faultRate = 0.03;
     this.world.onCall = (proc) => {
       if (!proc.alive || !sim.chance(0.01)) return;
       if (sim.chance(0.5)) return this.#restart(proc.name.split("#")[0]!);
@@ -64,7 +64,7 @@ class ChaoticCluster {
       for (const name of [...addresses, "c0", "c1"]) this.#restart(name);
       await sim.sleep(chaosMs / 2);
     }
-    this.world.faults = 0;
+    this.world.faultRate = 0;
     this.world.onCall = () => {};
   }
 

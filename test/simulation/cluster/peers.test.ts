@@ -10,7 +10,7 @@ import { SimConsensus } from "./simulated-consensus.ts";
 
 const addresses = ["a", "b", "c"];
 /** Delays takeover by recovery sweeps past the end of a test, so that only consensus can cause a recovery. */
-const lateMs = 60_000;
+const longTakeoverMs = 60_000;
 
 /** Maps each peer address, and the key `store`, to a region. */
 type Regions = Readonly<Record<string, string>>;
@@ -21,7 +21,7 @@ interface Peer {
   readonly coordinator: CoordinatorCore;
 }
 
-class Peers {
+class PeerCluster {
   readonly takeoverMs: number;
   readonly sim: Simulator = new Simulator(generator(7));
   readonly world: SimCluster = new SimCluster(this.sim);
@@ -96,13 +96,13 @@ class Peers {
 }
 
 /** Runs `act` against three peers, and fails unless it finishes within `seconds` of virtual time. */
-async function inTime(
-  act: (cluster: Peers, a: Peer, b: Peer, c: Peer) => Promise<void>,
+async function withPeers(
+  act: (cluster: PeerCluster, a: Peer, b: Peer, c: Peer) => Promise<void>,
   seconds = 20,
-  takeoverMs = lateMs,
+  takeoverMs = longTakeoverMs,
   regions: Regions = {},
 ): Promise<void> {
-  const cluster = new Peers(takeoverMs, regions);
+  const cluster = new PeerCluster(takeoverMs, regions);
   const settled = { over: false, thrown: undefined as unknown };
   const acting = (async () => {
     const [a, b, c] = await Promise.all(addresses.map((address) => cluster.add(address)));
@@ -124,7 +124,7 @@ async function inTime(
 }
 
 test("admits and assigns a run in one consensus round, and only admits a run that must queue", () =>
-  inTime(async (cluster, a) => {
+  withPeers(async (cluster, a) => {
     const first = await a.coordinator.start(cluster.request("r1", 2_000));
     expect(cluster.group.log).toEqual(["assign r1 1"]);
     const second = await a.coordinator.start({ ...cluster.request("r2"), threadId: "t-r1" });
@@ -135,32 +135,32 @@ test("admits and assigns a run in one consensus round, and only admits a run tha
   }));
 
 test("without a quorum, rejects new runs, finishes active runs and holds queued runs until the quorum returns", () =>
-  inTime(async (cluster, a, b, c) => {
-    const under = await a.coordinator.start(cluster.request("r1", 3_000));
+  withPeers(async (cluster, a, b, c) => {
+    const active = await a.coordinator.start(cluster.request("r1", 3_000));
     const { owner } = (await cluster.saver.getRun("r1"))!.state;
     // Only the peer that executes the run survives.
-    const stays = owner === b.worker.id ? b : owner === c.worker.id ? c : a;
-    const waits = await stays.coordinator.start({ ...cluster.request("r2"), threadId: "t-r1" });
-    for (const peer of [a, b, c]) if (peer !== stays) cluster.kill(peer);
-    const refused = stays.coordinator.start(cluster.request("r3"));
-    await expect(refused).rejects.toMatchObject({ code: "Unavailable", retryAfterMs: expect.any(Number) });
+    const survivor = owner === b.worker.id ? b : owner === c.worker.id ? c : a;
+    const queued = await survivor.coordinator.start({ ...cluster.request("r2"), threadId: "t-r1" });
+    for (const peer of [a, b, c]) if (peer !== survivor) cluster.kill(peer);
+    const rejected = survivor.coordinator.start(cluster.request("r3"));
+    await expect(rejected).rejects.toMatchObject({ code: "Unavailable", retryAfterMs: expect.any(Number) });
     expect(await cluster.saver.getRun("r3")).toBeUndefined();
-    const { asked } = cluster.group;
+    const { proposals } = cluster.group;
     await cluster.sim.sleep(6_000);
-    expect(cluster.group.asked, "no proposals are made without a quorum").toBe(asked);
+    expect(cluster.group.proposals, "no proposals are made without a quorum").toBe(proposals);
     expect(await cluster.saver.getRun("r1")).toMatchObject({ state: { status: "succeeded", attempt: 1 } });
     expect(await cluster.saver.getRun("r2")).toMatchObject({ state: { status: "queued" } });
 
-    await cluster.add(addresses.find((address) => address !== stays.proc.name)!);
-    expect(await waits.end).toMatchObject({ status: "succeeded" });
+    await cluster.add(addresses.find((address) => address !== survivor.proc.name)!);
+    expect(await queued.end).toMatchObject({ status: "succeeded" });
     await cluster.sim.sleep(1_000);
-    const again = await stays.coordinator.start(cluster.request("r3"));
-    expect(await again.end).toMatchObject({ status: "succeeded" });
-    under.end.catch(() => undefined);
+    const retried = await survivor.coordinator.start(cluster.request("r3"));
+    expect(await retried.end).toMatchObject({ status: "succeeded" });
+    active.end.catch(() => undefined);
   }));
 
 test("P25: claims with the agreed epoch, and keeps epochs increasing when a new group uses an existing store", () =>
-  inTime(async (cluster, a) => {
+  withPeers(async (cluster, a) => {
     const run = async (runId: string) => {
       const { end } = await a.coordinator.start({ ...cluster.request(runId), threadId: "t" });
       expect(await end).toMatchObject({ status: "succeeded" });
@@ -173,7 +173,7 @@ test("P25: claims with the agreed epoch, and keeps epochs increasing when a new 
   }));
 
 test("adopts a dead peer's runs immediately, reattaching those on live workers and handing off the rest", () =>
-  inTime(async (cluster, a) => {
+  withPeers(async (cluster, a) => {
     const runIds = Array.from({ length: 15 }, (_, n) => `r${n}`);
     for (const runId of runIds) {
       const { end } = await a.coordinator.start(cluster.request(runId, 4_000));
@@ -191,13 +191,13 @@ test("adopts a dead peer's runs immediately, reattaching those on live workers a
     await cluster.sim.sleep(12_000);
     for (const [n, { spec, state }] of (await records()).entries()) {
       const { status, owner } = before[n]!.state;
-      const stayed = status === "running" && owner !== a.worker.id;
-      expect(state, spec.runId).toMatchObject({ status: "succeeded", attempt: stayed ? 1 : 2 });
+      const wasReattached = status === "running" && owner !== a.worker.id;
+      expect(state, spec.runId).toMatchObject({ status: "succeeded", attempt: wasReattached ? 1 : 2 });
     }
   }, 30));
 
 test("hands off a departing peer's runs immediately", () =>
-  inTime(async (cluster, a) => {
+  withPeers(async (cluster, a) => {
     const { end } = await a.coordinator.start(cluster.request("r1", 2_000));
     end.catch(() => undefined);
     const later = await a.coordinator.start({ ...cluster.request("r2"), threadId: "t-r1" });
@@ -212,7 +212,7 @@ test("hands off a departing peer's runs immediately", () =>
   }));
 
 test("skips to the next attempt if another coordinator owns the current one", () =>
-  inTime(async (cluster, a) => {
+  withPeers(async (cluster, a) => {
     cluster.group.claim({ runId: "r1", attempt: 1, workerId: "w", coordinatorId: "other" });
     const { end } = await a.coordinator.start(cluster.request("r1"));
     expect(await end).toMatchObject({ status: "succeeded", attempt: 2 });
@@ -220,13 +220,13 @@ test("skips to the next attempt if another coordinator owns the current one", ()
   }));
 
 test("executes a run that was stored by a peer that has not yet noticed it is partitioned", () =>
-  inTime(
+  withPeers(
     async (cluster, a, b) => {
-      cluster.group.cutOff.set("a", false);
+      cluster.group.partitioned.set("a", false);
       // By then the other peers have declared it dead, and have seen that it still reaches the store.
       await cluster.sim.sleep(5_000);
       await expect(a.coordinator.start(cluster.request("r1"))).rejects.toMatchObject({ code: "Unavailable" });
-      cluster.group.cutOff.set("a", true);
+      cluster.group.partitioned.set("a", true);
       // The client retries on another peer.
       const { end } = await b.coordinator.start(cluster.request("r1"));
       expect(await end).toMatchObject({ status: "succeeded" });
@@ -236,12 +236,12 @@ test("executes a run that was stored by a peer that has not yet noticed it is pa
   ));
 
 test("reports results to a partitioned peer's callers after other peers take over their runs", () =>
-  inTime(
+  withPeers(
     async (cluster, a) => {
       const ids = Array.from({ length: 20 }, (_, n) => `r${n}`);
       const runs = await Promise.all(ids.map((runId) => a.coordinator.start(cluster.request(runId, 2_000))));
       expect(a.coordinator.queueDepth).toBeGreaterThan(0);
-      cluster.group.cutOff.set("a", true);
+      cluster.group.partitioned.set("a", true);
       const ends = await Promise.all(runs.map(({ end }) => end));
       expect(ends.every(({ status }) => status === "succeeded")).toBe(true);
     },
@@ -250,7 +250,7 @@ test("reports results to a partitioned peer's callers after other peers take ove
   ));
 
 test("moves a dead peer's region-restricted runs to allowed peers, regardless of the consensus assignment", () =>
-  inTime(
+  withPeers(
     async (cluster, a, b, c) => {
       const runIds = Array.from({ length: 15 }, (_, n) => `r${n}`);
       for (const runId of runIds) {

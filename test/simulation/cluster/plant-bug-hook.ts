@@ -8,30 +8,30 @@ import { plantedBugs } from "../raft/sim/planted-bugs.ts";
 import { rules } from "./planted-bugs.ts";
 
 const { AGENTMATIC_TEST_RULE: name } = process.env;
-const rule = [...rules, ...plantedBugs].find((one) => one.name === name);
+const rule = [...rules, ...plantedBugs].find((candidate) => candidate.name === name);
 if (!rule) throw new Error(`AGENTMATIC_TEST_RULE: unknown rule "${name}"`);
-const planted = new Set(rule.changes);
+const unapplied = new Set(rule.changes);
 
 registerHooks({
   load(url, context, nextLoad) {
     const loaded = nextLoad(url, context);
     let source: string | undefined;
-    for (const change of planted) {
+    for (const change of unapplied) {
       if (!url.endsWith(`/${change.file}`)) continue;
       source ??= String(loaded.source);
       if (source.split(change.from).length !== 2) {
         throw new Error(`${rule.name}: expected exactly one occurrence of "${change.from}" in ${change.file}`);
       }
       source = source.replace(change.from, () => change.to);
-      planted.delete(change);
+      unapplied.delete(change);
     }
     return source === undefined ? loaded : { ...loaded, source };
   },
 });
 
 process.on("exit", () => {
-  if (planted.size > 0) {
-    console.error(`${rule.name}: ${[...planted].map(({ file }) => file).join(", ")} was never loaded`);
+  if (unapplied.size > 0) {
+    console.error(`${rule.name}: ${[...unapplied].map(({ file }) => file).join(", ")} was never loaded`);
     process.exitCode = 2;
   }
 });

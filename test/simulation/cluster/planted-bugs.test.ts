@@ -8,24 +8,25 @@ import { expect, test } from "vitest";
 import { rules } from "./planted-bugs.ts";
 
 /** The rarest bug is found within a few hundred seeds. */
-const seedsMax = 1_000;
+const maxSeeds = 1_000;
 /** The page lists the seed that last found each bug. If a code change invalidates it, the test searches from seed 1. */
 const page = readFileSync(join(import.meta.dirname, "../../../docs/internals/protocol.md"), "utf8");
-const known = new Map(
+const knownSeeds = new Map(
   Array.from(page.matchAll(/^\| (P\d+) \|.*?\| (\d+) \|/gm), ([, name, seed]) => [name, Number(seed)]),
 );
 
 test.each(rules)("detects a violation of $name: $invariant", { timeout: 120_000 }, async ({ name, invariant }) => {
-  const seed = known.get(name);
-  const found = (seed !== undefined && (await find(name, seed, seed))) || (await find(name, 1, seedsMax));
-  expect(found, `the bug was not detected in ${seedsMax} seeds`).toMatch(/^\{"seed":\d+,"problem":/);
+  const seed = knownSeeds.get(name);
+  const found =
+    (seed !== undefined && (await findFailingSeed(name, seed, seed))) || (await findFailingSeed(name, 1, maxSeeds));
+  expect(found, `the bug was not detected in ${maxSeeds} seeds`).toMatch(/^\{"seed":\d+,"problem":/);
   const first = JSON.parse(found) as { seed: number; problem: string };
   if (first.seed !== seed)
     console.log(`| ${name} | ${invariant} | ${first.seed} | ${first.problem.slice(0, 120).replaceAll("|", "/")} |`);
 });
 
 /** Returns the first failing seed and its violation as JSON, or "" if all seeds pass. */
-async function find(name: string, first: number, last: number): Promise<string> {
+async function findFailingSeed(name: string, first: number, last: number): Promise<string> {
   const files = ["plant-bug-hook.ts", "run-seeds.ts"].map((file) => join(import.meta.dirname, file)) as [
     string,
     string,

@@ -9,14 +9,14 @@ import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
 import type { Spans } from "../../../src/telemetry/tracing/spans.ts";
 
 export const taintMarker = "TAINT-OF-EU";
-const depthMax = 12;
+const maxDepth = 12;
 const decoder = new TextDecoder("latin1");
 
 /** Searches strings, bytes, keys and errors recursively for the marker. */
 export function isTainted(value: unknown, depth = 0): boolean {
   if (typeof value === "string") return value.includes(taintMarker);
   if (value instanceof Uint8Array) return decoder.decode(value).includes(taintMarker);
-  if (typeof value !== "object" || value === null || depth > depthMax) return false;
+  if (typeof value !== "object" || value === null || depth > maxDepth) return false;
   if (value instanceof Error && isTainted([value.message, value.cause], depth + 1)) return true;
   if (value instanceof Map || value instanceof Set) return isTainted([...value], depth + 1);
   return Object.entries(value).some(([key, part]) => key.includes(taintMarker) || isTainted(part, depth + 1));
@@ -26,16 +26,16 @@ export class LeakDetector {
   /** The places outside the EU where the marker was found. */
   readonly leaks: string[] = [];
   /** The number of values scanned outside the EU. Finding no leaks proves nothing if this is zero. */
-  looks = 0;
+  scannedOutside = 0;
   /** The number of marked values seen inside the EU. */
-  inside = 0;
+  markersInside = 0;
 
-  see(zone: string, what: string, value: unknown): void {
+  scan(zone: string, what: string, value: unknown): void {
     if (zone === "eu") {
-      if (isTainted(value)) this.inside++;
+      if (isTainted(value)) this.markersInside++;
       return;
     }
-    this.looks++;
+    this.scannedOutside++;
     if (isTainted(value) && this.leaks.length < 20) this.leaks.push(`${what} in ${zone}`);
   }
 
@@ -46,10 +46,10 @@ export class LeakDetector {
         const value = Reflect.get(target, key, target) as unknown;
         if (typeof value !== "function") return value;
         return async (...args: unknown[]) => {
-          this.see(storeZone, `a ${String(key)} request to the store`, args);
-          const answer = await (value as (...given: unknown[]) => unknown).apply(target, args);
-          this.see(zone, `a ${String(key)} response from the store`, answer);
-          return answer;
+          this.scan(storeZone, `a ${String(key)} request to the store`, args);
+          const response = await (value as (...params: unknown[]) => unknown).apply(target, args);
+          this.scan(zone, `a ${String(key)} response from the store`, response);
+          return response;
         };
       },
     });
@@ -59,12 +59,12 @@ export class LeakDetector {
     return {
       dial: (address) => {
         const remote = dialer.dial(address);
-        const there = zoneOf(address);
+        const workerZone = zoneOf(address);
         return {
           ...remote,
           link: (outbound: AsyncIterable<ToWorker>, signal: AbortSignal) =>
-            this.#frames<ToCoordinator>(
-              remote.link(this.#frames(outbound, there, "a worker"), signal),
+            this.#scanFrames<ToCoordinator>(
+              remote.link(this.#scanFrames(outbound, workerZone, "a worker"), signal),
               zone,
               "a coordinator",
             ),
@@ -73,37 +73,37 @@ export class LeakDetector {
     };
   }
 
-  async *#frames<Frame>(frames: AsyncIterable<Frame>, zone: string, whose: string): AsyncGenerator<Frame> {
+  async *#scanFrames<Frame>(frames: AsyncIterable<Frame>, zone: string, recipient: string): AsyncGenerator<Frame> {
     for await (const frame of frames) {
-      this.see(zone, `a message to ${whose}`, frame);
+      this.scan(zone, `a message to ${recipient}`, frame);
       yield frame;
     }
   }
 
   logger(zone: string): Logger {
-    return { log: (...line) => this.see(zone, "a log line", line) };
+    return { log: (...line) => this.scan(zone, "a log line", line) };
   }
 
   metrics(zone: string): Metrics {
-    const see = (...said: unknown[]) => this.see(zone, "a metric", said);
-    return { add: see, gauge: see, observe: see };
+    const scan = (...args: unknown[]) => this.scan(zone, "a metric", args);
+    return { add: scan, gauge: scan, observe: scan };
   }
 
   /** Returns spans that record full content and are exported to a collector in `zone`. */
   spans(zone: string): Spans {
-    const see = (...said: unknown[]) => this.see(zone, "a span", said);
+    const scan = (...args: unknown[]) => this.scan(zone, "a span", args);
     const span = {
       spanContext: () => ({ traceId: "1".repeat(32), spanId: "1".repeat(16), traceFlags: 1 }),
       isRecording: () => true,
       end() {},
       ...Object.fromEntries(
         ["setAttribute", "setAttributes", "addEvent", "addLink", "setStatus", "recordException", "updateName"].map(
-          (name) => [name, see],
+          (name) => [name, scan],
         ),
       ),
     } as unknown as OtelSpan;
     const startSpan: Tracer["startSpan"] = (name, options) => {
-      see(name, options?.attributes);
+      scan(name, options?.attributes);
       return span;
     };
     return otelSpans(createContentRecorder({ content: "full" }), { startSpan } as Tracer);

@@ -19,12 +19,12 @@ interface Timer extends TimedEvent {
 }
 
 /** More store calls than this without time advancing indicate a busy loop. */
-const callsPerInstantMax = 20_000;
+const maxCallsPerInstant = 20_000;
 
 export class Simulator {
   nowMs = 0;
   /** The number of store calls in progress. Virtual time does not advance until they finish. */
-  busy = 0;
+  activeStoreCalls = 0;
   readonly random: () => number;
   readonly problems: string[] = [];
   readonly trace: string[] = [];
@@ -42,8 +42,8 @@ export class Simulator {
     return low + this.random() * (high - low);
   }
 
-  chance(part: number): boolean {
-    return this.random() < part;
+  chance(probability: number): boolean {
+    return this.random() < probability;
   }
 
   pick<T>(list: readonly T[]): T {
@@ -54,7 +54,7 @@ export class Simulator {
     return `id${String(this.#ids++).padStart(20, "0")}`;
   }
 
-  problem(text: string): void {
+  reportProblem(text: string): void {
     if (this.problems.length < 20) this.problems.push(`${Math.round(this.nowMs)} ms: ${text}`);
   }
 
@@ -63,13 +63,14 @@ export class Simulator {
   }
 
   /** Counts a store call. Returns false once a busy loop has been detected. */
-  call(what: string): boolean {
+  countCall(what: string): boolean {
     if (this.#callsAtMs !== this.nowMs) {
       this.#callsAtMs = this.nowMs;
       this.#calls = 0;
     }
-    if (++this.#calls < callsPerInstantMax) return true;
-    if (this.#calls === callsPerInstantMax) this.problem(`over ${callsPerInstantMax} store calls without time advancing: ${what}`);
+    if (++this.#calls < maxCallsPerInstant) return true;
+    if (this.#calls === maxCallsPerInstant)
+      this.reportProblem(`over ${maxCallsPerInstant} store calls without time advancing: ${what}`);
     return false;
   }
 
@@ -102,7 +103,7 @@ export class Simulator {
     for (;;) {
       await new Promise((resolve) => setImmediate(resolve));
       // Real disk I/O must take no virtual time.
-      if (this.busy > 0) continue;
+      if (this.activeStoreCalls > 0) continue;
       if (done()) return true;
       const next = this.#timers.pop();
       if (!next || next.atMs > endMs) {
@@ -125,7 +126,7 @@ export class SimProcess {
   alive = true;
   paused = false;
   /** When a graph node started blocking the event loop. */
-  heldSinceMs: number | undefined;
+  blockedSinceMs: number | undefined;
 
   constructor(sim: Simulator, name: string) {
     this.#sim = sim;
@@ -155,7 +156,7 @@ export class SimProcess {
   }
 
   /** Resolves once the process is not paused. Never resolves if it is dead. */
-  turn(): Promise<void> {
+  whenRunning(): Promise<void> {
     return new Promise((resolve) => this.deliver(resolve));
   }
 
@@ -165,15 +166,15 @@ export class SimProcess {
   }
 
   /** Simulates a CPU-bound node: the event loop is blocked, but the out-of-band liveness signal continues. */
-  hold(): void {
+  blockEventLoop(): void {
     this.pause();
-    this.heldSinceMs = this.#sim.nowMs;
+    this.blockedSinceMs = this.#sim.nowMs;
   }
 
   resume(): void {
     if (!this.paused) return;
     this.paused = false;
-    this.heldSinceMs = undefined;
+    this.blockedSinceMs = undefined;
     this.#sim.note(`${this.name} resumes`);
     for (const run of this.#waiting.splice(0)) run();
   }
@@ -187,7 +188,7 @@ export class SimProcess {
 
 /** The lease duration of simulated workers. Tasks may start without a fence check in its first two thirds. */
 export const leaseMs = 2_250;
-const creditMs = (leaseMs * 2) / 3;
+const uncheckedStartMs = (leaseMs * 2) / 3;
 
 /** Checks protocol invariants by observing store calls, independently of the engine and the saver. */
 export class InvariantChecker {
@@ -203,8 +204,8 @@ export class InvariantChecker {
   /** Each run's last observed state. */
   readonly #states: Map<string, Pick<RunState, "attempt" | "revision" | "status">> = new Map();
   /** The lease renewal times of each run. `#reads` holds the times at which each process read each run. */
-  readonly #beats: Map<string, number[]> = new Map();
-  readonly #looks: Map<string, number[]> = new Map();
+  readonly #renewals: Map<string, number[]> = new Map();
+  readonly #reads: Map<string, number[]> = new Map();
   readonly #takeoverMs: number;
   #order = 0;
   starts = 0;
@@ -216,14 +217,16 @@ export class InvariantChecker {
   }
 
   /** Called as soon as the store has applied a call that was sent at `sentMs`. */
-  saw(proc: string, key: string, args: readonly unknown[], result: unknown, sentMs: number): void {
+  onStoreCall(proc: string, key: string, args: readonly unknown[], result: unknown, sentMs: number): void {
     this.#order++;
-    this.#sawLease(proc, key, args, result, sentMs);
+    this.#checkTakeover(proc, key, args, result, sentMs);
     if (key === "claim") {
       const { fence, record } = result as Awaited<ReturnType<Saver["claim"]>>;
       const { runId, attempt } = args[0] as Parameters<Saver["claim"]>[0];
       if (attempt !== record.state.attempt) {
-        this.#sim.problem(`attempt ${attempt} of ${runId} claimed the thread during attempt ${record.state.attempt}`);
+        this.#sim.reportProblem(
+          `attempt ${attempt} of ${runId} claimed the thread during attempt ${record.state.attempt}`,
+        );
       }
       const claim = `${fence.threadId} ${fence.epoch}`;
       if (!this.#claims.has(claim)) {
@@ -234,86 +237,86 @@ export class InvariantChecker {
       (args[0] as Parameters<Saver["putWrites"]>[0]).forEach(({ fence, writes }, index) => {
         if (!(result as Awaited<ReturnType<Saver["putWrites"]>>)[index]?.ok) return;
         for (const write of writes) {
-          if (write.kind === "done") this.#keep(`${fence.threadId} ${write.taskId}`);
+          if (write.kind === "done") this.#markStored(`${fence.threadId} ${write.taskId}`);
         }
       });
     } else if (key === "commit") {
       (args[0] as Parameters<Saver["commit"]>[0]).forEach((commit, index) => {
-        if ((result as Awaited<ReturnType<Saver["commit"]>>)[index]?.ok) this.#sawCommit(commit);
+        if ((result as Awaited<ReturnType<Saver["commit"]>>)[index]?.ok) this.#checkCommit(commit);
       });
     }
     for (const [runId, { state }] of this.#store.runs) {
       const last = this.#states.get(runId);
       if (last && (state.attempt < last.attempt || state.revision < last.revision)) {
-        this.#sim.problem(`run ${runId} regressed from ${JSON.stringify(last)} to attempt ${state.attempt}`);
+        this.#sim.reportProblem(`run ${runId} regressed from ${JSON.stringify(last)} to attempt ${state.attempt}`);
       }
       this.#states.set(runId, { attempt: state.attempt, revision: state.revision, status: state.status });
       const before = this.#ended.get(runId);
       if (before !== undefined && state.status !== before) {
-        this.#sim.problem(`run ${runId} was ${before} and became ${state.status}`);
+        this.#sim.reportProblem(`run ${runId} was ${before} and became ${state.status}`);
       }
       if (isTerminal(state.status)) this.#ended.set(runId, state.status);
     }
   }
 
   /** P4: at a coordinator's last read before a takeover, the lease must have gone unrenewed for the full timeout. */
-  #sawLease(proc: string, key: string, args: readonly unknown[], result: unknown, sentMs: number): void {
+  #checkTakeover(proc: string, key: string, args: readonly unknown[], result: unknown, sentMs: number): void {
     const { nowMs } = this.#sim;
     if (key === "renew") {
       (args[0] as Parameters<Saver["renew"]>[0]).forEach(({ runId }, index) => {
         if (!(result as Awaited<ReturnType<Saver["renew"]>>)[index]?.ok) return;
-        this.#beats.set(runId, [...(this.#beats.get(runId) ?? []), nowMs]);
+        this.#renewals.set(runId, [...(this.#renewals.get(runId) ?? []), nowMs]);
       });
     } else if (key === "getRun") {
-      const whose = `${proc} ${args[0]}`;
-      this.#looks.set(whose, [...(this.#looks.get(whose) ?? []), nowMs]);
+      const readKey = `${proc} ${args[0]}`;
+      this.#reads.set(readKey, [...(this.#reads.get(readKey) ?? []), nowMs]);
     } else if (key === "updateRun") {
       const { spec, state } = result as Awaited<ReturnType<Saver["updateRun"]>>;
       const { runId } = spec;
       const last = state.history.at(-1);
       const before = this.#states.get(runId);
       // A queued run has no lease to renew.
-      const taken = before?.status === "running" && state.attempt > before.attempt;
-      if (!taken || last?.reason !== "recovered") return;
+      const isTakeover = before?.status === "running" && state.attempt > before.attempt;
+      if (!isTakeover || last?.reason !== "recovered") return;
       // A delayed write cannot have been based on reads made after it was sent.
-      const lookedMs = this.#looks.get(`${proc} ${runId}`)?.findLast((atMs) => atMs <= sentMs) ?? nowMs;
-      const beatMs = this.#beats.get(runId)?.findLast((atMs) => atMs <= lookedMs);
-      if (beatMs === undefined || lookedMs - beatMs >= this.#takeoverMs) return;
-      this.#sim.problem(`run ${runId} was taken over ${Math.round(lookedMs - beatMs)} ms after a lease renewal`);
+      const readMs = this.#reads.get(`${proc} ${runId}`)?.findLast((atMs) => atMs <= sentMs) ?? nowMs;
+      const renewedMs = this.#renewals.get(runId)?.findLast((atMs) => atMs <= readMs);
+      if (renewedMs === undefined || readMs - renewedMs >= this.#takeoverMs) return;
+      this.#sim.reportProblem(`run ${runId} was taken over ${Math.round(readMs - renewedMs)} ms after a lease renewal`);
     }
   }
 
-  #sawCommit({ fence, checkpoint, commitId, writes = [] }: Parameters<Saver["commit"]>[0][number]): void {
-    for (const write of writes) if (write.kind === "done") this.#keep(`${fence.threadId} ${write.taskId}`);
+  #checkCommit({ fence, checkpoint, commitId, writes = [] }: Parameters<Saver["commit"]>[0][number]): void {
+    for (const write of writes) if (write.kind === "done") this.#markStored(`${fence.threadId} ${write.taskId}`);
     if (!checkpoint) return;
     const key = `${fence.threadId} ${checkpoint.checkpointId}`;
     const other = this.#commits.get(key);
-    if (other !== undefined && other !== commitId) this.#sim.problem(`superstep ${key} was committed twice`);
+    if (other !== undefined && other !== commitId) this.#sim.reportProblem(`superstep ${key} was committed twice`);
     this.#commits.set(key, commitId);
-    if (checkpoint.parentId !== null) this.#keep(`${fence.threadId} ${checkpoint.parentId}|`);
+    if (checkpoint.parentId !== null) this.#markStored(`${fence.threadId} ${checkpoint.parentId}|`);
   }
 
-  #keep(key: string): void {
+  #markStored(key: string): void {
     if (!this.#stored.has(key)) this.#stored.set(key, this.#order);
   }
 
   /** Checks that a starting task's result was not already stored when its worker claimed the thread. */
-  started(threadId: string, taskId: string, checkpointId: string, epoch: number): void {
+  onTaskStart(threadId: string, taskId: string, checkpointId: string, epoch: number): void {
     this.starts++;
     const claimed = this.#claims.get(`${threadId} ${epoch}`);
     if (claimed === undefined) {
-      this.#sim.problem(`task ${taskId} started under unclaimed epoch ${epoch}`);
+      this.#sim.reportProblem(`task ${taskId} started under unclaimed epoch ${epoch}`);
       return;
     }
     const newest = this.#newest.get(threadId)!;
     const lateMs = this.#sim.nowMs - newest.atMs;
     // P5: after two thirds of a lease without a confirmed renewal, a task needs a fence check to start.
-    if (newest.epoch > epoch && lateMs > creditMs) {
-      this.#sim.problem(`task ${taskId} started ${Math.round(lateMs)} ms after a newer claim`);
+    if (newest.epoch > epoch && lateMs > uncheckedStartMs) {
+      this.#sim.reportProblem(`task ${taskId} started ${Math.round(lateMs)} ms after a newer claim`);
     }
     for (const key of [`${threadId} ${taskId}`, `${threadId} ${checkpointId}|`]) {
       const stored = this.#stored.get(key);
-      if (stored !== undefined && stored < claimed) this.#sim.problem(`finished task ${taskId} ran again`);
+      if (stored !== undefined && stored < claimed) this.#sim.reportProblem(`finished task ${taskId} ran again`);
     }
   }
 }
@@ -326,15 +329,15 @@ type Fault = "none" | "before" | "after" | "late-effect" | "slow";
 export class SimCluster {
   readonly sim: Simulator;
   readonly store: MemoryStore;
-  readonly witness: InvariantChecker;
+  readonly checker: InvariantChecker;
   readonly endpoints: Map<string, { readonly endpoint: WorkerEndpoint; readonly proc: SimProcess }> = new Map();
   readonly links: Set<SimLink> = new Set();
   /** The fraction of store calls that get a fault. */
-  faults = 0;
+  faultRate = 0;
   /** The maximum latency of a frame. */
   linkMs = 3;
   /** Addresses that refuse connections. */
-  readonly refuse: Set<string> = new Set();
+  readonly unreachable: Set<string> = new Set();
   /** Called before each call to the store. */
   onCall: (proc: SimProcess, key: string) => void = () => {};
   readonly #outages: Map<string, number> = new Map();
@@ -345,7 +348,7 @@ export class SimCluster {
   constructor(sim: Simulator, takeoverMs = 0) {
     this.sim = sim;
     this.store = new MemoryStore({ next: () => sim.id() });
-    this.witness = new InvariantChecker(sim, this.store, takeoverMs);
+    this.checker = new InvariantChecker(sim, this.store, takeoverMs);
   }
 
   /** Disconnects a process from the store for `forMs`. */
@@ -363,10 +366,10 @@ export class SimCluster {
     this.#failing.add(`${proc.name} ${key}`);
   }
 
-  #fault(proc: SimProcess, key: string): Fault {
+  #pickFault(proc: SimProcess, key: string): Fault {
     if (this.#failing.delete(`${proc.name} ${key}`)) return "before";
     if ((this.#outages.get(proc.name) ?? 0) > this.sim.nowMs) return "before";
-    if (!this.sim.chance(this.faults)) return "none";
+    if (!this.sim.chance(this.faultRate)) return "none";
     return this.sim.pick(["before", "after", "late-effect", "slow"] as const);
   }
 
@@ -382,37 +385,37 @@ export class SimCluster {
 
   async #call(proc: SimProcess, target: Saver, key: string, method: Method, args: unknown[]): Promise<unknown> {
     const { sim } = this;
-    if (!proc.alive || !sim.call(`${proc.name} ${key}`)) return await new Promise<never>(() => {});
+    if (!proc.alive || !sim.countCall(`${proc.name} ${key}`)) return await new Promise<never>(() => {});
     this.onCall(proc, key);
-    const fault = this.#fault(proc, key);
+    const fault = this.#pickFault(proc, key);
     const sentMs = sim.nowMs;
     const apply = async (): Promise<unknown> => {
-      sim.busy++;
+      sim.activeStoreCalls++;
       let result: unknown;
       try {
         result = await method.apply(target, args);
       } finally {
-        sim.busy--;
+        sim.activeStoreCalls--;
       }
-      this.witness.saw(proc.name, key, args, result, sentMs);
+      this.checker.onStoreCall(proc.name, key, args, result, sentMs);
       return result;
     };
     if (fault === "late-effect") sim.after(sim.between(100, 3_000), () => void apply().catch(() => undefined));
     else await sim.sleep(sim.between(0, 4));
     let failed = fault === "before" || fault === "late-effect";
-    let answer: { ok: true; result: unknown } | { ok: false; thrown: unknown } | undefined;
+    let response: { ok: true; result: unknown } | { ok: false; thrown: unknown } | undefined;
     if (!failed) {
-      answer = await apply().then(
+      response = await apply().then(
         (result) => ({ ok: true as const, result }),
         (thrown: unknown) => ({ ok: false as const, thrown }),
       );
       failed = fault === "after";
     }
     await sim.sleep(fault === "slow" ? sim.between(500, 4_000) : sim.between(0, fault === "none" ? 4 : 300));
-    await proc.turn();
-    if (failed || !answer) throw new AgentmaticError("Unavailable", "the store cannot be reached");
-    if (!answer.ok) throw answer.thrown;
-    return answer.result;
+    await proc.whenRunning();
+    if (failed || !response) throw new AgentmaticError("Unavailable", "the store cannot be reached");
+    if (!response.ok) throw response.thrown;
+    return response.result;
   }
 
   dialer(proc: SimProcess): Dialer {
@@ -421,7 +424,7 @@ export class SimCluster {
         describe: () => this.#endpoint(address).endpoint.describe(),
         link: (outbound: AsyncIterable<ToWorker>, signal: AbortSignal) => this.#link(proc, address, outbound, signal),
         execute: (run, signal) => this.#endpoint(address).endpoint.execute(run, signal),
-        watchLiveness: (_worker, signal) => this.#pulse(proc, address, signal),
+        watchLiveness: (_worker, signal) => this.#watchLiveness(proc, address, signal),
         close: async () => {},
       }),
     };
@@ -433,9 +436,9 @@ export class SimCluster {
       dial: (address) => {
         const calls = {
           describe: async () => {
-            const found = this.#endpoint(address, lostCall());
-            await found.proc.turn();
-            await proc.turn();
+            const found = this.#endpoint(address, noResponseError());
+            await found.proc.whenRunning();
+            await proc.whenRunning();
             return await found.endpoint.describe();
           },
           execute: (run: NewRun | Dispatch, signal: AbortSignal) => this.#execute(proc, address, run, signal),
@@ -448,16 +451,16 @@ export class SimCluster {
 
   async *#execute(proc: SimProcess, address: string, run: NewRun | Dispatch, signal: AbortSignal) {
     await this.sim.sleep(this.sim.between(0, 3));
-    const { endpoint, proc: worker } = this.#endpoint(address, lostCall());
+    const { endpoint, proc: worker } = this.#endpoint(address, noResponseError());
     const link = new SimLink(this.sim, proc, worker, this.linkMs);
     this.links.add(link);
     const hangUp = () => link.cut();
     signal.addEventListener("abort", hangUp, { once: true });
     try {
-      await worker.turn();
+      await worker.whenRunning();
       yield* link.pipe(endpoint.execute(run, link.atWorker.signal), proc, link.atCoordinator);
     } catch (thrown) {
-      throw link.atCoordinator.signal.aborted ? lostCall() : thrown;
+      throw link.atCoordinator.signal.aborted ? noResponseError() : thrown;
     } finally {
       signal.removeEventListener("abort", hangUp);
       link.cut();
@@ -470,24 +473,24 @@ export class SimCluster {
     error?: AgentmaticError,
   ): { readonly endpoint: WorkerEndpoint; readonly proc: SimProcess } {
     const found = this.endpoints.get(address);
-    if (!found?.proc.alive || this.refuse.has(address))
+    if (!found?.proc.alive || this.unreachable.has(address))
       throw error ?? new AgentmaticError("Unavailable", `connection refused: ${address}`);
     return found;
   }
 
-  async *#pulse(proc: SimProcess, address: string, signal: AbortSignal): AsyncGenerator<number> {
+  async *#watchLiveness(proc: SimProcess, address: string, signal: AbortSignal): AsyncGenerator<number> {
     while (!signal.aborted) {
       await this.sim.sleep(250);
-      await proc.turn();
+      await proc.whenRunning();
       const worker = this.endpoints.get(address)?.proc;
       if (!worker?.alive) return;
-      if (worker.heldSinceMs !== undefined) yield this.sim.nowMs - worker.heldSinceMs;
+      if (worker.blockedSinceMs !== undefined) yield this.sim.nowMs - worker.blockedSinceMs;
     }
   }
 
   async *#link(proc: SimProcess, address: string, outbound: AsyncIterable<ToWorker>, signal: AbortSignal) {
     await this.sim.sleep(this.sim.between(0, 3));
-    await proc.turn();
+    await proc.whenRunning();
     const { endpoint, proc: worker } = this.#endpoint(address);
     const link = new SimLink(this.sim, proc, worker, this.linkMs);
     this.links.add(link);
@@ -505,8 +508,10 @@ export class SimCluster {
 }
 
 /** Creates the error that an HTTP client reports when it gets no response. */
-function lostCall(): AgentmaticError {
-  return new AgentmaticError("Unavailable", "no response", { cause: new ConnectError("no response", Code.Unavailable) });
+function noResponseError(): AgentmaticError {
+  return new AgentmaticError("Unavailable", "no response", {
+    cause: new ConnectError("no response", Code.Unavailable),
+  });
 }
 
 /** A connection whose two ends may notice a failure at different times. */
@@ -548,7 +553,7 @@ export class SimLink {
         if (next.done) return;
         await this.#sim.sleep(this.#sim.between(0, this.#latencyMs));
         if (this.#dead) await broken;
-        await Promise.race([to.turn(), broken]);
+        await Promise.race([to.whenRunning(), broken]);
         yield next.value;
       }
     } finally {

@@ -6,37 +6,37 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../../../src/run/peer-ownership.ts";
 import type { SimProcess, Simulator } from "./simulated-cluster.ts";
 
-interface Seat {
+interface Member {
   readonly proc: SimProcess;
   readonly process: PeerProcess;
   readonly listener: OwnershipListener;
-  heardMs: number;
+  lastSeenMs: number;
 }
 
 const tickMs = 100;
 /** A peer is declared dead after this much silence. */
-const goneMs = 1_000;
-const answerMs = 2_000;
+const peerTimeoutMs = 1_000;
+const proposalTimeoutMs = 2_000;
 
 export class SimConsensus {
   /** The fraction of calls that get a fault. */
-  faults = 0;
+  faultRate = 0;
   /** The number of proposals, including failed ones. */
-  asked = 0;
+  proposals = 0;
   /** The decisions, in order. */
   readonly log: string[] = [];
   /** The epoch of the latest assignment. */
   epoch = 0;
   /** Peers that reach the store but not the other peers. The value is true once the peer has noticed. */
-  readonly cutOff: Map<string, boolean> = new Map();
+  readonly partitioned: Map<string, boolean> = new Map();
   /** Keyed by peer name. */
-  readonly #seats: Map<string, Seat> = new Map();
+  readonly #members: Map<string, Member> = new Map();
   readonly #runs: Map<string, Omit<Assignment, "workerId">> = new Map();
-  readonly #changed: Set<() => void> = new Set();
+  readonly #changeListeners: Set<() => void> = new Set();
   readonly #sim: Simulator;
   readonly #procs: Map<string, SimProcess> = new Map();
   readonly #size: number;
-  #had = true;
+  #hadQuorum = true;
 
   constructor(sim: Simulator, size: number) {
     this.#sim = sim;
@@ -55,78 +55,79 @@ export class SimConsensus {
     let process: PeerProcess | undefined;
     return {
       get problem() {
-        return group.#majority && !group.cutOff.get(name) ? undefined : "no quorum";
+        return group.#hasQuorum && !group.partitioned.get(name) ? undefined : "no quorum";
       },
       onChange: (listener) => {
-        const told = () => proc.deliver(listener);
-        this.#changed.add(told);
-        return () => this.#changed.delete(told);
+        const notify = () => proc.deliver(listener);
+        this.#changeListeners.add(notify);
+        return () => this.#changeListeners.delete(notify);
       },
       enter: (entering, listener) => {
         process = entering;
-        return this.#agree(proc, () =>
-          this.#enter(name, { proc, process: entering, listener, heardMs: this.#sim.nowMs }),
+        return this.#propose(proc, () =>
+          this.#enter(name, { proc, process: entering, listener, lastSeenMs: this.#sim.nowMs }),
         );
       },
       admit: (runId) =>
-        this.#agree(proc, () => {
+        this.#propose(proc, () => {
           const { coordinatorId } = process!;
           this.log.push(`admit ${runId}`);
           if (!this.#runs.has(runId)) this.#runs.set(runId, { runId, attempt: 0, coordinatorId, epoch: 0 });
         }),
-      assign: (wish) => this.#agree(proc, () => this.#assign(wish)),
+      assign: (proposal) => this.#propose(proc, () => this.#assign(proposal)),
       finish: (runId) => void this.#sim.after(this.#sim.between(0, 500), () => this.#runs.delete(runId)),
-      leave: () => this.#agree(proc, () => this.#end(name)),
+      leave: () => this.#propose(proc, () => this.#remove(name)),
     };
   }
 
   /** Records an assignment on behalf of a coordinator outside the simulation. */
-  claim(wish: Omit<Assignment, "epoch">): void {
-    this.#assign(wish);
+  claim(proposal: Omit<Assignment, "epoch">): void {
+    this.#assign(proposal);
   }
 
-  get #majority(): boolean {
+  get #hasQuorum(): boolean {
     const up = [...this.#procs.values()].filter(({ alive, paused }) => alive && !paused);
     return up.length > this.#size / 2;
   }
 
-  #assign(wish: Omit<Assignment, "epoch">): Assignment {
-    this.log.push(`assign ${wish.runId} ${wish.attempt}`);
-    const known = this.#runs.get(wish.runId);
-    if (known && known.attempt > wish.attempt) throw new AgentmaticError("StaleAttempt", "a later attempt is assigned");
-    const other = known?.attempt === wish.attempt && known.coordinatorId !== wish.coordinatorId;
-    if (other) return { workerId: "", ...known };
-    const agreed = { ...wish, epoch: ++this.epoch };
-    this.#runs.set(wish.runId, agreed);
+  #assign(proposal: Omit<Assignment, "epoch">): Assignment {
+    this.log.push(`assign ${proposal.runId} ${proposal.attempt}`);
+    const known = this.#runs.get(proposal.runId);
+    if (known && known.attempt > proposal.attempt)
+      throw new AgentmaticError("StaleAttempt", "a later attempt is assigned");
+    const isOwnedByOther = known?.attempt === proposal.attempt && known.coordinatorId !== proposal.coordinatorId;
+    if (isOwnedByOther) return { workerId: "", ...known };
+    const agreed = { ...proposal, epoch: ++this.epoch };
+    this.#runs.set(proposal.runId, agreed);
     return agreed;
   }
 
-  #enter(name: string, seat: Seat): void {
-    const before = this.#seats.get(name);
-    if (before?.process.coordinatorId === seat.process.coordinatorId) return;
-    this.#end(name);
-    this.#seats.set(name, seat);
-    this.#share();
+  #enter(name: string, member: Member): void {
+    const before = this.#members.get(name);
+    if (before?.process.coordinatorId === member.process.coordinatorId) return;
+    this.#remove(name);
+    this.#members.set(name, member);
+    this.#reassignOrphans();
   }
 
-  #end(name: string): void {
-    const seat = this.#seats.get(name);
-    if (!seat) return;
-    this.#seats.delete(name);
-    for (const { proc, listener } of [...this.#seats.values(), seat]) {
-      if (!this.cutOff.has(proc.name)) proc.deliver(() => listener.departed(seat.process));
+  #remove(name: string): void {
+    const member = this.#members.get(name);
+    if (!member) return;
+    this.#members.delete(name);
+    for (const { proc, listener } of [...this.#members.values(), member]) {
+      if (!this.partitioned.has(proc.name)) proc.deliver(() => listener.departed(member.process));
     }
-    this.#share();
+    this.#reassignOrphans();
   }
 
   /** Reassigns orphaned runs to live peers. */
-  #share(): void {
-    const seats = [...this.#seats.values()];
-    if (seats.length === 0) return;
-    const living = new Set(seats.map(({ process }) => process.coordinatorId));
+  #reassignOrphans(): void {
+    const members = [...this.#members.values()];
+    if (members.length === 0) return;
+    const living = new Set(members.map(({ process }) => process.coordinatorId));
     for (const [runId, run] of this.#runs) {
       if (living.has(run.coordinatorId)) continue;
-      const { proc, process, listener } = this.#sim.pick(seats);
+      const { proc, process, listener } = this.#sim.pick(members);
       this.#runs.set(runId, { ...run, coordinatorId: process.coordinatorId });
       proc.deliver(() => listener.take([runId]));
     }
@@ -134,42 +135,42 @@ export class SimConsensus {
 
   #tick(): void {
     const { nowMs } = this.#sim;
-    for (const [name, seat] of this.#seats) {
-      if (seat.proc.alive && !seat.proc.paused && !this.cutOff.has(name)) seat.heardMs = nowMs;
-      else if (this.#majority && nowMs - seat.heardMs > goneMs) this.#end(name);
+    for (const [name, member] of this.#members) {
+      if (member.proc.alive && !member.proc.paused && !this.partitioned.has(name)) member.lastSeenMs = nowMs;
+      else if (this.#hasQuorum && nowMs - member.lastSeenMs > peerTimeoutMs) this.#remove(name);
     }
-    if (this.#had !== this.#majority) {
-      this.#had = this.#majority;
-      for (const told of this.#changed) told();
+    if (this.#hadQuorum !== this.#hasQuorum) {
+      this.#hadQuorum = this.#hasQuorum;
+      for (const notify of this.#changeListeners) notify();
     }
     this.#sim.after(tickMs, () => this.#tick());
   }
 
-  async #agree<T>(proc: SimProcess, apply: () => T): Promise<T> {
+  async #propose<T>(proc: SimProcess, apply: () => T): Promise<T> {
     const sim = this.#sim;
-    this.asked++;
+    this.proposals++;
     await sim.sleep(sim.between(0, 10));
-    const fault = sim.chance(this.faults) ? sim.pick(["before", "after", "late"] as const) : undefined;
-    const failed = async () => {
-      await sim.sleep(answerMs);
-      await proc.turn();
+    const fault = sim.chance(this.faultRate) ? sim.pick(["before", "after", "late"] as const) : undefined;
+    const timeOut = async () => {
+      await sim.sleep(proposalTimeoutMs);
+      await proc.whenRunning();
       return new AgentmaticError("Unavailable", "timed out waiting for a quorum");
     };
-    if (!this.#majority || this.cutOff.has(proc.name) || fault === "before") throw await failed();
+    if (!this.#hasQuorum || this.partitioned.has(proc.name) || fault === "before") throw await timeOut();
     if (fault === "late") {
-      sim.after(sim.between(0, 2 * answerMs), () => {
+      sim.after(sim.between(0, 2 * proposalTimeoutMs), () => {
         try {
           apply();
         } catch {
           // The caller has already timed out.
         }
       });
-      throw await failed();
+      throw await timeOut();
     }
-    const answer = apply();
-    if (fault === "after") throw await failed();
+    const result = apply();
+    if (fault === "after") throw await timeOut();
     await sim.sleep(sim.between(0, 10));
-    await proc.turn();
-    return answer;
+    await proc.whenRunning();
+    return result;
   }
 }

@@ -3,9 +3,9 @@ import { expect, test } from "vitest";
 import { givenSeed } from "../../support/seed.ts";
 import { torture } from "./torture.ts";
 
-const seedsDefault = process.env.AGENTMATIC_TEST_LONG ? 4_000 : 40;
-const given = givenSeed();
-const seeds = given === undefined ? Array.from({ length: seedsDefault }, (_, i) => i + 1) : [given];
+const seedCount = process.env.AGENTMATIC_TEST_LONG ? 4_000 : 40;
+const replaySeed = givenSeed();
+const seeds = replaySeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [replaySeed];
 
 test.each([
   ["coordinators and workers", {}],
@@ -19,8 +19,8 @@ test.each([
     const result = await torture(seed, options);
     starts += result.starts;
     if (result.problems.length === 0) continue;
-    const story = given === undefined ? "" : `\n${result.trace.join("\n")}`;
-    failed.push(`AGENTMATIC_TEST_SEED=${seed}: ${result.problems.slice(0, 4).join("\n    ")}${story}`);
+    const trace = replaySeed === undefined ? "" : `\n${result.trace.join("\n")}`;
+    failed.push(`AGENTMATIC_TEST_SEED=${seed}: ${result.problems.slice(0, 4).join("\n    ")}${trace}`);
     if (failed.length >= 10) break;
   }
   expect(failed.join("\n")).toBe("");

@@ -20,7 +20,7 @@ export interface Library {
   readonly StateGraph: new (state: unknown) => Compiled;
   /** Returns the state annotation. */
   state(): unknown;
-  ask(question: string, context: unknown): unknown;
+  interrupt(interruptIndex: string, context: unknown): unknown;
   saver(): unknown;
   /** Returns the `recursionLimit` that allows `count` supersteps. */
   limit(count: number, action: string): number;
@@ -37,14 +37,14 @@ export interface Boundary {
   readonly source: string;
   /** The nodes that ran in the superstep. For a state update, `compare` fills them in. */
   readonly ran: string[];
-  readonly due: readonly string[];
+  readonly scheduled: readonly string[];
   /** The targets of scheduled `Send` tasks. */
   readonly sends: readonly string[];
   readonly deferred: readonly string[];
   readonly joins: Readonly<Record<string, readonly string[]>>;
   /** The number of supersteps that the run has taken in this graph. */
-  readonly taken: number;
-  readonly before: Boundary | undefined;
+  readonly stepCount: number;
+  readonly parent: Boundary | undefined;
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: a graph or its builder, of either library
@@ -58,7 +58,7 @@ export const executions: WeakMap<object, string[]> = new WeakMap();
 export function build(library: Library, { graph, before, after }: Case): Compiled {
   const names = (list: readonly number[]) => list.map(nameOf);
   const ran: string[] = [];
-  const compiled = builder(library, graph, "", ran).compile({
+  const compiled = createBuilder(library, graph, "", ran).compile({
     checkpointer: library.saver(),
     ...(before.length > 0 ? { interruptBefore: names(before) } : {}),
     ...(after.length > 0 ? { interruptAfter: names(after) } : {}),
@@ -67,7 +67,7 @@ export function build(library: Library, { graph, before, after }: Case): Compile
   return compiled;
 }
 
-function builder(library: Library, description: GraphDescription, prefix: string, ran: string[]): Compiled {
+function createBuilder(library: Library, description: GraphDescription, prefix: string, ran: string[]): Compiled {
   const { nodes, edges, joins, conditions, sequence } = description;
   const { START, END } = library;
   const graph = new library.StateGraph(library.state());
@@ -81,8 +81,9 @@ function builder(library: Library, description: GraphDescription, prefix: string
         : {}),
       ...(node.handled ? { errorHandler: () => ({ log: [`${prefix}${name} handled`] }) } : {}),
     };
-    if (node.inner) graph.addNode(name, builder(library, node.inner, `${prefix}${name}/`, ran).compile(), { ends: [] });
-    else graph.addNode(name, behaviour(library, node, `${prefix}${name}`, ran), options);
+    if (node.subgraph)
+      graph.addNode(name, createBuilder(library, node.subgraph, `${prefix}${name}/`, ran).compile(), { ends: [] });
+    else graph.addNode(name, createNodeFunction(library, node, `${prefix}${name}`, ran), options);
   });
   const target = (index: number) => (index < 0 ? END : nameOf(index));
   const source = (index: number) => (index < 0 ? START : nameOf(index));
@@ -96,7 +97,7 @@ function builder(library: Library, description: GraphDescription, prefix: string
       const real = targets.filter((index) => index >= 0);
       return real.length === 0
         ? END
-        : real.map((index, at) => new library.Send(nameOf(index), itemOf(state, source(from), at)));
+        : real.map((index, at) => new library.Send(nameOf(index), sendArgs(state, source(from), at)));
     };
     graph.addConditionalEdges(source(from), path, [...new Set([...targets.map(target), END])]);
   }
@@ -108,7 +109,7 @@ function builder(library: Library, description: GraphDescription, prefix: string
   return graph;
 }
 
-function itemOf(state: State, from: string, at: number): State {
+function sendArgs(state: State, from: string, at: number): State {
   return {
     ...state,
     last: `${state.last ? `${state.last}>` : ""}${from}.${at}`,
@@ -116,7 +117,7 @@ function itemOf(state: State, from: string, at: number): State {
   };
 }
 
-function behaviour(
+function createNodeFunction(
   library: Library,
   node: NodeDescription,
   name: string,
@@ -128,9 +129,9 @@ function behaviour(
     ran.push(name);
     const { nested } = state;
     const item = [state.last, nested && JSON.stringify(nested)].filter((part) => part !== undefined).join();
-    const answers: unknown[] = [];
-    for (let question = 0; question < node.asks; question++)
-      answers.push(library.ask(`${name}${item}?${question}`, context));
+    const resumeValues: unknown[] = [];
+    for (let interruptIndex = 0; interruptIndex < node.interrupts; interruptIndex++)
+      resumeValues.push(library.interrupt(`${name}${item}?${interruptIndex}`, context));
 
     const failed = failures.get(item) ?? 0;
     if (node.fails === 9 || failed < node.fails) {
@@ -138,7 +139,7 @@ function behaviour(
       throw new Error(`${name} fails`);
     }
     const update: Partial<State> = {};
-    const log = [`${name}(${state.log?.length ?? 0}${item && `,${item}`})${answers.join("")}`];
+    const log = [`${name}(${state.log?.length ?? 0}${item && `,${item}`})${resumeValues.join("")}`];
     for (const write of node.writes) {
       if (write === "log") update.log = log;
       else if (write === "overwrite") update.log = new library.Overwrite(log) as string[];
@@ -146,10 +147,10 @@ function behaviour(
       else update[write] = `${name}:${state.sum ?? 0}`;
     }
     // `goto` applies only while the log is short, so that cycles terminate.
-    const turns = node.goto.map((index, at) =>
-      node.gotoSends ? new library.Send(nameOf(index), itemOf(state, name, at)) : nameOf(index),
+    const targets = node.goto.map((index, at) =>
+      node.gotoSends ? new library.Send(nameOf(index), sendArgs(state, name, at)) : nameOf(index),
     );
-    const goto = (state.log?.length ?? 0) > 10 ? [] : turns;
+    const goto = (state.log?.length ?? 0) > 10 ? [] : targets;
     return goto.length > 0 ? new library.Command({ update, goto }) : update;
   };
 }

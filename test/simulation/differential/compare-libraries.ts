@@ -1,7 +1,7 @@
 // Applies the same actions to one graph in both libraries until their threads diverge.
 import type { StoredCheckpoint } from "../../../src/checkpoint/saver.ts";
 import { type Boundary, build, type Library, nameOf } from "./build-graph.ts";
-import { type Context, type Difference, differences, finishedOf } from "./known-differences.ts";
+import { type Context, type Difference, differences, finishedTaskNames } from "./known-differences.ts";
 import type { Action, Case } from "./random-graphs.ts";
 import {
   checkpointsOf,
@@ -18,59 +18,66 @@ import {
 export interface Comparison {
   readonly found: readonly Difference[];
   /** Set if no known difference explains a mismatch. */
-  readonly unknown?: { readonly theirs: Observation; readonly ours: Observation; readonly history: readonly Step[] };
+  readonly unexplained?: {
+    readonly theirs: Observation;
+    readonly ours: Observation;
+    readonly history: readonly Step[];
+  };
   readonly actions: number;
 }
 
 /** How many final supersteps a failed stream may omit. Their effect on the state is still compared. */
-const untoldMax = 2;
+const maxOmittedSteps = 2;
 
-export async function compare(theirLibrary: Library, ourLibrary: Library, given: Case): Promise<Comparison> {
-  const ours: Side = { library: ourLibrary, graph: build(ourLibrary, given) };
-  const theirs: Side = { library: theirLibrary, graph: build(theirLibrary, given) };
+export async function compare(theirLibrary: Library, ourLibrary: Library, testCase: Case): Promise<Comparison> {
+  const ours: Side = { library: ourLibrary, graph: build(ourLibrary, testCase) };
+  const theirs: Side = { library: theirLibrary, graph: build(theirLibrary, testCase) };
   const found = new Set<Difference>();
   const history: Step[] = [];
-  const actions: readonly Action[] = [{ kind: "input", item: "in" }, ...given.actions];
-  const answers = new Set<string>();
-  let singly = false;
-  let inside: readonly Boundary[] = [];
+  const actions: readonly Action[] = [{ kind: "input", item: "in" }, ...testCase.actions];
+  const resumedInterrupts = new Set<string>();
+  let resumedWithoutId = false;
+  let subgraphBoundaries: readonly Boundary[] = [];
   let before: Pick<Context, "before" | "viewBefore" | "answeredBefore"> = {};
   for (const action of actions) {
-    const step = await stepOf(ours, action, given);
+    const step = await resolveAction(ours, action, testCase);
     if (!step) continue;
     history.push(step);
     if (step.kind === "resume") {
-      answers.add(step.question);
-      singly ||= step.single;
+      resumedInterrupts.add(step.interruptValue);
+      resumedWithoutId ||= step.single;
     }
-    const seen = normalizeObservations(await runAction(theirs, step), await runAction(ours, step));
+    const observed = normalizeObservations(await runAction(theirs, step), await runAction(ours, step));
     const boundaries: readonly Boundary[] = ourLibrary.commits?.(ours.graph.checkpointer) ?? [];
-    if (step.kind === "update") boundaries.at(-1)?.ran.push(nameOf(step.as), ...finishedOf(before.viewBefore));
+    if (step.kind === "update") boundaries.at(-1)?.ran.push(nameOf(step.as), ...finishedTaskNames(before.viewBefore));
     const view: View = await viewOf(ours);
-    const answered = await resumedTasks(ours, view);
-    const failed = !["ended", "interrupted"].includes(seen.theirs.outcome);
-    const aborted = failed && (await abortedIn(theirs, (await viewOf(theirs)).tasks, ""));
+    const resumed = await resumedTasks(ours, view);
+    const failed = !["ended", "interrupted"].includes(observed.theirs.outcome);
+    const aborted = failed && (await hasAbortedTask(theirs, (await viewOf(theirs)).tasks, ""));
     const context: Context = {
-      given,
-      ...seen,
+      testCase,
+      ...observed,
       ...before,
       boundaries,
-      inside,
+      subgraphBoundaries,
       view,
-      answered,
-      answers,
-      singly,
+      resumed,
+      resumedInterrupts,
+      resumedWithoutId,
       aborted,
     };
     const reasons = explain(context);
-    if (!reasons) return { found: [...found], unknown: { ...seen, history }, actions: history.length };
-    for (const one of reasons) found.add(one);
-    if (reasons.some(({ parts, applies }) => parts || applies?.(context))) break;
+    if (!reasons) return { found: [...found], unexplained: { ...observed, history }, actions: history.length };
+    for (const entry of reasons) found.add(entry);
+    if (reasons.some(({ diverges, applies }) => diverges || applies?.(context))) break;
     // Resume values and subgraph progress last only until the superstep is committed.
-    const isSame = before.before?.ours.checkpoints === seen.ours.checkpoints;
-    if (!isSame) singly = false;
-    inside = [...(isSame ? inside : []), ...boundaries.filter(({ path }) => path.length > 0)];
-    before = { before: seen, viewBefore: view, answeredBefore: answered };
+    const isSameSuperstep = before.before?.ours.checkpoints === observed.ours.checkpoints;
+    if (!isSameSuperstep) resumedWithoutId = false;
+    subgraphBoundaries = [
+      ...(isSameSuperstep ? subgraphBoundaries : []),
+      ...boundaries.filter(({ path }) => path.length > 0),
+    ];
+    before = { before: observed, viewBefore: view, resumedBefore: resumed };
   }
   return { found: [...found], actions: history.length };
 }
@@ -81,11 +88,14 @@ function normalizeObservations(
   ours: Observation,
 ): { readonly theirs: Observation; readonly ours: Observation } {
   if (theirs.outcome !== ours.outcome || !["limit", "failed"].includes(ours.outcome)) return { theirs, ours };
-  const untold = ours.steps.length - theirs.steps.length;
-  if (untold < 0 || untold > untoldMax) return { theirs, ours };
+  const omittedSteps = ours.steps.length - theirs.steps.length;
+  if (omittedSteps < 0 || omittedSteps > maxOmittedSteps) return { theirs, ours };
   const steps = ours.steps.slice(0, theirs.steps.length);
-  const late = ours.streamed.length - theirs.streamed.length;
-  const streamed = late >= 0 && late <= untoldMax ? ours.streamed.slice(0, theirs.streamed.length) : ours.streamed;
+  const omittedStates = ours.streamed.length - theirs.streamed.length;
+  const streamed =
+    omittedStates >= 0 && omittedStates <= maxOmittedSteps
+      ? ours.streamed.slice(0, theirs.streamed.length)
+      : ours.streamed;
   return { theirs, ours: { ...ours, steps, streamed } };
 }
 
@@ -94,12 +104,12 @@ function normalizeObservations(
  * error if it was waiting to retry. Subgraphs are queried separately, because a failed task does not expose its
  * subgraph state.
  */
-async function abortedIn(side: Side, tasks: readonly TaskView[], ns: string): Promise<boolean> {
+async function hasAbortedTask(side: Side, tasks: readonly TaskView[], ns: string): Promise<boolean> {
   const failed = tasks.filter(({ error }) => error !== undefined);
   if (failed.length > 1 || failed.some(({ error }) => error?.name === "AbortError")) return true;
   for (const { id, name } of tasks) {
     const inner = `${ns && `${ns}|`}${name}:${id}`;
-    if (await abortedIn(side, await tasksIn(side, inner), inner)) return true;
+    if (await hasAbortedTask(side, await tasksIn(side, inner), inner)) return true;
   }
   return false;
 }
@@ -122,10 +132,11 @@ async function tasksIn({ graph }: Side, ns: string): Promise<readonly TaskView[]
 /** Returns our tasks that have a resume value in their pending writes and have not finished. */
 async function resumedTasks({ graph }: Side, { tasks }: View): Promise<readonly string[]> {
   const stored = (await graph.checkpointer.get("t", "")) as StoredCheckpoint | undefined;
-  const of = (kind: string) => new Set(stored?.writes.filter((one) => one.kind === kind).map(({ taskId }) => taskId));
-  const given = of("resume");
-  const done = of("done");
-  return tasks.filter(({ id }) => given.has(id) && !done.has(id)).map(({ name }) => name);
+  const taskIdsWith = (kind: string) =>
+    new Set(stored?.writes.filter((entry) => entry.kind === kind).map(({ taskId }) => taskId));
+  const resumed = taskIdsWith("resume");
+  const done = taskIdsWith("done");
+  return tasks.filter(({ id }) => resumed.has(id) && !done.has(id)).map(({ name }) => name);
 }
 
 /** Returns the known differences that account for a mismatch, or undefined if they do not explain all of it. */
@@ -135,21 +146,21 @@ function explain(context: Context): readonly Difference[] | undefined {
   const used: Difference[] = [];
   for (const difference of differences) {
     if (deepEquals(theirs, ours)) break;
-    const mended = difference.mend?.({ ...context, theirs });
-    if (!mended || deepEquals(mended, theirs)) continue;
-    theirs = mended;
+    const normalized = difference.normalize?.({ ...context, theirs });
+    if (!normalized || deepEquals(normalized, theirs)) continue;
+    theirs = normalized;
     used.push(difference);
   }
   if (deepEquals(theirs, ours)) {
-    const looming = differences.filter((one) => !used.includes(one) && one.looms?.(context));
-    return [...used, ...looming];
+    const latent = differences.filter((entry) => !used.includes(entry) && entry.isLatent?.(context));
+    return [...used, ...latent];
   }
-  const parting = differences.find(({ applies }) => applies?.(context));
-  return parting && [parting];
+  const cause = differences.find(({ applies }) => applies?.(context));
+  return cause && [cause];
 }
 
 /** Resolves an action against our thread's current state, so that both libraries perform the same step. */
-async function stepOf(ours: Side, action: Action, { graph }: Case): Promise<Step | undefined> {
+async function resolveAction(ours: Side, action: Action, { graph }: Case): Promise<Step | undefined> {
   if (action.kind === "input") return action;
   const { next, tasks } = await viewOf(ours);
   if (action.kind === "update") return action.as < graph.nodes.length ? action : undefined;
@@ -159,8 +170,8 @@ async function stepOf(ours: Side, action: Action, { graph }: Case): Promise<Step
     return from && from.next.length > 0 ? action : undefined;
   }
   const open = new Map(tasks.flatMap(({ interrupts }) => interrupts).map(({ id, value }) => [id, String(value)]));
-  const questions = [...open.values()].sort();
+  const values = [...open.values()].sort();
   // If two interrupts have the same value, the libraries might resume different ones.
-  const question = questions.find((one) => questions.indexOf(one) === questions.lastIndexOf(one));
-  return question === undefined ? undefined : { kind: "resume", question, single: open.size === 1 };
+  const interruptValue = values.find((entry) => values.indexOf(entry) === values.lastIndexOf(entry));
+  return interruptValue === undefined ? undefined : { kind: "resume", interruptValue, single: open.size === 1 };
 }

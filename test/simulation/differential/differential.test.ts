@@ -14,7 +14,7 @@ const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 const path = givenPath();
 const graphs = path !== undefined ? 1 : isLong ? 20_000 : 500;
 /** A fixed seed means that a new failure comes from a code change. Long runs use random seeds. */
-const usualSeed = 3;
+const defaultSeed = 3;
 
 let theirs: Library;
 
@@ -26,24 +26,24 @@ test("allows at most ten known differences, each with a unique ID and a bounded 
   expect(differences.length).toBeLessThanOrEqual(10);
   expect(new Set(differences.map(({ id }) => id)).size).toBe(differences.length);
   // A difference that ends the comparison must be rarer, or too little would be compared.
-  for (const { id, share, parts } of differences) expect(share, id).toBeLessThanOrEqual(parts ? 0.2 : 0.4);
+  for (const { id, maxShare, diverges } of differences) expect(maxShare, id).toBeLessThanOrEqual(diverges ? 0.2 : 0.4);
 });
 
 test(`${graphs} random graphs behave as they do in LangGraph.js`, {
   timeout: isLong ? 3_000_000 : 400_000,
 }, async () => {
-  const seed = givenSeed() ?? (isLong ? Math.floor(Math.random() * 2 ** 31) : usualSeed);
+  const seed = givenSeed() ?? (isLong ? Math.floor(Math.random() * 2 ** 31) : defaultSeed);
   const counts = new Map(differences.map(({ id }) => [id, 0]));
-  let begun = 0;
+  let started = 0;
   let actions = 0;
-  let alike = 0;
-  const property = fc.asyncProperty(caseArb, async (given) => {
-    begun++;
-    const result = await compare(theirs, agentmatic, given);
+  let identical = 0;
+  const property = fc.asyncProperty(caseArb, async (testCase) => {
+    started++;
+    const result = await compare(theirs, agentmatic, testCase);
     actions += result.actions;
-    if (result.found.length === 0) alike++;
+    if (result.found.length === 0) identical++;
     for (const { id } of result.found) counts.set(id, counts.get(id)! + 1);
-    if (result.unknown) throw new Error(JSON.stringify(describeDivergence(result.unknown), null, 1));
+    if (result.unexplained) throw new Error(JSON.stringify(describeDivergence(result.unexplained), null, 1));
   });
   const details = await fc.check(property, {
     seed,
@@ -55,28 +55,28 @@ test(`${graphs} random graphs behave as they do in LangGraph.js`, {
   });
   if (details.failed) {
     // After a timeout there is no counterexample, and the graph that hung is the last one started.
-    const at = details.counterexamplePath ?? path ?? String(begun - 1);
+    const at = details.counterexamplePath ?? path ?? String(started - 1);
     const replay = `AGENTMATIC_TEST_SEED=${seed} AGENTMATIC_TEST_PATH=${at} npx vitest run differential.test`;
     throw new Error(`${fc.defaultReportMessage(details)}\n\nreplay that graph with: ${replay}`);
   }
-  const lines = differences.map(({ id }) => `  ${id}: ${counts.get(id)} (${percent(counts.get(id)! / begun)})`);
+  const lines = differences.map(({ id }) => `  ${id}: ${counts.get(id)} (${percent(counts.get(id)! / started)})`);
   console.log(
     [
-      `${begun} graphs, ${actions} actions, seed ${seed}: ${alike} identical (${percent(alike / begun)}), no unexplained differences`,
+      `${started} graphs, ${actions} actions, seed ${seed}: ${identical} identical (${percent(identical / started)}), no unexplained differences`,
       ...lines,
     ].join("\n"),
   );
   if (path !== undefined) return;
-  for (const { id, share } of differences) expect(counts.get(id)! / begun, id).toBeLessThanOrEqual(share);
+  for (const { id, maxShare } of differences) expect(counts.get(id)! / started, id).toBeLessThanOrEqual(maxShare);
 });
 
 /** Summarizes a mismatch for the failure message. */
-function describeDivergence({ theirs: there, ours, history }: NonNullable<Comparison["unknown"]>): object {
+function describeDivergence({ theirs: reference, ours, history }: NonNullable<Comparison["unexplained"]>): object {
   const keys = Object.keys(ours) as (keyof typeof ours)[];
-  const differing = keys.filter((key) => JSON.stringify(there[key]) !== JSON.stringify(ours[key]));
+  const differing = keys.filter((key) => JSON.stringify(reference[key]) !== JSON.stringify(ours[key]));
   return {
     history,
-    differing: Object.fromEntries(differing.map((key) => [key, { theirs: there[key], ours: ours[key] }])),
+    differing: Object.fromEntries(differing.map((key) => [key, { theirs: reference[key], ours: ours[key] }])),
   };
 }
 

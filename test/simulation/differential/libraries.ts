@@ -8,8 +8,8 @@ import { requirePackages } from "../../support/tools.ts";
 import type { Boundary, Library, State } from "./build-graph.ts";
 
 /** A subgraph appends its whole log to its parent's, so an unbounded log would double in every cycle. */
-const logMax = 40;
-const concat = (a: string[], b: string[]) => [...a, ...b].slice(-logMax);
+const maxLogLength = 40;
+const concat = (a: string[], b: string[]) => [...a, ...b].slice(-maxLogLength);
 const add = (a: number, b: number) => a + b;
 
 export const agentmatic: Library = {
@@ -20,7 +20,7 @@ export const agentmatic: Library = {
   Overwrite: ours.Overwrite,
   StateGraph: ours.StateGraph as Library["StateGraph"],
   state: () => stateOf(ours.Annotation),
-  ask: (question, context) => (context as ours.NodeContext).interrupt(question),
+  interrupt: (value, context) => (context as ours.NodeContext).interrupt(value),
   saver: () => recordingSaver(new ours.MemorySaver()),
   limit: (count) => count,
   isExtra: () => false,
@@ -38,7 +38,7 @@ export async function langgraph(): Promise<Library> {
     Overwrite: theirs.Overwrite,
     StateGraph: theirs.StateGraph,
     state: () => stateOf(theirs.Annotation),
-    ask: (question) => theirs.interrupt(question),
+    interrupt: (value) => theirs.interrupt(value),
     saver: () => new theirs.MemorySaver(),
     // LangGraph.js allows two extra supersteps when it resumes, and one after a fork.
     limit: (count, action) => (action === "input" ? count : action === "fork" ? count - 1 : count - 2),
@@ -69,19 +69,19 @@ const recorded: WeakMap<Saver, Boundary[]> = new WeakMap();
 function recordingSaver(inner: Saver): Saver {
   const boundaries: Boundary[] = [];
   const known = new Map<string, Boundary>();
-  const note = ({ checkpoint }: Commit) => {
+  const record = ({ checkpoint }: Commit) => {
     if (!checkpoint) return;
-    const { source, updates, next, sends, deferred = [], joins, taken } = decodeBody(checkpoint);
+    const { source, updates, next, sends, deferred = [], joins, taken: stepCount } = decodeBody(checkpoint);
     const boundary: Boundary = {
       path: checkpoint.ns === "" ? [] : checkpoint.ns.split("|").map((part) => Number(/^n(\d+):/.exec(part)?.[1])),
       source,
       ran: (updates ?? []).map(([node]) => node),
-      due: next,
+      scheduled: next,
       sends: sends.map(({ node }) => node),
       deferred,
       joins,
-      taken,
-      before: checkpoint.parentId === null ? undefined : known.get(`${checkpoint.ns}@${checkpoint.parentId}`),
+      stepCount,
+      parent: checkpoint.parentId === null ? undefined : known.get(`${checkpoint.ns}@${checkpoint.parentId}`),
     };
     known.set(`${checkpoint.ns}@${checkpoint.checkpointId}`, boundary);
     boundaries.push(boundary);
@@ -91,7 +91,7 @@ function recordingSaver(inner: Saver): Saver {
       const value = Reflect.get(target, key, target) as unknown;
       if (typeof value !== "function") return value;
       return (...args: unknown[]) => {
-        if (key === "commit") for (const commit of args[0] as readonly Commit[]) note(commit);
+        if (key === "commit") for (const commit of args[0] as readonly Commit[]) record(commit);
         return value.apply(target, args);
       };
     },

@@ -17,7 +17,7 @@ export interface NodeDescription {
   /** How many times the node throws before it succeeds. 9 means always. */
   readonly fails: number;
   /** How many times the node interrupts. */
-  readonly asks: number;
+  readonly interrupts: number;
   /** The targets of the node's `Command`, in addition to its edges. */
   readonly goto: readonly number[];
   /** Wraps the `goto` targets in `Send`. */
@@ -26,7 +26,7 @@ export interface NodeDescription {
   readonly retries: boolean;
   readonly handled: boolean;
   /** Runs in place of the node function. */
-  readonly inner: GraphDescription | null;
+  readonly subgraph: GraphDescription | null;
 }
 
 export interface GraphDescription {
@@ -76,8 +76,8 @@ function nodeArb(size: number, depth: number): fc.Arbitrary<NodeDescription> {
 }
 
 /** Every node has an edge from START or an earlier node, because both libraries reject unreachable nodes. */
-export function graphArb(most: number, depth: number): fc.Arbitrary<GraphDescription> {
-  return fc.integer({ min: 1, max: most }).chain((size) =>
+export function graphArb(max: number, depth: number): fc.Arbitrary<GraphDescription> {
+  return fc.integer({ min: 1, max: max }).chain((size) =>
     fc
       .record({
         nodes: fc.array(nodeArb(size, depth), { minLength: size, maxLength: size }),
@@ -99,12 +99,12 @@ export function graphArb(most: number, depth: number): fc.Arbitrary<GraphDescrip
         sequence: fc.constantFrom(0, 0, 0, 0, 0, 2, 3),
         rounds: fc.boolean(),
       })
-      .map(({ nodes, tree, more, joins, conditions, sequence, rounds }) => {
+      .map(({ nodes, tree, more, joins, conditions, sequence, rounds: allowCycles }) => {
         const edges = new Map<string, readonly [number, number]>();
         const add = (from: number, to: number) => edges.set(`${from}>${to}`, [from, to]);
         for (const [index, value] of tree.entries()) add(index === 0 ? -1 : (value % (index + 1)) - 1, index);
         for (const [from, to] of more) add(from, to);
-        return bounded({ nodes, sequence, edges: [...edges.values()], joins, conditions }, rounds);
+        return limitFanOut({ nodes, sequence, edges: [...edges.values()], joins, conditions }, allowCycles);
       }),
   );
 }
@@ -113,19 +113,21 @@ export function graphArb(most: number, depth: number): fc.Arbitrary<GraphDescrip
  * Prevents exponential fan-out. A `Send` may only target later nodes. A graph with cycles sends one task at a time, and
  * a graph that sends more has no backward edges.
  */
-function bounded(graph: GraphDescription, rounds: boolean): GraphDescription {
-  const forward = (from: number, targets: readonly number[], most: number) =>
-    targets.filter((target) => target < 0 || target > from).slice(0, most);
-  const most = rounds ? 1 : 2;
+function limitFanOut(graph: GraphDescription, allowCycles: boolean): GraphDescription {
+  const forward = (from: number, targets: readonly number[], max: number) =>
+    targets.filter((target) => target < 0 || target > from).slice(0, max);
+  const max = allowCycles ? 1 : 2;
   const nodes = graph.nodes.map((node, index) =>
-    node.gotoSends ? { ...node, goto: rounds ? [] : forward(index, node.goto, most) } : node,
+    node.gotoSends ? { ...node, goto: allowCycles ? [] : forward(index, node.goto, max) } : node,
   );
   const conditions = graph.conditions
-    .map((one) => (one.sends ? { ...one, targets: forward(one.from, one.targets, most) } : one))
+    .map((condition) =>
+      condition.sends ? { ...condition, targets: forward(condition.from, condition.targets, max) } : condition,
+    )
     .filter(({ targets }) => targets.length > 0);
-  const calls =
+  const hasSends =
     nodes.some(({ gotoSends, goto }) => gotoSends && goto.length > 0) || conditions.some(({ sends }) => sends);
-  if (rounds || !calls) return { ...graph, nodes, conditions };
+  if (allowCycles || !hasSends) return { ...graph, nodes, conditions };
   const later = (from: number, targets: readonly number[]) => forward(from, targets, targets.length);
   return {
     ...graph,
@@ -133,7 +135,7 @@ function bounded(graph: GraphDescription, rounds: boolean): GraphDescription {
     edges: graph.edges.filter(([from, to]) => to < 0 || to > from),
     joins: graph.joins.filter(({ from, to }) => from.every((source) => to > source)),
     conditions: conditions
-      .map((one) => ({ ...one, targets: later(one.from, one.targets) }))
+      .map((condition) => ({ ...condition, targets: later(condition.from, condition.targets) }))
       .filter(({ targets }) => targets.length > 0),
   };
 }

@@ -22,7 +22,7 @@ export interface Observation {
   readonly tasks: readonly string[];
   /** The writes of the finished tasks. */
   readonly results: readonly string[];
-  readonly questions: readonly string[];
+  readonly interrupts: readonly string[];
   readonly checkpoints: number;
   /** The scheduled nodes of each checkpoint, newest first. */
   readonly history: readonly string[];
@@ -31,7 +31,7 @@ export interface Observation {
 /** A resolved action that either library can perform. */
 export type Step =
   | { readonly kind: "input"; readonly item: string }
-  | { readonly kind: "resume"; readonly question: string; readonly single: boolean }
+  | { readonly kind: "resume"; readonly interruptValue: string; readonly single: boolean }
   | { readonly kind: "continue" }
   | { readonly kind: "update"; readonly as: number }
   | { readonly kind: "fork"; readonly back: number };
@@ -69,8 +69,8 @@ export async function runAction(side: Side, step: Step): Promise<Observation> {
   const { library, graph } = side;
   if (step.kind === "update") {
     const as = nameOf(step.as);
-    const edit = graph.updateState(thread, { log: [`edit as ${as}`], sum: 100 }, as);
-    const outcome = await edit.then(() => "ended", outcomeOf);
+    const update = graph.updateState(thread, { log: [`edit as ${as}`], sum: 100 }, as);
+    const outcome = await update.then(() => "ended", outcomeOf);
     return await observe(side, { action: `update as ${as}`, outcome, steps: [], streamed: [] });
   }
   let config: object = thread;
@@ -78,10 +78,10 @@ export async function runAction(side: Side, step: Step): Promise<Observation> {
   if (step.kind === "input") input = { log: [step.item], sum: 1 };
   else if (step.kind === "fork") config = (await checkpointsOf(side))[step.back]?.config ?? thread;
   else if (step.kind === "resume") {
-    const answer = `<${step.question}>`;
+    const resumeValue = `<${step.interruptValue}>`;
     const { tasks } = await viewOf(side);
-    const asked = tasks.flatMap(({ interrupts }) => interrupts).find(({ value }) => value === step.question);
-    input = new library.Command({ resume: step.single || !asked ? answer : { [asked.id]: answer } });
+    const target = tasks.flatMap(({ interrupts }) => interrupts).find(({ value }) => value === step.interruptValue);
+    input = new library.Command({ resume: step.single || !target ? resumeValue : { [target.id]: resumeValue } });
   }
   const start = (await viewOf(side)).committed;
   const stream = graph.stream(input, {
@@ -151,9 +151,9 @@ export async function observe(
     next: [...next].sort(),
     tasks: tasks.map(({ name }) => name).sort(),
     results: tasks.flatMap(resultOf).sort(),
-    questions: interruptsOf(tasks).sort(),
+    interrupts: interruptsOf(tasks).sort(),
     checkpoints: checkpoints.length,
-    history: checkpoints.map((one) => [...one.next].sort().join()),
+    history: checkpoints.map((snapshot) => [...snapshot.next].sort().join()),
   };
 }
 
@@ -191,8 +191,8 @@ export async function checkpointsOf({ library, graph }: Side): Promise<Snapshot[
 
 async function historyOf(graph: Compiled, limit?: number): Promise<Snapshot[]> {
   const all: Snapshot[] = [];
-  for await (const one of graph.getStateHistory(thread, limit === undefined ? {} : { limit }))
-    all.push(one as Snapshot);
+  for await (const snapshot of graph.getStateHistory(thread, limit === undefined ? {} : { limit }))
+    all.push(snapshot as Snapshot);
   return all;
 }
 
@@ -201,8 +201,8 @@ function textOf(update: unknown): string {
 }
 
 function outcomeOf(thrown: unknown): string {
-  const several = (thrown as { errors?: unknown[] }).errors;
-  if (several?.[0] !== undefined) return outcomeOf(several[0]);
+  const errors = (thrown as { errors?: unknown[] }).errors;
+  if (errors?.[0] !== undefined) return outcomeOf(errors[0]);
   const { name, code, message } = thrown as { name?: string; code?: string; message?: string };
   if (name === "GraphRecursionError" || code === "StepLimit") return "limit";
   if (name === "InvalidUpdateError" || code === "InvalidGraph") return "invalid";

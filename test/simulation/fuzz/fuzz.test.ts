@@ -7,9 +7,9 @@ import { codecTargets, documentTargets, langgraphTargets, threadTarget } from ".
 import { streamTargets } from "./stream-targets.ts";
 
 /** The input counts for `npm run test:integration` and for the long tier. */
-type Sized = readonly [sample: number, long: number, targets: readonly Target[]];
+type TargetGroup = readonly [sample: number, long: number, targets: readonly Target[]];
 
-const all: readonly Sized[] = [
+const groups: readonly TargetGroup[] = [
   [2_000, 150_000, [...codecTargets(), ...streamTargets()]],
   [500, 40_000, [await threadTarget()]],
   [500, 40_000, await langgraphTargets()],
@@ -17,13 +17,13 @@ const all: readonly Sized[] = [
   [200, 50_000, await requestTargets()],
 ];
 
-describe.each(all.flatMap(([sample, long, targets]) => targets.map((target) => ({ target, sample, long }))))(
+describe.each(groups.flatMap(([sample, long, targets]) => targets.map((target) => ({ target, sample, long }))))(
   "$target.name",
   ({ target, sample, long }) => {
     test("accepts or cleanly rejects every mutated input", { timeout: 3_600_000 }, () =>
       replayable(async (random, seed) => {
         const report = await fuzz(target, isLong ? long : sample, random);
-        console.info(lineOf(report, seed));
+        console.info(formatReport(report, seed));
         expect(report.faults.join("\n\n")).toBe("");
       }),
     );
@@ -31,6 +31,9 @@ describe.each(all.flatMap(([sample, long, targets]) => targets.map((target) => (
 );
 
 /** Formats a report as a Markdown table row. */
-function lineOf({ name, inputs, refused, slowestMs, heldMb: [before, after] }: Report, seed: number): string {
-  return `| ${name} | ${inputs} | ${refused} | ${Math.ceil(slowestMs)} ms | ${before} MB | ${after} MB | seed ${seed}`;
+function formatReport(
+  { name, inputs, rejected, slowestMs, retainedMb: [before, after] }: Report,
+  seed: number,
+): string {
+  return `| ${name} | ${inputs} | ${rejected} | ${Math.ceil(slowestMs)} ms | ${before} MB | ${after} MB | seed ${seed}`;
 }

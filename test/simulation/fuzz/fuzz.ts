@@ -6,9 +6,9 @@ import { mutate } from "./mutate.ts";
 
 export interface Target<Input = unknown> {
   readonly name: string;
-  make(random: () => number): Input;
+  generate(random: () => number): Input;
   /** Processes one input. May throw or return a promise. */
-  take(input: Input): unknown;
+  run(input: Input): unknown;
   close?(): Promise<void>;
 }
 
@@ -16,25 +16,25 @@ export interface Target<Input = unknown> {
 export function decoderTarget(
   name: string,
   samples: readonly Uint8Array[],
-  take: (bytes: Uint8Array) => unknown,
+  run: (bytes: Uint8Array) => unknown,
 ): Target<Uint8Array> {
-  return { name, make: (random) => mutate(samples, random), take };
+  return { name, generate: (random) => mutate(samples, random), run };
 }
 
 export interface Report {
   readonly name: string;
   readonly inputs: number;
   /** Inputs that were rejected with an expected error code. */
-  readonly refused: number;
+  readonly rejected: number;
   readonly slowestMs: number;
   /** Retained memory in megabytes, after warm-up and at the end. */
-  readonly heldMb: readonly [before: number, after: number];
+  readonly retainedMb: readonly [before: number, after: number];
   /** Each fault once, with the first input that showed it. */
   readonly faults: readonly string[];
 }
 
 /** The error codes that are acceptable for bad input or corrupt stored data. */
-const refusals: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+const expectedCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   ...([
     "InvalidArgument",
     "StateNotSerializable",
@@ -47,53 +47,53 @@ const refusals: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 ]);
 
 /** A 64 kB input takes a few milliseconds of CPU, so exceeding this indicates superlinear work. */
-const slowMs = 250;
-const triesMax = 5;
-const faultsMax = 20;
+const maxCpuMs = 250;
+const maxAttempts = 5;
+const maxFaults = 20;
 /** Decoders retain nothing but bounded caches. */
-const growthMbMax = 32;
+const maxGrowthMb = 32;
 
 export async function fuzz<Input>(target: Target<Input>, inputs: number, random: () => number): Promise<Report> {
   const faults = new Map<string, string>();
-  let refused = 0;
+  let rejected = 0;
   let slowestMs = 0;
   let before = 0;
-  const watch = startWatchdog(target.name);
+  const watchdog = startWatchdog(target.name);
   try {
-    for (let count = 0; count < inputs && faults.size < faultsMax; count++) {
+    for (let count = 0; count < inputs && faults.size < maxFaults; count++) {
       // By then all code has been compiled, and caches are full.
-      if (count === Math.floor(inputs / 2)) before = await heldMb();
-      watch.at(count);
-      const input = target.make(random);
+      if (count === Math.floor(inputs / 2)) before = await retainedMb();
+      watchdog.at(count);
+      const input = target.generate(random);
       const { ms, thrown } = await timeInput(target, input);
       slowestMs = Math.max(slowestMs, ms);
-      if (ms > slowMs) note(faults, "used too much CPU", input, `${Math.round(ms)} ms`);
+      if (ms > maxCpuMs) recordFault(faults, "used too much CPU", input, `${Math.round(ms)} ms`);
       if (thrown === undefined) continue;
-      if (AgentmaticError.is(thrown) && refusals.has(thrown.code)) refused++;
-      else note(faults, faultOf(thrown), input, String(thrown).slice(0, 300));
+      if (AgentmaticError.is(thrown) && expectedCodes.has(thrown.code)) rejected++;
+      else recordFault(faults, faultOf(thrown), input, String(thrown).slice(0, 300));
     }
   } finally {
     await target.close?.();
-    await watch.end();
+    await watchdog.end();
   }
-  const after = await heldMb();
-  if (after - before > growthMbMax) faults.set("growth", `retained memory grew by ${after - before} MB`);
-  return { name: target.name, inputs, refused, slowestMs, heldMb: [before, after], faults: [...faults.values()] };
+  const after = await retainedMb();
+  if (after - before > maxGrowthMb) faults.set("growth", `retained memory grew by ${after - before} MB`);
+  return { name: target.name, inputs, rejected, slowestMs, retainedMb: [before, after], faults: [...faults.values()] };
 }
 
 /** Measures CPU time, which does not depend on machine load. Retries a slow input to discount JIT and GC work. */
 async function timeInput<Input>(target: Target<Input>, input: Input): Promise<{ ms: number; thrown: unknown }> {
   let best = Number.POSITIVE_INFINITY;
   let thrown: unknown;
-  for (let tries = 0; tries < triesMax && best > slowMs; tries++) {
-    const beganMs = cpuMs();
+  for (let tries = 0; tries < maxAttempts && best > maxCpuMs; tries++) {
+    const startMs = cpuMs();
     thrown = undefined;
     try {
-      await target.take(input);
+      await target.run(input);
     } catch (error) {
       thrown = error ?? "nothing";
     }
-    best = Math.min(best, cpuMs() - beganMs);
+    best = Math.min(best, cpuMs() - startMs);
   }
   return { ms: best, thrown };
 }
@@ -106,11 +106,11 @@ function cpuMs(): number {
 /** Identifies a failure by type and stack frame, because messages vary with the input. */
 function faultOf(thrown: unknown): string {
   if (!(thrown instanceof Error)) return `threw ${String(thrown)}`;
-  const place = thrown.stack?.split("\n").find((line) => /\/(src|adapters)\//.test(line)) ?? "";
-  return `${AgentmaticError.is(thrown) ? thrown.code : thrown.name} ${place.trim()}`;
+  const frame = thrown.stack?.split("\n").find((line) => /\/(src|adapters)\//.test(line)) ?? "";
+  return `${AgentmaticError.is(thrown) ? thrown.code : thrown.name} ${frame.trim()}`;
 }
 
-function note(faults: Map<string, string>, fault: string, input: unknown, message = ""): void {
+function recordFault(faults: Map<string, string>, fault: string, input: unknown, message = ""): void {
   if (!faults.has(fault)) faults.set(fault, `${fault}\n  ${message}\n  input: ${formatInput(input)}`);
 }
 
@@ -122,14 +122,14 @@ function formatInput(input: unknown): string {
   );
 }
 
-async function heldMb(): Promise<number> {
+async function retainedMb(): Promise<number> {
   const { heapUsed, external } = await retainedMemory();
   return Math.round((heapUsed + external) / 1e6);
 }
 
 /** A hung decoder blocks the event loop, so a watchdog thread has to detect it. */
 const hangMs = 30_000;
-const watcher = `
+const watchdogSource = `
   const { workerData: { name, shared, hangMs } } = require("node:worker_threads");
   const count = new Int32Array(shared);
   let seen = -1;
@@ -144,7 +144,7 @@ const watcher = `
 function startWatchdog(name: string): { at(count: number): void; end(): Promise<unknown> } {
   const shared = new SharedArrayBuffer(4);
   const count = new Int32Array(shared);
-  const worker = new Worker(watcher, { eval: true, workerData: { name, shared, hangMs } });
+  const worker = new Worker(watchdogSource, { eval: true, workerData: { name, shared, hangMs } });
   return {
     at: (at) => Atomics.store(count, 0, at),
     end: () => worker.terminate(),

@@ -1,12 +1,12 @@
 /** Generates fuzz inputs by mutating valid samples. */
 
 type Random = () => number;
-type Change = (bytes: Uint8Array, random: Random, samples: readonly Uint8Array[]) => Uint8Array;
+type Mutation = (bytes: Uint8Array, random: Random, samples: readonly Uint8Array[]) => Uint8Array;
 
 /** Larger inputs only repeat the same patterns. */
-const bytesMax = 64 * 1024;
-const changesMax = 4;
-const deepMax = 20_000;
+const maxBytes = 64 * 1024;
+const maxMutations = 4;
+const maxDepth = 20_000;
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
@@ -15,14 +15,14 @@ const decoder = new TextDecoder();
 export function mutate(samples: readonly Uint8Array[], random: Random): Uint8Array {
   if (random() < 0.05) return randomBytes(randomInt(256, random), random);
   let bytes: Uint8Array = pick(samples, random).slice();
-  for (let left = 1 + Math.floor(random() ** 3 * changesMax); left > 0; left--) {
-    const list = random() < 0.5 && isJson(bytes) ? jsonChanges : changes;
-    bytes = pick(list, random)(bytes, random, samples).slice(0, bytesMax);
+  for (let left = 1 + Math.floor(random() ** 3 * maxMutations); left > 0; left--) {
+    const list = random() < 0.5 && isJson(bytes) ? jsonMutations : byteMutations;
+    bytes = pick(list, random)(bytes, random, samples).slice(0, maxBytes);
   }
   return bytes;
 }
 
-const changes: readonly Change[] = [
+const byteMutations: readonly Mutation[] = [
   function flip(bytes, random) {
     if (bytes.length > 0) bytes[randomInt(bytes.length, random)]! ^= 1 << randomInt(8, random);
     return bytes;
@@ -33,7 +33,7 @@ const changes: readonly Change[] = [
   },
   function cut(bytes, random) {
     const [from, to] = range(bytes, random);
-    return joined(bytes.subarray(0, from), bytes.subarray(to));
+    return concat(bytes.subarray(0, from), bytes.subarray(to));
   },
   function end(bytes, random) {
     return bytes.subarray(0, randomInt(bytes.length + 1, random));
@@ -41,24 +41,24 @@ const changes: readonly Change[] = [
   function double(bytes, random) {
     const [from, to] = range(bytes, random);
     const times = pick([1, 2, 100], random);
-    const piece = bytes.subarray(from, Math.min(to, from + 512));
-    return joined(bytes.subarray(0, to), ...Array.from({ length: times }, () => piece), bytes.subarray(to));
+    const chunk = bytes.subarray(from, Math.min(to, from + 512));
+    return concat(bytes.subarray(0, to), ...Array.from({ length: times }, () => chunk), bytes.subarray(to));
   },
   function splice(bytes, random, samples) {
     const other = pick(samples, random);
     const [from, to] = range(other, random);
     const at = randomInt(bytes.length + 1, random);
-    return joined(bytes.subarray(0, at), other.subarray(from, to), bytes.subarray(at));
+    return concat(bytes.subarray(0, at), other.subarray(from, to), bytes.subarray(at));
   },
   function insert(bytes, random) {
     const at = randomInt(bytes.length + 1, random);
-    return joined(bytes.subarray(0, at), randomBytes(1 + randomInt(8, random), random), bytes.subarray(at));
+    return concat(bytes.subarray(0, at), randomBytes(1 + randomInt(8, random), random), bytes.subarray(at));
   },
   /** Writes a boundary value of a 32-bit length or a varint. */
   function number(bytes, random) {
     const at = randomInt(bytes.length + 1, random);
     const end = pick(numbers, random);
-    return joined(bytes.subarray(0, at), end, bytes.subarray(at + end.length));
+    return concat(bytes.subarray(0, at), end, bytes.subarray(at + end.length));
   },
 ];
 
@@ -92,15 +92,15 @@ const values: readonly string[] = [
 ];
 
 /** Mutations that replace or wrap one JSON value. */
-const jsonChanges: readonly Change[] = [
+const jsonMutations: readonly Mutation[] = [
   function replace(bytes, random) {
-    return replaced(bytes, random, () => pick(values, random));
+    return replaceToken(bytes, random, () => pick(values, random));
   },
   function swap(bytes, random, samples) {
-    return replaced(bytes, random, () => pick(parts(decoder.decode(pick(samples, random))), random) ?? "1");
+    return replaceToken(bytes, random, () => pick(jsonTokens(decoder.decode(pick(samples, random))), random) ?? "1");
   },
   function deep(bytes, random) {
-    const levels = pick([10, 40, 120, 600, deepMax], random);
+    const levels = pick([10, 40, 120, 600, maxDepth], random);
     const [open, close] = pick(
       [
         ["[", "]"],
@@ -108,11 +108,11 @@ const jsonChanges: readonly Change[] = [
       ] as const,
       random,
     );
-    return replaced(bytes, random, (part) => `${open.repeat(levels)}${part}${close.repeat(levels)}`);
+    return replaceToken(bytes, random, (part) => `${open.repeat(levels)}${part}${close.repeat(levels)}`);
   },
   function many(bytes, random) {
     const count = pick([2, 40, 3_000], random);
-    return replaced(
+    return replaceToken(
       bytes,
       random,
       (part) => `[${Array(count).fill(part.slice(0, 20_000 / count) === part ? part : 1)}]`,
@@ -123,20 +123,20 @@ const jsonChanges: readonly Change[] = [
 const token = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*|true|false|null|\[[^[\]{}]*\]|\{[^[\]{}]*\}/g;
 
 /** Returns the keys, scalars and flat containers in a JSON text. */
-function parts(text: string): string[] {
+function jsonTokens(text: string): string[] {
   return text.match(token) ?? [];
 }
 
-function replaced(bytes: Uint8Array, random: Random, change: (part: string) => string): Uint8Array {
+function replaceToken(bytes: Uint8Array, random: Random, change: (part: string) => string): Uint8Array {
   const text = decoder.decode(bytes);
   const found = [...text.matchAll(token)];
   const part = pick(found, random);
   if (!part) return bytes;
   const after = text.slice(part.index + part[0].length);
-  const made = encoder.encode(`${text.slice(0, part.index)}${change(part[0])}${after}`);
+  const mutated = encoder.encode(`${text.slice(0, part.index)}${change(part[0])}${after}`);
   // Restores the codec's format byte, which is not text.
-  if (bytes[0] === 1) made[0] = 1;
-  return made;
+  if (bytes[0] === 1) mutated[0] = 1;
+  return mutated;
 }
 
 function isJson(bytes: Uint8Array): boolean {
@@ -161,12 +161,12 @@ function range(bytes: Uint8Array, random: Random): [from: number, to: number] {
   return [from, from + randomInt(Math.min(bytes.length - from, 64) + 1, random)];
 }
 
-function joined(...pieces: readonly Uint8Array[]): Uint8Array {
-  const bytes = new Uint8Array(pieces.reduce((sum, { length }) => sum + length, 0));
+function concat(...chunks: readonly Uint8Array[]): Uint8Array {
+  const bytes = new Uint8Array(chunks.reduce((sum, { length }) => sum + length, 0));
   let at = 0;
-  for (const piece of pieces) {
-    bytes.set(piece, at);
-    at += piece.length;
+  for (const chunk of chunks) {
+    bytes.set(chunk, at);
+    at += chunk.length;
   }
   return bytes;
 }

@@ -6,12 +6,12 @@ import { type RecordedRequest, recordRequests, ServiceHost } from "./service-hos
 
 /** The host is replaced after this many inputs, to keep its in-memory store small. */
 const hostInputs = 500;
-const answerMs = 5_000;
+const responseTimeoutMs = 5_000;
 const envelopeBytes = 5;
 
 export async function requestTargets(): Promise<Target<RecordedRequest>[]> {
   const all = await recordRequests();
-  const kinds: [name: string, is: (sent: RecordedRequest) => boolean][] = [
+  const kinds: [name: string, is: (request: RecordedRequest) => boolean][] = [
     ["protobuf RPCs", ({ headers }) => /\+?proto$/.test(headers["content-type"] ?? "")],
     [
       "JSON RPCs",
@@ -19,14 +19,14 @@ export async function requestTargets(): Promise<Target<RecordedRequest>[]> {
     ],
     ["HTTP requests", ({ path }) => !path.startsWith("/agentmatic.")],
   ];
-  return kinds.map(([name, is]) => target(name, all.filter(is)));
+  return kinds.map(([name, matches]) => target(name, all.filter(matches)));
 }
 
-const isFault = /^500|^\d+ (2|13) |"code":"(internal|unknown|Internal)"|grpc-status: ?(2|13)\b/i;
+const internalErrorPattern = /^500|^\d+ (2|13) |"code":"(internal|unknown|Internal)"|grpc-status: ?(2|13)\b/i;
 /** Matches an error response in Connect, gRPC-web or plain HTTP. */
-const isRefusal = /^4\d\d|^\d+ [1-9]|grpc-status: ?[1-9]|^200 +.*"error":\{"code"/s;
+const rejectionPattern = /^4\d\d|^\d+ [1-9]|grpc-status: ?[1-9]|^200 +.*"error":\{"code"/s;
 /** gRPC specifies the "internal" status for messages that cannot be parsed or decompressed. */
-const isNoMessage = /parse binary: |parse%20binary|know how to decompress|know%20how%20to%20decompress/;
+const parseErrorPattern = /parse binary: |parse%20binary|know how to decompress|know%20how%20to%20decompress/;
 
 function target(name: string, samples: readonly RecordedRequest[]): Target<RecordedRequest> {
   let host: Promise<ServiceHost> | undefined;
@@ -34,8 +34,8 @@ function target(name: string, samples: readonly RecordedRequest[]): Target<Recor
   const bodies = samples.map(({ body }) => body).filter(({ length }) => length > 0);
   return {
     name,
-    make: (random) => mutateRequest(pick(samples, random), bodies, random),
-    async take(sent) {
+    generate: (random) => mutateRequest(pick(samples, random), bodies, random),
+    async run(request) {
       if (left-- === 0) {
         await (await host)?.close();
         host = ServiceHost.open();
@@ -43,17 +43,18 @@ function target(name: string, samples: readonly RecordedRequest[]): Target<Recor
       }
       host ??= ServiceHost.open();
       const open = await host;
-      const late = new AbortController();
-      const timer = setTimeout(() => late.abort(), answerMs);
-      const answer = await open.send(sent, late.signal);
-      const text = await answer.text();
+      const timeout = new AbortController();
+      const timer = setTimeout(() => timeout.abort(), responseTimeoutMs);
+      const response = await open.send(request, timeout.signal);
+      const text = await response.text();
       clearTimeout(timer);
       const [fault] = open.faults.splice(0);
       if (fault !== undefined) throw fault;
-      if (late.signal.aborted) throw new Error(`No response within ${answerMs} ms.`);
-      const told = `${answer.status} ${answer.headers.get("grpc-status") ?? ""} ${text}`;
-      if (isFault.test(told) && !isNoMessage.test(told)) throw new Error(told.slice(0, 300));
-      if (isRefusal.test(told)) throw new AgentmaticError("InvalidArgument", told.slice(0, 300));
+      if (timeout.signal.aborted) throw new Error(`No response within ${responseTimeoutMs} ms.`);
+      const summary = `${response.status} ${response.headers.get("grpc-status") ?? ""} ${text}`;
+      if (internalErrorPattern.test(summary) && !parseErrorPattern.test(summary))
+        throw new Error(summary.slice(0, 300));
+      if (rejectionPattern.test(summary)) throw new AgentmaticError("InvalidArgument", summary.slice(0, 300));
     },
     async close() {
       await (await host)?.close();
@@ -61,19 +62,19 @@ function target(name: string, samples: readonly RecordedRequest[]): Target<Recor
   };
 }
 
-function mutateRequest(sent: RecordedRequest, bodies: readonly Uint8Array[], random: () => number): RecordedRequest {
-  if (sent.body.length === 0 || random() < 0.05) return { ...sent, path: mutatePath(sent.path, random) };
-  const framed = /grpc|connect/.test(sent.headers["content-type"] ?? "");
+function mutateRequest(request: RecordedRequest, bodies: readonly Uint8Array[], random: () => number): RecordedRequest {
+  if (request.body.length === 0 || random() < 0.05) return { ...request, path: mutatePath(request.path, random) };
+  const framed = /grpc|connect/.test(request.headers["content-type"] ?? "");
   if (!framed || random() < 0.1)
-    return { ...sent, body: mutate([sent.body, sent.body, sent.body, pick(bodies, random)], random) };
-  const message = mutate([sent.body.subarray(envelopeBytes)], random);
+    return { ...request, body: mutate([request.body, request.body, request.body, pick(bodies, random)], random) };
+  const message = mutate([request.body.subarray(envelopeBytes)], random);
   const body = new Uint8Array(envelopeBytes + message.length);
   new DataView(body.buffer).setUint32(1, message.length);
   body.set(message, envelopeBytes);
-  return { ...sent, body };
+  return { ...request, body };
 }
 
-const pieces = [
+const pathFragments = [
   "%00",
   "%ff",
   "%2e%2e%2f",
@@ -90,6 +91,6 @@ const pieces = [
 
 function mutatePath(path: string, random: () => number): string {
   const parts = path.split(/(?<=[/=&?])/);
-  parts[randomInt(parts.length, random)] = pick(pieces, random);
+  parts[randomInt(parts.length, random)] = pick(pathFragments, random);
   return `/${parts.join("").replace(/^\/+/, "")}`;
 }

@@ -47,7 +47,7 @@ export class ServiceHost {
   readonly #worker: Worker;
   readonly #coordinator: CoordinatorCore;
   readonly #runs: RunsService;
-  readonly #faces: readonly ((request: Request) => Promise<Response> | undefined)[];
+  readonly #handlers: readonly ((request: Request) => Promise<Response> | undefined)[];
 
   private constructor(worker: Worker, saver: MemorySaver) {
     this.#worker = worker;
@@ -62,7 +62,7 @@ export class ServiceHost {
     this.#runs = new RunsService(this.#coordinator);
     const onError = (thrown: unknown) => void this.faults.push(thrown);
     const app = createRunsApp(this.#runs, { onError });
-    this.#faces = [
+    this.#handlers = [
       rpcFetch(runRoutes(this.#runs, { onError })),
       rpcFetch(workerRoutes(worker.endpoint, { onError, toJson: valueToJson })),
       async (request) => await app.fetch(request),
@@ -82,16 +82,16 @@ export class ServiceHost {
   }
 
   async fetch(request: Request): Promise<Response> {
-    for (const face of this.#faces) {
-      const answer = face(request);
-      if (answer) return await answer;
+    for (const handler of this.#handlers) {
+      const response = handler(request);
+      if (response) return await response;
     }
     throw new Error("No handler matched the request.");
   }
 
   async send({ method, path, headers, body }: RecordedRequest, signal: AbortSignal): Promise<Response> {
-    const given = method === "GET" || method === "DELETE" ? {} : { body: body as BodyInit };
-    return await this.fetch(new Request(origin + path, { method, headers, signal, ...given }));
+    const init = method === "GET" || method === "DELETE" ? {} : { body: body as BodyInit };
+    return await this.fetch(new Request(origin + path, { method, headers, signal, ...init }));
   }
 
   async close(): Promise<void> {
@@ -128,8 +128,11 @@ export async function recordRequests(): Promise<RecordedRequest[]> {
   }
   await useHttp(async (method, path, body) => {
     const init = { method, headers: { "content-type": "application/json" } };
-    const answer = await recording(origin + path, body === undefined ? init : { ...init, body: JSON.stringify(body) });
-    await answer.text();
+    const response = await recording(
+      origin + path,
+      body === undefined ? init : { ...init, body: JSON.stringify(body) },
+    );
+    await response.text();
   });
   await host.close();
   if (host.faults.length > 0) throw host.faults[0];
@@ -171,17 +174,17 @@ async function useRuns(runs: RunsApi, runId: string): Promise<void> {
   await runs.workers();
 }
 
-async function useHttp(ask: (method: string, path: string, body?: unknown) => Promise<void>): Promise<void> {
+async function useHttp(send: (method: string, path: string, body?: unknown) => Promise<void>): Promise<void> {
   const run = { graph: "talk", runId: "h", threadId: "th", input: { text: "ask" }, priority: "low" };
-  await ask("POST", "/runs", { ...run, context: { caller: "me" }, settings: { maxConcurrency: 2 }, maxSteps: 20 });
-  await ask("GET", "/runs/h/result?on_disconnect=continue");
-  await ask("GET", "/runs/h/events?events=updates,custom&after=");
-  await ask("POST", "/threads/th/resume", { answer: "fine", whenBusy: "enqueue" });
-  await ask("GET", "/runs?status=succeeded&thread=th&limit=5");
-  await ask("GET", "/threads/th/history?limit=5");
-  await ask("POST", "/threads/th/state", { values: { text: 1 }, asNode: "hear" });
-  await ask("POST", "/threads/th/fork", { newThreadId: "tf" });
-  await ask("PUT", "/schedules/s", { atMs: 8_000_000_000_000, run: { graph: "talk", input: {} } });
-  await ask("GET", "/threads?limit=2");
-  await ask("DELETE", "/schedules/s");
+  await send("POST", "/runs", { ...run, context: { caller: "me" }, settings: { maxConcurrency: 2 }, maxSteps: 20 });
+  await send("GET", "/runs/h/result?on_disconnect=continue");
+  await send("GET", "/runs/h/events?events=updates,custom&after=");
+  await send("POST", "/threads/th/resume", { answer: "fine", whenBusy: "enqueue" });
+  await send("GET", "/runs?status=succeeded&thread=th&limit=5");
+  await send("GET", "/threads/th/history?limit=5");
+  await send("POST", "/threads/th/state", { values: { text: 1 }, asNode: "hear" });
+  await send("POST", "/threads/th/fork", { newThreadId: "tf" });
+  await send("PUT", "/schedules/s", { atMs: 8_000_000_000_000, run: { graph: "talk", input: {} } });
+  await send("GET", "/threads?limit=2");
+  await send("DELETE", "/schedules/s");
 }

@@ -26,7 +26,7 @@ import { decoderTarget, type Target } from "./fuzz.ts";
 import { mutate, randomInt } from "./mutate.ts";
 
 const encoder = new TextEncoder();
-const textOf = new TextDecoder();
+const decoder = new TextDecoder();
 
 const state = {
   messages: [
@@ -44,15 +44,15 @@ const list = Array.from({ length: 40 }, (_, index) => index);
 export function codecTargets(): Target<Uint8Array>[] {
   const packed = { a: values[0]!, "": new Uint8Array(), ü: values[2]! };
   const splices = [[0, 2, ["a"]] as const, [3, 0, [{ b: 1 }]] as const];
-  const pieces = [encodeListDelta(splices, ""), encodeListDelta([[40, 0, [1, 2, 3]]], "")];
+  const deltas = [encodeListDelta(splices, ""), encodeListDelta([[40, 0, [1, 2, 3]]], "")];
   return [
     decoderTarget("encoded state values", values, (bytes) => {
       const value = decodeValue(bytes);
       toJson(value);
       encodeValue(value);
     }),
-    decoderTarget("packed values", [packChanged(packed), packChanged(packed, { c: pieces[0]! })], unpackChanged),
-    decoderTarget("list deltas", pieces, (bytes) =>
+    decoderTarget("packed values", [packChanged(packed), packChanged(packed, { c: deltas[0]! })], unpackChanged),
+    decoderTarget("list deltas", deltas, (bytes) =>
       applyListDeltas(list, [decodeListDelta(bytes), decodeListDelta(bytes)]),
     ),
   ];
@@ -60,15 +60,15 @@ export function codecTargets(): Target<Uint8Array>[] {
 
 /** Imports an export with one corrupt line, then reads it back as a client would. */
 export async function threadTarget(): Promise<Target<readonly string[]>> {
-  const lines = await exported();
+  const lines = await exportSampleThread();
   const samples = lines.map((line) => encoder.encode(line));
   return {
     name: "exported threads",
-    make(random) {
+    generate(random) {
       const at = randomInt(lines.length, random);
-      return lines.with(at, oddLine(lines[at]!, samples, random));
+      return lines.with(at, corruptLine(lines[at]!, samples, random));
     },
-    async take(input) {
+    async run(input) {
       const saver = new MemorySaver();
       await importThread(saver, input, { threadId: "t" });
       for (const ns of await saver.namespaces({ threadId: "t", afterSeq: 0, limit: 10 })) {
@@ -84,15 +84,16 @@ export async function threadTarget(): Promise<Target<readonly string[]>> {
 }
 
 /** Mutates either the line or a base64 payload inside it. */
-function oddLine(line: string, samples: readonly Uint8Array[], random: () => number): string {
-  const inside = [...line.matchAll(/"(AX[\w+/]*=*)"/g)];
-  if (inside.length === 0 || random() < 0.3) return textOf.decode(mutate([encoder.encode(line), ...samples], random));
-  const { index, 1: base64 = "" } = inside[randomInt(inside.length, random)]!;
+function corruptLine(line: string, samples: readonly Uint8Array[], random: () => number): string {
+  const payloads = [...line.matchAll(/"(AX[\w+/]*=*)"/g)];
+  if (payloads.length === 0 || random() < 0.3)
+    return decoder.decode(mutate([encoder.encode(line), ...samples], random));
+  const { index, 1: base64 = "" } = payloads[randomInt(payloads.length, random)]!;
   const bytes = mutate([Buffer.from(base64, "base64")], random);
   return `${line.slice(0, index + 1)}${Buffer.from(bytes).toString("base64")}${line.slice(index + 1 + base64.length)}`;
 }
 
-async function exported(): Promise<string[]> {
+async function exportSampleThread(): Promise<string[]> {
   const saver = new MemorySaver();
   const inner = new StateGraph({ answer: Annotation<string>() })
     .addNode("ask", (_state, { interrupt }) => ({ answer: interrupt<string>("go on?") }))
@@ -101,7 +102,7 @@ async function exported(): Promise<string[]> {
   const log = Annotation<string[], string[]>({ reducer: (all, more) => [...all, ...more], default: () => [] });
   const graph = new StateGraph({ log, count: Annotation<number>(), answer: Annotation<string>() })
     .addNode("say", ({ count = 0 }) => ({ log: [`${count} ${"x".repeat(50)}`], count: count + 1 }))
-    .addNode("send", (given) => ({ log: [JSON.stringify(given)] }))
+    .addNode("send", (input) => ({ log: [JSON.stringify(input)] }))
     .addNode("inner", inner)
     .addEdge(START, "say")
     .addConditionalEdges("say", ({ count }) => (count < 4 ? "say" : [new Send("send", { a: 1 }), "inner"]), [
@@ -127,9 +128,9 @@ export async function langgraphTargets(): Promise<Target<Uint8Array>[]> {
   const head = { v: 4, ts: "2026-01-01T00:00:00.000Z", versions: { a: 1 }, seen: { node: { a: 1 } } };
   const bodies = [packEnvelope(head, [await serde.dumpsTyped({ source: "loop", step: 1, parents: {} })])];
   const channels = typed.map(packValue);
-  const place = { ns: "", checkpointId: "c", taskId: "t", path: "p" };
+  const location = { ns: "", checkpointId: "c", taskId: "t", path: "p" };
   const rows = toTaskWrites(
-    place,
+    location,
     typed.map((value, index) => ({ index, channel: "a", value })),
   );
   const stored = (body: Uint8Array, full: Uint8Array, pieces: Uint8Array[] = []): Checkpoint => ({
@@ -154,7 +155,7 @@ export async function langgraphTargets(): Promise<Target<Uint8Array>[]> {
     decoderTarget(
       "LangGraph wire values",
       typed.map(([, data]) => data),
-      (bytes) => fromWire(["json", textOf.decode(bytes)]),
+      (bytes) => fromWire(["json", decoder.decode(bytes)]),
     ),
   ];
 }
@@ -167,17 +168,17 @@ export function documentTargets(): Target<Uint8Array>[] {
   const runs = { submit: () => Promise.reject(new Error("never called")) };
   return [
     decoderTarget("stored schedules", json({ format: 1, value: schedule }), (value) =>
-      new Schedules({ documents: having(value), runs, ports: systemPorts }).list(),
+      new Schedules({ documents: storeReturning(value), runs, ports: systemPorts }).list(),
     ),
     decoderTarget("stored residency rules", json({ format: 1, regions: ["eu"] }), (value) =>
-      new ThreadRules(having(value), systemPorts.ids).get("t"),
+      new ThreadRules(storeReturning(value), systemPorts.ids).get("t"),
     ),
-    decoderTarget("stored queue depths", [depthValue(3)], (value) => readQueueDepths(having(value))),
+    decoderTarget("stored queue depths", [depthValue(3)], (value) => readQueueDepths(storeReturning(value))),
   ];
 }
 
 /** Returns a document store in which every key has this value. */
-function having(value: Uint8Array): DocumentStore {
+function storeReturning(value: Uint8Array): DocumentStore {
   const found: StoredDocument = { key: "any/s", version: "v", value };
   return {
     getDocument: async () => found,

@@ -27,39 +27,39 @@ const toWorker: readonly ToWorker[] = [
   { type: "heartbeat", count: 1, active: 1, loopDelayMs: 1, waiting: 0 },
 ];
 
-const place = { runId: "r", epoch: 1, attempt: 1, seq: 1 };
+const position = { runId: "r", epoch: 1, attempt: 1, seq: 1 };
 const toCoordinator: readonly ToCoordinator[] = [
-  { type: "events", events: [{ ...place, kind: "updates", ns: "", node: "n", taskId: "t", data }] },
+  { type: "events", events: [{ ...position, kind: "updates", ns: "", node: "n", taskId: "t", data }] },
   { type: "end", runId: "r", attempt: 1, epoch: 1, status: "succeeded", checkpointId: "c", values: data },
   { type: "refusal", runId: "r", attempt: 1, error: { code: "Unavailable", message: "full" } },
   { type: "permits", seen: 1, free: 2 },
 ];
 
-const sent = { from: 1, to: 2, term: 3 };
+const envelope = { from: 1, to: 2, term: 3 };
 const entry = { type: "normal", index: 8, term: 2, data } as const;
-const between: readonly PeerFrame[] = [
+const peerFrames: readonly PeerFrame[] = [
   { type: "hello", hello: { cluster: "a:1,b:1", zone: "eu", address: "a:1", disk: "d", id: 1, boot: 3 } },
   {
     type: "messages",
-    messages: [{ ...sent, type: "append", prevIndex: 7, prevTerm: 2, entries: [entry], commit: 6 }],
+    messages: [{ ...envelope, type: "append", prevIndex: 7, prevTerm: 2, entries: [entry], commit: 6 }],
     loads: new Map([[1, { active: 1, slots: 2, queued: 3 }]]),
   },
 ];
 
 export function streamTargets(): Target[] {
   return [
-    messages("frames to workers", LinkRequestSchema, encodeLinkRequests(toWorker, true), decodeLinkRequests),
-    messages(
+    protobufTarget("frames to workers", LinkRequestSchema, encodeLinkRequests(toWorker, true), decodeLinkRequests),
+    protobufTarget(
       "frames to coordinators",
       LinkResponseSchema,
       encodeLinkResponses(toCoordinator, true),
       decodeLinkResponses,
     ),
-    messages("frames between peers", ExchangeRequestSchema, between.map(frameToWire), frameFromWire),
+    protobufTarget("frames between peers", ExchangeRequestSchema, peerFrames.map(frameToWire), frameFromWire),
   ];
 }
 
-function messages<Desc extends DescMessage>(
+function protobufTarget<Desc extends DescMessage>(
   name: string,
   desc: Desc,
   samples: readonly MessageShape<Desc>[],
@@ -68,12 +68,12 @@ function messages<Desc extends DescMessage>(
   return decoderTarget(
     name,
     samples.map((sample) => toBinary(desc, sample)),
-    (bytes) => read(parsed(desc, bytes)),
+    (bytes) => read(parseMessage(desc, bytes)),
   );
 }
 
 /** Reports parse errors to the sender, as Connect does. */
-function parsed<Desc extends DescMessage>(desc: Desc, bytes: Uint8Array): MessageShape<Desc> {
+function parseMessage<Desc extends DescMessage>(desc: Desc, bytes: Uint8Array): MessageShape<Desc> {
   try {
     return fromBinary(desc, bytes);
   } catch (cause) {

@@ -13,27 +13,27 @@ export async function canonicalResult(work: Promise<unknown>): Promise<string> {
 }
 
 export function canonical(value: unknown): string {
-  return JSON.stringify(plain(value)) ?? "undefined";
+  return JSON.stringify(toPlain(value)) ?? "undefined";
 }
 
-function plain(value: unknown): unknown {
+function toPlain(value: unknown): unknown {
   if (value instanceof Uint8Array) return `bytes ${Buffer.from(value).toString("latin1")}`;
-  if (value instanceof Map) return plain([...value].sort(([a], [b]) => (a < b ? -1 : 1)));
-  if (value instanceof Set) return plain([...value]);
+  if (value instanceof Map) return toPlain([...value].sort(([a], [b]) => (a < b ? -1 : 1)));
+  if (value instanceof Set) return toPlain([...value]);
   if (AgentmaticError.is(value)) return value.code;
-  if (Array.isArray(value)) return value.map(plain);
+  if (Array.isArray(value)) return value.map(toPlain);
   if (typeof value !== "object" || value === null) return value;
-  const entries = Object.entries(defaults(value)).filter(([, part]) => part !== undefined);
-  return Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)).map(([key, part]) => [key, plain(part)]));
+  const entries = Object.entries(withDefaults(value)).filter(([, part]) => part !== undefined);
+  return Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)).map(([key, part]) => [key, toPlain(part)]));
 }
 
 /** Normalizes a checkpoint so that an omitted field equals its default. */
-function defaults(value: object): object {
+function withDefaults(value: object): object {
   if (!("checkpointId" in value && "body" in value)) return value;
   const { atMs = 0, deltas, changes, ...rest } = value as StoredCommit["checkpoint"] & StoredCheckpoint["checkpoint"];
-  return { ...rest, atMs, deltas: filled(deltas), changes: filled(changes) };
+  return { ...rest, atMs, deltas: omitIfEmpty(deltas), changes: omitIfEmpty(changes) };
 }
 
-function filled(part: object | undefined): object | undefined {
+function omitIfEmpty(part: object | undefined): object | undefined {
   return part && Object.keys(part).length > 0 ? part : undefined;
 }

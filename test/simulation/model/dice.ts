@@ -12,7 +12,7 @@ export class Dice {
     return (this.#numbers[this.#next++ % this.#numbers.length] ?? 0) % count;
   }
 
-  of<T>(list: readonly T[]): T {
+  pick<T>(list: readonly T[]): T {
     return list[this.below(list.length)]!;
   }
 

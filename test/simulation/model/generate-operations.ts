@@ -13,23 +13,23 @@ import type { ModelState } from "./model-state.ts";
 export interface Call {
   readonly text: string;
   /** True if the call is atomic. A batch is only atomic per entry. */
-  readonly single: boolean;
+  readonly atomic: boolean;
   perform(saver: Saver): Promise<unknown>;
 }
 
 /** Returns undefined if there is nothing to operate on yet. */
-type Make = (known: ModelState, dice: Dice) => Promise<Call | undefined>;
+type CallGenerator = (model: ModelState, dice: Dice) => Promise<Call | undefined>;
 
-function call(text: string, perform: (saver: Saver) => Promise<unknown>, single = true): Call {
-  return { text, perform, single };
+function call(text: string, perform: (saver: Saver) => Promise<unknown>, atomic = true): Call {
+  return { text, perform, atomic };
 }
 
-function specOf(known: ModelState, dice: Dice, given: Partial<RunSpec>): RunSpec {
-  const runId = known.fresh("run");
+function generateSpec(model: ModelState, dice: Dice, overrides: Partial<RunSpec>): RunSpec {
+  const runId = model.uniqueName("run");
   return {
     runId,
-    threadId: known.thread(dice),
-    kind: dice.of(["input", "resume", "update"]),
+    threadId: model.pickThread(dice),
+    kind: dice.pick(["input", "resume", "update"]),
     graph: { name: "model", version: "1" },
     input: bytes(`input of ${runId}`),
     inputHash: runId,
@@ -37,69 +37,73 @@ function specOf(known: ModelState, dice: Dice, given: Partial<RunSpec>): RunSpec
     maxSteps: 25,
     maxAttempts: 3,
     createdAtMs: dice.below(maxTimeMs),
-    ...given,
+    ...overrides,
   };
 }
 
-const admit: Make = async (known, dice) => {
-  const how = dice.of(["new", "new", "new", "new", "fork", "again", "other input"]);
-  const before = dice.of(known.specs);
-  const threadId = known.thread(dice);
-  const history = how === "fork" ? await known.reference.list({ threadId, limit: 20 }) : [];
-  const fork = history.length > 0 ? { fromCheckpointId: dice.of(history).checkpoint.checkpointId } : {};
-  const repeated = before && (how === "again" ? before : how === "other input" && { ...before, inputHash: "other" });
-  const spec = repeated || specOf(known, dice, { threadId, ...fork });
-  if (!repeated) known.specs.push(spec);
-  const coordinator = dice.of([null, "c1", "c2"]);
-  const whenBusy = dice.of(["enqueue", "reject"] as const);
-  return admitCall(known, { spec, coordinator, whenBusy }, dice);
+const admit: CallGenerator = async (model, dice) => {
+  const variant = dice.pick(["new", "new", "new", "new", "fork", "again", "other input"]);
+  const before = dice.pick(model.specs);
+  const threadId = model.pickThread(dice);
+  const history = variant === "fork" ? await model.reference.list({ threadId, limit: 20 }) : [];
+  const fork = history.length > 0 ? { fromCheckpointId: dice.pick(history).checkpoint.checkpointId } : {};
+  const repeated =
+    before && (variant === "again" ? before : variant === "other input" && { ...before, inputHash: "other" });
+  const spec = repeated || generateSpec(model, dice, { threadId, ...fork });
+  if (!repeated) model.specs.push(spec);
+  const coordinator = dice.pick([null, "c1", "c2"]);
+  const whenBusy = dice.pick(["enqueue", "reject"] as const);
+  return admitCall(model, { spec, coordinator, whenBusy }, dice);
 };
 
 /** Half of the admissions also claim. A repeated admission usually reuses its claimer. */
-function admitCall(known: ModelState, plain: Admission, dice: Dice): Call {
+function admitCall(model: ModelState, plain: Admission, dice: Dice): Call {
   const { runId, threadId } = plain.spec;
   const text = `admit ${runId} to ${threadId}, ${plain.whenBusy}`;
-  if (!known.claimers || !dice.oneIn(2)) return call(text, (saver) => saver.admit(plain));
-  const before = dice.oneIn(4) ? undefined : known.claimers.get(runId);
-  const claimer = before ?? { owner: dice.of(["w1", "w2"]), nonce: known.fresh("nonce") };
-  known.claimers.set(runId, claimer);
+  if (!model.claimers || !dice.oneIn(2)) return call(text, (saver) => saver.admit(plain));
+  const before = dice.oneIn(4) ? undefined : model.claimers.get(runId);
+  const claimer = before ?? { owner: dice.pick(["w1", "w2"]), nonce: model.uniqueName("nonce") };
+  model.claimers.set(runId, claimer);
   return call(`${text}, for ${claimer.nonce}`, async (saver) => {
     const { record, created, claim } = await saver.admit({ ...plain, claimer });
-    if (claim) known.learn({ fence: claim.fence, head: claim.head, record });
+    if (claim) model.recordClaim({ fence: claim.fence, head: claim.head, record });
     return { record, created, fence: claim?.fence, head: claim?.head };
   });
 }
 
-const claim: Make = async (known, dice) => {
-  const record = await known.run(dice);
+const claim: CallGenerator = async (model, dice) => {
+  const record = await model.pickRun(dice);
   if (!record) return undefined;
   const { threadId, runId } = record.spec;
-  const attempt = record.state.attempt + dice.of([0, 0, 0, 0, 0, -1, 1]);
-  const mine = known.claims.filter(({ fence }) => fence.threadId === threadId);
-  const nonce = mine.length > 0 && dice.oneIn(4) ? dice.of(mine.toReversed()).fence.nonce : known.fresh("nonce");
+  const attempt = record.state.attempt + dice.pick([0, 0, 0, 0, 0, -1, 1]);
+  const threadClaims = model.claims.filter(({ fence }) => fence.threadId === threadId);
+  const nonce =
+    threadClaims.length > 0 && dice.oneIn(4)
+      ? dice.pick(threadClaims.toReversed()).fence.nonce
+      : model.uniqueName("nonce");
   const proposed = dice.oneIn(8) ? { proposedEpoch: dice.below(30) } : {};
-  const request = { threadId: dice.oneIn(12) ? known.thread(dice) : threadId, runId, attempt, nonce, ...proposed };
-  return claimCall(known, request, dice);
+  const request = { threadId: dice.oneIn(12) ? model.pickThread(dice) : threadId, runId, attempt, nonce, ...proposed };
+  return claimCall(model, request, dice);
 };
 
-const renew: Make = async (known, dice) => {
-  const claims = [known.claim(dice), ...(dice.oneIn(3) ? [known.claim(dice), known.claim(dice)] : [])];
+const renew: CallGenerator = async (model, dice) => {
+  const claims = [model.pickClaim(dice), ...(dice.oneIn(3) ? [model.pickClaim(dice), model.pickClaim(dice)] : [])];
   // Duplicates are removed because a store may count them once or twice.
-  const distinct = [...new Map(claims.map((one) => [one?.fence.threadId, one])).values()];
-  const batch = distinct.flatMap((one) => (one ? [{ fence: one.fence, runId: one.record.spec.runId }] : []));
+  const distinct = [...new Map(claims.map((entry) => [entry?.fence.threadId, entry])).values()];
+  const batch = distinct.flatMap((entry) => (entry ? [{ fence: entry.fence, runId: entry.record.spec.runId }] : []));
   return call(`renew ${JSON.stringify(batch)}`, (saver) => saver.renew(batch));
 };
 
-const putWrites: Make = async (known, dice) => {
-  const claims = [known.claim(dice), ...(dice.oneIn(3) ? [known.claim(dice)] : [])];
+const putWrites: CallGenerator = async (model, dice) => {
+  const claims = [model.pickClaim(dice), ...(dice.oneIn(3) ? [model.pickClaim(dice)] : [])];
   const batch = await Promise.all(
     claims
-      .flatMap((one) => (one ? [one.fence] : []))
+      .flatMap((entry) => (entry ? [entry.fence] : []))
       .map(async (fence) => {
         const { threadId } = fence;
-        const places = [...(await known.reference.list({ threadId, limit: 20 }))].map(({ checkpoint }) => checkpoint);
-        const at = places.length > 0 && !dice.oneIn(6) ? dice.of(places) : undefined;
-        const count = dice.of([1, 2, 3, 0]);
+        const places = [...(await model.reference.list({ threadId, limit: 20 }))].map(({ checkpoint }) => checkpoint);
+        const at = places.length > 0 && !dice.oneIn(6) ? dice.pick(places) : undefined;
+        const count = dice.pick([1, 2, 3, 0]);
         return {
           fence,
           writes: Array.from({ length: count }, () => generateTaskWrites(dice, at?.checkpointId ?? "", at?.ns)),
@@ -113,155 +117,159 @@ const putWrites: Make = async (known, dice) => {
 };
 
 /** Generates a well-behaved client's next request, so that histories grow. */
-const advance: Make = async (known, dice) => {
-  const threadId = known.thread(dice);
-  const held = known.inForce(threadId);
-  if (held) return commitCall(known, await generateCommits(known, dice, held, true));
-  const record = await known.activeRun(threadId);
-  if (record) return claimCall(known, { threadId, runId: record.spec.runId, attempt: record.state.attempt }, dice);
-  const spec = specOf(known, dice, { threadId });
-  known.specs.push(spec);
-  return admitCall(known, { spec, coordinator: null, whenBusy: "reject" }, dice);
+const advance: CallGenerator = async (model, dice) => {
+  const threadId = model.pickThread(dice);
+  const held = model.currentClaim(threadId);
+  if (held) return commitCall(model, await generateCommits(model, dice, held, true));
+  const record = await model.activeRun(threadId);
+  if (record) return claimCall(model, { threadId, runId: record.spec.runId, attempt: record.state.attempt }, dice);
+  const spec = generateSpec(model, dice, { threadId });
+  model.specs.push(spec);
+  return admitCall(model, { spec, coordinator: null, whenBusy: "reject" }, dice);
 };
 
-function claimCall(known: ModelState, request: Pick<ClaimRequest, "threadId" | "runId" | "attempt">, dice: Dice): Call {
-  const whole = { nonce: known.fresh("nonce"), ...request, owner: dice.of(["w1", "w2"]) };
+function claimCall(model: ModelState, request: Pick<ClaimRequest, "threadId" | "runId" | "attempt">, dice: Dice): Call {
+  const whole = { nonce: model.uniqueName("nonce"), ...request, owner: dice.pick(["w1", "w2"]) };
   return call(`claim ${JSON.stringify(whole)}`, async (saver) => {
-    const answer = await saver.claim(whole);
-    known.learn(answer);
-    return answer;
+    const result = await saver.claim(whole);
+    model.recordClaim(result);
+    return result;
   });
 }
 
-function commitCall(known: ModelState, batch: readonly Commit[], again = false): Call {
-  if (!again) known.commits.push(...batch);
-  const text = batch.map((one) => {
-    const what = one.checkpoint ? `${one.checkpoint.ns}|${one.checkpoint.checkpointId}` : "nothing";
-    const last = one.finish ? `, ${one.finish.status}` : "";
-    return `${one.fence.threadId}@${one.fence.epoch} ${one.commitId} as ${one.seq} on ${one.expectedHead}: ${what}${last}`;
+function commitCall(model: ModelState, batch: readonly Commit[], isRetry = false): Call {
+  if (!isRetry) model.commits.push(...batch);
+  const text = batch.map((entry) => {
+    const what = entry.checkpoint ? `${entry.checkpoint.ns}|${entry.checkpoint.checkpointId}` : "nothing";
+    const last = entry.finish ? `, ${entry.finish.status}` : "";
+    return `${entry.fence.threadId}@${entry.fence.epoch} ${entry.commitId} as ${entry.seq} on ${entry.expectedHead}: ${what}${last}`;
   });
   const single = batch.length === 1;
-  return call(`commit${again ? " again" : ""} ${text.join("; ")}`, async (saver) => saver.commit(batch), single);
+  return call(`commit${isRetry ? " again" : ""} ${text.join("; ")}`, async (saver) => saver.commit(batch), single);
 }
 
-const commit: Make = async (known, dice) => {
-  const again = dice.oneIn(5) && known.commits.length > 0;
-  const first = known.claim(dice);
+const commit: CallGenerator = async (model, dice) => {
+  const isRetry = dice.oneIn(5) && model.commits.length > 0;
+  const first = model.pickClaim(dice);
   if (!first) return undefined;
   // Each thread gets at most one chain, which keeps the chains independent.
-  const other = dice.oneIn(4) ? known.claim(dice) : undefined;
+  const other = dice.oneIn(4) ? model.pickClaim(dice) : undefined;
   const claims = other && other.fence.threadId !== first.fence.threadId ? [first, other] : [first];
-  const batch: Commit[] = again ? [dice.of(known.commits.toReversed())] : [];
-  if (!again) for (const one of claims) batch.push(...(await generateCommits(known, dice, one)));
-  return commitCall(known, batch, again);
+  const batch: Commit[] = isRetry ? [dice.pick(model.commits.toReversed())] : [];
+  if (!isRetry) for (const entry of claims) batch.push(...(await generateCommits(model, dice, entry)));
+  return commitCall(model, batch, isRetry);
 };
 
-const updateRun: Make = async (known, dice) => {
-  const record = await known.run(dice);
-  if (!record) return call("updateRun of none", (saver) => saver.updateRun(`${known.prefix}none`, initialState(null)));
+const updateRun: CallGenerator = async (model, dice) => {
+  const record = await model.pickRun(dice);
+  if (!record) return call("updateRun of none", (saver) => saver.updateRun(`${model.prefix}none`, initialState(null)));
   const { state, spec } = record;
   const plain: RunState = { ...state, revision: state.revision + 1 };
   const outcome = { checkpointId: null, error: { code: "Cancelled", message: "model" } as const };
-  const how = dice.of(["hand off", "adopt", "cancel", "plain", "end", "hand off", "late", "early"] as const);
+  const variant = dice.pick(["hand off", "adopt", "cancel", "plain", "end", "hand off", "late", "early"] as const);
   const next = (): RunState => {
-    if (how === "late") return { ...plain, revision: state.revision };
-    if (how === "early") return { ...plain, revision: state.revision + 2 };
-    if (how === "plain" || isTerminal(state.status)) return plain;
-    if (how === "hand off") return handOff(record, known.fresh("c"), dice.of(["lost", "drained"]), 0);
-    if (how === "adopt") return adopt(record, known.fresh("c"));
-    if (how === "cancel") return requestCancel(record);
-    return end(record, dice.of(["cancelled", "failed", "dead"]), outcome);
+    if (variant === "late") return { ...plain, revision: state.revision };
+    if (variant === "early") return { ...plain, revision: state.revision + 2 };
+    if (variant === "plain" || isTerminal(state.status)) return plain;
+    if (variant === "hand off") return handOff(record, model.uniqueName("c"), dice.pick(["lost", "drained"]), 0);
+    if (variant === "adopt") return adopt(record, model.uniqueName("c"));
+    if (variant === "cancel") return requestCancel(record);
+    return end(record, dice.pick(["cancelled", "failed", "dead"]), outcome);
   };
-  const state2 = next();
-  return call(`updateRun ${spec.runId}: ${how}`, (saver) => saver.updateRun(spec.runId, state2));
+  const nextState = next();
+  return call(`updateRun ${spec.runId}: ${variant}`, (saver) => saver.updateRun(spec.runId, nextState));
 };
 
-const deleteThread: Make = async (known, dice) => {
-  const threadId = known.thread(dice);
+const deleteThread: CallGenerator = async (model, dice) => {
+  const threadId = model.pickThread(dice);
   return call(`deleteThread ${threadId}`, (saver) => saver.deleteThread(threadId));
 };
 
-const deleteRun: Make = async (known, dice) => {
-  const threadId = known.idleThread(dice);
-  const runs = await known.reference.listRuns({ threadId, limit: 100 });
-  const runId = (dice.oneIn(8) ? undefined : dice.of(runs)?.spec.runId) ?? `${known.prefix}none`;
+const deleteRun: CallGenerator = async (model, dice) => {
+  const threadId = model.pickIdleThread(dice);
+  const runs = await model.reference.listRuns({ threadId, limit: 100 });
+  const runId = (dice.oneIn(8) ? undefined : dice.pick(runs)?.spec.runId) ?? `${model.prefix}none`;
   return call(`deleteRun ${runId}`, (saver) => saver.deleteRun(runId));
 };
 
-const prune: Make = async (known, dice) => {
-  const keepLast = dice.of([1, 2, 3, undefined, 0]);
-  const beforeMs = dice.of([undefined, undefined, dice.below(maxTimeMs)]);
+const prune: CallGenerator = async (model, dice) => {
+  const keepLast = dice.pick([1, 2, 3, undefined, 0]);
+  const beforeMs = dice.pick([undefined, undefined, dice.below(maxTimeMs)]);
   const request = {
-    threadId: known.idleThread(dice),
+    threadId: model.pickIdleThread(dice),
     ...(keepLast === undefined ? {} : { keepLast }),
     ...(beforeMs === undefined ? {} : { beforeMs }),
   };
   return call(`prune ${JSON.stringify(request)}`, (saver) => saver.prune(request));
 };
 
-const touch: Make = async (known, dice) => {
-  const [threadId, atMs] = [known.thread(dice), dice.below(maxTimeMs)];
+const touch: CallGenerator = async (model, dice) => {
+  const [threadId, atMs] = [model.pickThread(dice), dice.below(maxTimeMs)];
   return call(`touch ${threadId} ${atMs}`, (saver) => saver.touch(threadId, atMs));
 };
 
-const expire: Make = async (_known, dice) => {
-  const request = { beforeMs: dice.below(maxTimeMs), limit: dice.of([10, 1, 2]) };
+const expire: CallGenerator = async (_model, dice) => {
+  const request = { beforeMs: dice.below(maxTimeMs), limit: dice.pick([10, 1, 2]) };
   return call(`expire ${JSON.stringify(request)}`, (saver) => saver.expire(request));
 };
 
-const head: Make = async (known, dice) => {
-  const threadId = known.thread(dice);
+const head: CallGenerator = async (model, dice) => {
+  const threadId = model.pickThread(dice);
   return call(`head ${threadId}`, (saver) => saver.head(threadId));
 };
 
-async function place(known: ModelState, dice: Dice, threadId: string): Promise<{ ns: string; checkpointId?: string }> {
-  const spaces = await known.reference.namespaces({ threadId, afterSeq: 0, limit: 100 });
-  const ns = dice.of(["", ...spaces, "no:/0"]);
-  const all = (await known.reference.list({ threadId, ns, limit: 100 })).map(
+async function pickCheckpoint(
+  model: ModelState,
+  dice: Dice,
+  threadId: string,
+): Promise<{ ns: string; checkpointId?: string }> {
+  const namespaces = await model.reference.namespaces({ threadId, afterSeq: 0, limit: 100 });
+  const ns = dice.pick(["", ...namespaces, "no:/0"]);
+  const all = (await model.reference.list({ threadId, ns, limit: 100 })).map(
     ({ checkpoint }) => checkpoint.checkpointId,
   );
-  const checkpointId = dice.of([undefined, ...all, "none"]);
+  const checkpointId = dice.pick([undefined, ...all, "none"]);
   return { ns, ...(checkpointId === undefined ? {} : { checkpointId }) };
 }
 
-const get: Make = async (known, dice) => {
-  const threadId = known.thread(dice);
-  const { ns, checkpointId } = await place(known, dice, threadId);
+const get: CallGenerator = async (model, dice) => {
+  const threadId = model.pickThread(dice);
+  const { ns, checkpointId } = await pickCheckpoint(model, dice, threadId);
   return call(`get ${threadId} ${ns} ${checkpointId}`, (saver) => saver.get(threadId, ns, checkpointId));
 };
 
-const list: Make = async (known, dice) => {
-  const threadId = known.thread(dice);
-  const { ns, checkpointId: before } = await place(known, dice, threadId);
-  const runId = dice.oneIn(3) ? (await known.run(dice, true))?.spec.runId : undefined;
+const list: CallGenerator = async (model, dice) => {
+  const threadId = model.pickThread(dice);
+  const { ns, checkpointId: before } = await pickCheckpoint(model, dice, threadId);
+  const runId = dice.oneIn(3) ? (await model.pickRun(dice, true))?.spec.runId : undefined;
   const query = {
     threadId,
     ns,
-    limit: dice.of([100, 1, 2, 0]),
+    limit: dice.pick([100, 1, 2, 0]),
     ...(before === undefined ? {} : { before }),
     ...(runId ? { runId } : {}),
   };
   return call(`list ${JSON.stringify(query)}`, (saver) => saver.list(query));
 };
 
-const commits: Make = async (known, dice) => {
-  const query = { threadId: known.thread(dice), afterSeq: dice.below(6), limit: dice.of([100, 1, 3]) };
+const commits: CallGenerator = async (model, dice) => {
+  const query = { threadId: model.pickThread(dice), afterSeq: dice.below(6), limit: dice.pick([100, 1, 3]) };
   return call(`commits ${JSON.stringify(query)}`, (saver) => saver.commits(query));
 };
 
-const listRuns: Make = async (known, dice) => {
-  const statuses: readonly RunStatus[] = dice.of([
+const listRuns: CallGenerator = async (model, dice) => {
+  const statuses: readonly RunStatus[] = dice.pick([
     ["queued", "running"],
     ["queued"],
     ["succeeded", "failed"],
     [],
     ["dead"],
   ]);
-  const after = dice.of([undefined, undefined, dice.of(known.specs)?.runId]);
+  const after = dice.pick([undefined, undefined, dice.pick(model.specs)?.runId]);
   const query = {
-    limit: dice.of([100, 1, 3]),
+    limit: dice.pick([100, 1, 3]),
     ...(dice.oneIn(2) ? { statuses } : {}),
-    ...(dice.oneIn(2) ? { threadId: known.thread(dice) } : {}),
+    ...(dice.oneIn(2) ? { threadId: model.pickThread(dice) } : {}),
     ...(dice.oneIn(4) ? { coordinator: "c1" } : {}),
     ...(dice.oneIn(4) ? { notCoordinator: "c1" } : {}),
     ...(after === undefined ? {} : { after }),
@@ -269,11 +277,11 @@ const listRuns: Make = async (known, dice) => {
   return call(`listRuns ${JSON.stringify(query)}`, (saver) => saver.listRuns(query));
 };
 
-const overview: Make = async (known, dice) => {
-  const threadId = known.thread(dice);
+const overview: CallGenerator = async (model, dice) => {
+  const threadId = model.pickThread(dice);
   const afterSeq = dice.below(5);
-  const limit = dice.of([100, 1]);
-  const { ns: after } = await place(known, dice, threadId);
+  const limit = dice.pick([100, 1]);
+  const { ns: after } = await pickCheckpoint(model, dice, threadId);
   return call(`namespaces of ${threadId} after ${afterSeq} and "${after}", threads`, async (saver) => [
     await saver.namespaces({ threadId, afterSeq, limit }),
     await saver.namespaces({ threadId, afterSeq, after, limit }),
@@ -281,7 +289,7 @@ const overview: Make = async (known, dice) => {
   ]);
 };
 
-const makers = {
+const generators = {
   advance,
   admit,
   claim,
@@ -300,9 +308,9 @@ const makers = {
   commits,
   listRuns,
   overview,
-} as const satisfies Record<string, Make>;
+} as const satisfies Record<string, CallGenerator>;
 
-export type Kind = keyof typeof makers;
+export type Kind = keyof typeof generators;
 
 const weights: Readonly<Record<Kind, number>> = {
   advance: 30,
@@ -326,7 +334,7 @@ const weights: Readonly<Record<Kind, number>> = {
 };
 
 /** Atomic single-thread operations, which must be linearizable when run concurrently. */
-const atOnce: readonly Kind[] = [
+const concurrentKinds: readonly Kind[] = [
   "admit",
   "claim",
   "commit",
@@ -354,19 +362,19 @@ function arbitrary(kinds: readonly Kind[]): fc.Arbitrary<Operation> {
     { noNullPrototype: true },
   );
   // The error already lists the requests and results. Printing the raw numbers would bury them.
-  return drawn.map((one) => ({ ...one, [fc.toStringMethod]: () => one.kind }));
+  return drawn.map((entry) => ({ ...entry, [fc.toStringMethod]: () => entry.kind }));
 }
 
 /** Generates mostly sequential operations, with occasional concurrent groups of two or three. */
 export const operations = (max: number): fc.Arbitrary<(Operation | readonly Operation[])[]> =>
   fc.array(
     fc.oneof(
-      { weight: 8, arbitrary: arbitrary(Object.keys(makers) as Kind[]) },
-      { weight: 1, arbitrary: fc.array(arbitrary(atOnce), { minLength: 2, maxLength: 3 }) },
+      { weight: 8, arbitrary: arbitrary(Object.keys(generators) as Kind[]) },
+      { weight: 1, arbitrary: fc.array(arbitrary(concurrentKinds), { minLength: 2, maxLength: 3 }) },
     ),
     { minLength: 1, maxLength: max, size: "max" },
   );
 
-export function generateCall(known: ModelState, { kind, dice }: Operation): Promise<Call | undefined> {
-  return makers[kind](known, new Dice(dice));
+export function generateCall(model: ModelState, { kind, dice }: Operation): Promise<Call | undefined> {
+  return generators[kind](model, new Dice(dice));
 }

@@ -13,21 +13,21 @@ import { Gate, stores } from "./pausable-stores.ts";
 
 /** Stores a finished run with one commit for each list of channels. */
 async function write(saver: Saver, threadId: string, value: string, commits: readonly string[][]): Promise<void> {
-  const holding = await admitAndClaim(saver, { threadId });
+  const claim = await admitAndClaim(saver, { threadId });
   for (const channels of commits) {
-    await commitStep(saver, holding, { values: Object.fromEntries(channels.map((name) => [name, bytes(value)])) });
+    await commitStep(saver, claim, { values: Object.fromEntries(channels.map((name) => [name, bytes(value)])) });
   }
-  await commitFinalStep(saver, holding);
+  await commitFinalStep(saver, claim);
 }
 
-type Act = (saver: Saver, threadId: string) => Promise<unknown>;
+type Action = (saver: Saver, threadId: string) => Promise<unknown>;
 
 describe.each(Object.keys(stores) as (keyof typeof stores)[])("%s", (name) => {
   /** Pauses a prune before each of its requests in turn, and runs `meanwhile` during the pause. */
-  async function beside(keepLast: number, meanwhile: Act, check: Act): Promise<void> {
-    const stage = await stores[name]();
+  async function withPausedPrune(keepLast: number, meanwhile: Action, check: Action): Promise<void> {
+    const createStore = await stores[name]();
     for (let after = 0; ; after++) {
-      await using store = await stage();
+      await using store = await createStore();
       const [gate, threadId] = [new Gate(), freshId("thread")];
       const [slow, quick] = [store.open(gate), store.open()];
       await write(slow, threadId, "old", [["a", "b"], ["count"], ["b"]]);
@@ -42,7 +42,7 @@ describe.each(Object.keys(stores) as (keyof typeof stores)[])("%s", (name) => {
   }
 
   test("a delayed prune keeps the values of a thread that was deleted and recreated", () =>
-    beside(
+    withPausedPrune(
       1,
       async (saver, threadId) => {
         await saver.deleteThread(threadId);
@@ -56,7 +56,7 @@ describe.each(Object.keys(stores) as (keyof typeof stores)[])("%s", (name) => {
     ));
 
   test("a delayed prune does not restore values that another prune removed", () =>
-    beside(
+    withPausedPrune(
       3,
       (saver, threadId) => saver.prune({ threadId }),
       async (saver, threadId) => {

@@ -27,47 +27,47 @@ export class ModelState {
     this.reference = new MemorySaver({ store });
   }
 
-  refer(store: MemoryStore): void {
+  setReference(store: MemoryStore): void {
     this.#store = store;
     this.reference = new MemorySaver({ store });
   }
 
   /** Returns a unique name that is the same when the operations are replayed. */
-  fresh(what: string): string {
+  uniqueName(what: string): string {
     this.#count += 1;
     return `${this.prefix}${what}-${this.#count}`;
   }
 
-  learn(claim: Claim): void {
+  recordClaim(claim: Claim): void {
     const { nonce, epoch } = claim.fence;
     if (!this.claims.some(({ fence }) => fence.nonce === nonce && fence.epoch === epoch)) this.claims.push(claim);
   }
 
   /** Picks a thread, favoring the first to cause contention. */
-  thread(dice: Dice): string {
-    return this.threads[dice.of([0, 0, 0, 1, 1, 2])]!;
+  pickThread(dice: Dice): string {
+    return this.threads[dice.pick([0, 0, 0, 1, 1, 2])]!;
   }
 
   /** Picks a run, usually an active one, or a finished one with `preferFinished`. */
-  async run(dice: Dice, over = false): Promise<RunRecord | undefined> {
+  async pickRun(dice: Dice, preferFinished = false): Promise<RunRecord | undefined> {
     const all: RunRecord[] = [];
     for (const { runId } of this.specs.toReversed()) {
       const record = await this.reference.getRun(runId);
       if (record) all.push(record);
     }
-    const wanted = all.filter(({ state, active }) => (over ? isTerminal(state.status) : active));
-    const among = dice.oneIn(8) || wanted.length === 0 ? all : wanted;
-    return among.length === 0 ? undefined : dice.of(among);
+    const wanted = all.filter(({ state, active }) => (preferFinished ? isTerminal(state.status) : active));
+    const candidates = dice.oneIn(8) || wanted.length === 0 ? all : wanted;
+    return candidates.length === 0 ? undefined : dice.pick(candidates);
   }
 
   /** Picks a claim, usually a valid one. */
-  claim(dice: Dice): Claim | undefined {
-    const good = this.threads.flatMap((threadId) => this.inForce(threadId) ?? []);
-    const list = dice.oneIn(5) || good.length === 0 ? this.claims.toReversed() : good;
-    return list.length === 0 ? undefined : dice.of(list);
+  pickClaim(dice: Dice): Claim | undefined {
+    const valid = this.threads.flatMap((threadId) => this.currentClaim(threadId) ?? []);
+    const list = dice.oneIn(5) || valid.length === 0 ? this.claims.toReversed() : valid;
+    return list.length === 0 ? undefined : dice.pick(list);
   }
 
-  inForce(threadId: string): Claim | undefined {
+  currentClaim(threadId: string): Claim | undefined {
     const thread = this.#store.threads.get(threadId);
     return this.claims.find(
       ({ fence }) => fence.threadId === threadId && fence.nonce === thread?.nonce && fence.epoch === thread.epoch,
@@ -75,12 +75,12 @@ export class ModelState {
   }
 
   /** Picks a thread, usually an idle one with a history. */
-  idleThread(dice: Dice): string {
+  pickIdleThread(dice: Dice): string {
     const idle = this.threads.filter((threadId) => {
       const thread = this.#store.threads.get(threadId);
       return thread && thread.activeRun === null && thread.head.seq > 1;
     });
-    return dice.oneIn(5) || idle.length === 0 ? this.thread(dice) : dice.of(idle);
+    return dice.oneIn(5) || idle.length === 0 ? this.pickThread(dice) : dice.pick(idle);
   }
 
   async activeRun(threadId: string): Promise<RunRecord | undefined> {

@@ -14,15 +14,15 @@ import { MemoryBucket } from "../../support/s3-memory-bucket.ts";
 /** Lets a client's requests through, except for a chosen one. */
 export class Gate {
   #left = Number.POSITIVE_INFINITY;
-  #forGood = false;
+  #blockAll = false;
   #reached: () => void = () => {};
   #opened: Promise<void> = Promise.resolve();
 
   /** Blocks the request that follows `after` others. With `blockAll`, also blocks all later ones. */
-  close(after: number, forGood: boolean): { readonly reached: Promise<void>; readonly open: () => void } {
+  close(after: number, blockAll: boolean): { readonly reached: Promise<void>; readonly open: () => void } {
     let open = () => {};
     this.#left = after;
-    this.#forGood = forGood;
+    this.#blockAll = blockAll;
     this.#opened = new Promise((resolve) => {
       open = resolve;
     });
@@ -35,7 +35,7 @@ export class Gate {
   async pass(): Promise<void> {
     const left = this.#left--;
     if (left === 0) this.#reached();
-    if (left === 0 || (left < 0 && this.#forGood)) await this.#opened;
+    if (left === 0 || (left < 0 && this.#blockAll)) await this.#opened;
   }
 }
 
@@ -57,20 +57,20 @@ export const stores: Readonly<Record<"s3" | "redis" | "postgres", () => Promise<
     };
   },
   async redis() {
-    const place = { url: await sharedRedis(), prefix: `pauses-${randomBytes(6).toString("hex")}` };
-    const near = new RedisSaver(place);
-    await near.setup();
+    const options = { url: await sharedRedis(), prefix: `pauses-${randomBytes(6).toString("hex")}` };
+    const direct = new RedisSaver(options);
+    await direct.setup();
     return async () => {
       await using stack = new AsyncDisposableStack();
-      const proxy = stack.use(await RestProxy.start(place.url));
-      const far = new RedisSaver({ ...place, url: proxy.url, token: proxy.token });
-      stack.defer(() => far.close());
+      const proxy = stack.use(await RestProxy.start(options.url));
+      const proxied = new RedisSaver({ ...options, url: proxy.url, token: proxy.token });
+      stack.defer(() => proxied.close());
       const all = stack.move();
       return {
         open(gate) {
-          if (!gate) return near;
+          if (!gate) return direct;
           proxy.onRequest = () => gate.pass().then(() => true);
-          return far;
+          return proxied;
         },
         [Symbol.asyncDispose]: () => all.disposeAsync(),
       };
@@ -81,14 +81,14 @@ export const stores: Readonly<Record<"s3" | "redis" | "postgres", () => Promise<
     const sql = postgres(await createDatabase(), options);
     // The timeout is disabled so that a paused statement is not retried.
     const open = (gate?: Gate) =>
-      new PostgresSaver({ sql: gate ? behind(gate, sql) : sql, shareConnections: true, statementTimeoutMs: 0 });
+      new PostgresSaver({ sql: gate ? withGate(gate, sql) : sql, shareConnections: true, statementTimeoutMs: 0 });
     await open().setup();
     return async () => ({ open, [Symbol.asyncDispose]: async () => {} });
   },
 };
 
 /** Wraps the one pool method that the saver uses for its statements. */
-function behind(gate: Gate, sql: Sql): Sql {
+function withGate(gate: Gate, sql: Sql): Sql {
   const unsafe = (...all: Parameters<Sql["unsafe"]>) => ({
     values: () => gate.pass().then(() => sql.unsafe(...all).values()),
   });

@@ -10,20 +10,20 @@ export interface MoveContext {
   /** The prefix of thread and run IDs. */
   readonly prefix: string;
   /** Returns a run's record as it was at the start of the scenario. */
-  readonly was: (run: string) => Promise<RunRecord>;
+  readonly initialRecord: (run: string) => Promise<RunRecord>;
 }
 
 /** One saver call. */
 export interface Move {
   readonly name: string;
-  act(world: MoveContext): Promise<unknown>;
+  act(context: MoveContext): Promise<unknown>;
 }
 
 export interface Scenario {
   readonly thread: Extract<ThreadName, "new" | "queued" | "busy" | "idle">;
   readonly moves: readonly Move[];
   /** Sequences of calls made by a single client. */
-  readonly rows: readonly (readonly Move[])[];
+  readonly sequences: readonly (readonly Move[])[];
 }
 
 /** A thread that does not exist initially. */
@@ -33,40 +33,40 @@ function admit(
   run: string,
   thread: string,
   how: Admission["whenBusy"] = "enqueue",
-  given: Partial<RunSpec> = {},
+  overrides: Partial<RunSpec> = {},
 ): Move {
-  const what = Object.keys(given).length > 0 ? " with another input" : "";
+  const what = Object.keys(overrides).length > 0 ? " with another input" : "";
   return {
     name: `admit ${run} to ${thread}${what}, ${how}`,
     act: ({ saver, prefix }) =>
-      saver.admit({ spec: { ...spec(prefix, run, thread), ...given }, coordinator: "c1", whenBusy: how }),
+      saver.admit({ spec: { ...spec(prefix, run, thread), ...overrides }, coordinator: "c1", whenBusy: how }),
   };
 }
 
-function ended(run: string): Move {
-  const act = async ({ saver, prefix, was }: MoveContext) =>
-    saver.updateRun(`${prefix}${run}`, end(await was(run), "cancelled", { checkpointId: null }));
+function endRun(run: string): Move {
+  const act = async ({ saver, prefix, initialRecord }: MoveContext) =>
+    saver.updateRun(`${prefix}${run}`, end(await initialRecord(run), "cancelled", { checkpointId: null }));
   return { name: `end ${run}`, act };
 }
 
-function changed(run: string, how: "adopt" | "hand off"): Move {
-  const act = async ({ saver, prefix, was }: MoveContext) => {
-    const record = await was(run);
+function reassignRun(run: string, how: "adopt" | "hand off"): Move {
+  const act = async ({ saver, prefix, initialRecord }: MoveContext) => {
+    const record = await initialRecord(run);
     return saver.updateRun(`${prefix}${run}`, how === "adopt" ? adopt(record, "c2") : handOff(record, "c2", "lost", 0));
   };
   return { name: `${how} ${run}`, act };
 }
 
 /** Updates a run with a plausible revision, regardless of its current state. */
-function updated(run: string): Move {
-  const act = async ({ saver, prefix, was }: MoveContext) => {
-    const { state } = await was(run);
+function updateRun(run: string): Move {
+  const act = async ({ saver, prefix, initialRecord }: MoveContext) => {
+    const { state } = await initialRecord(run);
     return saver.updateRun(`${prefix}${run}`, { ...state, status: "queued", coordinator: "c3", revision: 2 });
   };
   return { name: `update ${run}`, act };
 }
 
-function claimed(run: string, thread: string, attempt = 1): Move {
+function claimRun(run: string, thread: string, attempt = 1): Move {
   const act = ({ saver, prefix }: MoveContext) => {
     const nonce = `${prefix}${run}`.padEnd(23, "+");
     return saver.claim({ threadId: `${prefix}${thread}`, runId: `${prefix}${run}`, attempt, owner: "w2", nonce });
@@ -86,7 +86,7 @@ const getRun = (run: string): Move => ({
   name: `getRun ${run}`,
   act: ({ saver, prefix }) => saver.getRun(`${prefix}${run}`),
 });
-const runsOf = (thread: string): Move => ({
+const listRuns = (thread: string): Move => ({
   name: `listRuns of ${thread}`,
   act: ({ saver, prefix }) => saver.listRuns({ threadId: `${prefix}${thread}`, limit: 10 }),
 });
@@ -99,28 +99,28 @@ const history = (thread: string): Move => ({
   act: ({ saver, prefix }) => saver.list({ threadId: `${prefix}${thread}`, limit: 10 }),
 });
 
-const own = { prefix: "", run: "busy-1" };
-const commit = (name: string, given: Omit<Parameters<typeof commitOf>[3], "seq">): Move => ({
+const active = { prefix: "", run: "busy-1" };
+const commit = (name: string, overrides: Omit<Parameters<typeof commitOf>[3], "seq">): Move => ({
   name,
-  act: async ({ saver, prefix }) => saver.commit([commitOf(prefix, own.run, "busy", { seq: 2, ...given })]),
+  act: async ({ saver, prefix }) => saver.commit([commitOf(prefix, active.run, "busy", { seq: 2, ...overrides })]),
 });
 const putWrites: Move = {
   name: "putWrites",
   act: ({ saver, prefix }) => {
-    const { fence } = commitOf(prefix, own.run, "busy", { seq: 2 });
+    const { fence } = commitOf(prefix, active.run, "busy", { seq: 2 });
     return saver.putWrites([{ fence, writes: ["t1", "t2"].map((id) => write(prefix, "busy", id)) }]);
   },
 };
 const renew: Move = {
   name: "renew",
   act: ({ saver, prefix }) => {
-    const { fence } = commitOf(prefix, own.run, "busy", { seq: 2 });
-    return saver.renew([{ fence, runId: `${prefix}${own.run}` }]);
+    const { fence } = commitOf(prefix, active.run, "busy", { seq: 2 });
+    return saver.renew([{ fence, runId: `${prefix}${active.run}` }]);
   },
 };
 const finish = commit("commit that ends its run", { finish: "succeeded" });
 
-const another = { inputHash: "another" };
+const differentInput = { inputHash: "another" };
 
 export const scenarios: readonly Scenario[] = [
   {
@@ -128,43 +128,43 @@ export const scenarios: readonly Scenario[] = [
     moves: [
       admit("r", "new"),
       admit("r", "new", "reject"),
-      admit("r", "new", "enqueue", another),
+      admit("r", "new", "enqueue", differentInput),
       admit("r", elsewhere),
-      admit("r", elsewhere, "enqueue", another),
+      admit("r", elsewhere, "enqueue", differentInput),
       admit("r2", "new", "reject"),
       deleteThread("new"),
       deleteRun("r"),
       getRun("r"),
     ],
-    rows: [
-      [admit("r", "new"), claimed("r", "new")],
+    sequences: [
+      [admit("r", "new"), claimRun("r", "new")],
       [admit("r2", "new"), admit("r", "new")],
-      [admit("r2", "new"), admit("r", "new", "enqueue", another)],
-      [admit("r", "new", "enqueue", another), ended("r"), deleteRun("r")],
+      [admit("r2", "new"), admit("r", "new", "enqueue", differentInput)],
+      [admit("r", "new", "enqueue", differentInput), endRun("r"), deleteRun("r")],
     ],
   },
   {
     thread: "queued",
     moves: [
-      ended("queued-1"),
-      changed("queued-1", "adopt"),
-      claimed("queued-1", "queued"),
+      endRun("queued-1"),
+      reassignRun("queued-1", "adopt"),
+      claimRun("queued-1", "queued"),
       admit("queued-1", "queued", "reject"),
-      admit("queued-1", "queued", "enqueue", another),
+      admit("queued-1", "queued", "enqueue", differentInput),
       admit("r2", "queued"),
       admit("r2", "queued", "reject"),
       deleteThread("queued"),
       deleteThread("queued", "queued-1"),
       deleteRun("queued-1"),
       getRun("queued-1"),
-      runsOf("queued"),
+      listRuns("queued"),
     ],
-    rows: [
-      [ended("queued-1"), deleteRun("queued-1")],
-      [ended("queued-1"), deleteRun("queued-1"), admit("queued-1", "queued")],
-      [ended("queued-1"), deleteRun("queued-1"), admit("queued-1", elsewhere)],
-      [ended("queued-1"), deleteThread("queued"), admit("queued-1", "queued", "enqueue", another)],
-      [ended("queued-1"), admit("r2", "queued", "reject")],
+    sequences: [
+      [endRun("queued-1"), deleteRun("queued-1")],
+      [endRun("queued-1"), deleteRun("queued-1"), admit("queued-1", "queued")],
+      [endRun("queued-1"), deleteRun("queued-1"), admit("queued-1", elsewhere)],
+      [endRun("queued-1"), deleteThread("queued"), admit("queued-1", "queued", "enqueue", differentInput)],
+      [endRun("queued-1"), admit("r2", "queued", "reject")],
     ],
   },
   {
@@ -174,22 +174,22 @@ export const scenarios: readonly Scenario[] = [
       finish,
       putWrites,
       renew,
-      ended("busy-1"),
-      ended("busy-2"),
-      changed("busy-1", "hand off"),
-      claimed("busy-1", "busy"),
-      claimed("busy-2", "busy"),
+      endRun("busy-1"),
+      endRun("busy-2"),
+      reassignRun("busy-1", "hand off"),
+      claimRun("busy-1", "busy"),
+      claimRun("busy-2", "busy"),
       admit("busy-1", "busy", "reject"),
       admit("busy-3", "busy"),
       getRun("busy-1"),
       history("busy"),
     ],
-    rows: [
-      [changed("busy-1", "hand off"), claimed("busy-1", "busy", 2)],
-      [ended("busy-2"), deleteThread("busy", "busy-1")],
-      [finish, claimed("busy-2", "busy")],
-      [ended("busy-2"), finish, deleteRun("busy-1")],
-      [ended("busy-2"), ended("busy-1"), deleteThread("busy"), admit("busy-1", "busy")],
+    sequences: [
+      [reassignRun("busy-1", "hand off"), claimRun("busy-1", "busy", 2)],
+      [endRun("busy-2"), deleteThread("busy", "busy-1")],
+      [finish, claimRun("busy-2", "busy")],
+      [endRun("busy-2"), finish, deleteRun("busy-1")],
+      [endRun("busy-2"), endRun("busy-1"), deleteThread("busy"), admit("busy-1", "busy")],
     ],
   },
   {
@@ -198,22 +198,22 @@ export const scenarios: readonly Scenario[] = [
       deleteRun("idle-1"),
       deleteThread("idle"),
       prune("idle"),
-      updated("idle-1"),
+      updateRun("idle-1"),
       admit("idle-1", "idle"),
-      admit("idle-1", "idle", "reject", another),
+      admit("idle-1", "idle", "reject", differentInput),
       admit("idle-1", elsewhere),
       admit("r2", "idle", "reject"),
       getRun("idle-1"),
-      runsOf("idle"),
+      listRuns("idle"),
       history("idle"),
     ],
-    rows: [
+    sequences: [
       [deleteRun("idle-1"), admit("idle-1", "idle")],
-      [deleteRun("idle-1"), admit("idle-1", elsewhere, "reject", another)],
+      [deleteRun("idle-1"), admit("idle-1", elsewhere, "reject", differentInput)],
       [deleteThread("idle"), admit("idle-1", "idle")],
-      [deleteThread("idle"), admit("r2", "idle"), claimed("r2", "idle")],
-      [deleteRun("idle-1"), admit("idle-1", "idle"), claimed("idle-1", "idle")],
-      [admit("r2", "idle"), ended("r2"), deleteRun("r2")],
+      [deleteThread("idle"), admit("r2", "idle"), claimRun("r2", "idle")],
+      [deleteRun("idle-1"), admit("idle-1", "idle"), claimRun("idle-1", "idle")],
+      [admit("r2", "idle"), endRun("r2"), deleteRun("r2")],
     ],
   },
 ];

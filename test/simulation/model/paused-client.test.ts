@@ -11,15 +11,15 @@ import { type Fate, prefixOf, runTrial, type TrialPlan, titleOf } from "./pause-
 const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 /** No new plan starts after this time, because running all of them takes minutes. */
 const limitMs = isLong ? 1_200_000 : 3_000;
-const requestsMax = 50;
+const maxRequests = 50;
 /** Trials mostly wait for I/O, so several run concurrently. */
-const lanes = 4;
-const shownMax = 5;
+const concurrency = 4;
+const maxFailures = 5;
 
 const fates: readonly Fate[] = ["resumes", "crashes", "resumes after retry"];
 
 /** Plans that have found bugs. They always run, before the others. */
-const telling: readonly string[] = [
+const regressions: readonly string[] = [
   "new: admit r to new, reject | admit r2 to new, enqueue, admit r to new with another input, enqueue |",
   "new: admit r to new, enqueue | admit r to elsewhere with another input, enqueue |",
   "new: admit r to elsewhere with another input, enqueue | admit r to new with another input, enqueue, end r, deleteRun r |",
@@ -35,53 +35,53 @@ const telling: readonly string[] = [
   "idle: deleteRun idle-1 | deleteThread idle, admit r2 to idle, enqueue, claim r2, attempt 1 |",
 ];
 
-const plots: readonly TrialPlan[] = scenarios.flatMap((scene) =>
+const plans: readonly TrialPlan[] = scenarios.flatMap((scene) =>
   scene.moves.flatMap((held) =>
-    [...scene.moves.map((move) => [move]), ...scene.rows].flatMap((row) =>
+    [...scene.moves.map((move) => [move]), ...scene.sequences].flatMap((row) =>
       fates.flatMap((fate) => [true, false].map((knows) => ({ scene, held, row, fate, knows }))),
     ),
   ),
 );
 
-const isTelling = (plot: TrialPlan) => telling.some((start) => titleOf(plot).startsWith(start));
+const isRegression = (plan: TrialPlan) => regressions.some((start) => titleOf(plan).startsWith(start));
 
 function shuffled<T>(list: readonly T[], random: () => number): T[] {
   return list
-    .map((one) => [random(), one] as const)
+    .map((item) => [random(), item] as const)
     .sort(([a], [b]) => a - b)
-    .map(([, one]) => one);
+    .map(([, item]) => item);
 }
 
 test.each(Object.keys(stores) as (keyof typeof stores)[])(
   "%s: stays linearizable when a client pauses between any two requests",
   async (name) => {
-    const stage = await stores[name]();
+    const createStore = await stores[name]();
     await replayable(async (random, seed) => {
-      const first = plots.filter(isTelling);
-      expect(first).toHaveLength(telling.length * fates.length * 2);
+      const first = plans.filter(isRegression);
+      expect(first).toHaveLength(regressions.length * fates.length * 2);
       const rest = shuffled(
-        plots.filter((plot) => !isTelling(plot)),
+        plans.filter((plan) => !isRegression(plan)),
         random,
       );
       const queue = [...first, ...rest];
-      const wrong: string[] = [];
+      const failures: string[] = [];
       const started = performance.now();
       let [trials, done] = [0, 0];
       const work = async () => {
-        while (done < queue.length && wrong.length < shownMax) {
+        while (done < queue.length && failures.length < maxFailures) {
           if (done >= first.length && performance.now() - started > limitMs) return;
-          const plot = queue[done++]!;
-          for (let after = 0; after < requestsMax; after++) {
-            await using store = await stage();
-            const answered = await runTrial(plot, store, prefixOf(++trials), after);
-            if (answered === undefined) break;
-            if (answered !== "") wrong.push(`${titleOf(plot)}, after ${after} requests\n${answered}`);
+          const plan = queue[done++]!;
+          for (let after = 0; after < maxRequests; after++) {
+            await using store = await createStore();
+            const diff = await runTrial(plan, store, prefixOf(++trials), after);
+            if (diff === undefined) break;
+            if (diff !== "") failures.push(`${titleOf(plan)}, after ${after} requests\n${diff}`);
           }
         }
       };
-      await Promise.all(Array.from({ length: lanes }, work));
+      await Promise.all(Array.from({ length: concurrency }, work));
       console.log(`${name}, seed ${seed}: ${trials} trials covering ${done} of ${queue.length} plans`);
-      expect(wrong.slice(0, shownMax).join("\n")).toBe("");
+      expect(failures.slice(0, maxFailures).join("\n")).toBe("");
     });
   },
   limitMs * 3 + 120_000,

@@ -28,11 +28,11 @@ const threads = ["a", "b"];
 const names = new Map(Object.entries({ ...index, ...scripts }).map(([name, source]) => [source, name]));
 
 /** Executes a queued script and returns a trace line. */
-type Waiting = () => Promise<string>;
+type QueuedScript = () => Promise<string>;
 
 /** A client whose scripts wait in `queue`, once it is set, until the test executes them. */
-class Queued extends ScriptClient {
-  line: Waiting[] | undefined;
+class QueuedScriptClient extends ScriptClient {
+  queue: QueuedScript[] | undefined;
   /** Returns true with the given probability. */
   chance: (part: number) => boolean = () => false;
 
@@ -49,14 +49,14 @@ class Queued extends ScriptClient {
   }
 
   #send(source: string, keys: readonly string[], args: readonly string[]): Promise<Reply> {
-    const { line } = this;
-    if (!line) return super.run(source, keys, args);
+    const { queue } = this;
+    if (!queue) return super.run(source, keys, args);
     return new Promise((resolve) => {
-      line.push(async () => {
+      queue.push(async () => {
         const reply = await super.run(source, keys, args);
         resolve(reply);
-        const said = [names.get(source) ?? "other", /{.*}/.exec(keys[0]!), ...args, "→", reply];
-        return said.map((part) => String(part).slice(0, 26)).join(" ");
+        const fields = [names.get(source) ?? "other", /{.*}/.exec(keys[0]!), ...args, "→", reply];
+        return fields.map((part) => String(part).slice(0, 26)).join(" ");
       });
     });
   }
@@ -84,19 +84,19 @@ const moves: readonly ((store: RedisStore, threadId: string) => Promise<unknown>
 
 async function play(store: RedisStore, random: () => number): Promise<void> {
   const pick = <T>(list: readonly T[]) => list[Math.floor(random() * list.length)]!;
-  for (let made = 0; made < movesEach; made++) {
+  for (let count = 0; count < movesEach; count++) {
     await pick(moves)(store, pick(threads)).catch((thrown) => {
       if (!AgentmaticError.is(thrown, "AlreadyExists", "ThreadBusy", "Conflict", "NotFound", "Cancelled")) throw thrown;
     });
   }
 }
 
-async function problem(store: RedisStore): Promise<string | undefined> {
+async function findIndexViolation(store: RedisStore): Promise<string | undefined> {
   const entries = (which: string) => store.onIndex(index.listRuns, [which, "ahead", "9"]) as Promise<string[]>;
   const records = threads.map((threadId) => readRecord(store, "r", threadId));
   const [all, live, ...found] = await Promise.all([entries("all"), entries("live"), ...records]);
   if (all.length > 1) return "the run has two index entries";
-  for (const { threadId, record } of found.flatMap((one) => one ?? [])) {
+  for (const { threadId, record } of found.flatMap((item) => item ?? [])) {
     const entry = `r\0${threadId}`;
     if (!all.includes(entry)) return `the run in ${threadId} has no index entry`;
     if (!isTerminal(record.state.status) && !live.includes(entry))
@@ -111,21 +111,23 @@ test(
     await using stage = await RedisFixture.open();
     const saver = await stage.saver();
     await using stack = new AsyncDisposableStack();
-    const transport = stack.adopt(new TcpTransport({ url: stage.url, timeoutMs: 10_000, ports }), (one) => one.close());
-    const open = async (turns?: Pick<Queued, "line" | "chance">) => {
-      const client = new Queued(transport, ports);
-      const place = { prefix: stage.prefix, zone: undefined, region: undefined };
-      const store = new RedisStore({ ...place, client, durability: "none", unfenced: false, ports });
+    const transport = stack.adopt(new TcpTransport({ url: stage.url, timeoutMs: 10_000, ports }), (item) =>
+      item.close(),
+    );
+    const open = async (overrides?: Pick<QueuedScriptClient, "line" | "chance">) => {
+      const client = new QueuedScriptClient(transport, ports);
+      const options = { prefix: stage.prefix, zone: undefined, region: undefined };
+      const store = new RedisStore({ ...options, client, durability: "none", unfenced: false, ports });
       await store.ready();
-      Object.assign(client, turns);
+      Object.assign(client, overrides);
       return store;
     };
-    const line: Waiting[] = [];
+    const queue: QueuedScript[] = [];
     const observer = await open();
     await replayable(async (random) => {
       let lossy = false;
       const chance = (part: number) => lossy && random() < part;
-      const stores = await Promise.all(Array.from({ length: clients }, () => open({ line, chance })));
+      const stores = await Promise.all(Array.from({ length: clients }, () => open({ queue, chance })));
       let evicted = 0;
       for (let trial = 0; trial < trials; trial++) {
         await stage.command(
@@ -139,14 +141,14 @@ test(
         // The probability that the same client continues, which produces long pauses for the others.
         const streak = random();
         const trace: string[] = [];
-        for (await turn(); line.length > 0; await turn()) {
-          const [next] = line.splice(random() < streak ? -1 : Math.floor(random() * line.length), 1);
+        for (await turn(); queue.length > 0; await turn()) {
+          const [next] = queue.splice(random() < streak ? -1 : Math.floor(random() * queue.length), 1);
           trace.push(await next!());
-          const found = await problem(observer);
+          const found = await findIndexViolation(observer);
           if (found) expect.fail(`${found}, in trial ${trial}, after:\n${trace.join("\n")}`);
         }
         await playing;
-        evicted += trace.filter((one) => /^evict .* 1$/.test(one)).length;
+        evicted += trace.filter((item) => /^evict .* 1$/.test(item)).length;
       }
       expect(evicted).toBeGreaterThan(0);
     });

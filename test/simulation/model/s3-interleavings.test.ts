@@ -12,34 +12,34 @@ import { ModelChecker } from "./model-checker.ts";
 
 const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 const limitMs = isLong ? 600_000 : 5_000;
-const runsMax = 100_000;
-const stepsMax = 100;
+const maxRuns = 100_000;
+const maxSteps = 100;
 /** The maximum delay of a request, in event loop turns. */
-const turnsMax = 9;
+const maxDelayTurns = 9;
 
 test(
   "S3: matches the reference model when requests interleave randomly",
   async () => {
     await replayable(async (_random, seed) => {
       let calls = 0;
-      const turns = fc.infiniteStream(fc.nat(turnsMax));
-      const property = fc.asyncProperty(operations(stepsMax), turns, async (steps, waits) => {
+      const turns = fc.infiniteStream(fc.nat(maxDelayTurns));
+      const property = fc.asyncProperty(operations(maxSteps), turns, async (steps, waits) => {
         const objects = new MemoryBucket();
-        const turn = async () => {
+        const delay = async () => {
           for (let left = waits.next().value ?? 0; left > 0; left--)
             await new Promise((resolve) => setImmediate(resolve));
         };
-        const clients = ["a", "b", "c"].map(() => new S3Saver({ bucket: "model", client: objects.client(turn) }));
+        const clients = ["a", "b", "c"].map(() => new S3Saver({ bucket: "model", client: objects.client(delay) }));
         await clients[0]!.setup();
-        const twin = new ModelChecker(clients, "m-");
-        await twin.run(steps);
-        await twin.compareState();
-        await twin.tidyUp();
-        calls += twin.calls;
+        const checker = new ModelChecker(clients, "m-");
+        await checker.run(steps);
+        await checker.compareState();
+        await checker.cleanUp();
+        calls += checker.calls;
       });
       const path = givenPath();
       const end = path === undefined ? { interruptAfterTimeLimit: limitMs } : { path };
-      await fc.assert(property, { numRuns: runsMax, seed, ...end });
+      await fc.assert(property, { numRuns: maxRuns, seed, ...end });
       console.log(`s3 in memory, seed ${seed}: ${calls} calls`);
     });
   },

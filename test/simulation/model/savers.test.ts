@@ -19,22 +19,22 @@ const harnessOf = (name: string) => join(root, "test/integration/conformance", `
 const savers = ["memory", ...readdirSync(join(root, "adapters"))].filter((name) => existsSync(harnessOf(name)));
 const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 const runs = isLong ? 4_000 : 30;
-const stepsMax = isLong ? 150 : 60;
+const maxSteps = isLong ? 150 : 60;
 /** No new model run starts after this time, so a slow disk reduces the sample. */
 const limitMs = isLong ? 1_200_000 : 8_000;
 /** This many runs execute regardless of the time limit. */
-const runsMin = 2;
+const minRuns = 2;
 const clientsCount = 3;
 
 /** After this many calls, every required outcome must have occurred, or the generator is too weak. */
-const enough = 5_000;
-const mustBeSeen: readonly string[] = [
-  ...["ok", "AlreadyExists", "ThreadBusy"].map((way) => `admit ${way}`),
-  ...["ok", "StaleAttempt"].map((way) => `claim ${way}`),
-  ...["ok", "FencedOut", "Conflict", "InvalidArgument"].map((way) => `commit ${way}`),
+const callsForCoverage = 5_000;
+const requiredOutcomes: readonly string[] = [
+  ...["ok", "AlreadyExists", "ThreadBusy"].map((outcome) => `admit ${outcome}`),
+  ...["ok", "StaleAttempt"].map((outcome) => `claim ${outcome}`),
+  ...["ok", "FencedOut", "Conflict", "InvalidArgument"].map((outcome) => `commit ${outcome}`),
   ...["renew", "putWrites"].flatMap((kind) => [`${kind} ok`, `${kind} FencedOut`]),
-  ...["ok", "Conflict"].map((way) => `updateRun ${way}`),
-  ...["ok", "nothing", "ThreadBusy", "InvalidArgument"].map((way) => `prune ${way}`),
+  ...["ok", "Conflict"].map((outcome) => `updateRun ${outcome}`),
+  ...["ok", "nothing", "ThreadBusy", "InvalidArgument"].map((outcome) => `prune ${outcome}`),
   ...["deleteThread", "deleteRun", "expire", "get", "list"].flatMap((kind) => [`${kind} nothing`]),
   ...["get ok", "list ok", "commits ok", "expire ok", "deleteRun ThreadBusy", "deleteThread ThreadBusy"],
 ];
@@ -82,21 +82,21 @@ describe.each(savers)("%s saver", async (name) => {
       // Server startup does not count towards the time limit.
       await clients.get();
       const untilMs = performance.now() + limitMs;
-      const property = fc.asyncProperty(operations(stepsMax), async (steps) => {
-        if (run >= runsMin && performance.now() > untilMs) return;
-        const twin = new ModelChecker(await clients.get(), `m${run++}-`);
+      const property = fc.asyncProperty(operations(maxSteps), async (steps) => {
+        if (run >= minRuns && performance.now() > untilMs) return;
+        const checker = new ModelChecker(await clients.get(), `m${run++}-`);
         try {
-          await twin.run(steps);
-          await twin.compareState();
-          await twin.tidyUp();
+          await checker.run(steps);
+          await checker.compareState();
+          await checker.cleanUp();
         } catch (error) {
           await clients.drop();
           throw error;
         }
         total.runs += 1;
-        total.calls += twin.calls;
-        total.groups += twin.groups;
-        for (const [way, times] of twin.seen) seen.set(way, (seen.get(way) ?? 0) + times);
+        total.calls += checker.calls;
+        total.groups += checker.groups;
+        for (const [outcome, times] of checker.outcomeCounts) seen.set(outcome, (seen.get(outcome) ?? 0) + times);
       });
       const path = givenPath();
       await fc.assert(property, {
@@ -107,7 +107,7 @@ describe.each(savers)("%s saver", async (name) => {
       console.log(`${name}, seed ${seed}: ${JSON.stringify(total)}`);
       if (path !== undefined) return;
       expect(total.calls).toBeGreaterThan(40);
-      if (total.calls > enough) expect(mustBeSeen.filter((way) => !seen.has(way))).toEqual([]);
+      if (total.calls > callsForCoverage) expect(requiredOutcomes.filter((outcome) => !seen.has(outcome))).toEqual([]);
     });
   });
 });

@@ -10,27 +10,27 @@ import { build, type GraphDescription, graphArb } from "./random-graphs.ts";
 const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 
 /** Derives each resume value from its interrupt's value. Multiple interrupts are resumed by ID. */
-function answer(questions: readonly Question[]): unknown {
-  const all = questions.map(({ id, value }) => [id, `<${String(value)}>`] as const);
+function resumeValueFor(interrupts: readonly Question[]): unknown {
+  const all = interrupts.map(({ id, value }) => [id, `<${String(value)}>`] as const);
   return all.length === 1 ? all[0]![1] : Object.fromEntries(all);
 }
 
 async function check(description: GraphDescription, durability: Durability) {
-  const world = new EffectTracker();
+  const tracker = new EffectTracker();
   const report = await checkCrashes({
     // Each simulated process builds its own graph.
-    graph: () => build(description, world),
+    graph: () => build(description, tracker),
     input: { log: ["in"] },
-    answers: answer,
+    answers: resumeValueFor,
     durability,
     ports: () => virtualPorts({ seed: 1 }),
-    store: () => world.store(),
-    reset: () => world.clear(),
-    effects: () => world.effects(durability === "sync"),
+    store: () => tracker.store(),
+    reset: () => tracker.clear(),
+    effects: () => tracker.effects(durability === "sync"),
   });
   // Checking the last crash is enough, because `checkCrashes` requires the same effects from all of them.
-  expect(world.effects(durability === "sync")).toMatchObject({ unstableKeys: [], ranAgain: [] });
-  if (durability === "sync") expect(world.notStored).toEqual([]);
+  expect(tracker.effects(durability === "sync")).toMatchObject({ unstableKeys: [], ranAgain: [] });
+  if (durability === "sync") expect(tracker.notStored).toEqual([]);
   return report;
 }
 

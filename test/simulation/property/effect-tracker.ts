@@ -1,7 +1,7 @@
 // Tracks a graph's side effects, as reported by its nodes rather than by the engine.
 import { MemorySaver, MemoryStore, type NodeContext, type Saver } from "../../../src/mod.ts";
 
-interface Seen {
+interface Execution {
   readonly ns: string;
   readonly checkpointId: string;
   readonly id: string;
@@ -12,7 +12,7 @@ export interface Effects {
   /** The distinct effects, after deduplication by idempotency key. */
   readonly keys: readonly string[];
   /** Tasks whose idempotency key changed when they ran again. */
-  readonly unsteady: readonly string[];
+  readonly unstableKeys: readonly string[];
   /** Work that ran again although it was not in flight at the crash. */
   readonly ranAgain: readonly string[];
 }
@@ -20,8 +20,8 @@ export interface Effects {
 export class EffectTracker {
   readonly #keys: Set<string> = new Set();
   readonly #keyOf: Map<string, string> = new Map();
-  readonly #unsteady: Set<string> = new Set();
-  readonly #seen: Map<string, Seen> = new Map();
+  readonly #unstableKeys: Set<string> = new Set();
+  readonly #executions: Map<string, Execution> = new Map();
   /** Each graph's latest superstep. All earlier ones are stored. */
   readonly #steps: Map<string, number> = new Map();
   /** When tasks returned, by superstep. */
@@ -31,18 +31,18 @@ export class EffectTracker {
   readonly #done: Set<string> = new Set();
   readonly #notStored: Set<string> = new Set();
   readonly #ranAgain: Set<string> = new Set();
-  #alone: ReadonlyMap<string, number> | undefined;
+  #baseline: ReadonlyMap<string, number> | undefined;
 
-  touch(ctx: NodeContext, what: string): void {
+  recordEffect(ctx: NodeContext, what: string): void {
     const { ns, checkpointId, idempotencyKey, retryAttempt, step } = ctx;
     const task = taskOf(ctx);
     this.#keys.add(`${idempotencyKey} ${what}`);
-    if ((this.#keyOf.get(task) ?? idempotencyKey) !== idempotencyKey) this.#unsteady.add(task);
+    if ((this.#keyOf.get(task) ?? idempotencyKey) !== idempotencyKey) this.#unstableKeys.add(task);
     this.#keyOf.set(task, idempotencyKey);
     const id = `${task} ${what}, attempt ${retryAttempt}`;
-    const seen = this.#seen.get(id) ?? { ns, checkpointId, id, count: 0 };
+    const seen = this.#executions.get(id) ?? { ns, checkpointId, id, count: 0 };
     seen.count++;
-    this.#seen.set(id, seen);
+    this.#executions.set(id, seen);
     const latest = this.#steps.get(ns) ?? step;
     if (step < latest) this.#ranAgain.add(`${id}: step ${step} after ${latest}`);
     if (this.#stored.has(`${task} ${what}`)) this.#ranAgain.add(`${id}: ran again after it was stored`);
@@ -51,11 +51,11 @@ export class EffectTracker {
   }
 
   /** Records that a durable call returned. With `sync` durability, its result is stored by then. */
-  returned(ctx: NodeContext, what: string): void {
+  recordReturn(ctx: NodeContext, what: string): void {
     this.#stored.add(`${taskOf(ctx)} ${what}`);
   }
 
-  ends(ctx: NodeContext): void {
+  recordTaskEnd(ctx: NodeContext): void {
     const superstep = superstepOf(ctx);
     const ends = this.#ends.get(superstep) ?? new Map<string, number>();
     this.#ends.set(superstep, ends.set(taskOf(ctx), ctx.ports.clock.monotonicMs()));
@@ -65,8 +65,8 @@ export class EffectTracker {
    * Checks that sibling tasks that finished before `sinceMs` have been stored. Applies only to the undisturbed run,
    * because tasks of a simulated dead process keep running.
    */
-  waited(ctx: NodeContext, sinceMs: number): void {
-    if (this.#alone) return;
+  checkSiblingsStored(ctx: NodeContext, sinceMs: number): void {
+    if (this.#baseline) return;
     for (const [task, endMs] of this.#ends.get(superstepOf(ctx)) ?? []) {
       if (endMs <= sinceMs && !this.#done.has(task)) this.#notStored.add(task);
     }
@@ -94,31 +94,31 @@ export class EffectTracker {
   }
 
   clear(): void {
-    for (const all of [this.#keys, this.#keyOf, this.#unsteady, this.#seen, this.#steps]) all.clear();
+    for (const all of [this.#keys, this.#keyOf, this.#unstableKeys, this.#executions, this.#steps]) all.clear();
     for (const all of [this.#ends, this.#stored, this.#ranAgain, this.#done]) all.clear();
   }
 
   /** With `strict`, only the tasks of one superstep per graph may have run again, and only once. */
   effects(strict: boolean): Effects {
-    this.#alone ??= new Map([...this.#seen].map(([id, { count }]) => [id, count]));
+    this.#baseline ??= new Map([...this.#executions].map(([id, { count }]) => [id, count]));
     return {
       keys: [...this.#keys].sort(),
-      unsteady: [...this.#unsteady],
-      ranAgain: strict ? [...this.#ranAgain, ...this.#more(this.#alone)] : [],
+      unstableKeys: [...this.#unstableKeys],
+      ranAgain: strict ? [...this.#ranAgain, ...this.#excessExecutions(this.#baseline)] : [],
     };
   }
 
-  #more(alone: ReadonlyMap<string, number>): readonly string[] {
-    const cutOff = new Map<string, string>();
-    const wrong: string[] = [];
-    for (const { id, ns, checkpointId, count } of this.#seen.values()) {
-      const more = count - (alone.get(id) ?? 0);
-      if (more <= 0) continue;
-      const superstep = cutOff.get(ns) ?? checkpointId;
-      cutOff.set(ns, superstep);
-      if (more > 1 || superstep !== checkpointId) wrong.push(`${id}: ${more} extra executions`);
+  #excessExecutions(baseline: ReadonlyMap<string, number>): readonly string[] {
+    const crashedSupersteps = new Map<string, string>();
+    const violations: string[] = [];
+    for (const { id, ns, checkpointId, count } of this.#executions.values()) {
+      const extra = count - (baseline.get(id) ?? 0);
+      if (extra <= 0) continue;
+      const superstep = crashedSupersteps.get(ns) ?? checkpointId;
+      crashedSupersteps.set(ns, superstep);
+      if (extra > 1 || superstep !== checkpointId) violations.push(`${id}: ${extra} extra executions`);
     }
-    return wrong;
+    return violations;
   }
 }
 

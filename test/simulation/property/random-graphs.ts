@@ -64,11 +64,11 @@ export function graphArb(depth: number): fc.Arbitrary<GraphDescription> {
       isAsync: fc.boolean(),
       defer: fc.integer({ min: 0, max: 9 }).map((n) => n === 0),
     })
-    .chain((own): fc.Arbitrary<NodeDescription> => {
-      const nests = own.kind === "inner" || own.kind === "invokes";
-      if (!nests) return fc.constant({ ...own, inner: null });
-      if (depth === 0) return fc.constant({ ...own, kind: "plain" as const, inner: null });
-      return graphArb(depth - 1).map((inner) => ({ ...own, defer: false, inner }));
+    .chain((base): fc.Arbitrary<NodeDescription> => {
+      const nests = base.kind === "inner" || base.kind === "invokes";
+      if (!nests) return fc.constant({ ...base, inner: null });
+      if (depth === 0) return fc.constant({ ...base, kind: "plain" as const, inner: null });
+      return graphArb(depth - 1).map((inner) => ({ ...base, defer: false, inner }));
     });
   return fc.integer({ min: 1, max: depth === 0 ? 3 : 5 }).chain((size) =>
     fc.record({
@@ -92,13 +92,13 @@ interface State {
 const nameOf = (index: number): string => `n${index}`;
 
 /** Builds a fresh graph, as a new process would. Only the effect tracker is shared. */
-export function build(description: GraphDescription, world: EffectTracker): CompiledGraph {
-  return graphOf(description, world, "random", []);
+export function build(description: GraphDescription, tracker: EffectTracker): CompiledGraph {
+  return graphOf(description, tracker, "random", []);
 }
 
 function graphOf(
   { nodes, parents, conditional, join, roundUntil, stopsBefore }: GraphDescription,
-  world: EffectTracker,
+  tracker: EffectTracker,
   name: string,
   outer: readonly string[],
 ): CompiledGraph {
@@ -109,10 +109,10 @@ function graphOf(
     const { kind, defer } = node;
     const path = `${name}/${nameOf(index)}`;
     const later = nodes.map((_, at) => nameOf(at)).slice(index + 1);
-    const inner = node.inner && graphOf(node.inner, world, path, kind === "inner" ? later : []);
+    const inner = node.inner && graphOf(node.inner, tracker, path, kind === "inner" ? later : []);
     if (inner && kind === "inner") graph.addNode(nameOf(index), inner, { defer, ends: later });
     else {
-      graph.addNode(nameOf(index), behaviour(node, { path, inner, later, outer, world }), {
+      graph.addNode(nameOf(index), createTrackedNode(node, { path, inner, later, outer, tracker }), {
         defer,
         ends: kind === "goto" || kind === "goto with sends" ? later : [],
         ...(kind === "fails" ? { retryPolicy: { maxAttempts: 3, initialInterval: 1, retryOn: () => true } } : {}),
@@ -124,7 +124,7 @@ function graphOf(
   parents.forEach((parent, index) => {
     const from = parent < 0 ? START : nameOf(parent);
     if (parent >= 0 && nodes[parent]!.kind === "sends") {
-      graph.addConditionalEdges(from, (state: State) => items(state, nameOf(index)), [nameOf(index)]);
+      graph.addConditionalEdges(from, (state: State) => createSends(state, nameOf(index)), [nameOf(index)]);
     } else if (conditional[index]) {
       const path = ({ log: { length } }: State) => (length % 3 === 2 ? END : nameOf(index));
       graph.addConditionalEdges(from, path, [nameOf(index), END]);
@@ -140,66 +140,69 @@ function graphOf(
   return graph.compile({ name, cache, maxSteps: 30, fanOutMax: 200, ...stops }) as unknown as CompiledGraph;
 }
 
-function items({ log }: State, node: string): readonly Send[] {
+function createSends({ log }: State, node: string): readonly Send[] {
   return [0, 1].map((at) => new Send(node, { log: [...log, `item ${at}`] }));
 }
 
-interface Place {
+interface NodeEnvironment {
   readonly path: string;
   readonly inner: CompiledGraph | null;
   /** The nodes after this one. `outer` lists the nodes after this subgraph in its parent. */
   readonly later: readonly string[];
   readonly outer: readonly string[];
-  readonly world: EffectTracker;
+  readonly tracker: EffectTracker;
 }
 
-function behaviour(node: NodeDescription, place: Place) {
-  const run = work(node, place);
+function createTrackedNode(node: NodeDescription, environment: NodeEnvironment) {
+  const run = createNodeFunction(node, environment);
   return async (state: State, ctx: NodeContext) => {
     const returned = await run(state, ctx);
-    if (node.kind !== "cached" && node.kind !== "goto in parent") place.world.ends(ctx);
+    if (node.kind !== "cached" && node.kind !== "goto in parent") environment.tracker.recordTaskEnd(ctx);
     return returned;
   };
 }
 
-function work({ kind, times, isAsync }: NodeDescription, { path, inner, later, outer, world }: Place) {
+function createNodeFunction(
+  { kind, times, isAsync }: NodeDescription,
+  { path, inner, later, outer, tracker }: NodeEnvironment,
+) {
   return async (state: State, ctx: NodeContext) => {
     const { log } = state;
     if (isAsync) await Promise.resolve();
-    const said: unknown[] = [log.length];
+    const results: unknown[] = [log.length];
     // Cached nodes are not tracked, because the cache is per process and a new process runs them again.
-    if (kind !== "cached") world.touch(ctx, "runs");
+    if (kind !== "cached") tracker.recordEffect(ctx, "runs");
     const call = async (at: number) => {
       const run = async (n: number) => {
-        world.touch(ctx, `call ${n}`);
+        tracker.recordEffect(ctx, `call ${n}`);
         return n * 2;
       };
       const result = await ctx.task(`call ${at}`, run, at);
-      world.returned(ctx, `call ${at}`);
+      tracker.recordReturn(ctx, `call ${at}`);
       return result;
     };
-    const ask = (at: number) => said.push(ctx.interrupt(`${path}?${at}`));
-    if (kind === "interrupts") for (let at = 0; at < times; at++) ask(at);
+    const interrupt = (at: number) => results.push(ctx.interrupt(`${path}?${at}`));
+    if (kind === "interrupts") for (let at = 0; at < times; at++) interrupt(at);
     if (kind === "fails" && ctx.retryAttempt <= times) throw new Error(`${path} fails`);
     if (kind === "handled") throw new Error(`${path} fails permanently`);
     if (kind === "slow") {
       const sinceMs = ctx.ports.clock.monotonicMs();
       await new Promise<void>((done) => void ctx.ports.timers.after(times * 10, done));
-      world.waited(ctx, sinceMs);
+      tracker.checkSiblingsStored(ctx, sinceMs);
     }
     if (kind === "calls") {
-      said.push(...(isAsync ? await Promise.all([call(1), call(2)]) : [await call(1), await call(2)]));
+      results.push(...(isAsync ? await Promise.all([call(1), call(2)]) : [await call(1), await call(2)]));
     }
     if (kind === "interrupts between calls") {
-      said.push(await call(1));
-      ask(0);
-      said.push(await call(2));
+      results.push(await call(1));
+      interrupt(0);
+      results.push(await call(2));
     }
-    if (inner) said.push(((await ctx.invoke(inner, { log: [path] })) as State).log.length);
-    const own = [`${path}(${said.join()})`];
+    if (inner) results.push(((await ctx.invoke(inner, { log: [path] })) as State).log.length);
+    const entries = [`${path}(${results.join()})`];
     const update = {
       // The log must not shrink, because loops end by its length.
-      log: kind === "overwrites" ? new Overwrite([...log, ...own]) : own,
+      log: kind === "overwrites" ? new Overwrite([...log, ...entries]) : entries,
       ...(times === 2 ? { sum: log.length } : {}),
       ...(times === 2 && kind === "plain" ? { last: path } : {}),
     };
@@ -207,9 +210,9 @@ function work({ kind, times, isAsync }: NodeDescription, { path, inner, later, o
     if (log.length > 8) return update;
     if (kind === "goto") return new Command({ update, goto: later.slice(0, times) });
     if (kind === "goto with sends")
-      return new Command({ update, goto: later.slice(0, 1).flatMap((to) => items(state, to)) });
+      return new Command({ update, goto: later.slice(0, 1).flatMap((to) => createSends(state, to)) });
     if (kind === "goto in parent" && outer.length > 0) {
-      return new Command({ update: { log: own }, goto: outer.slice(0, times), graph: Command.PARENT });
+      return new Command({ update: { log: entries }, goto: outer.slice(0, times), graph: Command.PARENT });
     }
     return update;
   };

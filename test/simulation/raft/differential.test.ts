@@ -5,27 +5,29 @@ import { playHistory } from "./differential/history-generator.ts";
 import { Oracle } from "./differential/oracle.ts";
 import { differenceText, shrink } from "./differential/shrink.ts";
 
-const stepsEach = 600;
+const stepsPerHistory = 600;
 const seed = givenSeed();
 const firstSeed = seed ?? Math.floor(Math.random() * 2 ** 30);
 // An explicit seed replays one history. The default takes about 8 seconds of CPU, and the long tier 15 minutes.
 const count = seed !== undefined ? 1 : isLong ? 25_000 : 200;
 
 /** The message types that the histories must cover. */
-const kinds = [
+const requiredTypes = [
   ...["append", "append-response", "vote", "vote-response", "pre-vote", "pre-vote-response", "heartbeat"],
   ...["heartbeat-response", "snapshot", "propose", "read-index", "transfer-leader", "timeout-now"],
 ];
 
 describe("the Raft core", () => {
-  it("produces the same states and messages as etcd's library on random histories", { timeout: 3_600_000 }, async () => {
+  it("produces the same states and messages as etcd's library on random histories", {
+    timeout: 3_600_000,
+  }, async () => {
     using oracle = await Oracle.start();
     const total = { steps: 0, messages: 0 };
     const seen = new Map<string, number>();
-    for (let at = firstSeed; at < firstSeed + count; at++) {
-      const history = playHistory(at, stepsEach);
+    for (let historySeed = firstSeed; historySeed < firstSeed + count; historySeed++) {
+      const history = playHistory(historySeed, stepsPerHistory);
       const difference = await history.compare(oracle);
-      if (difference) throw new Error(differenceText(await shrink(difference, oracle), at));
+      if (difference) throw new Error(differenceText(await shrink(difference, oracle), historySeed));
       total.steps += history.events.length;
       for (const [type, times] of history.messages) {
         total.messages += times;
@@ -34,6 +36,6 @@ describe("the Raft core", () => {
     }
     const seeds = `seeds ${firstSeed} to ${firstSeed + count - 1}`;
     console.log(`${seeds}: ${count} histories, ${total.steps} steps and ${total.messages} messages matched`);
-    if (count > 1) expect(kinds.filter((kind) => !seen.has(kind))).toEqual([]);
+    if (count > 1) expect(requiredTypes.filter((kind) => !seen.has(kind))).toEqual([]);
   });
 });

@@ -87,10 +87,10 @@ export function progressText({ id, match, next, state, recentlyActive, learner }
 
 export function messageText(message: Message): string {
   const { from, to, term } = message;
-  return `${from}->${to} ${typeText(message)} Term:${term} Log:${placeOf(message)}${contentsOf(message)}`;
+  return `${from}->${to} ${typeText(message)} Term:${term} Log:${logPositionText(message)}${payloadText(message)}`;
 }
 
-function placeOf(message: Message): string {
+function logPositionText(message: Message): string {
   switch (message.type) {
     case "append":
       return `${message.prevTerm}/${message.prevIndex}`;
@@ -106,7 +106,7 @@ function placeOf(message: Message): string {
   }
 }
 
-function contentsOf(message: Message): string {
+function payloadText(message: Message): string {
   switch (message.type) {
     case "append":
       return `${commitText(message.commit)}${listText(message.entries.map(entryText))}`;

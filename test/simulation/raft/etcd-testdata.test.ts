@@ -9,7 +9,7 @@ import type { ConfState } from "../../../src/raft/types.ts";
 import { findGo } from "../../support/etcd-raft.ts";
 import { requireTool } from "../../support/tools.ts";
 import { confText } from "./etcd-notation.ts";
-import { stepsOf } from "./scenario/arguments.ts";
+import { parseSteps } from "./scenario/arguments.ts";
 import { type Command, parseScript, type Step } from "./scenario/parse-script.ts";
 import { replayFolder } from "./scenario/replay-etcd-scenarios.ts";
 
@@ -26,20 +26,23 @@ describe("etcd's test data", () => {
   it.each(readCases("quorum", ["committed", "vote"]))("matches the quorum cases in $name", ({ steps }) => {
     expect(steps.length).toBeGreaterThan(10);
     for (const { commands, expected, line } of steps) {
-      expect(`${line}: ${decide(commands[0]!)}`).toBe(`${line}: ${/(\w+|∞)$/.exec(expected.trim())?.[0]}`);
+      expect(`${line}: ${runQuorumCase(commands[0]!)}`).toBe(`${line}: ${/(\w+|∞)$/.exec(expected.trim())?.[0]}`);
     }
   });
 
-  it.each(readCases("confchange", ["simple", "enter-joint", "leave-joint"]))("matches the membership cases in $name", ({ steps }) => {
-    let conf: ConfState = { voters: [], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
-    for (const step of steps) {
-      // etcd rejects this change, whereas our core enters a joint configuration automatically.
-      if (step.expected.startsWith("more than one voter changed")) continue;
-      const next = change(conf, step);
-      expect(`${step.line}: ${next ? membershipText(next) : "refused"}`).toBe(`${step.line}: ${expectedOf(step)}`);
-      conf = next ?? conf;
-    }
-  });
+  it.each(readCases("confchange", ["simple", "enter-joint", "leave-joint"]))(
+    "matches the membership cases in $name",
+    ({ steps }) => {
+      let conf: ConfState = { voters: [], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
+      for (const step of steps) {
+        // etcd rejects this change, whereas our core enters a joint configuration automatically.
+        if (step.expected.startsWith("more than one voter changed")) continue;
+        const next = runMembershipCase(conf, step);
+        expect(`${step.line}: ${next ? membershipText(next) : "refused"}`).toBe(`${step.line}: ${expectedOf(step)}`);
+        conf = next ?? conf;
+      }
+    },
+  );
 });
 
 describe("etcd's scenarios", () => {
@@ -64,26 +67,26 @@ describe("etcd's scenarios", () => {
 });
 
 /** Responses are listed once per voter, incoming voters first. `_` means no response. */
-function decide({ verb, named }: Command): string {
+function runQuorumCase({ verb, named }: Command): string {
   const [voters, outgoing] = ["cfg", "cfgj"].map((half) => (named.get(half) ?? []).map(Number).filter(Boolean));
   const conf = { voters: voters ?? [], outgoing: outgoing ?? [] };
-  const answers = named.get(verb === "vote" ? "votes" : "idx") ?? [];
+  const responses = named.get(verb === "vote" ? "votes" : "idx") ?? [];
   const ids = [...new Set([...conf.voters, ...conf.outgoing])];
-  const answerOf = (id: number) => answers[ids.indexOf(id)];
+  const responseOf = (id: number) => responses[ids.indexOf(id)];
   if (verb === "vote") {
     const votes = { y: true, n: false } as Readonly<Record<string, boolean>>;
     return { won: "VoteWon", lost: "VoteLost", open: "VotePending" }[
-      tallyVotes(conf, (id) => votes[answerOf(id) ?? ""])
+      tallyVotes(conf, (id) => votes[responseOf(id) ?? ""])
     ];
   }
-  const index = quorumValue(conf, (id) => Number(answerOf(id)) || 0);
+  const index = quorumValue(conf, (id) => Number(responseOf(id)) || 0);
   return index === Number.POSITIVE_INFINITY ? "∞" : String(index);
 }
 
 /** Returns undefined if the change is rejected or there is no joint configuration to leave. */
-function change(conf: ConfState, { commands }: Step): ConfState | undefined {
+function runMembershipCase(conf: ConfState, { commands }: Step): ConfState | undefined {
   const { verb, named, input } = commands[0]!;
-  const steps = stepsOf(input);
+  const steps = parseSteps(input);
   // In our core an empty change leaves a joint configuration, so entering one needs a no-op step.
   if (verb === "enter-joint" && steps.length === 0) steps.push({ type: "add-voter", id: conf.voters[0] ?? 1 });
   const leave = { transition: "auto", steps: [] } as const;

@@ -7,12 +7,12 @@ import { findViolation, type Model, type Operation } from "./sim/linearizability
 type Write = number | undefined;
 const register: Model<number, Write, number> = {
   initial: 0,
-  after: (state, written, output) => {
+  step: (state, written, output) => {
     if (written !== undefined) return written;
     return output === undefined || output === state ? state : undefined;
   },
   key: String,
-  onlyReads: (written) => written === undefined,
+  isReadOnly: (written) => written === undefined,
 };
 
 type Row = readonly [calledAt: number, returnedAt: number, written: Write, output: number | undefined];
@@ -112,37 +112,37 @@ test("checks forty concurrent reads without trying every order", () => {
 
 test("agrees with a brute-force search", () =>
   replayable((random) => {
-    const whole = (below: number) => Math.floor(random() * below);
+    const randomInt = (below: number) => Math.floor(random() * below);
     const counts = { good: 0, bad: 0 };
     for (let round = 0; round < 3_000; round++) {
-      const history = randomHistory(whole);
-      const expected = anyOrder(history, register.initial);
+      const history = randomHistory(randomInt);
+      const expected = isLinearizableByBruteForce(history, register.initial);
       expect(findViolation(history, register) === undefined, JSON.stringify(history)).toBe(expected);
       counts[expected ? "good" : "bad"]++;
     }
     expect(Math.min(counts.good, counts.bad)).toBeGreaterThan(300);
   }));
 
-function randomHistory(whole: (below: number) => number): Operation<Write, number>[] {
-  const moments = Array.from({ length: 12 }, (_, index) => index);
-  const take = () => moments.splice(whole(moments.length), 1)[0]!;
-  return Array.from({ length: 1 + whole(6) }, () => {
+function randomHistory(randomInt: (below: number) => number): Operation<Write, number>[] {
+  const timestamps = Array.from({ length: 12 }, (_, index) => index);
+  const take = () => timestamps.splice(randomInt(timestamps.length), 1)[0]!;
+  return Array.from({ length: 1 + randomInt(6) }, () => {
     const [calledAt, returnedAt] = [take(), take()].sort((a, b) => a - b) as [number, number];
-    const written = whole(2) === 0 ? undefined : 1 + whole(2);
-    if (written !== undefined && whole(3) === 0) {
+    const written = randomInt(2) === 0 ? undefined : 1 + randomInt(2);
+    if (written !== undefined && randomInt(3) === 0) {
       return { calledAt, returnedAt: never, input: written, output: unknown };
     }
-    return { calledAt, returnedAt, input: written, output: written === undefined ? whole(3) : 0 };
+    return { calledAt, returnedAt, input: written, output: written === undefined ? randomInt(3) : 0 };
   });
 }
 
 /** Applies the definition directly: some order must respect real time and explain every output. */
-function anyOrder(left: readonly Operation<Write, number>[], state: number): boolean {
-  if (left.every(({ output }) => output === undefined)) return true;
-  return left.some((one) => {
-    if (left.some((other) => other.returnedAt < one.calledAt)) return false;
-    const next = register.after(state, one.input, one.output);
-    const others = left.filter((other) => other !== one);
-    return next !== undefined && anyOrder(others, next);
+function isLinearizableByBruteForce(remaining: readonly Operation<Write, number>[], state: number): boolean {
+  if (remaining.every(({ output }) => output === undefined)) return true;
+  return remaining.some((candidate) => {
+    if (remaining.some((other) => other.returnedAt < candidate.calledAt)) return false;
+    const next = register.step(state, candidate.input, candidate.output);
+    const others = remaining.filter((other) => other !== candidate);
+    return next !== undefined && isLinearizableByBruteForce(others, next);
   });
 }

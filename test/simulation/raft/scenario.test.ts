@@ -11,9 +11,9 @@ describe("Raft scenarios", () => {
 
   // After an intentional change, run `vitest -u` to update the expected output.
   it.each(names)("%s produces its expected output", async (name) => {
-    const stage = new ScenarioRunner();
+    const runner = new ScenarioRunner();
     const steps = parseScript(readFileSync(join(folder, name), "utf8"), verbNames);
-    const played = steps.map(({ text, commands }) => `${text}\n----\n${stage.play(commands)}\n`);
+    const played = steps.map(({ text, commands }) => `${text}\n----\n${runner.play(commands)}\n`);
     await expect(played.join("\n")).toMatchFileSnapshot(join(folder, name));
   });
 });

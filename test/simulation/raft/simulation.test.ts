@@ -5,19 +5,19 @@ import { expect, test } from "vitest";
 import { givenSeed, isLong } from "../../support/seed.ts";
 import { runSimulation } from "./sim/run-simulation.ts";
 
-const given = givenSeed();
-const first = given ?? Math.floor(Math.random() * 2 ** 30);
+const replaySeed = givenSeed();
+const first = replaySeed ?? Math.floor(Math.random() * 2 ** 30);
 /** The default takes about 15 seconds of CPU, and the long tier several hours. */
-const count = Number(process.env.AGENTMATIC_TEST_SEEDS ?? (given !== undefined ? 1 : isLong ? 1_000_000 : 1_000));
-const shown = 80;
+const count = Number(process.env.AGENTMATIC_TEST_SEEDS ?? (replaySeed !== undefined ? 1 : isLong ? 1_000_000 : 1_000));
+const maxTraceLines = 80;
 
 test("stays safe under random faults and recovers when they stop", { timeout: 86_400_000 }, async () => {
   console.log(`seeds ${first} to ${first + count - 1}`);
   const total = { committed: 0, elections: 0, changes: 0, snapshots: 0, acknowledged: 0 };
   for (let seed = first; seed < first + count; seed++) {
-    const { problem, ...seen } = runSimulation(seed);
-    if (problem !== undefined) throw new Error(tell(seed));
-    for (const key of Object.keys(total) as (keyof typeof total)[]) total[key] += seen[key];
+    const { problem, ...counts } = runSimulation(seed);
+    if (problem !== undefined) throw new Error(describeFailure(seed));
+    for (const key of Object.keys(total) as (keyof typeof total)[]) total[key] += counts[key];
     // Yields so that Vitest's worker can respond to the runner.
     if (seed % 100 === 0) await setImmediate();
   }
@@ -30,8 +30,8 @@ test("stays safe under random faults and recovers when they stop", { timeout: 86
   }
 });
 
-function tell(seed: number): string {
+function describeFailure(seed: number): string {
   const { problem, trace } = runSimulation(seed, true);
-  const again = `AGENTMATIC_TEST_SEED=${seed} npm test -- test/simulation/raft/simulation`;
-  return `seed ${seed}, ${problem}\n${trace.slice(-shown).join("\n")}\nreplay with: ${again}`;
+  const command = `AGENTMATIC_TEST_SEED=${seed} npm test -- test/simulation/raft/simulation`;
+  return `seed ${seed}, ${problem}\n${trace.slice(-maxTraceLines).join("\n")}\nreplay with: ${command}`;
 }

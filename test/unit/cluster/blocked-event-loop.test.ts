@@ -31,9 +31,9 @@ async function setUp({ hasLiveness = true } = {}): Promise<Setup> {
       if (ctx.runId !== "r" || name !== "two" || ctx.attempt > 1) return;
       const owner = cluster.runState().owner;
       const proc = workers[ids.indexOf(owner ?? "")]!;
-      proc.hold();
+      proc.blockEventLoop();
       resolve(proc);
-      await proc.turn();
+      await proc.whenRunning();
     }),
   );
   const ids: string[] = [];
@@ -141,7 +141,7 @@ test.each([
   expect(events).toEqual([]);
   injectFault(proc);
   if (!proc.alive) cluster.cutLinks();
-  else if (hasLiveness) proc.heldSinceMs = undefined;
+  else if (hasLiveness) proc.blockedSinceMs = undefined;
   expect(await cluster.settle(handle.end, 3_000)).toMatchObject({ status: "succeeded" });
   expect(cluster.runState()).toMatchObject({ attempt: 2 });
   expect(events.filter(({ type }) => type === "handoff")).toHaveLength(1);
@@ -193,7 +193,7 @@ test.each([
 test("measures the heartbeat timeout from the last liveness signal", async () => {
   const { proc, downAfterMs } = await startUnresponsiveWorker(20_000, true);
   expect(await downAfterMs(10_000)).toBeUndefined();
-  proc.heldSinceMs = undefined;
+  proc.blockedSinceMs = undefined;
   const afterMs = await downAfterMs(60_000);
   expect(afterMs).toBeGreaterThan(29_000);
   expect(afterMs).toBeLessThan(32_000);

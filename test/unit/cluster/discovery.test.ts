@@ -120,7 +120,7 @@ test("opens one link to a worker with two addresses, and fails over to the other
   await cluster.advance(1_000);
   expect(coordinator.workers()).toMatchObject([{ healthy: true, permits: 8 }]);
   const [first] = healthyAddresses(coordinator);
-  cluster.world.refuse.add(first!);
+  cluster.world.unreachable.add(first!);
   cluster.cutLinks();
   await cluster.until(() => healthyAddresses(coordinator).some((address) => address !== first));
   expect(healthyAddresses(coordinator)).toHaveLength(1);

@@ -65,11 +65,11 @@ test("an `updates` subscriber either receives the events missed during a disconn
   await cluster.until(() => gates.has("one"));
   gates.get("one")!();
   await cluster.until(() => gates.has("two"));
-  cluster.world.refuse.add("w");
+  cluster.world.unreachable.add("w");
   cluster.cutLinks();
   gates.get("two")!();
   await cluster.until(() => gates.has("three"));
-  cluster.world.refuse.delete("w");
+  cluster.world.unreachable.delete("w");
   await cluster.until(() => cluster.world.links.size === 1);
   await cluster.advance(100);
   gates.get("three")!();
@@ -99,7 +99,7 @@ test("a closed coordinator leaves no timer behind", async () => {
   await cluster.until(() => addWorker.active === 1);
   // The store outage leaves the coordinator with a pending backoff timer.
   cluster.world.outage(proc, 600_000);
-  cluster.world.refuse.add("w");
+  cluster.world.unreachable.add("w");
   cluster.cutLinks();
   await cluster.advance(5_000);
   await cluster.settle(coordinator.close());
@@ -298,12 +298,12 @@ test("a direct call to a worker does not execute a run that is queued at a coord
   const cluster = new TestCluster(stepsGraph(() => void ran++));
   const { addWorker } = await cluster.addWorker("w0");
   // The run stays queued because the coordinator cannot reach the worker.
-  cluster.world.refuse.add("w0");
+  cluster.world.unreachable.add("w0");
   const { coordinator } = cluster.addCoordinator();
   const handle = await cluster.settle(coordinator.start(cluster.request()));
   const answer = await cluster.settle(execute(addWorker, "r"));
   await cluster.advance(500);
-  cluster.world.refuse.delete("w0");
+  cluster.world.unreachable.delete("w0");
   expect((await cluster.settle(handle.end)).status).toBe("succeeded");
   expect(["AlreadyExists", "ThreadBusy", "Unavailable"]).toContain(answer);
   expect(ran).toBe(3);

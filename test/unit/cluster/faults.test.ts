@@ -247,13 +247,13 @@ test("`values` of commits made while the link was broken are delivered, in order
 
 test("delivers all `values` when the run ends during a disconnect", async () => {
   const { events } = await runWithDisruption(["values"], async (cluster, gates) => {
-    cluster.world.refuse.add("w");
+    cluster.world.unreachable.add("w");
     cluster.cutLinks();
     gates.get("two")!();
     await cluster.until(() => gates.has("three"));
     gates.get("three")!();
     await cluster.until(() => cluster.runState().status === "succeeded");
-    cluster.world.refuse.delete("w");
+    cluster.world.unreachable.delete("w");
   });
   expect(logs(events)).toEqual(["", "one", "one,two", "one,two,three"]);
 });
@@ -262,14 +262,14 @@ test("delivers the `values` that a lost worker committed but never sent before t
   let second = false;
   const { events, cluster } = await runWithDisruption(["values"], async (cluster, gates) => {
     const { proc } = cluster.world.endpoints.get("w")!;
-    cluster.world.refuse.add("w");
+    cluster.world.unreachable.add("w");
     cluster.cutLinks();
     gates.get("two")!();
     await cluster.until(() => gates.has("three"));
     proc.kill();
     gates.delete("three");
     await cluster.addWorker("w");
-    cluster.world.refuse.delete("w");
+    cluster.world.unreachable.delete("w");
     await cluster.until(() => gates.has("three"));
     second = true;
     gates.get("three")!();

@@ -26,7 +26,7 @@ async function* overNetwork(cluster: TestCluster, worker: SimProcess, frames: As
       await cluster.sim.sleep(1);
       if (!worker.alive) throw connectionLost();
     }
-    await worker.turn();
+    await worker.whenRunning();
     if (next instanceof AgentmaticError) throw next;
     if (next.done) return;
     yield next.value;
@@ -46,7 +46,7 @@ function addFetchCoordinator(cluster: TestCluster, executed: string[] = []) {
       };
       const calls = {
         describe: async () => {
-          await liveWorker().turn();
+          await liveWorker().whenRunning();
           return await remote.describe();
         },
         execute: (...[run, signal]: Parameters<typeof remote.execute>) => {

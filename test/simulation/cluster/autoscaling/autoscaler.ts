@@ -22,7 +22,7 @@ export interface Scaling {
 
 interface Change {
   readonly atMs: number;
-  readonly by: number;
+  readonly delta: number;
 }
 
 /** The controller's default sync period. */
@@ -31,7 +31,7 @@ const tolerance = 0.1;
 
 export class Autoscaler {
   readonly #rules: Rules;
-  readonly #wanted: { readonly atMs: number; readonly replicas: number }[] = [];
+  readonly #recommendations: { readonly atMs: number; readonly replicas: number }[] = [];
   readonly #changes: Change[] = [];
 
   constructor(rules: Rules) {
@@ -41,25 +41,27 @@ export class Autoscaler {
   /** Returns the desired replica count. `value` is the metric's total over all replicas. */
   decide(nowMs: number, current: number, value: number): number {
     const { perReplica, minReplicas, maxReplicas } = this.#rules;
-    const isNear = Math.abs(1 - value / (perReplica * current)) <= tolerance;
-    const wanted = this.#stable(nowMs, current, isNear ? current : Math.ceil(value / perReplica));
-    const next = Math.min(maxReplicas, Math.max(minReplicas, this.#paced(nowMs, current, wanted)));
-    if (next !== current) this.#changes.push({ atMs: nowMs, by: next - current });
+    const isWithinTolerance = Math.abs(1 - value / (perReplica * current)) <= tolerance;
+    const wanted = this.#stabilize(nowMs, current, isWithinTolerance ? current : Math.ceil(value / perReplica));
+    const next = Math.min(maxReplicas, Math.max(minReplicas, this.#applyPolicies(nowMs, current, wanted)));
+    if (next !== current) this.#changes.push({ atMs: nowMs, delta: next - current });
     return next;
   }
 
   /** Scales up to the lowest recommendation in the window, and down to the highest. */
-  #stable(nowMs: number, current: number, replicas: number): number {
+  #stabilize(nowMs: number, current: number, replicas: number): number {
     const { scaleUp, scaleDown } = this.#rules.behavior;
     const within = ({ stabilizationWindowSeconds }: Scaling) =>
-      this.#wanted.filter(({ atMs }) => atMs > nowMs - stabilizationWindowSeconds * 1_000).map((one) => one.replicas);
-    const least = Math.min(replicas, ...within(scaleUp));
-    const most = Math.max(replicas, ...within(scaleDown));
-    this.#wanted.push({ atMs: nowMs, replicas });
-    return Math.min(most, Math.max(least, current));
+      this.#recommendations
+        .filter(({ atMs }) => atMs > nowMs - stabilizationWindowSeconds * 1_000)
+        .map((entry) => entry.replicas);
+    const lowerBound = Math.min(replicas, ...within(scaleUp));
+    const upperBound = Math.max(replicas, ...within(scaleDown));
+    this.#recommendations.push({ atMs: nowMs, replicas });
+    return Math.min(upperBound, Math.max(lowerBound, current));
   }
 
-  #paced(nowMs: number, current: number, wanted: number): number {
+  #applyPolicies(nowMs: number, current: number, wanted: number): number {
     const { scaleUp, scaleDown } = this.#rules.behavior;
     if (wanted > current) return Math.min(wanted, Math.max(current, ...this.#limits(nowMs, current, scaleUp, 1)));
     return Math.max(wanted, Math.min(current, ...this.#limits(nowMs, current, scaleDown, -1)));
@@ -69,7 +71,7 @@ export class Autoscaler {
   #limits(nowMs: number, current: number, { policies }: Scaling, sign: 1 | -1): number[] {
     return policies.map(({ type, value, periodSeconds }) => {
       const recent = this.#changes.filter(({ atMs }) => atMs > nowMs - periodSeconds * 1_000);
-      const before = recent.reduce((replicas, { by }) => replicas - by, current);
+      const before = recent.reduce((replicas, { delta }) => replicas - delta, current);
       if (type === "Pods") return before + sign * value;
       const limit = before * (1 + (sign * value) / 100);
       return sign > 0 ? Math.ceil(limit) : Math.trunc(limit);

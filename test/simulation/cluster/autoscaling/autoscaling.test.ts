@@ -9,7 +9,7 @@ import { evaluate, readRules, type Sample, simulateBurst, tenfoldBurst } from ".
 const settledMs = 180_000;
 
 /** Returns the samples taken during the burst, after the fleet has had time to grow. */
-function settled({ samples }: { readonly samples: readonly Sample[] }): Sample[] {
+function steadyStateSamples({ samples }: { readonly samples: readonly Sample[] }): Sample[] {
   const { beforeMs, burstMs } = tenfoldBurst;
   return samples.filter(({ atMs }) => atMs > beforeMs + settledMs && atMs < beforeMs + burstMs);
 }
@@ -18,23 +18,27 @@ test("scales up and down with a tenfold burst, and finishes every run exactly on
   replayable((_random, seed) => {
     const outcome = simulateBurst({ ...tenfoldBurst, seed });
     expect(outcome).toMatchObject({ lost: 0, endedTwice: 0 });
-    expect(outcome.handedOver).toBeGreaterThan(0);
+    expect(outcome.handOffs).toBeGreaterThan(0);
     const replicas = outcome.samples.map((sample) => sample.replicas);
     expect([replicas[10], replicas.at(-1)]).toEqual([3, 3]);
-    expect(Math.min(...settled(outcome).map((sample) => sample.replicas))).toBeGreaterThanOrEqual(15);
-    expect(Math.max(...settled(outcome).map(({ waitP95Ms }) => waitP95Ms))).toBeLessThan(1_000);
+    expect(Math.min(...steadyStateSamples(outcome).map((sample) => sample.replicas))).toBeGreaterThanOrEqual(15);
+    expect(Math.max(...steadyStateSamples(outcome).map(({ waitP95Ms }) => waitP95Ms))).toBeLessThan(1_000);
   }));
 
 test("scaling on queue depth alone removes busy workers and makes runs wait", () =>
   replayable((_random, seed) => {
-    const samples = settled(simulateBurst({ ...tenfoldBurst, seed, only: metricNames.queueDepth }));
+    const samples = steadyStateSamples(simulateBurst({ ...tenfoldBurst, seed, only: metricNames.queueDepth }));
     expect(Math.max(...samples.map(({ waitP95Ms }) => waitP95Ms))).toBeGreaterThan(5_000);
   }));
 
 // These examples come from the Kubernetes proposal for `behavior`, doubled if the tolerance would hide a change.
 describe("the autoscaler", () => {
   const idle: Scaling = { stabilizationWindowSeconds: 0, policies: [] };
-  const follow = (behavior: { scaleUp?: Scaling; scaleDown?: Scaling }, from: number, wanted: readonly number[]) => {
+  const replicasPerMinute = (
+    behavior: { scaleUp?: Scaling; scaleDown?: Scaling },
+    from: number,
+    wanted: readonly number[],
+  ) => {
     const all = { scaleUp: idle, scaleDown: idle, ...behavior };
     const autoscaler = new Autoscaler({ minReplicas: 1, maxReplicas: 1_000, perReplica: 1, behavior: all });
     let current = from;
@@ -47,12 +51,14 @@ describe("the autoscaler", () => {
   it("scales up by 900% a minute: 1, 10, 100, 1000", () => {
     const policies = [{ type: "Percent", value: 900, periodSeconds: 60 }] as const;
     const scaleUp = { stabilizationWindowSeconds: 0, policies };
-    expect(follow({ scaleUp }, 1, [5_000, 5_000, 5_000])).toEqual([10, 100, 1_000]);
+    expect(replicasPerMinute({ scaleUp }, 1, [5_000, 5_000, 5_000])).toEqual([10, 100, 1_000]);
   });
 
   it("scales up by one pod a minute: 1, 2, 3, 4", () => {
     const policies = [{ type: "Pods", value: 1, periodSeconds: 60 }] as const;
-    expect(follow({ scaleUp: { stabilizationWindowSeconds: 0, policies } }, 1, [50, 50, 50])).toEqual([2, 3, 4]);
+    expect(replicasPerMinute({ scaleUp: { stabilizationWindowSeconds: 0, policies } }, 1, [50, 50, 50])).toEqual([
+      2, 3, 4,
+    ]);
   });
 
   it("scales down to the highest recommendation of the last ten minutes", () => {
@@ -61,7 +67,7 @@ describe("the autoscaler", () => {
       policies: [{ type: "Pods", value: 5, periodSeconds: 600 }],
     } as const;
     const wanted = [20, 16, 14, 16, 16, 14, 16, 14, 16, 14, 12];
-    expect(follow({ scaleDown }, 20, wanted)).toEqual([...Array.from({ length: 10 }, () => 20), 16]);
+    expect(replicasPerMinute({ scaleDown }, 20, wanted)).toEqual([...Array.from({ length: 10 }, () => 20), 16]);
   });
 });
 

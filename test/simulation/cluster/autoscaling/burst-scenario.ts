@@ -16,7 +16,7 @@ export interface Burst {
   readonly seed: number;
   /** The arrival rate of runs before and after the burst. */
   readonly perSecond: number;
-  readonly times: number;
+  readonly loadFactor: number;
   readonly beforeMs: number;
   readonly burstMs: number;
   readonly afterMs: number;
@@ -31,7 +31,7 @@ export interface Burst {
 
 export const tenfoldBurst: Omit<Burst, "seed"> = {
   perSecond: 2,
-  times: 10,
+  loadFactor: 10,
   beforeMs: 300_000,
   burstMs: 900_000,
   afterMs: 1_500_000,
@@ -54,14 +54,14 @@ export interface ScalingResult {
   readonly lost: number;
   readonly endedTwice: number;
   /** The number of hand-offs caused by scaling down. */
-  readonly handedOver: number;
+  readonly handOffs: number;
 }
 
 const slots = 16;
 /** The usual Prometheus scrape interval. The reported queue depth is up to ten seconds old. */
 const scrapeMs = 15_000;
 const queueAgeMs = 10_000;
-const restMs = 3_600_000;
+const drainTimeoutMs = 3_600_000;
 
 interface Hpa {
   readonly spec: {
@@ -111,11 +111,11 @@ export function simulateBurst(burst: Burst): ScalingResult {
   const autoscaler = new Autoscaler(rules);
   const runs: Run[] = [];
   const samples: Sample[] = [];
-  let [replicas, handedOver, scraped] = [rules.minReplicas, 0, 0];
+  let [replicas, handOffs, scraped] = [rules.minReplicas, 0, 0];
   let waits: number[] = [];
   fleet.onStart = (run) => {
     if (run.attempt === 1) waits.push(events.nowMs - run.arrivedMs);
-    else handedOver++;
+    else handOffs++;
   };
 
   const resize = (next: number) => {
@@ -130,10 +130,10 @@ export function simulateBurst(burst: Burst): ScalingResult {
 
   const queued = () => fleet.coordinators.reduce((sum, { queueDepth }) => sum + queueDepth, 0);
   const scrape = () => {
-    const old = queued();
+    const staleDepth = queued();
     events.after(queueAgeMs, () => {
       const series = fleet.workers.map((worker) => ({
-        [metricNames.queueDepth]: old,
+        [metricNames.queueDepth]: staleDepth,
         [metricNames.activeRuns]: worker.running.size,
         [metricNames.slots]: slots,
       }));
@@ -164,19 +164,19 @@ export function simulateBurst(burst: Burst): ScalingResult {
     const run = new Run(`run-${runs.length}`, `thread-${runs.length}`, -Math.log(1 - random()) * burst.workMs, nowMs);
     runs.push(run);
     fleet.coordinators[runs.length % fleet.coordinators.length]!.submit(run);
-    const perSecond = burst.perSecond * (isBurst ? burst.times : 1);
+    const perSecond = burst.perSecond * (isBurst ? burst.loadFactor : 1);
     events.after((-Math.log(1 - random()) * 1_000) / perSecond, arrive);
   };
   arrive();
   events.run(() => events.nowMs >= endMs, endMs);
-  const seen = samples.length;
-  events.run(() => runs.every(({ ends }) => ends > 0), restMs);
+  const sampleCount = samples.length;
+  events.run(() => runs.every(({ endCount }) => endCount > 0), drainTimeoutMs);
   return {
-    samples: samples.slice(0, seen),
+    samples: samples.slice(0, sampleCount),
     accepted: runs.length,
-    lost: runs.filter(({ ends }) => ends === 0).length,
-    endedTwice: runs.filter(({ ends }) => ends > 1).length,
-    handedOver,
+    lost: runs.filter(({ endCount }) => endCount === 0).length,
+    endedTwice: runs.filter(({ endCount }) => endCount > 1).length,
+    handOffs,
   };
 }
 
@@ -192,13 +192,13 @@ export function evaluate(
   const terms = query.split(" + ").map((term) => /^(max|sum)\((\w+)\{[^}]*\}\)$/.exec(term));
   return terms.reduce((total, term) => {
     if (!term) throw new Error(`Unsupported query: ${query}`);
-    const [, how, name = ""] = term;
-    const values = series.map((one) => {
-      const value = one[name];
+    const [, aggregation, name = ""] = term;
+    const values = series.map((sample) => {
+      const value = sample[name];
       if (value === undefined) throw new Error(`No worker exports ${name}.`);
       return value;
     });
     if (only !== undefined && name !== only) return total;
-    return total + (how === "max" ? Math.max(0, ...values) : values.reduce((sum, one) => sum + one, 0));
+    return total + (aggregation === "max" ? Math.max(0, ...values) : values.reduce((sum, sample) => sum + sample, 0));
   }, 0);
 }

@@ -13,12 +13,12 @@ export class EventQueue {
   after(delayMs: number, run: () => void): void {
     const event = { atMs: this.nowMs + delayMs, order: this.#order++, run };
     const heap = this.#heap;
-    let at = heap.push(event) - 1;
-    for (let up = (at - 1) >> 1; at > 0 && isBefore(event, heap[up]!); up = (at - 1) >> 1) {
-      heap[at] = heap[up]!;
-      at = up;
+    let index = heap.push(event) - 1;
+    for (let parent = (index - 1) >> 1; index > 0 && isBefore(event, heap[parent]!); parent = (index - 1) >> 1) {
+      heap[index] = heap[parent]!;
+      index = parent;
     }
-    heap[at] = event;
+    heap[index] = event;
   }
 
   /** Advances time until `done`. Returns false if `limitMs` elapses or the queue empties first. */
@@ -27,25 +27,25 @@ export class EventQueue {
     while (!done()) {
       const next = this.#heap[0];
       if (!next || next.atMs > endMs) return false;
-      this.#drop();
+      this.#removeFirst();
       this.nowMs = next.atMs;
       next.run();
     }
     return true;
   }
 
-  #drop(): void {
+  #removeFirst(): void {
     const heap = this.#heap;
     const last = heap.pop()!;
     if (heap.length === 0) return;
-    let at = 0;
-    for (let child = 1; child < heap.length; child = at * 2 + 1) {
+    let index = 0;
+    for (let child = 1; child < heap.length; child = index * 2 + 1) {
       if (child + 1 < heap.length && isBefore(heap[child + 1]!, heap[child]!)) child++;
       if (!isBefore(heap[child]!, last)) break;
-      heap[at] = heap[child]!;
-      at = child;
+      heap[index] = heap[child]!;
+      index = child;
     }
-    heap[at] = last;
+    heap[index] = last;
   }
 }
 

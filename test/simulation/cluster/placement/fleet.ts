@@ -35,7 +35,7 @@ export class Run implements Placeable {
   readonly arrivedMs: number;
   attempt = 0;
   startedMs: number | undefined;
-  ends = 0;
+  endCount = 0;
 
   constructor(runId: string, threadId: string, workMs: number, arrivedMs: number) {
     this.runId = runId;
@@ -80,10 +80,10 @@ class Link implements WorkerView {
 
 /** A worker's side of a link. */
 interface Session {
-  readonly tell: (free: number, seen: number) => void;
+  readonly sendPermits: (free: number, seen: number) => void;
   seen: number;
   free: number;
-  told: number;
+  reportedSeen: number;
 }
 
 export class Worker {
@@ -91,23 +91,23 @@ export class Worker {
   readonly running: Set<Run> = new Set();
   readonly #fleet: Fleet;
   readonly #sessions: Session[] = [];
-  #turn = 0;
+  #rotation = 0;
   alive = true;
   draining = false;
 
   constructor(fleet: Fleet, workerId: string, slots: number) {
     this.#fleet = fleet;
-    const about = { name: "", region: "", labels: {}, packageVersion: "", heartbeatMs };
-    this.info = { ...about, workerId, slots, graphs: [graph], store };
+    const defaults = { name: "", region: "", labels: {}, packageVersion: "", heartbeatMs };
+    this.info = { ...defaults, workerId, slots, graphs: [graph], store };
   }
 
-  greet(tell: Session["tell"]): Session {
+  openSession(tell: Session["sendPermits"]): Session {
     const session = { tell, seen: 0, free: -1, told: -1 };
     this.#sessions.push(session);
     const beat = () => {
       if (!this.alive) return;
-      this.#turn++;
-      this.#share();
+      this.#rotation++;
+      this.#distributePermits();
       this.#fleet.options.events.after(heartbeatMs, beat);
     };
     beat();
@@ -115,20 +115,20 @@ export class Worker {
   }
 
   /** Handles a coordinator's report that it has runs waiting for a slot. */
-  waiting(session: Session): void {
-    this.#turn = turnOf(this.#sessions.indexOf(session), this.#sessions.length);
-    this.#share();
+  onSlotsRequested(session: Session): void {
+    this.#rotation = turnOf(this.#sessions.indexOf(session), this.#sessions.length);
+    this.#distributePermits();
   }
 
   /** Returns false if the run is rejected. `onEnd` receives true if the run finished, or false if it was handed off. */
-  take(run: Run, session: Session, onEnd: (done: boolean) => void): boolean {
+  tryAccept(run: Run, session: Session, onEnd: (done: boolean) => void): boolean {
     session.seen++;
     if (this.draining || this.running.size >= this.info.slots) {
-      this.#permit(session, session.free);
+      this.#updatePermits(session, session.free);
       return false;
     }
     this.running.add(run);
-    this.#share();
+    this.#distributePermits();
     const { events, stepMs = Number.POSITIVE_INFINITY } = this.#fleet.options;
     // A draining worker hands off the run at its next checkpoint.
     const step = () => {
@@ -139,7 +139,7 @@ export class Worker {
         if (run.workMs > 0 && !this.draining) return step();
         this.running.delete(run);
         onEnd(run.workMs <= 0);
-        this.#share();
+        this.#distributePermits();
       });
     };
     step();
@@ -149,21 +149,21 @@ export class Worker {
   /** Stops accepting runs and hands off the active ones. */
   drain(): void {
     this.draining = true;
-    this.#share();
+    this.#distributePermits();
   }
 
-  #share(): void {
+  #distributePermits(): void {
     const sessions = this.#sessions;
     const free = this.draining ? 0 : this.info.slots - this.running.size;
-    const parts = this.#fleet.options.divide(free, sessions.length, this.#turn);
-    for (let index = 0; index < sessions.length; index++) this.#permit(sessions[index]!, parts[index]!);
+    const parts = this.#fleet.options.divide(free, sessions.length, this.#rotation);
+    for (let index = 0; index < sessions.length; index++) this.#updatePermits(sessions[index]!, parts[index]!);
   }
 
-  #permit(session: Session, free: number): void {
-    if (free === session.free && session.seen === session.told) return;
+  #updatePermits(session: Session, free: number): void {
+    if (free === session.free && session.seen === session.reportedSeen) return;
     session.free = free;
-    session.told = session.seen;
-    session.tell(free, session.seen);
+    session.reportedSeen = session.seen;
+    session.sendPermits(free, session.seen);
   }
 }
 
@@ -174,7 +174,7 @@ export class Coordinator {
   #views: readonly Link[] = [];
   /** Runs that have already started go to the front, as in the real queue. */
   readonly #queue: Run[] = [];
-  #asked = false;
+  #hasRequestedSlots = false;
 
   constructor(fleet: Fleet) {
     this.#fleet = fleet;
@@ -190,10 +190,10 @@ export class Coordinator {
     this.#pump();
   }
 
-  meet(worker: Worker): void {
+  connect(worker: Worker): void {
     const link = new Link(worker);
-    const session = worker.greet((free, seen) =>
-      this.#later(() => {
+    const session = worker.openSession((free, seen) =>
+      this.#afterLatency(() => {
         link.free = free;
         link.seen = seen;
         this.#pump();
@@ -203,26 +203,26 @@ export class Coordinator {
     this.#views = [...this.#links.values()].map((known) => known.link);
   }
 
-  lose(worker: Worker): void {
+  disconnect(worker: Worker): void {
     const link = this.#links.get(worker)?.link;
     if (!link) return;
     link.healthy = false;
     this.#links.delete(worker);
     this.#views = [...this.#links.values()].map((known) => known.link);
     // A real coordinator learns from the store which runs finished before the link broke.
-    this.#queue.unshift(...[...link.runs].filter(({ ends }) => ends === 0));
+    this.#queue.unshift(...[...link.runs].filter(({ endCount }) => endCount === 0));
     this.#pump();
   }
 
-  #later(run: () => void): void {
+  #afterLatency(run: () => void): void {
     this.#fleet.options.events.after(this.#fleet.options.delayMs, run);
   }
 
   #pump(): void {
-    if (this.#queue.length === 0) this.#asked = false;
+    if (this.#queue.length === 0) this.#hasRequestedSlots = false;
     while (this.#queue.length > 0) {
       if (!this.#views.some(({ permits }) => permits > 0)) {
-        this.#askForSlots();
+        this.#requestSlots();
         return;
       }
       const run = this.#queue[0]!;
@@ -234,10 +234,11 @@ export class Coordinator {
   }
 
   /** As in `src/coordinator/dispatch/placer.ts`. */
-  #askForSlots(): void {
-    if (this.#asked) return;
-    this.#asked = true;
-    for (const [worker, { session }] of this.#links) this.#later(() => worker.alive && worker.waiting(session));
+  #requestSlots(): void {
+    if (this.#hasRequestedSlots) return;
+    this.#hasRequestedSlots = true;
+    for (const [worker, { session }] of this.#links)
+      this.#afterLatency(() => worker.alive && worker.onSlotsRequested(session));
   }
 
   #dispatch(run: Run, link: Link): void {
@@ -246,22 +247,22 @@ export class Coordinator {
     link.sent++;
     link.runs.add(run);
     const attempt = ++run.attempt;
-    const mine = () => run.attempt === attempt && link.healthy;
-    this.#later(() => {
+    const isCurrent = () => run.attempt === attempt && link.healthy;
+    this.#afterLatency(() => {
       if (!worker.alive) return;
-      const taken = worker.take(run, session, (done) => {
-        if (done) this.#fleet.ended(run, worker);
-        this.#later(() => {
+      const accepted = worker.tryAccept(run, session, (done) => {
+        if (done) this.#fleet.recordEnd(run, worker);
+        this.#afterLatency(() => {
           if (!link.runs.delete(run) || done) return;
           this.#queue.unshift(run);
           this.#pump();
         });
       });
-      if (taken) this.#fleet.started(run, worker);
+      if (accepted) this.#fleet.recordStart(run, worker);
       else {
-        this.#fleet.refusals++;
-        this.#later(() => {
-          if (!mine()) return;
+        this.#fleet.rejections++;
+        this.#afterLatency(() => {
+          if (!isCurrent()) return;
           link.runs.delete(run);
           this.#queue.unshift(run);
           this.#pump();
@@ -275,10 +276,10 @@ export class Fleet {
   readonly options: FleetOptions;
   readonly workers: Worker[] = [];
   readonly coordinators: readonly Coordinator[];
-  refusals = 0;
+  rejections = 0;
   onStart: (run: Run, worker: Worker) => void = () => {};
   onEnd: (run: Run, worker: Worker) => void = () => {};
-  #named = 0;
+  #nextWorkerId = 0;
 
   constructor(options: FleetOptions) {
     this.options = options;
@@ -287,11 +288,11 @@ export class Fleet {
 
   /** Adds a worker, which each coordinator discovers after a random delay. */
   join(slots: number): void {
-    const worker = new Worker(this, `w-${this.#named++}`, slots);
+    const worker = new Worker(this, `w-${this.#nextWorkerId++}`, slots);
     this.workers.push(worker);
     const { events, random } = this.options;
     for (const coordinator of this.coordinators) {
-      events.after(random() * heartbeatMs, () => worker.alive && coordinator.meet(worker));
+      events.after(random() * heartbeatMs, () => worker.alive && coordinator.connect(worker));
     }
   }
 
@@ -300,7 +301,7 @@ export class Fleet {
     worker.alive = false;
     this.workers.splice(this.workers.indexOf(worker), 1);
     for (const coordinator of this.coordinators) {
-      this.options.events.after(this.options.delayMs, () => coordinator.lose(worker));
+      this.options.events.after(this.options.delayMs, () => coordinator.disconnect(worker));
     }
   }
 
@@ -308,23 +309,23 @@ export class Fleet {
   drain(worker: Worker): void {
     worker.drain();
     this.workers.splice(this.workers.indexOf(worker), 1);
-    const look = () => {
-      if (worker.running.size > 0) return this.options.events.after(heartbeatMs, look);
+    const exitWhenIdle = () => {
+      if (worker.running.size > 0) return this.options.events.after(heartbeatMs, exitWhenIdle);
       worker.alive = false;
       for (const coordinator of this.coordinators) {
-        this.options.events.after(this.options.delayMs, () => coordinator.lose(worker));
+        this.options.events.after(this.options.delayMs, () => coordinator.disconnect(worker));
       }
     };
-    this.options.events.after(heartbeatMs, look);
+    this.options.events.after(heartbeatMs, exitWhenIdle);
   }
 
-  started(run: Run, worker: Worker): void {
+  recordStart(run: Run, worker: Worker): void {
     run.startedMs ??= this.options.events.nowMs;
     this.onStart(run, worker);
   }
 
-  ended(run: Run, worker: Worker): void {
-    run.ends++;
+  recordEnd(run: Run, worker: Worker): void {
+    run.endCount++;
     this.onEnd(run, worker);
   }
 }

@@ -14,16 +14,16 @@ export interface Scenario {
   /** The offered load, as a fraction of all slots. */
   readonly load: number;
   /** The fraction of runs sent to the first coordinator. By default, runs are spread evenly. */
-  readonly firstPart?: number;
+  readonly firstCoordinatorShare?: number;
   /** The mean of the log-normal run durations. */
   readonly workMs: number;
   /** The number of threads. Half of the runs go to 1% of them. */
   readonly threads: number;
-  readonly forMs: number;
+  readonly durationMs: number;
   /** The one-way latency between coordinators and workers. */
   readonly delayMs: number;
   /** The interval at which a worker is killed and replaced. */
-  readonly changeMs?: number;
+  readonly churnIntervalMs?: number;
   readonly divide?: typeof divideSlots;
 }
 
@@ -31,7 +31,7 @@ export interface Outcome {
   readonly accepted: number;
   readonly lost: number;
   readonly endedTwice: number;
-  readonly refusals: number;
+  readonly rejections: number;
   /** The sorted times from admission to start, excluding dispatch latency. */
   readonly waitsMs: readonly number[];
   /** The ratio of the busiest worker's load to the mean, sampled every second. */
@@ -41,12 +41,12 @@ export interface Outcome {
 }
 
 /** With this standard deviation of the log duration, a tenth of the runs take over twice the mean. */
-const spread = 1;
+const sigma = 1;
 const settleMs = 2_000;
-const restMs = 3_600_000;
+const drainTimeoutMs = 3_600_000;
 
 export function simulate(scenario: Scenario): Outcome {
-  const { workers, slots, coordinators, delayMs, forMs, strategy, changeMs } = scenario;
+  const { workers, slots, coordinators, delayMs, durationMs, strategy, churnIntervalMs } = scenario;
   const events = new EventQueue();
   const random = generator(scenario.seed);
   const fleet = new Fleet({ events, random, coordinators, strategy, delayMs, divide: scenario.divide ?? divideSlots });
@@ -54,50 +54,50 @@ export function simulate(scenario: Scenario): Outcome {
   events.run(() => false, settleMs);
 
   const runs: Run[] = [];
-  const homes = new Homes(fleet);
-  const arrive = arrivals(scenario, random, homes);
-  const fillMs = 3 * scenario.workMs;
-  const endMs = events.nowMs + fillMs + forMs;
+  const affinity = new ThreadAffinity(fleet);
+  const arrive = createRunGenerator(scenario, random, affinity);
+  const warmUpMs = 3 * scenario.workMs;
+  const endMs = events.nowMs + warmUpMs + durationMs;
   const next = () => {
     if (events.nowMs >= endMs) return;
     const run = arrive(runs.length, events.nowMs);
     runs.push(run);
-    fleet.coordinators[coordinatorOf(scenario, random)]!.submit(run);
+    fleet.coordinators[pickCoordinator(scenario, random)]!.submit(run);
     events.after((-Math.log(1 - random()) * scenario.workMs) / (scenario.load * workers * slots), next);
   };
   next();
-  const change = () => {
-    if (changeMs === undefined || events.nowMs >= endMs) return;
+  const replaceWorker = () => {
+    if (churnIntervalMs === undefined || events.nowMs >= endMs) return;
     fleet.kill(fleet.workers[Math.floor(random() * fleet.workers.length)]!);
     fleet.join(slots);
-    events.after(changeMs, change);
+    events.after(churnIntervalMs, replaceWorker);
   };
-  if (changeMs !== undefined) events.after(changeMs, change);
+  if (churnIntervalMs !== undefined) events.after(churnIntervalMs, replaceWorker);
   // The warm-up is not measured, because no run waits until the fleet has filled up.
-  events.run(() => false, fillMs);
+  events.run(() => false, warmUpMs);
   const before = runs.length;
   const imbalances: number[] = [];
   while (events.nowMs < endMs) {
     events.run(() => false, 1_000);
     imbalances.push(imbalanceOf(fleet.workers));
   }
-  events.run(() => homes.busy.size === 0, restMs);
+  events.run(() => affinity.busy.size === 0, drainTimeoutMs);
   return {
     accepted: runs.length,
-    lost: runs.filter(({ ends }) => ends === 0).length,
-    endedTwice: runs.filter(({ ends }) => ends > 1).length,
-    refusals: fleet.refusals,
+    lost: runs.filter(({ endCount }) => endCount === 0).length,
+    endedTwice: runs.filter(({ endCount }) => endCount > 1).length,
+    rejections: fleet.rejections,
     waitsMs: runs
       .slice(before)
       .map(({ startedMs = Number.POSITIVE_INFINITY, arrivedMs }) => startedMs - arrivedMs - delayMs)
       .sort((a, b) => a - b),
-    imbalance: imbalances.reduce((sum, one) => sum + one, 0) / imbalances.length,
-    moved: homes.moved / Math.max(1, homes.returned),
+    imbalance: imbalances.reduce((sum, value) => sum + value, 0) / imbalances.length,
+    moved: affinity.moved / Math.max(1, affinity.returned),
   };
 }
 
 /** Tracks each thread's last worker, and which threads are busy, since a thread executes one run at a time. */
-class Homes {
+class ThreadAffinity {
   readonly busy: Set<string> = new Set();
   readonly #last: Map<string, Worker> = new Map();
   returned = 0;
@@ -114,21 +114,24 @@ class Homes {
   }
 }
 
-function arrivals({ threads, workMs }: Scenario, random: () => number, { busy }: Homes) {
+function createRunGenerator({ threads, workMs }: Scenario, random: () => number, { busy }: ThreadAffinity) {
   return (number: number, nowMs: number): Run => {
     let threadId = "";
     do {
-      const among = random() < 0.5 ? Math.ceil(threads / 100) : threads;
-      threadId = `thread-${Math.floor(random() * among)}`;
+      const poolSize = random() < 0.5 ? Math.ceil(threads / 100) : threads;
+      threadId = `thread-${Math.floor(random() * poolSize)}`;
     } while (busy.has(threadId));
     busy.add(threadId);
     const normal = Math.sqrt(-2 * Math.log(1 - random())) * Math.cos(2 * Math.PI * random());
-    return new Run(`run-${number}`, threadId, workMs * Math.exp(spread * normal - spread ** 2 / 2), nowMs);
+    return new Run(`run-${number}`, threadId, workMs * Math.exp(sigma * normal - sigma ** 2 / 2), nowMs);
   };
 }
 
-function coordinatorOf({ coordinators, firstPart = 1 / coordinators }: Scenario, random: () => number): number {
-  if (coordinators === 1 || random() < firstPart) return 0;
+function pickCoordinator(
+  { coordinators, firstCoordinatorShare = 1 / coordinators }: Scenario,
+  random: () => number,
+): number {
+  if (coordinators === 1 || random() < firstCoordinatorShare) return 0;
   return 1 + Math.floor(random() * (coordinators - 1));
 }
 

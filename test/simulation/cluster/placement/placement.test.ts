@@ -15,10 +15,17 @@ const small: Omit<Scenario, "seed"> = {
   load: 0.8,
   workMs: 10_000,
   threads: 100_000,
-  forMs: 300_000,
+  durationMs: 300_000,
   delayMs: 1,
 };
-const large: Omit<Scenario, "seed"> = { ...small, workers: 1_000, slots: 2, workMs: 2_000, forMs: 1_000, delayMs: 50 };
+const large: Omit<Scenario, "seed"> = {
+  ...small,
+  workers: 1_000,
+  slots: 2,
+  workMs: 2_000,
+  durationMs: 1_000,
+  delayMs: 50,
+};
 
 test("permits: keep queue times low with four coordinators at 80% load", () =>
   replayable((_random, seed) => {
@@ -26,35 +33,35 @@ test("permits: keep queue times low with four coordinators at 80% load", () =>
     expect(accepted).toBeGreaterThan(3_000);
     expect(mean(waitsMs)).toBeLessThan(50);
     // Saturation is rare, so the 99th percentile needs half an hour of samples.
-    expect(percentile(simulate({ ...small, seed, load: 0.7, forMs: 1_800_000 }).waitsMs, 0.99)).toBeLessThan(5);
+    expect(percentile(simulate({ ...small, seed, load: 0.7, durationMs: 1_800_000 }).waitsMs, 0.99)).toBeLessThan(5);
   }));
 
 test("permits: prevent herding when the coordinators' view is a second old", () =>
   replayable((_random, seed) => {
-    const refused = (scenario: Partial<Scenario>) => {
-      const { refusals, accepted } = simulate({ ...small, seed, delayMs: 1_000, ...scenario });
-      return refusals / accepted;
+    const rejectionRate = (scenario: Partial<Scenario>) => {
+      const { rejections, accepted } = simulate({ ...small, seed, delayMs: 1_000, ...scenario });
+      return rejections / accepted;
     };
-    expect(refused({})).toBeLessThan(0.1);
-    expect(refused({ divide: (free, count) => Array.from({ length: count }, () => free) })).toBeGreaterThan(0.1);
+    expect(rejectionRate({})).toBeLessThan(0.1);
+    expect(rejectionRate({ divide: (free, count) => Array.from({ length: count }, () => free) })).toBeGreaterThan(0.1);
   }));
 
 test("permits: give nearly all slots to a coordinator that receives all the runs", () =>
   replayable((_random, seed) => {
-    expect(mean(simulate({ ...small, seed, firstPart: 1 }).waitsMs)).toBeLessThan(100);
+    expect(mean(simulate({ ...small, seed, firstCoordinatorShare: 1 }).waitsMs)).toBeLessThan(100);
   }));
 
 // These tests need seconds of CPU, and take several times longer on a busy machine.
-const largeMs = 120_000;
+const largeTimeoutMs = 120_000;
 test.each(strategies)(
   "%s: finishes every run exactly once on 1,000 workers with churn",
   (name) =>
     replayable((_random, seed) => {
-      const outcome = simulate({ ...large, seed, strategy: () => resolveStrategy(name), changeMs: 100 });
+      const outcome = simulate({ ...large, seed, strategy: () => resolveStrategy(name), churnIntervalMs: 100 });
       expect(outcome.accepted).toBeGreaterThan(5_000);
       expect(outcome).toMatchObject({ lost: 0, endedTwice: 0 });
     }),
-  largeMs,
+  largeTimeoutMs,
 );
 
 test("consistent-hash: keeps every worker within 1.25 times the mean load during churn", () =>
@@ -69,7 +76,7 @@ test("consistent-hash: keeps every worker within 1.25 times the mean load during
         return chosen;
       },
     };
-    simulate({ ...small, seed, coordinators: 1, load: 0.6, strategy: () => checked, changeMs: 20_000 });
+    simulate({ ...small, seed, coordinators: 1, load: 0.6, strategy: () => checked, churnIntervalMs: 20_000 });
   }));
 
 test("consistent-hash: keeps most threads on the same worker, unlike least-loaded", () =>

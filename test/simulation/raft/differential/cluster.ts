@@ -3,15 +3,15 @@ import type { MemberId, Message, Refusal } from "../../../../src/raft/types.ts";
 import { Member, type MemberOutput } from "../in-memory-member.ts";
 import type { Event } from "./event.ts";
 import {
+  commitHints,
   type Hints,
   hintsFor,
   isComparableEvent,
   isComparableMessage,
-  isOwnRefusal,
-  learned,
+  isForwardingLimit,
 } from "./known-differences.ts";
 
-const nothing: MemberOutput = { messages: [], reads: [], committed: [] };
+const noOutput: MemberOutput = { messages: [], reads: [], committed: [] };
 const encoder = new TextEncoder();
 
 /** Identifies a sent message, so that an event can deliver it. */
@@ -24,10 +24,10 @@ export interface SentMessage {
 
 export class Cluster {
   readonly members = new Map<MemberId, Member>();
-  readonly letters: SentMessage[] = [];
+  readonly sentMessages: SentMessage[] = [];
   readonly #sent = new Map<string, Message[]>();
   readonly #reads = new Set<string>();
-  #luck = 0;
+  #timeoutJitter = 0;
   #electionAfter = 0;
 
   sent(from: MemberId, to: MemberId, op: SentMessage["op"]): readonly Message[] {
@@ -35,29 +35,29 @@ export class Cluster {
   }
 
   /** Returns undefined if the event does not apply, for example because shrinking removed an earlier one. */
-  take(event: Event): { hints: Hints; output: MemberOutput; refusal: Refusal | undefined } | undefined {
-    this.#luck = event.luck;
+  apply(event: Event): { hints: Hints; output: MemberOutput; refusal: Refusal | undefined } | undefined {
+    this.#timeoutJitter = event.timeoutJitter;
     this.#electionAfter = 0;
     if (event.op === "start") this.members.set(event.id, this.#start(event));
     const member = this.members.get(event.id);
     if (!member) return undefined;
     let hints: Hints = {};
     let refusal: Refusal | undefined;
-    let output = nothing;
+    let output = noOutput;
     if (!isComparableEvent(member, event)) return undefined;
     if (event.op === "drain") {
       output = member.drain();
-      for (const message of output.messages) this.#keep(message);
+      for (const message of output.messages) this.#record(message);
     } else if (event.op === "deliver" || event.op === "deliver-read") {
       const message = this.sent(event.from, event.id, event.op)[event.number];
-      if (!message || !isComparableMessage(member, message) || this.#isOldRead(message)) return undefined;
+      if (!message || !isComparableMessage(member, message) || this.#isDuplicateRead(message)) return undefined;
       const before = member.node.status();
       hints = hintsFor(member, message);
       member.node.step(message);
-      hints = { ...hints, ...learned(before, member.node.status(), message) };
+      hints = { ...hints, ...commitHints(before, member.node.status(), message) };
     } else {
       refusal = applyEvent(member, event);
-      if (isOwnRefusal(member, refusal)) return undefined;
+      if (isForwardingLimit(member, refusal)) return undefined;
     }
     // The oracle adopts our randomized election timeout.
     if (this.#electionAfter > 0) hints = { ...hints, electionAfter: this.#electionAfter };
@@ -65,29 +65,29 @@ export class Cluster {
   }
 
   /** Duplicate reads are skipped, because their heartbeats cannot be distinguished from those of a tick. */
-  #isOldRead(message: Message): boolean {
+  #isDuplicateRead(message: Message): boolean {
     if (message.type !== "read-index") return false;
-    const isOld = this.#reads.has(message.context);
+    const isDuplicate = this.#reads.has(message.context);
     this.#reads.add(message.context);
-    return isOld;
+    return isDuplicate;
   }
 
   #start({ id, setting, bootstrap }: Event & { op: "start" }): Member {
     const random = (below: number) => {
-      const value = Math.floor(this.#luck * below);
+      const value = Math.floor(this.#timeoutJitter * below);
       this.#electionAfter = setting.electionTicks + value;
       return value;
     };
     return new Member({ ...setting, id, random }, bootstrap && { ...bootstrap, data: new Uint8Array() });
   }
 
-  #keep(message: Message): void {
+  #record(message: Message): void {
     const { from, to } = message;
     const op = message.type === "read-index-response" ? "deliver-read" : "deliver";
     const key = `${op} ${from} ${to}`;
     const list = this.#sent.get(key) ?? [];
     this.#sent.set(key, list);
-    this.letters.push({ from, to, op, number: list.length });
+    this.sentMessages.push({ from, to, op, number: list.length });
     list.push(message);
   }
 }

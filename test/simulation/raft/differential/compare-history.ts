@@ -17,7 +17,7 @@ export interface Difference {
 export class History {
   readonly cluster: Cluster = new Cluster();
   readonly events: Event[] = [];
-  readonly #told: (Event & Hints)[] = [];
+  readonly #oracleInputs: (Event & Hints)[] = [];
   readonly #views: View[] = [];
   /** Once the core has thrown, further events are ignored. */
   hasThrown = false;
@@ -25,37 +25,37 @@ export class History {
   readonly messages = new Map<string, number>();
 
   /** Skips events that do not apply. */
-  take(event: Event): void {
+  apply(event: Event): void {
     if (this.hasThrown) return;
     try {
-      const taken = this.cluster.take(event);
-      if (!taken) return;
-      const { hints, output, refusal } = taken;
-      this.#keep(event, hints, viewOfOurs(this.cluster.members.get(event.id)!, output, refusal));
+      const result = this.cluster.apply(event);
+      if (!result) return;
+      const { hints, output, refusal } = result;
+      this.#record(event, hints, viewOfOurs(this.cluster.members.get(event.id)!, output, refusal));
       for (const { type } of output.messages) this.messages.set(type, (this.messages.get(type) ?? 0) + 1);
     } catch (error) {
       this.hasThrown = true;
-      this.#keep(event, {}, { text: `threw: ${(error as Error).message}`, reads: [] });
+      this.#record(event, {}, { text: `threw: ${(error as Error).message}`, reads: [] });
     }
   }
 
-  #keep(event: Event, hints: Hints, view: View): void {
+  #record(event: Event, hints: Hints, view: View): void {
     this.events.push(event);
-    this.#told.push({ ...event, ...hints });
+    this.#oracleInputs.push({ ...event, ...hints });
     this.#views.push(view);
   }
 
   async compare(oracle: Oracle): Promise<Difference | undefined> {
-    const answers = await oracle.play(this.#told);
+    const oracleLines = await oracle.play(this.#oracleInputs);
     // Reads are tracked per member, because a follower may drop the leader's response.
     const readsAt = new Map<MemberId, Map<string, ReadState>>();
     for (const [at, ours] of this.#views.entries()) {
-      const theirs = viewOfTheirs(answers[at]!);
+      const theirs = viewOfTheirs(oracleLines[at]!);
       const { id } = this.events[at]!;
       const reads = readsAt.get(id) ?? new Map<string, ReadState>();
       readsAt.set(id, reads);
       for (const read of ours.reads) reads.set(read.context, read);
-      const problem = theirs.text !== ours.text ? theirs.text : readProblem(theirs.reads, reads);
+      const problem = theirs.text !== ours.text ? theirs.text : findReadMismatch(theirs.reads, reads);
       if (problem) return { events: this.events.slice(0, at + 1), ours: ours.text, theirs: problem };
     }
     return undefined;
@@ -63,7 +63,10 @@ export class History {
 }
 
 /** Our core may confirm a read earlier, since any later heartbeat round counts, but the index must match. */
-function readProblem(theirs: readonly ReadState[], ours: ReadonlyMap<string, ReadState>): string | undefined {
-  const wrong = theirs.find(({ context, index }) => ours.get(context)?.index !== index);
-  return wrong && `confirmed read ${wrong.context} at index ${wrong.index}, ours at ${ours.get(wrong.context)?.index}`;
+function findReadMismatch(theirs: readonly ReadState[], ours: ReadonlyMap<string, ReadState>): string | undefined {
+  const mismatch = theirs.find(({ context, index }) => ours.get(context)?.index !== index);
+  return (
+    mismatch &&
+    `confirmed read ${mismatch.context} at index ${mismatch.index}, ours at ${ours.get(mismatch.context)?.index}`
+  );
 }

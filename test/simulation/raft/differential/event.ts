@@ -26,7 +26,7 @@ export interface InitialSnapshot {
 export type Event = {
   readonly id: MemberId;
   /** A number in [0, 1) that determines the election timeout if this event resets it. */
-  readonly luck: number;
+  readonly timeoutJitter: number;
 } & EventAction;
 
 export type EventAction =

@@ -32,11 +32,11 @@ export function isComparableMessage(member: Member, message: Message): boolean {
     case "timeout-now":
       return isUpToDate(member);
     case "append-response": {
-      const isNews = message.index > matchOf(member, message.from);
+      const isBeyondMatch = message.index > matchOf(member, message.from);
       // After a stale rejection, etcd 3.4 resends entries that the follower has acknowledged.
-      if (message.reject) return isNews;
+      if (message.reject) return isBeyondMatch;
       // If the follower needs a snapshot, etcd 3.4 waits for the next heartbeat to send it.
-      return !isNews || message.index >= member.log.firstIndex() - 1;
+      return !isBeyondMatch || message.index >= member.log.firstIndex() - 1;
     }
     case "snapshot": {
       // etcd 3.4 ignores a snapshot in which the receiver is only an outgoing voter, or not yet a member.
@@ -49,7 +49,7 @@ export function isComparableMessage(member: Member, message: Message): boolean {
 }
 
 /** Only our followers limit forwarded proposals. The rejection changes no state, so the event can be skipped. */
-export function isOwnRefusal({ node }: Member, refusal: Refusal | undefined): boolean {
+export function isForwardingLimit({ node }: Member, refusal: Refusal | undefined): boolean {
   return refusal === "too-much" && node.status().role !== "leader";
 }
 
@@ -76,7 +76,7 @@ export function hintsFor({ log }: Member, message: Message): Hints {
 }
 
 /** Our vote messages carry the commit index and etcd 3.4's do not, so the oracle receives it as a hint. */
-export function learned(before: Status, after: Status, message: Message): Hints {
+export function commitHints(before: Status, after: Status, message: Message): Hints {
   if (!("commitTerm" in message) || after.commit === before.commit) return {};
   const { commit, commitTerm } = message;
   const isOver = before.role !== "follower" && after.role === "follower" && after.term === before.term;
@@ -84,7 +84,7 @@ export function learned(before: Status, after: Status, message: Message): Hints 
 }
 
 /** Clears the fields that etcd 3.4 omits or encodes differently. */
-export function alike(message: Message): Message {
+export function normalizeMessage(message: Message): Message {
   switch (message.type) {
     case "append-response":
       return message.reject ? { ...message, reject: { hintIndex: 0, hintTerm: 0 } } : message;

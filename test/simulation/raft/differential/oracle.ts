@@ -10,7 +10,7 @@ export class Oracle implements Disposable {
   readonly #process: ChildProcessWithoutNullStreams;
   #output = "";
   #errors = "";
-  #answer: { resolve(lines: string[]): void; reject(error: Error): void } | undefined;
+  #pending: { resolve(lines: string[]): void; reject(error: Error): void } | undefined;
 
   private constructor(program: string) {
     this.#process = spawn(program, [], { stdio: ["pipe", "pipe", "pipe"] });
@@ -20,7 +20,7 @@ export class Oracle implements Disposable {
       this.#errors = (this.#errors + text).slice(-4_000);
     });
     stdin.on("error", () => {});
-    this.#process.once("close", () => this.#answer?.reject(new Error(`The oracle exited: ${this.#errors}`)));
+    this.#process.once("close", () => this.#pending?.reject(new Error(`The oracle exited: ${this.#errors}`)));
   }
 
   /** Builds the program if necessary. If a tool is missing, the error says what to install. */
@@ -32,7 +32,7 @@ export class Oracle implements Disposable {
   play(events: readonly (Event & Hints)[]): Promise<readonly string[]> {
     const lines = events.map((event) => `${JSON.stringify(event)}\n`);
     return new Promise((resolve, reject) => {
-      this.#answer = { resolve, reject };
+      this.#pending = { resolve, reject };
       this.#process.stdin.write(`${lines.join("")}{"op":"end"}\n`);
     });
   }
@@ -42,7 +42,7 @@ export class Oracle implements Disposable {
     if (!this.#output.endsWith(endLine)) return;
     const lines = this.#output.slice(0, -endLine.length).split("\n");
     this.#output = "";
-    this.#answer?.resolve(lines.slice(0, -1));
+    this.#pending?.resolve(lines.slice(0, -1));
   }
 
   [Symbol.dispose](): void {

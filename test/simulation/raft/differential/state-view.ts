@@ -2,7 +2,7 @@
 import type { Entry, Message, ReadState, Refusal, Status } from "../../../../src/raft/types.ts";
 import { confText, entryText, messageText, progressText } from "../etcd-notation.ts";
 import type { Member, MemberOutput } from "../in-memory-member.ts";
-import { alike } from "./known-differences.ts";
+import { normalizeMessage } from "./known-differences.ts";
 
 /** The first index of each term in the stored log, starting at its snapshot. */
 type Terms = readonly (readonly [index: number, term: number])[];
@@ -37,18 +37,18 @@ export function viewOfOurs({ node, log }: Member, output: MemberOutput, refusal:
 
 /** Parses one line of the oracle's output. */
 export function viewOfTheirs(line: string): View {
-  const answer = JSON.parse(line);
-  if (answer.panic) return { text: `panicked: ${answer.panic}`, reads: [] };
-  const messages: Message[] = answer.messages.map(messageFrom);
+  const state = JSON.parse(line);
+  if (state.panic) return { text: `panicked: ${state.panic}`, reads: [] };
+  const messages: Message[] = state.messages.map(messageFrom);
   const values: Values = {
-    ...answer,
-    conf: confText(answer.conf),
-    progress: progressOf(answer),
-    refused: answer.refused === true,
+    ...state,
+    conf: confText(state.conf),
+    progress: progressOf(state),
+    refused: state.refused === true,
     messages,
-    committed: answer.committed.map(entryFrom),
+    committed: state.committed.map(entryFrom),
   };
-  return { text: textOf(values), reads: readsOf(answer.reads, messages) };
+  return { text: textOf(values), reads: readsOf(state.reads, messages) };
 }
 
 /** Excludes the leader's own progress, which has no effect. */
@@ -60,13 +60,13 @@ function textOf(values: Values): string {
   const { term, vote, role, leader, commit, applied, terms, lastIndex, conf, transferee, progress, refused } = values;
   const lines = [
     `${role} term=${term} vote=${vote} leader=${leader} commit=${commit} applied=${applied}`,
-    `log ${terms.map(([index, of]) => `${index}/${of}`).join(" ")} to ${lastIndex}`,
+    `log ${terms.map(([index, entryTerm]) => `${index}/${entryTerm}`).join(" ")} to ${lastIndex}`,
     `members ${conf}`,
     ...progress,
     ...values.committed.map((entry) => `applied ${entryText(entry)}`),
     ...values.messages
       .filter(({ type }) => type !== "read-index-response")
-      .map((message) => messageText(alike(message))),
+      .map((message) => messageText(normalizeMessage(message))),
   ];
   if (transferee > 0) lines.push(`transferring to ${transferee}`);
   if (refused) lines.push("refused");
@@ -74,8 +74,8 @@ function textOf(values: Values): string {
 }
 
 /** Returns the reads that this member confirmed, for itself or for a follower. */
-function readsOf(own: readonly ReadState[], messages: readonly Message[]): readonly ReadState[] {
-  return [...own, ...messages.filter((message) => message.type === "read-index-response")];
+function readsOf(local: readonly ReadState[], messages: readonly Message[]): readonly ReadState[] {
+  return [...local, ...messages.filter((message) => message.type === "read-index-response")];
 }
 
 function termsOf(log: Member["log"]): Terms {

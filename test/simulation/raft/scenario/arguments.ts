@@ -11,7 +11,7 @@ const transitions: Readonly<Record<string, ConfChange["transition"]>> = {
 };
 
 /** Parses steps such as `v4 l5 r1`. etcd's update steps (`u1`) are ignored. */
-export function stepsOf(text: string): ConfChangeStep[] {
+export function parseSteps(text: string): ConfChangeStep[] {
   return text.split(/\s+/).flatMap((word) => {
     const type = types[word[0] ?? ""];
     const id = Number(word.slice(1));
@@ -19,12 +19,12 @@ export function stepsOf(text: string): ConfChangeStep[] {
   });
 }
 
-export function changeOf({ named, input }: Command): ConfChange {
-  return { transition: transitions[named.get("transition")?.[0] ?? "auto"] ?? "auto", steps: stepsOf(input) };
+export function parseChange({ named, input }: Command): ConfChange {
+  return { transition: transitions[named.get("transition")?.[0] ?? "auto"] ?? "auto", steps: parseSteps(input) };
 }
 
 /** Parses arguments such as `voters=(1,2) learners=(3) index=10`. */
-export function beginningOf(named: Command["named"]): Snapshot | undefined {
+export function parseInitialSnapshot(named: Command["named"]): Snapshot | undefined {
   const index = named.get("index")?.[0];
   if (index === undefined) return undefined;
   const [voters, learners] = [named.get("voters"), named.get("learners")].map((list) => (list ?? []).map(Number));
@@ -35,14 +35,14 @@ export function beginningOf(named: Command["named"]): Snapshot | undefined {
 export const electionTicks = 3;
 
 /** Parses arguments such as `prevote=true checkquorum=true inflight=3 max-size-per-msg=1`. */
-export function settingsOf(named: Command["named"]): Omit<MemberOptions, "id" | "random"> {
-  const given = (name: string) => named.get(name)?.[0];
+export function parseSettings(named: Command["named"]): Omit<MemberOptions, "id" | "random"> {
+  const argument = (name: string) => named.get(name)?.[0];
   return {
     electionTicks,
     heartbeatTicks: 1,
-    preVote: given("prevote") === "true",
-    checkQuorum: given("checkquorum") === "true",
-    ...(named.has("inflight") && { inflightMax: Number(given("inflight")) }),
-    ...(named.has("max-size-per-msg") && { messageBytesMax: Number(given("max-size-per-msg")) }),
+    preVote: argument("prevote") === "true",
+    checkQuorum: argument("checkquorum") === "true",
+    ...(named.has("inflight") && { inflightMax: Number(argument("inflight")) }),
+    ...(named.has("max-size-per-msg") && { messageBytesMax: Number(argument("max-size-per-msg")) }),
   };
 }

@@ -18,7 +18,7 @@ export interface Step {
   readonly expected: string;
 }
 
-const ruler = "----";
+const separator = "----";
 
 /** A line that starts with one of `verbs` is a command. Other lines are input to the previous command. */
 export function parseScript(source: string, verbs: ReadonlySet<string>): readonly Step[] {
@@ -26,15 +26,15 @@ export function parseScript(source: string, verbs: ReadonlySet<string>): readonl
   const steps: Step[] = [];
   let begin = 0;
   for (let at = 0; at < lines.length; at++) {
-    if (lines[at] !== ruler) continue;
+    if (lines[at] !== separator) continue;
     const end = endOfExpected(lines, at + 1);
     const head = lines.slice(begin, at);
-    const isWrapped = lines[at + 1] === ruler;
+    const isWrapped = lines[at + 1] === separator;
     const expected = isWrapped ? lines.slice(at + 2, end - 2) : lines.slice(at + 1, end);
     steps.push({
       text: head.join("\n"),
       line: at + 1,
-      commands: commandsOf(head, verbs),
+      commands: parseCommands(head, verbs),
       expected: expected.join("\n"),
     });
     begin = end + 1;
@@ -46,15 +46,15 @@ export function parseScript(source: string, verbs: ReadonlySet<string>): readonl
 /** The expected output ends at a blank line or, if it contains blank lines, at two separators. */
 function endOfExpected(lines: readonly string[], from: number): number {
   let at = from;
-  if (lines[at] === ruler) {
-    while (at < lines.length && !(lines[at + 1] === ruler && lines[at + 2] === ruler)) at++;
+  if (lines[at] === separator) {
+    while (at < lines.length && !(lines[at + 1] === separator && lines[at + 2] === separator)) at++;
     return at + 3;
   }
   while (at < lines.length && lines[at] !== "") at++;
   return at;
 }
 
-function commandsOf(lines: readonly string[], verbs: ReadonlySet<string>): readonly Command[] {
+function parseCommands(lines: readonly string[], verbs: ReadonlySet<string>): readonly Command[] {
   const commands: { verb: string; rest: string; input: string[] }[] = [];
   for (const line of lines) {
     const [, verb = "", rest = ""] = /^([a-z-]+)(.*)$/.exec(line) ?? [];
@@ -63,10 +63,10 @@ function commandsOf(lines: readonly string[], verbs: ReadonlySet<string>): reado
     if (!last || verbs.has(verb)) commands.push({ verb, rest, input: [] });
     else last.input.push(line);
   }
-  return commands.map(({ verb, rest, input }) => ({ verb, ...argumentsOf(rest), input: input.join("\n") }));
+  return commands.map(({ verb, rest, input }) => ({ verb, ...parseArguments(rest), input: input.join("\n") }));
 }
 
-function argumentsOf(text: string): Pick<Command, "words" | "named"> {
+function parseArguments(text: string): Pick<Command, "words" | "named"> {
   const words: string[] = [];
   const named = new Map<string, readonly string[]>();
   for (const [, name, list, word] of text.matchAll(/(?:([\w-]+)=)?(?:\(([^)]*)\)|([^\s()]+))/g)) {

@@ -20,32 +20,32 @@ export function replayFolder(folder: string): readonly Replay[] {
 }
 
 function replay(name: string, source: string): Replay {
-  const stage = new ScenarioRunner();
+  const runner = new ScenarioRunner();
   const steps = parseScript(source, verbNames);
   const differences = steps.flatMap((step) => {
-    const [ours, theirs] = [sameWords(play(stage, step)), sameWords(step.expected)];
+    const [ours, theirs] = [normalizeOutput(play(runner, step)), normalizeOutput(step.expected)];
     return ours === theirs ? [] : [{ line: step.line, ours, theirs }];
   });
   const [first] = differences;
   return { name, steps: steps.length, equal: steps.length - differences.length, ...(first && { first }) };
 }
 
-function play(stage: ScenarioRunner, { commands }: Step): string {
+function play(runner: ScenarioRunner, { commands }: Step): string {
   try {
-    const said = stage.play(commands);
+    const output = runner.play(commands);
     const [command] = commands;
-    if (said !== "change-pending" || !command) return said;
+    if (output !== "change-pending" || !command) return output;
     // etcd's leader appends an empty entry in place of a rejected change.
-    return stage.play([{ ...command, verb: "propose", words: [command.words[0] ?? "", ""] }]);
+    return runner.play([{ ...command, verb: "propose", words: [command.words[0] ?? "", ""] }]);
   } catch (error) {
     return `threw: ${(error as Error).message}`;
   }
 }
 
 /** Removes etcd's log lines and the fields that our core does not expose. */
-function sameWords(text: string): string {
+function normalizeOutput(text: string): string {
   const lines = text.split("\n").filter((line) => !/^\s*(DEBUG|INFO|WARN|ERROR) /.test(line));
-  const same = lines
+  const normalized = lines
     .join("\n")
     .replace(/^ok \(quiet\)$/, "ok")
     .replaceAll(/ MustSync=(true|false)/g, "")
@@ -53,7 +53,7 @@ function sameWords(text: string): string {
     // etcd 3.4 does not report the term of a rejection hint.
     .replaceAll(/Log:\d+\/(\d+) Rejected/g, "Log:0/$1 Rejected")
     .replaceAll(/ (paused|pendingSnap=\d+|inflight=\d+(\[full\])?)/g, "");
-  return same === "" ? "ok" : same;
+  return normalized === "" ? "ok" : normalized;
 }
 
 if (process.argv[1] === import.meta.filename) {

@@ -3,42 +3,45 @@ import { isDeepStrictEqual } from "node:util";
 import type { HardState, MemberId, Message } from "../../../../src/raft/types.ts";
 import { confText, entryText, messageText, progressText, readyText, roleText, typeText } from "../etcd-notation.ts";
 import { Member } from "../in-memory-member.ts";
-import { beginningOf, changeOf, electionTicks, settingsOf } from "./arguments.ts";
+import { electionTicks, parseChange, parseInitialSnapshot, parseSettings } from "./arguments.ts";
 import type { Command } from "./parse-script.ts";
 
-const roundsMax = 1_000;
+const maxRounds = 1_000;
 const encoder = new TextEncoder();
 
 /** A command handler. If it returns a string, that is the command's output. */
-type Verb = (stage: ScenarioRunner, command: Command) => unknown;
+type Verb = (runner: ScenarioRunner, command: Command) => unknown;
 
 const verbs: Readonly<Record<string, Verb>> = {
-  "add-nodes": (stage, command) => stage.add(command),
-  campaign: (stage, { words }) => stage.at(words[0]).node.campaign(),
-  compact: (stage, { words }) => stage.compact(stage.at(words[0]), Number(words[1])),
-  "deliver-msgs": (stage, command) => stage.deliver(command),
-  "process-ready": (stage, { words }) => join(words.map((id) => stage.handle(stage.at(id)))),
-  stabilize: (stage, { words }) => stage.stabilize(words),
-  "tick-heartbeat": (stage, { words }) => stage.tick(stage.at(words[0]), 1),
-  "tick-election": (stage, { words }) => stage.tick(stage.at(words[0]), electionTicks),
-  propose: (stage, { words }) => stage.at(words[0]).node.propose(encoder.encode(words[1])),
-  "propose-conf-change": (stage, command) => stage.at(command.words[0]).node.proposeConfChange(changeOf(command)),
-  "transfer-leadership": (stage, { named }) =>
-    stage.at(named.get("from")?.[0]).node.transferLeadership(Number(named.get("to")?.[0])),
-  "report-unreachable": (stage, { words }) => stage.at(words[0]).node.reportUnreachable(Number(words[1])),
-  "set-randomized-election-timeout": (stage, { words, named }) => stage.setTimeout(words[0], named.get("timeout")?.[0]),
-  "log-level": (stage, { words }) => stage.setQuiet(words[0]?.toLowerCase() === "none"),
-  "raft-log": (stage, { words }) => logText(stage.at(words[0])),
-  "raft-state": (stage) => join(stage.members.map(stateText)),
-  status: (stage, { words }) => join(stage.at(words[0]).node.status().progress.map(progressText)),
+  "add-nodes": (runner, command) => runner.add(command),
+  campaign: (runner, { words }) => runner.member(words[0]).node.campaign(),
+  compact: (runner, { words }) => runner.compact(runner.member(words[0]), Number(words[1])),
+  "deliver-msgs": (runner, command) => runner.deliver(command),
+  "process-ready": (runner, { words }) => join(words.map((id) => runner.handle(runner.member(id)))),
+  stabilize: (runner, { words }) => runner.stabilize(words),
+  "tick-heartbeat": (runner, { words }) => runner.tick(runner.member(words[0]), 1),
+  "tick-election": (runner, { words }) => runner.tick(runner.member(words[0]), electionTicks),
+  propose: (runner, { words }) => runner.member(words[0]).node.propose(encoder.encode(words[1])),
+  "propose-conf-change": (runner, command) =>
+    runner.member(command.words[0]).node.proposeConfChange(parseChange(command)),
+  "transfer-leadership": (runner, { named }) =>
+    runner.member(named.get("from")?.[0]).node.transferLeadership(Number(named.get("to")?.[0])),
+  "report-unreachable": (runner, { words }) => runner.member(words[0]).node.reportUnreachable(Number(words[1])),
+  "set-randomized-election-timeout": (runner, { words, named }) =>
+    runner.setTimeout(words[0], named.get("timeout")?.[0]),
+  "log-level": (runner, { words }) => runner.setQuiet(words[0]?.toLowerCase() === "none"),
+  "raft-log": (runner, { words }) => logText(runner.member(words[0])),
+  "raft-state": (runner) => join(runner.members.map(stateText)),
+  status: (runner, { words }) => join(runner.member(words[0]).node.status().progress.map(progressText)),
   // The remaining commands do not exist in etcd.
-  commit: (stage, { words }) => join(words.map((id) => commitText(stage.at(id)))),
-  membership: (stage, { words }) => join(words.map((id) => `${id}: ${confText(stage.at(id).node.status().conf)}`)),
-  restart: (stage, { words }) => stage.restart(stage.at(words[0])),
-  "leader-lost": (stage, { words }) => stage.at(words[0]).node.leaderLost(),
-  "read-index": (stage, { words }) => stage.at(words[0]).node.readIndex(words[1] ?? ""),
-  "report-snapshot": (stage, { words, named }) =>
-    stage.at(words[0]).node.reportSnapshot(Number(words[1]), named.get("arrived")?.[0] === "true"),
+  commit: (runner, { words }) => join(words.map((id) => commitText(runner.member(id)))),
+  membership: (runner, { words }) =>
+    join(words.map((id) => `${id}: ${confText(runner.member(id).node.status().conf)}`)),
+  restart: (runner, { words }) => runner.restart(runner.member(words[0])),
+  "leader-lost": (runner, { words }) => runner.member(words[0]).node.leaderLost(),
+  "read-index": (runner, { words }) => runner.member(words[0]).node.readIndex(words[1] ?? ""),
+  "report-snapshot": (runner, { words, named }) =>
+    runner.member(words[0]).node.reportSnapshot(Number(words[1]), named.get("arrived")?.[0] === "true"),
 };
 
 export const verbNames: ReadonlySet<string> = new Set(Object.keys(verbs));
@@ -57,25 +60,25 @@ export class ScenarioRunner {
     for (const command of commands) {
       const verb = verbs[command.verb];
       if (!verb) throw new Error(`no such command: ${command.verb}`);
-      const said = verb(this, command);
-      if (typeof said === "string" && said !== "" && !this.#isQuiet) lines.push(said);
+      const output = verb(this, command);
+      if (typeof output === "string" && output !== "" && !this.#isQuiet) lines.push(output);
     }
     return lines.length > 0 ? lines.join("\n") : "ok";
   }
 
-  at(id: string | undefined): Member {
+  member(id: string | undefined): Member {
     const member = this.members[Number(id) - 1];
     if (!member) throw new Error(`no such member: ${id}`);
     return member;
   }
 
   add({ words, named }: Command): void {
-    const settings = settingsOf(named);
+    const settings = parseSettings(named);
     for (let count = Number(words[0]); count > 0; count--) {
       const id = this.members.length + 1;
       // The longest possible timeout is the default, which prevents unscripted elections.
       const random = (below: number) => (this.#timeouts.get(id) ?? 2 * electionTicks - 1) - below;
-      this.members.push(new Member({ ...settings, id, random }, beginningOf(named)));
+      this.members.push(new Member({ ...settings, id, random }, parseInitialSnapshot(named)));
     }
   }
 
@@ -105,9 +108,9 @@ export class ScenarioRunner {
     const { hardState, ...ready } = member.handle();
     this.#messages.push(...ready.messages);
     // The core may repeat an unchanged hard state along with new entries, which etcd does not print.
-    const isNews = hardState && !isDeepStrictEqual(hardState, this.#stored.get(member.id));
-    if (isNews) this.#stored.set(member.id, hardState);
-    return readyText(isNews ? { ...ready, hardState } : ready);
+    const hasChanged = hardState && !isDeepStrictEqual(hardState, this.#stored.get(member.id));
+    if (hasChanged) this.#stored.set(member.id, hardState);
+    return readyText(hasChanged ? { ...ready, hardState } : ready);
   }
 
   /**
@@ -116,42 +119,42 @@ export class ScenarioRunner {
   deliver({ words, named }: Command): string {
     const types = named.get("type");
     const lost = named.get("drop") ?? [];
-    const said = [...words, ...lost].flatMap((id) =>
+    const output = [...words, ...lost].flatMap((id) =>
       this.#take(Number(id), types).map((message) => {
         if (lost.includes(id)) return `dropped: ${messageText(message)}`;
-        this.at(id).node.step(message);
+        this.member(id).node.step(message);
         return messageText(message);
       }),
     );
-    return said.length > 0 ? join(said) : "no messages";
+    return output.length > 0 ? join(output) : "no messages";
   }
 
   #take(to: MemberId, types?: readonly string[]): readonly Message[] {
-    const isMeant = (message: Message) => message.to === to && (!types || types.includes(typeText(message)));
-    const taken = this.#messages.filter(isMeant);
-    this.#messages = this.#messages.filter((message) => !isMeant(message));
+    const matches = (message: Message) => message.to === to && (!types || types.includes(typeText(message)));
+    const taken = this.#messages.filter(matches);
+    this.#messages = this.#messages.filter((message) => !matches(message));
     return taken;
   }
 
   /** Runs the listed members, or all of them, until they have no pending work or messages. */
   stabilize(ids: readonly string[]): string {
-    const members = ids.length > 0 ? ids.map((id) => this.at(id)) : this.members;
-    const said: string[] = [];
-    for (let round = 0; round < roundsMax; round++) {
-      const before = said.length;
+    const members = ids.length > 0 ? ids.map((id) => this.member(id)) : this.members;
+    const output: string[] = [];
+    for (let round = 0; round < maxRounds; round++) {
+      const before = output.length;
       for (const member of members) {
         if (!member.node.hasReady()) continue;
-        said.push(`> ${member.id} handling Ready`, indented(this.handle(member)));
+        output.push(`> ${member.id} handling Ready`, indented(this.handle(member)));
       }
       for (const member of members) {
         const messages = this.#take(member.id);
         if (messages.length === 0) continue;
-        said.push(`> ${member.id} receiving messages`, indented(join(messages.map(messageText))));
+        output.push(`> ${member.id} receiving messages`, indented(join(messages.map(messageText))));
         for (const message of messages) member.node.step(message);
       }
-      if (said.length === before) return join(said);
+      if (output.length === before) return join(output);
     }
-    throw new Error(`The members did not stabilize in ${roundsMax} rounds.`);
+    throw new Error(`The members did not stabilize in ${maxRounds} rounds.`);
   }
 }
 

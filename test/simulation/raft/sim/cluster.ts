@@ -5,23 +5,23 @@ import { InvariantChecker } from "./invariant-checker.ts";
 import { type DriverSettings, Member, type SimContext } from "./member.ts";
 import { Network, type NetworkConditions } from "./network.ts";
 import type { Sim } from "./simulator.ts";
-import { Machine, type Request } from "./state-machine.ts";
+import { type Request, StateMachine } from "./state-machine.ts";
 
-const nothing: Request = { id: 0, run: 0, op: "admit", attempt: 0, worker: 0 };
+const placeholderRequest: Request = { id: 0, run: 0, op: "admit", attempt: 0, worker: 0 };
 
 /**
  * The simulated members, and an operator that adds, replaces and removes them without permanently losing the quorum.
  */
 export class Cluster {
   readonly sim: Sim;
-  readonly common: SimContext;
+  readonly context: SimContext;
   readonly network: Network;
   readonly checker: InvariantChecker = new InvariantChecker();
   readonly history: History = new History();
   readonly clients: Client[] = [];
   readonly members: Map<MemberId, Member> = new Map();
   readonly size: number;
-  isCalm = false;
+  faultsStopped = false;
 
   constructor(sim: Sim, size: number, settings: DriverSettings, conditions: NetworkConditions) {
     this.sim = sim;
@@ -37,18 +37,26 @@ export class Cluster {
       },
       (message) => this.#report(message.from, message.to, message.type === "snapshot", false),
     );
-    const requests = [nothing];
-    const images = [new Machine()];
-    this.common = { sim, network: this.network, checker: this.checker, settings, requests, images, elected: () => {} };
+    const requests = [placeholderRequest];
+    const images = [new StateMachine()];
+    this.context = {
+      sim,
+      network: this.network,
+      checker: this.checker,
+      settings,
+      requests,
+      images,
+      onElected: () => {},
+    };
     const ids = Array.from({ length: size }, (_, index) => index + 1);
     const conf: ConfState = { voters: ids, outgoing: [], learners: [], learnersNext: [], autoLeave: false };
     const start = new MemoryLog(conf).snapshot()!;
-    this.checker.begins(start);
-    for (const id of ids) this.#make(id, start).start();
+    this.checker.onBootstrap(start);
+    for (const id of ids) this.#createMember(id, start).start();
   }
 
-  #make(id: MemberId, start?: Snapshot): Member {
-    const member = new Member(id, this.common, start);
+  #createMember(id: MemberId, start?: Snapshot): Member {
+    const member = new Member(id, this.context, start);
     this.members.set(id, member);
     return member;
   }
@@ -59,14 +67,14 @@ export class Cluster {
   #report(from: MemberId, to: MemberId, snapshot: boolean, arrived: boolean): void {
     const { sim } = this;
     if (!snapshot && !sim.chance(0.2)) return;
-    this.members.get(from)?.later(sim.between(0, 100), (node) => {
+    this.members.get(from)?.withNodeAfter(sim.between(0, 100), (node) => {
       if (snapshot) node.reportSnapshot(to, arrived);
       else node.reportUnreachable(to);
     });
   }
 
-  client(triesMax: number): Client {
-    const client = new Client(this.clients.length, this.common, this.history, () => this.alive, triesMax);
+  addClient(maxRetries: number): Client {
+    const client = new Client(this.clients.length, this.context, this.history, () => this.alive, maxRetries);
     this.clients.push(client);
     return client;
   }
@@ -82,10 +90,11 @@ export class Cluster {
   }
 
   /** Destroys a member permanently, unless that could leave the smallest configuration without a quorum. */
-  lose(member: Member): boolean {
-    if ([...this.members.values()].filter(({ gone }) => gone).length >= Math.floor((this.size - 1) / 2)) return false;
-    member.die(true);
-    member.gone = true;
+  destroyMember(member: Member): boolean {
+    if ([...this.members.values()].filter(({ destroyed }) => destroyed).length >= Math.floor((this.size - 1) / 2))
+      return false;
+    member.crash(true);
+    member.destroyed = true;
     this.sim.note(`${member.id} has lost its disk`);
     return true;
   }
@@ -96,7 +105,7 @@ export class Cluster {
     const waiting = this.alive.find(({ id, lastIndex }) => lastIndex === 0 && !members.includes(id));
     if (waiting) return waiting.id;
     const id = this.members.size + 1;
-    this.#make(id).start();
+    this.#createMember(id).start();
     return id;
   }
 
@@ -105,45 +114,45 @@ export class Cluster {
     const { sim, leader } = this;
     if (!leader || leader.paused) return;
     const { voters, outgoing, learners } = leader.conf;
-    const gone = voters.find((id) => this.members.get(id)!.gone) ?? sim.pick(voters);
-    const learner = learners.find((id) => !this.members.get(id)!.gone);
-    const what = sim.random();
+    const leaving = voters.find((id) => this.members.get(id)!.destroyed) ?? sim.pick(voters);
+    const learner = learners.find((id) => !this.members.get(id)!.destroyed);
+    const roll = sim.random();
     const isLarge = voters.length > this.size;
     if (outgoing.length > 0) this.#change(leader, []);
-    else if (learner && what < 0.4) this.#change(leader, [{ type: "add-voter", id: learner }]);
-    else if (isLarge && (what < 0.7 || voters.length > this.size + 1))
-      this.#change(leader, [{ type: "remove", id: gone }]);
+    else if (learner && roll < 0.4) this.#change(leader, [{ type: "add-voter", id: learner }]);
+    else if (isLarge && (roll < 0.7 || voters.length > this.size + 1))
+      this.#change(leader, [{ type: "remove", id: leaving }]);
     else if (learners.length > 1) this.#change(leader, [{ type: "remove", id: learners[0]! }]);
-    else if (what < 0.6) this.#change(leader, [{ type: "add-learner", id: this.#newcomer(leader.conf) }]);
-    else if (what < 0.8) this.#change(leader, [{ type: "add-voter", id: this.#newcomer(leader.conf) }]);
-    else this.#replace(leader, gone);
+    else if (roll < 0.6) this.#change(leader, [{ type: "add-learner", id: this.#newcomer(leader.conf) }]);
+    else if (roll < 0.8) this.#change(leader, [{ type: "add-voter", id: this.#newcomer(leader.conf) }]);
+    else this.#replace(leader, leaving);
   }
 
-  #replace(leader: Member, gone: MemberId): void {
-    const type = this.members.get(gone)!.gone || this.sim.chance(0.5) ? "remove" : "add-learner";
+  #replace(leader: Member, leaving: MemberId): void {
+    const type = this.members.get(leaving)!.destroyed || this.sim.chance(0.5) ? "remove" : "add-learner";
     this.#change(leader, [
       { type: "add-voter", id: this.#newcomer(leader.conf) },
-      { type, id: gone },
+      { type, id: leaving },
     ]);
   }
 
   #change(leader: Member, steps: readonly ConfChangeStep[]): void {
     const transition = this.sim.pick(["auto", "auto", "joint-implicit", "joint-explicit"] as const);
-    const refusal = leader.ask((node) => node.proposeConfChange({ transition, steps }));
+    const refusal = leader.withNode((node) => node.proposeConfChange({ transition, steps }));
     this.sim.note(`${leader.id} proposes ${transition} ${JSON.stringify(steps)}: ${refusal ?? "accepted"}`);
   }
 
   /** Leaves any joint configuration and removes destroyed members, one step per call. Returns true when done. */
-  tidy(): boolean {
+  settleMembership(): boolean {
     const { leader } = this;
     if (!leader) return false;
     const { voters, outgoing, learners } = leader.conf;
-    const gone = [...voters, ...learners].find((id) => this.members.get(id)!.gone);
-    if (outgoing.length === 0 && gone === undefined) return true;
-    leader.ask((node) =>
+    const destroyedId = [...voters, ...learners].find((id) => this.members.get(id)!.destroyed);
+    if (outgoing.length === 0 && destroyedId === undefined) return true;
+    leader.withNode((node) =>
       node.proposeConfChange({
         transition: "auto",
-        steps: outgoing.length > 0 || gone === undefined ? [] : [{ type: "remove", id: gone }],
+        steps: outgoing.length > 0 || destroyedId === undefined ? [] : [{ type: "remove", id: destroyedId }],
       }),
     );
     return false;

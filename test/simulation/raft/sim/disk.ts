@@ -13,7 +13,7 @@ type Write =
   | { readonly hardState: HardState }
   | { readonly entries: readonly Entry[] }
   /** A local snapshot compacts the log, whereas one from the leader replaces it. */
-  | { readonly snapshot: Snapshot; readonly own: boolean };
+  | { readonly snapshot: Snapshot; readonly isLocal: boolean };
 
 /** An append-only file. A crash keeps all synced writes and a random prefix of the others. */
 export class Disk {
@@ -27,16 +27,16 @@ export class Disk {
   }
 
   sync(): void {
-    for (const write of this.#unsynced) this.#keep(write);
+    for (const write of this.#unsynced) this.#persist(write);
     this.#unsynced.length = 0;
   }
 
   /** Simulates power loss. The last surviving write may be torn. */
   crash(sim: Sim): void {
-    const kept = sim.whole(this.#unsynced.length + 1);
-    for (const [index, write] of this.#unsynced.slice(0, kept).entries()) {
-      const torn = "entries" in write && index === kept - 1;
-      this.#keep(torn ? { entries: write.entries.slice(0, sim.whole(write.entries.length + 1)) } : write);
+    const surviving = sim.randomInt(this.#unsynced.length + 1);
+    for (const [index, write] of this.#unsynced.slice(0, surviving).entries()) {
+      const torn = "entries" in write && index === surviving - 1;
+      this.#persist(torn ? { entries: write.entries.slice(0, sim.randomInt(write.entries.length + 1)) } : write);
     }
     this.#unsynced.length = 0;
   }
@@ -46,12 +46,12 @@ export class Disk {
   }
 
   /** Returns true if the entry is durable, in the log or in a snapshot. */
-  holds(index: number, term: number): boolean {
+  isDurable(index: number, term: number): boolean {
     const start = this.#snapshot?.index ?? 0;
     return index <= start || this.#entries[index - start - 1]?.term === term;
   }
 
-  #keep(write: Write): void {
+  #persist(write: Write): void {
     if ("hardState" in write) {
       this.#hardState = write.hardState;
     } else if ("entries" in write) {
@@ -61,7 +61,7 @@ export class Disk {
       this.#entries.push(...write.entries);
     } else {
       const { index } = write.snapshot;
-      this.#entries = write.own ? this.#entries.filter((entry) => entry.index > index) : [];
+      this.#entries = write.isLocal ? this.#entries.filter((entry) => entry.index > index) : [];
       this.#snapshot = write.snapshot;
     }
   }

@@ -10,11 +10,11 @@ type Fault = (cluster: Cluster, member: Member, others: readonly MemberId[]) => 
 /** Each fault receives a target member, biased towards the leader, and a random subset of the others. */
 const faults: Readonly<Record<string, Fault>> = {
   partition: ({ network, sim, members }, { id }, others) => {
-    const here = [id, ...others];
-    const there = [...members.keys()].filter((other) => !here.includes(other));
+    const side = [id, ...others];
+    const otherSide = [...members.keys()].filter((other) => !side.includes(other));
     const forMs = sim.between(100, 4_000);
-    network.cut(here, there, forMs);
-    network.cut(there, here, forMs);
+    network.cut(side, otherSide, forMs);
+    network.cut(otherSide, side, forMs);
   },
   "one-way partition": ({ network, sim }, { id }, others) => {
     if (sim.chance(0.5)) network.cut([id], others, sim.between(100, 4_000));
@@ -29,18 +29,18 @@ const faults: Readonly<Record<string, Fault>> = {
   /** Clogs members one by one and unclogs them in a different order, like FoundationDB's swizzle. */
   swizzle: (cluster, { id }, others) => {
     const { network, sim } = cluster;
-    for (const one of [id, ...others]) {
-      sim.after(sim.between(0, 1_000), () => !cluster.isCalm && network.clog(one));
-      sim.after(sim.between(1_000, 4_000), () => network.unclog(one));
+    for (const target of [id, ...others]) {
+      sim.after(sim.between(0, 1_000), () => !cluster.faultsStopped && network.clog(target));
+      sim.after(sim.between(1_000, 4_000), () => network.unclog(target));
     }
   },
   crash: ({ sim }, member) => {
-    member.die(sim.chance(0.7));
+    member.crash(sim.chance(0.7));
     sim.after(sim.between(0, 3_000), () => member.revive());
   },
   "power cut": ({ sim, alive }) => {
     for (const member of alive) {
-      member.die(true);
+      member.crash(true);
       sim.after(sim.between(0, 1_000), () => member.revive());
     }
   },
@@ -52,50 +52,50 @@ const faults: Readonly<Record<string, Fault>> = {
     member.stalledUntilMs = sim.nowMs + sim.between(50, 3_000);
   },
   "lost disk": (cluster, member) => {
-    cluster.lose(member);
+    cluster.destroyMember(member);
   },
   /** Proposes several changes, some before the previous one has been applied. */
   membership: (cluster) => {
     const { sim } = cluster;
-    for (let count = sim.whole(6); count >= 0; count--) {
-      sim.after(sim.between(0, 600), () => !cluster.isCalm && cluster.reconfigure());
+    for (let count = sim.randomInt(6); count >= 0; count--) {
+      sim.after(sim.between(0, 600), () => !cluster.faultsStopped && cluster.reconfigure());
     }
   },
   transfer: (_cluster, member, [to]) => {
-    if (to !== undefined) member.later(0, (node) => node.transferLeadership(to));
+    if (to !== undefined) member.withNodeAfter(0, (node) => node.transferLeadership(to));
   },
   election: (_cluster, member) => {
-    member.later(0, (node) => node.campaign());
+    member.withNodeAfter(0, (node) => node.campaign());
   },
   "reset connection": ({ alive, sim }) => {
-    for (const member of alive) if (sim.chance(0.5)) member.later(0, (node) => node.leaderLost());
+    for (const member of alive) if (sim.chance(0.5)) member.withNodeAfter(0, (node) => node.leaderLost());
   },
 };
 
 /** Each seed enables only some kinds of fault (swarm testing), because many states are unreachable with all of them. */
 export function injectFaults(cluster: Cluster, untilMs: number): void {
-  const { sim, common } = cluster;
+  const { sim, context } = cluster;
   const all = Object.keys(faults);
-  const kinds = Array.from({ length: 1 + sim.whole(6) }, () => sim.pick(all));
-  const restMs = sim.pick([100, 400, 1_500]);
-  const isShort = sim.chance(0.3);
-  const asker = cluster.client(1);
-  common.elected = (leader) => {
+  const kinds = Array.from({ length: 1 + sim.randomInt(6) }, () => sim.pick(all));
+  const maxIntervalMs = sim.pick([100, 400, 1_500]);
+  const disruptsLeaders = sim.chance(0.3);
+  const reader = cluster.addClient(1);
+  context.onElected = (leader) => {
     // A new leader is the most likely to serve a stale read.
-    asker.read(1 + sim.whole(cluster.history.runs), leader);
-    if (isShort) sim.after(sim.between(0, shortLeadershipMs), () => strike(leader));
+    reader.read(1 + sim.randomInt(cluster.history.runs), leader);
+    if (disruptsLeaders) sim.after(sim.between(0, shortLeadershipMs), () => inject(leader));
   };
-  const strike = (member: Member, kind = sim.pick(["crash", "partition", "pause"])) => {
-    if (cluster.isCalm) return;
+  const inject = (member: Member, kind = sim.pick(["crash", "partition", "pause"])) => {
+    if (cluster.faultsStopped) return;
     const others = [...cluster.members.keys()].filter((id) => id !== member.id && sim.chance(0.5));
     sim.note(`${kind}: ${member.id}, ${others}`);
     faults[kind]!(cluster, member, others);
   };
   const next = () => {
     if (sim.nowMs >= untilMs) return;
-    sim.after(sim.between(0, restMs), next);
+    sim.after(sim.between(0, maxIntervalMs), next);
     const member = (sim.chance(0.4) ? cluster.leader : undefined) ?? sim.pick(cluster.alive);
-    if (member) strike(member, sim.pick(kinds));
+    if (member) inject(member, sim.pick(kinds));
   };
   next();
 }

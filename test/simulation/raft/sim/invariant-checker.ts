@@ -5,9 +5,9 @@
 import type { ConfState, Entry, HardState, MemberId, Message, Snapshot } from "../../../../src/raft/types.ts";
 import type { Disk } from "./disk.ts";
 import { InvariantViolation } from "./simulator.ts";
-import type { Answer } from "./state-machine.ts";
+import type { Result } from "./state-machine.ts";
 
-export interface Seen {
+export interface ObservedMember {
   readonly id: MemberId;
   readonly disk: Disk;
   /** The configurations in effect since the previous check, oldest first. */
@@ -16,7 +16,7 @@ export interface Seen {
   termAt(index: number): number | undefined;
 }
 
-interface Known {
+interface KnownEntry {
   readonly identity: string | number;
   readonly previousTerm: number | undefined;
 }
@@ -32,7 +32,7 @@ export class InvariantChecker {
   readonly #terms: Map<MemberId, number> = new Map();
   readonly #votes: Map<number, MemberId> = new Map();
   readonly #leaders: Map<number, MemberId> = new Map();
-  readonly #entries: Map<number, Known> = new Map();
+  readonly #entries: Map<number, KnownEntry> = new Map();
   readonly #confs: Map<number, string> = new Map();
   /** Indexed by log index. */
   readonly #committed: Committed[] = [];
@@ -52,35 +52,36 @@ export class InvariantChecker {
     return this.#committed.length - 1;
   }
 
-  begins({ index, term, conf }: Snapshot): void {
-    this.#confs.set(index, print(conf));
+  onBootstrap({ index, term, conf }: Snapshot): void {
+    this.#confs.set(index, formatConf(conf));
     this.#committed[index] = { entryTerm: term, inTerm: term };
   }
 
-  meets(member: Seen): void {
+  register(member: ObservedMember): void {
     this.#disks.set(member.id, member.disk);
   }
 
-  sends(member: Seen, message: Message): void {
+  onSend(member: ObservedMember, message: Message): void {
     const { type, term } = message;
-    if (type !== "pre-vote" && type !== "pre-vote-response") this.#speaks(member, message);
+    if (type !== "pre-vote" && type !== "pre-vote-response") this.#checkMessage(member, message);
     // An advertised commit index must be valid when it is sent, even if the sender has not stored it yet.
-    if (type === "append") this.#counts(member, message.commit, term);
-    if ("commit" in message) this.#hearsOf(member, message.commit, term);
+    if (type === "append") this.#checkCommitTerm(member, message.commit, term);
+    if ("commit" in message) this.#checkCommitDurable(member, message.commit, term);
   }
 
-  #speaks(member: Seen, message: Message): void {
+  #checkMessage(member: ObservedMember, message: Message): void {
     const { id } = member;
     const { type, term } = message;
     const before = this.#terms.get(id) ?? 0;
-    if (term < before) throw new InvariantViolation(`term regressed: ${id} sent a message in term ${term} after ${before}`);
+    if (term < before)
+      throw new InvariantViolation(`term regressed: ${id} sent a message in term ${term} after ${before}`);
     this.#terms.set(id, term);
-    if (type === "vote") this.#votesFor(id, term, id);
-    else if (type === "vote-response" && message.granted) this.#votesFor(id, term, message.to);
-    else if (type === "append" || type === "heartbeat" || type === "snapshot") this.#leads(member, term);
+    if (type === "vote") this.#checkVote(id, term, id);
+    else if (type === "vote-response" && message.granted) this.#checkVote(id, term, message.to);
+    else if (type === "append" || type === "heartbeat" || type === "snapshot") this.#checkLeader(member, term);
   }
 
-  #votesFor(id: MemberId, term: number, candidate: MemberId): void {
+  #checkVote(id: MemberId, term: number, candidate: MemberId): void {
     const before = this.#votes.get(keyOf(term, id));
     if (before === candidate) return;
     if (before !== undefined)
@@ -88,7 +89,7 @@ export class InvariantChecker {
     this.#votes.set(keyOf(term, id), candidate);
   }
 
-  #leads(member: Seen, term: number): void {
+  #checkLeader(member: ObservedMember, term: number): void {
     const { id } = member;
     const before = this.#leaders.get(term);
     if (before === id) return;
@@ -102,15 +103,15 @@ export class InvariantChecker {
     while (index > 0 && (this.#committed[index]?.inTerm ?? 0) >= term) index--;
     const committed = this.#committed[index];
     if (!committed) return;
-    const own = member.termAt(index);
-    if (own === undefined || own === committed.entryTerm) return;
+    const localTerm = member.termAt(index);
+    if (localTerm === undefined || localTerm === committed.entryTerm) return;
     throw new InvariantViolation(`leader incomplete: ${id} leads in term ${term} without the committed entry ${index}`);
   }
 
   /**
    * Called before entries are appended. Existing entries must not be rewritten needlessly, because a write can be torn.
    */
-  writes(member: Seen, entries: readonly Entry[], commit: number): void {
+  onAppend(member: ObservedMember, entries: readonly Entry[], commit: number): void {
     const first = entries[0];
     if (!first) return;
     const what = `${member.id} writes ${first.index}`;
@@ -118,10 +119,10 @@ export class InvariantChecker {
       throw new InvariantViolation(`committed entry replaced: ${what} with ${commit} committed`);
     if (member.termAt(first.index) === first.term)
       throw new InvariantViolation(`written twice: ${what} of term ${first.term} again`);
-    this.#match(member, entries);
+    this.#checkLogMatching(member, entries);
   }
 
-  #match(member: Seen, entries: readonly Entry[]): void {
+  #checkLogMatching(member: ObservedMember, entries: readonly Entry[]): void {
     let previousTerm = entries[0] && member.termAt(entries[0].index - 1);
     for (const entry of entries) {
       const { index, term } = entry;
@@ -130,27 +131,25 @@ export class InvariantChecker {
       const identity = identityOf(entry);
       if (!known) this.#entries.set(key, { identity, previousTerm });
       else if (known.identity !== identity || (previousTerm !== undefined && known.previousTerm !== previousTerm)) {
-        throw new InvariantViolation(
-          `log mismatch: ${member.id} differs at or before entry ${index} of term ${term}`,
-        );
+        throw new InvariantViolation(`log mismatch: ${member.id} differs at or before entry ${index} of term ${term}`);
       }
       previousTerm = term;
     }
   }
 
   /** Called after a member has written its hard state. */
-  knows(member: Seen, now: HardState, before: HardState): void {
+  onHardState(member: ObservedMember, now: HardState, before: HardState): void {
     const { id } = member;
     if (now.term < before.term)
       throw new InvariantViolation(`term regressed: ${id} went from ${before.term} to ${now.term}`);
     if (now.commit < before.commit)
       throw new InvariantViolation(`commit index regressed: ${id} went from ${before.commit} to ${now.commit}`);
-    this.#counts(member, now.commit, now.term);
-    this.#hearsOf(member, now.commit, now.term);
+    this.#checkCommitTerm(member, now.commit, now.term);
+    this.#checkCommitDurable(member, now.commit, now.term);
   }
 
   /** A leader may only advance the commit index to an entry of its own term (paper §5.4.2). */
-  #counts(member: Seen, commit: number, term: number): void {
+  #checkCommitTerm(member: ObservedMember, commit: number, term: number): void {
     if (commit <= this.lastCommitted || this.#leaders.get(term) !== member.id) return;
     const entryTerm = member.termAt(commit);
     if (entryTerm === term) return;
@@ -160,48 +159,48 @@ export class InvariantChecker {
   }
 
   /** A newly committed entry must be durable on a majority. */
-  #hearsOf(member: Seen, commit: number, term: number): void {
+  #checkCommitDurable(member: ObservedMember, commit: number, term: number): void {
     const { id } = member;
     if (commit <= this.lastCommitted) return;
     const entryTerm = member.termAt(commit);
     if (entryTerm === undefined)
       throw new InvariantViolation(`committed too early: ${id} does not have ${commit} itself`);
-    if (!member.confs.some((conf) => this.#isKept(conf, commit, entryTerm))) {
+    if (!member.confs.some((conf) => this.#isDurableOnQuorum(conf, commit, entryTerm))) {
       throw new InvariantViolation(`committed too early: ${commit} is not on the disks of a majority`);
     }
-    this.#commits(member, commit, term);
+    this.#recordCommit(member, commit, term);
   }
 
   /** Called at startup, because the disk may hold writes that the checker did not see before the crash. */
-  wakes(member: Seen, entries: readonly Entry[], hardState: HardState): void {
-    this.#match(member, entries);
-    this.#commits(member, hardState.commit, hardState.term);
+  onStart(member: ObservedMember, entries: readonly Entry[], hardState: HardState): void {
+    this.#checkLogMatching(member, entries);
+    this.#recordCommit(member, hardState.commit, hardState.term);
   }
 
-  #commits(member: Seen, commit: number, inTerm: number): void {
+  #recordCommit(member: ObservedMember, commit: number, inTerm: number): void {
     for (let index = this.lastCommitted + 1; index <= commit; index++) {
       this.#committed[index] = { entryTerm: member.termAt(index) ?? 0, inTerm };
     }
   }
 
-  #isKept(conf: ConfState, index: number, term: number): boolean {
-    return isMajority(conf, (voters) => voters.filter((id) => this.#disks.get(id)?.holds(index, term)));
+  #isDurableOnQuorum(conf: ConfState, index: number, term: number): boolean {
+    return isMajority(conf, (voters) => voters.filter((id) => this.#disks.get(id)?.isDurable(index, term)));
   }
 
-  applies(id: MemberId, { index, term }: Entry, applied: number): void {
+  onApply(id: MemberId, { index, term }: Entry, applied: number): void {
     if (index !== applied + 1) throw new InvariantViolation(`out of order: ${id} applies ${index} after ${applied}`);
-    this.#same(id, index, term);
+    this.#checkCommitted(id, index, term);
   }
 
-  restores(id: MemberId, { index, term, conf }: Snapshot): void {
+  onRestore(id: MemberId, { index, term, conf }: Snapshot): void {
     this.snapshots++;
-    this.#same(id, index, term);
+    this.#checkCommitted(id, index, term);
     let at = index;
     while (at > 0 && !this.#confs.has(at)) at--;
-    this.#sameConf(id, at, conf);
+    this.#checkConf(id, at, conf);
   }
 
-  #same(id: MemberId, index: number, term: number): void {
+  #checkCommitted(id: MemberId, index: number, term: number): void {
     const committed = this.#committed[index];
     if (committed?.entryTerm === term) return;
     throw new InvariantViolation(
@@ -210,36 +209,39 @@ export class InvariantChecker {
   }
 
   /** Every member must derive the same configuration from the entry at `index`. */
-  configures(id: MemberId, index: number, conf: ConfState): void {
-    if (!this.#confs.has(index)) this.#confs.set(index, print(conf));
-    this.#sameConf(id, index, conf);
+  onConfChange(id: MemberId, index: number, conf: ConfState): void {
+    if (!this.#confs.has(index)) this.#confs.set(index, formatConf(conf));
+    this.#checkConf(id, index, conf);
   }
 
-  #sameConf(id: MemberId, index: number, conf: ConfState): void {
+  #checkConf(id: MemberId, index: number, conf: ConfState): void {
     const known = this.#confs.get(index);
-    if (known === print(conf)) return;
-    throw new InvariantViolation(`memberships differ: ${id} has ${print(conf)} at ${index}, others ${known}`);
+    if (known === formatConf(conf)) return;
+    throw new InvariantViolation(`memberships differ: ${id} has ${formatConf(conf)} at ${index}, others ${known}`);
   }
 
   /** Clients must never see two owners for one attempt or epoch. */
-  hears(run: number, answer: Answer): void {
-    if (!answer || answer.attempt === 0) return;
-    this.#decided(`attempt ${answer.attempt} of run ${run}`, `worker ${answer.worker} with epoch ${answer.epoch}`);
-    this.#decided(`epoch ${answer.epoch}`, `worker ${answer.worker} for run ${run}`);
+  onClientResult(run: number, result: Result): void {
+    if (!result || result.attempt === 0) return;
+    this.#checkUniqueOwner(
+      `attempt ${result.attempt} of run ${run}`,
+      `worker ${result.worker} with epoch ${result.epoch}`,
+    );
+    this.#checkUniqueOwner(`epoch ${result.epoch}`, `worker ${result.worker} for run ${run}`);
   }
 
-  #decided(what: string, whose: string): void {
+  #checkUniqueOwner(what: string, owner: string): void {
     const before = this.#decisions.get(what);
-    if (before !== undefined && before !== whose)
-      throw new InvariantViolation(`two owners: ${what} belongs to both ${before} and ${whose}`);
-    this.#decisions.set(what, whose);
+    if (before !== undefined && before !== owner)
+      throw new InvariantViolation(`two owners: ${what} belongs to both ${before} and ${owner}`);
+    this.#decisions.set(what, owner);
   }
 }
 
 /** A joint configuration needs a majority of both voter sets. */
-function isMajority(conf: ConfState, those: (voters: readonly MemberId[]) => readonly MemberId[]): boolean {
+function isMajority(conf: ConfState, agreeing: (voters: readonly MemberId[]) => readonly MemberId[]): boolean {
   return [conf.voters, conf.outgoing].every(
-    (voters) => voters.length === 0 || those(voters).length * 2 > voters.length,
+    (voters) => voters.length === 0 || agreeing(voters).length * 2 > voters.length,
   );
 }
 
@@ -249,21 +251,21 @@ function keyOf(term: number, index: number): number {
 }
 
 function identityOf(entry: Entry): string | number {
-  return entry.type === "normal" ? numberOf(entry.data) : JSON.stringify(entry.change);
+  return entry.type === "normal" ? decodePayload(entry.data) : JSON.stringify(entry.change);
 }
 
 /** Sorts the members, so that equal configurations produce equal strings. */
-function print(conf: ConfState): string {
+function formatConf(conf: ConfState): string {
   const ids = [conf.voters, conf.outgoing, conf.learners, conf.learnersNext];
-  return `${ids.map((some) => some.toSorted((a, b) => a - b).join(",")).join(" | ")}${conf.autoLeave ? " leaving" : ""}`;
+  return `${ids.map((group) => group.toSorted((a, b) => a - b).join(",")).join(" | ")}${conf.autoLeave ? " leaving" : ""}`;
 }
 
 /** A payload is a three-byte number followed by padding. An empty entry decodes as 0. */
-export function numberOf(data: Uint8Array): number {
+export function decodePayload(data: Uint8Array): number {
   return data.length === 0 ? 0 : (data[0]! << 16) | (data[1]! << 8) | data[2]!;
 }
 
-export function bytesOf(number: number, size: number): Uint8Array {
+export function encodePayload(number: number, size: number): Uint8Array {
   const data = new Uint8Array(3 + size);
   data[0] = number >> 16;
   data[1] = number >> 8;

@@ -15,24 +15,24 @@ export interface Operation<Input, Output> {
 export interface Model<State, Input, Output> {
   readonly initial: State;
   /** Returns the next state, or undefined if the output is impossible. An unknown output is valid in any state. */
-  after(state: State, input: Input, output: Output | undefined): State | undefined;
+  step(state: State, input: Input, output: Output | undefined): State | undefined;
   /** Returns a string that uniquely identifies the state. */
   key(state: State): string;
   /** May return true only if an operation with this output never changes the state. */
-  onlyReads?(input: Input, output: Output | undefined): boolean;
+  isReadOnly?(input: Input, output: Output | undefined): boolean;
 }
 
 /** The search throws beyond this limit, so that an undecided history cannot pass. */
-const triesMax = 2_000_000;
+const maxSteps = 2_000_000;
 
-interface Mark<Input, Output> {
+interface ListNode<Input, Output> {
   readonly operation: Operation<Input, Output>;
   readonly bit: bigint;
   /** For a call, the matching return, if any. */
-  readonly end: Mark<Input, Output> | undefined;
+  readonly end: ListNode<Input, Output> | undefined;
   readonly isCall: boolean;
-  previous: Mark<Input, Output> | undefined;
-  next: Mark<Input, Output> | undefined;
+  previous: ListNode<Input, Output> | undefined;
+  next: ListNode<Input, Output> | undefined;
 }
 
 /**
@@ -43,58 +43,58 @@ export function findViolation<State, Input, Output>(
   history: readonly Operation<Input, Output>[],
   model: Model<State, Input, Output>,
 ): Operation<Input, Output> | undefined {
-  const first = listOf(history);
-  const head = { next: first } as Mark<Input, Output>;
+  const first = buildList(history);
+  const head = { next: first } as ListNode<Input, Output>;
   if (first) first.previous = head;
-  let open = history.filter(({ output }) => output !== undefined).length;
+  let remaining = history.filter(({ output }) => output !== undefined).length;
   let state = model.initial;
   let done = 0n;
-  let tries = 0;
+  let steps = 0;
   let furthest: Operation<Input, Output> | undefined;
   const seen = new Set<string>();
-  const taken: { readonly call: Mark<Input, Output>; readonly state: State }[] = [];
+  const stack: { readonly call: ListNode<Input, Output>; readonly state: State }[] = [];
 
-  let at = head.next;
-  while (open > 0) {
-    if (!at) throw new Error("The history has a return without a call.");
-    if (!at.isCall) {
+  let cursor = head.next;
+  while (remaining > 0) {
+    if (!cursor) throw new Error("The history has a return without a call.");
+    if (!cursor.isCall) {
       // This operation returned before it was linearized, so the search backtracks.
-      if (!furthest || at.operation.returnedAt > furthest.returnedAt) furthest = at.operation;
-      let last: (typeof taken)[number] | undefined;
+      if (!furthest || cursor.operation.returnedAt > furthest.returnedAt) furthest = cursor.operation;
+      let last: (typeof stack)[number] | undefined;
       // Moving a valid read later cannot help. Without this shortcut, n concurrent reads would need 2^n steps.
       do {
-        last = taken.pop();
+        last = stack.pop();
         if (!last) return furthest;
         done &= ~last.call.bit;
         relink(last.call);
-        if (last.call.end) open++;
-      } while (model.onlyReads?.(last.call.operation.input, last.call.operation.output));
+        if (last.call.end) remaining++;
+      } while (model.isReadOnly?.(last.call.operation.input, last.call.operation.output));
       state = last.state;
-      at = last.call.next;
+      cursor = last.call.next;
       continue;
     }
-    if (++tries > triesMax) throw new Error(`Could not check ${history.length} operations within ${triesMax} steps.`);
-    const { operation } = at;
-    const next = model.after(state, operation.input, operation.output);
-    const key = next === undefined ? "" : `${done | at.bit} ${model.key(next)}`;
+    if (++steps > maxSteps) throw new Error(`Could not check ${history.length} operations within ${maxSteps} steps.`);
+    const { operation } = cursor;
+    const next = model.step(state, operation.input, operation.output);
+    const key = next === undefined ? "" : `${done | cursor.bit} ${model.key(next)}`;
     if (next === undefined || seen.has(key)) {
-      at = at.next;
+      cursor = cursor.next;
       continue;
     }
     seen.add(key);
-    taken.push({ call: at, state });
+    stack.push({ call: cursor, state });
     state = next;
-    done |= at.bit;
-    unlink(at);
-    if (at.end) open--;
-    at = head.next;
+    done |= cursor.bit;
+    unlink(cursor);
+    if (cursor.end) remaining--;
+    cursor = head.next;
   }
   return undefined;
 }
 
 /** Links all calls and returns in time order. */
-function listOf<Input, Output>(history: readonly Operation<Input, Output>[]): Mark<Input, Output> | undefined {
-  const marks: { readonly moment: number; readonly mark: Mark<Input, Output> }[] = [];
+function buildList<Input, Output>(history: readonly Operation<Input, Output>[]): ListNode<Input, Output> | undefined {
+  const marks: { readonly moment: number; readonly mark: ListNode<Input, Output> }[] = [];
   for (const [index, operation] of history.entries()) {
     const links = { operation, bit: 1n << BigInt(index), previous: undefined, next: undefined };
     const end = operation.output === undefined ? undefined : { ...links, end: undefined, isCall: false };
@@ -109,7 +109,7 @@ function listOf<Input, Output>(history: readonly Operation<Input, Output>[]): Ma
   return marks[0]?.mark;
 }
 
-function unlink<Input, Output>(call: Mark<Input, Output>): void {
+function unlink<Input, Output>(call: ListNode<Input, Output>): void {
   for (const mark of [call, call.end]) {
     if (!mark) continue;
     mark.previous!.next = mark.next;
@@ -117,7 +117,7 @@ function unlink<Input, Output>(call: Mark<Input, Output>): void {
   }
 }
 
-function relink<Input, Output>(call: Mark<Input, Output>): void {
+function relink<Input, Output>(call: ListNode<Input, Output>): void {
   for (const mark of [call.end, call]) {
     if (!mark) continue;
     mark.previous!.next = mark;

@@ -12,10 +12,10 @@ import type {
   Snapshot,
 } from "../../../../src/raft/types.ts";
 import { Disk } from "./disk.ts";
-import { bytesOf, type InvariantChecker, numberOf, type Seen } from "./invariant-checker.ts";
+import { decodePayload, encodePayload, type InvariantChecker, type ObservedMember } from "./invariant-checker.ts";
 import type { Network } from "./network.ts";
 import type { Sim } from "./simulator.ts";
-import { type Answer, Machine, type Owned, type Request } from "./state-machine.ts";
+import { type Assignment, type Request, type Result, StateMachine } from "./state-machine.ts";
 
 /** Chosen randomly for each seed. */
 export interface DriverSettings {
@@ -25,12 +25,12 @@ export interface DriverSettings {
   /** The maximum duration of a disk sync. */
   readonly syncMs: number;
   /** Sends appends and heartbeats before the disk has synced. */
-  readonly goesAhead: boolean;
+  readonly sendsBeforeSync: boolean;
   /** The time to apply the committed entries of one `Ready`. */
   readonly applyMs: number;
   /** The number of entries between snapshots. */
   readonly snapshotEvery: number;
-  readonly keep: number;
+  readonly retainedEntries: number;
   /** Replays missed ticks after a pause. */
   readonly catchesUp: boolean;
   readonly options: Partial<RaftOptions>;
@@ -58,24 +58,24 @@ export interface SimContext {
   readonly settings: DriverSettings;
   /** Entries and snapshots contain only indexes into `requests` and `images`. */
   readonly requests: Request[];
-  readonly images: Machine[];
+  readonly images: StateMachine[];
   /** Called with each new leader. */
-  elected: (leader: Member) => void;
+  onElected: (leader: Member) => void;
 }
 
 /** The maximum number of callbacks buffered for a paused process. */
-const waitingMax = 2_000;
+const maxDeferred = 2_000;
 
-export class Member implements Seen {
+export class Member implements ObservedMember {
   readonly id: MemberId;
   readonly disk: Disk = new Disk();
   /** Multiplies this member's tick interval. */
   readonly drift: number;
   alive = false;
   /** True if the member lost its disk and can never restart. */
-  gone = false;
+  destroyed = false;
   node!: RaftNode;
-  machine: Machine = new Machine();
+  machine: StateMachine = new StateMachine();
   applied = 0;
   confs: ConfState[] = [];
   /** Disk syncs block until this time. */
@@ -83,22 +83,22 @@ export class Member implements Seen {
   #log!: MemoryLog;
   #hardState!: HardState;
   #snapshotIndex = 0;
-  readonly #common: SimContext;
+  readonly #context: SimContext;
   /** Incremented on every start and crash, which invalidates the previous process's callbacks. */
-  #process = 0;
-  #waiting: (() => void)[] | undefined;
+  #incarnation = 0;
+  #deferred: (() => void)[] | undefined;
   #isBusy = false;
-  #answers: Map<number, (result: Answer) => void> = new Map();
+  #responders: Map<number, (result: Result) => void> = new Map();
   #reads: Map<string, { index: number | undefined; readonly respond: () => void }> = new Map();
 
   /** Only founding members have a `start` snapshot. */
-  constructor(id: MemberId, common: SimContext, start: Snapshot | undefined) {
+  constructor(id: MemberId, context: SimContext, start: Snapshot | undefined) {
     this.id = id;
-    if (start) this.disk.write({ snapshot: start, own: false });
+    if (start) this.disk.write({ snapshot: start, isLocal: false });
     this.disk.sync();
-    this.#common = common;
-    this.drift = common.sim.between(0.8, 1.25);
-    common.checker.meets(this);
+    this.#context = context;
+    this.drift = context.sim.between(0.8, 1.25);
+    context.checker.register(this);
   }
 
   get conf(): ConfState {
@@ -106,86 +106,86 @@ export class Member implements Seen {
   }
 
   get paused(): boolean {
-    return this.#waiting !== undefined;
+    return this.#deferred !== undefined;
   }
 
   start(): void {
-    const { sim, settings, images, checker } = this.#common;
+    const { sim, settings, images, checker } = this.#context;
     const { hardState, snapshot, entries } = this.disk.read();
     this.#log = new BusyLog(sim);
     if (snapshot) this.#log.applySnapshot(snapshot);
     this.#log.append(entries);
     this.#log.setHardState(hardState);
-    checker.wakes(this, entries, hardState);
+    checker.onStart(this, entries, hardState);
     this.#hardState = hardState;
     this.#snapshotIndex = snapshot?.index ?? 0;
     this.applied = this.#snapshotIndex;
-    this.machine = snapshot ? images[numberOf(snapshot.data)]!.copy() : new Machine();
+    this.machine = snapshot ? images[decodePayload(snapshot.data)]!.copy() : new StateMachine();
     this.confs = [this.#log.initialState().conf];
     this.node = new RaftNode({
       id: this.id,
       storage: this.#log,
       electionTicks: settings.electionTicks,
       heartbeatTicks: settings.heartbeatTicks,
-      random: (below) => sim.whole(below),
+      random: (below) => sim.randomInt(below),
       ...settings.options,
     });
     this.alive = true;
-    this.#process++;
-    this.#tickLater();
+    this.#incarnation++;
+    this.#startTicking();
     sim.note(`${this.id} starts in term ${hardState.term} with ${this.#log.lastIndex()} entries`);
-    this.#work();
+    this.#processReady();
   }
 
   /** A power loss can also discard unsynced writes. */
-  die(power: boolean): void {
+  crash(powerLoss: boolean): void {
     if (!this.alive) return;
     this.alive = false;
-    this.#process++;
-    this.#waiting = undefined;
+    this.#incarnation++;
+    this.#deferred = undefined;
     this.#isBusy = false;
-    this.#answers = new Map();
+    this.#responders = new Map();
     this.#reads = new Map();
-    if (power) this.disk.crash(this.#common.sim);
+    if (powerLoss) this.disk.crash(this.#context.sim);
     else this.disk.sync();
-    this.#common.sim.note(`${this.id} crashes${power ? " with power loss" : ""}`);
+    this.#context.sim.note(`${this.id} crashes${powerLoss ? " with power loss" : ""}`);
   }
 
   /** Restarts a crashed member that still has its disk. */
   revive(): void {
-    if (!this.alive && !this.gone) this.start();
+    if (!this.alive && !this.destroyed) this.start();
   }
 
   pause(): void {
-    if (this.alive) this.#waiting ??= [];
+    if (this.alive) this.#deferred ??= [];
   }
 
   resume(): void {
-    const waiting = this.#waiting;
-    this.#waiting = undefined;
+    const waiting = this.#deferred;
+    this.#deferred = undefined;
     for (const run of waiting ?? []) run();
   }
 
   /** Wraps a callback so that it is deferred while the process is paused, and dropped after a crash. */
-  #here(run: () => void): () => void {
-    const process = this.#process;
-    const here = () => {
-      if (process !== this.#process) return;
-      if (!this.#waiting) run();
-      else if (this.#waiting.length < waitingMax) this.#waiting.push(here);
+  #bindToProcess(run: () => void): () => void {
+    const incarnation = this.#incarnation;
+    const bound = () => {
+      if (incarnation !== this.#incarnation) return;
+      if (!this.#deferred) run();
+      else if (this.#deferred.length < maxDeferred) this.#deferred.push(bound);
     };
-    return here;
+    return bound;
   }
 
-  #tickLater(): void {
-    const { sim, settings } = this.#common;
-    const tick = this.#here(() => {
+  #startTicking(): void {
+    const { sim, settings } = this.#context;
+    const tick = this.#bindToProcess(() => {
       this.node.tick();
-      this.#work();
+      this.#processReady();
     });
-    const process = this.#process;
+    const incarnation = this.#incarnation;
     const next = () => {
-      if (process !== this.#process) return;
+      if (incarnation !== this.#incarnation) return;
       if (!this.paused || settings.catchesUp) tick();
       sim.after(settings.tickMs * this.drift, next);
     };
@@ -193,37 +193,37 @@ export class Member implements Seen {
   }
 
   /** Calls the Raft node and processes the resulting work. */
-  ask<T>(question: (node: RaftNode) => T): T {
-    const answer = question(this.node);
-    this.#work();
-    return answer;
+  withNode<T>(action: (node: RaftNode) => T): T {
+    const result = action(this.node);
+    this.#processReady();
+    return result;
   }
 
-  later(delayMs: number, question: (node: RaftNode) => void): void {
-    this.#common.sim.after(
+  withNodeAfter(delayMs: number, action: (node: RaftNode) => void): void {
+    this.#context.sim.after(
       delayMs,
-      this.#here(() => this.ask(question)),
+      this.#bindToProcess(() => this.withNode(action)),
     );
   }
 
   receive(message: Message): void {
-    this.#here(() => this.ask((node) => node.step(message)))();
+    this.#bindToProcess(() => this.withNode((node) => node.step(message)))();
   }
 
   /** Returns false if the proposal is rejected. Calls `respond` once this member has applied it. */
-  propose(request: Request, size: number, respond: (result: Answer) => void): boolean {
-    if (this.machine.answers.has(request.id)) {
-      respond(this.machine.answers.get(request.id));
+  propose(request: Request, size: number, respond: (result: Result) => void): boolean {
+    if (this.machine.results.has(request.id)) {
+      respond(this.machine.results.get(request.id));
       return true;
     }
-    this.#answers.set(request.id, respond);
-    return this.ask((node) => node.propose(bytesOf(request.id, size))) === undefined;
+    this.#responders.set(request.id, respond);
+    return this.withNode((node) => node.propose(encodePayload(request.id, size))) === undefined;
   }
 
   /** Performs a linearizable read. Calls `respond` once this member has applied the read index. */
-  read(context: string, respond: (runs: ReadonlyMap<number, Owned>) => void): boolean {
+  read(context: string, respond: (runs: ReadonlyMap<number, Assignment>) => void): boolean {
     this.#reads.set(context, { index: undefined, respond: () => respond(this.machine.runs) });
-    return this.ask((node) => node.readIndex(context)) === undefined;
+    return this.withNode((node) => node.readIndex(context)) === undefined;
   }
 
   termAt(index: number): number | undefined {
@@ -236,24 +236,24 @@ export class Member implements Seen {
   }
 
   /** Handles one `Ready` at a time: store, send, apply, advance. */
-  #work(): void {
+  #processReady(): void {
     while (!this.#isBusy && this.node.hasReady()) {
       this.#isBusy = true;
       const ready = this.node.ready();
-      const isAhead = (message: Message) => this.#mayGoAhead(message);
-      this.#say(ready.messages.filter(isAhead));
-      if (ready.snapshot) this.disk.write({ snapshot: ready.snapshot, own: false });
+      const isEarly = (message: Message) => this.#canSendBeforeSync(message);
+      this.#send(ready.messages.filter(isEarly));
+      if (ready.snapshot) this.disk.write({ snapshot: ready.snapshot, isLocal: false });
       if (ready.entries.length > 0) this.disk.write({ entries: ready.entries });
       if (ready.hardState) this.disk.write({ hardState: ready.hardState });
       this.#wait(ready.mustSync ? this.#syncMs() : 0, () => {
         if (ready.mustSync) this.disk.sync();
-        this.#stored(ready);
-        this.#say(ready.messages.filter((message) => !isAhead(message)));
-        this.#wait(ready.committed.length > 0 ? this.#common.settings.applyMs : 0, () => {
+        this.#onStored(ready);
+        this.#send(ready.messages.filter((message) => !isEarly(message)));
+        this.#wait(ready.committed.length > 0 ? this.#context.settings.applyMs : 0, () => {
           this.#apply(ready);
           this.node.advance();
           this.#isBusy = false;
-          this.#answerReads();
+          this.#completeReads();
           this.#compact();
         });
       });
@@ -266,45 +266,49 @@ export class Member implements Seen {
       next();
       return;
     }
-    const later = this.#here(() => {
+    const later = this.#bindToProcess(() => {
       next();
-      this.#work();
+      this.#processReady();
     });
-    this.#common.sim.after(delayMs, later);
+    this.#context.sim.after(delayMs, later);
   }
 
   #syncMs(): number {
-    const { sim, settings } = this.#common;
+    const { sim, settings } = this.#context;
     if (this.stalledUntilMs > sim.nowMs) return this.stalledUntilMs - sim.nowMs;
     return settings.syncMs === 0 ? 0 : sim.between(0, settings.syncMs);
   }
 
   /** A leader may replicate entries while it writes them to its own disk (dissertation §10.2.1), as `src/peer` does. */
-  #mayGoAhead({ type }: Message): boolean {
-    return this.#common.settings.goesAhead && this.conf.voters.length > 1 && (type === "append" || type === "heartbeat");
+  #canSendBeforeSync({ type }: Message): boolean {
+    return (
+      this.#context.settings.sendsBeforeSync &&
+      this.conf.voters.length > 1 &&
+      (type === "append" || type === "heartbeat")
+    );
   }
 
-  #say(messages: readonly Message[]): void {
-    const { network, checker } = this.#common;
+  #send(messages: readonly Message[]): void {
+    const { network, checker } = this.#context;
     for (const message of messages) {
-      checker.sends(this, message);
+      checker.onSend(this, message);
       network.send(message);
     }
   }
 
-  #stored(ready: Ready): void {
-    const { checker, sim, elected } = this.#common;
+  #onStored(ready: Ready): void {
+    const { checker, sim, onElected } = this.#context;
     if (ready.snapshot) this.#log.applySnapshot(ready.snapshot);
-    checker.writes(this, ready.entries, this.#hardState.commit);
+    checker.onAppend(this, ready.entries, this.#hardState.commit);
     this.#log.append(ready.entries);
     if (ready.hardState) {
       this.#log.setHardState(ready.hardState);
-      checker.knows(this, ready.hardState, this.#hardState);
+      checker.onHardState(this, ready.hardState, this.#hardState);
       this.#hardState = ready.hardState;
     }
     this.confs.splice(0, this.confs.length - 1);
     if (ready.softState) sim.note(`${this.id} is ${ready.softState.role} in term ${this.#hardState.term}`);
-    if (ready.softState?.role === "leader") elected(this);
+    if (ready.softState?.role === "leader") onElected(this);
   }
 
   #apply(ready: Ready): void {
@@ -317,36 +321,36 @@ export class Member implements Seen {
   }
 
   #restore(snapshot: Snapshot): void {
-    const { checker, images } = this.#common;
-    checker.restores(this.id, snapshot);
-    this.machine = images[numberOf(snapshot.data)]!.copy();
+    const { checker, images } = this.#context;
+    checker.onRestore(this.id, snapshot);
+    this.machine = images[decodePayload(snapshot.data)]!.copy();
     this.applied = snapshot.index;
     this.#snapshotIndex = snapshot.index;
     this.confs.push(snapshot.conf);
-    for (const id of [...this.#answers.keys()]) if (this.machine.answers.has(id)) this.#answer(id);
+    for (const id of [...this.#responders.keys()]) if (this.machine.results.has(id)) this.#respond(id);
   }
 
   #applyEntry(entry: Entry): void {
-    const { checker, requests } = this.#common;
-    checker.applies(this.id, entry, this.applied);
+    const { checker, requests } = this.#context;
+    checker.onApply(this.id, entry, this.applied);
     this.applied = entry.index;
     if (entry.type === "conf-change") {
       this.confs.push(this.node.applyConfChange(entry.change));
-      checker.configures(this.id, entry.index, this.conf);
+      checker.onConfChange(this.id, entry.index, this.conf);
       return;
     }
-    const number = numberOf(entry.data);
+    const number = decodePayload(entry.data);
     if (number === 0) return;
     this.machine.apply(requests[number]!);
-    this.#answer(number);
+    this.#respond(number);
   }
 
-  #answer(id: number): void {
-    this.#answers.get(id)?.(this.machine.answers.get(id));
-    this.#answers.delete(id);
+  #respond(id: number): void {
+    this.#responders.get(id)?.(this.machine.results.get(id));
+    this.#responders.delete(id);
   }
 
-  #answerReads(): void {
+  #completeReads(): void {
     for (const [context, { index, respond }] of this.#reads) {
       if (index === undefined || index > this.applied) continue;
       this.#reads.delete(context);
@@ -355,12 +359,12 @@ export class Member implements Seen {
   }
 
   #compact(): void {
-    const { settings, images } = this.#common;
+    const { settings, images } = this.#context;
     const { applied } = this;
     if (applied < this.#snapshotIndex + settings.snapshotEvery) return;
-    const data = bytesOf(images.push(this.machine.copy()) - 1, 0);
-    this.disk.write({ snapshot: this.#log.createSnapshot(applied, this.conf, data), own: true });
-    this.#log.compact(applied - settings.keep);
+    const data = encodePayload(images.push(this.machine.copy()) - 1, 0);
+    this.disk.write({ snapshot: this.#log.createSnapshot(applied, this.conf, data), isLocal: true });
+    this.#log.compact(applied - settings.retainedEntries);
     this.#snapshotIndex = applied;
   }
 }

@@ -4,21 +4,21 @@ import type { Sim } from "./simulator.ts";
 /** Chosen randomly for each seed. */
 export interface NetworkConditions {
   readonly latencyMs: number;
-  readonly loss: number;
-  readonly twice: number;
+  readonly lossRate: number;
+  readonly duplicateRate: number;
   /** The fraction of messages that are delayed, and so reordered. */
-  readonly late: number;
+  readonly delayRate: number;
 }
 
 export const maxDelayMs = 2_000;
-export const healthyNetwork: NetworkConditions = { latencyMs: 5, loss: 0, twice: 0, late: 0 };
+export const healthyNetwork: NetworkConditions = { latencyMs: 5, lossRate: 0, duplicateRate: 0, delayRate: 0 };
 
 export class Network {
   conditions: NetworkConditions;
   readonly #sim: Sim;
   readonly #deliver: (message: Message) => void;
   /** Called for each dropped message. */
-  readonly #lost: (message: Message) => void;
+  readonly #onLost: (message: Message) => void;
   /** Maps each blocked one-way link to the time at which it heals. */
   readonly #cut: Map<string, number> = new Map();
   /** Messages to a clogged member are held and later delivered together. */
@@ -28,24 +28,24 @@ export class Network {
     sim: Sim,
     conditions: NetworkConditions,
     deliver: (message: Message) => void,
-    lost: (message: Message) => void,
+    onLost: (message: Message) => void,
   ) {
     this.#sim = sim;
     this.conditions = conditions;
     this.#deliver = deliver;
-    this.#lost = lost;
+    this.#onLost = onLost;
   }
 
   send(message: Message): void {
     const { conditions } = this;
     const sim = this.#sim;
-    if (this.#isCut(message) || sim.chance(conditions.loss)) {
-      this.#lost(message);
+    if (this.#isCut(message) || sim.chance(conditions.lossRate)) {
+      this.#onLost(message);
       return;
     }
-    const slowest = sim.chance(conditions.late) ? maxDelayMs : conditions.latencyMs;
+    const slowest = sim.chance(conditions.delayRate) ? maxDelayMs : conditions.latencyMs;
     sim.after(sim.between(0.1, slowest), () => this.#arrive(message));
-    if (sim.chance(conditions.twice)) sim.after(sim.between(0.1, maxDelayMs), () => this.#arrive(message));
+    if (sim.chance(conditions.duplicateRate)) sim.after(sim.between(0.1, maxDelayMs), () => this.#arrive(message));
   }
 
   #isCut({ from, to }: Message): boolean {
@@ -72,7 +72,7 @@ export class Network {
     for (const message of waiting) this.#deliver(message);
   }
 
-  calm(): void {
+  heal(): void {
     this.conditions = healthyNetwork;
     this.#cut.clear();
     for (const id of [...this.#clogged.keys()]) this.unclog(id);

@@ -14,12 +14,12 @@ export interface Finding {
 }
 
 /** The rarest bug is detected by one seed in a few thousand. */
-export const seedsMax = 30_000;
+export const maxSeeds = 30_000;
 const page = join(import.meta.dirname, "../../../../docs/internals/raft-proof.md");
-const head = "| Bug | Rule it breaks | Seed |";
+const tableHeader = "| Bug | Rule it breaks | Seed |";
 
 /** Returns the first seed in the range that detects the bug. */
-export async function find(name: string, first: number, last: number): Promise<Finding | undefined> {
+export async function findFailingSeed(name: string, first: number, last: number): Promise<Finding | undefined> {
   const files = ["../../cluster/plant-bug-hook.ts", "seeds.ts"].map((file) => join(import.meta.dirname, file)) as [
     string,
     string,
@@ -38,14 +38,16 @@ export async function find(name: string, first: number, last: number): Promise<F
 /** Returns the documented rows by bug name. */
 export function readTable(): ReadonlyMap<string, { readonly seed: number; readonly invariant: string }> {
   const rows = readFileSync(page, "utf8").matchAll(/^\| (.+?) \| (.+?) \| (\d+) \|$/gm);
-  return new Map(Array.from(rows, ([, name, invariant, seed]) => [name!, { invariant: invariant!, seed: Number(seed) }]));
+  return new Map(
+    Array.from(rows, ([, name, invariant, seed]) => [name!, { invariant: invariant!, seed: Number(seed) }]),
+  );
 }
 
 async function writeTable(names: readonly string[]): Promise<void> {
   for (const { name, invariant } of plantedBugs) {
     if (names.length > 0 && !names.includes(name)) continue;
-    const found = await find(name, 1, seedsMax);
-    if (!found) throw new Error(`${name}: not detected in ${seedsMax} seeds`);
+    const found = await findFailingSeed(name, 1, maxSeeds);
+    if (!found) throw new Error(`${name}: not detected in ${maxSeeds} seeds`);
     writeRow(name, `| ${name} | ${invariant} | ${found.seed} |`);
   }
 }
@@ -54,7 +56,7 @@ async function writeTable(names: readonly string[]): Promise<void> {
 function writeRow(name: string, row: string): void {
   console.log(row);
   const lines = readFileSync(page, "utf8").split("\n");
-  const start = lines.indexOf(head) + 2;
+  const start = lines.indexOf(tableHeader) + 2;
   const end = lines.findIndex((line, at) => at >= start && !line.startsWith("|"));
   const at = lines.findIndex((line) => line.startsWith(`| ${name} |`));
   if (at < 0) lines.splice(end, 0, row);

@@ -30,8 +30,8 @@ export interface Outcome {
   readonly acknowledged: number;
 }
 
-export function runSimulation(seed: number, told = false): Outcome {
-  const sim = new Sim(generator(seed), told);
+export function runSimulation(seed: number, tracing = false): Outcome {
+  const sim = new Sim(generator(seed), tracing);
   const cluster = new Cluster(
     sim,
     sim.pick([3, 3, 3, 5, 5, 7]),
@@ -40,7 +40,7 @@ export function runSimulation(seed: number, told = false): Outcome {
   );
   let problem: string | undefined;
   try {
-    live(cluster);
+    runPhases(cluster);
   } catch (thrown) {
     // An exception from the core is also a violation, because it only receives messages from other correct members.
     const text =
@@ -49,7 +49,7 @@ export function runSimulation(seed: number, told = false): Outcome {
   }
   const { checker, history } = cluster;
   const { lastCommitted: committed, elections, changes, snapshots } = checker;
-  const acknowledged = history.answered.length;
+  const acknowledged = history.acknowledged.length;
   return { problem, trace: sim.trace ?? [], committed, elections, changes, snapshots, acknowledged };
 }
 
@@ -60,10 +60,10 @@ function randomDriverSettings(sim: Sim): DriverSettings {
     electionTicks,
     heartbeatTicks: electionTicks === 10 ? sim.pick([1, 2, 3]) : 1,
     syncMs: sim.pick([0, 0, 5, 50]),
-    goesAhead: sim.chance(0.5),
+    sendsBeforeSync: sim.chance(0.5),
     applyMs: sim.pick([0, 0, 0, 40]),
     snapshotEvery: sim.pick([3, 20, 100]),
-    keep: sim.pick([0, 5]),
+    retainedEntries: sim.pick([0, 5]),
     catchesUp: sim.chance(0.3),
     options: {
       checkQuorum: !sim.chance(0.1),
@@ -80,40 +80,40 @@ function randomDriverSettings(sim: Sim): DriverSettings {
 function randomNetworkConditions(sim: Sim): NetworkConditions {
   return {
     latencyMs: sim.pick([2, 20, 200]),
-    loss: sim.pick([0, 0, 0.02, 0.2]),
-    twice: sim.pick([0, 0, 0.05]),
-    late: sim.pick([0, 0, 0.05]),
+    lossRate: sim.pick([0, 0, 0.02, 0.2]),
+    duplicateRate: sim.pick([0, 0, 0.05]),
+    delayRate: sim.pick([0, 0, 0.05]),
   };
 }
 
-function live(cluster: Cluster): void {
-  const { sim, common, history } = cluster;
-  const timeoutMs = common.settings.tickMs * common.settings.electionTicks * 2 * 1.25;
-  const restMs = sim.pick([50, 500]);
-  for (let count = 0; count < clientCount; count++) cluster.client(6).go(restMs);
+function runPhases(cluster: Cluster): void {
+  const { sim, context, history } = cluster;
+  const timeoutMs = context.settings.tickMs * context.settings.electionTicks * 2 * 1.25;
+  const thinkTimeMs = sim.pick([50, 500]);
+  for (let count = 0; count < clientCount; count++) cluster.addClient(6).start(thinkTimeMs);
   injectFaults(cluster, faultPhaseMs);
   sim.run(faultPhaseMs);
 
   for (const client of cluster.clients) client.stop();
-  calm(cluster);
-  if (!sim.run(convergeTimeouts * timeoutMs, () => agree(cluster)))
-    throw new InvariantViolation(`did not converge: ${print(cluster)}`);
-  serve(cluster, serveTimeouts * timeoutMs);
-  if (!sim.run(timeoutMs, () => agree(cluster)))
-    throw new InvariantViolation(`did not converge after serving requests: ${print(cluster)}`);
-  compare(cluster);
+  stopFaults(cluster);
+  if (!sim.run(convergeTimeouts * timeoutMs, () => hasConverged(cluster)))
+    throw new InvariantViolation(`did not converge: ${formatCluster(cluster)}`);
+  checkAvailability(cluster, serveTimeouts * timeoutMs);
+  if (!sim.run(timeoutMs, () => hasConverged(cluster)))
+    throw new InvariantViolation(`did not converge after serving requests: ${formatCluster(cluster)}`);
+  checkStateMachines(cluster);
   history.check(cluster.leader!.machine);
-  if (!common.settings.options.checkQuorum || cluster.leader!.conf.voters.length < 3 || sim.chance(0.5)) return;
+  if (!context.settings.options.checkQuorum || cluster.leader!.conf.voters.length < 3 || sim.chance(0.5)) return;
   // Lets delayed messages from the fault phase arrive, so that they cannot be mistaken for fresh responses.
   sim.run(maxDelayMs);
-  if (sim.chance(0.5)) endure(cluster, timeoutMs);
-  else depose(cluster, timeoutMs);
+  if (sim.chance(0.5)) checkLeaderStability(cluster, timeoutMs);
+  else checkFailover(cluster, timeoutMs);
 }
 
-function calm(cluster: Cluster): void {
+function stopFaults(cluster: Cluster): void {
   cluster.sim.note("faults stop");
-  cluster.isCalm = true;
-  cluster.network.calm();
+  cluster.faultsStopped = true;
+  cluster.network.heal();
   for (const member of cluster.members.values()) {
     member.stalledUntilMs = 0;
     member.resume();
@@ -122,9 +122,9 @@ function calm(cluster: Cluster): void {
 }
 
 /** Returns true if all members follow one leader and have applied its whole log. */
-function agree(cluster: Cluster): boolean {
+function hasConverged(cluster: Cluster): boolean {
   const { leader } = cluster;
-  if (!leader || !cluster.tidy()) return false;
+  if (!leader || !cluster.settleMembership()) return false;
   const { term, lastIndex } = leader.node.status();
   const ids = [...leader.conf.voters, ...leader.conf.learners];
   return ids.every((id) => {
@@ -135,37 +135,37 @@ function agree(cluster: Cluster): boolean {
 }
 
 /** Checks that every run can be read and that every member accepts a new one. */
-function serve(cluster: Cluster, withinMs: number): void {
+function checkAvailability(cluster: Cluster, withinMs: number): void {
   const { sim, history, leader } = cluster;
   const members = [...leader!.conf.voters, ...leader!.conf.learners].map((id) => cluster.members.get(id)!);
-  const client = cluster.client(Number.POSITIVE_INFINITY);
+  const client = cluster.addClient(Number.POSITIVE_INFINITY);
   for (let run = 1; run <= history.runs; run++) client.read(run, members[run % members.length]);
-  if (!sim.run(withinMs, () => client.open === 0))
-    throw new InvariantViolation(`reads timed out: ${print(cluster)}`);
+  if (!sim.run(withinMs, () => client.pendingCalls === 0))
+    throw new InvariantViolation(`reads timed out: ${formatCluster(cluster)}`);
   for (const member of members) client.request(++history.runs, "admit", member);
-  if (!sim.run(withinMs, () => client.open === 0))
-    throw new InvariantViolation(`requests timed out: ${print(cluster)}`);
+  if (!sim.run(withinMs, () => client.pendingCalls === 0))
+    throw new InvariantViolation(`requests timed out: ${formatCluster(cluster)}`);
 }
 
 /** One disconnected follower must not depose a leader that has a quorum (dissertation §4.2.3, §9.6). */
-function endure(cluster: Cluster, timeoutMs: number): void {
+function checkLeaderStability(cluster: Cluster, timeoutMs: number): void {
   const { sim, network } = cluster;
   const leader = cluster.leader!;
   const { term } = leader.node.status();
-  const deaf = cluster.members.get(sim.pick(leader.conf.voters.filter((id) => id !== leader.id)))!;
-  sim.note(`${deaf.id} stops receiving from ${leader.id}`);
-  network.cut([leader.id], [deaf.id], 2 * timeoutMs);
-  deaf.ask((node) => node.leaderLost());
+  const follower = cluster.members.get(sim.pick(leader.conf.voters.filter((id) => id !== leader.id)))!;
+  sim.note(`${follower.id} stops receiving from ${leader.id}`);
+  network.cut([leader.id], [follower.id], 2 * timeoutMs);
+  follower.withNode((node) => node.leaderLost());
   sim.run(3 * timeoutMs);
   const now = leader.node.status();
   if (now.role === "leader" && now.term === term) return;
   throw new InvariantViolation(
-    `leader ${leader.id} of term ${term} was deposed although only ${deaf.id} was disconnected: ${print(cluster)}`,
+    `leader ${leader.id} of term ${term} was deposed although only ${follower.id} was disconnected: ${formatCluster(cluster)}`,
   );
 }
 
 /** An isolated leader must step down, and the other members must elect a new one (dissertation §6.2). */
-function depose(cluster: Cluster, timeoutMs: number): void {
+function checkFailover(cluster: Cluster, timeoutMs: number): void {
   const { sim, network } = cluster;
   const leader = cluster.leader!;
   const others = [...cluster.members.keys()].filter((id) => id !== leader.id);
@@ -173,26 +173,26 @@ function depose(cluster: Cluster, timeoutMs: number): void {
   network.cut([leader.id], others, 2 * convergeTimeouts * timeoutMs);
   network.cut(others, [leader.id], 2 * convergeTimeouts * timeoutMs);
   if (!sim.run(1.5 * timeoutMs, () => leader.node.status().role !== "leader")) {
-    throw new InvariantViolation(`isolated leader ${leader.id} did not step down: ${print(cluster)}`);
+    throw new InvariantViolation(`isolated leader ${leader.id} did not step down: ${formatCluster(cluster)}`);
   }
   if (!sim.run(convergeTimeouts * timeoutMs, () => cluster.leader !== undefined)) {
-    throw new InvariantViolation(`no leader was elected to replace ${leader.id}: ${print(cluster)}`);
+    throw new InvariantViolation(`no leader was elected to replace ${leader.id}: ${formatCluster(cluster)}`);
   }
 }
 
 /** Checks that all state machines are equal and contain every acknowledged request. */
-function compare(cluster: Cluster): void {
+function checkStateMachines(cluster: Cluster): void {
   const { leader, history } = cluster;
   const expected = leader!.machine;
-  const missing = history.answered.find((id) => !expected.answers.has(id));
+  const missing = history.acknowledged.find((id) => !expected.results.has(id));
   if (missing !== undefined) throw new InvariantViolation(`acknowledged request ${missing} was lost`);
   for (const id of [...leader!.conf.voters, ...leader!.conf.learners]) {
-    if (cluster.members.get(id)!.machine.print() === expected.print()) continue;
+    if (cluster.members.get(id)!.machine.serialize() === expected.serialize()) continue;
     throw new InvariantViolation(`the state machines of ${id} and ${leader!.id} differ`);
   }
 }
 
-function print({ alive }: Cluster): string {
+function formatCluster({ alive }: Cluster): string {
   return alive
     .map(({ id, node, applied }) => {
       const { role, term, leader, commit, lastIndex, conf } = node.status();

@@ -16,9 +16,9 @@ export class Sim {
   readonly #events: EventHeap<Event> = new EventHeap();
   #order = 0;
 
-  constructor(random: () => number, told: boolean) {
+  constructor(random: () => number, tracing: boolean) {
     this.random = random;
-    this.trace = told ? [] : undefined;
+    this.trace = tracing ? [] : undefined;
   }
 
   between(low: number, high: number): number {
@@ -26,20 +26,20 @@ export class Sim {
   }
 
   /** Returns an integer in [0, below). */
-  whole(below: number): number {
+  randomInt(below: number): number {
     return Math.floor(this.random() * below);
   }
 
-  chance(part: number): boolean {
-    return part > 0 && this.random() < part;
+  chance(probability: number): boolean {
+    return probability > 0 && this.random() < probability;
   }
 
   pick<T>(list: readonly T[]): T {
-    return list[this.whole(list.length)] as T;
+    return list[this.randomInt(list.length)] as T;
   }
 
   /** Returns a unique, increasing logical timestamp. */
-  moment(): number {
+  timestamp(): number {
     return this.#order++;
   }
 
@@ -54,11 +54,11 @@ export class Sim {
   /** Advances time by at most `forMs`, polling `done` every `everyMs`. Returns false if `done` never holds. */
   run(forMs: number, done?: () => boolean, everyMs = 50): boolean {
     const endMs = this.nowMs + forMs;
-    let askMs = this.nowMs;
+    let nextPollMs = this.nowMs;
     for (;;) {
-      if (done && this.nowMs >= askMs) {
+      if (done && this.nowMs >= nextPollMs) {
         if (done()) return true;
-        askMs = this.nowMs + everyMs;
+        nextPollMs = this.nowMs + everyMs;
       }
       const next = this.#events.pop();
       if (!next || next.atMs > endMs) {

@@ -13,56 +13,56 @@ export interface Request {
 }
 
 /** Attempt 0 means that the run is unassigned. */
-export interface Owned {
+export interface Assignment {
   readonly attempt: number;
   readonly worker: number;
   readonly epoch: number;
 }
 
 /** Undefined if the run does not exist. */
-export type Answer = Owned | undefined;
+export type Result = Assignment | undefined;
 
-const nobody: Owned = { attempt: 0, worker: 0, epoch: 0 };
+const unassigned: Assignment = { attempt: 0, worker: 0, epoch: 0 };
 
-export class Machine {
-  readonly runs: Map<number, Owned> = new Map();
-  readonly answers: Map<number, Answer> = new Map();
+export class StateMachine {
+  readonly runs: Map<number, Assignment> = new Map();
+  readonly results: Map<number, Result> = new Map();
   #epoch = 0;
 
-  copy(): Machine {
-    const copy = new Machine();
-    for (const [run, owned] of this.runs) copy.runs.set(run, owned);
-    for (const [id, answer] of this.answers) copy.answers.set(id, answer);
+  copy(): StateMachine {
+    const copy = new StateMachine();
+    for (const [run, assignment] of this.runs) copy.runs.set(run, assignment);
+    for (const [id, result] of this.results) copy.results.set(id, result);
     copy.#epoch = this.#epoch;
     return copy;
   }
 
-  apply(request: Request): Answer {
-    if (this.answers.has(request.id)) return this.answers.get(request.id);
-    const answer = this.#do(request);
-    this.answers.set(request.id, answer);
-    return answer;
+  apply(request: Request): Result {
+    if (this.results.has(request.id)) return this.results.get(request.id);
+    const result = this.#execute(request);
+    this.results.set(request.id, result);
+    return result;
   }
 
-  #do({ run, op, attempt, worker }: Request): Answer {
-    const owned = this.runs.get(run);
+  #execute({ run, op, attempt, worker }: Request): Result {
+    const assignment = this.runs.get(run);
     if (op === "admit") {
-      if (!owned) this.runs.set(run, nobody);
-      return owned ?? nobody;
+      if (!assignment) this.runs.set(run, unassigned);
+      return assignment ?? unassigned;
     }
-    if (!owned) return undefined;
+    if (!assignment) return undefined;
     if (op === "finish") {
       this.runs.delete(run);
-      return owned;
+      return assignment;
     }
-    if (op === "assign" && attempt <= owned.attempt) return owned;
-    const next = { attempt: op === "next" ? owned.attempt + 1 : attempt, worker, epoch: ++this.#epoch };
+    if (op === "assign" && attempt <= assignment.attempt) return assignment;
+    const next = { attempt: op === "next" ? assignment.attempt + 1 : attempt, worker, epoch: ++this.#epoch };
     this.runs.set(run, next);
     return next;
   }
 
   /** Serializes the state for comparison. */
-  print(): string {
-    return JSON.stringify([[...this.runs], [...this.answers], this.#epoch]);
+  serialize(): string {
+    return JSON.stringify([[...this.runs], [...this.results], this.#epoch]);
   }
 }

@@ -38,7 +38,7 @@ test.each(cases)(
       const sim = new Simulator(random);
       const cluster = new SimCluster(sim);
       // A tenth of the store's responses are delayed or lost.
-      cluster.faults = 0.1;
+      cluster.faultRate = 0.1;
       let writes = 0;
       cluster.onCall = (_proc, key) => {
         if (key === "putDocument") writes++;
@@ -49,7 +49,7 @@ test.each(cases)(
         while (proc.alive) {
           await limits.take(policy, documents, ports, { signal: neverAborted });
           if (proc.alive) timesMs.push(sim.nowMs);
-          await proc.turn();
+          await proc.whenRunning();
           if (sim.chance(0.05)) await sim.sleep(sim.between(0, 20_000));
         }
       };
