@@ -110,8 +110,8 @@ function inputSourceMaps(folder: string): Plugin {
 /** Throws if the bundler renamed one of this package's own classes. */
 function checkClassNames({ fileName, modules }: OutputChunk, folder: string): void {
   for (const [id, { code }] of Object.entries(modules)) {
-    const twin = id.startsWith(folder) && renamed.exec(code ?? "");
-    if (twin) throw new Error(`${fileName}: two classes are called ${twin[1] ?? twin[2]}; give one another name`);
+    const clash = id.startsWith(folder) && renamed.exec(code ?? "");
+    if (clash) throw new Error(`${fileName}: two classes are called ${clash[1] ?? clash[2]}. Rename one of them.`);
   }
 }
 

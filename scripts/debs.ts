@@ -38,12 +38,12 @@ export function withDependencies(packages: readonly string[]): string[] {
 export function findProgram(folder: string, name: string): Program | undefined {
   const root = join(folder, "root");
   // usr/bin/chromium only launches the system's copy, so usr/lib comes first. conda-forge packages use bin.
-  for (const place of ["usr/lib/chromium", "usr/sbin", "usr/bin", "bin"]) {
-    const path = join(root, place, name);
+  for (const directory of ["usr/lib/chromium", "usr/sbin", "usr/bin", "bin"]) {
+    const path = join(root, directory, name);
     if (existsSync(path)) return { path, env: { LD_LIBRARY_PATH: libraries(root) } };
   }
-  const places = [...(process.env.PATH ?? "").split(delimiter), "/usr/sbin"];
-  const found = places.map((place) => join(place, name)).find((path) => existsSync(path));
+  const directories = [...(process.env.PATH ?? "").split(delimiter), "/usr/sbin"];
+  const found = directories.map((directory) => join(directory, name)).find((path) => existsSync(path));
   return found === undefined ? undefined : { path: found, env: {} };
 }
 

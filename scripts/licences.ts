@@ -40,7 +40,7 @@ const page = join(root, "docs", "licences.md");
 const bundled = /^node_modules\/(@opentelemetry\/|@noble\/hashes$)/;
 
 /** The packages that are installed with this one or bundled into it. */
-export function shipped({ packages }: Lock): readonly Listed[] {
+export function shippedPackages({ packages }: Lock): readonly Listed[] {
   return Object.entries(packages)
     .filter(([path, { dev }]) => path !== "" && (!dev || bundled.test(path)))
     .map(([path, { version = "", license = "" }]) => ({
@@ -52,17 +52,19 @@ export function shipped({ packages }: Lock): readonly Listed[] {
 }
 
 /** Returns whether an SPDX expression is compatible. Nested parentheses are not parsed and need a manual review. */
-export function fits(licence: string): boolean {
-  return licence.split(" OR ").some((way) => way.split(" AND ").every((one) => compatibleLicences.has(one)));
+export function isCompatible(licence: string): boolean {
+  return licence
+    .split(" OR ")
+    .some((alternative) => alternative.split(" AND ").every((id) => compatibleLicences.has(id)));
 }
 
-export function pageOf(packages: readonly Listed[]): string {
+export function renderPage(packages: readonly Listed[]): string {
   // The same version may be installed at several paths.
   const rows = new Set(packages.map(({ name, version, licence }) => `| ${name} | ${version} | ${licence} |`));
-  return `# Licences of what is installed with agentmatic
+  return `# Third-party licences
 
-agentmatic itself is under the [Apache License 2.0](../LICENSE). \`npm run licences\` makes this list from the lock file, and
-\`npm run check\` refuses one that is out of date, and licences that do not go with ours.
+agentmatic itself is under the [Apache License 2.0](../LICENSE). \`npm run licences\` generates this list from the lock file, and
+\`npm run check\` fails if it is out of date or a licence is incompatible.
 
 | package | version | licence |
 | --- | --- | --- |
@@ -71,11 +73,11 @@ ${[...rows].join("\n")}
 }
 
 export async function checkLicences(): Promise<Outcome> {
-  const packages = shipped(lock());
+  const packages = shippedPackages(lock());
   const problems = packages
-    .filter(({ licence }) => !fits(licence))
+    .filter(({ licence }) => !isCompatible(licence))
     .map(({ name, licence }) => `${name}: ${licence || "no licence"} is not compatible with Apache-2.0`);
-  if (readFileSync(page, "utf8") !== pageOf(packages))
+  if (readFileSync(page, "utf8") !== renderPage(packages))
     problems.push("docs/licences.md is out of date. Run `npm run licences`.");
   return { ok: problems.length === 0, output: problems.map((line) => `${line}\n`).join("") };
 }
@@ -84,4 +86,4 @@ function lock(): Lock {
   return JSON.parse(readFileSync(join(root, "package-lock.json"), "utf8")) as Lock;
 }
 
-if (process.argv[1] === import.meta.filename) writeFileSync(page, pageOf(shipped(lock())));
+if (process.argv[1] === import.meta.filename) writeFileSync(page, renderPage(shippedPackages(lock())));

@@ -14,7 +14,7 @@ interface Manifest {
 }
 
 /** Lists the problems in the manifests and changelog that block a release. */
-export function problemsOf(npm: Manifest, jsr: Manifest, changelog: string, publish: boolean): string[] {
+export function findReleaseProblems(npm: Manifest, jsr: Manifest, changelog: string, publish: boolean): string[] {
   const { version } = npm;
   const problems: string[] = [];
   if (jsr.version !== version) problems.push(`deno.json has version ${jsr.version}, package.json ${version}`);
@@ -52,7 +52,7 @@ function stages(publish: boolean): Stage[] {
 async function checkMetadata(publish: boolean): Promise<Outcome> {
   const text = (name: string) => readFileSync(join(root, name), "utf8");
   const [npm, jsr] = ["package.json", "deno.json"].map((name) => JSON.parse(text(name)) as Manifest);
-  const problems = problemsOf(npm!, jsr!, text("CHANGELOG.md"), publish);
+  const problems = findReleaseProblems(npm!, jsr!, text("CHANGELOG.md"), publish);
   return { ok: problems.length === 0, output: problems.map((line) => `${line}\n`).join("") };
 }
 

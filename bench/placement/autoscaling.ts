@@ -51,7 +51,10 @@ function row(name: string, { samples, lost, handOffs }: ScalingResult): void {
   const longest = (chosen: readonly Sample[]) =>
     `${(Math.max(...chosen.map(({ waitP95Ms }) => waitP95Ms)) / 1_000).toFixed(1)} s`;
   const during = samples.filter((sample) => since(sample) > 0);
-  const [first, later] = [during.filter((one) => since(one) <= 180_000), during.filter((one) => since(one) > 180_000)];
-  const most = Math.max(...samples.map(({ replicas }) => replicas));
-  console.log(`| ${name} | ${most} | ${longest(first)} / ${longest(later)} | ${handOffs} | ${lost} |`);
+  const [first, later] = [
+    during.filter((sample) => since(sample) <= 180_000),
+    during.filter((sample) => since(sample) > 180_000),
+  ];
+  const peakWorkers = Math.max(...samples.map(({ replicas }) => replicas));
+  console.log(`| ${name} | ${peakWorkers} | ${longest(first)} / ${longest(later)} | ${handOffs} | ${lost} |`);
 }

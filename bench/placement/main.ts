@@ -14,7 +14,7 @@ import { percentile, type Scenario, simulate } from "../../test/simulation/clust
 
 const seed = Number(process.argv[2] ?? 1);
 
-const usual: Omit<Scenario, "seed" | "strategy"> = {
+const baseline: Omit<Scenario, "seed" | "strategy"> = {
   workers: 10,
   slots: 16,
   coordinators: 4,
@@ -42,7 +42,7 @@ console.log(
 console.log(`| workload | ${strategies.join(" | ")} |\n| --- | --- | --- | --- |`);
 for (const [name, workload] of Object.entries(workloads)) {
   const cells = strategies.map((choice) => {
-    const outcome = simulate({ ...usual, ...workload, seed, strategy: () => resolveStrategy(choice) });
+    const outcome = simulate({ ...baseline, ...workload, seed, strategy: () => resolveStrategy(choice) });
     if (outcome.lost > 0) throw new Error(`${name}, ${choice}, seed ${seed}: ${outcome.lost} runs were lost`);
     const [p50, p99] = [0.5, 0.99].map((share) => percentile(outcome.waitsMs, share).toFixed(0));
     return `${p50} / ${p99} ms; ${outcome.imbalance.toFixed(2)}; ${(outcome.moved * 100).toFixed(0)} %`;

@@ -24,11 +24,11 @@ export function plot({ panels, marked, unit }: Plot): string {
   const shade = `<rect x="${at(marked.from)}" y="${top - 14}" width="${round(at(marked.to) - at(marked.from))}" height="${bottom - top + 14}" fill="#e8eef7"/>`;
   const body = panels.map(({ title, points }, index) => {
     const base = top + index * (height + gap) + height;
-    const most = ceiling(Math.max(...points.map(({ y }) => y)));
-    const line = points.map(({ x, y }) => `${at(x)},${round(base - (y / most) * (height - 18))}`).join(" ");
+    const maxY = ceiling(Math.max(...points.map(({ y }) => y)));
+    const line = points.map(({ x, y }) => `${at(x)},${round(base - (y / maxY) * (height - 18))}`).join(" ");
     return [
       `<text x="${left}" y="${base - height + 10}" font-weight="600">${title}</text>`,
-      `<text x="${left - 6}" y="${base - height + 22}" text-anchor="end">${most}</text>`,
+      `<text x="${left - 6}" y="${base - height + 22}" text-anchor="end">${maxY}</text>`,
       `<text x="${left - 6}" y="${base + 4}" text-anchor="end">0</text>`,
       `<path d="M${left} ${base}H${width - 16}" stroke="#999"/>`,
       `<polyline points="${line}" fill="none" stroke="#1f5fae" stroke-width="2"/>`,

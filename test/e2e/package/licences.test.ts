@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { checkLicences, fits, shipped } from "../../../scripts/licences.ts";
+import { checkLicences, isCompatible, shippedPackages } from "../../../scripts/licences.ts";
 
 it("lists production dependencies and omits development dependencies", () => {
   const packages = {
@@ -8,7 +8,7 @@ it("lists production dependencies and omits development dependencies", () => {
     "node_modules/b/node_modules/@a/c": { version: "3.0.0" },
     "node_modules/tool": { version: "4.0.0", license: "MIT", dev: true },
   };
-  expect(shipped({ packages })).toEqual([
+  expect(shippedPackages({ packages })).toEqual([
     { name: "@a/c", version: "3.0.0", licence: "" },
     { name: "b", version: "2.0.0", licence: "MIT OR GPL-3.0-only" },
   ]);
@@ -23,7 +23,7 @@ it.each([
   ["SEE LICENSE IN LICENSE.md", false],
   ["", false],
 ])("licence %j is allowed: %s", (licence, allowed) => {
-  expect(fits(licence)).toBe(allowed);
+  expect(isCompatible(licence)).toBe(allowed);
 });
 
 it("the licence list is up to date", async () => {

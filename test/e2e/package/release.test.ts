@@ -1,15 +1,15 @@
 import { expect, it } from "vitest";
-import { problemsOf } from "../../../scripts/release.ts";
+import { findReleaseProblems } from "../../../scripts/release.ts";
 import { runStages } from "../../../scripts/stages.ts";
 
 const npm = { version: "1.2.3", repository: { url: "git+https://example.org/agentmatic.git" } };
 const changelog = "# Changelog\n\n## 1.2.3 (2027-01-02)\n\nNews.\n";
 
 it("accepts a release whose manifests and changelog agree", () => {
-  expect(problemsOf(npm, { version: "1.2.3" }, changelog, true)).toEqual([]);
+  expect(findReleaseProblems(npm, { version: "1.2.3" }, changelog, true)).toEqual([]);
 });
 
-it.each<[string, Parameters<typeof problemsOf>, string]>([
+it.each<[string, Parameters<typeof findReleaseProblems>, string]>([
   ["a different JSR version", [npm, { version: "1.2.4" }, changelog, true], "1.2.4"],
   ["a changelog without the version", [npm, { version: "1.2.3" }, "## Unreleased\n", true], "CHANGELOG.md"],
   [
@@ -19,7 +19,7 @@ it.each<[string, Parameters<typeof problemsOf>, string]>([
   ],
   ["a missing repository", [{ version: "1.2.3" }, { version: "1.2.3" }, changelog, true], "repository.url"],
 ])("reports %s", (_, texts, problem) => {
-  expect(problemsOf(...texts)).toEqual([expect.stringContaining(problem)]);
+  expect(findReleaseProblems(...texts)).toEqual([expect.stringContaining(problem)]);
 });
 
 it("counts a stage that could not run as skipped", async () => {

@@ -177,7 +177,7 @@ class Torture {
       leaseMs,
       config: { process: proc.name },
     });
-    const node = { proc, address, worker, again: restart };
+    const node = { proc, address, worker, restart };
     for (;;) {
       try {
         await worker.start();
@@ -207,7 +207,7 @@ class Torture {
       // With a limit of one, a leaked concurrency slot blocks its key forever and fails the test.
       queue: { perKey: { concurrency: 1 } },
     });
-    const host = { proc, coordinator, again: restart };
+    const host = { proc, coordinator, restart };
     this.coordinators.push(host);
     void this.#connect(host);
   }

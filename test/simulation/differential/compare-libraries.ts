@@ -38,7 +38,7 @@ export async function compare(theirLibrary: Library, ourLibrary: Library, testCa
   const resumedInterrupts = new Set<string>();
   let resumedWithoutId = false;
   let subgraphBoundaries: readonly Boundary[] = [];
-  let before: Pick<Context, "before" | "viewBefore" | "answeredBefore"> = {};
+  let before: Pick<Context, "before" | "viewBefore" | "resumedBefore"> = {};
   for (const action of actions) {
     const step = await resolveAction(ours, action, testCase);
     if (!step) continue;

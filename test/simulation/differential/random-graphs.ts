@@ -63,7 +63,7 @@ function nodeArb(size: number, depth: number): fc.Arbitrary<NodeDescription> {
       .uniqueArray(fc.constantFrom(...writes), { maxLength: 3 })
       .map((all) => (all.includes("overwrite") ? all.filter((write) => write !== "log") : all)),
     fails: fc.constantFrom(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 9),
-    asks: fc.constantFrom(0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 2),
+    interrupts: fc.constantFrom(0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 2),
     goto: rare(5).chain((has) =>
       has ? fc.uniqueArray(fc.nat(size - 1), { minLength: 1, maxLength: 2 }) : fc.constant<number[]>([]),
     ),
@@ -71,7 +71,8 @@ function nodeArb(size: number, depth: number): fc.Arbitrary<NodeDescription> {
     defer: rare(9),
     retries: rare(3),
     handled: rare(6),
-    inner: depth > 0 ? rare(6).chain((has) => (has ? graphArb(3, depth - 1) : fc.constant(null))) : fc.constant(null),
+    subgraph:
+      depth > 0 ? rare(6).chain((has) => (has ? graphArb(3, depth - 1) : fc.constant(null))) : fc.constant(null),
   });
 }
 
@@ -97,9 +98,9 @@ export function graphArb(max: number, depth: number): fc.Arbitrary<GraphDescript
           { maxLength: 2, selector: ({ from }) => from },
         ),
         sequence: fc.constantFrom(0, 0, 0, 0, 0, 2, 3),
-        rounds: fc.boolean(),
+        allowCycles: fc.boolean(),
       })
-      .map(({ nodes, tree, more, joins, conditions, sequence, rounds: allowCycles }) => {
+      .map(({ nodes, tree, more, joins, conditions, sequence, allowCycles }) => {
         const edges = new Map<string, readonly [number, number]>();
         const add = (from: number, to: number) => edges.set(`${from}>${to}`, [from, to]);
         for (const [index, value] of tree.entries()) add(index === 0 ? -1 : (value % (index + 1)) - 1, index);

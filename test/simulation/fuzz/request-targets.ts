@@ -11,7 +11,7 @@ const envelopeBytes = 5;
 
 export async function requestTargets(): Promise<Target<RecordedRequest>[]> {
   const all = await recordRequests();
-  const kinds: [name: string, is: (request: RecordedRequest) => boolean][] = [
+  const kinds: [name: string, matches: (request: RecordedRequest) => boolean][] = [
     ["protobuf RPCs", ({ headers }) => /\+?proto$/.test(headers["content-type"] ?? "")],
     [
       "JSON RPCs",

@@ -35,10 +35,12 @@ const regressions: readonly string[] = [
   "idle: deleteRun idle-1 | deleteThread idle, admit r2 to idle, enqueue, claim r2, attempt 1 |",
 ];
 
-const plans: readonly TrialPlan[] = scenarios.flatMap((scene) =>
-  scene.moves.flatMap((held) =>
-    [...scene.moves.map((move) => [move]), ...scene.sequences].flatMap((row) =>
-      fates.flatMap((fate) => [true, false].map((knows) => ({ scene, held, row, fate, knows }))),
+const plans: readonly TrialPlan[] = scenarios.flatMap((scenario) =>
+  scenario.moves.flatMap((pausedMove) =>
+    [...scenario.moves.map((move) => [move]), ...scenario.sequences].flatMap((otherMoves) =>
+      fates.flatMap((fate) =>
+        [true, false].map((warmCache) => ({ scenario, pausedMove, otherMoves, fate, warmCache })),
+      ),
     ),
   ),
 );

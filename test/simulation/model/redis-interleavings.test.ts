@@ -114,7 +114,7 @@ test(
     const transport = stack.adopt(new TcpTransport({ url: stage.url, timeoutMs: 10_000, ports }), (item) =>
       item.close(),
     );
-    const open = async (overrides?: Pick<QueuedScriptClient, "line" | "chance">) => {
+    const open = async (overrides?: Pick<QueuedScriptClient, "queue" | "chance">) => {
       const client = new QueuedScriptClient(transport, ports);
       const options = { prefix: stage.prefix, zone: undefined, region: undefined };
       const store = new RedisStore({ ...options, client, durability: "none", unfenced: false, ports });

@@ -28,7 +28,7 @@ const kinds = [
   "goto",
   "goto with sends",
   "goto in parent",
-  "inner",
+  "subgraph",
   "invokes",
 ] as const;
 
@@ -40,7 +40,7 @@ export interface NodeDescription {
   readonly times: number;
   readonly isAsync: boolean;
   readonly defer: boolean;
-  readonly inner: GraphDescription | null;
+  readonly subgraph: GraphDescription | null;
 }
 
 export interface GraphDescription {
@@ -65,10 +65,10 @@ export function graphArb(depth: number): fc.Arbitrary<GraphDescription> {
       defer: fc.integer({ min: 0, max: 9 }).map((n) => n === 0),
     })
     .chain((base): fc.Arbitrary<NodeDescription> => {
-      const nests = base.kind === "inner" || base.kind === "invokes";
-      if (!nests) return fc.constant({ ...base, inner: null });
-      if (depth === 0) return fc.constant({ ...base, kind: "plain" as const, inner: null });
-      return graphArb(depth - 1).map((inner) => ({ ...base, defer: false, inner }));
+      const nests = base.kind === "subgraph" || base.kind === "invokes";
+      if (!nests) return fc.constant({ ...base, subgraph: null });
+      if (depth === 0) return fc.constant({ ...base, kind: "plain" as const, subgraph: null });
+      return graphArb(depth - 1).map((subgraph) => ({ ...base, defer: false, subgraph }));
     });
   return fc.integer({ min: 1, max: depth === 0 ? 3 : 5 }).chain((size) =>
     fc.record({
@@ -109,10 +109,10 @@ function graphOf(
     const { kind, defer } = node;
     const path = `${name}/${nameOf(index)}`;
     const later = nodes.map((_, at) => nameOf(at)).slice(index + 1);
-    const inner = node.inner && graphOf(node.inner, tracker, path, kind === "inner" ? later : []);
-    if (inner && kind === "inner") graph.addNode(nameOf(index), inner, { defer, ends: later });
+    const subgraph = node.subgraph && graphOf(node.subgraph, tracker, path, kind === "subgraph" ? later : []);
+    if (subgraph && kind === "subgraph") graph.addNode(nameOf(index), subgraph, { defer, ends: later });
     else {
-      graph.addNode(nameOf(index), createTrackedNode(node, { path, inner, later, outer, tracker }), {
+      graph.addNode(nameOf(index), createTrackedNode(node, { path, subgraph, later, outer, tracker }), {
         defer,
         ends: kind === "goto" || kind === "goto with sends" ? later : [],
         ...(kind === "fails" ? { retryPolicy: { maxAttempts: 3, initialInterval: 1, retryOn: () => true } } : {}),
@@ -146,7 +146,7 @@ function createSends({ log }: State, node: string): readonly Send[] {
 
 interface NodeEnvironment {
   readonly path: string;
-  readonly inner: CompiledGraph | null;
+  readonly subgraph: CompiledGraph | null;
   /** The nodes after this one. `outer` lists the nodes after this subgraph in its parent. */
   readonly later: readonly string[];
   readonly outer: readonly string[];
@@ -164,7 +164,7 @@ function createTrackedNode(node: NodeDescription, environment: NodeEnvironment) 
 
 function createNodeFunction(
   { kind, times, isAsync }: NodeDescription,
-  { path, inner, later, outer, tracker }: NodeEnvironment,
+  { path, subgraph, later, outer, tracker }: NodeEnvironment,
 ) {
   return async (state: State, ctx: NodeContext) => {
     const { log } = state;
@@ -198,7 +198,7 @@ function createNodeFunction(
       interrupt(0);
       results.push(await call(2));
     }
-    if (inner) results.push(((await ctx.invoke(inner, { log: [path] })) as State).log.length);
+    if (subgraph) results.push(((await ctx.invoke(subgraph, { log: [path] })) as State).log.length);
     const entries = [`${path}(${results.join()})`];
     const update = {
       // The log must not shrink, because loops end by its length.

@@ -101,8 +101,8 @@ export class Worker {
     this.info = { ...defaults, workerId, slots, graphs: [graph], store };
   }
 
-  openSession(tell: Session["sendPermits"]): Session {
-    const session = { tell, seen: 0, free: -1, told: -1 };
+  openSession(sendPermits: Session["sendPermits"]): Session {
+    const session = { sendPermits, seen: 0, free: -1, reportedSeen: -1 };
     this.#sessions.push(session);
     const beat = () => {
       if (!this.alive) return;
