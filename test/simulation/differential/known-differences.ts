@@ -108,9 +108,9 @@ export const differences: readonly Difference[] = [
     normalize: ({ theirs, ours, aborted }) => {
       const rerun = minus(theirs.next, ours.next);
       if (!aborted || minus(rerun, ours.tasks).length > 0) return undefined;
-      const questions = [...theirs.interrupts, ...minus(ours.interrupts, theirs.interrupts)].sort();
+      const interrupts = [...theirs.interrupts, ...minus(ours.interrupts, theirs.interrupts)].sort();
       const { ran, results } = ours;
-      const normalized = { ...theirs, ran, next: minus(theirs.next, rerun), results, questions };
+      const normalized = { ...theirs, ran, next: minus(theirs.next, rerun), results, interrupts };
       // The first of two failures is reported, and their order is not deterministic.
       if (theirs.outcome === ours.outcome || !isFailure(theirs) || !isFailure(ours)) return normalized;
       return { ...normalized, outcome: ours.outcome, streamed: ours.streamed };
