@@ -126,6 +126,7 @@ function parseEnvelope(sealed: Uint8Array, { title }: ValueLocation): Envelope {
     throw new AgentmaticError(
       "DataLoss",
       `Cannot read ${title}: it is not encrypted. Every process that writes to this store must use encryption.`,
+      { details: { reason: "not-encrypted" } },
     );
   const saltAt = 2 + idLength;
   const nonceAt = saltAt + saltBytes;

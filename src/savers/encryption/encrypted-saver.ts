@@ -197,6 +197,7 @@ function decodeCiphertext(base64: string | undefined, { title }: ValueLocation):
   throw new AgentmaticError(
     "DataLoss",
     `Cannot read ${title}: it is not encrypted. Every process that writes to this store must use encryption.`,
+    { details: { reason: "not-encrypted" } },
   );
 }
 

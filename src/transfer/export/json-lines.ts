@@ -35,7 +35,7 @@ export function parseRecord(line: string, number: number): ExportRecord {
     // Trimming also removes a byte order mark.
     json = JSON.parse(line.trim());
   } catch (cause) {
-    throw new AgentmaticError("InvalidArgument", `${field}: is not valid JSON`, { cause });
+    throw new AgentmaticError("InvalidArgument", `${field}: is not valid JSON`, { cause, details: { field } });
   }
   const record = parseObject(json, field);
   switch (record.type) {
@@ -165,6 +165,6 @@ function parseBytes(value: unknown, field: string): Uint8Array {
     return fromBase64(parseString(value, field));
   } catch (cause) {
     if (AgentmaticError.is(cause, "InvalidArgument")) throw cause;
-    throw new AgentmaticError("InvalidArgument", `${field}: is not valid base64`, { cause });
+    throw new AgentmaticError("InvalidArgument", `${field}: is not valid base64`, { cause, details: { field } });
   }
 }

@@ -1,6 +1,6 @@
 /** Reads and validates a whole export before any of it is written. */
 import type { NewCheckpoint, StoredCommit, TaskWrites } from "../../checkpoint/saver.ts";
-import { invalid } from "../../errors.ts";
+import { AgentmaticError } from "../../errors.ts";
 import type { ExportHeader, ExportRecord } from "../export/export-record.ts";
 import { CommitRenumberer, valueOnlyNamespace } from "./commit-renumberer.ts";
 
@@ -22,14 +22,14 @@ export async function collectCommits(
   const collector = new CommitCollector(header);
   for (;;) {
     const next = await records.next();
-    if (next.done) throw invalid("thread", 'the export is truncated: its "end" line is missing');
+    if (next.done) throw invalidExport("truncated", 'the export is truncated: its "end" line is missing');
     if (next.value.type === "thread")
-      throw invalid("thread", "the export has a second header; import one thread at a time");
+      throw invalidExport("duplicate-header", "the export has a second header; import one thread at a time");
     if (next.value.type === "commit") collector.add(next.value);
     else {
       const commits = collector.end(next.value.commits);
       if ((await records.next()).done) return commits;
-      throw invalid("thread", 'the export has data after its "end" line; import one thread at a time');
+      throw invalidExport("trailing-data", 'the export has data after its "end" line; import one thread at a time');
     }
   }
 }
@@ -54,7 +54,10 @@ class CommitCollector {
 
   add(commit: StoredCommit): void {
     if (commit.seq <= this.#seq)
-      throw invalid("thread", `the export is out of order: commit ${commit.seq} comes after commit ${this.#seq}`);
+      throw invalidExport(
+        "out-of-order",
+        `the export is out of order: commit ${commit.seq} comes after commit ${this.#seq}`,
+      );
     this.#seq = commit.seq;
     this.#commits++;
     const renumbered = this.#renumberer.add(commit);
@@ -62,7 +65,7 @@ class CommitCollector {
       const { ns, checkpointId } = checkpoint;
       const key = `${ns.length} ${ns}${checkpointId}`;
       if (this.#checkpointKeys.has(key))
-        throw invalid("thread", `the export contains checkpoint ${checkpointId} twice`);
+        throw invalidExport("duplicate-checkpoint", `the export contains checkpoint ${checkpointId} twice`);
       this.#checkpointKeys.add(key);
       if (ns === "") this.#lastRootCheckpointId = checkpointId;
       this.#copied.push({ checkpoint, writes: index === renumbered.length - 1 ? commit.writes : [] });
@@ -71,9 +74,20 @@ class CommitCollector {
 
   end(commits: number): readonly CopiedCommit[] {
     if (commits !== this.#commits)
-      throw invalid("thread", `the export has ${this.#commits} commits, but its "end" line declares ${commits}`);
+      throw invalidExport(
+        "commit-count-mismatch",
+        `the export has ${this.#commits} commits, but its "end" line declares ${commits}`,
+      );
     const { checkpointId } = this.#header;
     if (this.#lastRootCheckpointId === checkpointId) return this.#copied;
-    throw invalid("thread", `the export's header names checkpoint ${checkpointId}, which is not its newest checkpoint`);
+    throw invalidExport(
+      "head-mismatch",
+      `the export's header names checkpoint ${checkpointId}, which is not its newest checkpoint`,
+    );
   }
+}
+
+/** Creates the `InvalidArgument` error for an export whose lines are valid but do not form a complete thread. */
+export function invalidExport(reason: string, problem: string): AgentmaticError {
+  return new AgentmaticError("InvalidArgument", `thread: ${problem}`, { details: { field: "thread", reason } });
 }

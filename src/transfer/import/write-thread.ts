@@ -3,7 +3,7 @@
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { callersOf } from "../../checkpoint/run-callers.ts";
 import type { Claim, Saver, StoredCommit } from "../../checkpoint/saver.ts";
-import { AgentmaticError, invalid } from "../../errors.ts";
+import { AgentmaticError } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
 import { allowsRegion, formatRegions } from "../../residency/rule.ts";
 import { ThreadRules } from "../../residency/thread-rules.ts";
@@ -12,7 +12,7 @@ import { handOff } from "../../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { makeSpec } from "../../run/request/run-spec.ts";
 import type { ExportHeader, ExportRecord } from "../export/export-record.ts";
-import { collectCommits, isRealCheckpoint } from "./collect-commits.ts";
+import { collectCommits, invalidExport, isRealCheckpoint } from "./collect-commits.ts";
 import { assertNotRollingBack, rollBackImport } from "./rollback.ts";
 import { writeCommits } from "./write-commits.ts";
 
@@ -56,7 +56,7 @@ export async function writeThread(
   try {
     const first = await iterator.next();
     if (first.done || first.value.type !== "thread")
-      throw invalid("thread", 'the export must begin with a header line of type "thread"');
+      throw invalidExport("missing-header", 'the export must begin with a header line of type "thread"');
     const header = first.value;
     const threadId = options.threadId ?? header.threadId;
     await checkResidency(saver, threadId, header);

@@ -4,6 +4,7 @@ import { MetricsSampler } from "../../../adapters/host/telemetry/metrics-sampler
 import type { AgentmaticError } from "../../../src/errors.ts";
 import type { RunRequest } from "../../../src/run/runner.ts";
 import type { Metrics } from "../../../src/telemetry/metrics/metrics.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 /** Starts a worker with one slot. `order` lists the runs as they begin, and each run takes `stepMs`. */
@@ -90,7 +91,7 @@ test("per-key limits stop one key from filling the queue or the workers", async 
   const trySubmit = (runId: string, caller: string) =>
     coordinator.start(cluster.request(run(runId, { context: { caller } }))).then(
       () => "accepted",
-      (thrown: AgentmaticError) => thrown.message,
+      (thrown: AgentmaticError) => thrown,
     );
   await cluster.settle(coordinator.connect());
   const outcomes = await cluster.settle(
@@ -99,7 +100,7 @@ test("per-key limits stop one key from filling the queue or the workers", async 
   const accepted = outcomes.filter((outcome) => outcome === "accepted").length;
   expect(accepted).toBeGreaterThanOrEqual(10);
   expect(accepted).toBeLessThanOrEqual(12);
-  expect(outcomes.find((outcome) => outcome !== "accepted")).toMatch(/"greedy".* 10 /);
+  expect(outcomes.find((outcome) => outcome !== "accepted")).toEqual(errorWith("ResourceExhausted", {}, "greedy", 10));
   const before = cluster.sim.nowMs;
   expect((await start("modest", "modest")).status).toBe("succeeded");
   expect(cluster.sim.nowMs - before).toBeLessThan(1_000);

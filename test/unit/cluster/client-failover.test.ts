@@ -10,6 +10,7 @@ import type {
   UpdateStateRequest,
 } from "../../../src/run/runs-api.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 
 /** Creates fake peers that record their calls and are unavailable for the first `outageMs`. */
 function fakePeers(count: number, outageMs: number) {
@@ -46,7 +47,7 @@ test("retries a submit through an election with the same run ID on every peer", 
 test("gives up after a long outage with the error of the peer that sent a retry-after hint", async () => {
   const { runs, ports } = fakePeers(3, Number.POSITIVE_INFINITY);
   await expect(ports.settle(runs.submit({ graph: "g" }))).rejects.toMatchObject({
-    message: expect.stringMatching(/^0 has no leader; /),
+    message: mentioning("0 has no leader"),
     retryAfterMs: 1_000,
   });
   expect(ports.clock.monotonicMs()).toBeGreaterThan(8_000);

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { ClusterConfig, type ClusterOptions, type FromDnsOptions } from "../../../adapters/cluster/mod.ts";
 import { MemorySaver } from "../../../src/mod.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 
 const validOptions: ClusterOptions = { topology: "coordinator-worker", workers: ["w-1:9090", "w-2:9090"] };
 
@@ -33,18 +34,13 @@ test.each([
   ["queue", { peers: ["p:1"], queue: { max: 1 } }],
 ])("rejects an invalid %s in the p2p topology (%j)", (field, change) => {
   const build = () => new ClusterConfig({ topology: "p2p", ...change } as never);
-  expect(build).toThrow(
-    expect.objectContaining({
-      code: "InvalidArgument",
-      message: expect.stringMatching(`^${field.replace("[", "\\[")}: `),
-    }),
-  );
+  expect(build).toThrow(invalidField(field));
 });
 
 test("rejects coordinator() in the p2p topology, and runs in the coordinator-worker topology", () => {
   const peers = new ClusterConfig({ topology: "p2p", peers: ["p:1", "p:2", "p:3"], consensus: "raft" });
-  expect(() => peers.coordinator(new MemorySaver())).toThrow(/^topology: .*config\.runs/);
-  expect(() => new ClusterConfig(validOptions).runs).toThrow(/^topology: .*coordinator\(/);
+  expect(() => peers.coordinator(new MemorySaver())).toThrow(errorWith("Unsupported", {}, "topology", "config.runs"));
+  expect(() => new ClusterConfig(validOptions).runs).toThrow(errorWith("Unsupported", {}, "topology", "coordinator("));
 });
 
 test("fromDns() configures discovery and passes the other options through", () => {

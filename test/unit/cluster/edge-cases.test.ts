@@ -130,6 +130,7 @@ test("the CPU cost of resuming grows less than quadratically with the number of 
   timeout: 60_000,
 }, async () => {
   const resumeMs = async (count: number): Promise<number> => {
+    const checkpointer = new MemorySaver();
     let fails = true;
     const failed = Promise.withResolvers<void>();
     let ran = 0;
@@ -138,11 +139,12 @@ test("the CPU cost of resuming grows less than quadratically with the number of 
         if (++ran === count) failed.resolve();
         if (!fails || item > 0) return { n: 1 };
         await failed.promise;
-        await new Promise((resolve) => setTimeout(resolve, 200));
+        const othersAreStored = async () => (await checkpointer.get("t", ""))?.writes.length === count - 1;
+        await until(othersAreStored, { what: "the other tasks' pending writes", timeoutMs: 30_000 });
         throw new Error("one fails");
       })
       .addConditionalEdges(START, () => Array.from({ length: count }, (_, item) => new Send("work", item)), ["work"])
-      .compile({ checkpointer: new MemorySaver() });
+      .compile({ checkpointer });
     await expect(graph.invoke({}, { threadId: "t" })).rejects.toMatchObject({ code: "NodeFailed" });
     fails = false;
     const tookMs = await cpuMs(async () => {

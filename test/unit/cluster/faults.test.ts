@@ -70,8 +70,7 @@ test("a repeated submit returns the finished run's result after a store error on
   await cluster.advance(1_000);
   const first = other.start(cluster.request()).catch(() => undefined);
   // The failure hits after the record is read and before the result is loaded.
-  const saver = cluster.world.store.runs.get("r");
-  expect(saver?.state.status).toBe("succeeded");
+  expect(cluster.runState().status).toBe("succeeded");
   cluster.world.failOnce(proc, "get");
   await cluster.settle(first);
   const handle = await cluster.settle(other.start(cluster.request()));
@@ -122,8 +121,8 @@ test("a run that `execute` rejects for lack of a slot does not stay queued on it
     return status;
   };
   const all = ["a", "b"].map((runId) => call(runId).catch((thrown: AgentmaticError) => thrown.code));
-  await cluster.until(() => cluster.world.store.runs.size === 2, 10_000);
-  for (let i = 0; i < 20; i++) await new Promise((resolve) => setTimeout(resolve, 1));
+  // The gate holds the accepted run, so the first call to settle is the rejected one.
+  await cluster.settle(Promise.race(all));
   await cluster.advance(1_000);
   gate.resolve();
   const ends = await cluster.settle(Promise.all(all));
@@ -139,11 +138,7 @@ test("rejects the handle of a run that is accepted while the coordinator closes"
   const { coordinator } = cluster.addCoordinator();
   await cluster.settle(coordinator.connect());
   const starting = coordinator.start(cluster.request());
-  await cluster.until(() => cluster.world.store.runs.size === 1, 10_000);
-  for (let i = 0; i < 100 && cluster.world.store.runs.size === 0; i++) {
-    await new Promise((resolve) => setTimeout(resolve, 1));
-    await cluster.until(() => cluster.world.store.runs.size === 1, 10);
-  }
+  expect(await cluster.until(() => cluster.world.store.runs.size === 1, 10_000)).toBe(true);
   await cluster.settle(Promise.all([coordinator.close(), starting.catch(() => undefined)]));
   const end = starting.then((handle) => handle.end).catch((thrown: AgentmaticError) => thrown);
   expect(await cluster.settle(end, 10_000)).toMatchObject({ code: "Unavailable" });

@@ -6,6 +6,7 @@ import type { WorkerView } from "../../../src/placement/worker-view.ts";
 import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
 import type { Dialer, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol.ts";
 import { Worker } from "../../../src/worker/worker.ts";
+import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 
 const closers: (() => Promise<void>)[] = [];
@@ -309,9 +310,11 @@ test("reports both versions on a graph version mismatch", async () => {
   await coordinator.connect();
   await until(() => coordinator.workers().length === 1, { timeoutMs: 5_000, what: "the worker is known" });
   const error = await other.invoke({ n: 1 }, { threadId: "t" }).catch((thrown: Error) => thrown);
-  expect(error).toMatchObject({ code: "FailedPrecondition" });
-  expect((error as Error).message).toMatch(/version v9: workers serve version h-/);
-  expect([...coordinator.problems().values()][0]?.message).toMatch(/application has version v9, worker w0 has h-/);
+  const served = builder().plan({ name: "g" }).version;
+  expect(error).toEqual(errorWith("FailedPrecondition", {}, "v9", served));
+  expect(coordinator.problems().get("w0")).toEqual(
+    errorWith("FailedPrecondition", { ours: "v9", theirs: served }, "w0"),
+  );
 });
 
 test("a full queue rejects a run with a retry-after hint", async () => {
@@ -387,7 +390,7 @@ test("fails a run with DataLoss when its worker's private memory store is lost",
   await until(() => ran.includes("two@1"), { timeoutMs: 5_000, what: "the run is in its second step" });
   net.endpoints.delete("w0");
   net.cuts.get("w0")!.abort();
-  await expect(running).rejects.toMatchObject({ code: "DataLoss", message: expect.stringMatching(/shared store/) });
+  await expect(running).rejects.toMatchObject({ code: "DataLoss", message: mentioning("memory") });
   expect((await saver.getRun("r"))?.state.status).toBe("failed");
   gate.resolve();
 });
@@ -408,13 +411,11 @@ test("reports both stores on a store mismatch", async () => {
   closers.push(() => coordinator.close());
   await coordinator.connect();
   await until(() => coordinator.problems().has("w0"), { timeoutMs: 5_000, what: "the link is rejected" });
-  await until(
-    () => /store is memory .*, the worker's is memory /.test(coordinator.problems().get("w0")?.message ?? ""),
-    {
-      timeoutMs: 5_000,
-      what: "the error names both stores",
-    },
-  );
+  const storeIds = [(await coordinator.saver.identity()).id, worker.info.store.id];
+  await until(() => storeIds.every((id) => coordinator.problems().get("w0")?.message.includes(id)), {
+    timeoutMs: 5_000,
+    what: "the error names both stores",
+  });
 });
 
 function boundMember(target: MemorySaver, key: PropertyKey): unknown {

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { resolvePeerOptions } from "../../../adapters/host/config/peer-options.ts";
 import { parseFlags } from "../../../bin/worker-cli/flags.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 
 const peers = ["a.peers:9090", "b.peers:9090", "c.peers:9090"];
 
@@ -15,27 +16,42 @@ test.each([
 });
 
 test.each([
-  [/^id: .*a\.peers:9090/, {}],
-  [/^id: "d"/, { id: "d" }],
-  [/^id: "127" .*several/, { id: "127", peers: ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"] }],
-  [/^peers: "x" is not HOST:PORT/, { id: "a", peers: ["x"] }],
-  [/^peers: ":9090"/, { id: "a", peers: [":9090"] }],
-  [/^peers: a:1 is listed twice/, { id: "a", peers: ["a:1", "a:1"] }],
-  [/^consensus: "votes"/, { id: "a", consensus: "votes" }],
-  [/^peers: two /, { id: "a", peers: ["a:1", "b:1"], consensus: "raft" }],
-  [/^dataDir: .*consensus raft/, { id: "a", consensus: "raft" }],
-  [/^etcd: .*consensus etcd/, { id: "a", consensus: "etcd" }],
-])("%s", (message, change) => {
+  ["id", "a.peers:9090", {}],
+  ["id", '"d"', { id: "d" }],
+  ["id", "several", { id: "127", peers: ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"] }],
+  ["peers", "HOST:PORT", { id: "a", peers: ["x"] }],
+  ["peers", '":9090"', { id: "a", peers: [":9090"] }],
+  ["peers", "a:1", { id: "a", peers: ["a:1", "a:1"] }],
+  ["consensus", "votes", { id: "a", consensus: "votes" }],
+  ["peers", "quorum", { id: "a", peers: ["a:1", "b:1"], consensus: "raft" }],
+  ["dataDir", "raft", { id: "a", consensus: "raft" }],
+  ["etcd", "consensus", { id: "a", consensus: "etcd" }],
+])("rejects an invalid %s (%s)", (field, mention, change) => {
   const build = () => resolvePeerOptions({ peers, consensus: "store", ...change } as never, "0.0.0.0:9090");
-  expect(build).toThrow(expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) }));
+  expect(build).toThrow(invalidField(field, mention));
 });
 
 test.each([
-  ["--processes cannot be combined with --peers", ["--peers", "a:1,b:1,c:1", "--processes", "2"]],
-  ["--id requires --peers", ["--id", "a"]],
-  ["--data-dir requires --peers", ["--data-dir", "x"]],
-  ["--takeover-ms requires --peers", ["--takeover-ms", "5"]],
-  ["--consensus <engine>", ["--peers", "a:1", "--consensus", "votes"]],
-])("%s", (message, args) => {
-  expect(() => parseFlags(args, "1", () => {})).toThrow(message);
+  [
+    ["--processes", "--peers"],
+    ["--peers", "a:1,b:1,c:1", "--processes", "2"],
+  ],
+  [
+    ["--id", "--peers"],
+    ["--id", "a"],
+  ],
+  [
+    ["--data-dir", "--peers"],
+    ["--data-dir", "x"],
+  ],
+  [
+    ["--takeover-ms", "--peers"],
+    ["--takeover-ms", "5"],
+  ],
+  [
+    ["--consensus", "votes"],
+    ["--peers", "a:1", "--consensus", "votes"],
+  ],
+])("names %j when it rejects %j", (mentions, args) => {
+  expect(() => parseFlags(args, "1", () => {})).toThrow(errorWith("InvalidArgument", {}, ...mentions));
 });

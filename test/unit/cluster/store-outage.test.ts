@@ -19,6 +19,7 @@ import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { newRun, stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const calls = ["admit", "claim", "renew", "commit", "getRun", "updateRun", "head", "list", "getDocument"] as const;
@@ -187,7 +188,7 @@ test("an admission error reports the run ID without the tenant prefix", async ()
   const { coordinator } = cluster.addCoordinator();
   const runs = scopeRunsToTenant(new RunsService(coordinator), "acme", coordinator.ports.ids);
   await expect(cluster.settle(runs.submit({ graph: "steps", runId: "mine" }))).rejects.toMatchObject({
-    message: expect.stringContaining("run mine may have"),
+    message: expect.stringMatching(/^(?!.*acme).*mine/),
     details: { runId: "mine" },
   });
 });
@@ -291,7 +292,9 @@ test("every service call reports rejected store credentials as Unavailable, not 
     get(target, name) {
       const member: unknown = Reflect.get(target, name);
       if (typeof member !== "function") return member;
-      return isRejecting ? () => Promise.reject(new AgentmaticError("Unauthenticated", "no")) : member.bind(target);
+      return isRejecting
+        ? () => Promise.reject(new AgentmaticError("Unauthenticated", "bad password"))
+        : member.bind(target);
     },
   });
   const { coordinator } = cluster.addCoordinator({ saver });
@@ -319,7 +322,7 @@ test("every service call reports rejected store credentials as Unavailable, not 
     deleteSchedule: () => api.deleteSchedule("s"),
     schedules: () => api.schedules(),
   };
-  const message = expect.stringContaining("credentials: no");
+  const message = expect.stringContaining("bad password");
   const expected = { code: "Unavailable", message, retryAfterMs: 1_000 };
   for (const [name, call] of Object.entries(all))
     await expect(cluster.settle(call()), name).rejects.toMatchObject(expected);
@@ -462,9 +465,8 @@ describe.each(Object.entries(callers))("when %s retries with the ID from the err
     const { cluster, api, runs, run, loseReply } = await startService();
     const { message, details } = await loseReply(() => runs.fork({ threadId: "t" }));
     const newThreadId = String(details.newThreadId);
-    expect(message.split("; ").slice(1)).toEqual([
-      `thread ${newThreadId} may have been made: call again with this newThreadId`,
-    ]);
+    expect(message).toEqual(mentioning(newThreadId, "newThreadId"));
+    expect(message).not.toContain("runId");
     expect(details.runId).toBeUndefined();
     await run("second");
     expect(await cluster.settle(runs.fork({ threadId: "t", newThreadId }))).toMatchObject({ threadId: newThreadId });
@@ -523,7 +525,7 @@ test("a bootstrapping peer reports a store timeout and retries", async () => {
   const problems: string[] = [];
   const options = { documents, ports, newCluster: false, signal: new AbortController().signal };
   await cluster.settle(claimStore("a,b,c", { ...options, onProblem: (problem) => problems.push(problem) }));
-  expect(problems).toEqual([expect.stringMatching(/store.*DeadlineExceeded/)]);
+  expect(problems).toEqual([mentioning("DeadlineExceeded")]);
 });
 
 test.each([false, true])(

@@ -9,6 +9,7 @@ import { Annotation, START, StateGraph, systemPorts } from "../../../src/mod.ts"
 import type { Dialer, WorkerEndpoint } from "../../../src/run/worker-protocol.ts";
 import { RegionalSaver } from "../../../src/savers/mod.ts";
 import { Worker } from "../../../src/worker/worker.ts";
+import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 
 const regions = { eu: "eu-west-1", us: "us-east-1" };
@@ -98,10 +99,10 @@ test("stores a residency rule in its thread's zone and checks it against that st
   expect(await open("eu").getDocument("residency/eu::t")).toBeDefined();
   expect((await open("us").listDocuments({ prefix: "residency/", limit: 10 })).length).toBe(0);
   const wrongStore = graph.invoke({ text: "hi" }, { threadId: "us::t", residency });
-  await expect(wrongStore).rejects.toThrow(/the store is in us-east-1/);
+  await expect(wrongStore).rejects.toThrow(errorWith("ResidencyViolation", { gate: "admission" }, "us-east-1"));
   // The stored rule also applies to a caller that passes none.
   const wrongApp = startApp(["a", "b"], regions.us).graph.invoke({ text: "hi" }, { threadId: "eu::t" });
-  await expect(wrongApp).rejects.toThrow(/this application is in us-east-1/);
+  await expect(wrongApp).rejects.toThrow(errorWith("ResidencyViolation", { gate: "admission" }, "us-east-1"));
 });
 
 test("a zone without workers queues or rejects its runs without blocking other zones", async () => {
@@ -119,7 +120,10 @@ test("a zone without workers queues or rejects its runs without blocking other z
 
   endpoints.delete("b");
   const alone = startApp(["a"]);
-  await expect(alone.graph.invoke({ text: "no" }, { threadId: "us::t2" })).rejects.toThrow(/the store of zone "us"/);
+  await expect(alone.graph.invoke({ text: "no" }, { threadId: "us::t2" })).rejects.toMatchObject({
+    details: { filter: "zone" },
+    message: mentioning('"us"'),
+  });
 });
 
 test("recovers runs in one zone while another zone's store is unavailable", async () => {

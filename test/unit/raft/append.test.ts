@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { RaftLog } from "../../../src/raft/log/raft-log.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { append, entry, follower, termsOf } from "./in-memory-network.ts";
 
 /** Creates a follower with entries 2 to 5 in terms 2, 2, 3 and 3, and commit index 3. */
@@ -44,7 +45,7 @@ describe("a follower", () => {
     expect(member.processReady()).toMatchObject([{ index: 3 }]);
     expect(termsOf(member)).toEqual([1, 2, 2, 3, 3]);
     const log = new RaftLog(member.log, 3, 1);
-    expect(() => log.maybeAppend(2, 2, [entry(3, 4)], 4)).toThrow("entry 3 conflicts");
+    expect(() => log.maybeAppend(2, 2, [entry(3, 4)], 4)).toThrow(errorWith("DataLoss", {}, 3));
   });
 
   it("advances its commit index only to the last entry of the message", () => {
@@ -64,7 +65,7 @@ describe("a malformed message", () => {
     ["decreasing terms", append(3, [1, 1], [3, 2]), "message.entries"],
   ])("with %s is rejected without changing state", (_, message, field) => {
     const { node } = follower();
-    expect(() => node.step(message)).toThrow(field);
+    expect(() => node.step(message)).toThrow(invalidField(field));
     expect([node.hasReady(), node.status().term]).toEqual([false, 0]);
   });
 });

@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { MemoryLog } from "../../../src/raft/mod.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { append, conf, follower, Member, Network, termsOf } from "./in-memory-network.ts";
 
 const request = { from: 2, to: 1, lastIndex: 1, lastTerm: 1, transfer: false, commit: 1, commitTerm: 1 } as const;
@@ -99,7 +100,7 @@ describe("a member whose disk is lost", () => {
   it("does not start if the stored commit index is ahead of the stored log", () => {
     const log = new MemoryLog(conf([1, 2, 3]));
     log.setHardState({ term: 2, vote: 0, commit: 7 });
-    expect(() => new Member(1, log, {})).toThrow(/7 is committed.* 1\b/);
+    expect(() => new Member(1, log, {})).toThrow(errorWith("DataLoss", {}, 7, 1));
   });
 
   it("rejoins as a learner with a new ID", () => {

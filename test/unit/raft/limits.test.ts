@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { MemoryLog, type RaftOptions } from "../../../src/raft/mod.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 import { append, bytes, conf, follower, Member, Network } from "./in-memory-network.ts";
 
 /** Creates a leader whose two followers' responses are dropped. */
@@ -89,9 +90,9 @@ describe("option validation", () => {
   const start = (overrides: Partial<RaftOptions>) => () => new Member(1, new MemoryLog(conf([1])), overrides);
 
   it("rejects invalid values and names the field", () => {
-    expect(start({ heartbeatTicks: 10 })).toThrow(/^electionTicks: .*heartbeatTicks/);
-    expect(start({ inflightMax: 0 })).toThrow(/^inflightMax: .*0/);
-    expect(start({ id: 1.5 })).toThrow(/^id: .*1\.5/);
+    expect(start({ heartbeatTicks: 10 })).toThrow(invalidField("electionTicks", "heartbeatTicks"));
+    expect(start({ inflightMax: 0 })).toThrow(invalidField("inflightMax", 0));
+    expect(start({ id: 1.5 })).toThrow(invalidField("id", 1.5));
   });
 
   it("rejects an initial membership that later members could not receive", () => {
@@ -100,7 +101,7 @@ describe("option validation", () => {
         return { ...super.initialState(), conf: conf([1, 2, 3]) };
       }
     }
-    expect(() => new Member(1, new Bare(), {})).toThrow(/^storage: /);
+    expect(() => new Member(1, new Bare(), {})).toThrow(invalidField("storage"));
   });
 });
 

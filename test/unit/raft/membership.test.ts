@@ -1,6 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { applyChange } from "../../../src/raft/membership-change.ts";
 import type { ConfChange, ConfChangeStep, ConfState, Entry } from "../../../src/raft/mod.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 import { bytes, conf, electionTicks, follower, Network } from "./in-memory-network.ts";
 
 type StepShorthand = `${"+" | "~" | "-"}${number}`;
@@ -45,8 +46,10 @@ describe("a membership change", () => {
   it("that leaves no voter is rejected before it is appended", () => {
     const network = new Network([1]);
     network.elect(1);
-    expect(() => network.node(1).proposeConfChange(change("auto", "-1"))).toThrow(/^change.steps: .*voters/);
-    expect(() => network.node(1).proposeConfChange(change("auto", "+0"))).toThrow(/^change.steps: .*0/);
+    expect(() => network.node(1).proposeConfChange(change("auto", "-1"))).toThrow(
+      invalidField("change.steps", "voters"),
+    );
+    expect(() => network.node(1).proposeConfChange(change("auto", "+0"))).toThrow(invalidField("change.steps", 0));
     expect(network.node(1).status().lastIndex).toBe(2);
   });
 

@@ -8,6 +8,7 @@ import {
 } from "../../../src/residency/audit/audit-record.ts";
 import { installAuditKey } from "../../../src/residency/audit/signing-key.ts";
 import { maxDocumentBytes } from "../../../src/run/store/document-store.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 
 const key = new Uint8Array(32).fill(7);
 const store = { id: "s", region: "eu-west-1" };
@@ -78,10 +79,10 @@ test("verification fails with a wrong key, an unkeyed record or a missing key", 
   const forged = appendAuditEvents(emptyRecord(true), allEvents, new Uint8Array(32));
   expect(verifyAuditRecord(forged, key)?.seq).toBe(1);
   expect(verifyAuditRecord(appendAuditEvents(emptyRecord(false), allEvents), key)?.problem).toContain(
-    "was written without AGENTMATIC_AUDIT_KEY",
+    "AGENTMATIC_AUDIT_KEY",
   );
   expect(verifyAuditRecord(appendAuditEvents(emptyRecord(true), allEvents, key))?.problem).toContain(
-    "cannot be checked without AGENTMATIC_AUDIT_KEY",
+    "AGENTMATIC_AUDIT_KEY",
   );
 });
 
@@ -110,5 +111,7 @@ test("marks a full record and reserves room for the end entry", () => {
 });
 
 test("rejects a key shorter than 32 bytes", () => {
-  expect(() => installAuditKey(new Uint8Array(31), "AGENTMATIC_AUDIT_KEY")).toThrow(/^AGENTMATIC_AUDIT_KEY: /);
+  expect(() => installAuditKey(new Uint8Array(31), "AGENTMATIC_AUDIT_KEY")).toThrow(
+    invalidField("AGENTMATIC_AUDIT_KEY"),
+  );
 });

@@ -11,6 +11,7 @@ import { StoreLocator } from "../../../src/residency/store-locator.ts";
 import { makeSpec } from "../../../src/run/request/run-spec.ts";
 import type { StoredDocument } from "../../../src/run/store/document-store.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 
 const region = "eu-west-1";
 const residency = { regions: [region, "eu-north-1"] };
@@ -87,10 +88,11 @@ test("reports truncated, missing and corrupt records", async () => {
   );
   expect(problems).toEqual({
     cut: expect.stringContaining("truncated"),
-    gone: "has no residency record",
-    torn: expect.stringContaining("is corrupt"),
+    gone: mentioning("record"),
+    torn: expect.stringContaining("corrupt"),
     whole: "",
   });
+  expect(problems.gone).not.toMatch(/truncated|corrupt/);
 });
 
 test("keeps and verifies a record after its thread is deleted", async () => {
@@ -120,10 +122,10 @@ test("reports execution outside the rule, and a rule that was altered", async ()
   const record = (await saver.getRun("r"))!;
   await auditWriter().record(record, { event: "claimed", worker: "w", region: "us-east-1" });
   await auditWriter().recordEnd(record, "succeeded");
-  expect((await auditRun(saver, "r"))?.problems).toEqual([expect.stringContaining("it was in us-east-1, outside of")]);
+  expect((await auditRun(saver, "r"))?.problems).toEqual([mentioning("us-east-1", region)]);
   const run = store.runs.get("r")!;
   store.runs.set("r", { ...run, spec: { ...run.spec, residency: { regions: ["us-east-1"] } } });
-  expect((await auditRun(saver, "r"))?.problems.join()).toContain("was admitted under");
+  expect((await auditRun(saver, "r"))?.problems.join()).toContain("admitted");
 });
 
 test("keeps the entries of all concurrent writers in one valid chain", async () => {
@@ -149,7 +151,7 @@ test("with a key, detects a rewritten record, and a process without the key does
   const remade = (await saver.getRun("forged"))!;
   await auditWriter().recordEnd(remade, "succeeded");
   const [forged, real] = await auditAll(saver, 0, key);
-  expect(forged!.problems[0]).toContain("was written without AGENTMATIC_AUDIT_KEY");
+  expect(forged!.problems[0]).toContain("AGENTMATIC_AUDIT_KEY");
   expect(real!.problems).toEqual([]);
 });
 

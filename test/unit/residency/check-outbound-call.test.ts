@@ -3,6 +3,7 @@ import { MemorySaver, type NodeContext, START, StateGraph } from "../../../src/m
 import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { type Metrics, noMetrics } from "../../../src/telemetry/metrics/metrics.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { listChannel, TestCluster } from "../cluster/test-cluster.ts";
 
 test("allows a call only to a service in a known region within the rule", () => {
@@ -10,10 +11,12 @@ test("allows a call only to a service in a known region within the rule", () => 
   expect(() => checkOutboundCall(undefined, "the CRM", undefined, noMetrics)).not.toThrow();
   expect(() => checkOutboundCall(rule, "the CRM", "eu-west-1", noMetrics)).not.toThrow();
   expect(() => checkOutboundCall(rule, "the CRM", "us-east-1", noMetrics)).toThrow(
-    /^the CRM is in us-east-1, outside of .*\(eu-west-1\)/,
+    errorWith("ResidencyViolation", { filter: "residency" }, "the CRM", "us-east-1", "eu-west-1"),
   );
   for (const unknown of [undefined, ""])
-    expect(() => checkOutboundCall(rule, "it", unknown, noMetrics)).toThrow("in no known region");
+    expect(() => checkOutboundCall(rule, "it", unknown, noMetrics)).toThrow(
+      errorWith("ResidencyViolation", { filter: "residency" }),
+    );
 });
 
 test("a rejected outbound call fails the run without a retry, and is counted", async () => {

@@ -8,6 +8,7 @@ import { makeSpec } from "../../../src/run/request/run-spec.ts";
 import type { Dialer, NewRun } from "../../../src/run/worker-protocol.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Worker } from "../../../src/worker/worker.ts";
+import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 
 async function setUp(stack: AsyncDisposableStack) {
@@ -62,7 +63,7 @@ test("applies a graph's rule to runs submitted by graph name, and to their threa
   }
   expect(new Set(ran)).toEqual(new Set(["bound in eu-west-1", "free in eu-west-1"]));
   const outside = serve("us-east-1").submit({ graph: "bound", threadId: "u", input: {} });
-  await expect(outside).rejects.toThrow(/this application is in us-east-1/);
+  await expect(outside).rejects.toThrow(errorWith("ResidencyViolation", { gate: "admission" }, "us-east-1"));
   expect(await saver.listRuns({ threadId: "u", limit: 1 })).toEqual([]);
 });
 
@@ -81,7 +82,9 @@ test("an out-of-region worker rejects a direct call before storing anything", as
     context,
   };
   const frames = workers.a!.endpoint.execute(run, new AbortController().signal);
-  await expect(frames[Symbol.asyncIterator]().next()).rejects.toThrow(/this worker is in us-east-1/);
+  await expect(frames[Symbol.asyncIterator]().next()).rejects.toThrow(
+    errorWith("ResidencyViolation", { filter: "residency" }, "us-east-1"),
+  );
   expect(await saver.getRun("r")).toBeUndefined();
 });
 
@@ -106,7 +109,9 @@ test("an unplaceable run does not bind its thread, and a run that expires in the
   const alone = serve("eu-west-1", ["a"]);
   const run = { graph: "free", threadId: "t", input: {} };
   const only = (...regions: string[]) => ({ context: { residency: { regions } } });
-  await expect(alone.submit({ ...run, ...only("eu-west-1") })).rejects.toThrow(/no worker can take the run/);
+  await expect(alone.submit({ ...run, ...only("eu-west-1") })).rejects.toThrow(
+    errorWith("ResidencyViolation", { filter: "residency" }, "eu-west-1", "us-east-1"),
+  );
   const { runId } = await serve("eu-west-1").submit({ ...run, ...only("eu") });
   expect(runId).toBeDefined();
 
@@ -115,11 +120,11 @@ test("an unplaceable run does not bind its thread, and a run that expires in the
   const waiting = await waits.submit({ graph: "free", ...only("eu"), deadlineMs: 200 });
   const { error } = (await waits.wait(waiting.runId)).run;
   expect(error?.code).toBe("DeadlineExceeded");
-  expect(error?.message).toMatch(/no worker and store in the allowed regions/);
+  expect(error?.message).toEqual(mentioning("eu", "us-east-1"));
   expect(workers.later).toBeUndefined();
 });
 
-const violation = { code: "ResidencyViolation", message: expect.stringMatching(/this application is in us-east-1/) };
+const violation = { code: "ResidencyViolation", message: mentioning("us-east-1") };
 
 test("fails a run accepted outside the region once a worker reports the graph's rule", async () => {
   await using stack = new AsyncDisposableStack();

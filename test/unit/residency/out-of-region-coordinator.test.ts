@@ -4,9 +4,11 @@ import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, encodeValue, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import type { Logger } from "../../../src/ports.ts";
 import type { Dialer, ToCoordinator } from "../../../src/run/worker-protocol.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Worker } from "../../../src/worker/worker.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 
 const secret = "kept in the EU";
@@ -30,9 +32,14 @@ async function setUp(stack: AsyncDisposableStack) {
   stack.defer(() => worker.drain(0));
   const addCoordinator = (region: string) => {
     const seen: ToCoordinator[] = [];
-    const logged: string[] = [];
+    const warnedRuns: unknown[] = [];
     const reads: string[] = [];
-    const ports = { ...systemPorts, logger: { log: (_: string, text: string) => void logged.push(text) } };
+    const logger: Logger = {
+      log(level, _message, fields) {
+        if (level === "warn") warnedRuns.push(fields?.runId);
+      },
+    };
+    const ports = { ...systemPorts, logger };
     const saver = open();
     const getRun = saver.getRun.bind(saver);
     saver.getRun = (runId) => {
@@ -54,7 +61,7 @@ async function setUp(stack: AsyncDisposableStack) {
     };
     const coordinator = new CoordinatorCore({ saver, dialer, workers: ["a"], region, ports, takeoverMs: 300 });
     stack.defer(() => coordinator.close());
-    return { coordinator, seen, logged, reads };
+    return { coordinator, seen, warnedRuns, reads };
   };
   const request = (runId: string) => ({
     runId,
@@ -83,8 +90,7 @@ test("only an in-region coordinator adopts an orphaned run", async () => {
   lost.end.catch(() => undefined);
   await until(() => ran.length === 1, { what: "the run to start its step" });
   await inside.coordinator.close();
-  const left = "Run is outside this coordinator's region; it waits for a coordinator in its allowed regions";
-  await until(() => outside.logged.includes(left), { what: "the out-of-region coordinator to find the run" });
+  await until(() => outside.warnedRuns.includes("r"), { what: "the out-of-region coordinator to find the run" });
   const next = addCoordinator("eu-west-1");
   await next.coordinator.connect();
   const isAdopted = () => store.runs.get("r")?.state.coordinator === next.coordinator.id;
@@ -92,7 +98,7 @@ test("only an in-region coordinator adopts an orphaned run", async () => {
   gate.resolve();
   await until(() => containsSecret(next.seen), { what: "the run to finish" });
   expect(containsSecret(outside.seen)).toBe(false);
-  expect(outside.logged.filter((line) => line === left)).toHaveLength(1);
+  expect(outside.warnedRuns.filter((runId) => runId === "r")).toHaveLength(1);
 });
 
 test("a run's output and state can be read only in its allowed regions", async () => {
@@ -110,7 +116,8 @@ test("a run's output and state can be read only in its allowed regions", async (
     () => runs.getHistory({ threadId: "r" }),
     () => runs.fork({ threadId: "r", newThreadId: "other" }),
   ];
-  for (const call of calls) await expect(call()).rejects.toThrow(/this application is in us-east-1/);
+  for (const call of calls)
+    await expect(call()).rejects.toThrow(errorWith("ResidencyViolation", { filter: "residency" }, "us-east-1"));
   // The caller and correlation ID may contain personal data.
   for (const run of [await runs.get("r"), ...(await runs.list()).runs]) {
     expect(run).toMatchObject({ runId: "r", status: "succeeded" });
@@ -132,7 +139,7 @@ test("a schedule that is due waits for a coordinator in its regions", async () =
   await outside.putSchedule({ scheduleId: "s", atMs: 1, run });
   const problem = async () => (await outside.schedules())[0]?.problem;
   await until(problem, { what: "the schedule's problem" });
-  expect(await problem()).toMatch(/this application is in us-east-1/);
+  expect(await problem()).toContain("us-east-1");
   expect(JSON.stringify(await outside.schedules())).not.toContain(secret);
   serve("eu-west-1").startBackgroundJobs();
   const ended = () => [...store.runs.values()].some(({ state }) => state.status === "succeeded");

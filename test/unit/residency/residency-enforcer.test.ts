@@ -8,6 +8,7 @@ import { Zones } from "../../../src/residency/zones.ts";
 import type { ResidencyRule, RunSpec } from "../../../src/run/record.ts";
 import { makeSpec } from "../../../src/run/request/run-spec.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 
 const [eu, us] = [{ regions: ["eu-west-1", "eu-north-1"] }, { regions: ["us-east-1"] }];
 
@@ -69,12 +70,16 @@ test("concurrent binds never widen a thread's rule", async () => {
 
 test("rejects and counts an admission when the store or process is outside the rule", async () => {
   const outside = setUp("us-east-1", "eu-west-1");
-  await expect(outside.enforcer.bind(outside.spec(eu))).rejects.toThrow(/the store is in us-east-1/);
+  await expect(outside.enforcer.bind(outside.spec(eu))).rejects.toThrow(
+    errorWith("ResidencyViolation", { gate: "admission" }, "us-east-1"),
+  );
   const unknownStore = setUp("", "eu-west-1");
-  await expect(unknownStore.enforcer.bind(unknownStore.spec(eu))).rejects.toThrow(/the store is in no known region/);
+  await expect(unknownStore.enforcer.bind(unknownStore.spec(eu))).rejects.toThrow(
+    errorWith("ResidencyViolation", { gate: "admission" }, "set-region"),
+  );
   const unknownProcess = setUp("eu-west-1", "");
   await expect(unknownProcess.enforcer.bind(unknownProcess.spec(eu))).rejects.toThrow(
-    /this application is in no known region/,
+    errorWith("ResidencyViolation", { gate: "admission" }, "AGENTMATIC_REGION"),
   );
   for (const { rejections } of [outside, unknownStore, unknownProcess]) expect(rejections).toEqual(["admission"]);
 });

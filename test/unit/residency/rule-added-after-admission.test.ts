@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 
 test("an out-of-region run cannot read a thread that was bound during its admission", async () => {
   const store = new MemoryStore();
@@ -46,7 +47,7 @@ test("a graph's rule does not count as widening a thread's narrower rule", async
   await graph.invoke({ text: "Ada" }, { threadId: "t", residency: "eu-west-1" });
   expect(await graph.invoke({ text: "Bob" }, { threadId: "t" })).toEqual({ text: "hello Bob" });
   const wider = graph.invoke({}, { threadId: "t", residency: "eu" });
-  await expect(wider).rejects.toThrow(/narrowed/);
+  await expect(wider).rejects.toThrow(errorWith("ResidencyViolation", { filter: "residency" }, "eu-west-1"));
 });
 
 test("a thread's state can be read only in its allowed regions", async () => {
@@ -59,7 +60,7 @@ test("a thread's state can be read only in its allowed regions", async () => {
   const [inside, outside] = [open("eu-north-1"), open("us-east-1")];
   await inside.invoke({ text: "Ada" }, { threadId: "t", residency: "eu" });
   expect((await inside.getState({ threadId: "t" }))?.values).toEqual({ text: "hello Ada" });
-  const violation = /this process is in us-east-1/;
+  const violation = errorWith("ResidencyViolation", { filter: "residency" }, "us-east-1");
   await expect(outside.getState({ threadId: "t" })).rejects.toThrow(violation);
   await expect(outside.getStateHistory({ threadId: "t" }).next()).rejects.toThrow(violation);
   await expect(outside.branch({ threadId: "t" }, "u")).rejects.toThrow(violation);

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { allowsRegion, expandRule, narrowRule, type Residency } from "../../../src/residency/rule.ts";
 import { Zones } from "../../../src/residency/zones.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 
 const zones = new Zones({ eu: ["eu-west-1", "eu-north-1"], us: ["us-east-1"] });
 
@@ -29,7 +30,7 @@ test.each<[Residency, readonly string[]]>([
 test.each([[], [""], { regions: [] }, { regions: "eu" }, () => false, { region: ["eu"] }, null, 5])(
   "rejects %j, which allows no region",
   (given) => {
-    expect(() => expandRule(given as never, zones)).toThrow(/^residency\.regions: /);
+    expect(() => expandRule(given as never, zones)).toThrow(invalidField("residency.regions"));
   },
 );
 
@@ -40,10 +41,12 @@ test("no rule allows an unknown region", () => {
 });
 
 test("a rule narrows and never widens", () => {
-  const [wide, narrow] = [{ regions: ["a", "b"] }, { regions: ["b"] }];
+  const [wide, narrow] = [{ regions: ["us-east-1", "eu-west-1"] }, { regions: ["eu-west-1"] }];
   expect(narrowRule(undefined, undefined, "it")).toBeUndefined();
   expect(narrowRule(wide, undefined, "it")).toBe(wide);
   expect(narrowRule(undefined, wide, "it")).toBe(wide);
   expect(narrowRule(wide, narrow, "it")).toBe(narrow);
-  expect(() => narrowRule(narrow, wide, "thread t")).toThrow(/thread t is bound to b.*\ba\b/);
+  expect(() => narrowRule(narrow, wide, "thread t")).toThrow(
+    errorWith("ResidencyViolation", { filter: "residency" }, "thread t", "eu-west-1", "us-east-1"),
+  );
 });

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 import { defaultZones, parseZones, Zones } from "../../../src/residency/zones.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 
 test("maps regions to zones by jurisdiction, not by name", () => {
   const zones = new Zones();
@@ -26,7 +27,7 @@ test("a custom zone replaces the default of the same name and keeps the others",
 test.each(["eu", "eu=", "=x", "eu eu-west-1", "eu=eu-west-1 eu-north-1", "eu=eu-west-1;eu=eu-north-1"])(
   "rejects %j and names the variable",
   (text) => {
-    expect(() => parseZones(text, "AGENTMATIC_ZONES")).toThrow(/^AGENTMATIC_ZONES: /);
+    expect(() => parseZones(text, "AGENTMATIC_ZONES")).toThrow(invalidField("AGENTMATIC_ZONES"));
   },
 );
 

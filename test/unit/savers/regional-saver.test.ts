@@ -4,6 +4,7 @@ import { Annotation, MemorySaver, MemoryStore, START, StateGraph } from "../../.
 import { compressed, RegionalSaver } from "../../../src/savers/mod.ts";
 import { admitRun, claimRequest, newSpec } from "../../../src/testing/conformance/fixtures.ts";
 import { copyThread } from "../../../src/transfer/mod.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 
 const regions = { eu: "eu-west-1", "eu-x": "eu-north-1", us: "us-east-1" };
 
@@ -133,13 +134,13 @@ test("paginates runs and documents across zones in order and without duplicates"
 test("rejects mismatched, missing and nested zone stores before use", async () => {
   const { savers } = setUp();
   const swapped = new RegionalSaver({ eu: savers.us!, us: savers.eu! });
-  await expect(swapped.setup()).rejects.toThrow(/savers\.eu: .*zone "us"/);
+  await expect(swapped.setup()).rejects.toThrow(errorWith("ResidencyViolation", { zone: "eu", theirs: "us" }));
   const untagged = new RegionalSaver({ eu: new MemorySaver() });
   await expect(untagged.setup()).rejects.toMatchObject({ code: "ResidencyViolation" });
   expect(() => new RegionalSaver({})).toThrow(/savers/);
   expect(() => new RegionalSaver({ EU: savers.eu! })).toThrow(/savers\.EU/);
   expect(() => new RegionalSaver({ eu: new RegionalSaver({ us: savers.us! }) })).toThrow(/savers\.eu/);
-  expect(() => compressed(new RegionalSaver({ eu: savers.eu! }))).toThrow(/^saver: .*RegionalSaver/);
+  expect(() => compressed(new RegionalSaver({ eu: savers.eu! }))).toThrow(invalidField("saver", "RegionalSaver"));
 });
 
 test("branches and copies a thread only within its zone", async () => {
@@ -155,7 +156,9 @@ test("branches and copies a thread only within its zone", async () => {
   await graph.invoke({ text: "Bob" }, { threadId: "eu::b" });
   const rejected = { code: "ResidencyViolation" };
   await expect(graph.branch({ threadId: "eu::b" }, "us::b")).rejects.toMatchObject(rejected);
-  await expect(copyThread(saver, "eu::a", { threadId: "us::a" })).rejects.toThrow(/eu::a to us::a/);
+  await expect(copyThread(saver, "eu::a", { threadId: "us::a" })).rejects.toThrow(
+    errorWith("ResidencyViolation", {}, "eu::a", "us::a"),
+  );
   expect(await saver.threads({ limit: 10 })).toEqual(["eu::a", "eu::b"]);
   await copyThread(saver, "eu::a", { threadId: "eu::copy" });
   expect((await graph.getState({ threadId: "eu::copy" }))?.values).toEqual({ text: "hello Ada" });

@@ -4,6 +4,7 @@ import { checkSizes, defaultMaxCommitBytes } from "../../../src/checkpoint/size-
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { limited } from "../../../src/savers/mod.ts";
 import { admitAndClaim, commitStep, nextCommit, taskWrites } from "../../../src/testing/conformance/fixtures.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 
 const bytes = (length: number) => new Uint8Array(length).fill(1);
 
@@ -16,10 +17,10 @@ test("rejects only the oversized entries of a batch, and keeps the order of resu
     return nextCommit(holding, { values });
   });
   const results = await saver.commit(batch);
-  expect(results.map((result) => (result.ok ? "ok" : result.error.message))).toEqual([
+  expect(results.map((result) => (result.ok ? "ok" : result.error))).toEqual([
     "ok",
-    expect.stringMatching(/^x: .*1001 bytes.*1000/),
-    expect.stringMatching(/commit.*17\d\d bytes.*1500.*900.* y\b/),
+    errorWith("StateNotSerializable", { path: "x", bytes: 1_001, maxBytes: 1_000 }),
+    errorWith("StateNotSerializable", { path: "y", maxBytes: 1_500 }, 900),
     "ok",
   ]);
   const long = taskWrites(all[0]!, "task", { data: bytes(1_001) });
@@ -53,8 +54,11 @@ test("counts a checkpoint's body and deltas", () => {
     body: bytes(60),
   };
   const limits = { maxValueBytes: 50, maxCommitBytes: 1_000 };
-  expect(checkSizes({ checkpoint }, limits)?.message).toContain("checkpoint body: is 60 bytes");
-  expect(checkSizes({ checkpoint }, { maxValueBytes: 60, maxCommitBytes: 99 })?.message).toContain("100 bytes");
+  expect(checkSizes({ checkpoint }, limits)?.details).toMatchObject({ path: "", bytes: 60, maxBytes: 50 });
+  expect(checkSizes({ checkpoint }, { maxValueBytes: 60, maxCommitBytes: 99 })?.details).toMatchObject({
+    bytes: 100,
+    maxBytes: 99,
+  });
   expect(checkSizes({ checkpoint }, { maxValueBytes: 60, maxCommitBytes: 100 })).toBeUndefined();
 });
 
@@ -64,8 +68,12 @@ test("fails a run whose state is too large, and leaves its thread usable", async
     .addNode("grow", ({ n }) => ({ text: "x".repeat(n), more: "y".repeat(n) }))
     .addEdge(START, "grow")
     .compile({ checkpointer: saver });
-  await expect(graph.invoke({ n: 1_600 }, { threadId: "t" })).rejects.toThrow(/16\d\d bytes.*1500/);
-  await expect(graph.invoke({ n: 1_200 }, { threadId: "t" })).rejects.toThrow(/bytes.*2000/);
+  await expect(graph.invoke({ n: 1_600 }, { threadId: "t" })).rejects.toThrow(
+    errorWith("StateNotSerializable", { maxBytes: 1_500 }),
+  );
+  await expect(graph.invoke({ n: 1_200 }, { threadId: "t" })).rejects.toThrow(
+    errorWith("StateNotSerializable", { maxBytes: 2_000 }),
+  );
   const { text } = await graph.invoke({ n: 300 }, { threadId: "t" });
   expect(text).toHaveLength(300);
   const runs = await saver.listRuns({ threadId: "t", limit: 10 });
@@ -81,7 +89,7 @@ test("names the channel when a node's pending writes are too large", async () =>
     .addEdge(START, "wait")
     .compile({ checkpointer });
   await expect(graph.invoke({}, { threadId: "t" })).rejects.toMatchObject({
-    message: expect.stringMatching(/^essay, in the writes of .*write: .*20\d\d bytes/),
+    message: expect.stringMatching(/^(?=.*essay)(?=.*20\d\d).*\bwrite\b/),
     details: { path: "essay" },
   });
 });

@@ -39,7 +39,6 @@ afterEach(() => {
 
 interface FakeRun {
   run?: RunView;
-  onWait?: () => void;
 }
 
 function createWebhooks(
@@ -55,7 +54,6 @@ function createWebhooks(
       throw Object.assign(new Error("no such run"), { code: "NotFound", name: "AgentmaticError" });
     },
     wait: async (): Promise<RunResult> => {
-      ended.onWait?.();
       return { run: ended.run!, output: { text: "hello" }, interrupts: [] };
     },
   };
@@ -158,15 +156,13 @@ test("keeps the URL of an unreachable receiver out of logs and status", async ()
     ports,
     // Deno's fetch includes the URL in its error.
     fetch: async (to) => {
-      throw new TypeError(`error sending request for url (${to})`);
+      throw new TypeError(`error sending request for url (${to})`, { cause: { code: "ECONNREFUSED" } });
     },
   });
   await webhooks.add("r1", "https://hooks.example/T0/secret-token");
   webhooks.onRunEnded("r1");
-  await until(async () => (await webhooks.list())[0]?.problem !== undefined, { what: "the first attempt" });
-  expect(JSON.stringify([logged, (await webhooks.list())[0]?.problem])).toMatch(
-    /^(?!.*secret-token).*cannot be reached/,
-  );
+  await until(async () => (await webhooks.list())[0]?.problem?.includes("ECONNREFUSED"), { what: "the first attempt" });
+  expect(JSON.stringify([logged, (await webhooks.list())[0]?.problem])).not.toContain("secret-token");
   await webhooks.close();
 });
 

@@ -9,6 +9,7 @@ import { encrypted, KeyRing } from "../../../src/savers/mod.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import { copyThread, exportThread, importThread } from "../../../src/transfer/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { queueManyRuns } from "../../support/queue-many-runs.ts";
 import { until } from "../../support/wait.ts";
 
@@ -40,7 +41,7 @@ function failCommit(saver: MemorySaver, at: number, instead: () => Promise<never
   });
 }
 
-const tooBig = () => Promise.reject(new AgentmaticError("StateNotSerializable", "log: takes too much"));
+const tooBig = () => Promise.reject(new AgentmaticError("StateNotSerializable", "log: too large"));
 
 describe("the residency rule of a copy's destination", () => {
   async function setUp() {
@@ -63,12 +64,14 @@ describe("the residency rule of a copy's destination", () => {
   test("is rolled back after a truncated import or a store failure", async () => {
     const { saver, there, rules } = await setUp();
     const lines = await linesOf(saver, "strict");
-    await expect(importThread(saver, lines.slice(0, -1), { threadId: "free" })).rejects.toThrow(/truncated/);
+    await expect(importThread(saver, lines.slice(0, -1), { threadId: "free" })).rejects.toThrow(
+      errorWith("InvalidArgument", { reason: "truncated" }),
+    );
     const broken = failCommit(saver, 2, async () => {
       expect(await rules.get("free")).toEqual({ regions: [eu] });
       return await tooBig();
     });
-    await expect(copyThread(saver, "strict", { threadId: "free", to: broken })).rejects.toThrow(/takes too much/);
+    await expect(copyThread(saver, "strict", { threadId: "free", to: broken })).rejects.toThrow(/too large/);
     expect(await rules.get("free")).toBeUndefined();
     expect((await there.invoke({ n: 0 }, { threadId: "free" })).n).toBe(120);
   });
@@ -103,7 +106,9 @@ describe("a run on the destination of a failing import", () => {
       yield* lines.slice(0, 100);
       expect((await graph.invoke({ n: 0 }, { threadId: "b" })).n).toBe(120);
     };
-    await expect(importThread(saver, truncated(), { threadId: "b" })).rejects.toThrow(/truncated/);
+    await expect(importThread(saver, truncated(), { threadId: "b" })).rejects.toThrow(
+      errorWith("InvalidArgument", { reason: "truncated" }),
+    );
     const late = async function* () {
       yield* lines;
       await graph.invoke({ n: 0 }, { threadId: "c" });
@@ -123,7 +128,7 @@ describe("a run on the destination of a failing import", () => {
         await saver.deleteThread(threadId, withRunId);
       },
     });
-    await expect(copyThread(saver, "a", { threadId: "b", to })).rejects.toThrow(/takes too much/);
+    await expect(copyThread(saver, "a", { threadId: "b", to })).rejects.toThrow(/too large/);
     expect(isActive).toBe(false);
     expect([await saver.head("b"), await saver.listRuns({ threadId: "b", limit: 10 })]).toEqual([undefined, []]);
   });
@@ -140,7 +145,7 @@ describe("a run on the destination of a failing import", () => {
         throw new AgentmaticError("Unavailable", "out of reach");
       },
     });
-    await expect(copy(to)).rejects.toThrow(/takes too much/);
+    await expect(copy(to)).rejects.toThrow(/too large/);
     expect(second).toMatchObject({ code: "Conflict" });
     expect(await saver.head("b")).toBeUndefined();
     expect(await copy(saver)).toMatchObject({ checkpoints: 121 });
@@ -153,7 +158,7 @@ describe("a run on the destination of a failing import", () => {
     const to = overrideMethods<Saver>(failCommit(saver, 2, tooBig), {
       updateRun: (runId, next) => copy(saver).then(() => saver.updateRun(runId, next)),
     });
-    await expect(copy(to)).rejects.toThrow(/takes too much/);
+    await expect(copy(to)).rejects.toThrow(/too large/);
     expect(await linesOf(saver, "b")).toHaveLength((await linesOf(saver, "a")).length);
   });
 
@@ -168,7 +173,7 @@ describe("a run on the destination of a failing import", () => {
       await until(waits, { what: "the run to be queued" });
       return await tooBig();
     });
-    await expect(copyThread(saver, "a", { threadId: "b", to: broken })).rejects.toThrow(/takes too much/);
+    await expect(copyThread(saver, "a", { threadId: "b", to: broken })).rejects.toThrow(/too large/);
     expect(await waiting).toBeInstanceOf(AgentmaticError);
     expect([await saver.head("b"), await saver.listRuns({ threadId: "b", limit: 10 })]).toEqual([undefined, []]);
     expect((await graph.invoke({ n: 0 }, { threadId: "b" })).n).toBe(120);
@@ -187,9 +192,7 @@ describe("a run on the destination of a failing import", () => {
       await queueManyRuns(saver, "b");
       return await tooBig();
     });
-    await expect(copyThread(saver, "a", { threadId: "b", to: broken, runId: "copy" })).rejects.toThrow(
-      /takes too much/,
-    );
+    await expect(copyThread(saver, "a", { threadId: "b", to: broken, runId: "copy" })).rejects.toThrow(/too large/);
     expect(activated).toEqual(["copy"]);
     expect(await saver.head("b")).toBeUndefined();
   });

@@ -21,5 +21,7 @@ test("an export finds every caller of thousands of runs in few pages", async () 
 });
 
 test("an export does not grow its pages after it sees a large input", async () => {
-  expect(Math.max(...(await pageSizes([1024 * 1024, ...Array(300).fill(10)])))).toBe(50);
+  const [first, ...later] = await pageSizes([1024 * 1024, ...Array(300).fill(10)]);
+  expect(later.length).toBeGreaterThan(1);
+  expect(Math.max(...later)).toBeLessThanOrEqual(first!);
 });

@@ -11,6 +11,7 @@ import {
   finishOf,
 } from "../../../src/testing/conformance/fixtures.ts";
 import { copyThread, exportThread, importThread } from "../../../src/transfer/mod.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { givenPath, givenSeed } from "../../support/seed.ts";
 
 const [seed, path] = [givenSeed(), givenPath()];
@@ -132,25 +133,41 @@ describe("an import", () => {
   });
 
   test.each([
-    ["that is truncated", (lines: string[]) => lines.slice(0, -1), /truncated/],
-    ["with a missing commit", (lines: string[]) => lines.toSpliced(2, 1), /4 commits.*5|is missing/],
-    ["with invalid JSON", (lines: string[]) => lines.with(3, "{"), /line 4: .*JSON/],
+    [
+      "that is truncated",
+      (lines: string[]) => lines.slice(0, -1),
+      errorWith("InvalidArgument", { reason: "truncated" }),
+    ],
+    [
+      "with a missing commit",
+      (lines: string[]) => lines.toSpliced(2, 1),
+      errorWith("InvalidArgument", { reason: "commit-count-mismatch" }),
+    ],
+    ["with invalid JSON", (lines: string[]) => lines.with(3, "{"), invalidField("line 4")],
     [
       "with reordered commits",
       (lines: string[]) => [lines[0]!, lines[2]!, lines[1]!, ...lines.slice(3)],
-      /comes after|is missing/,
+      errorWith("InvalidArgument", { reason: "out-of-order" }),
     ],
-    ["with two headers", (lines: string[]) => [lines[0]!, ...lines], /second header/],
-    ["followed by a second export", (lines: string[]) => [...lines, "", ...lines], /after its "end"/],
+    [
+      "with two headers",
+      (lines: string[]) => [lines[0]!, ...lines],
+      errorWith("InvalidArgument", { reason: "duplicate-header" }),
+    ],
+    [
+      "followed by a second export",
+      (lines: string[]) => [...lines, "", ...lines],
+      errorWith("InvalidArgument", { reason: "trailing-data" }),
+    ],
     [
       "with invalid base64",
       (lines: string[]) => lines.with(1, lines[1]!.replace(/"body":"[^"]+"/, '"body":"?"')),
-      /line 2.checkpoint.body: .*base64/,
+      invalidField("line 2.checkpoint.body"),
     ],
     [
       "in a newer format",
       (lines: string[]) => lines.with(0, lines[0]!.replace('"format":1', '"format":2')),
-      /line 1.format: .*2.*1/,
+      errorWith("FailedPrecondition", {}, "line 1.format", 2),
     ],
     [
       "without any commit",
@@ -158,7 +175,7 @@ describe("an import", () => {
         lines[0]!.replace(/"checkpointId":"[^"]+"/, '"checkpointId":""'),
         JSON.stringify({ type: "end", commits: 0 }),
       ],
-      /line 1.checkpointId: .*empty/,
+      invalidField("line 1.checkpointId"),
     ],
     [
       "with a duplicate checkpoint ID",
@@ -166,13 +183,13 @@ describe("an import", () => {
         const [{ checkpointId }, again] = [JSON.parse(lines[1]!).checkpoint, JSON.parse(lines[2]!)];
         return lines.with(2, JSON.stringify({ ...again, checkpoint: { ...again.checkpoint, checkpointId } }));
       },
-      /checkpoint .+ twice/,
+      errorWith("InvalidArgument", { reason: "duplicate-checkpoint" }),
     ],
-    ["that is empty", () => [], /begin with a header/],
-  ])("rejects an export %s and stores nothing", async (_what, corrupt, message) => {
+    ["that is empty", () => [], errorWith("InvalidArgument", { reason: "missing-header" })],
+  ])("rejects an export %s and stores nothing", async (_what, corrupt, error) => {
     const { lines } = await exported();
     const to = new MemorySaver();
-    await expect(importThread(to, corrupt(lines))).rejects.toThrow(message);
+    await expect(importThread(to, corrupt(lines))).rejects.toThrow(error);
     expect(await to.head("t")).toBeUndefined();
     expect(await to.threads({ limit: 1 })).toEqual([]);
     await importThread(to, lines);

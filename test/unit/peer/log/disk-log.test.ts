@@ -3,6 +3,7 @@ import { DiskLog, type RecoveredLog } from "../../../../src/peer/log/disk-log.ts
 import { silentLogger } from "../../../../src/ports.ts";
 import type { Entry, HardState, Snapshot } from "../../../../src/raft/types.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { TestDisk } from "../simulated-disk.ts";
 
 const conf = { voters: [1, 2, 3], outgoing: [], learners: [4], learnersNext: [], autoLeave: false };
@@ -148,7 +149,7 @@ describe("DiskLog", () => {
       const damaged = bytes.slice();
       damaged[at] = damaged[at]! ^ 0x10;
       disk.files.set(firstSegment(disk), damaged);
-      await expect(load(disk), `byte ${at}`).rejects.toThrow(/damaged.*remove this peer from the cluster/s);
+      await expect(load(disk), `byte ${at}`).rejects.toThrow(errorWith("DataLoss", {}, firstSegment(disk), "remove"));
     }
   });
 
@@ -163,15 +164,15 @@ describe("DiskLog", () => {
     const bytes = disk.files.get(firstSegment(disk))!;
     const hole = [...bytes.slice(0, sizes[0]), ...bytes.slice(sizes[1])];
     disk.files.set(firstSegment(disk), Uint8Array.from(hole));
-    await expect(load(disk)).rejects.toThrow(/missing a record/);
+    await expect(load(disk)).rejects.toThrow(errorWith("DataLoss", {}, firstSegment(disk), sizes[0]!));
 
     const parts = await writeSegments(4);
     const names = [...parts.files.keys()].sort();
     parts.files.delete(names[1]!);
-    await expect(load(parts)).rejects.toThrow(/missing before log-/);
+    await expect(load(parts)).rejects.toThrow(errorWith("DataLoss", {}, names[2]!));
     const first = await writeSegments(4);
     first.files.delete(names[0]!);
-    await expect(load(first)).rejects.toThrow(/snapshot is missing/);
+    await expect(load(first)).rejects.toThrow(errorWith("DataLoss", {}, "snapshot"));
   });
 
   it("deletes the segments that a snapshot covers", async () => {

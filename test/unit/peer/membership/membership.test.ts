@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { parseInitialCluster } from "../../../../src/peer/membership/bootstrap.ts";
+import { errorWith, invalidField, mentioning } from "../../../support/error-matchers.ts";
 import { Cluster, type Process } from "../simulated-cluster.ts";
 
 async function roles(cluster: Cluster): Promise<Record<string, string>> {
@@ -9,11 +10,11 @@ async function roles(cluster: Cluster): Promise<Record<string, string>> {
 
 describe("bootstrap", () => {
   it("rejects invalid initial peer lists", () => {
-    expect(() => parseInitialCluster(["a:1", "b:1"])).toThrow(/^peers: two/);
-    expect(() => parseInitialCluster([])).toThrow(/peers/);
-    expect(() => parseInitialCluster(["a:1", "b:1", "a:1"])).toThrow(/twice/);
+    expect(() => parseInitialCluster(["a:1", "b:1"])).toThrow(invalidField("peers", "quorum"));
+    expect(() => parseInitialCluster([])).toThrow(invalidField("peers"));
+    expect(() => parseInitialCluster(["a:1", "b:1", "c:1", "a:1"])).toThrow(invalidField("peers"));
     expect(() => parseInitialCluster(Array.from({ length: 10 }, (_, index) => `peer-${index}:1`))).toThrow(
-      /^peers: .*9.*10/,
+      invalidField("peers", 9, 10),
     );
     expect(parseInitialCluster(["b:1", "c:1", "a:1"])).toEqual(parseInitialCluster(["a:1", "b:1", "c:1"]));
   });
@@ -23,7 +24,7 @@ describe("bootstrap", () => {
     const first = await Promise.all(cluster.addresses.slice(0, 3).map((address) => cluster.start(address)));
     await cluster.ports.advance(5000);
     expect(cluster.leader).toBeUndefined();
-    expect(first[0]!.peer.status.problem).toMatch(/3 other.* 2/);
+    expect(first[0]!.peer.status.problem).toEqual(mentioning(3, 2));
     await cluster.start(cluster.addresses[3]!);
     expect(await cluster.until(() => cluster.leader !== undefined)).toBe(true);
     const last = await cluster.start(cluster.addresses[4]!);
@@ -38,7 +39,7 @@ describe("bootstrap", () => {
     cluster.disks.delete(peer1!.address);
     const wiped = await cluster.start(peer1!.address);
     await cluster.ports.advance(10_000);
-    expect(wiped.peer.status.problem).toMatch(/lost its data.*agentmatic peers remove peer-1:9090/);
+    expect(wiped.peer.status.problem).toContain("agentmatic peers remove peer-1:9090");
     expect(cluster.leader).toBeUndefined();
     const again = await cluster.start(peer2!.address);
     expect((await cluster.settle(wiped.peer.failure)).code).toBe("FailedPrecondition");
@@ -63,7 +64,7 @@ describe("bootstrap", () => {
     const mismatched = new Cluster(3);
     const peer1 = await mismatched.start(mismatched.addresses[0]!);
     await mismatched.start(mismatched.addresses[1]!, ["peer-1:9090", "peer-2:9090", "peer-7:9090"]);
-    expect(await mismatched.until(() => /same --peers/.test(peer1.peer.status.problem ?? ""))).toBe(true);
+    expect(await mismatched.until(() => /--peers/.test(peer1.peer.status.problem ?? ""))).toBe(true);
   });
 
   it("does not bootstrap a second cluster on a claimed store unless newCluster is set", async () => {
@@ -72,7 +73,7 @@ describe("bootstrap", () => {
     const alone = await cluster.start("peer-4:9090", ["peer-4:9090"]);
     const { code, message } = await cluster.settle(alone.peer.failure);
     expect(code).toBe("FailedPrecondition");
-    expect(message).toMatch(/belongs to the peers peer-1:9090,peer-2:9090,peer-3:9090.*peers add.*--new-cluster/);
+    expect(message).toEqual(mentioning(...cluster.addresses, "peers add", "--new-cluster"));
     for (const process of cluster.living) cluster.kill(process);
     cluster.disks.clear();
     const restarted = await cluster.start("peer-4:9090", ["peer-4:9090"], { newCluster: true });
@@ -89,9 +90,13 @@ describe("bootstrap", () => {
     const [only] = await cluster.startAll();
     cluster.kill(only!);
     cluster.disks.set("peer-9:9090", cluster.disks.get(only!.address)!);
-    await expect(cluster.start("peer-9:9090", ["peer-9:9090"])).rejects.toThrow(/belongs to peer peer-1:9090/);
+    await expect(cluster.start("peer-9:9090", ["peer-9:9090"])).rejects.toThrow(
+      errorWith("FailedPrecondition", {}, "peer-1:9090", "peer-9:9090"),
+    );
     cluster.disks.get(only!.address)!.files.set("member.json", new Uint8Array(9));
-    await expect(cluster.start(only!.address)).rejects.toThrow(/member.json is damaged: remove this peer/);
+    await expect(cluster.start(only!.address)).rejects.toThrow(
+      errorWith("FailedPrecondition", {}, "member.json", "remove"),
+    );
   });
 });
 
@@ -145,7 +150,7 @@ describe("membership", () => {
       expect(await cluster.until(() => learner.peer.status.id > 3)).toBe(true);
       await cluster.ports.advance(waitMs);
       await cluster.settle(any.remove(address));
-      expect((await cluster.settle(learner.peer.failure)).message).toMatch(/was removed/);
+      expect(await cluster.settle(learner.peer.failure)).toEqual(errorWith("FailedPrecondition", {}, "removed"));
       cluster.kill(learner);
     }
   });
@@ -176,7 +181,7 @@ describe("membership", () => {
     const leader = cluster.leader!;
     const [follower] = cluster.followers;
     await cluster.settle(follower!.peer.remove(leader.address));
-    expect((await cluster.settle(leader.peer.failure)).message).toMatch(/was removed/);
+    expect(await cluster.settle(leader.peer.failure)).toEqual(errorWith("FailedPrecondition", {}, "removed"));
     expect(cluster.leader!.address).not.toBe(leader.address);
     expect(Object.keys(await roles(cluster))).toHaveLength(4);
     await expect(cluster.settle(follower!.peer.remove(leader.address))).rejects.toMatchObject({ code: "NotFound" });
@@ -200,9 +205,13 @@ describe("membership", () => {
     await cluster.ports.advance(100);
     for (const { peer } of [leader, peer2!]) {
       const other = peer === leader.peer ? peer2! : leader;
-      await expect(cluster.settle(peer.remove(other.address))).rejects.toThrow(`unreachable: ${peer1!.address})`);
+      await expect(cluster.settle(peer.remove(other.address))).rejects.toThrow(
+        errorWith("FailedPrecondition", {}, peer1!.address),
+      );
     }
-    await expect(cluster.settle(leader.peer.remove(leader.address))).rejects.toThrow(/remove itself/);
+    await expect(cluster.settle(leader.peer.remove(leader.address))).rejects.toThrow(
+      errorWith("Unavailable", {}, leader.address),
+    );
     await cluster.settle(peer2!.peer.remove(peer1!.address));
     await cluster.settle(peer2!.peer.ownership.admit("run"));
   });

@@ -7,6 +7,7 @@ import { OwnershipState } from "../../../../src/peer/state/ownership-state.ts";
 import { PeerNetwork } from "../../../../src/peer/transport/peer-network.ts";
 import type { Hello, PeerFrame } from "../../../../src/peer/transport/protocol.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
+import { mentioning } from "../../../support/error-matchers.ts";
 
 const peers = ["peer-1:9090", "peer-2:9090", "peer-3:9090"];
 
@@ -54,7 +55,7 @@ test("rejects the connection of a member that is removed during its handshake", 
   verified.resolve(true);
   await expect(admitted).rejects.toMatchObject({
     code: "FailedPrecondition",
-    message: expect.stringContaining("peer-3:9090 was removed"),
+    message: mentioning("agentmatic peers add peer-3:9090"),
   });
   network.close();
 });

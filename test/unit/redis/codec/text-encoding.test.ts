@@ -2,6 +2,7 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { decodeBytes, encodeBytes, packText, unpackText } from "../../../../adapters/redis/codec/text-encoding.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
+import { invalidField } from "../../../support/error-matchers.ts";
 import { givenSeed } from "../../../support/seed.ts";
 
 const anyBytes = fc.oneof(
@@ -56,5 +57,5 @@ test("reports malformed text as DataLoss and a newer format as FailedPreconditio
     expect(codeOf(stored), stored).toBe("DataLoss");
   }
   expect(codeOf("[2,[],[]]\n")).toBe("FailedPrecondition");
-  expect(() => packText({ "\ud800": new Uint8Array(0) })).toThrow("unpaired surrogate");
+  expect(() => packText({ "\ud800": new Uint8Array(0) })).toThrow(invalidField("values"));
 });

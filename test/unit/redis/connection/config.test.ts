@@ -2,6 +2,7 @@ import { expect, test } from "vitest";
 import { openStore } from "../../../../adapters/host/config/store-url.ts";
 import { fromEnvironment, parseUrl } from "../../../../adapters/redis/connection/config.ts";
 import { RedisSaver } from "../../../../adapters/redis/mod.ts";
+import { invalidField } from "../../../support/error-matchers.ts";
 
 test("extracts agentmatic_ parameters from a URL and leaves the rest to the client", () => {
   const ours = "agentmatic_prefix=shop&agentmatic_zone=eu&agentmatic_region=eu-west-1&agentmatic_cluster=true";
@@ -32,13 +33,13 @@ test.each([
   "nonsense",
 ])("rejects an invalid URL without revealing its credentials: %s", (url) => {
   const parse = () => parseUrl(url);
-  expect(parse).toThrow(/^url: /);
+  expect(parse).toThrow(invalidField("url"));
   expect(parse).not.toThrow("secret");
 });
 
 test("rejects a db query parameter, which the client would ignore", () => {
   const parse = () => parseUrl("redis://:secret@host?db=3");
-  expect(parse).toThrow(/^url: .*"db"/);
+  expect(parse).toThrow(invalidField("url", '"db"'));
   expect(parse).not.toThrow("secret");
 });
 
@@ -50,8 +51,8 @@ test("prefers the Upstash REST variables to REDIS_URL, and requires both of them
   expect(() => fromEnvironment({ ...tcp, UPSTASH_REDIS_REST_URL: rest.UPSTASH_REDIS_REST_URL })).toThrow(
     "UPSTASH_REDIS_REST_TOKEN",
   );
-  expect(() => fromEnvironment({})).toThrow(/^REDIS_URL: is not set/);
-  expect(() => fromEnvironment({ REDIS_URL: "postgres://host" })).toThrow(/^REDIS_URL: /);
+  expect(() => fromEnvironment({})).toThrow(invalidField("REDIS_URL", "UPSTASH_REDIS_REST_URL"));
+  expect(() => fromEnvironment({ REDIS_URL: "postgres://host" })).toThrow(invalidField("REDIS_URL", "redis://"));
 });
 
 test.each([
@@ -63,7 +64,7 @@ test.each([
   ["timeoutMs", { timeoutMs: 0 }],
   ["token", { token: "x" }],
 ])("the constructor rejects an invalid %s", (field, options) => {
-  expect(() => new RedisSaver({ url: "redis://host", ...options })).toThrow(new RegExp(`^${field}: `));
+  expect(() => new RedisSaver({ url: "redis://host", ...options })).toThrow(invalidField(field));
 });
 
 test("--store accepts Redis and Upstash URLs, and its errors name the flag", async () => {
@@ -72,6 +73,8 @@ test("--store accepts Redis and Upstash URLs, and its errors name the flag", asy
     expect([saver.kind, saver.shared]).toEqual(["redis", true]);
     await saver.close();
   }
-  await expect(openStore("redis://h?agentmatic_nonsense=1")).rejects.toThrow(/^--store: .*agentmatic_nonsense/);
-  await expect(openStore("upstash+https://h")).rejects.toThrow(/^--store: has no token/);
+  await expect(openStore("redis://h?agentmatic_nonsense=1")).rejects.toThrow(
+    invalidField("--store", "agentmatic_nonsense"),
+  );
+  await expect(openStore("upstash+https://h")).rejects.toThrow(invalidField("--store", "token"));
 });

@@ -5,6 +5,7 @@ import { BucketClient } from "../../../../adapters/s3/connection/bucket-client.t
 import { probeConditionalWrites } from "../../../../adapters/s3/connection/conditional-write-probe.ts";
 import { sleep } from "../../../../src/ports.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
+import { mentioning } from "../../../support/error-matchers.ts";
 import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
 
 interface Endpoint {
@@ -22,7 +23,7 @@ const connectMs = 60;
 const failure = (httpStatusCode: number) => Object.assign(new Error(), { $metadata: { httpStatusCode } });
 
 /** Returns the probe's verdict and the leftover objects. Like MinIO, the endpoint disconnects after a rejection. */
-async function runProbe({ racy, loser = 412, busy = 0 }: Endpoint): Promise<[verdict: string, left: string[]]> {
+async function runProbe({ racy, loser = 412, busy = 0 }: Endpoint): Promise<[verdict: string, leftovers: string[]]> {
   const ports = virtualPorts();
   const bucket = new MemoryBucket();
   const direct = bucket.client();
@@ -58,7 +59,7 @@ async function runProbe({ racy, loser = 412, busy = 0 }: Endpoint): Promise<[ver
     ports,
   });
   const verdict = probeConditionalWrites(client, "probe", "the store").then(
-    () => "taken",
+    () => "accepted",
     ({ code, message }) => `${code}: ${message}`,
   );
   return [await ports.settle(verdict), bucket.bodies];
@@ -72,13 +73,13 @@ test.each<[string, Endpoint]>([
 ])("P22: detects a non-atomic %s even when connecting takes longer than a write: %o", async (name, endpoint) => {
   const [verdict, leftovers] = await runProbe(endpoint);
   expect(verdict).toMatch(/^FailedPrecondition/);
-  expect(verdict).toContain(`concurrent writes with ${name}`);
+  expect(verdict).toEqual(mentioning("concurrent", name));
   expect(leftovers).toEqual([]);
 });
 
 test.each<Endpoint>([{}, { loser: 409 }, { loser: 429 }, { loser: 500 }, { busy: 5 }])(
   "P22: accepts an endpoint with exactly one winner: %o",
-  async (endpoint) => expect(await runProbe(endpoint)).toEqual(["taken", []]),
+  async (endpoint) => expect(await runProbe(endpoint)).toEqual(["accepted", []]),
 );
 
 test("P22: fails with Unavailable if the racing writes never get through", async () => {

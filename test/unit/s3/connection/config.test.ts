@@ -7,6 +7,7 @@ import {
   parseUrl,
 } from "../../../../adapters/s3/connection/config.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
+import { invalidField } from "../../../support/error-matchers.ts";
 
 test("parses the bucket, prefix, endpoint, addressing style and residency from a URL", () => {
   expect(parseUrl("s3://runs")).toEqual({ bucket: "runs" });
@@ -24,14 +25,14 @@ test("parses the bucket, prefix, endpoint, addressing style and residency from a
 });
 
 test.each([
-  ["s3://", "must look like"],
-  ["https://bucket/x", "must look like"],
-  ["s3://key:secret@bucket/x", "must look like"],
-  ["s3://bucket?path_style=yes", "true or false"],
+  ["s3://", "s3://bucket/prefix"],
+  ["https://bucket/x", "s3://bucket/prefix"],
+  ["s3://key:secret@bucket/x", "s3://bucket/prefix"],
+  ["s3://bucket?path_style=yes", "path_style"],
   ["s3://bucket?regoin=eu", '"regoin"'],
-  ["s3://bucket/%", "hexadecimal"],
+  ["s3://bucket/%", "%"],
 ])("rejects %s", (url, text) => {
-  expect(() => parseUrl(url)).toThrow(text);
+  expect(() => parseUrl(url)).toThrow(invalidField("url", text));
 });
 
 test("rejects invalid prefixes, buckets and endpoints without revealing credentials", () => {
@@ -39,13 +40,13 @@ test("rejects invalid prefixes, buckets and endpoints without revealing credenti
   for (const prefix of ["/a", "a//b", "..", "a/../b", "é", "x".repeat(129)])
     expect(() => checkPrefix(prefix)).toThrow("prefix");
   for (const bucket of ["", "a", "a b", "-a"]) expect(() => checkBucket(bucket)).toThrow("bucket");
-  expect(() => checkBucket("runs--euw1-az1--x-s3")).toThrow("is a directory bucket");
+  expect(() => checkBucket("runs--euw1-az1--x-s3")).toThrow(invalidField("bucket", "S3 Express"));
   expect(() => checkEndpoint("ftp://host")).toThrow("endpoint");
-  expect(() => checkEndpoint("https://key:secret@host")).toThrow(/^endpoint: (?!.*secret).*credentials/);
+  expect(() => checkEndpoint("https://key:secret@host")).toThrow(/^endpoint: (?!.*secret).*AWS_ACCESS_KEY_ID/);
 });
 
 test("reads its options from the AGENTMATIC_S3_ and AWS_ variables", () => {
-  expect(() => fromEnvironment({})).toThrow("AGENTMATIC_S3_BUCKET: is not set");
+  expect(() => fromEnvironment({})).toThrow(invalidField("AGENTMATIC_S3_BUCKET"));
   const env = { AGENTMATIC_S3_BUCKET: "runs", AGENTMATIC_S3_PREFIX: "a", AGENTMATIC_S3_PATH_STYLE: "true" };
   expect(fromEnvironment(env)).toEqual({ bucket: "runs", prefix: "a", forcePathStyle: true });
   const aws = { AWS_ENDPOINT_URL: "http://a", AWS_ENDPOINT_URL_S3: "http://b", AWS_REGION: "auto" };

@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { admitAndClaim, commitFinalStep, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
 import { replayable } from "../../../support/seed.ts";
 
@@ -13,7 +14,7 @@ test("sets up and writes to a bucket that allows one write per second per key", 
     bucket.throttledBy = ports.clock;
     const saver = new S3Saver({ bucket: "runs", client: bucket.client(), ports });
     // Loads the SDK, which takes real time.
-    await expect(saver.identity()).rejects.toThrow("is not set up");
+    await expect(saver.identity()).rejects.toThrow(errorWith("FailedPrecondition", {}, "setup()"));
     const twoRuns = async () => {
       await saver.setup();
       for (const runId of ["first", "second"]) {

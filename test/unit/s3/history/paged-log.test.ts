@@ -19,6 +19,7 @@ import {
   type NewObject,
   spill,
 } from "../../../../adapters/s3/history/paged-log.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 
 function commit(seq: number, bytes = 10): Omit<CommitEntry, "pos"> {
   const data = new Uint8Array(bytes).fill(seq);
@@ -81,11 +82,13 @@ test("round-trips a head, and rejects one that is misplaced, truncated or in a n
   const { thread } = growThread(200);
   const head: Thread = { ...thread, stamps: ["s1", "s0"], nonce: "n", activeRun: "r", touchedMs: 5 };
   expect(unpackThread(packThread(head), "key", "t")).toEqual(head);
-  expect(() => unpackThread(packThread(head), "key", "other")).toThrow("different thread");
-  expect(() => unpackThread(packThread(head).slice(0, 40), "key")).toThrow(/key .*truncated/);
+  expect(() => unpackThread(packThread(head), "key", "other")).toThrow(errorWith("DataLoss", {}, "thread"));
+  expect(() => unpackThread(packThread(head).slice(0, 40), "key")).toThrow(
+    errorWith("DataLoss", {}, "key", "truncated"),
+  );
   const newer = packThread(head);
   newer[3] = 9;
-  expect(() => unpackThread(newer, "key")).toThrow(/format 9\D+1/);
+  expect(() => unpackThread(newer, "key")).toThrow(errorWith("FailedPrecondition", {}, 9, 1));
 });
 
 test("estimates an entry's size to within 100 bytes", () => {

@@ -3,7 +3,9 @@ import { describe, expect, it } from "vitest";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { MemorySaver, MemoryStore } from "../../../../src/mod.ts";
 import { compressed, encrypted, KeyRing } from "../../../../src/savers/mod.ts";
+import { channelValueLocation } from "../../../../src/savers/transform/value-location.ts";
 import { admitAndClaim, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
+import { invalidField, mentioning } from "../../../support/error-matchers.ts";
 import { replayable } from "../../../support/seed.ts";
 
 const mebibyte = 1024 * 1024;
@@ -25,7 +27,7 @@ async function readValue(saver: Saver, threadId: string): Promise<Uint8Array> {
 /** Stores raw bytes, then reads them through a compressed saver. */
 async function readRaw(stored: Uint8Array): Promise<Uint8Array> {
   const inner = new MemorySaver();
-  const holding = await admitAndClaim(inner);
+  const holding = await admitAndClaim(inner, { threadId: "t" });
   await commitStep(inner, holding, { values: { value: stored } });
   return await readValue(compressed(inner), holding.threadId);
 }
@@ -81,7 +83,7 @@ describe("compressed()", () => {
     ["is not deflate data", framed(100, Uint8Array.of(7, 7, 7, 7))],
     ["has an incomplete header", Uint8Array.of(0xd1, 1)],
   ])("rejects a value that %s, and reports its location", async (_, stored) => {
-    const message = expect.stringMatching(/decompress channel value of commit 1/);
+    const message = mentioning(channelValueLocation("t", 1, "value").title);
     await expect(readRaw(stored)).rejects.toMatchObject({ code: "DataLoss", message });
   });
 
@@ -92,7 +94,7 @@ describe("compressed()", () => {
   it("can wrap an encrypted saver, but cannot be nested or wrapped by encryption", async () => {
     const keys = new KeyRing([{ id: "k1", key: new Uint8Array(32) }]);
     expect(() => encrypted(compressed(new MemorySaver()), { keys })).toThrow("compressed(encrypted(");
-    expect(() => compressed(compressed(new MemorySaver()))).toThrow("already compressed");
+    expect(() => compressed(compressed(new MemorySaver()))).toThrow(invalidField("saver", "compressed()"));
     expect(() => compressed(new MemorySaver(), { minBytes: -1 })).toThrow("minBytes");
     const inner = new MemorySaver({ store: new MemoryStore() });
     const saver = compressed(encrypted(inner, { keys }));

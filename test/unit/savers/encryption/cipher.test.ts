@@ -8,6 +8,7 @@ import {
   taskWriteLocation,
   type ValueLocation,
 } from "../../../../src/savers/transform/value-location.ts";
+import { mentioning } from "../../../support/error-matchers.ts";
 import { replayable } from "../../../support/seed.ts";
 
 const key = (first: number) => Uint8Array.from({ length: 32 }, (_, index) => (index + first) & 255);
@@ -99,13 +100,13 @@ describe("a ciphertext", () => {
     await expect(new Cipher(ring("k1", 2)).open(sealed, location)).rejects.toMatchObject({ code: "DataLoss" });
     await expect(new Cipher(ring("k2", 1)).open(sealed, location)).rejects.toMatchObject({
       code: "FailedPrecondition",
-      message: expect.stringMatching(/k1.*k2/),
+      message: mentioning("k1", "k2"),
     });
   });
 
   it("is distinguished from plaintext and from newer formats", async () => {
     const cipher = new Cipher(ring());
-    const loss = { code: "DataLoss", message: expect.stringMatching(/messages.*commit 3.*t1.*not encrypted/) };
+    const loss = { code: "DataLoss", message: mentioning("messages", 3, "t1"), details: { reason: "not-encrypted" } };
     for (const bytes of [plain, new Uint8Array(), Uint8Array.of(1, ...plain)]) {
       await expect(cipher.open(bytes, location)).rejects.toMatchObject(loss);
     }

@@ -4,6 +4,7 @@ import { AgentmaticError, MemorySaver, MemoryStore, type RunSpec } from "../../.
 import { auditRuns } from "../../../../src/residency/audit/audit-runs.ts";
 import { compressed, encrypted, KeyRing } from "../../../../src/savers/mod.ts";
 import { TransformedSaver } from "../../../../src/savers/transform/transformed-saver.ts";
+import { bodyLocation, channelValueLocation, deltaLocation } from "../../../../src/savers/transform/value-location.ts";
 import {
   admitAndClaim,
   admitRun,
@@ -20,6 +21,7 @@ import {
   text,
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { copyThread } from "../../../../src/transfer/mod.ts";
+import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 
 const key = (first: number) => Uint8Array.from({ length: 32 }, (_, index) => (index + first) & 255);
 const k1 = { id: "k1", key: key(1) };
@@ -32,6 +34,8 @@ function openStore(...keys: { readonly id: string; readonly key: Uint8Array }[])
   const saver = encrypted(plain, { keys: new KeyRing(keys.length > 0 ? keys : [k1]) });
   return { store, plain, saver };
 }
+
+const notEncrypted = errorWith("DataLoss", { reason: "not-encrypted" });
 
 type Store = ReturnType<typeof openStore>["store"];
 type Loose = Record<string, unknown>;
@@ -88,35 +92,37 @@ async function writeThread(saver: Saver, threadId: string): Promise<HeldClaim> {
 
 describe("tampering with the store", () => {
   type Tamper = (store: Store) => void;
-  const moved: readonly (readonly [string, Tamper, RegExp])[] = [
+  /** Returns the location that the error must name, given the latest checkpoint before the tampering. */
+  type Locate = (checkpoint: Parameters<typeof bodyLocation>[2]) => string | RegExp;
+  const moved: readonly (readonly [string, Tamper, Locate])[] = [
     [
       "moving a value to another channel",
       (store) => {
         const { values } = editableRow(store, "t", 1).checkpoint;
         values!.a = values!.b;
       },
-      /decrypt.* channel a of commit 1 in thread t\b/,
+      () => channelValueLocation("t", 1, "a").title,
     ],
     [
       "moving a value to another commit",
       (store) => {
         editableRow(store, "t", 2).checkpoint.values!.b = editableRow(store, "t", 1).checkpoint.values!.b;
       },
-      /decrypt.* channel b of commit 2 in thread t\b/,
+      () => channelValueLocation("t", 2, "b").title,
     ],
     [
       "moving a value to another thread",
       (store) => {
         editableRow(store, "t", 2).checkpoint.values!.b = editableRow(store, "u", 2).checkpoint.values!.b;
       },
-      /decrypt.* channel b of commit 2 in thread t\b/,
+      () => channelValueLocation("t", 2, "b").title,
     ],
     [
       "replacing a delta with a value",
       (store) => {
         editableRow(store, "t", 2).checkpoint.changes!.a = editableRow(store, "t", 1).checkpoint.values!.a;
       },
-      /decrypt.* delta for channel a of commit 2 in thread t\b/,
+      () => deltaLocation("t", 2, "a").title,
     ],
     [
       "moving a row within its thread",
@@ -124,14 +130,14 @@ describe("tampering with the store", () => {
         const { checkpointId } = editableRow(store, "t", 2).checkpoint;
         editableRow(store, "t", 2).checkpoint = { ...editableRow(store, "t", 1).checkpoint, checkpointId } as never;
       },
-      /thread t\b/i,
+      () => /\bt\b/,
     ],
     [
       "moving a thread to another ID",
       (store) => {
         store.threads.set("t", store.threads.get("u")!);
       },
-      /thread t\b/i,
+      () => /\bt\b/,
     ],
     [
       "pointing a checkpoint at an older value",
@@ -139,7 +145,7 @@ describe("tampering with the store", () => {
         const { versions } = editableRow(store, "t", 2).checkpoint;
         versions!.b = 1;
       },
-      /decrypt.* checkpoint .* of commit 2 in thread t\b/,
+      (checkpoint) => bodyLocation("t", 2, checkpoint).title,
     ],
     [
       "removing a delta from a checkpoint",
@@ -147,14 +153,14 @@ describe("tampering with the store", () => {
         const row = editableRow(store, "t", 2);
         for (const part of [row, row.checkpoint]) Object.assign(part, { deltas: undefined });
       },
-      /decrypt.* checkpoint .* of commit 2 in thread t\b/,
+      (checkpoint) => bodyLocation("t", 2, checkpoint).title,
     ],
     [
       "changing a checkpoint's parent",
       (store) => {
         Object.assign(editableRow(store, "t", 2).checkpoint, { parentId: null });
       },
-      /decrypt.* checkpoint .* of commit 2 in thread t\b/,
+      (checkpoint) => bodyLocation("t", 2, checkpoint).title,
     ],
     [
       "moving pending writes to another task",
@@ -163,11 +169,11 @@ describe("tampering with the store", () => {
         const [one, two] = [...tasks!];
         tasks!.set(one![0], { ...two![1], taskId: one![1].taskId, path: one![1].path });
       },
-      /task one at checkpoint .* thread t\b/,
+      () => /\bone\b/,
     ],
   ];
 
-  it.each(moved)("%s causes DataLoss with the location", async (_, tamper, location) => {
+  it.each(moved)("%s causes DataLoss with the location", async (_, tamper, locate) => {
     const { store, saver } = openStore();
     await writeThread(saver, "t");
     await writeThread(saver, "u");
@@ -175,7 +181,7 @@ describe("tampering with the store", () => {
     expect(text(before!.checkpoint.values.b)).toBe("b2");
     tamper(store);
     restoreRows();
-    await expectDataLoss(saver.get("t", ""), location);
+    await expectDataLoss(saver.get("t", ""), locate(before!.checkpoint));
     await expectDataLoss(saver.list({ threadId: "t", limit: 10 }), "");
     await expectDataLoss(saver.commits({ threadId: "t", afterSeq: 0, limit: 10 }), "");
   });
@@ -200,7 +206,7 @@ describe("tampering with the store", () => {
     await admitRun(saver, { threadId: "u", runId: "two", ...rule });
     expect((await saver.getRun("one"))?.spec).toEqual(spec);
     tamper(runOf(store, "one").spec, runOf(store, "one").state, runOf(store, "two").spec);
-    await expectDataLoss(saver.getRun("one"), /run (one|two)/);
+    await expectDataLoss(saver.getRun("one"), /\b(one|two)\b/);
   });
 
   it("a run's error is bound to its run ID, status and code", async () => {
@@ -223,7 +229,7 @@ describe("tampering with the store", () => {
       { ...original, outcome: { checkpointId: null, error: { ...error, message: "encrypted:%%%" } } },
     ]) {
       one.state = state;
-      await expectDataLoss(saver.getRun("one"), /error of run one/);
+      await expectDataLoss(saver.getRun("one"), /^(?=.*error).*\bone\b/);
     }
     one.state = original;
     expect((await saver.getRun("one"))?.state.outcome).toEqual({ checkpointId: null, error });
@@ -250,7 +256,7 @@ describe("tampering with the store", () => {
       ["one", { ...original, outcome: { ...outcome, seal: 7 } }],
     ] as const) {
       runOf(store, runId).state = state;
-      await expectDataLoss(saver.getRun(runId), `outcome of run ${runId}`);
+      await expectDataLoss(saver.getRun(runId), new RegExp(`^(?=.*outcome).*${runId}`));
     }
   });
 });
@@ -267,7 +273,7 @@ describe("an encrypted saver", () => {
       saver.listRuns({ threadId: "plain", limit: 1 }),
       saver.claim({ threadId: "plain", runId: holding.runId, attempt: 1, owner: "w", nonce: holding.fence.nonce }),
     ]) {
-      await expectDataLoss(work, "not encrypted");
+      await expect(work).rejects.toThrow(notEncrypted);
     }
     await writeThread(saver, "t");
     const { checkpoint } = editableRow(store, "t", 2);
@@ -278,7 +284,7 @@ describe("an encrypted saver", () => {
     ] as const) {
       const sealed = fields[name];
       fields[name] = bytes("plain") as never;
-      await expectDataLoss(saver.get("t", ""), "not encrypted");
+      await expect(saver.get("t", "")).rejects.toThrow(notEncrypted);
       fields[name] = sealed as never;
     }
     expect(await saver.get("t", "")).toBeDefined();
@@ -305,20 +311,20 @@ describe("an encrypted saver", () => {
     expect(logLines[0]).toEqual([
       "error",
       expect.any(String),
-      { runId: "b", error: expect.stringMatching(/run b: .* not encrypted/) },
+      { runId: "b", error: expect.stringMatching(/encrypted/) },
     ]);
-    await expectDataLoss(saver.getRun("b"), "run b");
-    await expectDataLoss(saver.listRuns({ threadId: "of b", limit: 5 }), "run b");
+    await expectDataLoss(saver.getRun("b"), /\bb\b/);
+    await expectDataLoss(saver.listRuns({ threadId: "of b", limit: 5 }), /\bb\b/);
     await expectDataLoss(
       saver.claim({ threadId: "of b", runId: "b", attempt: 1, owner: "w", nonce: "n".repeat(22) }),
-      "run b",
+      /\bb\b/,
     );
-    await expectDataLoss(saver.listRuns({ limit: 5, strict: true }), "run b");
+    await expectDataLoss(saver.listRuns({ limit: 5, strict: true }), /\bb\b/);
     // If no record decrypts, the missing key is reported as a configuration error.
     const without = encrypted(plain, { keys: new KeyRing([k2]) }).listRuns({ limit: 5 });
     await expect(without).rejects.toMatchObject({ code: "FailedPrecondition" });
     for (let count = 0; count < 100; count++) await admitRun(plain, { threadId: "more" });
-    await expectDataLoss(saver.listRuns({ limit: 1000 }), "is not encrypted");
+    await expect(saver.listRuns({ limit: 1000 })).rejects.toThrow(notEncrypted);
   });
 
   it("skips a record with an unknown key unless the listing is strict", async () => {
@@ -339,8 +345,8 @@ describe("an encrypted saver", () => {
       compressed(encrypted(Object.assign(new MemorySaver(), { piecesPerRead }), { keys: new KeyRing([k1]) }))
         .piecesPerRead;
     expect([piecesPerReadOf(), piecesPerReadOf(20)]).toEqual([undefined, 20]);
-    expect(() => encrypted(saver, { keys: new KeyRing([k1]) })).toThrow("already encrypted");
-    expect(() => encrypted(plain, { keys: { current: "k1" } as never })).toThrow("keys: must be a KeyRing");
+    expect(() => encrypted(saver, { keys: new KeyRing([k1]) })).toThrow(invalidField("saver", "encrypted()"));
+    expect(() => encrypted(plain, { keys: { current: "k1" } as never })).toThrow(invalidField("keys"));
   });
 
   it("wraps every Saver method", () => {

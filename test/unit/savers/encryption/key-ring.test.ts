@@ -4,6 +4,7 @@ import { loadSaverWrapper } from "../../../../adapters/host/config/saver-wrapper
 import { MemorySaver } from "../../../../src/mod.ts";
 import { compressed, encrypted, KeyRing } from "../../../../src/savers/mod.ts";
 import { transformsOf } from "../../../../src/savers/transform/content-transform.ts";
+import { invalidField, mentioning } from "../../../support/error-matchers.ts";
 
 const raw = (first: number) => Uint8Array.from({ length: 32 }, (_, index) => (index * 7 + first) & 255);
 const base64 = (first: number) => Buffer.from(raw(first)).toString("base64");
@@ -22,16 +23,16 @@ describe("a key ring", () => {
   });
 
   it.each([
-    ["", "AGENTMATIC_ENCRYPTION_KEYS: entry 1"],
-    [`k1:${base64(1)},`, "AGENTMATIC_ENCRYPTION_KEYS: entry 2"],
-    [`a key:${base64(1)}`, "AGENTMATIC_ENCRYPTION_KEYS: entry 1"],
-    [base64(1), "AGENTMATIC_ENCRYPTION_KEYS: entry 1"],
-    ["k1:ThisIsTheSecret!", "AGENTMATIC_ENCRYPTION_KEYS: key k1 is not valid base64"],
-    ["k1:VGhpc0lzVGhlU2VjcmV0", "AGENTMATIC_ENCRYPTION_KEYS: key k1 must be 32 bytes, got 15"],
-    [`k1:${base64(1)},k1:${base64(2)}`, "AGENTMATIC_ENCRYPTION_KEYS: duplicate key ID k1"],
-  ])("rejects %j without revealing the key", (text, message) => {
+    ["", ["id:base64", 1]],
+    [`k1:${base64(1)},`, ["id:base64", 2]],
+    [`a key:${base64(1)}`, ["id:base64", 1]],
+    [base64(1), ["id:base64", 1]],
+    ["k1:ThisIsTheSecret!", ["k1", "base64"]],
+    ["k1:VGhpc0lzVGhlU2VjcmV0", ["k1", 32, 15]],
+    [`k1:${base64(1)},k1:${base64(2)}`, ["k1", "duplicate"]],
+  ])("rejects %j without revealing the key", (text, mentions) => {
     const error = thrownBy(() => KeyRing.parse(text));
-    expect(error).toMatchObject({ code: "InvalidArgument", message: expect.stringContaining(message) });
+    expect(error).toEqual(invalidField("AGENTMATIC_ENCRYPTION_KEYS", ...mentions));
     expect((error as Error).cause).toBeUndefined();
     expect(inspect(error)).not.toMatch(/ThisIsTheSecret|VGhpc0lz/);
   });
@@ -51,9 +52,9 @@ describe("a key ring", () => {
     const aes = await crypto.subtle.importKey("raw", raw(1), "AES-GCM", false, ["encrypt"]);
     const bits = await crypto.subtle.importKey("raw", raw(1), "HKDF", false, ["deriveBits"]);
     for (const key of [aes, bits, "text" as never]) {
-      expect(() => new KeyRing([{ id: "k1", key }])).toThrow(/k1.*HKDF/);
+      expect(() => new KeyRing([{ id: "k1", key }])).toThrow(invalidField("keys", "k1", "HKDF"));
     }
-    expect(() => new KeyRing([])).toThrow(/^keys: .*64/);
+    expect(() => new KeyRing([])).toThrow(invalidField("keys", 64));
   });
 
   it("derives a different key for each salt and key ID, and reports an unknown ID", async () => {
@@ -66,7 +67,7 @@ describe("a key ring", () => {
     expect(new Set(all.map((bytes) => bytes.join())).size).toBe(3);
     await expect(ring.derive("k3", "encrypt", salt)).rejects.toMatchObject({
       code: "FailedPrecondition",
-      message: expect.stringMatching(/k3.*k1, k2/),
+      message: mentioning("k3", "k1", "k2"),
     });
     expect((await ring.derive("k1", "encrypt", salt)).extractable).toBe(false);
   });
@@ -96,13 +97,13 @@ describe("the worker's environment", () => {
   });
 
   it.each([
-    [{ AGENTMATIC_ENCRYPTION_KEYS: "" }, "AGENTMATIC_ENCRYPTION_KEYS: is empty"],
-    [{ AGENTMATIC_ENCRYPTION_KEYS: " " }, "AGENTMATIC_ENCRYPTION_KEYS: is empty"],
-    [{ AGENTMATIC_ENCRYPTION_KEYS: "k1" }, "AGENTMATIC_ENCRYPTION_KEYS: entry 1"],
-    [{ AGENTMATIC_COMPRESS_MIN_BYTES: "4k" }, "AGENTMATIC_COMPRESS_MIN_BYTES: must be a whole number"],
-    [{ AGENTMATIC_COMPRESS_MIN_BYTES: "" }, "AGENTMATIC_COMPRESS_MIN_BYTES: must be a whole number"],
-  ])("rejects %j", async (env, message) => {
-    await expect(loadSaverWrapper(env)).rejects.toThrow(message);
+    [{ AGENTMATIC_ENCRYPTION_KEYS: "" }, invalidField("AGENTMATIC_ENCRYPTION_KEYS", "empty")],
+    [{ AGENTMATIC_ENCRYPTION_KEYS: " " }, invalidField("AGENTMATIC_ENCRYPTION_KEYS", "empty")],
+    [{ AGENTMATIC_ENCRYPTION_KEYS: "k1" }, invalidField("AGENTMATIC_ENCRYPTION_KEYS", "id:base64")],
+    [{ AGENTMATIC_COMPRESS_MIN_BYTES: "4k" }, invalidField("AGENTMATIC_COMPRESS_MIN_BYTES")],
+    [{ AGENTMATIC_COMPRESS_MIN_BYTES: "" }, invalidField("AGENTMATIC_COMPRESS_MIN_BYTES")],
+  ])("rejects %j", async (env, error) => {
+    await expect(loadSaverWrapper(env)).rejects.toThrow(error);
   });
 });
 

@@ -8,9 +8,10 @@ import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { Annotation, decodeValue, END, MemorySaver, MemoryStore, START, StateGraph } from "../../../../src/mod.ts";
 import { compressed, encrypted } from "../../../../src/savers/mod.ts";
-import { buildSecretsGraph, secret, secrets, seedSecretThreads } from "../../../fixtures/savers/secrets-graph.ts";
 import { newKey, oldKey, ring } from "../../../fixtures/savers/keys.ts";
 import { samples, writeSamples } from "../../../fixtures/savers/samples.ts";
+import { buildSecretsGraph, secret, secrets, seedSecretThreads } from "../../../fixtures/savers/secrets-graph.ts";
+import { mentioning } from "../../../support/error-matchers.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/savers");
 let folder = "";
@@ -114,7 +115,7 @@ async function expectStoredData(saver: Saver, edits: number): Promise<void> {
   expect(failed?.spec).toMatchObject({ caller: secret("caller"), trace: { baggage: secret("baggage") } });
   expect(failed?.state.outcome?.error).toMatchObject({
     code: "NodeFailed",
-    message: `graph "secrets", node "fail": ${secret("thrown")}`,
+    message: mentioning("secrets", "fail", secret("thrown")),
     details: { node: "fail" },
   });
   const history = await collect(graph.getStateHistory({ threadId: "done" }));

@@ -11,6 +11,7 @@ import { node } from "../../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { Annotation, type Saver, START, StateGraph, silentLogger } from "../../../../src/mod.ts";
 import { encrypted, KeyRing } from "../../../../src/savers/mod.ts";
+import { mentioning } from "../../../support/error-matchers.ts";
 import { run } from "../../../support/process.ts";
 import { until } from "../../../support/wait.ts";
 
@@ -74,7 +75,7 @@ it("reports a store mismatch to an application that does not encrypt", async () 
   const call = compiled.invoke({ text: "nothing" }, { threadId: "t", signal: controller.signal }).catch(() => {});
   await until(() => coordinator.problems().size > 0, { what: "the stores to be compared" });
   const problem = coordinator.problems().get(address);
-  const message = expect.stringMatching(/the coordinator's store is .*, the worker's is .*\+encrypted/);
+  const message = mentioning("+encrypted");
   expect(problem).toMatchObject({ code: "FailedPrecondition", message });
   controller.abort();
   await call;
@@ -87,7 +88,8 @@ it("the CLI reports an invalid key in one line that has the variable's name but 
   const args = ["--disable-warning=ExperimentalWarning", program, "--graphs", graphs, "--store", "memory:"];
   const { code, output } = await run(process.execPath, args, { cwd: folder, env });
   expect(code).toBe(2);
-  expect(output.trim()).toMatch(/^agentmatic-worker: AGENTMATIC_ENCRYPTION_KEYS: key k1 [a-z ]+ base64$/);
+  expect(output.trim()).toMatch(/^agentmatic-worker: AGENTMATIC_ENCRYPTION_KEYS: .*k1.*$/);
+  expect(output).not.toContain("hunter2");
 });
 
 it("does not start with an empty or invalid key variable", async () => {

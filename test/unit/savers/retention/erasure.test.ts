@@ -15,6 +15,7 @@ import { DocumentCollection } from "../../../../src/service/document-collection.
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { copyThread, exportThread, importThread } from "../../../../src/transfer/mod.ts";
 import { harness as sqlite } from "../../../integration/conformance/sqlite.ts";
+import { errorWith, mentioning } from "../../../support/error-matchers.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { integrationOnly } from "../../../support/tier.ts";
 
@@ -127,7 +128,7 @@ it("removes nothing while a run is unfinished, unless cancel is set", async () =
   const before = await documentsOf(saver);
   await expect(erase(saver, { caller: "user-42" })).rejects.toMatchObject({
     code: "ThreadBusy",
-    message: expect.stringContaining("run waiting is queued"),
+    message: mentioning("waiting", "queued"),
   });
   expect(await documentsOf(saver)).toEqual(before);
   expect(await erase(saver, { caller: "user-42" }, { cancel: true })).toMatchObject({ threads: 1, runs: 2 });
@@ -221,7 +222,7 @@ describe("erasure never reports success while data may remain", () => {
   it("fails on an encrypted store that was opened without keys", async () => {
     const store = new MemorySaver();
     await runAs(withKey(store, 1), "t", "mia");
-    await expect(erase(store, mia)).rejects.toThrow("the store is encrypted");
+    await expect(erase(store, mia)).rejects.toThrow(errorWith("FailedPrecondition", {}, "AGENTMATIC_ENCRYPTION_KEYS"));
   });
 
   it("erases copied and imported threads too", async () => {

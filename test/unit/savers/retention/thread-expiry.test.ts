@@ -4,6 +4,7 @@ import { langgraphFeed } from "../../../../src/run/store/langgraph-thread-ids.ts
 import { refreshed, ThreadExpiry } from "../../../../src/savers/mod.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
+import { invalidField } from "../../../support/error-matchers.ts";
 
 const dayMs = 86_400_000;
 
@@ -121,8 +122,9 @@ describe("ThreadExpiry", () => {
 
   test("rejects invalid durations", () => {
     const { saver } = setUp();
-    for (const ttlMs of [0, -1, Number.NaN]) expect(() => new ThreadExpiry(saver, { ttlMs })).toThrow(/ttlMs: must be/);
-    expect(() => refreshed(saver, { everyMs: 0 })).toThrow(/everyMs: must be/);
+    for (const ttlMs of [0, -1, Number.NaN])
+      expect(() => new ThreadExpiry(saver, { ttlMs })).toThrow(invalidField("ttlMs"));
+    expect(() => refreshed(saver, { everyMs: 0 })).toThrow(invalidField("everyMs"));
   });
 });
 
