@@ -38,7 +38,7 @@ test.each(["sync", "async", "exit"] as const)(
       .addEdge("call", "after")
       .plan({ name: "outer" });
     const cluster = new TestCluster(plan);
-    const { addWorker } = await cluster.addWorker("w0");
+    const { worker } = await cluster.addWorker("w0");
     const { coordinator } = cluster.addCoordinator();
     const request = cluster.request({ settings: encodeValue({ durability }) });
     const handle = await cluster.settle(coordinator.start(request));
@@ -46,7 +46,7 @@ test.each(["sync", "async", "exit"] as const)(
     await cluster.addWorker("w1");
     coordinator.addWorker("w1");
     await cluster.advance(1_000);
-    const drained = addWorker.drain(10_000);
+    const drained = worker.drain(10_000);
     release();
     await cluster.settle(drained);
     await cluster.settle(handle.end);

@@ -38,9 +38,9 @@ async function setUp({ hasLiveness = true } = {}): Promise<Setup> {
   );
   const ids: string[] = [];
   for (const address of ["a", "b"]) {
-    const { addWorker, proc } = await cluster.addWorker(address);
-    if (hasLiveness) addWorker.served = () => ({ pulsePort: 1 });
-    ids.push(addWorker.id);
+    const { worker, proc } = await cluster.addWorker(address);
+    if (hasLiveness) worker.served = () => ({ pulsePort: 1 });
+    ids.push(worker.id);
     workers.push(proc);
   }
   return { cluster, workers, starts, reached };

@@ -4,8 +4,8 @@ import { sleep } from "../../../src/ports.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 async function rejectingWorker(cluster: TestCluster): Promise<void> {
-  const { addWorker } = await cluster.addWorker("w");
-  vi.spyOn(addWorker.endpoint, "link").mockImplementation(() => ({
+  const { worker } = await cluster.addWorker("w");
+  vi.spyOn(worker.endpoint, "link").mockImplementation(() => ({
     [Symbol.asyncIterator]: () => ({
       next: () => Promise.reject(new AgentmaticError("Unauthenticated", "unknown token")),
     }),

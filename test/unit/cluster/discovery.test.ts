@@ -90,14 +90,14 @@ test("looks up a lost worker's replacement immediately, hands the run off and dr
 test("keeps the link to a draining worker until its runs are handed off", async () => {
   const gates = new Map<string, () => void>();
   const cluster = new TestCluster(stepsGraph((name) => new Promise<void>((resolve) => gates.set(name, resolve))));
-  const { addWorker } = await cluster.addWorker("a");
+  const { worker } = await cluster.addWorker("a");
   const discovery = new FakeDiscovery(["a"]);
   const { coordinator } = cluster.addCoordinator({ workers: [], discovery });
   const handle = await cluster.settle(coordinator.start(cluster.request()));
   await cluster.until(() => gates.has("one"));
   await cluster.addWorker("b");
   discovery.answer = ["b"];
-  const drained = addWorker.drain(120_000);
+  const drained = worker.drain(120_000);
   await cluster.advance(60_000);
   expect(cluster.runState().attempt).toBe(1);
   gates.get("one")!();
@@ -113,8 +113,8 @@ test("keeps the link to a draining worker until its runs are handed off", async 
 
 test("opens one link to a worker with two addresses, and fails over to the other address", async () => {
   const cluster = new TestCluster(stepsGraph(() => undefined));
-  const { proc, addWorker } = await cluster.addWorker("four", { slots: 8 });
-  cluster.world.endpoints.set("six", { endpoint: addWorker.endpoint, proc });
+  const { proc, worker } = await cluster.addWorker("four", { slots: 8 });
+  cluster.world.endpoints.set("six", { endpoint: worker.endpoint, proc });
   const { coordinator } = cluster.addCoordinator({ workers: [], discovery: new FakeDiscovery(["four", "six"]) });
   await cluster.settle(coordinator.connect());
   await cluster.advance(1_000);

@@ -93,10 +93,10 @@ test("a coordinator with a long silentMs keeps its idle links alive", async () =
 
 test("a closed coordinator leaves no timer behind", async () => {
   const cluster = new TestCluster(stepsGraph(() => new Promise(() => {})));
-  const { addWorker } = await cluster.addWorker("w", { slots: 1 });
+  const { worker } = await cluster.addWorker("w", { slots: 1 });
   const { coordinator, proc } = cluster.addCoordinator();
   await cluster.settle(coordinator.start(cluster.request()));
-  await cluster.until(() => addWorker.active === 1);
+  await cluster.until(() => worker.active === 1);
   // The store outage leaves the coordinator with a pending backoff timer.
   cluster.world.outage(proc, 600_000);
   cluster.world.unreachable.add("w");
@@ -268,9 +268,9 @@ async function execute(
 test("returns the stored result when a client repeats the runId of a finished run", async () => {
   let ran = 0;
   const cluster = new TestCluster(stepsGraph(() => void ran++));
-  const { addWorker } = await cluster.addWorker("w");
-  expect(await cluster.settle(execute(addWorker, "r"))).toBe("succeeded");
-  expect(await cluster.settle(execute(addWorker, "r"))).toBe("succeeded");
+  const { worker } = await cluster.addWorker("w");
+  expect(await cluster.settle(execute(worker, "r"))).toBe("succeeded");
+  expect(await cluster.settle(execute(worker, "r"))).toBe("succeeded");
   expect(ran).toBe(3);
 });
 
@@ -283,8 +283,8 @@ test("repeating a runId on a second worker does not take the run from the first"
       await gate.promise;
     }),
   );
-  const { addWorker: first } = await cluster.addWorker("w0");
-  const { addWorker: second } = await cluster.addWorker("w1");
+  const { worker: first } = await cluster.addWorker("w0");
+  const { worker: second } = await cluster.addWorker("w1");
   const running = execute(first, "r");
   await cluster.settle(until(() => ran.length === 1, { what: "the first step" }));
   const again = execute(second, "r");
@@ -298,12 +298,12 @@ test("repeating a runId on a second worker does not take the run from the first"
 test("a direct call to a worker does not execute a run that is queued at a coordinator", async () => {
   let ran = 0;
   const cluster = new TestCluster(stepsGraph(() => void ran++));
-  const { addWorker } = await cluster.addWorker("w0");
+  const { worker } = await cluster.addWorker("w0");
   // The run stays queued because the coordinator cannot reach the worker.
   cluster.world.unreachable.add("w0");
   const { coordinator } = cluster.addCoordinator();
   const handle = await cluster.settle(coordinator.start(cluster.request()));
-  const answer = await cluster.settle(execute(addWorker, "r"));
+  const answer = await cluster.settle(execute(worker, "r"));
   await cluster.advance(500);
   cluster.world.unreachable.delete("w0");
   expect((await cluster.settle(handle.end)).status).toBe("succeeded");
@@ -323,10 +323,10 @@ test("limits the events buffered within a step for a stalled coordinator", async
       await new Promise(() => {});
     }),
   );
-  const { addWorker } = await cluster.addWorker("w");
+  const { worker } = await cluster.addWorker("w");
   const { coordinator, proc } = cluster.addCoordinator();
   await cluster.settle(coordinator.start(cluster.request({ events: ["custom"] })));
-  await cluster.until(() => addWorker.active === 1);
+  await cluster.until(() => worker.active === 1);
   const before = (await retainedMemory()).arrayBuffers;
   proc.pause();
   await cluster.until(() => hasStreamed);
@@ -343,11 +343,11 @@ test("a second caller's disconnect does not cancel the run for the first", async
       await gate.promise;
     }),
   );
-  const { addWorker } = await cluster.addWorker("w");
-  const running = execute(addWorker, "r");
+  const { worker } = await cluster.addWorker("w");
+  const running = execute(worker, "r");
   await cluster.settle(until(() => began, { what: "the first step" }));
   const disconnect = new AbortController();
-  const again = execute(addWorker, "r", disconnect.signal);
+  const again = execute(worker, "r", disconnect.signal);
   await cluster.advance(1_000);
   disconnect.abort();
   await cluster.advance(100);
@@ -364,9 +364,9 @@ test("dead-letters a directly executed run that keeps crashing its workers", asy
   };
   const dead = () => cluster.world.store.runs.get("r")?.state.status === "dead";
   for (let i = 0; i < 12 && !dead(); i++) {
-    const { addWorker, proc } = await cluster.addWorker(`w${i}`);
+    const { worker, proc } = await cluster.addWorker(`w${i}`);
     const before = claims;
-    const call = execute(addWorker, "r");
+    const call = execute(worker, "r");
     await cluster.settle(
       until(() => claims > before || dead(), { what: "the next worker to claim the run", timeoutMs: 20_000 }),
     );

@@ -102,7 +102,7 @@ test("with a private memory store, a run that ends during a disconnect settles i
 test("a run that `execute` rejects for lack of a slot does not stay queued on its thread", async () => {
   const gate = Promise.withResolvers<void>();
   const cluster = new TestCluster(stepsGraph(() => gate.promise));
-  const { addWorker } = await cluster.addWorker("w", { slots: 1 });
+  const { worker } = await cluster.addWorker("w", { slots: 1 });
   const call = async (runId: string) => {
     const run = {
       type: "new",
@@ -115,7 +115,7 @@ test("a run that `execute` rejects for lack of a slot does not stay queued on it
       events: [],
     } as const;
     let status = "";
-    for await (const frame of addWorker.endpoint.execute(run, new AbortController().signal)) {
+    for await (const frame of worker.endpoint.execute(run, new AbortController().signal)) {
       if (frame.type === "end") status = frame.status;
     }
     return status;
@@ -283,7 +283,7 @@ test("retracts the streamed events of an attempt that a drain aborted", async ()
       return ctx.attempt === 1 ? new Promise(() => {}) : undefined;
     }),
   );
-  const { addWorker } = await cluster.addWorker("w0", { slots: 2 });
+  const { worker } = await cluster.addWorker("w0", { slots: 2 });
   const { coordinator } = cluster.addCoordinator();
   const handle = await cluster.settle(coordinator.start(cluster.request({ events: ["custom"] })));
   const events = collectEvents(handle);
@@ -291,7 +291,7 @@ test("retracts the streamed events of an attempt that a drain aborted", async ()
   await cluster.addWorker("w1");
   coordinator.addWorker("w1");
   await cluster.advance(1_000);
-  await cluster.settle(addWorker.drain(0));
+  await cluster.settle(worker.drain(0));
   await cluster.settle(handle.end);
   await cluster.advance(50);
   expect(events.map(({ kind, attempt }) => `${kind} ${attempt}`)).toEqual(["custom 1", "retract 1", "custom 2"]);
@@ -409,7 +409,7 @@ test("a coordinator that resumes from a pause does not reassign a run that its s
   first.proc.resume();
   await cluster.settle(x.end);
   await cluster.advance(5_000);
-  expect(cluster.runState()).toMatchObject({ status: "running", attempt: 2, owner: b.addWorker.id });
+  expect(cluster.runState()).toMatchObject({ status: "running", attempt: 2, owner: b.worker.id });
   gates.r.resolve();
   expect((await cluster.settle(r.end)).status).toBe("succeeded");
   expect(started.filter((line) => line.startsWith("r"))).toEqual(["r one", "r two", "r three"]);

@@ -10,8 +10,8 @@ async function start(cluster: TestCluster, count: number, before: readonly SimPr
   cluster.world.endpoints.clear();
   const procs: SimProcess[] = [];
   for (let index = 0; index < count; index++) {
-    const { addWorker, proc } = await cluster.addWorker(index === 0 ? "a" : `a#${index}`);
-    addWorker.served = () => ({ process: { index, count } });
+    const { worker, proc } = await cluster.addWorker(index === 0 ? "a" : `a#${index}`);
+    worker.served = () => ({ process: { index, count } });
     procs.push(proc);
   }
   return procs;

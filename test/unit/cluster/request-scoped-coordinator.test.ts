@@ -41,18 +41,18 @@ test("when two coordinators join concurrently, one dispatches the run and both r
   await cluster.until(() => ran.length === 3);
   await cluster.until(() => received.every((events) => logs(events).at(-1) === "one,two"), 1_500);
   expect(received.map(logs)).toEqual(Array(2).fill(["", "one", "one,two"]));
-  expect(workerA.addWorker.active + workerB.addWorker.active).toBe(1);
+  expect(workerA.worker.active + workerB.worker.active).toBe(1);
   for (const { end } of runs) expect(await cluster.settle(end)).toMatchObject({ status: "succeeded", attempt: 1 });
   expect(ran).toEqual(["one", "two", "three"]);
 });
 
 test("the next request immediately continues a run that the previous one left unfinished", async () => {
   const { cluster, ran } = setUp(300);
-  const { addWorker } = await cluster.addWorker("a");
+  const { worker } = await cluster.addWorker("a");
   const first = cluster.addCoordinator({ requestScoped: true }).coordinator;
   await cluster.settle(first.start(cluster.request()));
   await cluster.until(() => ran.length === 2);
-  await cluster.settle(addWorker.drain(1_000));
+  await cluster.settle(worker.drain(1_000));
   await cluster.settle(first.close());
   await cluster.addWorker("a");
   const fromMs = cluster.sim.nowMs;

@@ -56,11 +56,11 @@ function deployment(options: Partial<CoordinatorOptions> = {}) {
   };
   const deploy = async (release: Release, workerOptions: Partial<WorkerOptions> = {}) => {
     const address = `w${cluster.addresses.length}`;
-    const { addWorker, proc } = await cluster.addWorker(address, { graphs: [planOf(release)], ...workerOptions });
+    const { worker, proc } = await cluster.addWorker(address, { graphs: [planOf(release)], ...workerOptions });
     coordinator.addWorker(address);
     await cluster.settle(coordinator.connect());
     await pass(100);
-    return { address, kill: () => proc.kill(), drain: (ms = 25_000) => cluster.settle(addWorker.drain(ms)) };
+    return { address, kill: () => proc.kill(), drain: (ms = 25_000) => cluster.settle(worker.drain(ms)) };
   };
   return {
     cluster,

@@ -145,10 +145,10 @@ test.each(["Unavailable", "Unauthenticated"] as const)(
 
 test("a direct call whose claim fails reports a run ID that can be retried", async () => {
   const cluster = faultyCluster(failOnce("claim"));
-  const { addWorker } = await cluster.addWorker("w");
-  const error = (await cluster.settle(execute(addWorker, "")).catch((thrown: unknown) => thrown)) as AgentmaticError;
+  const { worker } = await cluster.addWorker("w");
+  const error = (await cluster.settle(execute(worker, "")).catch((thrown: unknown) => thrown)) as AgentmaticError;
   const runId = String(error.details.runId);
-  await cluster.settle(execute(addWorker, runId));
+  await cluster.settle(execute(worker, runId));
   expect(cluster.runState(runId).status).toBe("succeeded");
 });
 
@@ -158,10 +158,10 @@ test("a closed worker stops retrying a failed lease renewal", async () => {
     (_, call) => call === "renew" && ++renewals > 0 && "Unavailable",
     ({ sim }) => sim.sleep(3_000),
   );
-  const { addWorker } = await cluster.addWorker("w");
+  const { worker } = await cluster.addWorker("w");
   await cluster.settle(cluster.addCoordinator().coordinator.start(cluster.request()));
   await cluster.advance(3_500);
-  await cluster.settle(addWorker.close());
+  await cluster.settle(worker.close());
   renewals = 0;
   await cluster.advance(10_000);
   expect(renewals).toBe(0);
@@ -407,12 +407,12 @@ test("logs and abandons a cancel-on-disconnect after a permanent store error", a
 
 test.each(["admit", "claim"])("a worker reports rejected store credentials in %s as Unavailable", async (call) => {
   const cluster = faultyCluster(failOnce(call, "Unauthenticated"));
-  const { addWorker } = await cluster.addWorker("w");
-  await expect(cluster.settle(execute(addWorker, "r"))).rejects.toMatchObject({
+  const { worker } = await cluster.addWorker("w");
+  await expect(cluster.settle(execute(worker, "r"))).rejects.toMatchObject({
     code: "Unavailable",
     details: { runId: "r" },
   });
-  await cluster.settle(execute(addWorker, "r"));
+  await cluster.settle(execute(worker, "r"));
   expect(cluster.runState().status).toBe("succeeded");
 });
 

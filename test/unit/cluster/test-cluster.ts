@@ -48,9 +48,9 @@ export class TestCluster {
   async addWorker(
     address: string,
     options: Partial<WorkerOptions> = {},
-  ): Promise<{ addWorker: Worker; proc: SimProcess }> {
+  ): Promise<{ worker: Worker; proc: SimProcess }> {
     const proc = new SimProcess(this.sim, address);
-    const addWorker = new Worker({
+    const worker = new Worker({
       graphs: [this.plan],
       saver: this.world.saver(proc),
       ports: proc.ports,
@@ -58,10 +58,10 @@ export class TestCluster {
       leaseMs: 2_250,
       ...options,
     });
-    await this.settle(addWorker.start());
-    this.world.endpoints.set(address, { endpoint: addWorker.endpoint, proc });
+    await this.settle(worker.start());
+    this.world.endpoints.set(address, { endpoint: worker.endpoint, proc });
     if (!this.addresses.includes(address)) this.addresses.push(address);
-    return { addWorker, proc };
+    return { worker, proc };
   }
 
   addCoordinator(options: Partial<CoordinatorOptions> = {}): { coordinator: CoordinatorCore; proc: SimProcess } {

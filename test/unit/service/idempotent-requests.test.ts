@@ -57,7 +57,7 @@ test("a resume and a state update inherit the thread's residency rule", async ()
     .plan({ name: "asks" });
   const cluster = new TestCluster(asks);
   cluster.world.open = () => new MemorySaver({ store: cluster.world.store, region: "eu" });
-  const { addWorker } = await cluster.addWorker("eu", { region: "eu" });
+  const { worker } = await cluster.addWorker("eu", { region: "eu" });
   await cluster.addWorker("us", { region: "us", slots: 100 });
   const runs = new RunsService(cluster.addCoordinator({ region: "eu" }).coordinator);
   const residency = { regions: ["eu"] };
@@ -66,9 +66,9 @@ test("a resume and a state update inherit the thread's residency rule", async ()
   await cluster.settle(runs.resume({ threadId: "t", runId: "answer", answer: "yes" }));
   expect((await cluster.settle(runs.wait("answer"))).run).toMatchObject({
     status: "succeeded",
-    workerId: addWorker.id,
+    workerId: worker.id,
   });
   await cluster.settle(runs.updateState({ threadId: "t", runId: "edit", values: { log: ["so"] } }));
-  expect((await cluster.settle(runs.get("edit"))).workerId).toBe(addWorker.id);
+  expect((await cluster.settle(runs.get("edit"))).workerId).toBe(worker.id);
   expect(cluster.world.store.runs.get("edit")?.spec.residency?.regions).toContain("eu");
 });

@@ -137,7 +137,7 @@ test("delivers each committed event once across coordinators while workers are k
     await cluster.settle(services[0]!.submit({ graph: "steps", runId: "r" }));
     const reading = readWithReconnects(services, () => 1 + Math.floor(random() * 4));
     cluster.sim.after(random() * 150, () => {
-      workers.find(({ addWorker }) => addWorker.id === cluster.runState().owner)?.proc.kill();
+      workers.find(({ worker }) => worker.id === cluster.runState().owner)?.proc.kill();
       cluster.cutLinks();
     });
     cluster.sim.after(random() * 150, () => cluster.cutLinks());
@@ -223,7 +223,7 @@ describe("a client that switches coordinators during a superstep gets a retracti
     await cluster.settle(here!.submit({ graph: "steps", runId: "r" }));
     read(there!, []).catch(() => undefined);
     await cluster.settle(readTo(here!, ({ kind }) => kind === "custom"));
-    workers.find(({ addWorker }) => addWorker.id === cluster.runState().owner)!.proc.kill();
+    workers.find(({ worker }) => worker.id === cluster.runState().owner)!.proc.kill();
     cluster.cutLinks();
     const last = await cluster.settle(readTo(here!, ({ kind, attempt }) => kind === "custom" && attempt === 2));
     expect(await cluster.settle(firstAfter(there!, last))).toMatchObject({ kind: "retract", data: { attempt: 2 } });

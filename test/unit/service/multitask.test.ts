@@ -179,7 +179,7 @@ test.each([
     const atMs = random() * 300;
     cluster.sim.after(atMs + random() * 40, () => coordinators[0]!.proc.kill());
     cluster.sim.after(atMs + random() * 60, () => {
-      workers.find(({ addWorker }) => addWorker.active > 0)?.proc.kill();
+      workers.find(({ worker }) => worker.active > 0)?.proc.kill();
       cluster.cutLinks();
     });
     await cluster.settle(cluster.sim.sleep(atMs));

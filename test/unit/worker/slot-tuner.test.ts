@@ -10,14 +10,14 @@ test.each([
   { options: { slots: 5 }, memory: 0.1, admitted: 5 },
 ])("with $options and memory use $memory, $admitted of 100 runs start", async ({ options, memory, admitted }) => {
   const cluster = new TestCluster(stepsGraph(() => new Promise(() => {})));
-  const { addWorker } = await cluster.addWorker("w0", { ...options, readUsage: () => ({ cpuMs: 0, memory }) });
+  const { worker } = await cluster.addWorker("w0", { ...options, readUsage: () => ({ cpuMs: 0, memory }) });
   const { coordinator } = cluster.addCoordinator();
   const start = (id: number) => coordinator.start(cluster.request({ runId: `r${id}`, threadId: `t${id}` }));
   await cluster.settle(start(0));
   await cluster.settle(cluster.sim.sleep(500));
   await cluster.settle(Promise.all(Array.from({ length: 99 }, (_, index) => start(index + 1))));
   await cluster.settle(cluster.sim.sleep(1_000));
-  expect([addWorker.active, coordinator.queueDepth]).toEqual([admitted, 100 - admitted]);
+  expect([worker.active, coordinator.queueDepth]).toEqual([admitted, 100 - admitted]);
 });
 
 test("a late event loop stops admission until it recovers, and capacity follows CPU use", async () => {

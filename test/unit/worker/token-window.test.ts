@@ -59,16 +59,16 @@ test("a coordinator that does not ask for packed tokens gets ordinary events", a
   const cluster = new TestCluster(
     stepsGraph((name, ctx) => [...name].map((delta) => ctx.streamMessage({ delta }, {}))),
   );
-  const { addWorker, proc } = await cluster.addWorker("w0");
+  const { worker, proc } = await cluster.addWorker("w0");
   const received: RunEvent[] = [];
   async function* asReleased(frames: AsyncIterable<ToWorker>): AsyncIterable<ToWorker> {
     for await (const frame of frames) yield frame.type === "hello" ? { ...frame, takesPackedTokens: false } : frame;
   }
   const endpoint: WorkerEndpoint = {
-    describe: () => addWorker.endpoint.describe(),
-    execute: (run, signal) => addWorker.endpoint.execute(run, signal),
+    describe: () => worker.endpoint.describe(),
+    execute: (run, signal) => worker.endpoint.execute(run, signal),
     async *link(inbound, signal) {
-      for await (const frame of addWorker.endpoint.link(asReleased(inbound), signal)) {
+      for await (const frame of worker.endpoint.link(asReleased(inbound), signal)) {
         if (frame.type === "events") received.push(...frame.events);
         yield frame;
       }
