@@ -20,7 +20,7 @@ const tableHeader = "| Bug | Rule it breaks | Seed |";
 
 /** Returns the first seed in the range that detects the bug. */
 export async function findFailingSeed(name: string, first: number, last: number): Promise<Finding | undefined> {
-  const files = ["../../cluster/plant-bug-hook.ts", "seeds.ts"].map((file) => join(import.meta.dirname, file)) as [
+  const files = ["../../cluster/plant-bug-hook.ts", "run-seeds.ts"].map((file) => join(import.meta.dirname, file)) as [
     string,
     string,
   ];

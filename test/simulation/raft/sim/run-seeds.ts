@@ -1,6 +1,6 @@
 /**
  * Prints the first seed that violates an invariant, or nothing if all pass.
- * Usage: `node test/simulation/raft/sim/seeds.ts FIRST LAST`
+ * Usage: `node test/simulation/raft/sim/run-seeds.ts FIRST LAST`
  */
 import { runSimulation } from "./run-simulation.ts";
 
