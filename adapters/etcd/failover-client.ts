@@ -2,6 +2,7 @@
 import { AgentmaticError, type ErrorCode } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
 import type { EtcdClient, Range, WatchEvent } from "../../src/rpc/etcd-client.ts";
+import { type BackoffPolicy, backoffDelayMs } from "../../src/util/backoff.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
 import { connectToEtcd, type EtcdConnection } from "./connection.ts";
 import type { EtcdOptions } from "./options.ts";
@@ -13,8 +14,7 @@ import type { EtcdOptions } from "./options.ts";
 const minAttemptMs = 700;
 /** The attempt timeout grows to this fraction of the elapsed time, so that a slow server eventually succeeds. */
 const attemptTimeFraction = 0.5;
-const initialBackoffMs = 20;
-const maxBackoffMs = 500;
+const retryBackoff: BackoffPolicy = { initialMs: 20, maxMs: 500, jitter: [0.5, 1.5] };
 
 /** Errors from a server that is unreachable, leaderless or overloaded. */
 const retryableCodes: readonly ErrorCode[] = ["Unavailable", "DeadlineExceeded", "Cancelled", "ResourceExhausted"];
@@ -73,7 +73,7 @@ export class FailoverClient {
         const error = this.#handleFailure(server, thrown);
         // Report a problem only after every server has failed, and one of them twice.
         if (tries > this.#servers.length) this.#onProblem(error.message);
-        const pauseMs = Math.min(maxBackoffMs, initialBackoffMs * 2 ** (tries - 1)) * (0.5 + random.next());
+        const pauseMs = backoffDelayMs(retryBackoff, tries - 1, random);
         if (clock.monotonicMs() - startMs + pauseMs >= timeoutMs) {
           // Include the previous error, because the last attempt may have failed only for lack of time.
           const more =

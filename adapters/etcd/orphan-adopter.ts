@@ -6,14 +6,14 @@ import { hashKey } from "../../src/placement/hash-ring.ts";
 import type { Ports } from "../../src/ports.ts";
 import type { EtcdEntry } from "../../src/rpc/etcd-client.ts";
 import type { PeerProcess } from "../../src/run/peer-ownership.ts";
+import { type BackoffPolicy, exponentialDelayMs } from "../../src/util/backoff.ts";
 import type { FailoverClient } from "./failover-client.ts";
 import { type KeyLayout, processFromText, runFromEntry } from "./key-layout.ts";
 import type { OwnershipWriter } from "./ownership-writer.ts";
 
 const pageSize = 1_000;
 /** The backoff before scanning again, after a failure or while another peer has yet to adopt its share. */
-const initialBackoffMs = 250;
-const maxBackoffMs = 10_000;
+const scanBackoff: BackoffPolicy = { initialMs: 250, maxMs: 10_000 };
 
 export interface OrphanAdopterOptions {
   readonly servers: FailoverClient;
@@ -34,7 +34,7 @@ export class OrphanAdopter {
   readonly #unconfirmed: Set<string> = new Set();
   #isScanRequested = false;
   #isBusy = false;
-  #pauseMs = initialBackoffMs;
+  #retries = 0;
   #wake: () => void = () => {};
 
   constructor(options: OrphanAdopterOptions) {
@@ -44,7 +44,7 @@ export class OrphanAdopter {
   /** Scans repeatedly for runs whose coordinator is dead, until none remain. */
   start(): void {
     this.#isScanRequested = true;
-    this.#pauseMs = initialBackoffMs;
+    this.#retries = 0;
     this.#wake();
     if (!this.#isBusy) void this.#scanLoop();
   }
@@ -76,8 +76,7 @@ export class OrphanAdopter {
   /** Waits for the next scan. A call to `start` ends the wait early. */
   async #pause(): Promise<void> {
     const { ports } = this.#options;
-    const delayMs = this.#pauseMs;
-    this.#pauseMs = Math.min(maxBackoffMs, delayMs * 2);
+    const delayMs = exponentialDelayMs(scanBackoff, this.#retries++);
     await new Promise<void>((resolve) => {
       const cancel = ports.timers.after(delayMs, resolve);
       this.#wake = () => {

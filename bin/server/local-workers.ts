@@ -4,6 +4,7 @@ import type { Coordinator } from "../../adapters/cluster/mod.ts";
 import { createSecret } from "../../adapters/host/processes/process-secret.ts";
 import { defaultDrainMs } from "../../adapters/host/serve-worker.ts";
 import { type Logger, sleep, systemPorts } from "../../src/ports.ts";
+import { type BackoffPolicy, exponentialDelayMs } from "../../src/util/backoff.ts";
 import { parentTokenVariable } from "../worker-cli/parent-token.ts";
 import { type WorkerCommand, WorkerProcess } from "./worker-process.ts";
 
@@ -21,8 +22,7 @@ type Fleet = Pick<Coordinator, "addWorker" | "removeWorker" | "problems">;
 
 export const defaultLocalWorkers = 2;
 export const maxLocalWorkers = 64;
-const initialRestartDelayMs = 250;
-const maxRestartDelayMs = 30_000;
+const restartBackoff: BackoffPolicy = { initialMs: 250, maxMs: 30_000 };
 /** Extra time after the drain timeout before a worker is killed. */
 const stopGraceMs = 6000;
 const hangCheckIntervalMs = 15_000;
@@ -110,8 +110,8 @@ export class LocalWorkers {
   }
 
   async #restart(signal: AbortSignal): Promise<void> {
-    for (let delayMs = initialRestartDelayMs; ; delayMs = Math.min(2 * delayMs, maxRestartDelayMs)) {
-      await sleep(systemPorts.timers, delayMs, signal).catch(() => {});
+    for (let retries = 0; ; retries++) {
+      await sleep(systemPorts.timers, exponentialDelayMs(restartBackoff, retries), signal).catch(() => {});
       if (signal.aborted) return;
       const worker = this.#spawn();
       // A worker that cannot start prints its own error.

@@ -2,6 +2,7 @@
 import type { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { type MemberId, none, type SoftState } from "../raft/types.ts";
+import { type BackoffPolicy, backoffDelayMs } from "../util/backoff.ts";
 import type { PeerLoad } from "./admin-api.ts";
 import type { ConsensusHealth } from "./consensus-health.ts";
 import type { DiskLog, RecoveredLog } from "./log/disk-log.ts";
@@ -38,8 +39,7 @@ const startupStaggerMs = 250;
  * The delay before retrying an election. It exceeds a successful election, and doubles each time to allow for slow
  * machines.
  */
-const electionRetryMs = 300;
-const maxDoublings = 4;
+const electionBackoff: BackoffPolicy = { initialMs: 300, maxMs: 4_800, jitter: [1, 3] };
 
 export class ActiveMember {
   readonly driver: RaftDriver;
@@ -138,9 +138,7 @@ export class ActiveMember {
       health.setAfterGrace("the cluster has no leader, or this peer cannot reach it");
       // A split vote is evident after one round trip, so retry before the election timeout.
       if (role !== "follower") {
-        this.#scheduleElection(
-          electionRetryMs * 2 ** Math.min(this.#failedElections++, maxDoublings) * (1 + 2 * ports.random.next()),
-        );
+        this.#scheduleElection(backoffDelayMs(electionBackoff, this.#failedElections++, ports.random));
       }
       return;
     }

@@ -1,6 +1,7 @@
 /** Retry policies with exponential backoff. The option names match LangGraph.js. */
 import { checkNames, type ErrorCode, invalid, type OptionNames } from "../errors.ts";
 import { type Ports, sleep } from "../ports.ts";
+import { exponentialDelayMs, withJitter } from "../util/backoff.ts";
 import {
   codeOf,
   discardIfPromise,
@@ -94,9 +95,11 @@ function checkNumber(field: string, value: unknown, min: number, max: number): v
 /** Returns the delay after the given 1-based attempt, using a random number in [0, 1) for jitter. */
 export function retryDelayMs(policy: RetryPolicy, attempt: number, random: number): number {
   const { initialInterval = 500, backoffFactor = 2, maxInterval = 128_000, jitter = true } = policy;
-  if (initialInterval === 0) return 0;
-  const grown = Math.min(initialInterval * backoffFactor ** (attempt - 1), maxInterval);
-  return jitter ? grown * (0.5 + random / 2) : grown;
+  const delayMs = exponentialDelayMs(
+    { initialMs: initialInterval, maxMs: maxInterval, factor: backoffFactor },
+    attempt - 1,
+  );
+  return jitter ? withJitter(delayMs, { next: () => random }) : delayMs;
 }
 
 /** Returns true if the policy retries this error. A `retryOn` function receives the unwrapped error. */

@@ -354,7 +354,7 @@ export class RunsService implements RunsApi {
   }
 
   async #result(before: RunRecord, end: RunEnd, { encoded = false, output = true }: WaitOptions): Promise<RunResult> {
-    // What was too large for a message, or omitted for another caller, must be read from the store.
+    // A result that was too large for a message, or omitted for another caller, must be read from the store.
     const isComplete = end.outputOmitted ? !output : encoded || (end.values ?? end.live) !== undefined;
     // Callers that request encoded results need only the outcome, which saves a store read.
     const record = encoded && isComplete ? withOutcome(before, end) : await this.#record(before.spec.runId);

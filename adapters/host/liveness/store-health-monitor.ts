@@ -3,6 +3,7 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { IdleThrottle } from "../../../src/util/idle-throttle.ts";
+import { Poller } from "../../../src/util/poller.ts";
 
 const checkIntervalMs = 2000;
 /** A store that takes longer to respond is considered unreachable. */
@@ -14,17 +15,22 @@ export class StoreHealthMonitor {
   #problem: string | undefined = "the store has not been checked yet";
   readonly #listeners: Set<() => void> = new Set();
   readonly #throttle: IdleThrottle;
-  #cancel: (() => void) | undefined;
-  #closed = false;
+  readonly #poller: Poller;
 
   constructor(saver: Saver, ports: Ports, isIdle: () => boolean) {
     this.#saver = saver;
     this.#ports = ports;
     const isNeeded = () => !isIdle() || this.#problem !== undefined || this.#listeners.size > 0;
     this.#throttle = new IdleThrottle(ports.clock, isNeeded);
+    this.#poller = new Poller({
+      ports,
+      intervalMs: checkIntervalMs,
+      subject: "store health",
+      poll: () => this.#poll(),
+    });
   }
 
-  /** Call on each probe. An idle worker that nobody probes checks the store less often. */
+  /** Call on each probe. An idle worker that receives no probes checks the store less often. */
   keepFresh(): void {
     this.#throttle.wake();
   }
@@ -41,17 +47,15 @@ export class StoreHealthMonitor {
   }
 
   start(): void {
-    void this.#poll();
+    this.#poller.start();
   }
 
   close(): void {
-    this.#closed = true;
-    this.#cancel?.();
+    void this.#poller.close();
   }
 
-  async #poll(): Promise<void> {
+  async #poll(): Promise<undefined> {
     if (this.#throttle.shouldRead()) await this.#check();
-    if (!this.#closed) this.#cancel = this.#ports.timers.after(checkIntervalMs, () => void this.#poll());
   }
 
   async #check(): Promise<void> {

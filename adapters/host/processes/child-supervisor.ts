@@ -5,6 +5,7 @@ import process from "node:process";
 import { createInterface } from "node:readline";
 import type { Health } from "../../../src/http/health-and-metrics-routes.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
+import { type BackoffPolicy, exponentialDelayMs } from "../../../src/util/backoff.ts";
 import { isInExecutable } from "../package-info.ts";
 import type { Backend } from "./connection-router.ts";
 import { createSecret, secretHeader } from "./process-secret.ts";
@@ -35,8 +36,7 @@ const healthCheckIntervalMs = 1_000;
 /** Extra time beyond `busyMs` before an unresponsive child is killed. */
 const graceMs = 5_000;
 const minFailedChecks = 3;
-const initialRestartDelayMs = 100;
-const maxRestartDelayMs = 30_000;
+const restartBackoff: BackoffPolicy = { initialMs: 100, maxMs: 30_000 };
 /** The restart delay resets once a child has run for this long. */
 const stableUptimeMs = 60_000;
 
@@ -135,14 +135,14 @@ export class ChildSupervisor {
   async #restartOnExit(): Promise<void> {
     const { clock, timers, logger } = this.#options.ports;
     const { signal } = this.#stopping;
-    for (let pauseMs = initialRestartDelayMs, startMs = clock.monotonicMs(); ; startMs = clock.monotonicMs()) {
+    for (let restarts = 0, startMs = clock.monotonicMs(); ; startMs = clock.monotonicMs()) {
       const { why } = await this.#exited;
       if (signal.aborted) return;
-      pauseMs = clock.monotonicMs() - startMs > stableUptimeMs ? initialRestartDelayMs : pauseMs;
+      if (clock.monotonicMs() - startMs > stableUptimeMs) restarts = 0;
+      const pauseMs = exponentialDelayMs(restartBackoff, restarts++);
       logger.log("warn", "Worker process exited; restarting it", { process: this.slot.index, why, pauseMs });
       await sleep(timers, pauseMs, signal).catch(() => {});
       if (signal.aborted) return;
-      pauseMs = Math.min(maxRestartDelayMs, pauseMs * 2);
       void this.#spawn();
     }
   }

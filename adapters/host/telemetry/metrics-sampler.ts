@@ -8,6 +8,7 @@ import { readQueueDepths } from "../../../src/run/store/queue-depth.ts";
 import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../../../src/telemetry/metrics/metrics.ts";
 import { IdleThrottle } from "../../../src/util/idle-throttle.ts";
+import { Poller } from "../../../src/util/poller.ts";
 
 const breakerStates: readonly BreakerState[] = ["closed", "open", "half-open"];
 const raftRoles: readonly RaftMetrics["role"][] = ["leader", "follower", "candidate", "pre-candidate"];
@@ -29,10 +30,10 @@ export class MetricsSampler {
   readonly #metrics: Metrics;
   readonly #delaysMs: number[] = [];
   readonly #depthThrottle: IdleThrottle;
+  readonly #depthPoller: Poller;
   #queueDepth = 0;
   #cpu: ReturnType<typeof process.cpuUsage> = { user: 0, system: 0 };
   #cancelDelay: (() => void) | undefined;
-  #cancelDepth: (() => void) | undefined;
   #closed = false;
   /** Set once this worker is a peer. */
   raft: () => RaftMetrics | undefined = () => undefined;
@@ -42,22 +43,28 @@ export class MetricsSampler {
     this.#ports = ports;
     this.#metrics = metrics;
     this.#depthThrottle = new IdleThrottle(ports.clock, () => !isIdle() || this.#queueDepth > 0);
+    this.#depthPoller = new Poller({
+      ports,
+      intervalMs: depthIntervalMs,
+      subject: "queue depth",
+      poll: () => this.#sampleQueueDepth(),
+    });
   }
 
-  /** Call on each scrape. An idle worker that nobody scrapes reads the queue depth less often. */
+  /** Call on each scrape. An idle worker that is not scraped reads the queue depth less often. */
   keepFresh(): void {
     this.#depthThrottle.wake();
   }
 
   start(): void {
     this.#scheduleSample();
-    void this.#sampleQueueDepth();
+    this.#depthPoller.start();
   }
 
   close(): void {
     this.#closed = true;
     this.#cancelDelay?.();
-    this.#cancelDepth?.();
+    void this.#depthPoller.close();
   }
 
   #scheduleSample(): void {
@@ -98,7 +105,7 @@ export class MetricsSampler {
     this.#metrics.gauge(metricNames.raftCommitLag, Math.max(0, status.commit - status.applied));
   }
 
-  async #sampleQueueDepth(): Promise<void> {
+  async #sampleQueueDepth(): Promise<undefined> {
     try {
       if (this.#depthThrottle.shouldRead()) {
         this.#queueDepth = (await readQueueDepths(this.#saver)).reduce((sum, { waiting }) => sum + waiting, 0);
@@ -107,7 +114,5 @@ export class MetricsSampler {
     } catch {
       // Keep the last value: a false 0 would trigger a scale-in, and readiness already reports the outage.
     }
-    if (!this.#closed)
-      this.#cancelDepth = this.#ports.timers.after(depthIntervalMs, () => void this.#sampleQueueDepth());
   }
 }

@@ -152,7 +152,7 @@ export class LangGraphRuntime implements GraphRuntime {
       if (result.end === "failed") throw this.#graphError(result.thrown);
       if (result.end !== "drained") return await this.#complete(opened, result);
       if (scope.draining()) throw infrastructureError(new AgentmaticError("Unavailable", "the worker is draining"));
-      // Otherwise only a node asked LangGraph to drain, and the run goes on.
+      // Otherwise only a node asked LangGraph to drain, and the run continues.
       if (scope.control?.drained) return await finish(thread, "interrupted");
     }
   }

@@ -1,9 +1,10 @@
 /** Receives thread release notifications on a dedicated LISTEN connection. They are only hints (P19). */
 import type { Releases } from "../../../src/checkpoint/saver.ts";
 import type { Ports } from "../../../src/ports.ts";
+import { type BackoffPolicy, exponentialDelayMs } from "../../../src/util/backoff.ts";
 import type { Session } from "./session.ts";
 
-const reconnectDelayMs = { first: 250, most: 30_000 } as const;
+const reconnectBackoff: BackoffPolicy = { initialMs: 250, maxMs: 30_000 };
 
 export interface ConnectionCallbacks {
   onnotify(channel: string, payload: string): void;
@@ -66,8 +67,7 @@ export class NotificationListener implements Releases {
     this.#session = undefined;
     if (this.#closed) return;
     this.#cancel();
-    const delayMs = Math.min(reconnectDelayMs.first * 2 ** this.#tries, reconnectDelayMs.most);
-    this.#tries = Math.min(this.#tries + 1, 10);
+    const delayMs = exponentialDelayMs(reconnectBackoff, this.#tries++);
     this.#cancel = this.#options.ports.timers.after(delayMs, () => void this.#connect());
   }
 }

@@ -3,7 +3,7 @@ import type { ListObjectsV2CommandInput, ListObjectsV2CommandOutput, S3Client } 
 import { defaultMaxCommitBytes } from "../../../src/checkpoint/size-limits.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
-import { withJitter } from "../../../src/util/backoff.ts";
+import { type BackoffPolicy, backoffDelayMs, withJitter } from "../../../src/util/backoff.ts";
 import { Semaphore } from "../../../src/util/semaphore.ts";
 import {
   isMissing,
@@ -63,7 +63,7 @@ const maxListPages = 1000;
 const maxDeleteKeys = 1000;
 const maxWaiting = 10_000;
 const maxAttempts = 4;
-const backoffMs = 50;
+const retryBackoff: BackoffPolicy = { initialMs: 100, maxMs: 400 };
 /**
  * R2 allows one write per second to a key (https://developers.cloudflare.com/r2/platform/limits/), so shorter delays
  * only waste attempts.
@@ -260,14 +260,14 @@ export class BucketClient {
       } catch (thrown) {
         if (tries === maxAttempts || !isTransient(thrown)) throw thrown;
         if (isThrottled(thrown)) await this.#waitAfterThrottle();
-        else if (tries > 1 || !isReset(thrown)) await sleep(timers, withJitter(backoffMs * 2 ** tries, random));
+        else if (tries > 1 || !isReset(thrown)) await sleep(timers, backoffDelayMs(retryBackoff, tries - 1, random));
       }
     }
   }
 
   #waitAfterThrottle(): Promise<void> {
     const { timers, random } = this.#options.ports;
-    return sleep(timers, throttledMs * (1 + random.next() / 4));
+    return sleep(timers, withJitter(throttledMs, random, [1, 1.25]));
   }
 
   async #attempt<T>(operation: string, bytes: number, request: Request<T>): Promise<T> {

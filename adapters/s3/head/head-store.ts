@@ -4,6 +4,7 @@
  */
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
+import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import type { BucketClient, FetchedObject } from "../connection/bucket-client.ts";
 import type { EndEntry } from "../history/log-entries.ts";
 import { isFull, spill } from "../history/paged-log.ts";
@@ -58,8 +59,7 @@ const maxBatchSize = 256;
 const maxAttempts = 40;
 /** How many of those attempts may have an unknown outcome. */
 const maxUnknownOutcomes = 5;
-const backoffMs = 10;
-const maxBackoffMs = 400;
+const conflictBackoff: BackoffPolicy = { initialMs: 10, maxMs: 400, jitter: [0.25, 1.25] };
 
 export class HeadStore {
   readonly #options: HeadStoreOptions;
@@ -192,7 +192,7 @@ export class HeadStore {
 
   #pause(round: number): Promise<void> {
     const { timers, random } = this.#options.ports;
-    return sleep(timers, Math.min(backoffMs * 2 ** Math.min(round, 10), maxBackoffMs) * (0.25 + random.next()));
+    return sleep(timers, backoffDelayMs(conflictBackoff, round, random));
   }
 
   #queueFor(threadId: string): ThreadQueue {

@@ -14,16 +14,19 @@ import {
   type StoredDocument,
 } from "../../../src/run/store/document-store.ts";
 import { timerPrefix } from "../../../src/run/store/timer-documents.ts";
+import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { maxListKeys } from "../connection/bucket-client.ts";
 import { pack, unpack } from "../object-format.ts";
 import type { S3Store } from "../store.ts";
 
 interface DocumentObject extends StoredDocument {
+  /** Marks a tombstone. */
   readonly gone: boolean;
   readonly etag: string;
 }
 
 const maxAttempts = 8;
+const conflictBackoff: BackoffPolicy = { initialMs: 5, maxMs: 1_280, jitter: [0.5, 1.5] };
 const maxConcurrentReads = 32;
 
 export class S3Documents {
@@ -90,7 +93,7 @@ export class S3Documents {
       }
       const put = await client.putIf(at, body, found ? { match: found.etag } : "absent");
       if (put.kind === "written") return;
-      await sleep(ports.timers, 5 * 2 ** tries * (0.5 + ports.random.next()));
+      await sleep(ports.timers, backoffDelayMs(conflictBackoff, tries, ports.random));
     }
     throw new AgentmaticError(
       "Unavailable",

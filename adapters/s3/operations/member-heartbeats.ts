@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../../src/errors.ts";
 import { sleep } from "../../../src/ports.ts";
 import { type Member, maxMembers } from "../../../src/run/store/run-store.ts";
+import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { KeyedMutex } from "../../../src/util/keyed-mutex.ts";
 import { type ListedObject, maxListKeys } from "../connection/bucket-client.ts";
 import type { S3Store } from "../store.ts";
@@ -18,6 +19,7 @@ interface MemberObject {
 }
 
 const maxAttempts = 40;
+const conflictBackoff: BackoffPolicy = { initialMs: 10, maxMs: 100, jitter: [0.5, 1.5] };
 const maxConcurrentReads = 32;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
@@ -68,7 +70,7 @@ export class Members {
         if (!found) await this.#trim();
         return member.beat;
       }
-      if (tries > 1) await sleep(ports.timers, 5 * Math.min(tries, 20) * (0.5 + ports.random.next()));
+      if (tries > 1) await sleep(ports.timers, backoffDelayMs(conflictBackoff, tries - 2, ports.random));
     }
     throw new AgentmaticError(
       "Unavailable",

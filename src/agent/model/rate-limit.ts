@@ -8,6 +8,7 @@ import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
 import { checkLimit } from "../../policy/rate-limit/limit-policy.ts";
 import type { LimitPass } from "../../policy/rate-limit/limit-registry.ts";
 import { sleepWithHeartbeat } from "../../policy/sleep-with-heartbeat.ts";
+import { backoffDelayMs, withJitter } from "../../util/backoff.ts";
 
 /** Configures retries after a model provider returns HTTP 429, 503 or 529. */
 export interface RateLimitPolicy {
@@ -105,15 +106,14 @@ function computeDelayMs(
   cause: unknown,
 ): number {
   const { maxTries = 6, initialMs = 1_000, maxDelayMs = 30_000, maxWaitMs = 300_000 } = policy;
-  const random = ports.random.next();
-  const exponentialMs = Math.min(initialMs * 2 ** (attempt - 1), maxDelayMs) * (0.5 + random / 2);
-  const minDelayMs = retryAfterMs > 0 ? retryAfterMs : exponentialMs;
+  const minDelayMs =
+    retryAfterMs > 0 ? retryAfterMs : backoffDelayMs({ initialMs, maxMs: maxDelayMs }, attempt - 1, ports.random);
   const remainingMs = Math.min(
     maxWaitMs - waitedMs,
     deadlineMs === undefined ? Number.POSITIVE_INFINITY : deadlineMs - ports.clock.monotonicMs(),
   );
   if (attempt < maxTries && minDelayMs < remainingMs) {
-    const jitterMs = retryAfterMs > 0 ? random * Math.min(retryAfterMs / 10, maxJitterMs) : 0;
+    const jitterMs = retryAfterMs > 0 ? withJitter(Math.min(retryAfterMs / 10, maxJitterMs), ports.random, [0, 1]) : 0;
     return Math.min(minDelayMs + jitterMs, remainingMs);
   }
   const requestedDelay = retryAfterMs > 0 ? ` and requested a delay of ${Math.ceil(retryAfterMs)} ms` : "";

@@ -5,7 +5,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../../run/peer-ownership.ts";
-import { withJitter } from "../../util/backoff.ts";
+import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 
 export interface ConsensusClientOptions {
   readonly ownership: Ownership;
@@ -17,8 +17,7 @@ export interface ConsensusClientOptions {
   };
 }
 
-const initialRetryMs = 100;
-const maxRetryMs = 2_000;
+const registrationBackoff: BackoffPolicy = { initialMs: 100, maxMs: 2_000 };
 /** The retry hint for callers while there is no quorum: about one election. */
 const retryAfterMs = 1_000;
 
@@ -44,9 +43,9 @@ export class ConsensusClient {
       listener.changed();
       if (!this.#cancelRetry || ownership.problem !== undefined) return;
       this.#cancelRetry();
-      void this.#register(initialRetryMs);
+      void this.#register();
     });
-    void this.#register(initialRetryMs);
+    void this.#register();
   }
 
   get ready(): boolean {
@@ -104,7 +103,7 @@ export class ConsensusClient {
     }
   }
 
-  async #register(delayMs: number): Promise<void> {
+  async #register(retries = 0): Promise<void> {
     const { ownership, self, ports, listener } = this.#options;
     this.#cancelRetry = undefined;
     try {
@@ -119,8 +118,8 @@ export class ConsensusClient {
       ports.logger.log("debug", "Failed to register with the peers; retrying", {
         code: AgentmaticError.from(thrown).code,
       });
-      const next = Math.min(maxRetryMs, delayMs * 2);
-      this.#cancelRetry = ports.timers.after(withJitter(delayMs, ports.random), () => void this.#register(next));
+      const delayMs = backoffDelayMs(registrationBackoff, retries, ports.random);
+      this.#cancelRetry = ports.timers.after(delayMs, () => void this.#register(retries + 1));
     }
   }
 
@@ -131,7 +130,7 @@ export class ConsensusClient {
     } else if (this.#registered && !this.#closed) {
       // The peers declared this process dead while it was paused and reassigned its runs, so it registers again.
       this.#registered = false;
-      void this.#register(initialRetryMs);
+      void this.#register();
     }
   }
 }

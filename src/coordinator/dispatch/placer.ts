@@ -10,7 +10,7 @@ import { listRunsToCancel } from "../../run/lifecycle/multitask-strategies.ts";
 import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../run/record.ts";
 import { checkWireLimits } from "../../run/request/run-spec.ts";
 import type { RunWait } from "../../run/runs-api.ts";
-import { withJitter } from "../../util/backoff.ts";
+import { exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import { consensusWait, explainPlacement, threadWait } from "../queue/explain-wait.ts";
 import type { QueueOptions } from "../queue/limits.ts";
 import { RunQueue } from "../queue/run-queue.ts";
@@ -20,13 +20,7 @@ import type { ConsensusClient } from "./consensus-client.ts";
 import { DispatchSender, type DispatchSenderOptions } from "./dispatch-sender.ts";
 import type { MemoryStoreAffinity } from "./memory-store-affinity.ts";
 import type { ResidencyGuard } from "./residency-guard.ts";
-import {
-  initialPlacementBackoffMs,
-  initialStoreRetryMs,
-  maxStoreRetryMs,
-  placementBackoffMs,
-  type RetrySleeper,
-} from "./retry-delays.ts";
+import { placementBackoff, placementBackoffMs, type RetrySleeper, storeBackoff } from "./retry-delays.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 
 export interface PlacerOptions extends DispatchSenderOptions {
@@ -151,7 +145,7 @@ export class Placer {
       if (this.#place(tracked, this.#options.strategy.choose(fit, run, eligible))) return "done";
       // Retry on a timer, because the strategy may choose another worker even if no worker's state changes.
       tracked.recordPlacementFailure();
-      this.enqueue(tracked, Math.max(initialPlacementBackoffMs, placementBackoffMs(tracked)));
+      this.enqueue(tracked, Math.max(placementBackoff.initialMs, placementBackoffMs(tracked)));
       return "done";
     });
     this.#scheduleWake();
@@ -226,7 +220,7 @@ export class Placer {
     const { saver, ports, cancel } = this.#options;
     if (this.#displacing.has(tracked)) return;
     this.#displacing.add(tracked);
-    for (let delayMs = initialStoreRetryMs; !this.#closed && tracked.phase !== "ended"; delayMs *= 2) {
+    for (let retries = 0; !this.#closed && tracked.phase !== "ended"; retries++) {
       try {
         const others = await listRunsToCancel(saver, tracked.record);
         for (const { spec } of others) await cancel(spec.runId);
@@ -238,7 +232,7 @@ export class Placer {
           code,
         });
       }
-      await this.#options.sleeper.sleep(Math.min(maxStoreRetryMs, delayMs));
+      await this.#options.sleeper.sleep(exponentialDelayMs(storeBackoff, retries));
     }
     this.#displacing.delete(tracked);
   }

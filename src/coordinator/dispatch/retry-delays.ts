@@ -1,18 +1,16 @@
 /** The coordinator's retry delays, and sleeps that end early when it closes. */
 import type { Ports } from "../../ports.ts";
-import { withJitter } from "../../util/backoff.ts";
+import { type BackoffPolicy, exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 
-export const initialStoreRetryMs = 50;
-export const maxStoreRetryMs = 2_000;
-export const initialPlacementBackoffMs = 20;
-const maxPlacementBackoffMs = 2_000;
+export const storeBackoff: BackoffPolicy = { initialMs: 50, maxMs: 2_000 };
+export const placementBackoff: BackoffPolicy = { initialMs: 20, maxMs: 2_000 };
 
 /**
  * The delay before a rejected run is placed again. The first retry is immediate, since another worker may accept it.
  */
 export function placementBackoffMs({ placementFailures: failures }: TrackedRun): number {
-  return failures < 2 ? 0 : Math.min(maxPlacementBackoffMs, initialPlacementBackoffMs * 2 ** Math.min(failures, 10));
+  return failures < 2 ? 0 : exponentialDelayMs(placementBackoff, failures);
 }
 
 export class RetrySleeper {

@@ -13,6 +13,7 @@ import { anyone, type HandoffReason, isTerminal, logNames, type RunRecord } from
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import type { RunEnd } from "../../run/worker-protocol.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
+import { exponentialDelayMs } from "../../util/backoff.ts";
 import type { ActivityHistory } from "../activity-history.ts";
 import { catchUp } from "../events/catch-up.ts";
 import type { PerStore } from "../per-zone-store.ts";
@@ -20,7 +21,7 @@ import type { BacklogStats } from "../queue/backlog-stats.ts";
 import type { RecoverySweeper } from "../recovery/recovery-sweeper.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
 import { Placer, type PlacerOptions, type UnplacedRunHandler } from "./placer.ts";
-import { initialStoreRetryMs, maxStoreRetryMs, placementBackoffMs } from "./retry-delays.ts";
+import { placementBackoffMs, storeBackoff } from "./retry-delays.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 import type { TrackedRunIndex } from "./tracked-run-index.ts";
 
@@ -53,7 +54,7 @@ export class RunReconciler implements UnplacedRunHandler {
     if (tracked.phase === "ended") return;
     tracked.startReconciling(this.#options.ports.clock.monotonicMs());
     const { ports, sleeper } = this.#options;
-    for (let delayMs = initialStoreRetryMs; !sleeper.closed; delayMs = Math.min(maxStoreRetryMs, delayMs * 2)) {
+    for (let retries = 0; !sleeper.closed; retries++) {
       try {
         await this.#decide(tracked, reason, lostWorkerId);
         return;
@@ -64,7 +65,7 @@ export class RunReconciler implements UnplacedRunHandler {
           code,
         });
       }
-      await sleeper.sleep(delayMs);
+      await sleeper.sleep(exponentialDelayMs(storeBackoff, retries));
     }
   }
 

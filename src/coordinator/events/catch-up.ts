@@ -6,6 +6,7 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { logNames } from "../../run/record.ts";
+import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import type { RetrySleeper } from "../dispatch/retry-delays.ts";
 import type { TrackedRun } from "../dispatch/tracked-run.ts";
 import { readMissedEvents } from "./replay.ts";
@@ -18,7 +19,7 @@ export interface CatchUpOptions {
 
 /** Read attempts before subscribers get an error about the missing events. */
 const maxAttempts = 6;
-const initialRetryMs = 50;
+const retryBackoff: BackoffPolicy = { initialMs: 50, maxMs: 800 };
 
 /**
  * Replays missed committed events from the store. `hasEnded` means that the run is terminal and no live events will
@@ -35,7 +36,6 @@ export async function catchUp(tracked: TrackedRun, hasEnded: boolean, options: C
   // With `exit` durability there is nothing in the store to replay until the run ends.
   const canReplay = durability !== "exit" || hasEnded;
   const run = { runId, threadId: record.spec.threadId, attempt: record.state.attempt, kinds, subgraphs };
-  let delayMs = initialRetryMs;
   for (let tries = 1; ; tries++) {
     try {
       await reconcileUnconfirmedCommits(tracked, hasEnded, saver);
@@ -45,8 +45,7 @@ export async function catchUp(tracked: TrackedRun, hasEnded: boolean, options: C
       const { code } = AgentmaticError.from(thrown);
       ports.logger.log("warn", "Failed to read missed events from the store", { ...logNames(record.spec), code });
       if (tries < maxAttempts && !sleeper.closed) {
-        await sleeper.sleep(delayMs);
-        delayMs *= 2;
+        await sleeper.sleep(exponentialDelayMs(retryBackoff, tries - 1));
         continue;
       }
       const text = `Missed events of run ${runId} could not be read from the store. The run continues; join it again.`;

@@ -2,6 +2,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { DiscoveredAddresses, type Discovery } from "../../placement/worker-discovery.ts";
 import type { Ports } from "../../ports.ts";
+import { withJitter } from "../../util/backoff.ts";
 import type { ConnectionProblem } from "./connection-problems.ts";
 
 export interface DiscoveryPollerOptions {
@@ -88,7 +89,7 @@ export class DiscoveryPoller {
     this.#cancel();
     const everyMs = discovery.everyMs ?? defaultIntervalMs;
     // Jitter keeps coordinators that started together from polling in lockstep.
-    const usualMs = everyMs * (0.8 + ports.random.next() * 0.4);
+    const usualMs = withJitter(everyMs, ports.random, [0.8, 1.2]);
     const delayMs = this.#earlyPollRequested || this.#error ? Math.min(earlyPollMs, usualMs) : usualMs;
     const leftMs = this.#lastPollMs + delayMs - ports.clock.monotonicMs();
     this.#cancel = ports.timers.after(Math.max(0, leftMs), () => void this.poll());

@@ -21,7 +21,7 @@ import type {
   ToWorker,
   WorkerInfo,
 } from "../../run/worker-protocol.ts";
-import { withJitter } from "../../util/backoff.ts";
+import { type BackoffPolicy, exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import { LivenessMonitor } from "./liveness-monitor.ts";
 
 export interface LinkOptions {
@@ -58,8 +58,7 @@ export interface LinkListener {
 }
 
 const maxOutboundFrames = 4_096;
-const initialRetryMs = 100;
-const maxRetryMs = 2_000;
+const reconnectBackoff: BackoffPolicy = { initialMs: 100, maxMs: 2_000 };
 /** A connection attempt that fails after this long has timed out, as opposed to being refused. */
 const connectTimeoutThresholdMs = 2_000;
 /** Missed heartbeats after which the link starts to monitor the worker's liveness signal. */
@@ -224,6 +223,7 @@ export class WorkerLink {
     const { ports, heartbeatTimeoutMs } = this.#options;
     let reached = false;
     let shortConnections = 0;
+    let retries = 0;
     for (let delayMs = 0; !this.#closed.signal.aborted; ) {
       const silenceMs = ports.clock.monotonicMs() - Math.max(this.#lastReceivedMs, this.#liveness.lastSignalMs);
       if (delayMs > 0)
@@ -241,8 +241,9 @@ export class WorkerLink {
       if (this.#timedOut) this.#reportDown("silent");
       if (reached) {
         // Reconnect immediately after a stream ends, but back off if streams keep ending right after they open.
-        shortConnections = elapsedMs < maxRetryMs ? shortConnections + 1 : 0;
-        delayMs = shortConnections > 1 ? Math.min(maxRetryMs, initialRetryMs * 2 ** Math.min(shortConnections, 8)) : 0;
+        shortConnections = elapsedMs < reconnectBackoff.maxMs ? shortConnections + 1 : 0;
+        retries = shortConnections;
+        delayMs = shortConnections > 1 ? exponentialDelayMs(reconnectBackoff, shortConnections) : 0;
         continue;
       }
       shortConnections = 0;
@@ -253,7 +254,8 @@ export class WorkerLink {
         this.#options.listener.failed?.(this, this.#lastError!);
       }
       this.#options.listener.changed(this);
-      delayMs = mayBeAlive ? initialRetryMs : Math.min(maxRetryMs, Math.max(initialRetryMs, delayMs * 2));
+      retries = mayBeAlive || delayMs === 0 ? 0 : retries + 1;
+      delayMs = exponentialDelayMs(reconnectBackoff, retries);
     }
   }
 

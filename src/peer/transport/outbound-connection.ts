@@ -2,7 +2,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import type { MemberId, Message } from "../../raft/types.ts";
-import { withJitter } from "../../util/backoff.ts";
+import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 import { Outbox, type OutboxOptions } from "./outbox.ts";
 import type { Hello, PeerDialer } from "./protocol.ts";
 
@@ -20,15 +20,14 @@ export interface OutboundConnectionOptions extends OutboxOptions {
 }
 
 /** The reconnect backoff. It is short, so that a restarted peer is reached before it is declared dead. */
-const initialBackoffMs = 25;
-const maxBackoffMs = 1000;
+const reconnectBackoff: BackoffPolicy = { initialMs: 25, maxMs: 1000 };
 
 export class OutboundConnection {
   readonly #options: OutboundConnectionOptions;
   readonly #outbox: Outbox;
   readonly #closing = new AbortController();
   #backoff = new AbortController();
-  #delayMs = initialBackoffMs;
+  #retries = 0;
   /** Aborts the current connection. */
   #connection = new AbortController();
 
@@ -49,7 +48,7 @@ export class OutboundConnection {
 
   /** Skips the backoff. Called when the remote member connects to this one, which shows that it is up. */
   skipBackoff(): void {
-    this.#delayMs = initialBackoffMs;
+    this.#retries = 0;
     this.#backoff.abort();
   }
 
@@ -74,7 +73,7 @@ export class OutboundConnection {
               "Unavailable",
               `Expected member ${id} at ${address}, but member ${remoteId} responded. Check --peers and DNS.`,
             );
-          this.#delayMs = initialBackoffMs;
+          this.#retries = 0;
           this.#options.onHandshake(undefined);
         }
       } catch (thrown) {
@@ -86,8 +85,7 @@ export class OutboundConnection {
       this.#outbox.clear();
       this.#options.onDisconnect();
       this.#backoff = new AbortController();
-      const waitMs = withJitter(this.#delayMs, ports.random);
-      this.#delayMs = Math.min(maxBackoffMs, this.#delayMs * 2);
+      const waitMs = backoffDelayMs(reconnectBackoff, this.#retries++, ports.random);
       await sleep(ports.timers, waitMs, AbortSignal.any([signal, this.#backoff.signal])).catch(() => {});
     }
   }

@@ -6,6 +6,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { type DocumentStore, readDocument, type StoredDocument } from "../../run/store/document-store.ts";
 import { infrastructureCodes } from "../../run/store/transient-errors.ts";
+import { type BackoffPolicy, backoffDelayMs, withJitter } from "../../util/backoff.ts";
 import { type LimitPolicy, limitKey } from "./limit-policy.ts";
 import { BucketEstimate, type StoredBucket } from "./token-bucket-estimate.ts";
 
@@ -34,8 +35,7 @@ const defaultMaxWaitMs = 300_000;
 /** The minimum interval between store writes while capacity is low. */
 const batchWindowMs = 500;
 const heartbeatMs = 500;
-const retryFirstMs = 10;
-const retryMaxMs = 1_000;
+const storeBackoff: BackoffPolicy = { initialMs: 10, maxMs: 1_000, jitter: [0.5, 1.5] };
 /** Authentication and permission errors from the store are thrown after this many retries (about 30 seconds). */
 const maxStoreRejections = 36;
 /** The assumed tokens per call until actual usage is reported. */
@@ -146,7 +146,7 @@ export class SharedLimit {
         const waitMs = this.#waitMs(nowMs);
         if (waitMs > 0 && this.#waiters.size > 0) {
           // Add jitter to avoid write conflicts, then read again because another process may have written.
-          await this.#pause(waitMs + this.#ports.random.next() * Math.min(waitMs, batchWindowMs / 4));
+          await this.#pause(waitMs + withJitter(Math.min(waitMs, batchWindowMs / 4), this.#ports.random, [0, 1]));
           this.#version = undefined;
         } else await this.#reserveBatch(nowMs);
         tries = 0;
@@ -154,8 +154,7 @@ export class SharedLimit {
         const error = AgentmaticError.from(thrown);
         if (!error.retryable && (!infrastructureCodes.includes(error.code) || tries >= maxStoreRejections)) throw error;
         this.#version = undefined;
-        const delayMs = Math.min(retryFirstMs * 2 ** tries++, retryMaxMs);
-        await this.#pause(delayMs * (0.5 + this.#ports.random.next()));
+        await this.#pause(backoffDelayMs(storeBackoff, tries++, this.#ports.random));
       }
     }
   }

@@ -12,6 +12,7 @@ import type { Admitted } from "../../run/store/run-store.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../../telemetry/metrics/metrics.ts";
+import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import type { EnforcementPoint } from "../enforcement-points.ts";
 import type { LocatableStore, StoreLocator } from "../store-locator.ts";
 import type { AuditEvent } from "./audit-record.ts";
@@ -47,8 +48,7 @@ const retryableCodes: readonly ErrorCode[] = [
 ];
 /** How long a write is retried. This delays the run, but a record without its end entry would fail the audit. */
 const retryWindowMs = 10_000;
-const initialRetryDelayMs = 50;
-const maxRetryDelayMs = 1_000;
+const retryBackoff: BackoffPolicy = { initialMs: 50, maxMs: 1_000 };
 /** Limits the set that deduplicates rejections, which repeat each time a queued run is placed. */
 const maxRememberedRejections = 1_000;
 /** Admission errors that prove the run was not stored. After any other error it may exist. */
@@ -162,7 +162,8 @@ export class AuditWriter {
   ): Promise<void> {
     const { metrics, ports } = this.#options;
     const untilMs = ports.clock.monotonicMs() + retryWindowMs;
-    for (let delayMs = initialRetryDelayMs; ; delayMs = Math.min(maxRetryDelayMs, delayMs * 2)) {
+    for (let retries = 0; ; retries++) {
+      const delayMs = exponentialDelayMs(retryBackoff, retries);
       try {
         const auditEvent = await this.#buildEvent(runId, attempt, details ?? { event: "handed-off" });
         const past = history.map(({ worker, reason, ...rest }): AuditEvent => {

@@ -9,6 +9,7 @@ import { newRunId, newThreadIdInSameZone } from "../../run/ids.ts";
 import { moveRun } from "../../run/move-run.ts";
 import type { RunsApi } from "../../run/runs-api.ts";
 import { withRetryRunId, withRetryThreadId } from "../../run/store/transient-errors.ts";
+import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import { abortError } from "../conversion/errors.ts";
 
 /**
@@ -16,8 +17,7 @@ import { abortError } from "../conversion/errors.ts";
  * leader.
  */
 const maxPasses = 14;
-const initialBackoffMs = 100;
-const maxBackoffMs = 1_000;
+const retryBackoff: BackoffPolicy = { initialMs: 100, maxMs: 1_000 };
 const unknownOutcomeCodes: readonly ErrorCode[] = ["Unavailable", "DeadlineExceeded", "Cancelled"];
 
 /** The retry state of one call. */
@@ -44,7 +44,7 @@ export function createFailoverRuns(
     if (current() === from) clientIndex++;
     const passes = Math.floor(tries / clients.length);
     if (tries % clients.length !== 0) return;
-    const pauseMs = Math.min(maxBackoffMs, initialBackoffMs * 2 ** (passes - 1));
+    const pauseMs = exponentialDelayMs(retryBackoff, passes - 1);
     // An abort during backoff throws the same error as an abort during a call.
     await sleep(timers, pauseMs, signal).catch((reason: unknown) => Promise.reject(abortError(reason)));
   };

@@ -12,14 +12,14 @@ import type { EventKind } from "../../run/events/run-event.ts";
 import { raceAbort } from "../../run/lifecycle/abort-signal.ts";
 import { checkSameStore } from "../../run/store/store-identity.ts";
 import type { Dispatch, ToCoordinator, ToWorker, WorkerEndpoint, WorkerInfo } from "../../run/worker-protocol.ts";
+import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import { isServerResponse } from "../conversion/errors.ts";
 
 /** Calls are paused while this many frames are waiting for the coordinator. */
 const maxBufferedFrames = 1_024;
 const maxMissedHeartbeats = 3;
 /** Backoff after a dropped call, so that a failing worker is not retried in a tight loop. */
-const initialBackoffMs = 50;
-const maxBackoffMs = 2_000;
+const retryBackoff: BackoffPolicy = { initialMs: 50, maxMs: 2_000 };
 /** An open call cannot add event kinds, so it requests all that a later subscriber might want. */
 const requestedKinds: readonly EventKind[] = ["values", "updates", "messages", "custom", "checkpoints", "retract"];
 
@@ -41,7 +41,7 @@ export class CallPerRunLink {
   /** Stays the same across reconnects. A worker restart shows only as dropped calls. */
   readonly #id: string;
   #lastDropMs = Number.NEGATIVE_INFINITY;
-  #delayMs = initialBackoffMs;
+  #retries = 0;
 
   constructor(worker: Callable, ports: Ports) {
     this.#worker = worker;
@@ -80,10 +80,10 @@ export class CallPerRunLink {
   /** Waits before the next call. The delay doubles with each consecutive dropped call. */
   async #pause(signal: AbortSignal): Promise<void> {
     const nowMs = this.#ports.clock.monotonicMs();
-    const isConsecutive = nowMs - this.#lastDropMs < maxBackoffMs * 2;
-    this.#delayMs = isConsecutive ? Math.min(maxBackoffMs, this.#delayMs * 2) : initialBackoffMs;
+    const isConsecutive = nowMs - this.#lastDropMs < retryBackoff.maxMs * 2;
+    this.#retries = isConsecutive ? this.#retries + 1 : 0;
     this.#lastDropMs = nowMs;
-    await sleep(this.#ports.timers, this.#delayMs, signal).catch(() => undefined);
+    await sleep(this.#ports.timers, exponentialDelayMs(retryBackoff, this.#retries), signal).catch(() => undefined);
   }
 }
 

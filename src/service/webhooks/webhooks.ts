@@ -15,6 +15,7 @@ import { logNames, terminalStatuses } from "../../run/record.ts";
 import { isObject } from "../../run/request/validation.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/runs-api.ts";
 import type { DocumentStore } from "../../run/store/document-store.ts";
+import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 import { Poller } from "../../util/poller.ts";
 import { DocumentCollection, type DocumentEntry } from "../document-collection.ts";
 import { DeliveryQueue } from "./delivery-queue.ts";
@@ -77,8 +78,7 @@ export interface Webhook {
 const pollIntervalMs = 10_000;
 /** The delays double from 5 seconds to 4 hours, and add up to about 26 hours. */
 const maxAttempts = 18;
-const initialBackoffMs = 5_000;
-const maxBackoffMs = 4 * 60 * 60 * 1_000;
+const deliveryBackoff: BackoffPolicy = { initialMs: 5_000, maxMs: 4 * 60 * 60 * 1_000, jitter: [0.75, 1.25] };
 const responseTimeoutMs = 15_000;
 /** A webhook whose run was never accepted is deleted after this long. */
 const orphanMs = 60 * 60 * 1_000;
@@ -204,7 +204,7 @@ export class Webhooks {
     // This process may not read the result, so a coordinator in an allowed region delivers it.
     if (!enforcer.isInside(residency)) return;
     // Recording the attempt first acts as a lease: only one coordinator sends, and others retry if it crashes.
-    const waitMs = Math.min(maxBackoffMs, initialBackoffMs * 2 ** tries) * (0.75 + ports.random.next() / 2);
+    const waitMs = backoffDelayMs(deliveryBackoff, tries, ports.random);
     const tried: Webhook = { runId, url, tries: tries + 1, nextMs: ports.clock.wallMs() + responseTimeoutMs + waitMs };
     if (!(await this.#collection.put(runId, tried, entry))) return;
     const result = await runs.wait(runId);
