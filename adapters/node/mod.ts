@@ -1,31 +1,8 @@
 /** `agentmatic/node`: the worker server and runtime ports for Node. */
-import process from "node:process";
-import type { Ports } from "../../src/ports.ts";
-import { checkWorkerOptions } from "../host/config/worker-options.ts";
-import { createRuntime, type Runtime } from "../host/runtime.ts";
-import { type ServeWorkerOptions, serveWorker as serve, type WorkerServer } from "../host/serve-worker.ts";
-
 export { install } from "../host/async-context.ts";
 export { openStore } from "../host/config/store-url.ts";
 export { resolve } from "../host/network/dns-discovery.ts";
+export type { Runtime } from "../host/runtime.ts";
+export type { ServeWorkerOptions, WorkerServer } from "../host/serve-worker.ts";
 export { startTelemetry, type Telemetry } from "../host/telemetry/telemetry.ts";
-export type { Runtime, ServeWorkerOptions, WorkerServer };
-
-/** The runtime adapter for Node.js. */
-export const node: Runtime = createRuntime("node", process.versions.node);
-/** The clock, timers, logger and other platform services on Node.js. */
-export const ports: Ports = node.ports;
-
-/**
- * Starts a worker in this process and resolves once it is listening. If the store is unreachable, the worker reports
- * not ready and keeps retrying.
- *
- * @throws `InvalidArgument` for an invalid option, or `FailedPrecondition` if the address or store cannot be used.
- *
- * @example
- * const worker = await serveWorker({ listen: "127.0.0.1:9090", graphs: [graph], store: "sqlite:./runs.db" });
- */
-export async function serveWorker(options: ServeWorkerOptions): Promise<WorkerServer> {
-  checkWorkerOptions(options);
-  return await serve(node, options);
-}
+export { node, ports, serveWorker } from "./runtime.ts";

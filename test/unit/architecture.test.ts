@@ -79,6 +79,23 @@ describe("imports", () => {
   });
 });
 
+describe("entry modules", () => {
+  const { exports, bin } = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as {
+    exports: Record<string, string | { default: string }>;
+    bin: Record<string, string>;
+  };
+  // An entry that is also a command exists to run on import.
+  const entries = Object.values(exports)
+    .flatMap((target) => (typeof target === "string" ? [] : [target.default]))
+    .filter((target) => !Object.values(bin).includes(target))
+    .map((target) => target.replace(/^\.\/dist\/(.*)\.js$/, "$1.ts"));
+
+  it.each(entries)("%s contains only re-exports", (entry) => {
+    const { code } = files.find(({ path }) => path === entry)!;
+    expect(code.replace(/export (?:type )?(?:\{[^}]*\}|\*) from [^;]*;/g, "").trim()).toBe("");
+  });
+});
+
 describe("src", () => {
   it("uses no runtime-specific APIs", () => {
     const names =

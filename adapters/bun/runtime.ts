@@ -1,0 +1,24 @@
+import process from "node:process";
+import type { Ports } from "../../src/ports.ts";
+import { checkWorkerOptions } from "../host/config/worker-options.ts";
+import { createRuntime, type Runtime } from "../host/runtime.ts";
+import { type ServeWorkerOptions, serveWorker as serve, type WorkerServer } from "../host/serve-worker.ts";
+
+/** The runtime adapter for Bun. */
+export const bun: Runtime = createRuntime("bun", process.versions.bun ?? "");
+/** The clock, timers, logger and other platform services on Bun. */
+export const ports: Ports = bun.ports;
+
+/**
+ * Starts a worker in this process and resolves once it is listening. If the store is unreachable, the worker reports
+ * not ready and keeps retrying.
+ *
+ * @throws `InvalidArgument` for an invalid option, or `FailedPrecondition` if the address or store cannot be used.
+ *
+ * @example
+ * const worker = await serveWorker({ listen: "127.0.0.1:9090", graphs: [graph], store: "sqlite:./runs.db" });
+ */
+export async function serveWorker(options: ServeWorkerOptions): Promise<WorkerServer> {
+  checkWorkerOptions(options);
+  return await serve(bun, options);
+}
