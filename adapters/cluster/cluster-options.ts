@@ -15,6 +15,7 @@ import { type ApplicationLogger, adaptLogger } from "../host/logging/application
 import type { DnsOptions } from "../host/network/dns-discovery.ts";
 import type { DialProtocol } from "./transport/dialer.ts";
 
+/** Options for `ClusterConfig`. */
 export interface ClusterOptions {
   /**
    * With `coordinator-worker`, this application assigns runs to workers. With `p2p`, the workers coordinate as peers.
@@ -73,6 +74,7 @@ export interface ClusterOptions {
   readonly ports?: Ports;
 }
 
+/** Options for `ClusterConfig.fromDns`. */
 export interface FromDnsOptions extends Partial<Omit<ClusterOptions, "discovery">> {
   readonly dns?: DnsOptions;
 }

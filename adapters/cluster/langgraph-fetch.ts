@@ -28,6 +28,7 @@ import { revocableRuns } from "../host/auth/revocable-runs.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 import { type ServedRuns, startBackgroundJobs } from "./served-runs.ts";
 
+/** Options for `langGraphFetch`. */
 export interface LangGraphFetchOptions extends CorsOptions {
   /** Compiled graphs, agents and results of `fromLangGraph`, which workers must serve too. Names become `graph_id`s. */
   readonly graphs: readonly ServedGraph[];

@@ -15,6 +15,7 @@ const failoverTimeouts = { pingIntervalMs: 500, pingTimeoutMs: 1_500, connectTim
 const createClient = ({ transport, retired }: RpcConnection) =>
   reauthenticate(runClient(transport, { ...systemPorts, turn: yieldToIo, retired }));
 
+/** A connection to a remote runs API, returned by `connectRuns`. */
 export interface RunsClient extends RunsApi, AsyncDisposable {
   close(): Promise<void>;
 }

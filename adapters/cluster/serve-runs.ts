@@ -22,6 +22,7 @@ import { listen, type PortLimits } from "../host/server/rpc-server.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
 import { type ServedRuns, startBackgroundJobs } from "./served-runs.ts";
 
+/** Options for `serveRuns`. */
 export interface ServeRunsOptions extends CorsOptions, MountOptions, Pick<RunsAppOptions, "contextOf"> {
   /** `HOST:PORT`; port 0 takes a free one. */
   readonly listen: string;
@@ -54,6 +55,7 @@ const serveNames: OptionNames<ServeRunsOptions> = {
   contextOf: true,
 };
 
+/** A listening server for the runs API, returned by `serveRuns`. */
 export interface RunsServer {
   /** The bound address, including the assigned port. */
   readonly address: Address;

@@ -11,6 +11,7 @@ import type { RunsApi } from "../../src/run/runs-api.ts";
 import type { Dialer } from "../../src/run/worker-protocol.ts";
 import { bearerTokenInterceptor, type Token } from "../host/auth/bearer-interceptor.ts";
 
+/** Options for clients that connect through `fetch`. */
 export interface FetchOptions {
   readonly protocol?: "connect" | "grpc-web";
   /** The bearer token to send, or a function that returns one for each call. */

@@ -26,6 +26,7 @@ import { install } from "./async-context.ts";
 import { ports as edgePorts } from "./ports.ts";
 import { type IsolateState, RequestScope, type RequestScopeOptions } from "./request-scope.ts";
 
+/** Options for `edgeWorker`. */
 export interface EdgeWorkerOptions extends RequestScopeOptions {
   /**
    * Authenticates requests: `tokenAccess`, `jwtAccess` or a custom function. Without it, anyone can start and read
@@ -63,6 +64,7 @@ export interface EdgeContext {
   waitUntil(work: Promise<unknown>): void;
 }
 
+/** The handlers that `edgeWorker` returns for an edge runtime to call. */
 export interface EdgeWorker<Env> {
   /** gRPC-web and Connect, JSON and server-sent events, /healthz, /readyz and /metrics. */
   fetch(request: Request, env?: Env, context?: EdgeContext): Promise<Response>;

@@ -11,6 +11,7 @@ import { formatFrom, levelFrom, stderrLogger } from "./logging/stderr-logger.ts"
 export type RuntimeName = "node" | "deno" | "bun";
 export type Signal = "SIGTERM" | "SIGINT";
 
+/** The process-level services of Node, Deno or Bun. */
 export interface Runtime {
   readonly name: RuntimeName;
   readonly version: string;

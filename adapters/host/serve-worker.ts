@@ -45,6 +45,7 @@ import { withCommitMetrics } from "./telemetry/commit-metrics.ts";
 import { MetricsSampler } from "./telemetry/metrics-sampler.ts";
 import { createTelemetry, type Telemetry } from "./telemetry/telemetry.ts";
 
+/** Options for `serveWorker`. */
 export interface ServeWorkerOptions extends CorsOptions {
   /** `HOST:PORT` for gRPC, gRPC-web and Connect; port 0 takes a free one. */
   listen: string;
@@ -108,6 +109,7 @@ export interface ServeWorkerOptions extends CorsOptions {
   peer?: PeerOptions;
 }
 
+/** A listening worker, returned by `serveWorker`. */
 export interface WorkerServer {
   /** A random ID, unique to this process. */
   readonly id: string;

@@ -13,6 +13,7 @@ import { type LangChainIndex, toEmbeddingIndex } from "../../src/store/langchain
 import type { LongTermStore } from "../../src/store/long-term-store.ts";
 import { longTermStore } from "../../src/store/store-for-saver.ts";
 
+/** Options for `AgentmaticStore`. */
 export interface AgentmaticStoreOptions {
   /** Enables semantic search, which needs Postgres with pgvector. `dims` is accepted but not needed. */
   readonly index?: (LangChainIndex & { readonly dims?: number }) | undefined;

@@ -4,6 +4,7 @@ import { invalid, type OptionNames } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import { checkSchema } from "./connection/url.ts";
 
+/** Options for `PostgresSaver`. */
 export interface PostgresSaverOptions {
   /**
    * The connection URL, such as `postgres://user:password@host:5432/database`. It may list several hosts

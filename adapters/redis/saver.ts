@@ -11,6 +11,7 @@ import { ScriptedSaver, type ScriptedSaverOptions, storeOptionNames } from "./sc
 
 export type { Durability } from "./durability-check.ts";
 
+/** Options for `RedisSaver`. */
 export interface RedisSaverOptions extends ScriptedSaverOptions {
   /**
    * The server: `redis://user:password@host:6379`, `rediss://…` for TLS, or a REST endpoint, given either as

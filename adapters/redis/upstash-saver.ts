@@ -4,6 +4,7 @@ import { unquote } from "../host/config/unquote.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
 import { ScriptedSaver, type ScriptedSaverOptions, storeOptionNames } from "./scripted-saver.ts";
 
+/** Options for `UpstashSaver`. */
 export interface UpstashSaverOptions extends ScriptedSaverOptions {
   /** The HTTPS endpoint of the REST service. */
   url: string;

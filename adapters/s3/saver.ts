@@ -59,6 +59,7 @@ import { type Repaired, type RepairRequest, repair } from "./operations/repair.t
 import { claim, deleteLiveMarker, getRun, updateRun } from "./operations/runs.ts";
 import { S3Store } from "./store.ts";
 
+/** Options for `S3Saver`. */
 export interface S3SaverOptions {
   bucket: string;
   /** The prefix of all keys. Each store needs its own prefix or bucket. Defaults to none. */

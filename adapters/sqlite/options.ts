@@ -3,6 +3,7 @@ import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import type { Synchronous } from "./connection/connection.ts";
 
+/** Options for `SqliteSaver`. */
 export interface SqliteSaverOptions {
   /** The database file, shared by all processes. A relative path is resolved when the saver is constructed. */
   path: string;

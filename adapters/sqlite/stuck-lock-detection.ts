@@ -12,6 +12,7 @@ const pollIntervalMs = 20;
 /** Caps the time counted between two polls, since a longer gap means that this process or the machine was paused. */
 const maxPollGapMs = 100;
 
+/** Configures the detection of processes that are stuck while holding the database lock. */
 export interface LockWatch {
   /** How long the lock must be held continuously to count as stuck. */
   readonly forMs: number;

@@ -1,4 +1,4 @@
-/** `agentmatic doctor`: checks a set-up, or samples a worker and says whether a cluster would help. */
+/** `agentmatic doctor`: checks a setup, or samples a worker and reports whether a cluster would help. */
 import { availableParallelism } from "node:os";
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -18,7 +18,7 @@ const maxCores = 4_096;
 export function addDoctor(program: Command): void {
   program
     .command("doctor [metrics]")
-    .description("check a set-up end to end, or sample a worker's metrics and report whether a cluster would help")
+    .description("check a setup end to end, or sample a worker's metrics and report whether a cluster would help")
     .option(
       "--setup",
       `check the store, workers, credentials, versions and regions (the default unless ${defaultMetrics} serves metrics)`,

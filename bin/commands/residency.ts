@@ -128,7 +128,10 @@ async function withStore(options: Options, work: (store: Saver, key?: Uint8Array
 }
 
 function formatFinding({ runId, status, regions, handoffs, refusals }: AuditFinding): string {
-  const more = [...(handoffs > 0 ? [`${handoffs} hand-offs`] : []), ...(refusals > 0 ? [`${refusals} refusals`] : [])];
+  const more = [
+    ...(handoffs > 0 ? [`${handoffs} hand-offs`] : []),
+    ...(refusals > 0 ? [`${refusals} rejections`] : []),
+  ];
   return [runId, status, regions.join(", ") || "on no worker", ...more].join("  ");
 }
 

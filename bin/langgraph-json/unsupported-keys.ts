@@ -3,7 +3,7 @@ import { isObject } from "../../src/run/request/validation.ts";
 
 export interface UnsupportedKey {
   readonly key: string;
-  /** Ignoring such a key could expose data, so a server refuses to start. */
+  /** Ignoring such a key could expose data, so it is a startup error. */
   readonly affectsSecurity: boolean;
   readonly advice: string | undefined;
 }

@@ -8,7 +8,7 @@ interface LoadError extends Partial<Error> {
 
 const stackFrame = /^ +at (?:.*? \(|async )?(?:file:\/\/)?((?:\/|[A-Z]:).*?:\d+)(?::\d+)?\)?$/gm;
 
-/** Describes in one line why a module failed to load, with the user's file and line where they are known. */
+/** Describes in one line why a module failed to load, with the user's file and line if they are known. */
 export function describeLoadError(thrown: unknown): string {
   if (thrown instanceof AggregateError && thrown.errors.length > 0) return describeLoadError(thrown.errors[0]);
   const { message = String(thrown), stack = "", position } = Object(thrown) as LoadError;

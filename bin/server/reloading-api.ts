@@ -34,7 +34,7 @@ export class ReloadingApi {
   }
 
   async #load(project: ServedProject): Promise<FetchHandler> {
-    // The runtime caches modules for ever, so every import after the first goes through the transpiler.
+    // The runtime caches modules permanently, so every import after the first goes through the transpiler.
     const transpiler = this.#hasImported ? await import("../loader/transpiler.ts") : undefined;
     this.#hasImported = true;
     transpiler?.forgetProjectModules(project.path);

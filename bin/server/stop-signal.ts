@@ -2,7 +2,7 @@ import { constants } from "node:os";
 import process from "node:process";
 
 /**
- * Installs signal handlers, and returns a function that waits for SIGINT or SIGTERM. A signal that nobody waits for,
+ * Installs signal handlers, and returns a function that waits for SIGINT or SIGTERM. A signal that is not awaited,
  * during start-up or shutdown, exits immediately. Without handlers, PID 1 in a container would ignore it.
  */
 export function listenForStopSignal(): () => Promise<void> {

@@ -2,6 +2,7 @@
 
 import type { JwtOptions } from "../../adapters/host/auth/jwt.ts";
 import { createAccess, isExposedWithoutAuth } from "../../adapters/host/auth/token-file-access.ts";
+import type { Env } from "../../adapters/host/config/environment.ts";
 import { redactIfSecret } from "../../adapters/host/config/redact.ts";
 import { readTextFile } from "../../adapters/host/config/text-file.ts";
 import { isLoopback, parseAddress } from "../../adapters/host/network/address.ts";
@@ -10,8 +11,6 @@ import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
 import type { Flags } from "./flags.ts";
 import { tlsFrom } from "./tls-options.ts";
-
-type Env = Readonly<Record<string, string | undefined>>;
 
 export type AuthFlags = Pick<Flags, "tokens" | "jwtKeys" | "jwtIssuer" | "jwtAudience">;
 

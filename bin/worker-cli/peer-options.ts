@@ -1,13 +1,11 @@
 /** Builds the peer options from flags and the environment. */
-import { splitList } from "../../adapters/host/config/environment.ts";
+import { type Env, splitList } from "../../adapters/host/config/environment.ts";
 import type { EtcdSettings, PeerOptions } from "../../adapters/host/config/peer-options.ts";
 import { redactIfSecret } from "../../adapters/host/config/redact.ts";
 import { normalizePem, readTextFile } from "../../adapters/host/config/text-file.ts";
 import { invalid } from "../../src/errors.ts";
 import { jwtFrom } from "./auth-options.ts";
 import type { Flags } from "./flags.ts";
-
-type Env = Readonly<Record<string, string | undefined>>;
 
 /** Returns undefined without --peers. Throws `InvalidArgument`. */
 export function peerOptionsFrom(flags: Flags, env: Env): PeerOptions | undefined {

@@ -3,6 +3,7 @@
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import { fileURLToPath } from "node:url";
+import type { Env } from "../../adapters/host/config/environment.ts";
 import { collectPlans, type Graphs } from "../../adapters/host/config/exported-graphs.ts";
 import { storeUrlFromEnv } from "../../adapters/host/config/store-from-env.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
@@ -13,8 +14,6 @@ import { createProjectLoader, loadProjectEnv } from "../langgraph-json/project-l
 import { describeLoadError } from "../loader/describe-load-error.ts";
 import { importModule } from "../loader/import-module.ts";
 import type { Flags } from "./flags.ts";
-
-type Env = Readonly<Record<string, string | undefined>>;
 
 /** Graphs, or a function that loads them once the env files have been applied. */
 export type EmbeddedGraphs = Graphs | (() => Promise<Graphs>);

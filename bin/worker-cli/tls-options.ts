@@ -1,7 +1,6 @@
 /** Reads TLS settings from flags and the environment. */
 import type { TlsOptions } from "../../adapters/host/auth/tls.ts";
-
-type Env = Readonly<Record<string, string | undefined>>;
+import type { Env } from "../../adapters/host/config/environment.ts";
 
 export interface TlsFlags {
   readonly tlsCert?: string;

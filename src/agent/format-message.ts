@@ -17,7 +17,7 @@ export function formatMessage(message: Fields): string[] {
 function formatToolResult(output: unknown): string {
   if (!isObject(output)) return "";
   const { type, value, reason } = output;
-  if (type === "execution-denied") return `nothing: ${String(reason ?? "it was refused")}`;
+  if (type === "execution-denied") return `nothing: ${String(reason ?? "the call was denied")}`;
   if (typeof value === "string") return value;
   if (type !== "content" || !Array.isArray(value)) return JSON.stringify(value);
   return value.map((part) => (isObject(part) && part.type === "text" ? String(part.text) : "(a file)")).join("\n");

@@ -41,6 +41,7 @@ export type MessageInput =
   | AgentMessage
   | { readonly role: "user" | "assistant"; readonly content: string; readonly id?: string };
 
+/** A value that can be written to an agent's `messages` channel. */
 export type MessagesUpdate = MessageInput | RemoveMessage | readonly (MessageInput | RemoveMessage)[];
 
 type Fields = Readonly<Record<string, unknown>>;

@@ -24,6 +24,7 @@ import { runToolCall, type ToolCall } from "./tools/run-tool-call.ts";
 import { readToolSet, type ToolSet } from "./tools/tool-set.ts";
 import { type Usage, usageChannel } from "./usage/usage-and-budget.ts";
 
+/** Options for `createReactAgent`. */
 export interface ReactAgentOptions<Output = undefined> extends StateGraphCompileOptions, ModelSettings {
   name: string;
   /** The tools that the model can call, from `tool()`, `mcpTools()` or the AI SDK. */
@@ -46,6 +47,7 @@ export type AgentChannels<Output = undefined> = {
   readonly output: Channel<Output | undefined, Output | undefined>;
 };
 
+/** The state of an agent graph. */
 export type AgentState<Output = undefined> = StateOf<AgentChannels<Output>>;
 
 /** The node names that breakpoints can refer to. */

@@ -21,6 +21,7 @@ export interface ChatAccess {
 
 type Authorization = ChatConfig | boolean | null | undefined;
 
+/** Options for `chatHandler`. */
 export interface ChatHandlerOptions extends CorsOptions, Visibility {
   /**
    * Decides who owns a chat, on every request. Return `true` or run options to allow the request; the chat ID is the

@@ -151,7 +151,7 @@ export class GraphWaits {
       while (this.#waking.size >= maxBackgroundRuns) await Promise.race(this.#waking.values());
       return await this.#fire(timer, this.#wakesAllVersions);
     };
-    // A scheduler that started by itself also stops by itself, so that a discarded graph does not poll forever.
+    // A scheduler that started automatically also stops automatically, so that a discarded graph does not poll forever.
     const onIdle = (untilMs: number) => {
       if (!keepAlive && this.#waking.size === 0 && untilMs > this.#lastWakeMs) void this.stopTimers();
     };

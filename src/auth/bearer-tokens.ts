@@ -6,6 +6,7 @@ import { checkResidency } from "./caller-scope.ts";
 import { type Access, type Action, actions, type Grant, readBearerToken } from "./grant.ts";
 import { checkTenant } from "./tenant-isolation.ts";
 
+/** A bearer token and the access that it grants. */
 export interface Token extends Grant {
   readonly token: string;
 }

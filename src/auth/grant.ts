@@ -15,6 +15,7 @@ export type Action = "read" | "run" | "work" | "admin";
 
 export const actions: readonly Action[] = ["read", "run", "work", "admin"];
 
+/** The permissions and restrictions of an authenticated caller. */
 export interface Grant {
   /** Identifies the caller in logs and records: a token's name or a JWT's subject. */
   readonly subject: string;

@@ -15,10 +15,11 @@ export interface Wait {
   readonly signal?: string;
 }
 
+/** An interrupt that has not been resumed yet. */
 export interface OpenInterrupt {
   readonly id: string;
   readonly value: unknown;
-  /** Present if the thread continues by itself, at a given time or on a signal. */
+  /** Present if the thread resumes automatically, at a given time or on a signal. */
   readonly wait?: Wait;
 }
 
@@ -79,7 +80,7 @@ export function toOpenInterrupt({ id, value, wait }: OpenInterrupt): OpenInterru
   return wait ? { id, value, wait } : { id, value };
 }
 
-/** False for sleeps and signal waits, which nobody has to answer. */
+/** False for sleeps and signal waits, which need no resume value. */
 export function needsAnswer({ wait }: OpenInterrupt): boolean {
   return wait === undefined || wait.kind === "deadline";
 }

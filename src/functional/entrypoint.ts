@@ -59,6 +59,7 @@ export interface EntrypointGraph<Input, Output> extends Omit<CompiledGraph, Over
   updateState(config: ThreadConfig, value: EntrypointUpdate<Output>, asNode?: string): Promise<CheckpointConfig>;
 }
 
+/** The type of the `entrypoint` function. */
 export interface Entrypoint {
   <Input, Returned>(
     nameOrOptions: string | EntrypointOptions,

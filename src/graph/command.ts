@@ -2,6 +2,7 @@
 import { checkNames, invalid, type OptionNames } from "../errors.ts";
 import { readTimeout, type TimeoutPolicy } from "../policy/timeout.ts";
 
+/** Options for the task that a `Send` creates. */
 export interface SendOptions {
   /** Overrides the node's timeout for this task. A number is a `runTimeout` in milliseconds. */
   readonly timeout?: number | TimeoutPolicy | undefined;
@@ -34,6 +35,7 @@ export class Send {
 
 export type Goto = string | Send | readonly (string | Send)[];
 
+/** The constructor argument of `Command`. */
 export interface CommandFields<Update = Readonly<Record<string, unknown>>, Resume = unknown> {
   /** Written to the state like a node's return value. */
   readonly update?: Update;

@@ -121,13 +121,14 @@ export interface ToolManifest {
   }[];
 }
 
+/** The validated structure of a compiled graph, which the engine executes. */
 export interface Plan {
   readonly name: string;
   readonly version: string;
   /** Absent if the graph contains no agent. */
   readonly tools?: ToolManifest;
   readonly channels: ReadonlyMap<string, Channel<unknown, unknown>>;
-  /** The channels that may reset after a superstep that does not write them. */
+  /** The ephemeral channels, which may reset after a superstep that does not write them. */
   readonly resting: readonly string[];
   /** The channels that are never persisted, if there are any. */
   readonly untracked?: readonly string[];

@@ -13,15 +13,18 @@ export interface StandardSchema<Input = unknown, Output = Input> {
   };
 }
 
+/** The result of Standard Schema validation: a value or a list of issues. */
 export type StandardResult<Output> =
   | { readonly value: Output; readonly issues?: undefined }
   | { readonly issues: readonly StandardIssue[] };
 
+/** One validation error from a Standard Schema. */
 export interface StandardIssue {
   readonly message: string;
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
 }
 
+/** A JSON Schema document. */
 export type JsonSchema = Readonly<Record<string, unknown>>;
 
 /** The maximum number of validation issues listed in one error. */

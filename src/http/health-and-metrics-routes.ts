@@ -1,12 +1,14 @@
 /** /healthz, /readyz and /metrics as a Hono app: served on the metrics port, or mounted in a user's own app. */
 import { Hono } from "hono";
 
+/** The status that the health routes report. */
 export interface Health {
   readonly ok: boolean;
   /** Short explanations of a failed check. They are served without authentication, so include no secrets. */
   readonly reasons: readonly string[];
 }
 
+/** Options for `createOperationsApp`. */
 export interface OperationsOptions {
   /** The liveness check. Fail it only if the process needs a restart, never because the store is unreachable. */
   health(): Health;

@@ -36,6 +36,7 @@ import { longPoll } from "./long-poll.ts";
 import { checkNestedObject, omitUndefined, parseQueryInteger, readBody } from "./request-body.ts";
 import { eventStream, finalEventId } from "./server-sent-events.ts";
 
+/** Options for `createRunsApp`. */
 export interface RunsAppOptions {
   readonly contextOf?: ContextOf;
   /** The maximum size of a request body. Defaults to 16 MiB. */
@@ -232,6 +233,7 @@ export function createRunsApp(api: PolledRuns, options: RunsAppOptions = {}): Ho
   }
 }
 
+/** The Hono environment of the app that `createRunsApp` returns. */
 export interface RunsEnv {
   /** `shutdown` aborts with `Unavailable` when the server ends its calls. */
   Bindings: { shutdown?: AbortSignal };

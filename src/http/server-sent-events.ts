@@ -5,7 +5,7 @@ import type { JoinFrame } from "../run/runs-api.ts";
 import { heartbeatIntervalMs, orTimeout } from "../util/stream-keepalive.ts";
 import { TokenAbbreviator } from "./token-abbreviator.ts";
 
-/** The ID of the final event. A browser that sends it as `Last-Event-ID` is told to stop reconnecting. */
+/** The ID of the final event. A browser that sends it as `Last-Event-ID` gets a response that stops it reconnecting. */
 export const finalEventId = "end";
 
 /** How long a browser waits before it reconnects. */

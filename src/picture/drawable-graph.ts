@@ -5,6 +5,7 @@ import { type MermaidOptions, toMermaid } from "./mermaid.ts";
 import { type PictureOptions, readOptions } from "./options.ts";
 import { toSvg } from "./svg.ts";
 
+/** A node in a graph drawing. */
 export interface DrawableNode {
   /** The node names from the root graph down, joined by `:`. */
   readonly id: string;

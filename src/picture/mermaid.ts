@@ -10,6 +10,7 @@ import { markPalettes, type Palette } from "./stylesheet.ts";
 const maxNameColumns = 60;
 const maxTitleColumns = 80;
 
+/** Options for Mermaid output. */
 export interface MermaidOptions extends PictureOptions {
   /** Whether to colour the nodes highlighted by `state`. Defaults to true. */
   withStyles?: boolean;

@@ -5,6 +5,7 @@ import { buildChart, type Chart, parseXrayDepth } from "./chart.ts";
 import type { Direction } from "./layout/plot-chart.ts";
 import { collectMarks, type PictureState } from "./status-marks.ts";
 
+/** Options for drawing a graph. */
 export interface PictureOptions {
   /**
    * Highlights next, finished, failed and interrupted nodes. Pass the result of `getState()` or lists of node names.

@@ -16,6 +16,7 @@ export interface PictureState {
   readonly tasks?: readonly PictureTask[];
 }
 
+/** A task whose status is marked in a drawing. */
 export interface PictureTask {
   readonly name: string;
   readonly error?: unknown;

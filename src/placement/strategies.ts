@@ -3,6 +3,7 @@ import { invalid } from "../errors.ts";
 import { HashRing } from "./hash-ring.ts";
 import type { Placeable, WorkerView } from "./worker-view.ts";
 
+/** Chooses a worker for a run. */
 export interface Strategy {
   readonly name: string;
   /**
@@ -19,6 +20,7 @@ const overloadedLoopDelayMs = 100;
 /** Several rings are cached because different graphs and residency rules select different sets of workers. */
 const maxCachedRings = 8;
 
+/** Selects how runs are distributed across workers. */
 export type LoadBalancing = "least-loaded" | "round-robin" | "consistent-hash";
 
 export const loadBalancings: readonly LoadBalancing[] = ["least-loaded", "round-robin", "consistent-hash"];

@@ -1,6 +1,7 @@
 /** The inputs to placement: plain snapshots of workers and runs. */
 import type { WorkerInfo } from "../run/worker-protocol.ts";
 
+/** A worker's identity and load, as seen by a placement strategy. */
 export interface WorkerView {
   readonly info: WorkerInfo;
   readonly address: string;

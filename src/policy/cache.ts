@@ -4,6 +4,7 @@ import { type Clock, type Ports, systemPorts } from "../ports.ts";
 import { type Flights, singleFlight } from "../util/single-flight.ts";
 import { discardIfPromise } from "./error-classification.ts";
 
+/** Configures how the results of a node or task are cached. */
 export interface CachePolicy {
   /** Computes the cache key from `[input]`. By default the key covers the whole input and the run's context. */
   readonly keyFunc?: (args: readonly unknown[]) => string;
@@ -27,6 +28,7 @@ export interface Cache {
   clear(prefix?: string): Promise<void>;
 }
 
+/** Options for `InMemoryCache`. */
 export interface InMemoryCacheOptions {
   clock?: Pick<Clock, "monotonicMs">;
   /** The maximum number of entries. The least recently used are evicted first. Default 10,000. */

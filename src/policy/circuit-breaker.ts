@@ -6,6 +6,7 @@ import { AgentmaticError, checkNames, invalid, type OptionNames } from "../error
 import type { Clock, Logger, Ports } from "../ports.ts";
 import { codeOf, discardIfPromise, isTransientError, unwrapNodeError } from "./error-classification.ts";
 
+/** Configures a circuit breaker, which rejects calls to a service that keeps failing. */
 export interface BreakerPolicy {
   /** Identifies the breaker. Nodes that use the same name share it and must use the same settings. */
   readonly service: string;
@@ -21,8 +22,10 @@ export interface BreakerPolicy {
   readonly failOn?: (error: unknown) => boolean;
 }
 
+/** Whether a circuit breaker allows, rejects or probes calls. */
 export type BreakerState = "closed" | "open" | "half-open";
 
+/** A snapshot of one circuit breaker. */
 export interface BreakerStatus {
   readonly service: string;
   readonly state: BreakerState;

@@ -2,6 +2,7 @@
 import type { ErrorCode } from "../errors.ts";
 import { codeOf, describeThrown, readProperty } from "./error-classification.ts";
 
+/** Describes a node's failure to its error handler. */
 export interface NodeErrorInfo {
   readonly node: string;
   /** The last error. `details` holds machine-readable context, such as a timeout's `kind` and `limitMs`. */

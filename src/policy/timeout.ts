@@ -2,6 +2,7 @@
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 
+/** Time limits for one attempt of a node or task. */
 export interface TimeoutPolicy {
   /** The maximum duration of one attempt, in milliseconds. */
   readonly runTimeout?: number;

@@ -1,6 +1,7 @@
 /** The interface between the Raft core and its driver. All methods are synchronous and perform no I/O. */
 import type { ConfChange, ConfState, MemberId, Message, Ready, Refusal, Status } from "./types.ts";
 
+/** One Raft member as a pure state machine. The caller provides ticks, storage and transport. */
 export interface RaftMachine {
   /** Advances the logical clock by one tick. The driver chooses the tick length. */
   tick(): void;

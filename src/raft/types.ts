@@ -48,6 +48,7 @@ export interface ConfState {
   readonly autoLeave: boolean;
 }
 
+/** A change to one member within a membership change. */
 export interface ConfChangeStep {
   readonly type: "add-voter" | "add-learner" | "remove";
   readonly id: MemberId;
@@ -88,6 +89,7 @@ interface Committed {
   readonly commitTerm: number;
 }
 
+/** A message between Raft members. */
 export type Message = MessageHeader &
   (
     | {
@@ -131,12 +133,15 @@ export type Message = MessageHeader &
     | { readonly type: "timeout-now" }
   );
 
+/** A proposed log entry, before the leader assigns its index and term. */
 export type Proposal =
   | { readonly type: "normal"; readonly data: Uint8Array }
   | { readonly type: "conf-change"; readonly change: ConfChange };
 
+/** A member's current role in the Raft protocol. */
 export type Role = "follower" | "pre-candidate" | "candidate" | "leader";
 
+/** Volatile member state, which does not need to be persisted. */
 export interface SoftState {
   readonly leader: MemberId;
   readonly role: Role;
@@ -184,6 +189,7 @@ export interface LogStorage {
   snapshot(): Snapshot | undefined;
 }
 
+/** The configuration of one Raft member. */
 export interface RaftOptions {
   readonly id: MemberId;
   readonly storage: LogStorage;
@@ -220,6 +226,7 @@ export interface RaftOptions {
 /** Why a proposal was rejected. A rejected proposal is not in any log, so it is safe to retry. */
 export type Refusal = "no-leader" | "transferring" | "too-much" | "not-a-member" | "change-pending";
 
+/** The leader's view of replication to one member. */
 export interface Progress {
   readonly id: MemberId;
   /** The highest index known to be stored on the member. `next` is the next index to send. */
@@ -230,6 +237,7 @@ export interface Progress {
   readonly learner: boolean;
 }
 
+/** A snapshot of a member's state, for monitoring. */
 export interface Status extends HardState, SoftState {
   readonly id: MemberId;
   readonly applied: number;

@@ -18,6 +18,7 @@ type Documents = Pick<DocumentStore, "getDocument" | "putDocument" | "deleteDocu
 interface StoredRule {
   readonly format: number;
   readonly regions: readonly string[];
+  /** Set while the rule is provisional. The key is part of the stored format. */
   readonly lent?: ProvisionalRule;
 }
 
@@ -88,11 +89,11 @@ export class ThreadRules {
     runId?: string,
   ): Promise<ResidencyRule | undefined> {
     for (let tries = 0; tries < maxAttempts; tries++) {
-      const { rule, version, provisional: lent } = await this.#read(threadId);
+      const { rule, version, provisional: existing } = await this.#read(threadId);
       const next = narrowRule(rule, requested ?? applyLimit(rule, limit), `thread ${threadId}`);
       const same = next?.regions.length === rule?.regions.length;
       // When another run relies on a provisional rule, the rule is rewritten as permanent.
-      if (!next || (same && (!lent || lent.runId === runId))) return rule;
+      if (!next || (same && (!existing || existing.runId === runId))) return rule;
       const provisional = runId === undefined || same ? {} : { lent: { runId, regions: rule?.regions ?? null } };
       try {
         await this.#put(threadId, version, { format, regions: next.regions, ...provisional });

@@ -21,6 +21,7 @@ export type ThreadStatus = "idle" | "busy" | "interrupted" | "error";
 
 export const threadStatuses: readonly ThreadStatus[] = ["idle", "busy", "interrupted", "error"];
 
+/** A thread as returned by the API. */
 export interface ThreadView {
   readonly threadId: string;
   readonly status: ThreadStatus;
@@ -33,10 +34,12 @@ export interface ThreadView {
   readonly lastRunId?: string;
 }
 
+/** Identifies one thread. */
 export interface ThreadRequest extends DataRequest {
   readonly threadId: string;
 }
 
+/** Creates a thread without starting a run. */
 export interface CreateThreadRequest extends DataRequest {
   /** Default: generated. */
   readonly threadId?: string | undefined;
@@ -48,6 +51,7 @@ export interface CreateThreadRequest extends DataRequest {
   readonly context?: CallerContext | undefined;
 }
 
+/** Updates a thread's metadata. */
 export interface PatchThreadRequest extends ThreadRequest {
   /** Replaces these top-level keys and keeps the others. A null value removes its key. */
   readonly metadata: JsonObject;
@@ -73,9 +77,12 @@ export interface SearchRequest<Status> extends DataRequest {
   readonly limit?: number | undefined;
 }
 
+/** Filters and paging for a run search. */
 export type SearchRunsRequest = SearchRequest<RunStatus>;
+/** Filters and paging for a thread search. */
 export type SearchThreadsRequest = SearchRequest<ThreadStatus>;
 
+/** One page of thread search results. */
 export interface ThreadsPage {
   readonly threads: readonly ThreadView[];
   /** Where the next page begins; absent after the last one. */
@@ -102,12 +109,14 @@ export interface ItemScope extends DataRequest {
   readonly zone?: string | undefined;
 }
 
+/** Identifies one item in long-term memory. */
 export interface ItemRequest extends ItemScope {
   /** A path of 1 to 32 labels, such as `["users", "ada"]`. */
   readonly namespace: readonly string[];
   readonly key: string;
 }
 
+/** Creates or replaces an item in long-term memory. */
 export interface PutItemRequest extends ItemRequest {
   readonly value: JsonObject;
   /** Expires the item this many milliseconds after the write. Default: never. */
@@ -118,6 +127,7 @@ export interface PutItemRequest extends ItemRequest {
   readonly context?: CallerContext | undefined;
 }
 
+/** A query over long-term memory. */
 export interface SearchItemsRequest extends ItemScope {
   /** The leading labels of the namespace. Default: all namespaces. */
   readonly prefix?: readonly string[] | undefined;
@@ -130,6 +140,7 @@ export interface SearchItemsRequest extends ItemScope {
   readonly offset?: number | undefined;
 }
 
+/** Selects namespaces of long-term memory. */
 export interface ListNamespacesRequest extends ItemScope {
   /** The leading labels. `*` matches any label, here and in `suffix`. */
   readonly prefix?: readonly string[] | undefined;
@@ -155,6 +166,7 @@ export interface ItemsApi {
   listNamespaces(request: ListNamespacesRequest, signal?: AbortSignal): Promise<readonly (readonly string[])[]>;
 }
 
+/** Operations for threads, search and long-term memory. */
 export interface DataApi extends ItemsApi, InspectionApi {
   /** Lists matching runs, newest first. */
   searchRuns(request: SearchRunsRequest, signal?: AbortSignal): Promise<RunsPage>;

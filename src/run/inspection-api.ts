@@ -11,6 +11,7 @@ export interface TimelineRequest {
 /** `try` is a failed try of a node with a retry policy. */
 export type TimelineSpanKind = "node" | "try" | "model" | "tool";
 
+/** One timed operation in a run's timeline. */
 export interface TimelineSpan {
   readonly kind: TimelineSpanKind;
   /** The name of the node, model or tool. */
@@ -68,6 +69,7 @@ export interface ResidencyReport {
   readonly problem: string;
 }
 
+/** The recorded steps of a run and their timings. */
 export interface Timeline {
   /** Oldest first. Pruned checkpoints are missing. */
   readonly steps: readonly TimelineStep[];
@@ -78,6 +80,7 @@ export interface Timeline {
   readonly residency?: ResidencyReport | undefined;
 }
 
+/** Describes a served graph to clients that do not have its code. */
 export interface GraphDescription {
   readonly name: string;
   readonly version: string;

@@ -264,7 +264,7 @@ export class DataService implements DataApi {
     return hit ?? (await this.#findImportedThread(threadId));
   }
 
-  /** A LangGraph.js thread without runs still has state, which whoever created it again could read. */
+  /** A LangGraph.js thread without runs still has state, which a caller could read by recreating the thread. */
   async #findImportedThread(threadId: string): Promise<ThreadHit | undefined> {
     const companion = await this.#companionWithState(threadId);
     const stored = companion && (await this.#saver.get(companion, ""));

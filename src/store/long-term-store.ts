@@ -14,12 +14,14 @@ export interface EmbeddingIndex {
   readonly region?: string | undefined;
 }
 
+/** Options for `LongTermStore`. */
 export interface LongTermStoreOptions extends Pick<ItemScope, "tenant" | "zone"> {
   readonly index?: EmbeddingIndex | undefined;
   /** Throws if data may not be sent to the embedding model's region. */
   readonly checkRegion?: (region: string | undefined) => void;
 }
 
+/** Options for `LongTermStore.put`. */
 export interface StorePutOptions {
   /** Expires the item this many milliseconds after the write. Default: never. */
   readonly ttlMs?: number | undefined;
@@ -27,6 +29,7 @@ export interface StorePutOptions {
   readonly index?: false | readonly string[] | undefined;
 }
 
+/** Options for `LongTermStore.search`. */
 export interface StoreSearchOptions extends Pick<SearchItemsRequest, "filter" | "limit" | "offset"> {
   /** Ranks items by their similarity to this text. Requires `withIndex`. */
   readonly query?: string | undefined;

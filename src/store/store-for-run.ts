@@ -27,7 +27,7 @@ export type StoreCallGuard = (call: () => Promise<unknown>, method: DataMethod) 
 
 export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => call()): LongTermStore {
   const { saver, ports, threadId, caller, residency, metrics = noMetrics } = run;
-  // What a run reads can end up in its state, so its own rule must be at least as strict as the item's.
+  // An item that a run reads can end up in its state, so its own rule must be at least as strict as the item's.
   const allows = ({ regions }: ResidencyRule) =>
     residency?.regions.every((region) => regions.includes(region)) ?? false;
   let owner: { readonly tenant: string | undefined } | undefined;

@@ -4,6 +4,7 @@ import { allowsRegion } from "../residency/rule.ts";
 import { LongTermStore, type LongTermStoreOptions } from "./long-term-store.ts";
 import { StoredItems } from "./stored-items.ts";
 
+/** Options for opening a saver's long-term memory outside a run. */
 export interface SaverStoreOptions extends LongTermStoreOptions {
   /** This process's region. Default: unknown, which gives no access to items that have a residency rule. */
   readonly region?: string | undefined;

@@ -9,6 +9,7 @@ interface Timer {
   readonly run: () => void;
 }
 
+/** Options for advancing a virtual clock until a promise settles. */
 export interface SettleOptions {
   /** The maximum virtual time to advance, in milliseconds. Default: one day. */
   readonly limitMs?: number;
@@ -111,6 +112,7 @@ export class VirtualClock implements Clock, Timers {
   }
 }
 
+/** A log entry captured by `virtualPorts`. */
 export interface LogLine {
   readonly level: Parameters<Logger["log"]>[0];
   readonly message: string;
@@ -128,6 +130,7 @@ export interface VirtualPorts extends Ports {
   settle<T>(promise: Promise<T>, options?: SettleOptions): Promise<T>;
 }
 
+/** Options for `virtualPorts`. */
 export interface VirtualPortsOptions {
   /** The seed for random numbers and IDs. Default: 1. */
   readonly seed?: number;

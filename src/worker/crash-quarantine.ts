@@ -172,7 +172,7 @@ export class Quarantine {
   }
 }
 
-/** False if the attempt can run no node: its claim will be refused, or will find the run cancelled. */
+/** False if the attempt can run no node: its claim will be rejected, or will find the run cancelled. */
 function willExecute({ state }: RunRecord, attempt: number): boolean {
   return state.attempt === attempt && !state.cancelRequested && !isTerminal(state.status);
 }

@@ -29,7 +29,7 @@ export interface OpenPeerOptions {
   readonly peers: readonly string[];
   /** A directory used only by this peer. It is created if missing. */
   readonly dataDir: string;
-  /** The residency zone of the store; "" without zones. Peers of other zones are refused. */
+  /** The residency zone of the store; "" without zones. Peers of other zones are rejected. */
   readonly zone: string;
   /** This process's region, or "" if unknown. */
   readonly region: string;

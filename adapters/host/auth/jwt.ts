@@ -21,6 +21,7 @@ export interface JwtIssuer {
   readonly audience: string;
 }
 
+/** Options for `jwtAccess`. */
 export interface JwtOptions extends JwtIssuer {
   /** The claim that names the caller's tenant. A token without it can access all tenants. Default: `tenant`. */
   readonly tenantClaim?: string;

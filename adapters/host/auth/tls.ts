@@ -24,6 +24,7 @@ export interface TlsOptions {
   readonly ca?: string;
 }
 
+/** TLS settings for outgoing connections. */
 export interface ClientTls extends TlsOptions {
   /** The name expected in server certificates. Default: the host that is dialled. */
   readonly serverName?: string;

@@ -1,13 +1,13 @@
 /** Reads environment variables without importing `node:process`, which browsers and edge runtimes lack. */
 
-type Env = Readonly<Record<string, string | undefined>>;
+export type Env = Readonly<Record<string, string | undefined>>;
 
 interface WithProcess {
   readonly process?: { readonly env?: Env };
 }
 
 /**
- * Returns a live view of the environment, or an empty one where there is no process. Values are trimmed: CRLF env files
+ * Returns a live view of the environment, or an empty one if there is no process. Values are trimmed: CRLF env files
  * and secrets created with `echo` leave line endings and byte order marks in them.
  */
 export function environment(): Env {

@@ -36,7 +36,7 @@ export function collectGraphs(graphs: Graphs, field: string): ExportedGraph[] {
 function* candidates(graphs: Graphs): Generator<unknown> {
   for (const value of Object.values(graphs)) {
     yield value;
-    // `export const graphs = [a, b]` and `export default { graphs: { a, b } }` say the same as `export { a, b }`.
+    // `export const graphs = [a, b]` and `export default { graphs: { a, b } }` are equivalent to `export { a, b }`.
     if (typeof value !== "object" || value === null || graphOf(value)) continue;
     if (Array.isArray(value)) yield* value;
     else if ("graphs" in value && typeof value.graphs === "object" && value.graphs)

@@ -1,7 +1,6 @@
 /** Reads the residency zone table from the environment. */
 import { parseZones, type ZoneTable } from "../../../src/residency/zones.ts";
-
-type Env = Readonly<Record<string, string | undefined>>;
+import type { Env } from "./environment.ts";
 
 /** `AGENTMATIC_ZONES=eu=eu-west-1,frankfurt-2;us=us-east-1`. Throws `InvalidArgument`, naming the variable. */
 export function zonesFrom(env: Env): ZoneTable {

@@ -4,12 +4,11 @@ import { trace } from "@opentelemetry/api";
 import { currentContextOrNone } from "../../../src/graph/nodes/node-context.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { logNames } from "../../../src/run/record.ts";
+import type { Env } from "../config/environment.ts";
 import { formatLogLine, type LogFormat } from "./format-log-line.ts";
 
 export const levels = ["debug", "info", "warn", "error"] as const;
 export type Level = (typeof levels)[number];
-
-type Env = Readonly<Record<string, string | undefined>>;
 
 /** Reads the log level from AGENTMATIC_LOG. */
 export function levelFrom(env: Env, fallback: Level = "info"): Level {

@@ -15,8 +15,8 @@ export function sendGoAway(session: Http2Session): void {
 }
 
 /**
- * Shuts a connection down in two steps (RFC 9113, section 6.8): first the client is told to open no more streams here,
- * and only then are further ones refused. The connection ends with its last stream.
+ * Shuts a connection down in two steps (RFC 9113, section 6.8): first GOAWAY asks the client to open no more streams,
+ * and only then are further ones rejected. The connection ends with its last stream.
  */
 export function closeGracefully(session: Http2Session): void {
   if (session.closed || session.destroyed) return;

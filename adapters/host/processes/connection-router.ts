@@ -22,6 +22,7 @@ export interface Backend {
   /** Authenticates connections to its ports. */
   readonly secret: string;
   readonly rpcPort: number;
+  /** The port of the child's liveness thread. */
   readonly pulsePort?: number;
   /** Whether the process passed its last readiness check. */
   readonly ready: boolean;

@@ -1,9 +1,8 @@
 /** Reads OpenTelemetry's export settings from the environment without loading the SDK. */
 import type { Logger } from "../../../src/ports.ts";
+import type { Env } from "../config/environment.ts";
 
 type Signal = "TRACES" | "METRICS";
-
-export type Env = Readonly<Record<string, string | undefined>>;
 
 /** Returns true if the environment configures a collector for the signal. */
 export function isExportEnabled(env: Env, signal: Signal): boolean {

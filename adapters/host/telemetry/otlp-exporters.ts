@@ -9,7 +9,8 @@ import { OTLPTraceExporter as JsonTraceExporter } from "@opentelemetry/exporter-
 import { OTLPTraceExporter as ProtobufTraceExporter } from "@opentelemetry/exporter-trace-otlp-proto";
 import { type MetricReader, PeriodicExportingMetricReader } from "@opentelemetry/sdk-metrics";
 import * as sdk from "@opentelemetry/sdk-trace";
-import { type Env, otlpProtocol } from "./otel-env.ts";
+import type { Env } from "../config/environment.ts";
+import { otlpProtocol } from "./otel-env.ts";
 
 /** Called when an export has failed after all retries. */
 export type OnExportError = (error: Error) => void;

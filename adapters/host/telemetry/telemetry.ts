@@ -16,12 +16,13 @@ import {
 } from "../../../src/telemetry/tracing/content-recorder.ts";
 import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
 import { installSpans, type Spans } from "../../../src/telemetry/tracing/spans.ts";
-import { environment } from "../config/environment.ts";
+import { type Env, environment } from "../config/environment.ts";
 import { processWarnings } from "../logging/process-warnings.ts";
-import { type Env, isExportEnabled, warnOfUnsupportedProtocol } from "./otel-env.ts";
+import { isExportEnabled, warnOfUnsupportedProtocol } from "./otel-env.ts";
 import type { OnExportError } from "./otlp-exporters.ts";
 import { maxSeries, prometheusMetrics } from "./prometheus-metrics.ts";
 
+/** The process's tracing and metrics, returned by `startTelemetry`. */
 export interface Telemetry {
   readonly metrics: Metrics;
   readonly spans: Spans;

@@ -36,6 +36,7 @@ import {
 } from "./thread-maintenance.ts";
 import { isLoopCall, WriterRegistry } from "./writer-registry.ts";
 
+/** Options for `AgentmaticSaver`. */
 export interface AgentmaticSaverOptions {
   /** Serializes state values. Default: LangGraph's serializer. */
   readonly serde?: SerializerProtocol;

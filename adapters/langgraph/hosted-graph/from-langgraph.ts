@@ -44,6 +44,7 @@ import { fromPlainData, fromWire, toWire, type WireValue } from "./wire-values.t
 
 export type { LangGraphConfig };
 
+/** Options for `fromLangGraph`. */
 export interface FromLangGraphOptions extends Omit<CompiledGraphOptions, "checkpointer"> {
   /** The name that matches the application's graph to the worker's. Default: the graph's name; required for a factory or a promise. */
   readonly name?: string;

@@ -65,7 +65,7 @@ export class HostedThread {
     return this.#wrapperInvocation;
   }
 
-  /** Identifies this run to a checkpointer, which then refuses to write if the thread has changed since `sync`. */
+  /** Identifies this run to a checkpointer, which then rejects writes if the thread has changed since `sync`. */
   get invoke(): HostedInvocation {
     const { residency } = this.#run.scope;
     const label = this.#wrapperInvocation?.label ?? runLabel(this.#run.claim.record.spec);

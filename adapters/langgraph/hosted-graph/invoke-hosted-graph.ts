@@ -1,4 +1,4 @@
-/** Invokes a LangGraph.js graph on its companion thread. Repeating an invocation continues where the last try stopped. */
+/** Invokes a LangGraph.js graph on its companion thread. Repeating an invocation resumes the previous attempt. */
 
 import type { RunControl } from "@langchain/langgraph";
 import { type CheckpointTuple, INTERRUPT } from "@langchain/langgraph-checkpoint";

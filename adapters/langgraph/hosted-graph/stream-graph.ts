@@ -74,7 +74,7 @@ async function streamProtocol(
     }
   }
   for await (const event of createGraphRunStream(chunks() as never, graph.streamTransformers)) {
-    // The error may be a drain, after which the run goes on. Only the run's status can tell how it ended.
+    // The error may be a drain, after which the run continues. Only the run's status shows how it ended.
     if (!failure || event.method !== "lifecycle") await onChunk([[], "protocol", event]);
   }
   if (failure) throw failure.thrown;

@@ -14,6 +14,7 @@ import { toTaskWrites } from "../codec/pending-writes.ts";
 import { encodeNamespace, prefix, toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
 import type { Source, SourceCheckpoint } from "./source-database.ts";
 
+/** Options for importing threads into a store. */
 export interface ImportOptions {
   /** The IDs of the threads to import. Default: all threads. */
   readonly threads?: readonly string[];
@@ -34,6 +35,7 @@ export interface ImportOptions {
  */
 export type ImportOutcome = "imported" | "there" | "taken" | "empty" | "failed";
 
+/** The result of importing one thread. */
 export interface ImportedThread {
   readonly threadId: string;
   readonly outcome: ImportOutcome;
@@ -43,6 +45,7 @@ export interface ImportedThread {
   readonly error?: AgentmaticError;
 }
 
+/** The totals of a LangGraph.js import. */
 export interface ImportCounts {
   readonly threads: Readonly<Record<ImportOutcome, number>>;
   /** Counts only threads with the outcome `imported`, as does `writes`. */

@@ -2,6 +2,7 @@ import { invalid } from "../../../src/errors.ts";
 import { unquote } from "../../host/config/unquote.ts";
 import type { Source } from "./source-database.ts";
 
+/** Options for opening a LangGraph.js database to import from. */
 export interface SourceOptions {
   /** The Postgres schema that holds LangGraph's tables. Default: `public`. */
   readonly schema?: string;

@@ -2,6 +2,7 @@
 import type { Sql } from "postgres";
 import type { Ports } from "../../../src/ports.ts";
 import { connectionError, isConnectionError, mayBeTlsRejection } from "../errors.ts";
+import { nameRow } from "../sql/rows.ts";
 import type { SocketSettings } from "./open-socket.ts";
 import { Session } from "./session.ts";
 import type { HostPort } from "./url.ts";
@@ -105,7 +106,8 @@ export class Pool {
       session.destroy();
     });
     try {
-      const [[isStandby, isReadOnly] = []] = await session.sql.unsafe(role).values();
+      const [row] = await session.sql.unsafe(role).values();
+      const { isStandby, isReadOnly } = nameRow(["isStandby", "isReadOnly"], row);
       // A standby serves stale reads. A single read-only server (after a full disk, for example) is still safe to read.
       if (isStandby || (isReadOnly && hosts.length > 1)) throw connectionError("READ_ONLY");
       await verifyStore(session.sql);

@@ -122,6 +122,6 @@ class Deletion {
 
   async #remains({ epoch, tickets }: ThreadCounters): Promise<boolean> {
     const [row] = await this.#store.client.run(this.#store.statements.remains, [this.#threadId, epoch, tickets]);
-    return row?.[0] === true;
+    return nameRow(["remains"], row).remains === true;
   }
 }

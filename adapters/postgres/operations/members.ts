@@ -1,7 +1,7 @@
 /** Records the heartbeats of cluster members (coordinators and peers). */
 import { type Member, maxMembers } from "../../../src/run/store/run-store.ts";
 import { checkText } from "../sql/literals.ts";
-import { nameRows } from "../sql/rows.ts";
+import { nameRow, nameRows } from "../sql/rows.ts";
 import { memberFields } from "../sql/runs.ts";
 import type { PostgresStore } from "../store.ts";
 
@@ -9,7 +9,7 @@ export async function beat(store: PostgresStore, memberId: string): Promise<numb
   checkText("memberId", memberId);
   await store.ready();
   const [row] = await store.client.run(store.statements.beat, [memberId, maxMembers], { urgent: true });
-  return Number(row?.[0]);
+  return Number(nameRow(["beat"], row).beat);
 }
 
 export async function members(store: PostgresStore): Promise<readonly Member[]> {

@@ -95,6 +95,7 @@ export class IndexRow implements HistoryRow {
   readonly checkpointId: string;
   readonly runId: string;
   readonly atMs: number;
+  /** True if the checkpoint is already pruned. Named after the stored column. */
   readonly hollow: boolean;
   /** The size of the commit's values and deltas. */
   readonly bytes: number;

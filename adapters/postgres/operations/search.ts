@@ -5,6 +5,7 @@ import type { SearchParameters } from "../../host/search/search-dialect.ts";
 import { SqlSearchIndex } from "../../host/search/sql-search-index.ts";
 import type { Parameter } from "../connection/client.ts";
 import { textArray } from "../sql/literals.ts";
+import { nameRow, nameRows } from "../sql/rows.ts";
 import { nearestStatement, searchDialect } from "../sql/search.ts";
 import type { PostgresStore } from "../store.ts";
 
@@ -27,7 +28,7 @@ export function createSearchIndex(store: PostgresStore, name: string): SearchInd
     const rows = await store.client
       .run(nearestStatement(schema, extension), parameters)
       .catch(explainMissingSearchSchema);
-    return rows.map(([key, score]) => ({ key: String(key), score: Number(score) }));
+    return nameRows(["key", "score"], rows).map(({ key, score }) => ({ key: String(key), score: Number(score) }));
   };
   return new SqlSearchIndex({ ...searchDialect(schema), query }, async () => (await store.ready()).zone, nearest);
 }
@@ -48,7 +49,7 @@ async function findPgvector({ client }: PostgresStore): Promise<string> {
     "SELECT extnamespace::regnamespace::text FROM pg_catalog.pg_extension WHERE extname = 'vector'",
     [],
   );
-  if (row) return String(row[0]);
+  if (row) return String(nameRow(["name"], row).name);
   const text =
     'Semantic search needs the pgvector extension. Install it on the server, and run "CREATE EXTENSION vector" in this database.';
   throw new AgentmaticError("Unsupported", text, { cause });

@@ -59,7 +59,7 @@ function lockOf(schema: string, threadId: string): string {
 
 /** Uses an array instead of a join, which would be planned as a full scan if one thread has most of the runs. */
 export function deleteSpecsSql(schema: string): string {
-  return `DELETE FROM ${schema}.specs d WHERE d.run_id = ANY (ARRAY(SELECT run_id FROM less_runs))`;
+  return `DELETE FROM ${schema}.specs d WHERE d.run_id = ANY (ARRAY(SELECT run_id FROM deleted_runs))`;
 }
 
 /** The thread's row remains as a tombstone with a higher epoch, so that old fences stay invalid. */
@@ -71,7 +71,7 @@ const setTombstone = `epoch = h.epoch + 1, held_by = '', commit_id = NULL, seq =
  * Returns no row for an unknown thread. The verdict `large` means that `deleteLarge` must be used.
  */
 function deleteThread(schema: string): string {
-  const rows = (table: string) => `DELETE FROM ${schema}.${table} d USING judged j
+  const rows = (table: string) => `DELETE FROM ${schema}.${table} d USING verdicts j
       WHERE j.verdict = 'ok' AND d.thread_id = j.thread_id`;
   const threadRows = (table: string) => `${schema}.${table} t WHERE t.thread_id = l.thread_id`;
   const runs = `${runsOf(schema, "$1")} t`;
@@ -85,7 +85,7 @@ function deleteThread(schema: string): string {
       SELECT h.epoch, h.seq, h.tickets FROM ${schema}.threads h WHERE h.thread_id = $1
     ), locked AS MATERIALIZED (
       SELECT h.* FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE
-    ), judged AS MATERIALIZED (
+    ), verdicts AS MATERIALIZED (
       -- Equal counters prove that the thread did not change between the snapshot and the lock.
       SELECT l.thread_id, l.active_run, l.epoch, l.seq, l.tickets, CASE
         WHEN l.active_run IS NOT NULL AND (l.active_run IS DISTINCT FROM $3::text OR l.waiting > 0) THEN 'busy'
@@ -98,13 +98,13 @@ function deleteThread(schema: string): string {
         ELSE 'ok' END AS verdict
       FROM locked l LEFT JOIN seen s ON true
     ), emptied AS (
-      UPDATE ${schema}.threads h SET ${setTombstone} FROM judged j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
-    ), less_checkpoints AS (${rows("checkpoints")}), less_writes AS (${rows("writes")}), less_runs AS (
+      UPDATE ${schema}.threads h SET ${setTombstone} FROM verdicts j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
+    ), deleted_checkpoints AS (${rows("checkpoints")}), deleted_writes AS (${rows("writes")}), deleted_runs AS (
       DELETE FROM ${schema}.runs d WHERE d.run_id = ANY (ARRAY(
-        SELECT t.run_id FROM ${runs} WHERE (SELECT j.verdict = 'ok' FROM judged j)))
+        SELECT t.run_id FROM ${runs} WHERE (SELECT j.verdict = 'ok' FROM verdicts j)))
       RETURNING d.run_id
-    ), less_specs AS (${deleteSpecsSql(schema)})
-    SELECT verdict, active_run, epoch, seq, tickets FROM judged`;
+    ), deleted_specs AS (${deleteSpecsSql(schema)})
+    SELECT verdict, active_run, epoch, seq, tickets FROM verdicts`;
 }
 
 export const deleteThreadFields = ["verdict", "activeRun", "epoch", "seq", "tickets"] as const;

@@ -147,17 +147,17 @@ function setCurrentCheckpoint(entry: string): string {
  */
 function commitDiagnostic(schema: string, unfenced: boolean, { writes, ends }: CommitShape): string {
   const columns = ends ? [...commitColumns, ...finishColumns] : commitColumns;
-  return `WITH judged AS MATERIALIZED (${selectVerdicts(schema, unfenced, columns, ends)}), moved AS (
+  return `WITH verdicts AS MATERIALIZED (${selectVerdicts(schema, unfenced, columns, ends)}), moved AS (
       UPDATE ${schema}.threads h SET commit_id = j.my_commit, seq = j.my_seq, ${setLastUsed("j.at_ms")},
         ${ends ? setReleased : ""}
         ${setCurrentCheckpoint("j")}
-      FROM judged j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
+      FROM verdicts j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
       RETURNING j.*
     ), stored AS (${insertCheckpoints(schema, unfenced)})
     ${writes ? `, kept AS (${upsertWrites(schema, nextParameterNumber(columns), "moved")})` : ""}
     ${ends ? `, ${finishRunCte(schema, "m.ends", "m.end_status", "m.outcome")}` : ""}
     SELECT n, 'ok', ${ends ? notifySql(schema, "ending AND next_run IS NOT NULL") : "NULL"} FROM moved
-    UNION ALL SELECT n, verdict, NULL FROM judged WHERE verdict <> 'ok'`;
+    UNION ALL SELECT n, verdict, NULL FROM verdicts WHERE verdict <> 'ok'`;
 }
 
 export const commitVerdictFields = ["ordinal", "verdict"] as const;
@@ -259,7 +259,7 @@ const claimColumns: Columns = [
  * reason, in which case the record columns are null. The run is looked up by ID to avoid scanning the thread's runs.
  */
 export function claim(schema: string): string {
-  return `WITH judged AS MATERIALIZED (
+  return `WITH verdicts AS MATERIALIZED (
       SELECT e.*, h.epoch, h.commit_id, h.seq, h.checkpoint_id, h.run_id, r.status, r.attempt, CASE
         WHEN r.run_id IS NULL OR h.active_run IS DISTINCT FROM r.run_id THEN 'inactive'
         WHEN r.status NOT IN ${unfinishedStatuses} THEN 'ended'
@@ -271,19 +271,19 @@ export function claim(schema: string): string {
         WHERE t.run_id = e.my_run AND h.active_run || '' = e.my_run FOR UPDATE) r ON true
     ), taken AS (
       UPDATE ${schema}.threads h SET epoch = greatest(h.epoch + 1, j.proposed), held_by = j.my_nonce
-      FROM judged j WHERE j.verdict = 'take' AND h.thread_id = j.thread_id
+      FROM verdicts j WHERE j.verdict = 'take' AND h.thread_id = j.thread_id
       RETURNING j.n, h.epoch
-    ), begun AS (
+    ), started AS (
       UPDATE ${schema}.runs r SET ${setIfNewClaim("status", "'running'")}, ${setIfNewClaim("revision", "r.revision + 1")},
         ${setIfNewClaim("owner", "j.my_owner")}, ${setIfNewClaim("lease", "r.lease + 1")}, ${setIfNewClaim("claimed_seq", "j.seq")},
         base = CASE WHEN r.base_set THEN r.base ELSE coalesce(s.from_checkpoint_id, j.checkpoint_id) END, base_set = true
-      FROM judged j JOIN ${schema}.specs s ON s.run_id = j.my_run
+      FROM verdicts j JOIN ${schema}.specs s ON s.run_id = j.my_run
       WHERE j.verdict IN ('take', 'same') AND r.run_id = j.my_run
       RETURNING j.n, r.*, s.spec, s.input
     )
     SELECT ${recordColumns("r")}, true, j.seq, j.n, j.verdict, coalesce(t.epoch, j.epoch), j.commit_id,
       j.checkpoint_id, j.run_id, j.status, j.attempt
-    FROM judged j LEFT JOIN begun r ON r.n = j.n LEFT JOIN taken t ON t.n = j.n`;
+    FROM verdicts j LEFT JOIN started r ON r.n = j.n LEFT JOIN taken t ON t.n = j.n`;
 }
 
 /** The fields that follow the run record in the result of `claim`. */

@@ -22,12 +22,12 @@ export function historyStatements(schema: string): HistoryStatements {
     commits: `WITH page AS MATERIALIZED (
         SELECT k.* FROM ${schema}.checkpoints k WHERE k.thread_id = $1 AND k.seq > $2::bigint
         ORDER BY k.seq LIMIT $3::bigint
-      ), places AS (SELECT DISTINCT p.ns, p.checkpoint_id FROM page p WHERE NOT p.hollow)
+      ), checkpoint_refs AS (SELECT DISTINCT p.ns, p.checkpoint_id FROM page p WHERE NOT p.hollow)
       SELECT 0 AS part, p.seq, p.epoch, p.hollow, p.ns, p.checkpoint_id AS a, p.parent_id AS b, p.run_id AS c, NULL AS d,
         p.step, p.at_ms, p.versions, p.written, p.body FROM page p
       UNION ALL
       SELECT 1, NULL, NULL, NULL, w.ns, w.checkpoint_id, w.path, w.task_id, w.kind, NULL, NULL, NULL, w.data, NULL
-      FROM places p CROSS JOIN LATERAL (SELECT w.* FROM ${schema}.writes w
+      FROM checkpoint_refs p CROSS JOIN LATERAL (SELECT w.* FROM ${schema}.writes w
         WHERE w.thread_id = $1 AND w.ns = p.ns AND w.checkpoint_id = p.checkpoint_id) w
       ORDER BY part, seq, b, c, d`,
     threads: `SELECT h.thread_id FROM ${schema}.threads h WHERE h.thread_id > $1 AND h.seq > 0
@@ -130,13 +130,13 @@ function checkpointKey(ns: unknown, checkpointId: unknown): string {
 }
 
 /**
- * Defines the CTE `judged`, which locks the head and compares it with the caller's snapshot ($2 to $5, and row version
+ * Defines the CTE `verdicts`, which locks the head and compares it with the caller's snapshot ($2 to $5, and row version
  * $9).
  */
 function checkSnapshotCte(schema: string): string {
   return `locked AS MATERIALIZED (
       SELECT h.*, h.xmin::text AS version FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE
-    ), judged AS MATERIALIZED (
+    ), verdicts AS MATERIALIZED (
       SELECT l.thread_id, l.active_run, CASE
         WHEN l.active_run IS NOT NULL THEN 'busy'
         WHEN NOT ${notBeingDeleted(schema)} THEN 'deleting'
@@ -155,10 +155,10 @@ function checkSnapshotCte(schema: string): string {
  */
 function remove(schema: string): string {
   return `WITH ${checkSnapshotCte(schema)}, marked AS (
-      UPDATE ${schema}.threads h SET seq = h.seq FROM judged j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
+      UPDATE ${schema}.threads h SET seq = h.seq FROM verdicts j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
       RETURNING h.xmin::text AS version
     ), found AS MATERIALIZED (
-      SELECT k.*, u.stays, u.kept FROM judged j
+      SELECT k.*, u.stays, u.kept FROM verdicts j
       CROSS JOIN LATERAL unnest($6::bigint[], $7::boolean[], $8::bytea[]) u (seq, stays, kept)
       CROSS JOIN LATERAL (
         SELECT t.thread_id, t.seq, t.ns, t.checkpoint_id, t.hollow FROM ${schema}.checkpoints t
@@ -169,14 +169,14 @@ function remove(schema: string): string {
       UPDATE ${schema}.checkpoints d SET hollow = true, versions = '{}', sources = '{}', body = '',
         written = coalesce(f.kept, d.written)
       FROM found f WHERE f.stays AND d.thread_id = f.thread_id AND d.seq = f.seq
-    ), less_writes AS (
+    ), deleted_writes AS (
       DELETE FROM ${schema}.writes d USING found f
       WHERE NOT f.hollow AND d.thread_id = f.thread_id AND d.ns = f.ns AND d.checkpoint_id = f.checkpoint_id
-    ), less_runs AS (
-      DELETE FROM ${schema}.runs d USING judged j WHERE j.verdict = 'ok' AND d.run_id = $10 AND d.thread_id = j.thread_id
+    ), deleted_runs AS (
+      DELETE FROM ${schema}.runs d USING verdicts j WHERE j.verdict = 'ok' AND d.run_id = $10 AND d.thread_id = j.thread_id
       RETURNING d.run_id
-    ), less_specs AS (${deleteSpecsSql(schema)})
-    SELECT verdict, active_run, (SELECT count(*) FROM found WHERE NOT hollow), (SELECT version FROM marked) FROM judged`;
+    ), deleted_specs AS (${deleteSpecsSql(schema)})
+    SELECT verdict, active_run, (SELECT count(*) FROM found WHERE NOT hollow), (SELECT version FROM marked) FROM verdicts`;
 }
 
 export const removeFields = ["verdict", "activeRun", "deleted", "version"] as const;

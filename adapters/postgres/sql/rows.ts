@@ -11,7 +11,7 @@ export type Rows = readonly Row[] & { readonly count: number };
 export type NamedRow<Name extends string> = Readonly<Record<Name, unknown>>;
 
 /**
- * Labels a row with the field names declared beside its query. The driver's own column names are not used, because an
+ * Labels a row with the field names declared next to its query. The driver's own column names are not used, because an
  * application's pool may transform them.
  */
 export function nameRow<Name extends string>(fields: readonly Name[], row: Row = []): NamedRow<Name> {

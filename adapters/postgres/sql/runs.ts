@@ -82,7 +82,7 @@ function admit(schema: string, enqueue: boolean): string {
       SELECT e.* FROM (${batchTableSql(admitColumns)}) e CROSS JOIN LATERAL (
         SELECT count(*) AS known FROM ${schema}.runs r WHERE r.run_id = e.run_id) x
       WHERE x.known < 1
-    ), seat AS (
+    ), reserved AS (
       INSERT INTO ${schema}.threads AS h (${headColumns})
       SELECT e.thread_id, e.claims, e.nonce, 0, NULL, NULL, NULL, e.run_id, e.run_id, 0, 1, e.used_ms, e.used_ms / ${hourMs}
       FROM entry e ORDER BY e.thread_id COLLATE "C"
@@ -93,23 +93,23 @@ function admit(schema: string, enqueue: boolean): string {
         ${setLastUsed("excluded.touched_ms")}
       ${enqueue ? "" : "WHERE h.active_run IS NULL"}
       RETURNING h.thread_id, h.tickets, h.active_run, h.seq, h.epoch, h.commit_id, h.checkpoint_id, h.run_id AS head_run
-    ), seated AS MATERIALIZED (
+    ), admitted AS MATERIALIZED (
       SELECT e.*, s.tickets, s.active_run, s.seq, s.epoch, s.commit_id, s.checkpoint_id, s.head_run,
         CASE WHEN s.active_run = e.run_id THEN e.claims ELSE 0 END AS claimed
-      FROM seat s JOIN entry e ON e.thread_id = s.thread_id
-    ), made AS (
+      FROM reserved s JOIN entry e ON e.thread_id = s.thread_id
+    ), inserted_runs AS (
       INSERT INTO ${schema}.runs (${runColumns})
       SELECT run_id, thread_id, tickets, CASE claimed WHEN 1 THEN 'running' ELSE 'queued' END, 1 + claimed, 1, 0,
         CASE claimed WHEN 1 THEN owner END, coordinator, claimed, CASE claimed WHEN 1 THEN seq END, claimed = 1,
         CASE claimed WHEN 1 THEN coalesce(from_checkpoint_id, checkpoint_id) END, false, NULL, history,
         tickets = 1
-      FROM seated
-    ), described AS (
+      FROM admitted
+    ), inserted_specs AS (
       INSERT INTO ${schema}.specs (run_id, from_checkpoint_id, spec, input)
-      SELECT run_id, from_checkpoint_id, spec, input FROM seated
+      SELECT run_id, from_checkpoint_id, spec, input FROM admitted
     )
     SELECT n, tickets, active_run = run_id, seq, CASE claimed WHEN 1 THEN epoch END, commit_id, checkpoint_id, head_run
-    FROM seated ${enqueue ? "" : selectRejected}`;
+    FROM admitted ${enqueue ? "" : selectRejected}`;
 }
 
 export const admitFields = [
@@ -130,7 +130,7 @@ const runColumns = `run_id, thread_id, ticket, status, revision, attempt, poison
         base, cancel_requested, outcome, history, is_first`;
 
 const selectRejected = `UNION ALL SELECT n, NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM entry
-    WHERE n NOT IN (SELECT n FROM seated)`;
+    WHERE n NOT IN (SELECT n FROM admitted)`;
 
 export const admitColumns: Columns = [
   ["thread_id", "text"],
@@ -162,7 +162,7 @@ function updateRun(schema: string): string {
     ), successor AS MATERIALIZED (
       SELECT x.run_id FROM locked l CROSS JOIN LATERAL (
         ${successorOf(schema, "l", `$2 NOT IN ${unfinishedStatuses} AND l.active_run = $1`)}) x
-    ), judged AS MATERIALIZED (
+    ), verdicts AS MATERIALIZED (
       SELECT l.thread_id, l.seq, coalesce(l.active_run = $1, false) AS active, $2 NOT IN ${unfinishedStatuses} AS ending,
         x.run_id AS next_run, CASE
         WHEN r.status NOT IN ${unfinishedStatuses} OR r.revision <> $3::bigint - 1 THEN 'conflict'
@@ -173,7 +173,7 @@ function updateRun(schema: string): string {
       UPDATE ${schema}.runs r SET status = $2, revision = $3::bigint, attempt = $4::bigint, poison = $5::bigint, owner = $6,
         coordinator = $7, claimed_seq = $8::bigint, base_set = $9::boolean, base = $10, cancel_requested = $11::boolean,
         outcome = $12::text::bytea, history = $13::text::bytea
-      FROM judged j WHERE j.verdict = 'ok' AND r.run_id = $1
+      FROM verdicts j WHERE j.verdict = 'ok' AND r.run_id = $1
       RETURNING r.*
     ), released AS (
       UPDATE ${schema}.threads h SET
@@ -181,13 +181,13 @@ function updateRun(schema: string): string {
         held_by = CASE WHEN j.active THEN '' ELSE h.held_by END,
         active_run = CASE WHEN j.active THEN j.next_run ELSE h.active_run END,
         waiting = h.waiting - CASE WHEN j.active AND j.next_run IS NULL THEN 0 ELSE 1 END
-      FROM judged j WHERE j.verdict = 'ok' AND j.ending AND h.thread_id = j.thread_id
+      FROM verdicts j WHERE j.verdict = 'ok' AND j.ending AND h.thread_id = j.thread_id
     ), r AS (
-      SELECT * FROM written UNION ALL SELECT t.* FROM subject t JOIN judged j ON j.verdict <> 'ok'
+      SELECT * FROM written UNION ALL SELECT t.* FROM subject t JOIN verdicts j ON j.verdict <> 'ok'
     )
     SELECT ${recordColumns("s")}, j.active AND NOT (j.ending AND j.verdict = 'ok'), j.seq, j.verdict,
       ${notifySql(schema, "j.verdict = 'ok' AND j.ending AND j.active AND j.next_run IS NOT NULL", "j.")}
-    FROM judged j JOIN r ON true JOIN ${schema}.specs s ON s.run_id = r.run_id`;
+    FROM verdicts j JOIN r ON true JOIN ${schema}.specs s ON s.run_id = r.run_id`;
 }
 
 export const updateRunFields = ["verdict"] as const;

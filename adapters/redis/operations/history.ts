@@ -44,6 +44,7 @@ const maxCandidates = 5_000;
 interface CommitRow {
   readonly seq: number;
   readonly epoch: number;
+  /** True if the checkpoint is already pruned, as in `StoredCommit`. */
   readonly hollow: boolean;
   readonly checkpoint: NewCheckpoint;
 }

@@ -6,6 +6,7 @@ import type { S3Store } from "../store.ts";
 import { allThreads } from "./listing.ts";
 import { deleteUnderPrefix, processPendingDeletes } from "./pending-deletes.ts";
 
+/** Options for `S3Saver.repair`. */
 export interface RepairRequest {
   /** The cursor returned by the previous call. Omit it to start at the first thread. */
   readonly after?: string;
@@ -13,6 +14,7 @@ export interface RepairRequest {
   readonly limit: number;
 }
 
+/** The result of `S3Saver.repair`. */
 export interface Repaired {
   /** The cursor for the next call, or absent if all threads have been checked. */
   readonly after?: string;

@@ -46,6 +46,7 @@ interface MetadataRow {
   readonly run_id: string;
   readonly versions: string;
   readonly at_ms: number;
+  /** 1 if the checkpoint is already pruned. */
   readonly hollow: number;
 }
 

@@ -57,7 +57,7 @@ resources:
   requests: { cpu: "1", memory: 1Gi }
   limits: { memory: 1Gi }
 
-# Refuse to start workers without authentication. Requires tokensSecret, tlsSecret, or --jwt-keys in extraArgs.
+# Require authentication on workers. Needs tokensSecret, tlsSecret, or --jwt-keys in extraArgs.
 secure: true
 
 # An existing Secret. Its "tokens" key lists one token and its permissions per line, and is reloaded without a restart.

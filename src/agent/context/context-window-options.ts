@@ -21,6 +21,7 @@ export interface ContextWindowOptions {
   readonly summarize?: boolean | SummarizeOptions;
 }
 
+/** Configures how older messages are summarized to fit the context window. */
 export interface SummarizeOptions {
   /** The model that writes summaries. Defaults to the agent's model. */
   readonly llm?: LanguageModel | AlternativeModel;

@@ -61,6 +61,7 @@ export interface McpClient {
   close?(): unknown;
 }
 
+/** Options for `mcpTools`. */
 export interface McpToolsOptions extends ToolPolicies {
   /** The timeout per attempt in milliseconds. On expiry the request is cancelled on the server. Default 60,000. */
   readonly timeoutMs?: number;

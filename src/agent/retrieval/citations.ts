@@ -2,6 +2,7 @@
 import type { AgentMessage } from "../messages.ts";
 import type { RetrievedDocument } from "./retriever.ts";
 
+/** A reference from an answer to a retrieved document. */
 export interface Citation {
   /** The number used in the answer, which is a 1-based index into `documents`. */
   readonly mark: number;

@@ -8,6 +8,7 @@
 import { invalid } from "../../errors.ts";
 import { type RetrievedDocument, type Retriever, readDocuments } from "./retriever.ts";
 
+/** Options for `keywordRetriever`. */
 export interface KeywordOptions {
   /** The BM25 term frequency saturation. Default 1.2. */
   readonly k1?: number;

@@ -32,6 +32,7 @@ import {
 } from "./prompts.ts";
 import { type Reranker, type RetrievedDocument, type Retriever, readDocuments, readRanking } from "./retriever.ts";
 
+/** Options for `createRetrievalAgent`. */
 export interface RetrievalAgentOptions extends StateGraphCompileOptions, Omit<ModelSettings, "system" | "topK"> {
   name: string;
   retriever: Retriever;
@@ -49,6 +50,7 @@ export interface RetrievalAgentOptions extends StateGraphCompileOptions, Omit<Mo
   condense?: boolean;
 }
 
+/** Retry, timeout and circuit breaker policies for a step of a retrieval agent. */
 export interface RetrievalPolicies {
   readonly retryPolicy?: RetryPolicy | readonly RetryPolicy[];
   readonly timeout?: number | TimeoutPolicy;

@@ -12,6 +12,7 @@ export interface RetrievedDocument {
   readonly metadata?: Readonly<Record<string, unknown>>;
 }
 
+/** Passed to a retriever with each query. */
 export interface RetrieveOptions {
   /** Aborts when the run stops. Pass it to any request that you make. */
   readonly signal: AbortSignal;

@@ -27,6 +27,7 @@ import { type Usage, usageChannel } from "../usage/usage-and-budget.ts";
 import type { OutputMode } from "./sub-agent-report.ts";
 import { checkDepth, readTeam, type SupervisedAgent, supervisorRole, type TeamMember } from "./sub-agents.ts";
 
+/** Options for `createSupervisor`. */
 export interface SupervisorOptions extends StateGraphCompileOptions, ModelSettings {
   name: string;
   /** The agents to delegate to. Their names must be unique. */

@@ -112,7 +112,7 @@ async function toExecutionOptions(
   };
 }
 
-/** Stays synchronous where it can, so that an approver's invalid edit is rejected at once. */
+/** Stays synchronous if possible, so that an approver's invalid edit is rejected at once. */
 function parse(schema: FlexibleSchema, value: unknown, field: string): unknown {
   return isStandardSchema(schema) ? checkUpdate(schema, value, field) : parseWithSdk(schema, value, field);
 }

@@ -36,7 +36,7 @@ export type ApprovalDecision =
 type InputParser = (input: unknown) => unknown;
 
 const defaultDenialReason = "a person refused this call";
-const timeoutReason = "nobody approved this call in time";
+const timeoutReason = "this call was not approved in time";
 
 /**
  * Interrupts the node to request approval, and returns the decision once the run is resumed. A malformed resume value

@@ -29,7 +29,7 @@ import { PreparedOutput, ToolOutput } from "./tool-output.ts";
 export interface ToolCall
   extends Pick<LanguageModelV4ToolCallPart, "toolCallId" | "toolName" | "input">,
     InheritedUsage {
-  /** If set, the call is skipped and the model receives this error message. */
+  /** If set, the call is skipped and the model receives this error message. Stored in checkpoints under this key. */
   readonly refusal?: string;
 }
 

@@ -73,6 +73,7 @@ export interface ToolPolicies {
   readonly region?: string;
 }
 
+/** Options for `tool`. */
 export interface ToolOptions<Input> extends ToolPolicies {
   /** The name that the model sees: up to 64 letters, digits, `_` and `-`. */
   readonly name: string;

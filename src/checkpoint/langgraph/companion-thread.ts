@@ -10,7 +10,7 @@ import { hasWrapperChannels } from "./wrapper-state.ts";
 export async function findCompanionThread(saver: Saver, threadId: string): Promise<string | undefined> {
   if (threadOf(threadId) !== undefined) return undefined;
   const stored = await saver.get(threadId, "");
-  // A matching ID is not enough: the application may run a LangGraph.js thread of the same name by itself.
+  // A matching ID is not enough: the application may have its own LangGraph.js thread of the same name.
   if (!stored || !isLangGraphCheckpoint(stored.checkpoint)) return undefined;
   const companionId = langgraphThread(threadId);
   return (await saver.head(companionId)) && companionId;

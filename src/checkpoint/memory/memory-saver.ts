@@ -72,6 +72,7 @@ import {
   tombstoneThread,
 } from "./memory-thread.ts";
 
+/** Options for `MemorySaver`. */
 export interface MemorySaverOptions {
   /** Data to share with other savers. Defaults to a new, empty store. */
   store?: MemoryStore;

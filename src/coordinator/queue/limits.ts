@@ -3,6 +3,7 @@ import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { checkCount, isObject } from "../../run/request/validation.ts";
 import { checkRate, type RateLimit } from "../../run/token-bucket.ts";
 
+/** Queue limits for one fairness key, such as a tenant. */
 export interface KeyLimits {
   /**
    * The most runs of this key that may wait. Further ones fail with `ResourceExhausted`. Default: only the queue's
@@ -20,6 +21,7 @@ export interface KeyLimits {
   readonly share?: number;
 }
 
+/** Limits and fairness settings for a coordinator's run queue. */
 export interface QueueOptions {
   /** The most accepted runs that may wait for a worker. Further ones fail with `ResourceExhausted`. Default: 10,000. */
   readonly max?: number;

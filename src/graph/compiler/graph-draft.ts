@@ -10,6 +10,7 @@ import type { StandardSchema } from "../standard-schema.ts";
 import type { ChannelSpec } from "../state/channels.ts";
 import type { StateSubset } from "../state/state-definition.ts";
 
+/** Options for `compile`. */
 export interface CompileOptions {
   /** Identifies the graph in workers, run records and spans. Default "graph". */
   name?: string;

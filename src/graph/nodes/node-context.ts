@@ -40,6 +40,7 @@ export interface Budget {
   readonly cost?: number;
 }
 
+/** Options for `interrupt`. */
 export interface InterruptOptions<Answer> {
   /** Validates the resume value. An invalid value is rejected, and the interrupt stays pending. */
   readonly schema?: StandardSchema<unknown, Answer>;
@@ -51,6 +52,7 @@ export interface InterruptOptions<Answer> {
   readonly onTimeout?: Answer | (() => Answer);
 }
 
+/** Options for `ctx.waitForSignal`. */
 export interface WaitForSignalOptions<Payload> {
   /** How long to wait, in milliseconds. Default: no limit. */
   readonly timeoutMs?: number | undefined;
@@ -213,7 +215,7 @@ export interface Interrupt {
   readonly checked?: boolean;
   /** The ID assigned by LangGraph.js, if it raised the interrupt. Resume maps accept either ID. */
   readonly alias?: string;
-  /** Present if the thread continues by itself, at `untilMs` or on the named signal. */
+  /** Present if the thread resumes automatically, at `untilMs` or on the named signal. */
   readonly wait?: {
     readonly kind: "sleep" | "signal" | "deadline";
     readonly untilMs?: number;

@@ -14,6 +14,7 @@ import { type PartInit, parseStateSubset } from "../state/state-definition.ts";
 import type { ContextWith, NodeCall, NodeResult, PathCall, Settings } from "./function-types.ts";
 import type { Nestable } from "./node-context.ts";
 
+/** The values that a node may return. */
 export type NodeReturn<S extends ChannelSpec> = NodeResult<UpdateFor<S>>;
 
 /** A node function, which receives the state and a context and returns an update, a `Command` or a `Send`. */
@@ -42,6 +43,7 @@ export interface NodeDefaults<S extends ChannelSpec = ChannelSpec, Context = Set
   ) => NodeReturn<S> | Promise<NodeReturn<S>>;
 }
 
+/** Options for `addNode`. */
 export interface NodeOptions<S extends ChannelSpec = ChannelSpec, Context = Settings> extends NodeDefaults<S, Context> {
   /** The nodes that this node may route to with `Command.goto`. Used for the reachability check and diagrams. */
   ends?: readonly string[];

@@ -4,6 +4,7 @@ import { type CachePolicy, checkCache } from "../../policy/cache.ts";
 import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";
 import { readTimeout, type TimeoutPolicy } from "../../policy/timeout.ts";
 
+/** Options for a durable task. */
 export interface TaskOptions {
   readonly name: string;
   readonly retryPolicy?: RetryPolicy | readonly RetryPolicy[];

@@ -31,6 +31,7 @@ export function untracked<Value>(options: GuardOption & DefaultOption<Value> = {
   return { kind: "untracked", fold: (_current, updates) => lastUpdate(updates, guard), ...initial };
 }
 
+/** Options for `topic`. */
 export interface TopicOptions<Item = unknown> extends DefaultOption<readonly Item[]> {
   /** Drops duplicates, comparing primitives by value and objects by identity. Default false. */
   unique?: boolean;

@@ -41,6 +41,7 @@ export interface ReducedOptions<Value, Update> {
   default?: () => Value;
 }
 
+/** The channels of a state, by name. */
 export type ChannelSpec = Readonly<Record<string, ChannelEntry>>;
 /** A channel, or `Annotation<T>` without a call, which is a last-value channel of `T`. */
 // biome-ignore lint/suspicious/noExplicitAny: a record of channels of any value types is what a state is

@@ -2,6 +2,7 @@
 import { invalid } from "../../errors.ts";
 import { Annotation, type AnnotationRoot, type Channel } from "./channels.ts";
 
+/** The minimum shape of a message: an optional ID, by which updates replace it. */
 export interface WithId {
   readonly id?: string | null | undefined;
 }
@@ -45,6 +46,7 @@ export function isRemoval(value: unknown): value is RemoveMessage {
   return Object.keys(value).length === 1;
 }
 
+/** The updates that a messages channel accepts. */
 export type MessagesOf<M> = M | RemoveMessage | readonly (M | RemoveMessage)[];
 
 /**

@@ -29,6 +29,7 @@ export type PartInit = readonly string[] | StateInit;
 // biome-ignore lint/suspicious/noExplicitAny: fields can have any value type
 export type ContextInit = StandardSchema<any, any> | AnnotationRoot<any> | ChannelSpec;
 
+/** Infers the channels of a state definition. */
 export type SpecOf<I> =
   I extends AnnotationRoot<infer S>
     ? S

@@ -133,7 +133,7 @@ class RunStreamEncoder {
     const add = (mode: string, data: unknown) => events.push(...this.#event({ path: [], mode, data }));
     const values = toClientValues(this.#call.graphs.get(run.graph.name), output);
     if (run.status === "interrupted") {
-      // Tasks that finished beside the interrupted one are not part of any commit yet.
+      // Tasks that finished in parallel with the interrupted one are not part of any commit yet.
       if (isObject(values) && !hasEntries(this.#lastValues, values as never)) add("values", values);
       add("updates", { __interrupt__: interrupts });
       add("values", { __interrupt__: interrupts });

@@ -1,6 +1,6 @@
 /**
  * The legal changes of a run's state by a coordinator, as pure functions: old state in, new state out.
- * The store writes the result by compare-and-set on `revision`, so a change decided on an old read is refused.
+ * The store writes the result by compare-and-set on `revision`, so a change based on a stale read is rejected.
  * A worker's changes (claim, finish) are made by the store inside `claim` and `commit`.
  */
 import { AgentmaticError } from "../../errors.ts";

@@ -4,6 +4,7 @@ import { checkName } from "../ids.ts";
 import type { CallerContext } from "./caller-context.ts";
 import type { Json } from "./json.ts";
 
+/** Options for sending a signal to a thread. */
 export interface SignalOptions {
   /** Makes retries safe: a signal with the name and key of one of the thread's last 500 signals is ignored. */
   readonly idempotencyKey?: string | undefined;
@@ -18,6 +19,7 @@ export interface SignalRequest extends SignalOptions {
   readonly context?: Pick<CallerContext, "residency">;
 }
 
+/** The result of sending a signal. */
 export interface SignalReceipt {
   /** True if the thread had already received this signal, judging by its idempotency key. */
   readonly duplicate: boolean;

@@ -1,4 +1,4 @@
-/** A thread's metadata is a document beside its checkpoints, so changing it needs no claim and commits never touch it. */
+/** A thread's metadata is a separate document, so changing it needs no claim and commits never touch it. */
 import type { JsonObject } from "../request/json.ts";
 import { metadataTerms } from "../request/metadata.ts";
 import { isObject } from "../request/validation.ts";

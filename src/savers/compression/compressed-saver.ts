@@ -24,6 +24,7 @@ const headerBytes = 5;
 export const maxInflatedBytes: number = 128 * 1024 * 1024;
 export const defaultMinBytes = 4096;
 
+/** Options for `compressed`. */
 export interface CompressedOptions {
   /** Values smaller than this are stored uncompressed. Default: 4,096. */
   readonly minBytes?: number;

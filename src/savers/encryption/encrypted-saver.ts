@@ -28,6 +28,7 @@ import {
 import { Cipher } from "./cipher.ts";
 import { KeyRing } from "./key-ring.ts";
 
+/** Options for `encrypted`. */
 export interface EncryptedOptions {
   readonly keys: KeyRing;
   /** Logs run records that are omitted from a listing because they cannot be decrypted. Default: no logging. */

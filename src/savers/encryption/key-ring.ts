@@ -2,6 +2,7 @@ import { fromBase64 } from "../../checkpoint/codec/base64.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { toUnsharedBytes } from "../transform/byte-utils.ts";
 
+/** An encryption key and the ID by which stored data refers to it. */
 export interface EncryptionKey {
   /** Stored in plain text with every value that the key encrypts. 1 to 32 characters from `A-Z a-z 0-9 . _ -`. */
   readonly id: string;

@@ -22,7 +22,7 @@ import { inboxPrefix } from "../../waits/signal-inbox.ts";
 import { isEncrypted } from "../encryption/cipher.ts";
 
 /**
- * Whose data to erase. A tenant matches its own IDs and the runs with it as caller. A caller matches only the runs that
+ * The owner of the data to erase. A tenant matches its own IDs and the runs with it as caller. A caller matches only the runs that
  * name it.
  */
 export type ErasureSubject = { readonly tenant: string } | { readonly caller: string };
@@ -30,6 +30,7 @@ export type ErasureSubject = { readonly tenant: string } | { readonly caller: st
 /** @deprecated Use `ErasureSubject`. */
 export type Whose = ErasureSubject;
 
+/** Options for `erase`. */
 export interface EraseOptions {
   /** Counts the matching data without deleting it. Default: false. */
   readonly dryRun?: boolean;

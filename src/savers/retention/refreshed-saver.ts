@@ -6,6 +6,7 @@ import { stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { overrideMethods } from "../../util/override-methods.ts";
 import { checkDurationMs } from "./periodic-sweep.ts";
 
+/** Options for `refreshed`. */
 export interface RefreshedOptions {
   /**
    * The least time in milliseconds between two refreshes of one thread. Keep it well below the thread TTL.

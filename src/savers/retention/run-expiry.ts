@@ -8,6 +8,7 @@ import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { withoutRefresh } from "./refreshed-saver.ts";
 import { awaitsResume, loadThreadRuns } from "./thread-runs.ts";
 
+/** Options for `RunExpiry`. */
 export type RunExpiryOptions = SweepOptions;
 
 /** Dead-lettered runs are not among these: they wait for an operator. */

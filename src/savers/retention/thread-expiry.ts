@@ -11,6 +11,7 @@ import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { fitRefreshInterval, withoutRefresh } from "./refreshed-saver.ts";
 import { awaitsResume, awaitsTimer, loadThreadRuns } from "./thread-runs.ts";
 
+/** Options for `ThreadExpiry`. */
 export interface ThreadExpiryOptions extends SweepOptions {
   /** Also delete threads that are paused at an interrupt, a tool approval or a breakpoint with no time limit. Default: false. */
   readonly expireInterrupted?: boolean | undefined;

@@ -1,4 +1,4 @@
-/** What a thread's run records say about whether it may be cleaned up. */
+/** Determines from a thread's run records whether it may be cleaned up. */
 
 import type { Saver } from "../../checkpoint/saver.ts";
 import { pendingInterrupts } from "../../checkpoint/stored-interrupts.ts";
@@ -27,7 +27,7 @@ export async function awaitsResume(saver: Saver, threadId: string, runs: readonl
   return (await readActiveWaits(saver, threadId, current)).length > 0;
 }
 
-/** Returns true if the thread is in a durable wait with a time limit, and so will continue by itself. */
+/** Returns true if the thread is in a durable wait with a time limit, and so will resume automatically. */
 export async function awaitsTimer(saver: Saver, threadId: string): Promise<boolean> {
   const waits = await readActiveWaits(saver, threadId, await saver.get(threadId, ""));
   return waits.some(({ wait }) => wait.untilMs !== undefined);

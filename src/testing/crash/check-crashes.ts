@@ -24,6 +24,7 @@ interface HasPlan {
   readonly plan: Plan;
 }
 
+/** Options for `checkCrashes`. */
 export interface CrashOptions {
   /** A compiled graph, an entrypoint, or a function that builds one for each simulated process. */
   readonly graph: HasPlan | (() => HasPlan);
@@ -55,6 +56,7 @@ export interface CrashOptions {
   readonly writesMax?: number;
 }
 
+/** The result of `checkCrashes`. */
 export interface CrashReport {
   /** The number of store writes in the crash-free baseline run. */
   readonly writes: number;

@@ -20,6 +20,7 @@ export type ScriptedAnswer =
   | readonly LanguageModelV4Content[]
   | ScriptedReply;
 
+/** One response of a scripted model. */
 export interface ScriptedReply {
   readonly content: string | readonly LanguageModelV4Content[];
   /** Errors to throw on successive attempts before the response is returned. */
@@ -32,17 +33,20 @@ export interface ScriptedReply {
   readonly breaksAfter?: { readonly chunks: number; readonly error: Error };
 }
 
+/** The token usage that a scripted model reports. */
 export interface TokenCount {
   readonly inputTokens?: number;
   readonly outputTokens?: number;
 }
 
+/** A request that a scripted model received. */
 export interface ScriptedCall extends LanguageModelV4CallOptions {
   readonly streamed: boolean;
   /** The number of assistant messages in the prompt. */
   readonly turn: number;
 }
 
+/** A language model for tests that replies from a script. */
 export interface ScriptedModel extends LanguageModelV4 {
   /** The calls received so far, in order. */
   readonly calls: ScriptedCall[];
@@ -53,6 +57,7 @@ export type Script =
   | readonly ScriptedAnswer[]
   | ((call: ScriptedCall, index: number) => ScriptedAnswer | Promise<ScriptedAnswer>);
 
+/** Options for `scriptedModel`. */
 export interface ScriptedModelOptions {
   /**
    * How a response is selected from a list. With `turn`, a prompt with n assistant messages gets response n, so a

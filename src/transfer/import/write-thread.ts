@@ -16,6 +16,7 @@ import { collectCommits, invalidExport, isRealCheckpoint } from "./collect-commi
 import { assertNotRollingBack, rollBackImport } from "./rollback.ts";
 import { writeCommits } from "./write-commits.ts";
 
+/** Options for importing threads into a store. */
 export interface ImportOptions {
   /** The thread's ID in the target store. Default: its original ID. */
   readonly threadId?: string;
@@ -27,6 +28,7 @@ export interface ImportOptions {
   readonly ports?: Ports;
 }
 
+/** The result of importing one thread. */
 export interface ImportedThread {
   readonly threadId: string;
   readonly runId: string;

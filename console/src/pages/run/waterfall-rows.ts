@@ -128,7 +128,7 @@ function stepRows(step: TimelineStep, previousMs: number): WaterfallRow[] {
   ];
 }
 
-/** What is going on now. */
+/** The activity in progress. */
 function openRows(run: Run, last: TimelineStep | undefined, startMs: number, nowMs: number): WaterfallRow[] {
   const times = { startMs, endMs: Math.max(startMs, nowMs) };
   if (run.status === RunStatus.RUNNING)
