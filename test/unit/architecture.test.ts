@@ -92,7 +92,8 @@ describe("entry modules", () => {
 
   it.each(entries)("%s contains only re-exports", (entry) => {
     const { code } = files.find(({ path }) => path === entry)!;
-    expect(code.replace(/export (?:type )?(?:\{[^}]*\}|\*) from [^;]*;/g, "").trim()).toBe("");
+    // `code` has no comments, braces or string contents.
+    expect(code.replace(/export [\w\s,*]* from "";/g, "").trim()).toBe("");
   });
 });
 
