@@ -8,7 +8,7 @@ import { openStore } from "../../adapters/host/config/store-url.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Erased, erase } from "../../src/savers/retention/erasure.ts";
 import { storeSetting } from "../worker-cli/settings.ts";
-import { outputFor } from "./server-connection.ts";
+import { outputFor } from "./cluster/server-connection.ts";
 
 interface Options {
   readonly tenant?: string;

@@ -16,7 +16,7 @@ import { Zones } from "../../src/residency/zones.ts";
 import { timeOption } from "../worker-cli/flags.ts";
 import { storeSetting } from "../worker-cli/settings.ts";
 import { formatTable } from "./output.ts";
-import { outputFor } from "./server-connection.ts";
+import { outputFor } from "./cluster/server-connection.ts";
 
 interface Options {
   readonly store?: string;

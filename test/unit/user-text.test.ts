@@ -6,7 +6,7 @@ import { afterAll, afterEach, describe, expect, it, vi } from "vitest";
 import { readPem } from "../../adapters/host/auth/tls.ts";
 import { tokenFileAccess } from "../../adapters/host/auth/token-file-access.ts";
 import { node } from "../../adapters/node/mod.ts";
-import { credentials } from "../../bin/commands/server-connection.ts";
+import { credentials } from "../../bin/commands/cluster/server-connection.ts";
 import { jwtFrom, regionTokenFrom } from "../../bin/worker-cli/auth-options.ts";
 import { labelsFrom, parseFlags } from "../../bin/worker-cli/flags.ts";
 import { parseTokens } from "../../src/auth/bearer-tokens.ts";

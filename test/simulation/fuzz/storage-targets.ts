@@ -3,7 +3,7 @@ import { HumanMessage } from "@langchain/core/messages";
 import { JsonPlusSerializer } from "@langchain/langgraph-checkpoint";
 import { deserializeCheckpoint, readChannels, readMetadata } from "../../../adapters/langgraph/codec/checkpoint.ts";
 import { readPendingWrites, toTaskWrites } from "../../../adapters/langgraph/codec/pending-writes.ts";
-import { fromWire } from "../../../adapters/langgraph/hosted-graph/wire-values.ts";
+import { fromWire } from "../../../adapters/langgraph/hosted-graph/state/wire-values.ts";
 import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
 import { toJson } from "../../../src/checkpoint/codec/plain-json.ts";
 import { decodeValue, encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";

@@ -1,0 +1,80 @@
+/** Describes a LangGraph.js graph as a plan, from which workers, drawings and version checks read its structure. */
+import { AgentmaticError } from "../../../../src/errors.ts";
+import {
+  defaultMaxFanOut,
+  defaultMaxSteps,
+  END,
+  entryNode,
+  nodeIdentifiers,
+  type Plan,
+  type PlanNode,
+  START,
+} from "../../../../src/graph/execution-plan.ts";
+import type { CompiledLangGraph } from "./compiled-graph-type.ts";
+
+interface Edge {
+  readonly source: string;
+  readonly target: string;
+  readonly conditional?: boolean | undefined;
+}
+
+/** Without a graph, as for a factory, the plan has no nodes or channels. */
+export function describeGraph(graph: CompiledLangGraph | undefined, name: string, version: string): Plan {
+  const nodes = Object.keys(graph?.nodes ?? {}).filter((node) => node !== START);
+  const edges = readEdges(graph).filter(({ target }) => target === END || nodes.includes(target));
+  const describeNode = (node: string): PlanNode => ({
+    ...nodeIdentifiers(node),
+    ...outgoing(edges, node),
+    run: rejectNativeExecution,
+    ends: [],
+    defer: false,
+  });
+  const breakpoints = (names: unknown) => new Set<string>(Array.isArray(names) ? names : names === "*" ? nodes : []);
+  return {
+    name,
+    version,
+    hosted: true,
+    channels: new Map((graph ? stateChannels(graph) : []).map((channel) => [channel, { kind: "any" }])),
+    resting: [],
+    nodes: new Map(nodes.map((node) => [node, describeNode(node)])),
+    entry: entryNode(outgoing(edges, START)),
+    joins: [],
+    interruptBefore: breakpoints(graph?.interruptBefore),
+    interruptAfter: breakpoints(graph?.interruptAfter),
+    maxSteps: defaultMaxSteps,
+    fanOutMax: defaultMaxFanOut,
+  };
+}
+
+/** Names the channels of the graph's state. A state that is one value, as in an entrypoint, has the channel END. */
+export function stateChannels({ streamChannelsAsIs: names }: CompiledLangGraph): readonly string[] {
+  return Array.isArray(names) ? (names as string[]) : [END];
+}
+
+export function outputChannels({ outputChannels: names }: CompiledLangGraph): readonly string[] {
+  return Array.isArray(names) ? (names as string[]) : [END];
+}
+
+function readEdges(graph: CompiledLangGraph | undefined): readonly Edge[] {
+  try {
+    return graph?.getGraph().edges ?? [];
+  } catch {
+    // Only drawings need the edges, so a graph that LangGraph cannot draw must still run.
+    return [];
+  }
+}
+
+function outgoing(edges: readonly Edge[], node: string): Pick<PlanNode, "edges" | "branches" | "joins"> {
+  const outgoing = edges.filter(({ source }) => source === node);
+  const choices = outgoing.filter(({ conditional }) => conditional).map(({ target }) => [target, target]);
+  return {
+    edges: outgoing.filter(({ conditional }) => !conditional).map(({ target }) => target),
+    branches: choices.length > 0 ? [{ path: rejectNativeExecution, targets: Object.fromEntries(choices) }] : [],
+    joins: [],
+  };
+}
+
+function rejectNativeExecution(): never {
+  const text = "A fromLangGraph() graph cannot run as a subgraph. Call its invoke() with a thread ID of its own.";
+  throw new AgentmaticError("Unsupported", text);
+}

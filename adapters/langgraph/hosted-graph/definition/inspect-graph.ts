@@ -1,0 +1,26 @@
+/** Describes a LangGraph.js graph for the assistant routes of the LangGraph API. */
+import { describeChannels, type GraphInspector } from "../../../../src/langgraph-api/graphs/served-graph.ts";
+import type { CompiledLangGraph } from "./compiled-graph-type.ts";
+import { stateChannels } from "./describe-graph.ts";
+
+export function inspectGraph(graph: CompiledLangGraph): GraphInspector {
+  return {
+    draw: async (xray) => (await graph.getGraphAsync({ xray } as never)).toJSON(),
+    async schemas() {
+      const declared = await import("@langchain/langgraph/zod/schema");
+      const channels = stateChannels(graph);
+      return {
+        input: describeChannels(channels, () => declared.getInputTypeSchema(graph)),
+        output: describeChannels([graph.outputChannels].flat().map(String), () => declared.getOutputTypeSchema(graph)),
+        state: describeChannels(channels, () => declared.getStateTypeSchema(graph)),
+        context: describeChannels([], () => declared.getConfigTypeSchema(graph)),
+      };
+    },
+    async subgraphs() {
+      const found: [string, GraphInspector][] = [];
+      for await (const [name, subgraph] of graph.getSubgraphsAsync())
+        found.push([name, inspectGraph(subgraph as CompiledLangGraph)]);
+      return found;
+    },
+  };
+}

@@ -1,0 +1,75 @@
+/**
+ * Prepares a resume from an earlier checkpoint.
+ *
+ * LangGraph would execute it on that checkpoint, where the original branch's results leave no room for its own, so a
+ * retry would repeat finished tasks. Instead, a copy becomes the thread's head and is resumed like any other checkpoint.
+ */
+import {
+  type CheckpointPendingWrite,
+  type CheckpointTuple,
+  INTERRUPT,
+  JsonPlusSerializer,
+  RESUME,
+  uuid6,
+} from "@langchain/langgraph-checkpoint";
+import { defaultReleaseAfterMs } from "../../../../src/checkpoint/langgraph/abandoned-claims.ts";
+import type { TaskWrites } from "../../../../src/checkpoint/saver.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
+import { systemPorts } from "../../../../src/ports.ts";
+import type { HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
+import { type CheckpointFactory, InvocationWriter } from "../../checkpointer/invocation-writer.ts";
+import { buildCheckpoint, serializeCheckpoint } from "../../codec/checkpoint.ts";
+import { serializeWrites, toTaskWrites } from "../../codec/pending-writes.ts";
+import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import { finishedTaskIds } from "./interrupt-ledger.ts";
+import { forkLabel } from "../invocation/invocation-label.ts";
+
+const serde = new JsonPlusSerializer();
+
+/** Commits a sibling of `tuple` that has the same state, tasks and interrupts, and no task results. */
+export async function forkForResume(
+  { saver, scope: { threadId, ports } }: RuntimeContext,
+  { label, base, residency }: HostedInvocation,
+  tuple: CheckpointTuple,
+): Promise<void> {
+  const metadata = { ...tuple.metadata!, source: "fork" } as const;
+  const atMs = ports.clock.wallMs();
+  const copy = { ...tuple.checkpoint, id: uuid6(metadata.step), ts: new Date(atMs).toISOString() };
+  const serialized = await serializeCheckpoint(copy, metadata, {}, serde, tuple.checkpoint.id);
+  const parentId = tuple.parentConfig?.configurable?.checkpoint_id ?? null;
+  const build: CheckpointFactory = async ({ seq, runId }) =>
+    (await buildCheckpoint(serialized, { ns: "", parentId, runId, atMs }, seq, undefined, serde)).checkpoint;
+  const writes = await reopenInterrupts(tuple.pendingWrites ?? [], copy.id);
+  const writer = new InvocationWriter({
+    saver,
+    ports,
+    timers: systemPorts.timers,
+    threadId: toStoredThreadId(threadId),
+    owner: ports.ids.next(),
+    label: forkLabel(label),
+    expected: { at: "read", commitId: base },
+    releaseAfterMs: defaultReleaseAfterMs,
+    activeWriters: new Set(),
+    ...(residency ? { residency } : {}),
+  });
+  await writer.put(build, undefined, writes).finally(() => writer.release());
+}
+
+/** Keeps each task's last interrupt, and the resume values of its earlier ones. */
+async function reopenInterrupts(
+  writes: readonly CheckpointPendingWrite[],
+  checkpointId: string,
+): Promise<TaskWrites[]> {
+  const finished = finishedTaskIds(writes);
+  const interrupted = new Set(writes.filter(([, channel]) => channel === INTERRUPT).map(([taskId]) => taskId));
+  const rows = [...interrupted].map(async (taskId) => {
+    const valuesOf = (name: string) =>
+      writes.filter(([id, channel]) => id === taskId && channel === name).map(([, , value]) => value);
+    const given = (valuesOf(RESUME).at(-1) ?? []) as unknown[];
+    const kept = finished.has(taskId) ? given.slice(0, -1) : given;
+    const reopened = valuesOf(INTERRUPT).map((value): [string, unknown] => [INTERRUPT, value]);
+    if (kept.length > 0) reopened.push([RESUME, kept]);
+    return toTaskWrites({ ns: "", checkpointId, taskId, path: "" }, await serializeWrites(reopened, serde));
+  });
+  return (await Promise.all(rows)).flat();
+}

@@ -1,0 +1,131 @@
+/**
+ * Tracks a published checkpoint's interrupts and the resume values that callers have given so far. It uses the pending
+ * writes of native graphs, so that the service and retention treat both alike.
+ */
+
+import {
+  type CheckpointPendingWrite,
+  type CheckpointTuple,
+  ERROR,
+  INTERRUPT,
+  RESUME,
+} from "@langchain/langgraph-checkpoint";
+import { decodeValue, encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
+import type { TaskWrites } from "../../../../src/checkpoint/saver.ts";
+import {
+  type OpenInterrupt,
+  readInterrupts,
+  readResumeValues,
+  type StoredResumeValue,
+} from "../../../../src/checkpoint/stored-interrupts.ts";
+import type { ResumeValues } from "../../../../src/engine/interrupts/resume-values.ts";
+import { AgentmaticError, invalid } from "../../../../src/errors.ts";
+import { isObject } from "../../../../src/run/request/validation.ts";
+import type { LangGraphCommandFields } from "../invocation/run-request.ts";
+import { toPlainData } from "../state/wire-values.ts";
+
+export interface InterruptLedger {
+  /** `alias` is the ID under which release 0.1 reported the interrupt. */
+  readonly interrupts: readonly (OpenInterrupt & { readonly alias?: string })[];
+  readonly answers: readonly StoredResumeValue[];
+  /** The `update` and `goto` that accompanied the answers. */
+  readonly turns: readonly LangGraphCommandFields[];
+  /** Set if a subgraph was edited since, which gives its interrupts new IDs. */
+  readonly isEdited?: boolean | undefined;
+  /** Set once the answer to an edited interrupt is stored with the task that took it. */
+  readonly isDelivered?: boolean | undefined;
+}
+
+/** Has the form of an interrupt ID, and matches no interrupt. */
+export const unknownInterruptId: string = "0".repeat(32);
+
+const interruptsTaskId = "__interrupts__";
+const commandsTaskId = "__commands__";
+const controlChannels: ReadonlySet<string> = new Set([INTERRUPT, RESUME, ERROR, "__error_source_node__"]);
+
+export async function createLedger(raised: readonly OpenInterrupt[]): Promise<InterruptLedger> {
+  const interrupts = raised.map(async ({ id, value }, index) => ({
+    id: id ?? String(index),
+    value: await toPlainData(value),
+  }));
+  return { interrupts: await Promise.all(interrupts), answers: [], turns: [] };
+}
+
+/** Returns the interrupts in a LangGraph checkpoint. Only a fork may resume those of tasks that have finished since. */
+export function interruptsOf(tuple: CheckpointTuple | undefined, includeFinished = false): OpenInterrupt[] {
+  const writes = tuple?.pendingWrites ?? [];
+  const finished = finishedTaskIds(writes);
+  const raised = writes
+    .filter(([taskId, channel]) => channel === INTERRUPT && (includeFinished || !finished.has(taskId)))
+    .flatMap(([, , interrupts]) => interrupts as OpenInterrupt);
+  // An entrypoint repeats the interrupts of its tasks.
+  return [...new Map(raised.map((interrupt) => [interrupt.id, interrupt])).values()];
+}
+
+export function finishedTaskIds(writes: readonly CheckpointPendingWrite[]): ReadonlySet<string> {
+  return new Set(writes.filter(([, channel]) => !controlChannels.has(channel)).map(([taskId]) => taskId));
+}
+
+export function unanswered({ interrupts, answers }: InterruptLedger): OpenInterrupt[] {
+  const answered = new Set(answers.map(({ id }) => id));
+  return interrupts.filter(({ id }) => !answered.has(id)).map(({ id, value }) => ({ id, value }));
+}
+
+/** @throws `InvalidArgument` or `FailedPrecondition` if the values do not match the unanswered interrupts. */
+export function addAnswers(
+  ledger: InterruptLedger,
+  given: Exclude<ResumeValues, { kind: "none" }>,
+  turns: readonly LangGraphCommandFields[],
+  runId: string,
+): InterruptLedger {
+  const openIds = unanswered(ledger).map(({ id }) => id);
+  if (openIds.length === 0) {
+    const text =
+      "Cannot resume: the thread has no pending interrupt. To continue after a failure, call invoke(null, config).";
+    throw new AgentmaticError("FailedPrecondition", text);
+  }
+  const byId = given.kind === "byId" ? given.values : keyByInterruptId(given.value, openIds);
+  const answers = Object.entries(byId).map(([key, value]) => {
+    const id = ledger.interrupts.find(({ alias }) => alias === key)?.id ?? key;
+    if (openIds.includes(id)) return { id, value, runId };
+    throw invalid(
+      `resume.${key}`,
+      "the thread has no pending interrupt with this ID; getState() lists the pending interrupts",
+    );
+  });
+  return { ...ledger, answers: [...ledger.answers, ...answers], turns: [...ledger.turns, ...turns] };
+}
+
+/** As in LangGraph, an object whose keys all look like interrupt IDs is already a map of resume values. */
+function keyByInterruptId(value: unknown, openIds: readonly string[]): object {
+  const keys = isObject(value) ? Object.keys(value) : [];
+  if (keys.length > 0 && keys.every((key) => /^[0-9a-f]{32}$/.test(key))) return value as object;
+  if (openIds.length === 1) return { [openIds[0]!]: value };
+  throw invalid(
+    "resume",
+    `${openIds.length} interrupts are pending; pass an object of resume values keyed by these IDs: ${openIds.join(", ")}`,
+  );
+}
+
+export function readLedger(writes: readonly TaskWrites[]): InterruptLedger | undefined {
+  const commands = writes.find(({ taskId }) => taskId === commandsTaskId);
+  if (!commands) return undefined;
+  return {
+    interrupts: writes.filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts),
+    answers: writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues),
+    ...(decodeValue(commands.data) as Pick<InterruptLedger, "turns" | "isEdited" | "isDelivered">),
+  };
+}
+
+/** The writes replace those of the checkpoint's previous ledger. */
+export function toLedgerWrites(
+  { interrupts, answers, ...commands }: InterruptLedger,
+  checkpointId: string,
+): TaskWrites[] {
+  const location = { ns: "", checkpointId, path: "" };
+  return [
+    { ...location, taskId: interruptsTaskId, kind: "interrupt", data: encodeValue(interrupts, "interrupt") },
+    { ...location, taskId: interruptsTaskId, kind: "resume", data: encodeValue(answers, "resume") },
+    { ...location, taskId: commandsTaskId, kind: "done", data: encodeValue(commands, "input") },
+  ];
+}

@@ -1,0 +1,119 @@
+/** Decides from which checkpoint, and with which input, a run invokes its graph. */
+
+import { type CheckpointTuple, ERROR } from "@langchain/langgraph-checkpoint";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
+import { AgentmaticError } from "../../../../src/errors.ts";
+import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
+import { type CheckpointMap, findSubgraphsToRewind, rewindWithResumeError } from "../persistence/checkpoint-map.ts";
+import { findHostedRollback } from "../persistence/find-hosted-rollback.ts";
+import { forkForResume } from "../interrupts/fork-for-resume.ts";
+import type { HostedThread } from "../persistence/hosted-thread.ts";
+import {
+  addAnswers,
+  createLedger,
+  type InterruptLedger,
+  interruptsOf,
+  unanswered,
+  unknownInterruptId,
+} from "../interrupts/interrupt-ledger.ts";
+import type { Invocation } from "./invoke-hosted-graph.ts";
+import type { HostedRequest } from "./run-request.ts";
+
+export interface PreparedInvocation extends Pick<Invocation, "input" | "resume" | "rollback" | "unkeyedResume"> {
+  /** The checkpoint to start from, if it is not the latest. */
+  readonly forkFrom?: string | undefined;
+  /** The checkpoints to which LangGraph must rewind subgraphs. */
+  readonly checkpointMap?: CheckpointMap | undefined;
+}
+
+/**
+ * Stores the run's resume values. The input is `look` if other interrupts are still unanswered.
+ *
+ * @throws `NotFound` for an unknown checkpoint; `InvalidArgument` or `FailedPrecondition` for an unexpected resume;
+ * `Unsupported` for a resume from a subgraph's earlier checkpoint.
+ */
+export async function prepareInvocation(
+  run: RuntimeContext,
+  thread: HostedThread,
+  request: HostedRequest,
+  checkpointMap: CheckpointMap | undefined,
+): Promise<PreparedInvocation> {
+  if (thread.wrapperInvocation) return thread.wrapperInvocation;
+  const { record } = run.claim;
+  const rollback = await findHostedRollback(run.saver, record);
+  if (thread.isInputApplied) return { input: { kind: "go" }, rollback };
+  const latest = thread.snapshot.checkpointId;
+  const requested = record.spec.fromCheckpointId ?? (rollback ? rollback.checkpointId : latest);
+  // In a copy made by `forkForResume`, subgraphs still name the original as their parent.
+  const isInLatest = checkpointMap && latest !== "" && (await thread.readTuple()).checkpoint.id === requested;
+  const base = thread.isForked || isInLatest ? latest : requested;
+  const { input } = request;
+  if (!base) {
+    if (input.kind !== "go" && input.kind !== "resume") return { input, rollback };
+    const text = "input: the thread has no checkpoint to resume from; start it with an input first";
+    throw new AgentmaticError("FailedPrecondition", text);
+  }
+  const forkFrom = base === latest ? undefined : base;
+  const toRewind = checkpointMap && (await findSubgraphsToRewind(run, thread.invoke.label, checkpointMap));
+  if (toRewind && input.kind === "resume") throw rewindWithResumeError();
+  if (!forkFrom && input.kind !== "resume") return { input, rollback, checkpointMap: toRewind };
+  const tuple = await thread.readTuple(base);
+  // LangGraph commits a root checkpoint before it runs any task, and a retry continues from that one.
+  if (input.kind !== "resume") return { input, rollback, forkFrom, checkpointMap };
+  // This rejects invalid answers before the thread is forked.
+  const prepared = await applyAnswers(thread, tuple, request, record.spec.runId);
+  if (!forkFrom) return { ...prepared, rollback };
+  await run.scope.checkLease();
+  await forkForResume(run, thread.invoke, tuple);
+  await thread.sync();
+  return { ...(await applyAnswers(thread, await thread.readTuple(), request, record.spec.runId)), rollback };
+}
+
+async function applyAnswers(
+  thread: HostedThread,
+  tuple: CheckpointTuple,
+  { input, answers }: HostedRequest,
+  runId: string,
+): Promise<PreparedInvocation> {
+  if (input.kind !== "resume" || answers.kind === "none") return { input };
+  const isFork = storedIdOf(tuple) !== thread.snapshot.checkpointId;
+  const stored = isFork ? undefined : thread.ledger;
+  if (stored?.answers.some((answer) => answer.runId === runId)) return resumeIfComplete(thread, stored);
+  const open = await findOpenInterrupts(stored, tuple, isFork);
+  const hasFailed = tuple.pendingWrites?.some(([, channel]) => channel === ERROR);
+  // After a breakpoint, the value must not answer an interrupt that the caller has not seen.
+  if (open.interrupts.length === 0 && (isFork || thread.isForked || thread.snapshot.next.length > 0) && !hasFailed)
+    return { input };
+  const ledger = addAnswers(open, answers, input.turns ?? [], runId);
+  if (isFork) return toResume(ledger);
+  await thread.saveLedger(ledger);
+  return resumeIfComplete(thread, ledger);
+}
+
+async function findOpenInterrupts(
+  stored: InterruptLedger | undefined,
+  tuple: CheckpointTuple,
+  isFork: boolean,
+): Promise<InterruptLedger> {
+  if (stored && unanswered(stored).length > 0) return stored;
+  const hasNewTaskIds = !isFork && tuple.checkpoint.id === storedIdOf(tuple);
+  const isUnstartedEdit =
+    hasNewTaskIds && !tuple.pendingWrites?.length && ["update", "fork"].includes(tuple.metadata?.source ?? "");
+  if (isUnstartedEdit) return { ...(await createLedger([{ id: unknownInterruptId, value: null }])), isEdited: true };
+  // Complete answers from another run mean that it was lost while using them. Only LangGraph knows how far it came.
+  return stored?.answers.length === 0 ? stored : await createLedger(interruptsOf(tuple, isFork));
+}
+
+function resumeIfComplete(thread: HostedThread, ledger: InterruptLedger): PreparedInvocation {
+  if (unanswered(ledger).length > 0) return { input: { kind: "look" } };
+  if (!ledger.isEdited || ledger.interrupts.length > 1) return toResume(ledger);
+  // The interrupt's new ID is unknown, so the value goes to whichever comes first, and to no other in a later attempt.
+  const { isDelivered = false, answers } = ledger;
+  const markDelivered = () => thread.saveLedger({ ...ledger, isDelivered: true });
+  const resume = isDelivered ? undefined : answers[0]?.value;
+  return { ...toResume(ledger), resume, unkeyedResume: { isDelivered, markDelivered } };
+}
+
+function toResume({ answers, turns }: InterruptLedger): PreparedInvocation {
+  return { input: { kind: "resume", turns }, resume: Object.fromEntries(answers.map(({ id, value }) => [id, value])) };
+}

@@ -1,0 +1,300 @@
+/**
+ * The checkpointer for one attempt to invoke a hosted graph.
+ *
+ * LangGraph treats every invocation as a new instruction from the caller: continue past the current breakpoint, or pass
+ * the resume value to the next interrupt. A retry after a failure, kill or drain carries no new instruction, so it must
+ * stop where the first attempt would have stopped.
+ */
+
+import type { RunnableConfig } from "@langchain/core/runnables";
+import {
+  type ChannelVersions,
+  type Checkpoint,
+  type CheckpointMetadata,
+  type CheckpointPendingWrite,
+  type CheckpointTuple,
+  INTERRUPT,
+  type PendingWrite,
+  RESUME,
+} from "@langchain/langgraph-checkpoint";
+import type { Saver } from "../../../../src/checkpoint/saver.ts";
+import type { OpenInterrupt } from "../../../../src/checkpoint/stored-interrupts.ts";
+import { AgentmaticError } from "../../../../src/errors.ts";
+import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
+import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
+import { claimRunPrefix, encodeNamespace, toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import { addBreakpointSentinel, removeBreakpointSentinel } from "../interrupts/breakpoints.ts";
+
+export interface AttemptSaverOptions {
+  readonly invoke: HostedInvocation;
+  /** Whether an earlier attempt wrote the root graph's current checkpoint, and so has already applied the input. */
+  readonly isInputApplied: boolean;
+  /** Called before a graph resumes from an earlier attempt's checkpoint. Throws to stop the graph there. */
+  readonly beforeResume: (tuple: CheckpointTuple) => Promise<void>;
+  /** Called once a root checkpoint is stored, with the writes that led to it. The next superstep waits for it. */
+  readonly afterCheckpoint: (stored: StoredSuperstep) => Promise<void>;
+  readonly rollback?: HostedRollback | undefined;
+  readonly unkeyedResume?: UnkeyedResume | undefined;
+  /** Root channels whose values must not carry over from earlier invocations. */
+  readonly resetChannels: readonly string[];
+}
+
+/** Tracks a resume value that has no interrupt ID. */
+export interface UnkeyedResume {
+  /** Whether an earlier attempt stored the value with the task that took it. */
+  readonly isDelivered: boolean;
+  markDelivered(): Promise<void>;
+}
+
+export interface StoredSuperstep {
+  readonly tuple: CheckpointTuple;
+  /** The pending writes of the parent checkpoint. */
+  readonly writes: readonly CheckpointPendingWrite[];
+  /** The channels that differ from the parent checkpoint, if that is known. */
+  readonly changed?: readonly string[] | undefined;
+}
+
+export interface HostedRollback {
+  /** The labels of the invocations whose writes are discarded. */
+  readonly labels: readonly string[];
+  /** The last checkpoint before them, or null if they started the thread. */
+  readonly checkpointId: string | null;
+}
+
+/** The task ID under which LangGraph stores Command writes that are not addressed to a task. */
+const nullTaskId = "00000000-0000-0000-0000-000000000000";
+
+export class AttemptSaver extends AgentmaticSaver {
+  /**
+   * The interrupts that reached the root graph in this attempt, by ID.
+   * In a checkpoint, they look the same as interrupts that were already resumed.
+   */
+  readonly raisedInterrupts: Map<string, OpenInterrupt> = new Map();
+  readonly #saver: Saver;
+  readonly #options: AttemptSaverOptions;
+  /** Tasks that already had a resume value before this invocation. */
+  readonly #resumedTaskIds: Set<string> = new Set();
+  /** The checkpoints of earlier attempts from which this attempt has resumed. */
+  readonly #resumedCheckpointIds: Set<string> = new Set();
+  /** The pending writes of the root graph's latest checkpoints, by checkpoint ID. */
+  readonly #rootWrites: Map<string, CheckpointPendingWrite[]> = new Map();
+  readonly #writesInFlight: Set<Promise<unknown>> = new Set();
+  /** Maps stored checkpoint IDs to the `checkpoint.id` that LangGraph passes to `putWrites`. */
+  readonly #loopIds: Map<string, string> = new Map();
+  /** Records which task took an unkeyed resume value. Later progress must not be stored before that. */
+  #delivery: Promise<void> | undefined;
+  #isClosed = false;
+  #hasWritten = false;
+  #failure: { readonly thrown: unknown } | undefined;
+
+  constructor(saver: Saver, options: AttemptSaverOptions) {
+    super(saver, { invoke: options.invoke });
+    this.#saver = saver;
+    this.#options = options;
+  }
+
+  override async getTuple(config: RunnableConfig): Promise<CheckpointTuple | undefined> {
+    try {
+      return await this.#loadForLoop(config);
+    } catch (thrown) {
+      if (AgentmaticError.is(thrown)) this.#fail(thrown);
+      throw thrown;
+    }
+  }
+
+  override async put(
+    config: RunnableConfig,
+    checkpoint: Checkpoint,
+    metadata: CheckpointMetadata,
+    newVersions: ChannelVersions,
+  ): Promise<RunnableConfig> {
+    if (this.#isClosed) return config;
+    return await this.#trackInFlight(this.#put(config, removeBreakpointSentinel(checkpoint), metadata, newVersions));
+  }
+
+  override async putWrites(config: RunnableConfig, writes: PendingWrite[], taskId: string, path = ""): Promise<void> {
+    if (!this.#isClosed) await this.#trackInFlight(this.#putWrites(config, writes, taskId, path));
+  }
+
+  /** Waits for writes in flight, and ignores later ones. After an abort or an error, LangGraph does not wait for its tasks. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await Promise.allSettled(this.#writesInFlight);
+    await this.release();
+  }
+
+  async #loadForLoop(config: RunnableConfig): Promise<CheckpointTuple | undefined> {
+    const found = await this.#readTuple(config);
+    if (!found) return undefined;
+    const tuple = this.#hideUsedResumeValues(found);
+    // Only reads by LangGraph's execution loop need adjusting, and the loop always asks for the latest checkpoint.
+    if (!config.configurable || config.configurable.checkpoint_id !== undefined) return tuple;
+    if (this.#isFromPreviousCall(tuple, config.configurable.checkpoint_map)) {
+      // This config belongs to the subgraph's loop. If it resumed, it would ignore its input and return the previous
+      // call's result.
+      config.configurable.__pregel_resuming = false;
+      return tuple;
+    }
+    if (!(await this.#isFromEarlierAttempt(tuple))) return tuple;
+    this.#resumedCheckpointIds.add(tuple.checkpoint.id);
+    // This subgraph has moved on since the resume began, so an unkeyed value would answer an unseen interrupt.
+    const { __pregel_scratchpad: scratchpad } = config.configurable;
+    if (scratchpad?.nullResume !== undefined)
+      config.configurable.__pregel_scratchpad = { ...scratchpad, nullResume: undefined };
+    await this.#options.beforeResume(tuple);
+    return { ...tuple, checkpoint: addBreakpointSentinel(tuple.checkpoint) };
+  }
+
+  /** Reads a checkpoint without the data that this invocation must not inherit from earlier ones. */
+  async #readTuple(config: RunnableConfig): Promise<CheckpointTuple | undefined> {
+    const { rollback, isInputApplied, resetChannels } = this.#options;
+    const tuple = await super.getTuple(config);
+    if (!tuple || (rollback?.checkpointId === null && !(await this.#isFromEarlierAttempt(tuple)))) return undefined;
+    if (config.configurable?.checkpoint_ns) return tuple;
+    const { checkpoint, pendingWrites = [] } = tuple;
+    if (!this.#rootWrites.has(checkpoint.id)) this.#rootWrites.set(checkpoint.id, [...pendingWrites]);
+    this.#loopIds.set(storedIdOf(tuple), checkpoint.id);
+    if (isInputApplied) return tuple;
+    for (const name of resetChannels) {
+      delete checkpoint.channel_values[name];
+      delete checkpoint.channel_versions[name];
+    }
+    return rollback ? { ...tuple, pendingWrites: pendingWrites.filter(([taskId]) => taskId !== nullTaskId) } : tuple;
+  }
+
+  async #put(
+    parentConfig: RunnableConfig,
+    checkpoint: Checkpoint,
+    metadata: CheckpointMetadata,
+    newVersions: ChannelVersions,
+  ): Promise<RunnableConfig> {
+    if (this.#delivery) await this.#delivery;
+    const config = await this.#trackWrite(super.put(parentConfig, checkpoint, metadata, newVersions));
+    const { checkpoint_ns: ns, checkpoint_id: parentId } = parentConfig.configurable ?? {};
+    if (ns) return config;
+    const loopId = this.#loopIds.get(parentId) ?? parentId;
+    const writes = this.#rootWrites.get(loopId) ?? [];
+    this.#rootWrites.delete(loopId);
+    if (metadata.source === "loop") this.raisedInterrupts.clear();
+    const changed = metadata.source === "fork" ? undefined : Object.keys(newVersions);
+    await this.#options
+      .afterCheckpoint({ tuple: { config, parentConfig, checkpoint, metadata }, writes, changed })
+      .catch((thrown: unknown) => this.#fail(thrown));
+    return config;
+  }
+
+  async #putWrites(config: RunnableConfig, writes: PendingWrite[], taskId: string, path: string): Promise<void> {
+    const { checkpoint_ns: ns, checkpoint_id: checkpointId } = config.configurable ?? {};
+    if (!ns) {
+      const others = this.#rootWrites.get(checkpointId)?.filter(([id]) => id !== taskId) ?? [];
+      this.#rootWrites.set(checkpointId, [
+        ...others,
+        ...writes.map((write): CheckpointPendingWrite => [taskId, ...write]),
+      ]);
+      const raised = writes.flatMap(([channel, value]) => (channel === INTERRUPT ? (value as OpenInterrupt) : []));
+      for (const interrupt of raised) this.raisedInterrupts.set(interrupt.id, interrupt);
+    }
+    // Writes without a task path come from the Command, not from a task.
+    const isFirstResume =
+      path !== "" && !this.#resumedTaskIds.has(taskId) && writes.some(([channel]) => channel === RESUME);
+    if (isFirstResume) {
+      const recorded = this.#recordFirstResume(config, writes, taskId, path);
+      if (this.#options.unkeyedResume) this.#delivery ??= recorded;
+      await recorded;
+    }
+    await this.#trackWrite(super.putWrites(config, writes, taskId, path));
+  }
+
+  async #recordFirstResume(
+    config: RunnableConfig,
+    writes: PendingWrite[],
+    taskId: string,
+    path: string,
+  ): Promise<void> {
+    const { unkeyedResume } = this.#options;
+    const isDelivery = unkeyedResume && !this.#delivery;
+    await this.#trackWrite(super.putWrites(config, [[RESUME, []]], this.#markerTaskId(taskId)));
+    if (!isDelivery) return;
+    const resumeValues = writes.filter(([channel]) => channel === RESUME);
+    await this.#trackWrite(super.putWrites(config, resumeValues, taskId, path));
+    await this.#trackWrite(unkeyedResume.markDelivered());
+  }
+
+  /** Rethrows the first store error. LangGraph swallows write errors when a subgraph is interrupted. */
+  throwIfFailed(): void {
+    if (this.#failure) throw this.#failure.thrown;
+  }
+
+  #fail(thrown: unknown): never {
+    this.#failure ??= { thrown };
+    throw thrown;
+  }
+
+  #trackInFlight<T>(write: Promise<T>): Promise<T> {
+    this.#writesInFlight.add(write);
+    return write.finally(() => this.#writesInFlight.delete(write));
+  }
+
+  async #trackWrite<T>(write: Promise<T>): Promise<T> {
+    try {
+      const written = await write;
+      this.#hasWritten = true;
+      return written;
+    } catch (caught) {
+      // A superseded attempt keeps writing until it learns that it lost the run, which can fence this one out. If this
+      // attempt has written nothing yet, it is safe to retry.
+      const isOvertaken = !this.#hasWritten && AgentmaticError.is(caught, "FencedOut");
+      this.#fail(isOvertaken ? new AgentmaticError("ThreadBusy", caught.message, { cause: caught }) : caught);
+    }
+  }
+
+  /**
+   * Detects a checkpoint left by a previous call of a subgraph with `checkpointer: true`. If a parent graph resumed
+   * from this invocation's checkpoint, the current call started there, so its checkpoints name that one as their
+   * parent.
+   */
+  #isFromPreviousCall({ metadata }: CheckpointTuple, parents: Readonly<Record<string, string>> = {}): boolean {
+    return Object.entries(parents).some(
+      ([ns, id]) => this.#resumedCheckpointIds.has(id) && metadata?.parents?.[ns] !== id,
+    );
+  }
+
+  async #isFromEarlierAttempt({ config, checkpoint }: CheckpointTuple): Promise<boolean> {
+    const { thread_id: threadId, checkpoint_ns: ns } = config.configurable ?? {};
+    if (!ns) return this.#options.isInputApplied;
+    const stored = await this.#saver.get(toStoredThreadId(threadId), encodeNamespace(ns), checkpoint.id);
+    return belongsToInvocation(stored?.checkpoint.runId, this.#options.invoke.label, threadId);
+  }
+
+  /**
+   * Hides stored resume values that LangGraph would apply twice.
+   *
+   * LangGraph passes a value keyed by a task's first interrupt ID to whichever interrupt the task raises next. So a
+   * first resume value stored by an earlier attempt is hidden and supplied again. An unkeyed `resume` from before the
+   * thread moved to workers is always hidden: its task already has it, and it would resume an interrupt that the caller
+   * has not seen.
+   */
+  #hideUsedResumeValues(tuple: CheckpointTuple): CheckpointTuple {
+    const all = tuple.pendingWrites ?? [];
+    const ids = new Set(all.map(([taskId]) => taskId));
+    const { invoke, rollback, unkeyedResume } = this.#options;
+    const labels = unkeyedResume?.isDelivered ? [] : [invoke.label, ...(rollback?.labels ?? [])];
+    const isHidden = (taskId: string) =>
+      taskId === nullTaskId || labels.some((label) => ids.has(this.#markerTaskId(taskId, label)));
+    const pendingWrites = all.filter(([taskId, channel]) => channel !== RESUME || !isHidden(taskId));
+    for (const [taskId, channel] of pendingWrites) if (channel === RESUME) this.#resumedTaskIds.add(taskId);
+    return { ...tuple, pendingWrites };
+  }
+
+  /**
+   * Returns the ID of a synthetic task whose write records that this invocation gave `taskId` its first resume value.
+   */
+  #markerTaskId(taskId: string, label: string = this.#options.invoke.label): string {
+    return `${label}/${taskId}`;
+  }
+}
+
+/** Returns true if the claim's run belongs to any attempt of the invocation with this label. */
+export function belongsToInvocation(runId: string | null | undefined, label: string, threadId: string): boolean {
+  return runId?.startsWith(`${claimRunPrefix(label, threadId)}/`) ?? false;
+}

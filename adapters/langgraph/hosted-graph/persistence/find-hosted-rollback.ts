@@ -1,0 +1,29 @@
+import type { Saver } from "../../../../src/checkpoint/saver.ts";
+import { findRollback } from "../../../../src/run/lifecycle/multitask-strategies.ts";
+import type { RunRecord } from "../../../../src/run/record.ts";
+import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import { belongsToInvocation, type HostedRollback } from "./attempt-saver.ts";
+import { forkLabel, runLabel } from "../invocation/invocation-label.ts";
+
+const pageSize = 20;
+
+/**
+ * Finds where a run with `whenBusy: "rollback"` starts, or returns undefined if it displaced nothing. It searches the
+ * companion thread, because the displaced runs may have started from a checkpoint that was not published yet.
+ */
+export async function findHostedRollback(saver: Saver, record: RunRecord): Promise<HostedRollback | undefined> {
+  const rollback = await findRollback(saver, record);
+  if (!rollback) return undefined;
+  const displaced = await Promise.all([...rollback.runIds].map((runId) => saver.getRun(runId)));
+  const labels = displaced.flatMap((run) => (run ? [runLabel(run.spec)] : []));
+  const { threadId } = record.spec;
+  const discarded = [...labels, runLabel(record.spec)].flatMap((label) => [label, forkLabel(label)]);
+  for (let cursor = {}; ; ) {
+    const page = await saver.list({ threadId: toStoredThreadId(threadId), limit: pageSize, ...cursor });
+    const kept = page.find(
+      ({ checkpoint }) => !discarded.some((label) => belongsToInvocation(checkpoint.runId, label, threadId)),
+    );
+    if (kept || page.length < pageSize) return { labels, checkpointId: kept?.checkpoint.checkpointId ?? null };
+    cursor = { before: page.at(-1)!.checkpoint.checkpointId };
+  }
+}

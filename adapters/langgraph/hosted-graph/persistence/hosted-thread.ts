@@ -1,0 +1,180 @@
+/**
+ * Keeps a run's thread in step with its companion thread. LangGraph writes to the companion first, so after a crash, or
+ * after the application has used an `AgentmaticSaver`, the run's thread may have to catch up.
+ */
+import type { CheckpointTuple } from "@langchain/langgraph-checkpoint";
+import { encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
+import {
+  isPublished,
+  type PendingState,
+  pendingStateTaskId,
+  publishedOutput,
+  readPendingState,
+  readPublishedDetails,
+} from "../../../../src/checkpoint/langgraph/published-checkpoint.ts";
+import { hasWrapperChannels } from "../../../../src/checkpoint/langgraph/wrapper-state.ts";
+import type { RunFinish, StoredCheckpoint, TaskWrites, ThreadHead } from "../../../../src/checkpoint/saver.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
+import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/snapshot.ts";
+import type { Values } from "../../../../src/engine/state/state-writer.ts";
+import { AgentmaticError } from "../../../../src/errors.ts";
+import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
+import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import { belongsToInvocation, type StoredSuperstep } from "./attempt-saver.ts";
+import { CheckpointPublisher, type PublishOptions } from "./checkpoint-publisher.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
+import { createLedger, type InterruptLedger, interruptsOf, readLedger, toLedgerWrites } from "../interrupts/interrupt-ledger.ts";
+import { forkLabel, runLabel } from "../invocation/invocation-label.ts";
+import {
+  invocationCheckpointId,
+  readWrapperInvocation,
+  readWrapperLedger,
+  type WrapperInvocation,
+} from "./legacy-wrapper-threads.ts";
+
+export class HostedThread {
+  readonly #run: RuntimeContext;
+  readonly #reader: AgentmaticSaver;
+  readonly #publisher: CheckpointPublisher;
+  #companionHead: ThreadHead | undefined;
+  #wrapperInvocation: WrapperInvocation | undefined;
+  #ledger: InterruptLedger | undefined;
+  #pending: PendingState | undefined;
+
+  constructor(run: RuntimeContext, graph: CompiledLangGraph) {
+    this.#run = run;
+    this.#reader = new AgentmaticSaver(run.saver, { invoke: this.invoke });
+    this.#publisher = new CheckpointPublisher(run, graph, this.#reader);
+  }
+
+  /** The current published checkpoint. */
+  get snapshot(): Snapshot {
+    return this.#publisher.snapshot;
+  }
+
+  get ledger(): InterruptLedger | undefined {
+    return this.#ledger;
+  }
+
+  get output(): Values {
+    return this.snapshot.checkpointId === "" ? {} : publishedOutput(this.snapshot.values, this.#pending);
+  }
+
+  /** The invocation to continue, if a worker of release 0.1 started this run. */
+  get wrapperInvocation(): WrapperInvocation | undefined {
+    return this.#wrapperInvocation;
+  }
+
+  /** Identifies this run to a checkpointer, which then rejects writes if the thread has changed since `sync`. */
+  get invoke(): HostedInvocation {
+    const { residency } = this.#run.scope;
+    const label = this.#wrapperInvocation?.label ?? runLabel(this.#run.claim.record.spec);
+    return { label, base: this.#companionHead?.commitId ?? null, ...(residency ? { residency } : {}) };
+  }
+
+  /** Whether this run had written LangGraph's latest root checkpoint at the last `sync`. */
+  get isInputApplied(): boolean {
+    return belongsToInvocation(this.#companionHead?.runId, this.invoke.label, this.#run.scope.threadId);
+  }
+
+  /** Whether LangGraph's latest root checkpoint is the copy that this run made to resume an earlier one. */
+  get isForked(): boolean {
+    return belongsToInvocation(this.#companionHead?.runId, forkLabel(this.invoke.label), this.#run.scope.threadId);
+  }
+
+  /** Loads both threads, and publishes LangGraph's latest checkpoint if that has not happened yet. */
+  async sync(): Promise<void> {
+    const { saver, scope } = this.#run;
+    const [latest, head] = await Promise.all([scope.journal.load(""), saver.head(toStoredThreadId(scope.threadId))]);
+    const isWrapper = latest !== undefined && hasWrapperChannels(latest.checkpoint.versions);
+    if (latest && !isWrapper && !isPublished(latest.checkpoint)) {
+      const text = `Thread ${scope.threadId} holds the state of a native graph. Run the LangGraph.js graph on another thread.`;
+      throw new AgentmaticError("FailedPrecondition", text);
+    }
+    this.#companionHead = head;
+    if (latest?.checkpoint.runId === scope.runId) await this.#findWrapperInvocation(latest, isWrapper);
+    this.#load(head?.checkpointId ? latest : undefined);
+    if (head?.checkpointId) await this.moveTo(head.checkpointId, isWrapper ? readWrapperLedger(latest) : undefined);
+  }
+
+  /** Makes a LangGraph checkpoint the current one, publishing it if necessary. */
+  async moveTo(checkpointId: string, inherited?: InterruptLedger): Promise<void> {
+    if (checkpointId === this.snapshot.checkpointId) return;
+    const published = await this.#run.scope.journal.load("", checkpointId);
+    if (published) return this.#load(published);
+    const tuple = await this.readTuple(checkpointId);
+    if (this.isInputApplied) {
+      const parent = tuple.parentConfig && (await this.#reader.getTuple(tuple.parentConfig));
+      return await this.publish({ tuple, writes: parent?.pendingWrites ?? [] });
+    }
+    const ledger = inherited ?? (await createLedger(interruptsOf(tuple)));
+    const options = { ...this.#publishOptions, adopted: true } as const;
+    await this.#publisher.publish({ tuple, writes: [] }, options, toLedgerWrites(ledger, checkpointId));
+    this.#ledger = ledger;
+    this.#pending = undefined;
+  }
+
+  async publish(superstep: StoredSuperstep): Promise<void> {
+    await this.#publisher.publish(superstep, this.#publishOptions);
+    this.#ledger = undefined;
+    this.#pending = undefined;
+  }
+
+  /** @throws `NotFound` if the companion thread has no such checkpoint. */
+  async readTuple(checkpointId: string = this.snapshot.checkpointId): Promise<CheckpointTuple> {
+    const { threadId } = this.#run.scope;
+    const tuple = await this.#reader.getTuple({ configurable: { thread_id: threadId, checkpoint_id: checkpointId } });
+    if (tuple) return tuple;
+    throw new AgentmaticError(
+      "NotFound",
+      `thread ${threadId}: checkpoint ${checkpointId} was not found; it may have been pruned`,
+    );
+  }
+
+  async saveLedger(ledger: InterruptLedger): Promise<void> {
+    await this.#run.scope.journal.save(toLedgerWrites(ledger, this.snapshot.checkpointId));
+    this.#ledger = ledger;
+  }
+
+  /** Finishes the run, atomically with the state of its unfinished superstep. `ledger` replaces the stored one. */
+  async finish(status: RunFinish["status"], ledger?: InterruptLedger, error?: AgentmaticError): Promise<void> {
+    const { journal, runId } = this.#run.scope;
+    const { checkpointId, next } = this.snapshot;
+    const writes: TaskWrites[] = ledger && checkpointId ? toLedgerWrites(ledger, checkpointId) : [];
+    if (writes.length > 0 || next.length > 0) {
+      const tuple = await this.readTuple();
+      // If the run failed because a reducer rejected a pending write, applying the writes fails in the same way.
+      this.#pending = await this.#publisher
+        .readPendingState(tuple)
+        .catch((thrown) => (error ? undefined : Promise.reject(thrown)));
+    }
+    if (this.#pending) {
+      writes.push({
+        ns: "",
+        checkpointId,
+        taskId: pendingStateTaskId,
+        path: "",
+        kind: "done",
+        data: encodeValue(this.#pending, "state"),
+      });
+    }
+    const finish = buildRunFinish(runId, status, this.snapshot, error);
+    await journal.finish({ ns: "", build: () => ({ finish, writes }) });
+  }
+
+  get #publishOptions(): PublishOptions {
+    return this.#wrapperInvocation ? { wrapperCheckpointId: this.#wrapperInvocation.checkpointId } : {};
+  }
+
+  #load(stored: StoredCheckpoint | undefined): void {
+    this.#publisher.load(stored);
+    this.#ledger = stored && readLedger(stored.writes);
+    this.#pending = stored && readPendingState(stored);
+  }
+
+  async #findWrapperInvocation({ checkpoint }: StoredCheckpoint, isWrapper: boolean): Promise<void> {
+    const id = isWrapper ? invocationCheckpointId(checkpoint) : readPublishedDetails(checkpoint)?.wrapperCheckpointId;
+    const stored = id === undefined ? undefined : await this.#run.scope.journal.load("", id);
+    this.#wrapperInvocation = stored && readWrapperInvocation(stored);
+  }
+}

@@ -1,0 +1,100 @@
+/**
+ * Reads what release 0.1 stored. It ran a LangGraph.js graph inside a native wrapper graph, whose node `drive` invoked it
+ * and whose node `ask` raised each of its interrupts.
+ */
+
+import { StateGraph } from "../../../../src/api/state-graph.ts";
+import { decodeBody } from "../../../../src/checkpoint/checkpoint-body.ts";
+import { stringifySerialized } from "../../../../src/checkpoint/langgraph/flat-messages.ts";
+import type { Checkpoint, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
+import { readInterrupts, readResumeValues } from "../../../../src/checkpoint/stored-interrupts.ts";
+import { loadSnapshot } from "../../../../src/engine/state/load-snapshot.ts";
+import { END, type Plan, START } from "../../../../src/graph/execution-plan.ts";
+import { Annotation } from "../../../../src/graph/state/channels.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
+import type { InterruptLedger } from "../interrupts/interrupt-ledger.ts";
+import { toLabel } from "../invocation/invocation-label.ts";
+import type { InvocationInput } from "../invocation/run-request.ts";
+
+/** `drained` identifies an invocation that a worker drain cut short. */
+type Feed = InvocationInput & { readonly drained?: { readonly label: string; readonly feed: InvocationInput } };
+type Answers = Readonly<Record<string, unknown>>;
+
+export interface WrapperInvocation {
+  readonly checkpointId: string;
+  readonly label: string;
+  readonly input: InvocationInput;
+  readonly resume: Answers | undefined;
+}
+
+/** Returns the version that release 0.1 gave the graph, so that its queued runs still find a worker. */
+export function graphVersion(graph: CompiledLangGraph | undefined, name: string, version: string | undefined): string {
+  const versionSalt = JSON.stringify([
+    Object.keys(graph?.nodes ?? {}).sort(),
+    Object.keys(graph?.channels ?? {}).sort(),
+  ]);
+  return wrapperPlan({ name, ...(version === undefined ? { versionSalt } : { version }) }).version;
+}
+
+/** Returns the ID of the checkpoint from which the wrapper last invoked the graph, or was about to. */
+export function invocationCheckpointId(latest: Checkpoint): string | undefined {
+  return decodeBody(latest).next.includes("drive") ? latest.checkpointId : (latest.parentId ?? undefined);
+}
+
+export function readWrapperInvocation(stored: StoredCheckpoint): WrapperInvocation {
+  const { threadId, checkpointId } = stored.checkpoint;
+  const { feed, answers } = readWrapperState(stored);
+  const idempotencyKey = `${threadId.replace(/[%/]/g, encodeURIComponent)}/${checkpointId}|drive`;
+  return {
+    checkpointId,
+    label: feed.drained?.label ?? toLabel(idempotencyKey),
+    input: feed.drained?.feed ?? feed,
+    resume: Object.keys(answers).length > 0 ? answers : undefined,
+  };
+}
+
+/** Returns the wrapper's interrupts and answers under LangGraph's IDs, or undefined if it was not interrupted. */
+export function readWrapperLedger(stored: StoredCheckpoint): InterruptLedger | undefined {
+  const raised = stored.writes.filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
+  if (raised.length === 0) return undefined;
+  const toId = (wrapperId: string) => raised.find(({ id }) => id === wrapperId)?.alias ?? wrapperId;
+  const answers = stored.writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
+  const { feed } = readWrapperState(stored);
+  return {
+    interrupts: raised.map(({ id, value }) => ({ id: toId(id), alias: id, value })),
+    answers: answers.map((answer) => ({ ...answer, id: toId(answer.id) })),
+    turns: feed.kind === "resume" ? (feed.turns ?? []) : [],
+  };
+}
+
+/** Gives a result the shape that an application of release 0.1 expects. */
+export function toWrapperResult(output: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
+  return {
+    feed: { kind: "go" },
+    output: ["json", stringifySerialized(Object.hasOwn(output, END) ? output[END] : output)],
+  };
+}
+
+function readWrapperState(stored: StoredCheckpoint): { readonly feed: Feed; readonly answers: Answers } {
+  return loadSnapshot(wrapperPlan({}), stored).snapshot.values as { feed: Feed; answers: Answers };
+}
+
+/** The wrapper's structure and reducers. Its nodes never run. */
+function wrapperPlan(options: { name?: string; version?: string; versionSalt?: string }): Plan {
+  const state = {
+    feed: Annotation<Feed>({ reducer: mergeFeed, default: () => ({ kind: "go" }) }),
+    answers: Annotation<Answers>({ reducer: (before, more) => ({ ...before, ...more }), default: () => ({}) }),
+    output: Annotation<unknown>(),
+  };
+  return new StateGraph(state)
+    .addNode("drive", () => ({}), { ends: ["drive", "ask", END] })
+    .addNode("ask", () => ({}))
+    .addEdge(START, "drive")
+    .addEdge("ask", "drive")
+    .compile(options).plan;
+}
+
+function mergeFeed(before: Feed, next: Feed): Feed {
+  if (before.kind !== "resume" || next.kind !== "resume") return next;
+  return { kind: "resume", turns: [...(before.turns ?? []), ...(next.turns ?? [])] };
+}

@@ -1,0 +1,111 @@
+/** Applies a state update or a thread fork to the companion thread, once across all of the run's attempts. */
+
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
+import { parseStateUpdate } from "../../../../src/engine/state/state-update-request.ts";
+import { AgentmaticError } from "../../../../src/errors.ts";
+import { isObject } from "../../../../src/run/request/validation.ts";
+import { hostedUpdateKey } from "../../../../src/run/store/langgraph-thread-ids.ts";
+import { copyThread } from "../../../../src/transfer/thread-transfer.ts";
+import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
+import { claimRunPrefix, encodeNamespace, toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import { belongsToInvocation } from "../persistence/attempt-saver.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
+import { copyGraph } from "../definition/graph-source.ts";
+import type { HostedThread } from "../persistence/hosted-thread.ts";
+import { type HostedSettings, hasPlainOptions, omitReservedKeys } from "../invocation/run-request.ts";
+import { fromWire, type WireValue } from "./wire-values.ts";
+
+export interface HostedUpdate {
+  readonly values: unknown;
+  readonly asNode?: string | undefined;
+  readonly checkpointId?: string | undefined;
+  readonly ns?: string | undefined;
+  readonly configurable?: Readonly<Record<string, unknown>> | undefined;
+}
+
+/** Returns what `LangGraphGraph.updateState` sent, or undefined for any other run. */
+export async function readClientUpdate(run: RuntimeContext): Promise<HostedUpdate | undefined> {
+  if (run.claim.record.spec.kind !== "update" || hasPlainOptions(run)) return undefined;
+  const request = parseStateUpdate(run.input());
+  const wire = request.kind === "update" && isObject(request.values) && request.values[hostedUpdateKey];
+  if (!wire) return undefined;
+  const update = (await fromWire(wire as WireValue)) as HostedUpdate;
+  return { ...update, configurable: omitReservedKeys(update.configurable) };
+}
+
+export async function updateHostedState(
+  run: RuntimeContext,
+  graph: CompiledLangGraph,
+  thread: HostedThread,
+  settings: HostedSettings,
+): Promise<void> {
+  const request = parseStateUpdate(run.input());
+  const { configurable } = settings.config;
+  if (request.kind === "copy") {
+    await copyCompanion(run, thread, request.threadId);
+    const { checkpointId } = request;
+    const head = await run.saver.head(toStoredThreadId(run.scope.threadId));
+    if (head?.checkpointId === checkpointId) return;
+    return await applyUpdate(run, graph, thread, { values: null, asNode: "__copy__", checkpointId, configurable });
+  }
+  if (request.kind !== "update") {
+    throw new AgentmaticError(
+      "Unsupported",
+      `A LangGraph.js graph does not support state updates of kind "${request.kind}".`,
+    );
+  }
+  await thread.sync();
+  const plain = { ...request, checkpointId: run.claim.record.spec.fromCheckpointId, ns: settings.checkpointNs };
+  await applyUpdate(run, graph, thread, { ...((await readClientUpdate(run)) ?? plain), configurable });
+}
+
+/** Copies the whole history, from which LangGraph rebuilds its `DeltaChannel`s. */
+async function copyCompanion(
+  { saver, scope, claim }: RuntimeContext,
+  thread: HostedThread,
+  sourceId: string,
+): Promise<void> {
+  const { threadId, ports } = scope;
+  if (claim.record.state.base) {
+    throw new AgentmaticError("FailedPrecondition", `Cannot fork into thread ${threadId}: it already has checkpoints.`);
+  }
+  const runId = claimRunPrefix(`${thread.invoke.label}~copy`, threadId);
+  if ((await saver.getRun(runId))?.state.status === "succeeded") return;
+  await copyThread(saver, toStoredThreadId(sourceId), { threadId: toStoredThreadId(threadId), runId, ports });
+}
+
+async function applyUpdate(
+  { saver, scope: { threadId } }: RuntimeContext,
+  graph: CompiledLangGraph,
+  thread: HostedThread,
+  { values, asNode, checkpointId, ns = "", configurable }: HostedUpdate,
+): Promise<void> {
+  const { invoke } = thread;
+  const read = (id?: string) => saver.get(toStoredThreadId(threadId), encodeNamespace(ns), id);
+  const latest = (await read())?.checkpoint;
+  if (belongsToInvocation(latest?.runId, invoke.label, threadId)) return;
+  // LangGraph would treat an unknown checkpoint as an empty thread.
+  if (checkpointId !== undefined && !(await read(checkpointId))) {
+    throw new AgentmaticError(
+      "NotFound",
+      `thread ${threadId}: checkpoint ${checkpointId} was not found; it may have been pruned`,
+    );
+  }
+  const isFork = checkpointId !== undefined && checkpointId !== latest?.checkpointId;
+  await using checkpointer = new AgentmaticSaver(saver, { invoke: { ...invoke, isFork } });
+  const location = { checkpoint_ns: ns, ...(checkpointId === undefined ? {} : { checkpoint_id: checkpointId }) };
+  try {
+    await copyGraph(graph, { checkpointer }).updateState(
+      { configurable: { ...configurable, ...location } },
+      values,
+      asNode,
+    );
+  } catch (cause) {
+    if (AgentmaticError.is(cause)) throw cause;
+    throw new AgentmaticError(
+      "InvalidArgument",
+      `Cannot update thread ${threadId}: ${AgentmaticError.from(cause).message}`,
+      { cause },
+    );
+  }
+}

@@ -1,0 +1,42 @@
+/** Sends LangGraph's stream chunks to a run's subscribers as provisional events. */
+import { createEvent } from "../../../../src/engine/events/stream-events.ts";
+import type { RunScope } from "../../../../src/engine/execution/run-scope.ts";
+import { isObject } from "../../../../src/run/request/validation.ts";
+import type { HostedSettings } from "../invocation/run-request.ts";
+import type { LangGraphChunk } from "./stream-graph.ts";
+import { toPlainData, toWire } from "../state/wire-values.ts";
+
+export async function emitChunk(scope: RunScope, settings: HostedSettings, chunk: LangGraphChunk): Promise<void> {
+  if (scope.cancellation.stopped) return;
+  await (settings.stream.modes ? emitVerbatim(scope, settings, chunk) : emitAsNativeEvent(scope, chunk));
+}
+
+async function emitVerbatim(
+  scope: RunScope,
+  { stream, client }: HostedSettings,
+  [path, mode, data]: LangGraphChunk,
+): Promise<void> {
+  const isRequested = stream.events
+    ? stream.events.version === "v3" || mode === "events"
+    : stream.modes?.includes(mode);
+  if (!isRequested || !scope.wants("custom")) return;
+  const langgraph = [path, mode, await (client ? toWire(data) : toPlainData(data))];
+  scope.emit(createEvent(scope, "", "custom", { data: { langgraph } }));
+}
+
+async function emitAsNativeEvent(scope: RunScope, [path, mode, chunk]: LangGraphChunk): Promise<void> {
+  // The root graph's state is streamed from its commits instead.
+  const isSubgraphState = (mode === "values" || mode === "updates") && path.length > 0;
+  if (!(isSubgraphState || mode === "messages" || mode === "custom" || mode === "tasks") || !scope.wants(mode)) return;
+  const data = await toPlainData(chunk);
+  if (isSubgraphState && isObject(data) && data.__interrupt__) return;
+  const byNode = mode === "updates" && isObject(data) ? Object.entries(data) : [[nodeOf(mode, data), data] as const];
+  for (const [node, data] of byNode) {
+    if (node !== "__metadata__") scope.emit(createEvent(scope, path.join("|"), mode, { node, data }));
+  }
+}
+
+function nodeOf(mode: string, data: unknown): string {
+  if (mode === "messages") return (data as [unknown, { langgraph_node?: string }])[1].langgraph_node ?? "";
+  return mode === "tasks" ? (data as { name: string }).name : "";
+}

@@ -1,0 +1,254 @@
+/** `agentmatic runs …`: submit, list, show, watch, cancel, move, resume, retry. */
+
+import process from "node:process";
+import { setTimeout as sleep } from "node:timers/promises";
+import { type Command, Option } from "commander";
+import type { RunsClient } from "../../../adapters/cluster/runs-client.ts";
+import { AgentmaticError } from "../../../src/errors.ts";
+import { dataApiOf } from "../../../src/run/data-api.ts";
+import { flattenCauses } from "../../../src/run/error-cause.ts";
+import { type RunStatus, runStatuses, terminalStatuses } from "../../../src/run/record.ts";
+import type { SignalOptions } from "../../../src/run/request/signal-request.ts";
+import { isObject } from "../../../src/run/request/validation.ts";
+import type { JoinFrame, RunResult, RunView } from "../../../src/run/runs-api.ts";
+import { integerOption } from "../../worker-cli/flags.ts";
+import { formatAge, formatTable, type Output, previewJson } from "../output.ts";
+import { addRunSearch, parseMetadata } from "./search.ts";
+import { maxPageSize, parseJson, withRunsClient } from "./server-connection.ts";
+import { addMoveAndCancel } from "./stranded-runs.ts";
+
+/** Exit codes for a followed run that did not succeed. */
+const exitCodes: Partial<Record<RunStatus, number>> = { failed: 3, cancelled: 3, dead: 3, interrupted: 4 };
+
+/** The events that are printed. With `--wait`, the server buffers them until the command has joined the run. */
+const events = ["updates", "custom"] as const;
+
+export function addRuns(program: Command): void {
+  const runs = program.command("runs").description("submit, inspect and control runs");
+
+  runs
+    .command("submit <graph>")
+    .description("start a run")
+    .option("--input <json>", "the graph's input: JSON, @FILE, or @- for stdin", "{}")
+    .option("--thread <id>", "thread to run on (default: a new thread)")
+    .option("--run <id>", "run ID, which makes the submission idempotent")
+    .option("--metadata <json>", "labels to find the run by")
+    .option("--wait", "stream events until the run ends")
+    .action(async (graph: string, options: SubmitOptions, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const { input, thread, run } = options;
+        const view = await client.submit({
+          graph,
+          input: parseJson("--input", input),
+          ...(thread === undefined ? {} : { threadId: thread }),
+          ...(run === undefined ? {} : { runId: run }),
+          ...(options.metadata === undefined ? {} : { metadata: parseMetadata(options.metadata) }),
+          ...(options.wait && { events }),
+        });
+        if (options.wait) await follow(client, output, view.runId);
+        else output.print(view, () => view.runId);
+      });
+    });
+
+  runs
+    .command("list")
+    .description("list runs in ID order")
+    .addOption(new Option("--status <status...>", "filter by status").choices(runStatuses))
+    .option("--thread <id>", "filter by thread")
+    .option("--graph <name>", "filter by graph")
+    .option("--after <run>", "start after this run ID")
+    .addOption(integerOption("--limit <n>", "maximum number of runs", maxPageSize).default(50))
+    .action(async (options: ListOptions, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const { status, thread, graph, after, limit } = options;
+        const page = await client.list({
+          limit,
+          ...(status ? { statuses: status } : {}),
+          ...(thread === undefined ? {} : { threadId: thread }),
+          ...(graph === undefined ? {} : { graph }),
+          ...(after === undefined ? {} : { after }),
+        });
+        output.print(page, () => {
+          if (page.runs.length === 0) return "no runs";
+          const more = page.next === undefined ? "" : `\nmore: --after ${page.next}`;
+          return `${formatTable(["RUN", "STATUS", "GRAPH", "THREAD", "AGE", "WAITING"], page.runs.map(rowOf))}${more}`;
+        });
+      });
+    });
+
+  runs
+    .command("show <run>")
+    .description("show a run's status and attempt history")
+    .action(async (runId: string, _options: object, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const run = await client.get(runId);
+        const waitsFor = run.waiting?.message;
+        output.print({ ...run, ...(waitsFor ? { waitsFor } : {}) }, () => formatRun(run));
+      });
+    });
+
+  runs
+    .command("watch <run>")
+    .description("stream a run's events from the start until it ends")
+    .action(async (runId: string, _options: object, command: Command) => {
+      await withRunsClient(command, (client, output) => follow(client, output, runId));
+    });
+
+  addRunSearch(runs);
+  addMoveAndCancel(runs);
+
+  runs
+    .command("retry <run>")
+    .description("continue a failed, cancelled or dead run as a new run")
+    .action(async (runId: string, _options: object, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const run = await client.retry(runId);
+        output.print(run, () => `${run.runId} ${run.status}`);
+      });
+    });
+
+  runs
+    .command("signal <thread> <name> [payload]")
+    .description("send a signal to a thread, with an optional JSON payload")
+    .option("--idempotency-key <key>", "ignore the signal if one with this name and key was already sent")
+    .action(
+      async (threadId: string, name: string, json: string | undefined, options: SignalOptions, command: Command) => {
+        await withRunsClient(command, async (client, output) => {
+          const payload = json === undefined ? null : parseJson("payload", json);
+          const receipt = await dataApiOf(client).signal({
+            threadId,
+            name,
+            payload,
+            idempotencyKey: options.idempotencyKey,
+          });
+          output.print(receipt, () => (receipt.duplicate ? "already received" : "sent"));
+        });
+      },
+    );
+
+  runs
+    .command("resume <thread> [answer]")
+    .description("resume a thread, optionally with a JSON value for its pending interrupt")
+    .option("--wait", "stream events until the run ends")
+    .action(async (threadId: string, answer: string | undefined, options: { wait?: boolean }, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const given = answer === undefined ? {} : { answer: parseJson("answer", answer) };
+        const run = await client.resume({ threadId, ...given, ...(options.wait && { events }) });
+        if (options.wait) await follow(client, output, run.runId);
+        else output.print(run, () => run.runId);
+      });
+    });
+}
+
+interface SubmitOptions {
+  readonly input: string;
+  readonly thread?: string;
+  readonly run?: string;
+  readonly metadata?: string;
+  readonly wait?: boolean;
+}
+
+interface ListOptions {
+  readonly status?: readonly RunStatus[];
+  readonly thread?: string;
+  readonly graph?: string;
+  readonly after?: string;
+  readonly limit: number;
+}
+
+/** Reconnection limits for an unreachable coordinator. */
+const maxAttempts = 60;
+const retryDelayMs = 500;
+
+/** Prints a run's events. After a lost connection, resumes from the last printed event. */
+async function follow(client: RunsClient, output: Output, runId: string): Promise<void> {
+  let after: string | undefined;
+  for (let attempts = 1; ; attempts++) {
+    try {
+      const options = { events, ...(after === undefined ? {} : { after }) };
+      for await (const frame of client.join(runId, options)) {
+        attempts = 1;
+        if (frame.type === "event" && frame.id !== "") after = frame.id;
+        output.print(frame, () => formatFrame(frame));
+        if (frame.type === "end") process.exitCode = exitCodes[frame.run.status] ?? 0;
+      }
+      return;
+    } catch (thrown) {
+      if (!AgentmaticError.is(thrown, "Unavailable") || attempts >= maxAttempts) throw thrown;
+      await sleep(retryDelayMs);
+    }
+  }
+}
+
+function formatFrame(frame: JoinFrame): string {
+  if (frame.type === "end") return formatResult(frame);
+  if (frame.kind === "gap") return "(earlier custom events may be missing)";
+  const source = frame.ns === "" ? frame.node : `${frame.ns} ${frame.node}`;
+  return frame.kind === "retract"
+    ? `(attempt ${frame.attempt} was lost)`
+    : `${source || frame.kind}  ${previewJson(frame.data)}`;
+}
+
+function formatResult({ run, output, interrupts }: RunResult): string {
+  const isWait = (value: unknown) => isObject(value) && (value.type === "sleep" || value.type === "signal");
+  const interruptLines = interrupts.map(
+    ({ id, value }) => `${isWait(value) ? "waits" : "asks"} ${id}: ${previewJson(value)}`,
+  );
+  const answer = interrupts.some(({ value }) => !isWait(value))
+    ? [`answer with: agentmatic runs resume ${run.threadId} '<json>'`]
+    : [];
+  const wake = interrupts.some(({ value }) => isWait(value))
+    ? [`a new run continues when the wait ends; see: agentmatic runs list --thread ${run.threadId}`]
+    : [];
+  const error = run.error ? [`${run.error.code}: ${run.error.message}`, ...formatCauses(run)] : [];
+  return [
+    run.status,
+    ...error,
+    ...interruptLines,
+    ...answer,
+    ...wake,
+    ...(output === null ? [] : [JSON.stringify(output, null, 2)]),
+  ].join("\n");
+}
+
+function rowOf(run: RunView): readonly string[] {
+  return [
+    run.runId,
+    run.status,
+    run.graph.name,
+    run.threadId,
+    formatAge(run.createdAtMs, Date.now()),
+    run.waiting?.reason ?? "",
+  ];
+}
+
+function formatRun(run: RunView): string {
+  const rows: [string, string | undefined][] = [
+    ["run", run.runId],
+    [
+      "status",
+      run.cancelRequested && !terminalStatuses.has(run.status) ? `${run.status}, to be cancelled` : run.status,
+    ],
+    ["waits for", run.waiting && `${run.waiting.reason}: ${run.waiting.message}`],
+    ["continued by", run.nextRunId],
+    ["graph", `${run.graph.name} ${run.graph.version}`],
+    ["thread", run.threadId],
+    ["accepted", new Date(run.createdAtMs).toISOString()],
+    ["attempt", String(run.attempt)],
+    ["worker", run.workerId],
+    ["caller", run.caller],
+    ["correlation id", run.correlationId],
+    ["error", run.error && `${run.error.code}: ${run.error.message}`],
+    ...run.history.map(({ attempt, worker, reason, atMs, nextVersion }): [string, string] => [
+      `attempt ${attempt}`,
+      `${reason} ${reason === "moved" ? `to version ${nextVersion}` : `on ${worker || "no worker"}`}, ${new Date(atMs).toISOString()}`,
+    ]),
+  ];
+  const present = rows.filter((row): row is [string, string] => row[1] !== undefined && row[1] !== "");
+  const width = Math.max(...present.map(([name]) => name.length));
+  return [...present.map(([name, value]) => `${name.padEnd(width)}  ${value}`), ...formatCauses(run)].join("\n");
+}
+
+function formatCauses({ error }: RunView): string[] {
+  return flattenCauses(error?.cause).map(({ name, message, stack }) => `Caused by ${stack ?? `${name}: ${message}`}`);
+}

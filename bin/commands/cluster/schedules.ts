@@ -1,0 +1,72 @@
+/** `agentmatic schedules …`: manages scheduled runs. */
+import type { Command } from "commander";
+import { invalid } from "../../../src/errors.ts";
+import type { ScheduleView } from "../../../src/run/runs-api.ts";
+import { formatTable } from "../output.ts";
+import { parseJson, withRunsClient } from "./server-connection.ts";
+
+interface PutOptions {
+  readonly cron?: string;
+  readonly at?: string;
+  readonly zone?: string;
+  readonly thread?: string;
+  readonly input: string;
+}
+
+export function addSchedules(program: Command): void {
+  const schedules = program.command("schedules").description("manage scheduled runs");
+
+  schedules
+    .command("list")
+    .description("list schedules and their next run times")
+    .action(async (_options: object, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const all = await client.schedules();
+        output.print(all, () =>
+          all.length > 0 ? formatTable(["SCHEDULE", "WHEN", "NEXT", "GRAPH", "LAST"], all.map(rowOf)) : "no schedules",
+        );
+      });
+    });
+
+  schedules
+    .command("put <id> <graph>")
+    .description("create or update a schedule")
+    .option("--cron <pattern>", "cron expression, such as '0 7 * * 1-5'")
+    .option("--zone <name>", "time zone for --cron, such as Europe/Berlin (default: UTC)")
+    .option("--at <time>", "run once at this time, such as 2027-01-31T07:00:00Z")
+    .option("--input <json>", "the graph's input: JSON, @FILE, or @- for stdin", "{}")
+    .option("--thread <id>", "thread for all runs (default: a new thread for each)")
+    .action(async (scheduleId: string, graph: string, options: PutOptions, command: Command) => {
+      const { cron, at, zone, thread, input } = options;
+      const atMs = at === undefined ? undefined : Date.parse(at);
+      if (Number.isNaN(atMs))
+        throw invalid("--at", `${at} is not a valid time; use a format such as 2027-01-31T07:00:00Z`);
+      const run = { graph, input: parseJson("--input", input), ...(thread === undefined ? {} : { threadId: thread }) };
+      await withRunsClient(command, async (client, output) => {
+        const schedule = await client.putSchedule({
+          scheduleId,
+          run,
+          ...(cron === undefined ? {} : { cron }),
+          ...(zone === undefined ? {} : { timeZone: zone }),
+          ...(atMs === undefined ? {} : { atMs }),
+        });
+        output.print(schedule, () => `next: ${formatTime(schedule.nextMs)}`);
+      });
+    });
+
+  schedules
+    .command("delete <id>")
+    .description("delete a schedule; runs that have started continue")
+    .action(async (scheduleId: string, _options: object, command: Command) => {
+      await withRunsClient(command, (client) => client.deleteSchedule(scheduleId));
+    });
+}
+
+function rowOf({ scheduleId, cron, timeZone, nextMs, run, lastRunId, problem }: ScheduleView): readonly string[] {
+  const when = cron === undefined ? "once" : `${cron}${timeZone === undefined ? "" : ` ${timeZone}`}`;
+  return [scheduleId, when, formatTime(nextMs), run.graph, problem ?? lastRunId ?? "-"];
+}
+
+function formatTime(ms: number): string {
+  return ms === Number.MAX_SAFE_INTEGER ? "never" : new Date(ms).toISOString();
+}

@@ -1,0 +1,83 @@
+/** `agentmatic threads …`: list, show, history, fork. */
+import type { Command } from "commander";
+import type { ThreadState } from "../../../src/run/runs-api.ts";
+import { integerOption } from "../../worker-cli/flags.ts";
+import { formatTable, previewJson } from "../output.ts";
+import { addThreadRecords } from "./search.ts";
+import { maxPageSize, withRunsClient } from "./server-connection.ts";
+
+export function addThreads(program: Command): void {
+  const threads = program.command("threads").description("find, inspect and manage threads");
+
+  addThreadRecords(threads);
+
+  threads
+    .command("list")
+    .description("list thread IDs")
+    .option("--after <thread>", "start after this thread ID")
+    .addOption(integerOption("--limit <n>", "maximum number of threads", maxPageSize).default(100))
+    .action(async ({ after, limit }: { after?: string; limit: number }, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const ids = await client.threads({ limit, ...(after === undefined ? {} : { after }) });
+        output.print(ids, () => ids.join("\n") || "no threads");
+      });
+    });
+
+  threads
+    .command("show <thread>")
+    .description("show a thread's state")
+    .option("--checkpoint <id>", "show the state at this checkpoint (default: the latest)")
+    .action(async (threadId: string, { checkpoint }: { checkpoint?: string }, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const state = await client.getState({ threadId, ...(checkpoint ? { checkpointId: checkpoint } : {}) });
+        output.print(state, () => formatState(state));
+      });
+    });
+
+  threads
+    .command("history <thread>")
+    .description("list a thread's checkpoints, newest first")
+    .addOption(integerOption("--limit <n>", "maximum number of checkpoints", maxPageSize).default(20))
+    .action(async (threadId: string, { limit }: { limit: number }, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const states = await client.getHistory({ threadId, limit });
+        const rows = states.map((snapshot) => [
+          snapshot.checkpointId,
+          snapshot.source,
+          snapshot.next.join(", ") || "-",
+          previewJson(snapshot.values, 60),
+        ]);
+        output.print(states, () => formatTable(["CHECKPOINT", "SOURCE", "NEXT", "VALUES"], rows));
+      });
+    });
+
+  threads
+    .command("fork <thread> [new-thread]")
+    .description("create a new thread from this thread's state")
+    .option("--checkpoint <id>", "fork from this checkpoint (default: the latest)")
+    .action(async (threadId: string, newThreadId: string | undefined, options: ForkOptions, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const { checkpoint } = options;
+        const fork = await client.fork({
+          threadId,
+          ...(newThreadId === undefined ? {} : { newThreadId }),
+          ...(checkpoint === undefined ? {} : { checkpointId: checkpoint }),
+        });
+        output.print(fork, () => fork.threadId);
+      });
+    });
+}
+
+interface ForkOptions {
+  readonly checkpoint?: string;
+}
+
+function formatState({ checkpointId, next, interrupts, values }: ThreadState): string {
+  const interruptLines = interrupts.map(({ id, value }) => `asks ${id}: ${previewJson(value)}`);
+  return [
+    `checkpoint ${checkpointId}`,
+    `next ${next.join(", ") || "-"}`,
+    ...interruptLines,
+    JSON.stringify(values, null, 2),
+  ].join("\n");
+}
