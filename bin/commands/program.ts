@@ -8,19 +8,19 @@ import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { envFileOption, loadEnvFiles } from "../loader/env-files.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";
 import { defaultServer } from "../worker-cli/listen-address.ts";
-import { addBuild, type WorkerModules } from "./executable/build.ts";
+import { addGraphs } from "./cluster/graphs.ts";
+import { addPeers } from "./cluster/peers.ts";
+import { addRuns } from "./cluster/runs.ts";
+import { addSchedules } from "./cluster/schedules.ts";
+import { addThreads } from "./cluster/threads.ts";
+import { addWorkers } from "./cluster/workers.ts";
 import { addDev } from "./dev.ts";
 import { addDoctor } from "./doctor/doctor.ts";
 import { addErase } from "./erase.ts";
-import { addGraphs } from "./cluster/graphs.ts";
+import { addBuild, type WorkerModules } from "./executable/build.ts";
 import { addInit } from "./init.ts";
-import { addPeers } from "./cluster/peers.ts";
 import { addResidency } from "./residency.ts";
-import { addRuns } from "./cluster/runs.ts";
-import { addSchedules } from "./cluster/schedules.ts";
 import { addServe } from "./serve.ts";
-import { addThreads } from "./cluster/threads.ts";
-import { addWorkers } from "./cluster/workers.ts";
 
 const examples = `
 Most commands call a runs API, which is served by \`agentmatic serve\` or \`dev\`,

@@ -15,8 +15,8 @@ import { type AuditFinding, auditRun, auditRuns, pruneAuditRecords } from "../..
 import { Zones } from "../../src/residency/zones.ts";
 import { timeOption } from "../worker-cli/flags.ts";
 import { storeSetting } from "../worker-cli/settings.ts";
-import { formatTable } from "./output.ts";
 import { outputFor } from "./cluster/server-connection.ts";
+import { formatTable } from "./output.ts";
 
 interface Options {
   readonly store?: string;

@@ -29,18 +29,18 @@ import { hostedUpdateKey, langgraphFeed } from "../../../src/run/store/langgraph
 import { deleteThreadRecord } from "../../../src/run/store/thread-record.ts";
 import type { AgentmaticStoreOptions } from "../agentmatic-store.ts";
 import { AgentmaticSaver } from "../checkpointer/agentmatic-saver.ts";
-import { encodeCallConfig, encodeCallInput, type LangGraphConfig } from "./invocation/call-config.ts";
 import type { CompiledLangGraph } from "./definition/compiled-graph-type.ts";
 import { describeGraph } from "./definition/describe-graph.ts";
-import { type EventFilter, matchesFilter } from "./streaming/event-filter.ts";
 import { copyGraph, type GraphSource, importLangGraph, toGraphSource } from "./definition/graph-source.ts";
 import { inspectGraph } from "./definition/inspect-graph.ts";
+import { encodeCallConfig, encodeCallInput, type LangGraphConfig } from "./invocation/call-config.ts";
+import { omitReservedKeys, type StreamSettings } from "./invocation/run-request.ts";
 import { LangGraphRuntime } from "./langgraph-runtime.ts";
 import { graphVersion } from "./persistence/legacy-wrapper-threads.ts";
-import { omitReservedKeys, type StreamSettings } from "./invocation/run-request.ts";
-import { formatChunk, type LangGraphChunk } from "./streaming/stream-graph.ts";
 import type { HostedUpdate } from "./state/update-hosted-state.ts";
 import { fromPlainData, fromWire, toWire, type WireValue } from "./state/wire-values.ts";
+import { type EventFilter, matchesFilter } from "./streaming/event-filter.ts";
+import { formatChunk, type LangGraphChunk } from "./streaming/stream-graph.ts";
 
 export type { LangGraphConfig };
 

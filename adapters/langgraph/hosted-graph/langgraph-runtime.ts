@@ -15,20 +15,20 @@ import { isObject } from "../../../src/run/request/validation.ts";
 import { langgraphDetails } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { AgentmaticStore, type AgentmaticStoreOptions } from "../agentmatic-store.ts";
-import { createAmbientContext } from "./invocation/ambient-context.ts";
-import { parseCheckpointMap } from "./persistence/checkpoint-map.ts";
 import type { CompiledLangGraph } from "./definition/compiled-graph-type.ts";
-import { emitChunk } from "./streaming/emit-chunk.ts";
 import type { GraphSource } from "./definition/graph-source.ts";
-import { HostedThread } from "./persistence/hosted-thread.ts";
 import { createLedger, type InterruptLedger, interruptsOf, unanswered } from "./interrupts/interrupt-ledger.ts";
+import { createAmbientContext } from "./invocation/ambient-context.ts";
 import { type InvocationResult, invokeHostedGraph } from "./invocation/invoke-hosted-graph.ts";
 import { type PreparedInvocation, prepareInvocation } from "./invocation/prepare-invocation.ts";
-import { toWrapperResult } from "./persistence/legacy-wrapper-threads.ts";
 import { type HostedSettings, readHostedRequest, readHostedSettings } from "./invocation/run-request.ts";
-import { timelineCallbacks } from "./streaming/timeline-callbacks.ts";
+import { parseCheckpointMap } from "./persistence/checkpoint-map.ts";
+import { HostedThread } from "./persistence/hosted-thread.ts";
+import { toWrapperResult } from "./persistence/legacy-wrapper-threads.ts";
 import { readUntrackedOutput, trackStructuredResponse } from "./state/untracked-output.ts";
 import { readClientUpdate, updateHostedState } from "./state/update-hosted-state.ts";
+import { emitChunk } from "./streaming/emit-chunk.ts";
+import { timelineCallbacks } from "./streaming/timeline-callbacks.ts";
 
 export interface LangGraphRuntimeOptions {
   readonly source: GraphSource;

@@ -14,8 +14,8 @@ import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
 import { graphRefOf } from "../../../src/run/graph-version.ts";
 import type { RemoteWorker, StoreRef, ToWorker, WorkerInfo } from "../../../src/run/worker-protocol.ts";
 import { loadGraphs, storeSetting } from "../../worker-cli/settings.ts";
-import { type Check, checkSetup, connectionFailure, failed, type ReachedWorker } from "./doctor-checks.ts";
 import { credentials } from "../cluster/server-connection.ts";
+import { type Check, checkSetup, connectionFailure, failed, type ReachedWorker } from "./doctor-checks.ts";
 
 export interface SetupFlags {
   readonly store?: string;

@@ -5,10 +5,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { integerOption } from "../../worker-cli/flags.ts";
+import { outputFor } from "../cluster/server-connection.ts";
+import { formatTable } from "../output.ts";
 import { type Diagnosis, diagnose, type MetricsSample, parseSample } from "./doctor-diagnosis.ts";
 import { defaultWorkerAddress, inspectSetup } from "./doctor-setup.ts";
-import { formatTable } from "../output.ts";
-import { outputFor } from "../cluster/server-connection.ts";
 
 const defaultMetrics = "127.0.0.1:9091";
 const sampleIntervalMs = 1_000;

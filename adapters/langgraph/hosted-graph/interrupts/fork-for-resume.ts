@@ -21,8 +21,8 @@ import { type CheckpointFactory, InvocationWriter } from "../../checkpointer/inv
 import { buildCheckpoint, serializeCheckpoint } from "../../codec/checkpoint.ts";
 import { serializeWrites, toTaskWrites } from "../../codec/pending-writes.ts";
 import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
-import { finishedTaskIds } from "./interrupt-ledger.ts";
 import { forkLabel } from "../invocation/invocation-label.ts";
+import { finishedTaskIds } from "./interrupt-ledger.ts";
 
 const serde = new JsonPlusSerializer();
 

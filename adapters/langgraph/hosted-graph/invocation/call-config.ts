@@ -5,6 +5,7 @@ import { type InvokeConfig, parseCheckpointRef } from "../../../../src/api/invok
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { Command } from "../../../../src/graph/command.ts";
 import { isObject } from "../../../../src/run/request/validation.ts";
+import { packResumeValue, toWire } from "../state/wire-values.ts";
 import {
   type ClientSettings,
   encodeCommandFields,
@@ -12,7 +13,6 @@ import {
   omitReservedKeys,
   type StreamSettings,
 } from "./run-request.ts";
-import { packResumeValue, toWire } from "../state/wire-values.ts";
 
 export interface LangGraphConfig extends InvokeConfig, Pick<RunnableConfig, "metadata" | "tags" | "runName"> {
   /** The LangGraph stream modes. Default: `values` for `invoke`, and the graph's `streamMode` for `stream`. */

@@ -5,14 +5,14 @@ import { type CheckpointTuple, INTERRUPT } from "@langchain/langgraph-checkpoint
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import type { OpenInterrupt } from "../../../../src/checkpoint/stored-interrupts.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
-import { AttemptSaver, type AttemptSaverOptions } from "../persistence/attempt-saver.ts";
-import { hitsInterruptAfter } from "../interrupts/breakpoints.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
 import { importLangGraph } from "../definition/graph-source.ts";
+import { hitsInterruptAfter } from "../interrupts/breakpoints.ts";
 import { unknownInterruptId } from "../interrupts/interrupt-ledger.ts";
-import type { InvocationConfig, InvocationInput, LangGraphCommandFields, StreamSettings } from "./run-request.ts";
-import { type LangGraphChunk, streamGraph } from "../streaming/stream-graph.ts";
+import { AttemptSaver, type AttemptSaverOptions } from "../persistence/attempt-saver.ts";
 import { fromWire, unpackResumeValue } from "../state/wire-values.ts";
+import { type LangGraphChunk, streamGraph } from "../streaming/stream-graph.ts";
+import type { InvocationConfig, InvocationInput, LangGraphCommandFields, StreamSettings } from "./run-request.ts";
 
 export interface Invocation extends Omit<AttemptSaverOptions, "beforeResume"> {
   readonly graph: CompiledLangGraph;

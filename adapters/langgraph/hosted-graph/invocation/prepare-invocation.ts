@@ -4,10 +4,7 @@ import { type CheckpointTuple, ERROR } from "@langchain/langgraph-checkpoint";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
-import { type CheckpointMap, findSubgraphsToRewind, rewindWithResumeError } from "../persistence/checkpoint-map.ts";
-import { findHostedRollback } from "../persistence/find-hosted-rollback.ts";
 import { forkForResume } from "../interrupts/fork-for-resume.ts";
-import type { HostedThread } from "../persistence/hosted-thread.ts";
 import {
   addAnswers,
   createLedger,
@@ -16,6 +13,9 @@ import {
   unanswered,
   unknownInterruptId,
 } from "../interrupts/interrupt-ledger.ts";
+import { type CheckpointMap, findSubgraphsToRewind, rewindWithResumeError } from "../persistence/checkpoint-map.ts";
+import { findHostedRollback } from "../persistence/find-hosted-rollback.ts";
+import type { HostedThread } from "../persistence/hosted-thread.ts";
 import type { Invocation } from "./invoke-hosted-graph.ts";
 import type { HostedRequest } from "./run-request.ts";
 

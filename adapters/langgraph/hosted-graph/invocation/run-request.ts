@@ -7,8 +7,8 @@ import { parseResumeRequest, type ResumeValues } from "../../../../src/engine/in
 import { invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/validation.ts";
 import { langgraphFeed } from "../../../../src/run/store/langgraph-thread-ids.ts";
-import type { Breakpoints } from "../interrupts/breakpoints.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
+import type { Breakpoints } from "../interrupts/breakpoints.ts";
 import { fromWire, toWire, type WireValue } from "../state/wire-values.ts";
 
 type Fields = Readonly<Record<string, unknown>>;

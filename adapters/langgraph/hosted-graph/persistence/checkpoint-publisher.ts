@@ -20,12 +20,12 @@ import { provisionalKinds } from "../../../../src/run/events/run-event.ts";
 import { langgraphDetails } from "../../../../src/run/store/langgraph-thread-ids.ts";
 import type { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
-import type { StoredSuperstep } from "./attempt-saver.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
 import { outputChannels, stateChannels } from "../definition/describe-graph.ts";
 import { readGraphState } from "../state/read-graph-state.ts";
 import { commonPrefixLength, isEqual, shareUnchanged } from "../state/share-unchanged.ts";
 import { toPlainData } from "../state/wire-values.ts";
+import type { StoredSuperstep } from "./attempt-saver.ts";
 
 export type PublishOptions = Pick<PublishedDetails, "adopted" | "wrapperCheckpointId">;
 

@@ -20,11 +20,17 @@ import type { Values } from "../../../../src/engine/state/state-writer.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
+import {
+  createLedger,
+  type InterruptLedger,
+  interruptsOf,
+  readLedger,
+  toLedgerWrites,
+} from "../interrupts/interrupt-ledger.ts";
+import { forkLabel, runLabel } from "../invocation/invocation-label.ts";
 import { belongsToInvocation, type StoredSuperstep } from "./attempt-saver.ts";
 import { CheckpointPublisher, type PublishOptions } from "./checkpoint-publisher.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
-import { createLedger, type InterruptLedger, interruptsOf, readLedger, toLedgerWrites } from "../interrupts/interrupt-ledger.ts";
-import { forkLabel, runLabel } from "../invocation/invocation-label.ts";
 import {
   invocationCheckpointId,
   readWrapperInvocation,
