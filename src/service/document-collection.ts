@@ -47,12 +47,12 @@ export class DocumentCollection<T> {
     throw new AgentmaticError("FailedPrecondition", text);
   }
 
-  /** Yields entries in key order. Entries in a newer format are skipped and left to upgraded processes. */
+  /** Yields entries in key order. Those that need a newer release or a missing key are left to other processes. */
   async *all(): AsyncGenerator<DocumentEntry<T>, void> {
     let after: string | undefined;
     for (let page = 0; page < maxPages; page++) {
       const query = { prefix: this.#prefix, limit: maxDocumentsPerQuery, ...(after === undefined ? {} : { after }) };
-      const found = await this.#documents.listDocuments(query);
+      const found = await this.#documents.listDocuments({ ...query, strict: false });
       for (const document of found) {
         const { format: storedFormat, value } = read<T>(document);
         if (storedFormat <= format) yield { ...document, value };

@@ -8,7 +8,7 @@ import { checkName, zoned } from "../run/ids.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { hashJson } from "../run/request/metadata.ts";
 import { checkLength, isObject } from "../run/request/validation.ts";
-import { deleteIfUnchanged, eachDocument, readVersionedDocument } from "../run/store/document-operations.ts";
+import { deleteIfUnchanged, readVersionedDocument, sweepDocuments } from "../run/store/document-operations.ts";
 import { type DocumentStore, damagedDocument, itemPrefix, type StoredDocument } from "../run/store/document-store.ts";
 
 const format = 1;
@@ -71,8 +71,8 @@ export function isExpired({ item }: ItemRecord, nowMs: number): boolean {
  */
 export async function deleteExpiredItems(saver: DocumentStore, nowMs: number): Promise<number> {
   let deleted = 0;
-  for await (const document of eachDocument(saver, itemPrefix)) {
+  await sweepDocuments(saver, itemPrefix, async (document) => {
     if (isExpired(decodeItemRecord(document), nowMs) && (await deleteIfUnchanged(saver, document))) deleted++;
-  }
+  });
   return deleted;
 }

@@ -6,7 +6,7 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkName } from "../run/ids.ts";
 import { checkSignalName } from "../run/request/signal-request.ts";
-import { retryOnConflict } from "../run/store/document-operations.ts";
+import { deleteByKey } from "../run/store/document-operations.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "../run/store/document-store.ts";
 
 export const inboxPrefix = "signal/";
@@ -95,10 +95,7 @@ export class SignalInbox {
 
 /** Deletes a thread's signals and idempotency keys, so that a new thread with its ID does not inherit them. */
 export function deleteInbox(store: DocumentStore, threadId: string): Promise<void> {
-  return retryOnConflict(async () => {
-    const inbox = await store.getDocument(inboxPrefix + threadId);
-    if (inbox) await store.deleteDocument(inbox.key, inbox.version);
-  });
+  return deleteByKey(store, inboxPrefix + threadId);
 }
 
 /** Throws `DataLoss` if the document is corrupt. */

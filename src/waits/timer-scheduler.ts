@@ -89,7 +89,7 @@ export class TimerScheduler {
     const cutoffMs = this.#options.ports.clock.wallMs();
     try {
       for (let cursor = {}; !this.#closed; ) {
-        const page = await store.listDocuments({ prefix: timerPrefix, limit: pageSize, ...cursor });
+        const page = await store.listDocuments({ prefix: timerPrefix, limit: pageSize, strict: false, ...cursor });
         const due = page.filter(({ key }) => dueTimeOf(key) <= cutoffMs);
         await Promise.all(due.map((timer) => this.#fireOrPostpone(store, timer, retries)));
         const next = page.find(({ key }) => dueTimeOf(key) > cutoffMs);

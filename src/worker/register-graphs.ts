@@ -6,7 +6,13 @@ import { compareVersions, hash } from "../graph/compiler/graph-version.ts";
 import { END, type Plan, START } from "../graph/execution-plan.ts";
 import type { Ports } from "../ports.ts";
 import { baseVersion, graphRefOf } from "../run/graph-version.ts";
-import { type CatalogEntry, type GraphOutline, type GraphPart, registerVersion } from "../run/store/graph-catalog.ts";
+import {
+  type CatalogEntry,
+  type GraphOutline,
+  type GraphPart,
+  registerVersion,
+  rewriteCatalog,
+} from "../run/store/graph-catalog.ts";
 
 /** About 400 tools. Leaves half of a catalog entry for the graph's structure. */
 const maxManifestChars = 16_000;
@@ -24,6 +30,8 @@ export async function registerGraphs(
     const isNewer = (version: string) => compareVersions(baseVersion(version), plan.version) > 0;
     try {
       await registerVersion(store, ports.ids, plan.name, catalogEntryOf(plan, pinned), isNewer);
+      // A key rotation restarts the workers, so the catalog stops using the old key before that is dropped.
+      if ("transforms" in store) await rewriteCatalog(store, ports.ids, plan.name);
     } catch (thrown) {
       const { code } = AgentmaticError.from(thrown);
       if (code === "Unavailable") throw thrown;

@@ -12,6 +12,8 @@ export interface AuditStorage extends RunStore, Pick<DocumentStore, "getDocument
 
 interface StoredAuditRecord extends Pick<AuditRecord, "keyed" | "entries"> {
   readonly format: number;
+  /** Set when the run expires. It is not part of the hash chain. */
+  readonly threadId?: string;
 }
 
 const format = 1;
@@ -79,8 +81,14 @@ export class AuditRecordStore {
     }
   }
 
-  async #put({ runId, keyed, entries }: AuditRecord, expected: string | null): Promise<string> {
-    const stored: StoredAuditRecord = { format, keyed, entries };
+  /** Records the run's thread, so that erasure can find the audit record after the run is deleted. */
+  async linkToThread(runId: string, threadId: string): Promise<void> {
+    const found = await this.#store.getDocument(auditRecordPrefix + runId);
+    if (found) await this.#put(decodeAuditRecord(runId, found.value), found.version, threadId);
+  }
+
+  async #put({ runId, keyed, entries }: AuditRecord, expected: string | null, threadId?: string): Promise<string> {
+    const stored: StoredAuditRecord = { format, keyed, entries, ...(threadId && { threadId }) };
     const value = encoder.encode(JSON.stringify(stored));
     const version = this.#ports.ids.next();
     await this.#store.putDocument({ key: auditRecordPrefix + runId, version, expected, value });
@@ -109,6 +117,12 @@ export function decodeAuditRecord(runId: string, bytes: Uint8Array): AuditRecord
   if (stored.format === format) return { runId, keyed: stored.keyed === true, entries: stored.entries };
   const text = `The residency record of run ${runId} has format ${stored.format}, but this version reads format ${format}. Upgrade agentmatic.`;
   throw new AgentmaticError("FailedPrecondition", text);
+}
+
+/** Returns the thread that `linkToThread` recorded in a stored audit record, if any. */
+export function readLinkedThread(bytes: Uint8Array): string | undefined {
+  const stored = tryParseJson(bytes);
+  return isObject(stored) && typeof stored.threadId === "string" ? stored.threadId : undefined;
 }
 
 function isEntry(value: unknown): value is AuditEntry {

@@ -1,6 +1,12 @@
 /** Scans and read-modify-write helpers for a `DocumentStore`. */
 import { AgentmaticError } from "../../errors.ts";
-import { type DocumentStore, readDocument, type StoredDocument, type StoredFields } from "./document-store.ts";
+import {
+  type DocumentStore,
+  type DocumentsQuery,
+  readDocument,
+  type StoredDocument,
+  type StoredFields,
+} from "./document-store.ts";
 
 /** Pages are small because an item of the long-term store can be a megabyte. */
 const pageSize = 100;
@@ -8,10 +14,14 @@ const pageSize = 100;
 const maxAttempts = 100;
 
 /** Iterates in key order over the documents whose key extends `keyPrefix`, which starts with a collection name. */
-export async function* eachDocument(store: DocumentStore, keyPrefix: string): AsyncGenerator<StoredDocument, void> {
+export async function* eachDocument(
+  store: DocumentStore,
+  keyPrefix: string,
+  options: Pick<DocumentsQuery, "strict"> = {},
+): AsyncGenerator<StoredDocument, void> {
   const prefix = keyPrefix.slice(0, keyPrefix.indexOf("/") + 1);
   for (let after = keyPrefix; ; ) {
-    const page = await store.listDocuments({ prefix, after, limit: pageSize });
+    const page = await store.listDocuments({ prefix, after, limit: pageSize, ...options });
     const matching = page.filter(({ key }) => key.startsWith(keyPrefix));
     yield* matching;
     if (matching.length < pageSize) return;
@@ -31,13 +41,54 @@ export async function retryOnConflict<T>(update: () => Promise<T>): Promise<T> {
 }
 
 /** Returns false if the document was kept because it has changed since it was read. */
-export async function deleteIfUnchanged(store: DocumentStore, { key, version }: StoredDocument): Promise<boolean> {
+export async function deleteIfUnchanged(
+  store: DocumentStore,
+  { key, version }: Pick<StoredDocument, "key" | "version">,
+): Promise<boolean> {
   try {
     await store.deleteDocument(key, version);
     return true;
   } catch (thrown) {
     if (AgentmaticError.is(thrown, "Conflict")) return false;
     throw thrown;
+  }
+}
+
+/** Returns the stored version, if any, even of a document that cannot be decrypted. */
+export async function readDocumentVersion(store: DocumentStore, key: string): Promise<string | undefined> {
+  try {
+    return (await store.getDocument(key))?.version;
+  } catch (thrown) {
+    if (isUnreadable(thrown) && typeof thrown.details.version === "string") return thrown.details.version;
+    throw thrown;
+  }
+}
+
+/** Deletes the document whatever its version, even if it cannot be decrypted. */
+export function deleteByKey(store: DocumentStore, key: string): Promise<void> {
+  return retryOnConflict(async () => {
+    const version = await readDocumentVersion(store, key);
+    if (version !== undefined) await store.deleteDocument(key, version);
+  });
+}
+
+/** Whether stored data is corrupt, has a newer format, or needs an encryption key that this process lacks. */
+export function isUnreadable(thrown: unknown): thrown is AgentmaticError {
+  return AgentmaticError.is(thrown, "DataLoss", "FailedPrecondition");
+}
+
+/** Visits a collection's documents. One that is unreadable, or leads `visit` to unreadable data, is skipped. */
+export async function sweepDocuments(
+  store: DocumentStore,
+  prefix: string,
+  visit: (document: StoredDocument) => Promise<void>,
+): Promise<void> {
+  for await (const document of eachDocument(store, prefix, { strict: false })) {
+    try {
+      await visit(document);
+    } catch (thrown) {
+      if (!isUnreadable(thrown)) throw thrown;
+    }
   }
 }
 

@@ -35,6 +35,8 @@ export interface DocumentsQuery {
   readonly after?: string;
   /** The page size, from 1 to 1,000. */
   readonly limit: number;
+  /** Whether a document that cannot be decrypted is an error, or is left out. Default: true. */
+  readonly strict?: boolean;
 }
 
 export interface DocumentStore {

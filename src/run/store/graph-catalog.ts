@@ -68,7 +68,7 @@ export async function readCatalog(store: Pick<DocumentStore, "getDocument">, gra
 }
 
 export async function* eachCatalogEntry(store: DocumentStore): AsyncGenerator<CatalogEntry, void> {
-  for await (const document of eachDocument(store, "graph/")) yield* decode(document);
+  for await (const document of eachDocument(store, "graph/", { strict: false })) yield* decode(document);
 }
 
 /** The position of a version in deployment order, or -1 if it is not recorded. */
@@ -111,6 +111,17 @@ export async function registerVersion(
     } catch (thrown) {
       if (!AgentmaticError.is(thrown, "Conflict") || attempt === maxWriteAttempts) throw thrown;
     }
+  }
+}
+
+/** Writes the catalog back unchanged, which makes an encrypted saver use its current key. */
+export async function rewriteCatalog(store: DocumentStore, ids: Ids, graphName: string): Promise<void> {
+  const stored = await store.getDocument(keyOf(graphName));
+  try {
+    if (stored) await store.putDocument({ ...stored, version: ids.next(), expected: stored.version });
+  } catch (thrown) {
+    // After a conflict, another worker has just written it.
+    if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
   }
 }
 

@@ -25,7 +25,7 @@ export function depthValue(waiting: number): Uint8Array {
 export async function readQueueDepths(
   documents: Pick<DocumentStore, "listDocuments">,
 ): Promise<readonly QueueDepthReport[]> {
-  const found = await documents.listDocuments({ prefix, limit: maxDocumentsPerQuery });
+  const found = await documents.listDocuments({ prefix, limit: maxDocumentsPerQuery, strict: false });
   return found.map(({ key, version, value }) => {
     const { waiting } = readDocument({ key, value });
     if (typeof waiting !== "number") throw damagedDocument(key);

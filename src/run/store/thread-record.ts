@@ -2,7 +2,7 @@
 import type { JsonObject } from "../request/json.ts";
 import { metadataTerms } from "../request/metadata.ts";
 import { isObject } from "../request/validation.ts";
-import { readVersionedDocument, retryOnConflict } from "./document-operations.ts";
+import { deleteByKey, readVersionedDocument } from "./document-operations.ts";
 import { type DocumentPut, type DocumentStore, damagedDocument, type StoredDocument } from "./document-store.ts";
 
 export const threadRecordPrefix = "thread/";
@@ -37,8 +37,5 @@ export async function loadThreadRecord(store: DocumentStore, threadId: string): 
 }
 
 export function deleteThreadRecord(store: DocumentStore, threadId: string): Promise<void> {
-  return retryOnConflict(async () => {
-    const document = await store.getDocument(threadRecordPrefix + threadId);
-    if (document) await store.deleteDocument(document.key, document.version);
-  });
+  return deleteByKey(store, threadRecordPrefix + threadId);
 }

@@ -31,7 +31,7 @@ import { KeyRing } from "./key-ring.ts";
 /** Options for `encrypted`. */
 export interface EncryptedOptions {
   readonly keys: KeyRing;
-  /** Logs run records that are omitted from a listing because they cannot be decrypted. Default: no logging. */
+  /** Logs run records and documents that are omitted from a listing because they cannot be decrypted. Default: no logging. */
   readonly logger?: Logger;
 }
 

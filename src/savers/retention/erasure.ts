@@ -3,14 +3,21 @@
  * repeat after a crash, because each thread is deleted atomically and a marker written beforehand leads to any leftover
  * documents.
  */
+
 import { belongsToTenant, checkTenant } from "../../auth/tenant-isolation.ts";
 import { callersOf } from "../../checkpoint/run-callers.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
+import { auditRecordPrefix, readLinkedThread } from "../../residency/audit/audit-record-store.ts";
 import { end } from "../../run/lifecycle/state-transitions.ts";
 import type { RunRecord, RunStatus } from "../../run/record.ts";
-import { eachDocument } from "../../run/store/document-operations.ts";
+import {
+  deleteByKey,
+  deleteIfUnchanged,
+  eachDocument,
+  readDocumentVersion,
+} from "../../run/store/document-operations.ts";
 import { itemPrefix, type StoredDocument } from "../../run/store/document-store.ts";
 import { stateThreadOf, threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, type RunQuery } from "../../run/store/run-store.ts";
@@ -57,7 +64,7 @@ const maxMentions = 100;
 const maxDeleteAttempts = 10;
 const unfinishedStatuses: readonly RunStatus[] = ["queued", "running"];
 /** The key prefixes of documents that belong to a run, and of those that belong to a thread. */
-const runDocumentPrefixes = ["webhook/", "heldwebhook/", "evidence/"] as const;
+const runDocumentPrefixes = ["webhook/", "heldwebhook/", auditRecordPrefix] as const;
 const threadDocumentPrefixes = [inboxPrefix, threadRecordPrefix, "residency/"] as const;
 const schedulePrefix = "schedule/";
 /** Marks a thread whose erasure has started, so that its documents can be found after the thread is deleted. */
@@ -70,7 +77,7 @@ const decoder = new TextDecoder();
  *
  * @throws `ThreadBusy` if a run is unfinished and `cancel` is not set.
  * @throws `InvalidArgument` if the name is invalid.
- * @throws `DataLoss` or `FailedPrecondition` if any run cannot be decrypted, because its owner is then unknown.
+ * @throws `DataLoss` or `FailedPrecondition` if any run or document cannot be decrypted, because its owner is then unknown.
  * @example
  * const { threads, mentions } = await erase(saver, { tenant: "acme" }, { cancel: true });
  */
@@ -86,7 +93,7 @@ class Erasure {
   /** These sets hold only the IDs of one tenant or caller, so they fit in memory. */
   readonly #threads: Set<string> = new Set();
   readonly #runs: Set<string> = new Set();
-  #documents = 0;
+  readonly #documents: Set<string> = new Set();
 
   constructor(saver: Saver, subject: ErasureSubject, options: EraseOptions) {
     const [field, name] = "tenant" in subject ? ["tenant", subject.tenant] : ["caller", subject.caller];
@@ -103,35 +110,47 @@ class Erasure {
     await this.#assertDecryptable();
     if (!dryRun && !cancel) await this.#assertNoUnfinishedRuns();
     // Delete schedules first, so that they start no new runs during the erasure.
-    for await (const document of eachDocument(this.#saver, schedulePrefix))
+    for await (const document of eachDocument(this.#saver, schedulePrefix, this.#strictness))
       if (this.#ownsSchedule(document)) await this.#remove(document);
     for await (const { key, value } of eachDocument(this.#saver, markerPrefix)) {
       if (decoder.decode(value) === this.#markerValue) await this.#eraseThread(key.slice(markerPrefix.length));
     }
-    // An unreadable run must not block the erasure of the others. The final scan for mentions reports it.
-    for await (const { spec } of this.#allRuns({ strict: dryRun === true })) {
-      if (this.#ownsRun(spec)) await this.#eraseThread(spec.threadId);
-    }
-    for await (const threadId of this.#allThreads()) if (this.#ownsThread(threadId)) await this.#eraseThread(threadId);
-    await this.#eraseRecordsAndItems();
+    const threadIds = await this.#findThreads();
+    // These go first, because nothing leads to them once their threads are deleted.
+    await this.#eraseAuditRecordsOfExpiredRuns(threadIds);
+    for (const threadId of threadIds) await this.#eraseThread(threadId);
+    await this.#eraseItems();
     for (const prefix of [...runDocumentPrefixes, ...threadDocumentPrefixes]) {
-      for await (const document of eachDocument(this.#saver, prefix))
+      for await (const document of eachDocument(this.#saver, prefix, this.#strictness))
         if (this.#isOrphaned(prefix, document)) await this.#remove(document);
     }
     await this.#eraseTimers();
     if (!dryRun) await this.#saver.scrub?.();
     const mentions = dryRun ? [] : await this.#findMentions();
-    return { threads: this.#threads.size, runs: this.#runs.size, documents: this.#documents, mentions };
+    return { threads: this.#threads.size, runs: this.#runs.size, documents: this.#documents.size, mentions };
   }
 
-  /** Finds the threads that have no run yet, and the items of the long-term store. */
-  async #eraseRecordsAndItems(): Promise<void> {
-    for await (const document of eachDocument(this.#saver, threadRecordPrefix)) {
+  async #findThreads(): Promise<ReadonlySet<string>> {
+    const found = new Set<string>();
+    for await (const { spec } of this.#allRuns(this.#strictness)) if (this.#ownsRun(spec)) found.add(spec.threadId);
+    for await (const threadId of this.#allThreads()) if (this.#ownsThread(threadId)) found.add(threadId);
+    // A thread that has no run yet exists only as a record.
+    for await (const document of eachDocument(this.#saver, threadRecordPrefix, this.#strictness)) {
       const threadId = document.key.slice(threadRecordPrefix.length);
-      if (this.#ownsThread(threadId) || decodeThreadRecord(document).caller === this.#name)
-        await this.#eraseThread(threadId);
+      if (this.#ownsThread(threadId) || decodeThreadRecord(document).caller === this.#name) found.add(threadId);
     }
-    for await (const document of eachDocument(this.#saver, itemPrefix)) {
+    return found;
+  }
+
+  async #eraseAuditRecordsOfExpiredRuns(threadIds: ReadonlySet<string>): Promise<void> {
+    for await (const document of eachDocument(this.#saver, auditRecordPrefix, this.#strictness)) {
+      const threadId = readLinkedThread(document.value);
+      if (threadId !== undefined && threadIds.has(threadId)) await this.#remove(document);
+    }
+  }
+
+  async #eraseItems(): Promise<void> {
+    for await (const document of eachDocument(this.#saver, itemPrefix, this.#strictness)) {
       const isOwned =
         this.#ownsId(document.key.slice(itemPrefix.length)) || decodeItemRecord(document).caller === this.#name;
       if (isOwned) await this.#remove(document);
@@ -216,20 +235,19 @@ class Erasure {
   }
 
   async #removeByKey(key: string): Promise<void> {
-    const found = await this.#saver.getDocument(key);
-    if (found) await this.#remove(found);
+    const version = await readDocumentVersion(this.#saver, key);
+    if (version !== undefined) await this.#remove({ key, version });
   }
 
-  async #remove({ key, version }: StoredDocument): Promise<void> {
-    this.#documents++;
+  async #remove(document: Pick<StoredDocument, "key" | "version">): Promise<void> {
+    this.#documents.add(document.key);
     if (this.#options.dryRun) return;
-    try {
-      await this.#saver.deleteDocument(key, version);
-    } catch (thrown) {
-      if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
-      const current = await this.#saver.getDocument(key);
-      if (current) await this.#saver.deleteDocument(key, current.version);
-    }
+    if (!(await deleteIfUnchanged(this.#saver, document))) await deleteByKey(this.#saver, document.key);
+  }
+
+  /** An unreadable record must not block the erasure of the others. The final scan for mentions reports it. */
+  get #strictness(): { readonly strict: boolean } {
+    return { strict: this.#options.dryRun === true };
   }
 
   /** Identifies this erasure in the markers that it writes. */
@@ -258,7 +276,6 @@ class Erasure {
   /** Detects a document that outlived its run or thread, or that another process rewrote after the deletion. */
   #isOrphaned(prefix: string, { key }: StoredDocument): boolean {
     const id = key.slice(prefix.length);
-    if (this.#options.dryRun && (this.#runs.has(id) || this.#threads.has(id))) return false;
     return this.#ownsThread(id) || this.#runs.has(id) || this.#threads.has(id);
   }
 

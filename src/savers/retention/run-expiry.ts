@@ -1,9 +1,14 @@
 import { callersOf } from "../../checkpoint/run-callers.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import type { RunRecord, RunStatus } from "../../run/record.ts";
+import { AuditRecordStore } from "../../residency/audit/audit-record-store.ts";
+import { isTerminal, type RunRecord, type RunSpec, type RunStatus } from "../../run/record.ts";
+import { deleteByKey } from "../../run/store/document-operations.ts";
 import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store.ts";
+import { wakeRunId } from "../../waits/wake-run.ts";
+import { heldWebhookPrefix } from "./expire-wait-documents.ts";
+import { claimIdsOf, loadDeletableClaims } from "./hosted-history.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { withoutRefresh } from "./refreshed-saver.ts";
 import { awaitsResume, loadThreadRuns } from "./thread-runs.ts";
@@ -40,7 +45,7 @@ export class RunExpiry extends PeriodicSweep {
     const swept = new Set<string>();
     let deleted = 0;
     for await (const { spec } of eachRun(this.#saver, { statuses: expirableStatuses, limit: maxRunsPerQuery })) {
-      // LangGraph.js rebuilds delta channels from old checkpoints, so its own threads are pruned by `AgentmaticSaver`.
+      // A LangGraph.js thread is swept with the hosted runs that wrote it, or pruned by `AgentmaticSaver`.
       const isLangGraphThread = threadOf(spec.threadId) !== undefined;
       if (spec.createdAtMs >= beforeMs || isLangGraphThread || swept.has(spec.threadId)) continue;
       swept.add(spec.threadId);
@@ -53,19 +58,47 @@ export class RunExpiry extends PeriodicSweep {
   async #sweepThread(threadId: string, beforeMs: number): Promise<number> {
     let deleted = 0;
     try {
-      const runs = await loadThreadRuns(this.#saver, threadId);
-      const candidates = supersededRuns(runs);
-      if (candidates.length === 0 || (await awaitsResume(this.#saver, threadId, runs))) return 0;
-      for (const run of candidates) {
-        if (!(await this.#hasExpired(run, beforeMs))) continue;
-        await this.#saver.deleteRun(run.spec.runId);
+      const expired = await this.#findExpired(threadId, beforeMs);
+      if (expired.length === 0) return 0;
+      const claims = await loadDeletableClaims(this.#saver, threadId);
+      // A hosted graph's current state must stay in its companion thread, along with the run that leads to it.
+      const current = claims.length > 0 ? await this.#saver.get(threadId, "") : undefined;
+      for (const spec of expired) {
+        if (spec.runId === current?.checkpoint.runId) continue;
+        await this.#deleteRun(spec, claimIdsOf(spec, claims));
         deleted += 1;
       }
     } catch (thrown) {
-      // A busy or unreadable thread must not stop the sweep of the others.
-      if (!AgentmaticError.is(thrown, "ThreadBusy", "DataLoss", "FailedPrecondition")) throw thrown;
+      // A busy or unreadable thread, or one that another process is sweeping, must not stop the sweep of the others.
+      if (!AgentmaticError.is(thrown, "ThreadBusy", "Conflict", "DataLoss", "FailedPrecondition")) throw thrown;
     }
     return deleted;
+  }
+
+  /**
+   * Returns the runs to delete, oldest first. A wake run must outlive the run that waited, because its record is the only
+   * proof that the wait was cancelled.
+   */
+  async #findExpired(threadId: string, beforeMs: number): Promise<RunSpec[]> {
+    const runs = await loadThreadRuns(this.#saver, threadId);
+    const candidates = new Set(supersededRuns(runs));
+    const isBusy = runs.some(({ state }) => !isTerminal(state.status));
+    if (candidates.size === 0 || isBusy || (await awaitsResume(this.#saver, threadId, runs))) return [];
+    const expired: RunSpec[] = [];
+    const neededWakeRuns = new Set<string>();
+    for (const run of runs.toReversed()) {
+      const mayExpire = candidates.has(run) && !neededWakeRuns.has(run.spec.runId);
+      if (mayExpire && (await this.#hasExpired(run, beforeMs))) expired.push(run.spec);
+      else neededWakeRuns.add(wakeRunId(run.spec.runId));
+    }
+    return expired;
+  }
+
+  /** The run record goes last, so that the next sweep finds the rest after a crash. */
+  async #deleteRun({ runId, threadId, residency }: RunSpec, claimIds: readonly string[]): Promise<void> {
+    if (residency) await new AuditRecordStore(this.#saver, this.ports).linkToThread(runId, threadId);
+    await deleteByKey(this.#saver, heldWebhookPrefix + runId);
+    for (const id of [...claimIds, runId]) await this.#saver.deleteRun(id);
   }
 
   async #hasExpired({ spec, state }: RunRecord, beforeMs: number): Promise<boolean> {

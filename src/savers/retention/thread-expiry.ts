@@ -1,8 +1,7 @@
 import { defaultReleaseAfterMs, releaseIdleClaims } from "../../checkpoint/langgraph/abandoned-claims.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { deleteIfUnchanged, eachDocument } from "../../run/store/document-operations.ts";
-import type { StoredDocument } from "../../run/store/document-store.ts";
+import { deleteIfUnchanged, sweepDocuments } from "../../run/store/document-operations.ts";
 import { stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store.ts";
 import { decodeThreadRecord, deleteThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
@@ -63,12 +62,12 @@ export class ThreadExpiry extends PeriodicSweep {
   /** Deletes the old records of threads that never had a run, or whose deletion was cut short by a crash. */
   async #expireRecords(beforeMs: number): Promise<number> {
     let deleted = 0;
-    for await (const document of eachDocument(this.#saver, threadRecordPrefix)) {
+    await sweepDocuments(this.#saver, threadRecordPrefix, async (document) => {
       const threadId = document.key.slice(threadRecordPrefix.length);
-      if (!isOlderThan(document, beforeMs) || (await this.#saver.head(threadId))) continue;
+      if (decodeThreadRecord(document).updatedAtMs >= beforeMs || (await this.#saver.head(threadId))) return;
       const [run] = await this.#saver.listRuns({ threadId, limit: 1 });
       if (!run && (await deleteIfUnchanged(this.#saver, document))) deleted++;
-    }
+    });
     return deleted;
   }
 
@@ -99,15 +98,5 @@ export class ThreadExpiry extends PeriodicSweep {
   async #keepCompanionThread(threadId: string, nowMs: number): Promise<void> {
     const companion = stateThreadOf(threadId);
     if (companion !== undefined) await this.#saver.touch(companion, nowMs);
-  }
-}
-
-/** A thread record that is corrupt, or was written by a newer release, is kept and must not stop the sweep. */
-function isOlderThan(record: StoredDocument, beforeMs: number): boolean {
-  try {
-    return decodeThreadRecord(record).updatedAtMs < beforeMs;
-  } catch (thrown) {
-    if (AgentmaticError.is(thrown, "DataLoss", "FailedPrecondition")) return false;
-    throw thrown;
   }
 }

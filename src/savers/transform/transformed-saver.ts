@@ -3,6 +3,7 @@
  * The fields that the protocol and queries use (IDs, statuses, revisions, counters, commit numbers and times) pass
  * through unchanged.
  */
+
 import type {
   CheckpointQuery,
   Claim,
@@ -28,6 +29,7 @@ import type {
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { type Logger, silentLogger } from "../../ports.ts";
 import type { RunRecord, RunSpec, RunState } from "../../run/record.ts";
+import { isUnreadable } from "../../run/store/document-operations.ts";
 import {
   checkDocument,
   type DocumentPut,
@@ -47,6 +49,7 @@ import {
 
 /** A listing fails after skipping this many unreadable records, because that indicates a systematic problem. */
 const maxSkippedRecords = 100;
+const maxSkippedDocuments = 10_000;
 const skippedRecordMessage = "Skipped an unreadable run record; the run cannot be recovered until it is readable";
 
 export class TransformedSaver implements Saver {
@@ -223,12 +226,36 @@ export class TransformedSaver implements Saver {
   }
 
   async listDocuments(query: DocumentsQuery): Promise<readonly StoredDocument[]> {
-    const found = await this.#inner.listDocuments(query);
-    return await Promise.all(found.map((entry) => this.#decodeDocument(entry)));
+    const found: StoredDocument[] = [];
+    const skipped: string[] = [];
+    const decodeOrSkip = (document: StoredDocument) =>
+      this.#decodeDocument(document).catch((thrown: unknown) => {
+        if (query.strict !== false || !isUnreadable(thrown) || skipped.length >= maxSkippedDocuments) throw thrown;
+        skipped.push(document.key);
+        return [];
+      });
+    // Refill the page after skipping documents, because callers treat a short page as the last one.
+    for (let cursor = {}; ; ) {
+      const page = await this.#inner.listDocuments({ ...query, ...cursor });
+      found.push(...(await Promise.all(page.map(decodeOrSkip))).flat());
+      if (found.length >= query.limit || page.length < query.limit) break;
+      cursor = { after: page.at(-1)!.key };
+    }
+    if (skipped.length > 0)
+      this.#logger.log("error", "Skipped unreadable documents", { count: skipped.length, first: skipped[0]! });
+    return found.slice(0, query.limit);
   }
 
   async #decodeDocument(found: StoredDocument, key: string = found.key): Promise<StoredDocument> {
-    return { ...found, value: await this.#transform.read(found.value, documentLocation({ ...found, key })) };
+    try {
+      return { ...found, value: await this.#transform.read(found.value, documentLocation({ ...found, key })) };
+    } catch (thrown) {
+      if (!isUnreadable(thrown)) throw thrown;
+      // The version lets expiry and erasure delete a document that they cannot read.
+      throw new AgentmaticError(thrown.code, thrown.message, {
+        details: { ...thrown.details, version: found.version },
+      });
+    }
   }
 
   async claim(request: ClaimRequest): Promise<Claim> {

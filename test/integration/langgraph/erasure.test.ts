@@ -1,10 +1,10 @@
 /** Erasing a tenant or caller also erases their LangGraph threads. */
-import { Annotation, END, START, StateGraph } from "@langchain/langgraph";
+import { Annotation, DeltaChannel, END, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
-import { MemorySaver } from "../../../src/mod.ts";
-import { erase, type Whose } from "../../../src/savers/mod.ts";
+import { MemorySaver, systemPorts } from "../../../src/mod.ts";
+import { erase, RunExpiry, type Whose } from "../../../src/savers/mod.ts";
 
 const builder = new StateGraph(Annotation.Root({ text: Annotation<string> }))
   .addNode("shout", ({ text }) => ({ text: text.toUpperCase() }))
@@ -41,4 +41,21 @@ it("erases a tenant's threads written directly through AgentmaticSaver", async (
   await graph.invoke({ text: "hi" }, { configurable: { thread_id: "acme/t" } });
   expect(await erase(saver, { tenant: "acme" }, { cancel: true })).toMatchObject({ threads: 1 });
   expect(await saver.threads({ limit: 10 })).toEqual([]);
+});
+
+it.each([
+  ["deletes hosted history", 1, Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] })],
+  ["keeps the history of a DeltaChannel", 3, new DeltaChannel((a: string[], b: string[][]) => [...a, ...b.flat()])],
+])("run expiry %s", async (_, runsInHistory, log) => {
+  const saver = new MemorySaver();
+  const idle = new StateGraph(Annotation.Root({ log })).addNode("idle", () => ({})).addEdge(START, "idle");
+  const graph = fromLangGraph(idle.compile(), { name: "log", checkpointer: saver });
+  for (const text of ["a", "b", "c"]) await graph.invoke({ log: [text] }, { threadId: "t" });
+
+  const ports = { ...systemPorts, clock: { ...systemPorts.clock, wallMs: () => Date.now() + 60_000 } };
+  expect(await new RunExpiry(saver, { ttlMs: 1_000, ports }).sweep()).toBe(2);
+
+  const history = await saver.list({ threadId: "lg/t", limit: 100 });
+  expect(new Set(history.map(({ checkpoint }) => checkpoint.runId)).size).toBe(runsInHistory);
+  expect(await graph.invoke({ log: ["d"] }, { threadId: "t" })).toEqual({ log: ["a", "b", "c", "d"] });
 });

@@ -16,12 +16,12 @@ import { defaultReleaseAfterMs } from "../../../../src/checkpoint/langgraph/aban
 import type { TaskWrites } from "../../../../src/checkpoint/saver.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
 import { systemPorts } from "../../../../src/ports.ts";
+import { forkLabel } from "../../../../src/run/store/invocation-label.ts";
 import type { HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { type CheckpointFactory, InvocationWriter } from "../../checkpointer/invocation-writer.ts";
 import { buildCheckpoint, serializeCheckpoint } from "../../codec/checkpoint.ts";
 import { serializeWrites, toTaskWrites } from "../../codec/pending-writes.ts";
 import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
-import { forkLabel } from "../invocation/invocation-label.ts";
 import { finishedTaskIds } from "./interrupt-ledger.ts";
 
 const serde = new JsonPlusSerializer();

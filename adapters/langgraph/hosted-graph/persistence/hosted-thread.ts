@@ -18,6 +18,7 @@ import type { RuntimeContext } from "../../../../src/engine/execution/graph-runt
 import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/snapshot.ts";
 import type { Values } from "../../../../src/engine/state/state-writer.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
+import { forkLabel, runLabel } from "../../../../src/run/store/invocation-label.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
@@ -28,7 +29,6 @@ import {
   readLedger,
   toLedgerWrites,
 } from "../interrupts/interrupt-ledger.ts";
-import { forkLabel, runLabel } from "../invocation/invocation-label.ts";
 import { belongsToInvocation, type StoredSuperstep } from "./attempt-saver.ts";
 import { CheckpointPublisher, type PublishOptions } from "./checkpoint-publisher.ts";
 import {

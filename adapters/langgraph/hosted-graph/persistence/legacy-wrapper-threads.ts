@@ -11,9 +11,9 @@ import { readInterrupts, readResumeValues } from "../../../../src/checkpoint/sto
 import { loadSnapshot } from "../../../../src/engine/state/load-snapshot.ts";
 import { END, type Plan, START } from "../../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
+import { toLabel } from "../../../../src/run/store/invocation-label.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
 import type { InterruptLedger } from "../interrupts/interrupt-ledger.ts";
-import { toLabel } from "../invocation/invocation-label.ts";
 import type { InvocationInput } from "../invocation/run-request.ts";
 
 /** `drained` identifies an invocation that a worker drain cut short. */

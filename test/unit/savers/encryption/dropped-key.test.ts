@@ -1,0 +1,69 @@
+/** Documents that were encrypted with a key which is no longer in the ring. */
+import { expect, test } from "vitest";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { readCatalog } from "../../../../src/run/store/graph-catalog.ts";
+import { encrypted, erase, KeyRing, ThreadExpiry } from "../../../../src/savers/mod.ts";
+import { listGraphs } from "../../../../src/service/operations/list-graphs.ts";
+import { deleteExpiredItems } from "../../../../src/store/item-record.ts";
+import { virtualPorts } from "../../../../src/testing/mod.ts";
+import { registerGraphs } from "../../../../src/worker/register-graphs.ts";
+
+const builder = new StateGraph({ sleeps: Annotation<boolean>() })
+  .addNode("work", async ({ sleeps }, ctx) => {
+    if (sleeps) await ctx.sleep(1);
+    return { sleeps: false };
+  })
+  .addEdge(START, "work");
+
+async function setUp(...unreadableKeys: string[]) {
+  const store = new MemorySaver();
+  const open = (...ids: string[]) =>
+    encrypted(store, { keys: new KeyRing(ids.map((id) => ({ id, key: new Uint8Array(32) }))) });
+  for (const key of unreadableKeys) await open("old").putDocument(documentAt(key));
+  const [saver, ports] = [open("new"), virtualPorts()];
+  return { store, open, saver, ports, graph: builder.compile({ checkpointer: saver, ports }) };
+}
+
+const documentAt = (key: string) => ({ key, version: "1", expected: null, value: new Uint8Array(1) });
+
+test("a listing fails by default, and fills its page with readable documents if it is not strict", async () => {
+  const { saver } = await setUp("item/a", "item/b", "item/d");
+  for (const key of ["item/c", "item/e", "item/f"]) await saver.putDocument(documentAt(key));
+  const query = { prefix: "item/", limit: 2 };
+  await expect(saver.listDocuments(query)).rejects.toMatchObject({ code: "FailedPrecondition" });
+  expect(await saver.listDocuments({ ...query, strict: false })).toMatchObject([{ key: "item/c" }, { key: "item/e" }]);
+});
+
+test("sweeps skip unreadable documents, and delete the unreadable record of an expired thread", async () => {
+  const { store, saver, ports, graph } = await setUp("signal/a", "heldwebhook/a", "thread/a", "thread/t", "item/a");
+  await graph.invoke({}, { threadId: "t" });
+  await graph.signal("unused", "go");
+  await ports.clock.advance(2_000);
+  expect(await new ThreadExpiry(saver, { ttlMs: 1_000, ports }).sweep()).toBe(1);
+  for (const key of ["thread/t", "signal/unused"]) expect(await store.getDocument(key)).toBeUndefined();
+  expect(await deleteExpiredItems(saver, 0)).toBe(0);
+});
+
+test("an unreadable timer does not block the others", async () => {
+  const graph = builder.compile({ checkpointer: (await setUp("timer/0.a")).saver });
+  await graph.invoke({ sleeps: true }, { threadId: "t", onWait: "return" });
+  await expect.poll(async () => (await graph.getState({ threadId: "t" }))?.values.sleeps).toBe(false);
+  await graph.stopTimers();
+});
+
+test("erasure deletes what it can attribute before it reports an unreadable document", async () => {
+  const { store, saver, graph } = await setUp("schedule/a", "thread/t");
+  await graph.invoke({}, { threadId: "t", caller: "mia" });
+  await expect(erase(saver, { caller: "mia" })).rejects.toMatchObject({ code: "FailedPrecondition" });
+  expect(await store.threads({ limit: 1 })).toEqual([]);
+  expect(await store.getDocument("thread/t")).toBeUndefined();
+});
+
+test("a key rotation re-encrypts the catalog of each graph that workers serve", async () => {
+  const { open, saver, ports } = await setUp("graph/retired");
+  const plans = ["1", "2"].map((version) => builder.plan({ name: "g", version }));
+  for (const plan of plans) await registerGraphs(open("old"), ports, [plan], false);
+  await registerGraphs(open("new", "old"), ports, plans.slice(1), false);
+  expect(await readCatalog(saver, "g")).toMatchObject([{ version: "1" }, { version: "2" }]);
+  expect(await listGraphs(saver)).toHaveLength(2);
+});
