@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 import process from "node:process";
-import { Command, CommanderError } from "commander";
+import { CommanderError } from "commander";
 import { environment } from "../adapters/host/config/environment.ts";
 import { redactArgs } from "../adapters/host/config/redact.ts";
 import { loadSaverWrapper } from "../adapters/host/config/saver-wrappers.ts";
@@ -11,28 +11,7 @@ import { packageVersion } from "../adapters/host/package-info.ts";
 import { MemorySaver } from "../src/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../src/errors.ts";
-
-interface Flags {
-  readonly from: string;
-  readonly to: string;
-  readonly schema?: string;
-  readonly thread?: readonly string[];
-  readonly dryRun?: boolean;
-}
-
-const help = `
-Reads the tables of @langchain/langgraph-checkpoint-postgres or -sqlite without
-modifying them. Each thread is imported completely or not at all. Run the command
-again to resume an interrupted import. Exits with 1 if any thread could not be imported.
-
-Environment variables:
-  AGENTMATIC_STORE                 default for --to
-  AGENTMATIC_ENCRYPTION_KEYS       encrypts imported data, as in agentmatic-worker
-  AGENTMATIC_COMPRESS_MIN_BYTES    compresses imported values from this size
-
-Examples:
-  agentmatic-import --from postgres://reader@db.internal/app --to postgres://owner@db.internal/agents --dry-run
-  agentmatic-import --from sqlite:./checkpoints.db --to sqlite:./agentmatic.db --thread user-42`;
+import { createImportCommand, type Flags } from "./import-cli/flags.ts";
 
 // Setting the title hides the arguments, which may contain passwords, from the process list.
 process.title = "agentmatic-import";
@@ -95,19 +74,7 @@ async function dryRunTarget(store: Saver): Promise<Saver> {
 }
 
 function parse(): Flags | undefined {
-  const command = new Command("agentmatic-import")
-    .description("Import threads and their history from a LangGraph.js database.")
-    .version(packageVersion, "--version", "print the version")
-    .helpOption("-h, --help", "print this help")
-    .requiredOption("--from <url>", "source LangGraph database: postgres://… or sqlite:FILE")
-    .option("--to <url>", "destination store, such as sqlite:FILE or postgres://…")
-    .option("--schema <name>", "Postgres schema of the source tables (default: public)")
-    .option("--thread <id...>", "import only these threads")
-    .option("--dry-run", "report what would be imported without writing anything")
-    .addHelpText("after", help)
-    .allowExcessArguments(false)
-    .exitOverride()
-    .configureOutput({ writeErr: () => {} });
+  const command = createImportCommand(packageVersion);
   try {
     command.parse(process.argv);
   } catch (thrown) {

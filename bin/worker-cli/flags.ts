@@ -114,7 +114,27 @@ export function parseFlags(
 ): Flags | undefined {
   // Flags filled in from a CRLF env file or script end in a carriage return.
   const args = rawArgs.map((arg) => arg.trim());
-  const command = new Command("agentmatic-worker")
+  const command = createWorkerCommand(version).configureOutput({ writeOut: print, writeErr: () => {} });
+  try {
+    command.parse(args, { from: "user" });
+    const flags = command.opts<Flags>();
+    checkPeers(flags);
+    return flags;
+  } catch (thrown) {
+    if (!(thrown instanceof CommanderError)) throw thrown;
+    if (thrown.exitCode === 0) return undefined;
+    if (thrown.code === "commander.excessArguments")
+      throw usageError(`unexpected argument "${redactIfSecret(command.args[0] ?? "")}"; see --help`);
+    throw usageError(
+      redactArgs(thrown.message, args)
+        .replace(/^error: /, "")
+        .replaceAll("\n", " "),
+    );
+  }
+}
+
+export function createWorkerCommand(version: string): Command {
+  return new Command("agentmatic-worker")
     .description("Start a worker that executes agent graph runs.")
     .version(version, "--version", "print the version")
     .helpOption("-h, --help", "print this help")
@@ -237,24 +257,7 @@ export function parseFlags(
     .addHelpText("after", examples)
     .allowExcessArguments(false)
     .showSuggestionAfterError(false)
-    .exitOverride()
-    .configureOutput({ writeOut: print, writeErr: () => {} });
-  try {
-    command.parse(args, { from: "user" });
-    const flags = command.opts<Flags>();
-    checkPeers(flags);
-    return flags;
-  } catch (thrown) {
-    if (!(thrown instanceof CommanderError)) throw thrown;
-    if (thrown.exitCode === 0) return undefined;
-    if (thrown.code === "commander.excessArguments")
-      throw usageError(`unexpected argument "${redactIfSecret(command.args[0] ?? "")}"; see --help`);
-    throw usageError(
-      redactArgs(thrown.message, args)
-        .replace(/^error: /, "")
-        .replaceAll("\n", " "),
-    );
-  }
+    .exitOverride();
 }
 
 function checkPeers({ peers, processes, ...flags }: Flags): void {

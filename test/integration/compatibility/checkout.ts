@@ -1,7 +1,8 @@
 /** Loads the package through its public entry points, so that the same code runs against a release and against this checkout. */
 import { readFileSync } from "node:fs";
-import { join } from "node:path";
-import { pathToFileURL } from "node:url";
+import { createRequire } from "node:module";
+import { join, resolve } from "node:path";
+import { gunzipSync } from "node:zlib";
 import { root } from "../../support/imports.ts";
 
 /** What `record-release.ts` recorded from the release. Never edit these files to make a test pass. */
@@ -43,9 +44,18 @@ export function readEntryPoints(checkout: string): Map<string, string> {
   return new Map(Object.entries(exports).map(([entry, file]) => [entry, join(checkout, file)]));
 }
 
+/** Loads a module with Node's own loader, which is several times cheaper than vitest's for the whole package. */
+export async function importFrom(checkout: string, file: string) {
+  return createRequire(import.meta.url)(resolve(checkout, file));
+}
+
+export function readFixture(name: string): string {
+  return gunzipSync(readFileSync(join(releaseFixtures, name))).toString();
+}
+
 export async function loadPublicApi(checkout: string): Promise<PublicApi> {
   const files = readEntryPoints(checkout);
   const api = {};
-  for (const entry of entries) Object.assign(api, await import(pathToFileURL(files.get(entry)!).href));
+  for (const entry of entries) Object.assign(api, await importFrom(checkout, files.get(entry)!));
   return api as PublicApi;
 }

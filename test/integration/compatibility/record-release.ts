@@ -1,10 +1,12 @@
 // Usage: node test/integration/compatibility/record-release.ts CHECKOUT OUTPUT
-// Records the public surface and sample data of a release. CHECKOUT is its source tree, installed and built.
-import { mkdirSync, writeFileSync } from "node:fs";
+// Records the public surface and sample data of a release. CHECKOUT is its source tree, with dependencies installed.
+// Files that already exist in OUTPUT are kept.
+import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { gzipSync } from "node:zlib";
 import { rolldown } from "rolldown";
 import { loadPublicApi, readEntryPoints } from "./checkout.ts";
+import { recordPeerDirectories } from "./peer-directories.ts";
 import { runtimeSurfaces } from "./runtime-surface.ts";
 import { listDocumentFields, readHistories, writeInFlightRun, writeInterruptedThreads } from "./sample-app.ts";
 import { rawStores, type StoreFixture } from "./store-dumps.ts";
@@ -24,10 +26,18 @@ const implementedByUsers = ["Saver", "Cache", "Logger", "Ports", "Clock", "Timer
 const [checkout, output] = process.argv.slice(2).map((path) => resolve(path));
 if (!checkout || !output) throw new Error("Usage: record-release.ts CHECKOUT OUTPUT");
 mkdirSync(output, { recursive: true });
-writeFileSync(join(output, "surface.json"), `${JSON.stringify(await recordSurface(checkout), null, 2)}\n`);
-writeFileSync(join(output, "memory-saver.js.gz"), gzipSync(await bundleMemorySaver(checkout)));
+const recorders: Record<string, () => Promise<string>> = {
+  "surface.json": async () => `${JSON.stringify(await recordSurface(checkout), null, 2)}\n`,
+  "memory-saver.js.gz": () => bundleMemorySaver(checkout),
+  "peers.json.gz": async () => JSON.stringify(await recordPeerDirectories(checkout)),
+};
 for (const store of Object.keys(rawStores)) {
-  writeFileSync(join(output, `${store}.json.gz`), gzipSync(JSON.stringify(await recordStore(checkout, store))));
+  recorders[`${store}.json.gz`] = async () => JSON.stringify(await recordStore(checkout, store));
+}
+for (const [name, record] of Object.entries(recorders)) {
+  if (existsSync(join(output, name))) continue;
+  const text = await record();
+  writeFileSync(join(output, name), name.endsWith(".gz") ? gzipSync(text) : text);
 }
 // The in-flight runs would keep the process alive.
 process.exit(0);

@@ -1,23 +1,14 @@
 /** Lists the public names that types do not show. Each function inspects the checkout it is given. */
-import { execFile } from "node:child_process";
 import { globSync, readFileSync } from "node:fs";
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { pathToFileURL } from "node:url";
-import { promisify } from "node:util";
 import type { DescFile, DescService } from "@bufbuild/protobuf";
-import { freeAddresses } from "../../support/free-port.ts";
-import { start } from "../../support/process.ts";
-import { loadPublicApi, readEntryPoints } from "./checkout.ts";
+import type { Command } from "commander";
+import { importFrom, loadPublicApi, readEntryPoints } from "./checkout.ts";
+import { loadSimulatedCluster } from "./peer-directories.ts";
 
 export const runtimeSurfaces: Readonly<Record<string, (checkout: string) => Promise<string[]>>> = {
   "exported values": listExportedValues,
-  "commands and flags": async (checkout) => [
-    ...(await listFlags(checkout, "agentmatic")),
-    ...(await listFlags(checkout, "agentmatic-worker")),
-    ...(await listFlags(checkout, "agentmatic-import")),
-  ],
+  "commands and flags": listCommands,
   "HTTP routes": listRoutes,
   RPCs: listRpcs,
   "error codes": async (checkout) =>
@@ -36,31 +27,26 @@ async function listExportedValues(checkout: string): Promise<string[]> {
   for (const [entry, file] of readEntryPoints(checkout)) {
     // Importing this entry point would start a worker.
     if (entry === "./worker") continue;
-    names.push(...Object.keys(await import(pathToFileURL(file).href)).map((name) => `${entry} ${name}`));
+    names.push(...Object.keys(await importFrom(checkout, file)).map((name) => `${entry} ${name}`));
   }
   return names;
 }
 
-/** Reads the flags from the built `--help`, and descends into subcommands that have flags or subcommands of their own. */
-async function listFlags(checkout: string, program: string, ...command: string[]): Promise<string[]> {
-  const { stdout } = await promisify(execFile)(process.execPath, [
-    join(checkout, "dist", "bin", `${program}.js`),
-    ...command,
-    "--help",
-  ]);
-  const prefix = [program, ...command].join(" ");
-  const flags = [...stdout.matchAll(/^ {2}(?:(-\w), )?(--[\w-]+)/gm)].flatMap((match) =>
-    match.slice(1).filter(Boolean),
-  );
-  const names = flags.map((flag) => `${prefix} ${flag}`);
-  const subcommands = /^Commands:\n((?: .*\n)+)/m.exec(stdout)?.[1] ?? "";
-  for (const [, name = "", hasFlags] of subcommands.matchAll(/^ {2}([\w-]+)\S*( \[options\])?/gm)) {
-    if (name === "help") continue;
-    names.push(`${prefix} ${name}`);
-    if (name !== "complete" && (hasFlags || command.length === 0))
-      names.push(...(await listFlags(checkout, program, ...command, name)));
-  }
-  return names;
+async function listCommands(checkout: string): Promise<string[]> {
+  const { makeProgram } = await importFrom(checkout, "bin/commands/program.ts");
+  const { createWorkerCommand } = await importFrom(checkout, "bin/worker-cli/flags.ts");
+  const { createImportCommand } = await importFrom(checkout, "bin/import-cli/flags.ts");
+  const version = "0.0.0";
+  const programs: Command[] = [makeProgram({ version }), createWorkerCommand(version), createImportCommand(version)];
+  return programs.flatMap(listFlags);
+}
+
+/** Lists a command with the flags and subcommands that its help shows. */
+function listFlags(command: Command): string[] {
+  const help = command.createHelp();
+  const flags = help.visibleOptions(command).flatMap(({ short, long }) => [short, long].filter(Boolean));
+  const names = [...flags, ...help.visibleCommands(command).flatMap(listFlags)];
+  return [command.name(), ...names.map((name) => `${command.name()} ${name}`)];
 }
 
 async function listRoutes(checkout: string): Promise<string[]> {
@@ -76,7 +62,7 @@ async function listRoutes(checkout: string): Promise<string[]> {
 async function listRpcs(checkout: string): Promise<string[]> {
   const names: string[] = [];
   for (const file of globSync("src/**/*_pb.ts", { cwd: checkout })) {
-    for (const value of Object.values<DescFile | DescService>(await import(pathToFileURL(join(checkout, file)).href))) {
+    for (const value of Object.values<DescFile | DescService>(await importFrom(checkout, file))) {
       if (value.kind === "service")
         names.push(...value.methods.map(({ name, methodKind }) => `${value.typeName}/${name} ${methodKind}`));
     }
@@ -85,18 +71,10 @@ async function listRpcs(checkout: string): Promise<string[]> {
 }
 
 async function listPeerIdentityFields(checkout: string): Promise<string[]> {
-  await using cleanup = new AsyncDisposableStack();
-  const folder = await mkdtemp(join(tmpdir(), "agentmatic-peer-"));
-  cleanup.defer(() => rm(folder, { recursive: true, force: true }));
-  const [address = ""] = await freeAddresses(1);
-  const peer = await start(process.execPath, [
-    join(checkout, "bin", "agentmatic-worker.ts"),
-    ...["--listen", address, "--metrics", "127.0.0.1:0", "--peers", address, "--data-dir", join(folder, "peer")],
-    ...["--store", `sqlite://${folder}/runs.db`, "--graphs", join(checkout, "test", "fixtures", "graphs.ts")],
-  ]);
-  cleanup.defer(async () => void (await peer.kill()));
-  await peer.line(/listening on/, { timeoutMs: 90_000 });
-  return Object.keys(JSON.parse(readFileSync(join(folder, "peer", "member.json"), "utf8")));
+  const cluster = new (await loadSimulatedCluster(checkout))(1);
+  await cluster.startAll();
+  const [disk] = cluster.disks.values();
+  return Object.keys(JSON.parse(new TextDecoder().decode(disk!.files.get("member.json"))));
 }
 
 function searchSources(checkout: string, pattern: RegExp): string[] {

@@ -1,16 +1,13 @@
 // @tier both
 /** Data written by the release must open and resume, and savers written against the release must keep working. */
-import { readFileSync } from "node:fs";
-import { join } from "node:path";
 import { compileFunction } from "node:vm";
-import { gunzipSync } from "node:zlib";
 import { Command as LangGraphCommand } from "@langchain/langgraph";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { Saver } from "../../../src/mod.ts";
-import { openDataApi } from "../../support/data-api.ts";
+import type * as dataApi from "../../support/data-api.ts";
 import { root } from "../../support/imports.ts";
 import { integrationOnly } from "../../support/tier.ts";
-import { loadPublicApi, releaseFixtures } from "./checkout.ts";
+import { importFrom, loadPublicApi, readFixture } from "./checkout.ts";
 import {
   createSampleApp,
   listDocumentFields,
@@ -26,6 +23,7 @@ import {
 import { rawStores, type StoreFixture } from "./store-dumps.ts";
 
 const api = await loadPublicApi(root);
+const { openDataApi }: typeof dataApi = await importFrom(root, "test/support/data-api.ts");
 const resume = (value: unknown) => new api.Command({ resume: value });
 const published = { log: [...longLog, "draft", "publish"], value: richValue, verdict: "yes, sure, not notified" };
 let saver: Saver;
@@ -134,8 +132,4 @@ function testInterruptedThreads(): void {
     }
     expect(app.effects).toEqual(["publish"]);
   });
-}
-
-function readFixture(name: string): string {
-  return gunzipSync(readFileSync(join(releaseFixtures, name))).toString();
 }

@@ -2,7 +2,6 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
-import { buildIfNeeded } from "../../../scripts/build.ts";
 import { root } from "../../support/imports.ts";
 import { releaseFixtures } from "./checkout.ts";
 import { runtimeSurfaces } from "./runtime-surface.ts";
@@ -30,8 +29,7 @@ describe("released types", { timeout: 120_000 }, () => {
   });
 });
 
-test.each(Object.entries(released.runtime))("released %s still exist", { timeout: 300_000 }, async (kind, names) => {
-  expect(await buildIfNeeded()).toMatchObject({ ok: true });
+test.each(Object.entries(released.runtime))("released %s still exist", { timeout: 120_000 }, async (kind, names) => {
   expect(names.length).toBeGreaterThan(0);
   expect(difference(names, await runtimeSurfaces[kind]!(root))).toEqual([]);
 });
