@@ -113,7 +113,8 @@ export class GraphBuilder<S extends ChannelSpec, Context = Settings> {
    * Makes a misspelt node name in the edges that follow a type error. Only nodes that were added earlier in the same
    * chain of calls are known. It does nothing at run time, where `compile` checks all names.
    */
-  checkNodeNames(): CheckedEdges<this, Path<S, Context>> {
+  checkNodeNames<Builder>(this: Builder): CheckedEdges<Builder, Path<S, Context>> {
+    // With the polymorphic `this` type, builders that have different nodes would not be assignable to each other.
     return this as never;
   }
 
