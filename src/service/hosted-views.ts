@@ -62,7 +62,7 @@ export function companionThreadState(threadId: string, stored: StoredCheckpoint,
 export function addWrapperState(state: ThreadState, wrapper: StoredCheckpoint): ThreadState {
   const open = new Set(pendingInterrupts(wrapper).map(({ id }) => id));
   const raised = wrapper.writes.filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
-  const answered = new Set(raised.filter(({ id }) => !open.has(id)).map(({ alias }) => alias));
+  const answered = new Set(raised.filter(({ id }) => !open.has(id)).flatMap(({ id, alias }) => [id, alias]));
   const interrupts = state.interrupts.filter(({ id }) => !answered.has(id));
   const serialized = wrapperOutput(decodeValues(wrapper.checkpoint));
   const output = serialized && parseSerialized(serialized);

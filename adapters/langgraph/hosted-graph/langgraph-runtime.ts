@@ -66,8 +66,7 @@ export class LangGraphRuntime implements GraphRuntime {
 
   get output(): Values {
     const output = { ...this.#opened?.thread.output, ...this.#untrackedOutput };
-    const client = this.#opened?.settings.client;
-    return client && !client.options ? toWrapperResult(output) : output;
+    return this.#opened && isLegacyCall(this.#opened.settings) ? toWrapperResult(output) : output;
   }
 
   run(): Promise<LoopResult> {
@@ -106,7 +105,7 @@ export class LangGraphRuntime implements GraphRuntime {
     const own =
       graph.store instanceof AgentmaticStore ? new AgentmaticStore(context.store, graph.store.options) : graph.store;
     const settings = { ...given, config: { store: own ?? store, ...config } };
-    return { graph, resetChannels, settings, thread: new HostedThread(this.#run, graph) };
+    return { graph, resetChannels, settings, thread: new HostedThread(this.#run, graph, isLegacyCall(settings)) };
   }
 
   async #executeWithRetries(opened: OpenedGraph): Promise<LoopResult> {
@@ -219,6 +218,11 @@ export class LangGraphRuntime implements GraphRuntime {
     const waiter = { reject: undefined };
     return cancellation.race(waiter, work).finally(() => cancellation.removeWaiter(waiter));
   }
+}
+
+/** Whether an application of release 0.1 submitted the run. */
+function isLegacyCall({ client }: HostedSettings): boolean {
+  return client !== undefined && !client.options;
 }
 
 async function finish(

@@ -7,6 +7,7 @@ import { Command } from "@langchain/langgraph";
 import { expect, it, onTestFinished } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
+import { decodeValues } from "../../../src/checkpoint/load-run-result.ts";
 import { pendingInterrupts } from "../../../src/checkpoint/stored-interrupts.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
 import { executeAttempt } from "./execute-attempt.ts";
@@ -69,4 +70,29 @@ it("finishes a run whose worker crashed, at the same version and without repeati
   expect((await executeAttempt(checkpointer, drained, { plan: graph.plan })).state.status).toBe("succeeded");
   expect(visited).toEqual(["ship"]);
   expect((await graph.getState({ threadId: "crashed" })).values).toEqual({ log: ["in", "charge", "ship"] });
+});
+
+it("stores results where a released application reloads them, and lets other callers continue", async () => {
+  const { runs, run, saver } = await serveHosted(interruptGraph(), "asks", await openFixture());
+  const threadId = "t";
+  const settings = { context: { langgraph: { modes: [], subgraphs: false } } };
+  const reloadAsRelease = async (runId: string) => {
+    const { outcome } = (await saver.getRun(runId))!.state;
+    const stored = (await saver.get(threadId, "", outcome!.checkpointId!))!;
+    const [, json] = decodeValues(stored.checkpoint).output as [string, string];
+    return { log: JSON.parse(json).log, interrupts: pendingInterrupts(stored) };
+  };
+
+  await run({ feed: { kind: "input", input: ["json", '{"log":["in"]}'] } }, { runId: "start", settings });
+  const started = await reloadAsRelease("start");
+  expect(started).toMatchObject({ log: ["in"], interrupts: [{ value: "one?" }, { value: "two?" }] });
+  const [one, two] = started.interrupts;
+
+  await runs.wait((await runs.resume({ threadId, answer: { [one!.id]: "new" } })).runId);
+  expect(await runs.getState({ threadId })).toMatchObject({ values: { log: ["in"] }, interrupts: [{ id: two!.id }] });
+
+  const { runId } = await runs.resume({ threadId, answer: "old", settings });
+  const log = ["in", 'one "new"', 'two "old"', expect.stringMatching(/^end/)];
+  expect((await runs.wait(runId)).output).toMatchObject({ log });
+  expect(await reloadAsRelease(runId)).toEqual({ log, interrupts: [] });
 });

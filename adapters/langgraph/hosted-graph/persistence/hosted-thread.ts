@@ -15,6 +15,7 @@ import {
 import { hasWrapperChannels } from "../../../../src/checkpoint/langgraph/wrapper-state.ts";
 import type { RunFinish, StoredCheckpoint, TaskWrites, ThreadHead } from "../../../../src/checkpoint/saver.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
+import type { CommitParts } from "../../../../src/engine/persistence/journal.ts";
 import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/snapshot.ts";
 import type { Values } from "../../../../src/engine/state/state-writer.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
@@ -32,6 +33,7 @@ import {
 import { belongsToInvocation, type StoredSuperstep } from "./attempt-saver.ts";
 import { CheckpointPublisher, type PublishOptions } from "./checkpoint-publisher.ts";
 import {
+  buildResultCheckpoint,
   invocationCheckpointId,
   readWrapperInvocation,
   readWrapperLedger,
@@ -42,13 +44,18 @@ export class HostedThread {
   readonly #run: RuntimeContext;
   readonly #reader: AgentmaticSaver;
   readonly #publisher: CheckpointPublisher;
+  /** Whether the caller is an application of release 0.1. */
+  readonly #isLegacyCall: boolean;
+  /** Set while the thread's latest checkpoint is the result of such a call. */
+  #resultCheckpointId: string | undefined;
   #companionHead: ThreadHead | undefined;
   #wrapperInvocation: WrapperInvocation | undefined;
   #ledger: InterruptLedger | undefined;
   #pending: PendingState | undefined;
 
-  constructor(run: RuntimeContext, graph: CompiledLangGraph) {
+  constructor(run: RuntimeContext, graph: CompiledLangGraph, isLegacyCall: boolean) {
     this.#run = run;
+    this.#isLegacyCall = isLegacyCall;
     this.#reader = new AgentmaticSaver(run.saver, { invoke: this.invoke });
     this.#publisher = new CheckpointPublisher(run, graph, this.#reader);
   }
@@ -100,7 +107,10 @@ export class HostedThread {
     this.#companionHead = head;
     if (latest?.checkpoint.runId === scope.runId) await this.#findWrapperInvocation(latest, isWrapper);
     this.#load(head?.checkpointId ? latest : undefined);
-    if (head?.checkpointId) await this.moveTo(head.checkpointId, isWrapper ? readWrapperLedger(latest) : undefined);
+    const resultLedger = isWrapper ? readLedger(latest.writes) : undefined;
+    this.#resultCheckpointId = resultLedger && latest?.checkpoint.checkpointId;
+    const inherited = isWrapper ? (resultLedger ?? readWrapperLedger(latest)) : undefined;
+    if (head?.checkpointId) await this.moveTo(head.checkpointId, inherited);
   }
 
   /** Makes a LangGraph checkpoint the current one, publishing it if necessary. */
@@ -118,12 +128,14 @@ export class HostedThread {
     await this.#publisher.publish({ tuple, writes: [] }, options, toLedgerWrites(ledger, checkpointId));
     this.#ledger = ledger;
     this.#pending = undefined;
+    this.#resultCheckpointId = undefined;
   }
 
   async publish(superstep: StoredSuperstep): Promise<void> {
     await this.#publisher.publish(superstep, this.#publishOptions);
     this.#ledger = undefined;
     this.#pending = undefined;
+    this.#resultCheckpointId = undefined;
   }
 
   /** @throws `NotFound` if the companion thread has no such checkpoint. */
@@ -138,7 +150,7 @@ export class HostedThread {
   }
 
   async saveLedger(ledger: InterruptLedger): Promise<void> {
-    await this.#run.scope.journal.save(toLedgerWrites(ledger, this.snapshot.checkpointId));
+    await this.#run.scope.journal.save(this.#toLedgerWrites(ledger));
     this.#ledger = ledger;
   }
 
@@ -146,7 +158,7 @@ export class HostedThread {
   async finish(status: RunFinish["status"], ledger?: InterruptLedger, error?: AgentmaticError): Promise<void> {
     const { journal, runId } = this.#run.scope;
     const { checkpointId, next } = this.snapshot;
-    const writes: TaskWrites[] = ledger && checkpointId ? toLedgerWrites(ledger, checkpointId) : [];
+    const writes: TaskWrites[] = ledger && checkpointId ? this.#toLedgerWrites(ledger) : [];
     if (writes.length > 0 || next.length > 0) {
       const tuple = await this.readTuple();
       // If the run failed because a reducer rejected a pending write, applying the writes fails in the same way.
@@ -165,7 +177,23 @@ export class HostedThread {
       });
     }
     const finish = buildRunFinish(runId, status, this.snapshot, error);
-    await journal.finish({ ns: "", build: () => ({ finish, writes }) });
+    const build = (seq: number): CommitParts => {
+      if (!this.#isLegacyCall || error || !checkpointId) return { finish, writes };
+      const checkpoint = buildResultCheckpoint(this.#run, this.snapshot, this.output, seq);
+      return {
+        checkpoint,
+        finish: { ...finish, outcome: { checkpointId: checkpoint.checkpointId } },
+        writes: [...writes, ...(ledger ? toLedgerWrites(ledger, checkpoint.checkpointId) : [])],
+      };
+    };
+    await journal.finish({ ns: "", build });
+  }
+
+  /** Readers look for interrupts at the thread's latest checkpoint, so a result checkpoint keeps a copy of the ledger. */
+  #toLedgerWrites(ledger: InterruptLedger): TaskWrites[] {
+    return [this.snapshot.checkpointId, this.#resultCheckpointId].flatMap((id) =>
+      id ? toLedgerWrites(ledger, id) : [],
+    );
   }
 
   get #publishOptions(): PublishOptions {

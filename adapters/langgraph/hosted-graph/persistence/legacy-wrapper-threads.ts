@@ -1,14 +1,17 @@
 /**
- * Reads what release 0.1 stored. It ran a LangGraph.js graph inside a native wrapper graph, whose node `drive` invoked it
- * and whose node `ask` raised each of its interrupts.
+ * Reads what release 0.1 stored, and writes results that it can read. It ran a LangGraph.js graph inside a native wrapper
+ * graph, whose node `drive` invoked it and whose node `ask` raised each of its interrupts.
  */
 
 import { StateGraph } from "../../../../src/api/state-graph.ts";
-import { decodeBody } from "../../../../src/checkpoint/checkpoint-body.ts";
+import { decodeBody, encodeBody } from "../../../../src/checkpoint/checkpoint-body.ts";
+import { encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
 import { stringifySerialized } from "../../../../src/checkpoint/langgraph/flat-messages.ts";
-import type { Checkpoint, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
+import type { Checkpoint, NewCheckpoint, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
 import { readInterrupts, readResumeValues } from "../../../../src/checkpoint/stored-interrupts.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
 import { loadSnapshot } from "../../../../src/engine/state/load-snapshot.ts";
+import type { Snapshot } from "../../../../src/engine/state/snapshot.ts";
 import { END, type Plan, START } from "../../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
 import { toLabel } from "../../../../src/run/store/invocation-label.ts";
@@ -72,6 +75,28 @@ export function toWrapperResult(output: Readonly<Record<string, unknown>>): Read
   return {
     feed: { kind: "go" },
     output: ["json", stringifySerialized(Object.hasOwn(output, END) ? output[END] : output)],
+  };
+}
+
+/** Builds the checkpoint from which an application of release 0.1 reloads a result that it did not receive live. */
+export function buildResultCheckpoint(
+  { scope: { runId, ports }, plan: { version } }: RuntimeContext,
+  parent: Snapshot,
+  result: Snapshot["values"],
+  seq: number,
+): NewCheckpoint {
+  const { feed, output } = toWrapperResult(result);
+  const atMs = ports.clock.wallMs();
+  return {
+    ns: "",
+    checkpointId: `${runId}.end`,
+    parentId: parent.checkpointId,
+    runId,
+    step: parent.step + 1,
+    versions: { feed: seq, output: seq },
+    values: { feed: encodeValue(feed, "feed"), output: encodeValue(output, "output") },
+    body: encodeBody({ source: "loop", version, taken: 0, next: [], sends: [], joins: {}, updates: [], atMs }),
+    atMs,
   };
 }
 
