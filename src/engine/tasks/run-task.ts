@@ -138,7 +138,12 @@ function subgraphAsFunction(plan: Plan, node: PlanNode, attempt: TaskAttempt): U
 }
 
 async function checkInput(plan: Plan, node: PlanNode, input: unknown): Promise<unknown> {
-  return await checkUpdate(node.inputSchema!, input, `graph "${plan.name}", node "${node.name}": its input`);
+  try {
+    return await checkUpdate(node.inputSchema!, input, `graph "${plan.name}", node "${node.name}": input`);
+  } catch (thrown) {
+    const { code, message, details, cause } = AgentmaticError.from(thrown);
+    throw new AgentmaticError(code, message, { cause, details: { ...details, node: node.name } });
+  }
 }
 
 /** Evaluates the node's conditional edges in order, on the state with the node's updates applied. */

@@ -91,10 +91,13 @@ export function withRetryThreadId(error: AgentmaticError, newThreadId: string): 
   return withRetryAdvice(error, "newThreadId", newThreadId, `thread ${newThreadId} may have been made`);
 }
 
+/** Separates a message from its retry advice. It is part of the text, because only the text always survives an RPC. */
+const adviceMarker = "; call again with the same ";
+
 /** Replaces any retry advice that an inner layer added. */
 function withRetryAdvice(error: AgentmaticError, field: string, id: string, outcome: string): AgentmaticError {
-  const baseMessage = error.message.replace(/; (run|thread) .*: call again with this \w+$/, "");
-  return withIds(error, { [field]: id }, `${baseMessage}; ${outcome}: call again with this ${field}`);
+  const [problem] = error.message.split(adviceMarker);
+  return withIds(error, { [field]: id }, `${problem}${adviceMarker}${field}, because ${outcome}`);
 }
 
 /** Copies the error with a new message, and with `ids` in place of its run ID. */

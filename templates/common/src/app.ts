@@ -40,6 +40,8 @@ export const app = new Hono()
     return c.json(await reply(c.req.param("id"), new Command({ resume: { approved } })));
   })
   .onError((error, c) => {
+    // The thread's state does not allow the request: for example, its approval was already answered.
+    if (AgentmaticError.is(error, "FailedPrecondition", "ThreadBusy")) return c.json({ error: error.message }, 409);
     const isBadRequest =
       error instanceof z.ZodError || error instanceof SyntaxError || AgentmaticError.is(error, "InvalidArgument");
     if (!isBadRequest) console.error(error);

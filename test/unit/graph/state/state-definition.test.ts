@@ -139,5 +139,5 @@ test("a node's input schema validates its input", async () => {
     .addEdge(START, "a")
     .compile({ name: "g" });
   expect(await graph.invoke({})).toEqual({ log: ["2"] });
-  await expect(graph.invoke({ n: 5 })).rejects.toThrow(errorWith("InvalidArgument", {}, '"g"', '"a"', "input.n"));
+  await expect(graph.invoke({ n: 5 })).rejects.toThrow(errorWith("InvalidArgument", { node: "a", field: "input.n" }));
 });
