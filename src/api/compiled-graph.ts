@@ -28,6 +28,7 @@ import type { JsonObject } from "../run/request/json.ts";
 import type { SignalOptions, SignalReceipt } from "../run/request/signal-request.ts";
 import { checkCount, checkObject } from "../run/request/validation.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner.ts";
+import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol.ts";
 import { installedSpans } from "../telemetry/tracing/spans.ts";
 import type { Mutable } from "../util/mutable.ts";
@@ -421,7 +422,9 @@ export class CompiledGraph<
       );
     const edit = buildBranchRequest(this.plan, stored);
     const residency = await new ThreadRules(saver, this.#ports.ids).get(requireThreadId(from));
-    return await this.#submitUpdate({ threadId, ...(residency ? { residency } : {}) }, edit);
+    const branched = await this.#submitUpdate({ threadId, ...(residency ? { residency } : {}) }, edit);
+    await forkThreadRecord(saver, requireThreadId(from), threadId, this.#ports);
+    return branched;
   }
 
   /**

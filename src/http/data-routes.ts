@@ -31,7 +31,17 @@ const searchFields = [
   "after",
   "limit",
 ] as const;
-const putFields = ["tenant", "zone", "namespace", "key", "value", "ttlMs", "embedding", "context"] as const;
+const putFields = [
+  "tenant",
+  "zone",
+  "namespace",
+  "key",
+  "value",
+  "ttlMs",
+  "ifUpdatedAtMs",
+  "embedding",
+  "context",
+] as const;
 const itemPageFields = ["tenant", "zone", "prefix", "limit", "offset"] as const;
 
 export function dataRoutes(data: DataApi): Hono<DataEnv> {

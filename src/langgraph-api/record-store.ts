@@ -2,9 +2,11 @@
  * Stores the API's own records as long-term store items, so that encryption, residency and erasure apply to them. They
  * belong to a reserved tenant, which hides them from graphs and from the store routes.
  */
-import type { ItemScope, ItemsApi } from "../run/data-api.ts";
+
+import type { ItemScope, ItemsApi, PutItemRequest } from "../run/data-api.ts";
 import type { CallerContext } from "../run/request/caller-context.ts";
 import type { JsonObject } from "../run/request/json.ts";
+import { retryOnConflict } from "../run/store/document-operations.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import { scanPages, take } from "./request/paging.ts";
 
@@ -31,9 +33,25 @@ export class RecordStore {
     return item?.value as T | undefined;
   }
 
-  put(collection: Collection, key: string, record: object, ttlMs?: number): Promise<void> {
-    const item = { namespace: [collection, this.#owner], key, value: record as JsonObject, ttlMs };
+  put(
+    collection: Collection,
+    key: string,
+    record: object,
+    options: Pick<PutItemRequest, "ttlMs" | "ifUpdatedAtMs"> = {},
+  ): Promise<void> {
+    const item = { namespace: [collection, this.#owner], key, value: record as JsonObject, ...options };
     return this.#items.putItem({ ...this.#scope, ...item, context: this.#context });
+  }
+
+  /** Stores the result of `build`, and calls it again if another request changed the record meanwhile. */
+  update<T extends object>(collection: Collection, key: string, build: () => Promise<T>): Promise<T> {
+    const address = { ...this.#scope, namespace: [collection, this.#owner], key };
+    return retryOnConflict(async () => {
+      const ifUpdatedAtMs = (await this.#items.getItem(address))?.updatedAtMs ?? 0;
+      const record = await build();
+      await this.put(collection, key, record, { ifUpdatedAtMs });
+      return record;
+    });
   }
 
   delete(collection: Collection, key: string): Promise<void> {

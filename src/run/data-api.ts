@@ -121,6 +121,8 @@ export interface PutItemRequest extends ItemRequest {
   readonly value: JsonObject;
   /** Expires the item this many milliseconds after the write. Default: never. */
   readonly ttlMs?: number | undefined;
+  /** Fails with `Conflict` unless this is the item's `updatedAtMs`, or 0 for a missing item. Default: no condition. */
+  readonly ifUpdatedAtMs?: number | undefined;
   /** Makes the item available to semantic search. */
   readonly embedding?: readonly number[] | undefined;
   /** `residency` binds the item to a rule, and `caller` names its owner for erasure. */

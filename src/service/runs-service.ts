@@ -47,7 +47,13 @@ import type {
   UpdateStateRequest,
   WaitOptions,
 } from "../run/runs-api.ts";
-import { annotateAcceptedError, annotateForkError, mapErrorRunId } from "../run/store/transient-errors.ts";
+import { forkThreadRecord } from "../run/store/thread-record.ts";
+import {
+  annotateAcceptedError,
+  annotateForkError,
+  mapErrorRunId,
+  withRetryThreadId,
+} from "../run/store/transient-errors.ts";
 import type { RunEnd } from "../run/worker-protocol.ts";
 import { deleteExpiredItems } from "../store/item-record.ts";
 import { Poller } from "../util/poller.ts";
@@ -56,6 +62,7 @@ import { DataService } from "./data-service.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { readCursor } from "./events/cursor.ts";
 import { FeedRegistry } from "./events/feed-registry.ts";
+import { deleteTemporaryThreads } from "./operations/delete-temporary-threads.ts";
 import { prepareFork } from "./operations/fork-thread.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
 import { listThreadIds } from "./operations/list-thread-ids.ts";
@@ -69,7 +76,7 @@ import { WaitingRuns } from "./waiting-runs.ts";
 import { isServerShutdown, watchDisconnect } from "./watch-disconnect.ts";
 import { type WebhookNetwork, type WebhookSettings, Webhooks } from "./webhooks/webhooks.ts";
 
-const itemExpiryIntervalMs = 60 * 60 * 1000;
+const cleanupIntervalMs = 60 * 60 * 1000;
 const defaultHistoryLimit = 20;
 /** By default, `join` streams every kind except `tasks`. */
 const defaultEventKinds: readonly EventKind[] = ["values", "updates", "messages", "custom", "checkpoints"];
@@ -90,7 +97,7 @@ export class RunsService implements RunsApi {
   readonly #coordinator: CoordinatorCore;
   readonly #feeds: FeedRegistry;
   readonly #disconnectCanceller: DisconnectCanceller;
-  readonly #itemExpiry: Poller;
+  readonly #cleanup: Poller;
   readonly #schedules: Schedules;
   readonly #waits: WaitingRuns;
   readonly #webhooks: Webhooks | undefined;
@@ -107,8 +114,8 @@ export class RunsService implements RunsApi {
     this.#coordinator = coordinator;
     this.#feeds = new FeedRegistry(coordinator);
     this.#disconnectCanceller = new DisconnectCanceller(coordinator);
-    const poll = () => deleteExpiredItems(documents, ports.clock.wallMs()).then(() => undefined);
-    this.#itemExpiry = new Poller({ ports, intervalMs: itemExpiryIntervalMs, subject: "expired store items", poll });
+    const poll = () => this.#cleanUp();
+    this.#cleanup = new Poller({ ports, intervalMs: cleanupIntervalMs, subject: "expired items and threads", poll });
     this.#waits = new WaitingRuns(coordinator);
     this.#schedules = new Schedules({ documents, runs: this, ports });
     const onInterrupted = (runId: string, url: string) => this.#waits.carryWebhook(runId, url);
@@ -120,7 +127,7 @@ export class RunsService implements RunsApi {
   startBackgroundJobs(): void {
     this.startTimers();
     this.#schedules.start();
-    this.#itemExpiry.start(itemExpiryIntervalMs);
+    this.#cleanup.start(cleanupIntervalMs);
     this.#webhooks?.start();
   }
 
@@ -133,7 +140,7 @@ export class RunsService implements RunsApi {
   close(): void {
     this.#feeds.close();
     this.#disconnectCanceller.close();
-    void this.#itemExpiry.close();
+    void this.#cleanup.close();
     void this.#waits.close();
     void this.#schedules.close();
     void this.#webhooks?.close();
@@ -304,7 +311,11 @@ export class RunsService implements RunsApi {
     checkCopy(threadId, newThreadId);
     const { options, previousRun, runFields } = await prepareFork(this.#coordinator, request, newThreadId, callerRule);
     try {
-      return await this.#waitForUpdate(await this.#start(options, previousRun, runFields));
+      const fork = await this.#waitForUpdate(await this.#start(options, previousRun, runFields));
+      await forkThreadRecord(this.#saver, threadId, newThreadId, this.#coordinator.ports).catch((thrown: unknown) => {
+        throw withRetryThreadId(AgentmaticError.from(thrown), newThreadId);
+      });
+      return fork;
     } catch (thrown) {
       throw annotateForkError(thrown, newThreadId);
     }
@@ -347,6 +358,11 @@ export class RunsService implements RunsApi {
   async schedules(): Promise<readonly ScheduleView[]> {
     const { enforcer } = this.#coordinator;
     return await redactSchedules(await this.#schedules.list(), enforcer, (rule) => enforcer.isInside(rule));
+  }
+
+  async #cleanUp(): Promise<undefined> {
+    await deleteExpiredItems(this.#saver, this.#coordinator.ports.clock.wallMs());
+    await deleteTemporaryThreads(this.#coordinator, this.data(undefined), await this.#schedules.list());
   }
 
   get #saver(): Saver {

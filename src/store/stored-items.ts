@@ -79,12 +79,13 @@ export class StoredItems implements ItemsApi {
     return this.#open(await saver.getDocument(itemKey(zone, tenant, namespace, key)))?.item ?? null;
   }
 
-  async putItem({ namespace, key, value, ttlMs, embedding, ...scope }: PutItemRequest): Promise<void> {
+  async putItem({ namespace, key, value, ttlMs, ifUpdatedAtMs, embedding, ...scope }: PutItemRequest): Promise<void> {
     const { ports, residency, caller } = this.#access;
     const { saver, zone, region, tenant } = await this.#partition(scope);
     const documentKey = itemKey(zone, tenant, namespace, key);
     checkJsonObject("value", value, maxValueBytes);
     if (ttlMs !== undefined) checkCount("ttlMs", ttlMs, 1, maxTtlMs);
+    if (ifUpdatedAtMs !== undefined) checkCount("ifUpdatedAtMs", ifUpdatedAtMs, 0, Number.MAX_SAFE_INTEGER);
     if (embedding !== undefined) requireVectorSearch(saver, embedding);
     if (residency && !allowsRegion(residency, region)) {
       throw new AgentmaticError(
@@ -92,10 +93,12 @@ export class StoredItems implements ItemsApi {
         `Cannot save the item: its residency rule does not allow the store's region "${region}".`,
       );
     }
-    await retryOnConflict(async () => {
+    const isWritten = await retryOnConflict(async () => {
       const document = await saver.getDocument(documentKey);
       const previous = this.#open(document);
-      const nowMs = ports.clock.wallMs();
+      if (ifUpdatedAtMs !== undefined && ifUpdatedAtMs !== (previous?.item.updatedAtMs ?? 0)) return false;
+      // A conditional write must change the time, even within one millisecond or on a slower clock.
+      const nowMs = Math.max(ports.clock.wallMs(), (ifUpdatedAtMs ?? -1) + 1);
       const times = { createdAtMs: previous?.item.createdAtMs ?? nowMs, updatedAtMs: nowMs };
       const item = { namespace, key, value, ...times, ...(ttlMs === undefined ? {} : { expiresAtMs: nowMs + ttlMs }) };
       await saver.putDocument({
@@ -109,7 +112,13 @@ export class StoredItems implements ItemsApi {
         }),
         embedding: embedding ?? null,
       });
+      return true;
     });
+    if (!isWritten)
+      throw new AgentmaticError(
+        "Conflict",
+        `ifUpdatedAtMs: the item has changed since ${ifUpdatedAtMs}. Read it again and retry.`,
+      );
   }
 
   async deleteItem({ namespace, key, ...scope }: ItemRequest): Promise<void> {

@@ -68,6 +68,16 @@ export class SignalInbox {
     });
   }
 
+  /** Adds an imported thread's signals ahead of those already here. Throws `ResourceExhausted` if they do not fit. */
+  async merge(imported: Inbox): Promise<void> {
+    await this.#update((inbox) => {
+      const known = new Set(inbox.signals.map(({ id }) => id));
+      const signals = [...imported.signals.filter(({ id }) => !known.has(id)), ...inbox.signals];
+      checkCapacity(signals);
+      return { ...inbox, signals, keys: [...new Set([...imported.keys, ...inbox.keys])].slice(-maxRememberedKeys) };
+    });
+  }
+
   async remove(ids: ReadonlySet<string>): Promise<void> {
     await this.#update((inbox) => {
       const signals = inbox.signals.filter(({ id }) => !ids.has(id));

@@ -1,6 +1,7 @@
-import { Hono } from "hono";
+import { type Handler, Hono } from "hono";
 import { AgentmaticError } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
+import { retryOnConflict } from "../../run/store/document-operations.ts";
 import { type GraphInspector, inspectPlan } from "../graphs/served-graph.ts";
 import { type ApiCall, type ApiEnv, ignoreNotFound, notFound, toTimestamp } from "../request/api-call.ts";
 import { hasEntries, matchesFilter, withAuthUser } from "../request/authorizer.ts";
@@ -8,11 +9,13 @@ import { pageResponse, readPage, sortAndSlice } from "../request/paging.ts";
 import { RequestFields, readFields, readQuery, unsupported } from "../request/request-fields.ts";
 import {
   type Assistant,
+  type AssistantRecord,
   authorizeAssistant,
   defaultAssistant,
   findAssistant,
   listAssistants,
   requireGraph,
+  resolveAssistantId,
 } from "./assistant-records.ts";
 
 const maxVersions = 100;
@@ -21,7 +24,10 @@ const maxHistoryChars = 250_000;
 
 export function assistantRoutes(): Hono<ApiEnv> {
   const app = new Hono<ApiEnv>().basePath("/assistants");
-  app.post("/", async (c) => Response.json(await createAssistant(c.var.call, await readFields(c.req.raw))));
+  app.post("/", async (c) => {
+    const fields = await readFields(c.req.raw);
+    return Response.json(await retryOnConflict(() => createAssistant(c.var.call, fields)));
+  });
   app.post("/search", async (c) => {
     const fields = await readFields(c.req.raw);
     const found = await searchAssistants(c.var.call, fields);
@@ -31,9 +37,7 @@ export function assistantRoutes(): Hono<ApiEnv> {
     Response.json((await searchAssistants(c.var.call, await readFields(c.req.raw))).length),
   );
   app.get("/:id", async (c) => Response.json((await authorizeAssistant(c.var.call, c.req.param("id"))).current));
-  app.patch("/:id", async (c) =>
-    Response.json(await updateAssistant(c.var.call, c.req.param("id"), await readFields(c.req.raw))),
-  );
+  app.patch("/:id", updateRoute(addVersion));
   app.delete("/:id", async (c) => {
     if (readQuery(c.req.raw).value("delete_threads"))
       throw unsupported("delete_threads", "Search the threads by assistant_id and delete them.");
@@ -48,14 +52,7 @@ export function assistantRoutes(): Hono<ApiEnv> {
     const matching = versions.filter(({ metadata }) => hasEntries(metadata, fields.object("metadata")));
     return Response.json(matching.slice(offset, offset + limit));
   });
-  app.post("/:id/latest", async (c) => {
-    const version = (await readFields(c.req.raw)).integer("version");
-    const { versions } = await authorizeAssistant(c.var.call, c.req.param("id"), "update", { version });
-    const current = versions.find((assistant) => assistant.version === version);
-    if (!current) throw notFound("Version", String(version));
-    await c.var.call.records.put("assistants", current.assistant_id, { current, versions });
-    return Response.json(current);
-  });
+  app.post("/:id/latest", updateRoute(selectVersion));
   app.get("/:id/graph", async (c) => {
     const xray = readQuery(c.req.raw).value("xray");
     const [, graph] = await inspectAssistant(c.var.call, c.req.param("id"));
@@ -105,11 +102,30 @@ async function createAssistant(call: ApiCall, fields: RequestFields): Promise<As
   if (existing) throw new AgentmaticError("AlreadyExists", `Assistant ${id} already exists. Choose another ID.`);
   const now = toTimestamp(call.ports.clock.wallMs());
   const current = { ...defaultAssistant(graphId), name: "Untitled", ...settings, created_at: now, updated_at: now };
-  await call.records.put("assistants", id, { current, versions: [current] });
+  await call.records.put("assistants", id, { current, versions: [current] }, { ifUpdatedAtMs: 0 });
   return current;
 }
 
-async function updateAssistant(call: ApiCall, id: string, fields: RequestFields): Promise<Assistant> {
+type AssistantUpdate = (call: ApiCall, id: string, fields: RequestFields) => Promise<AssistantRecord>;
+
+function updateRoute(update: AssistantUpdate): Handler<ApiEnv, "/:id"> {
+  return async ({ req, var: { call } }) => {
+    const id = resolveAssistantId(call, req.param("id"));
+    const fields = await readFields(req.raw);
+    const { current } = await call.records.update("assistants", id, () => update(call, id, fields));
+    return Response.json(current);
+  };
+}
+
+async function selectVersion(call: ApiCall, id: string, fields: RequestFields): Promise<AssistantRecord> {
+  const version = fields.integer("version");
+  const { versions } = await authorizeAssistant(call, id, "update", { version });
+  const current = versions.find((assistant) => assistant.version === version);
+  if (!current) throw notFound("Version", String(version));
+  return { current, versions };
+}
+
+async function addVersion(call: ApiCall, id: string, fields: RequestFields): Promise<AssistantRecord> {
   const changes = readSettings(fields);
   const previous = await authorizeAssistant(call, id, "update", changes);
   const current = {
@@ -122,8 +138,7 @@ async function updateAssistant(call: ApiCall, id: string, fields: RequestFields)
   requireGraph(call, current.graph_id);
   const versions = [current, ...previous.versions].slice(0, maxVersions);
   while (versions.length > 1 && JSON.stringify(versions).length > maxHistoryChars) versions.pop();
-  await call.records.put("assistants", current.assistant_id, { current, versions });
-  return current;
+  return { current, versions };
 }
 
 async function searchAssistants(call: ApiCall, fields: RequestFields): Promise<Assistant[]> {

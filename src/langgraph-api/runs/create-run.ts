@@ -1,4 +1,5 @@
 /** Authorizes a run, prepares its thread and submits it. */
+
 import { AgentmaticError } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { sleep } from "../../ports.ts";
@@ -8,12 +9,13 @@ import { zoned, zoneOf } from "../../run/ids.ts";
 import type { JsonObject } from "../../run/request/json.ts";
 import { isObject } from "../../run/request/validation.ts";
 import type { SubmitRequest, ThreadState } from "../../run/runs-api.ts";
+import { temporaryKey } from "../../run/store/thread-record.ts";
 import { findRunnableAssistant } from "../assistants/assistant-records.ts";
 import { type ApiCall, ignoreNotFound, notFound } from "../request/api-call.ts";
 import { type AuthFilter, hasEntries } from "../request/authorizer.ts";
 import { RequestFields, unsupported } from "../request/request-fields.ts";
 import { allEventKinds, readStreamModes, toEventKinds } from "../streams/stream-modes.ts";
-import { findThread, temporaryKey, tryCreateThread } from "../threads/thread-access.ts";
+import { findThread, tryCreateThread } from "../threads/thread-access.ts";
 import { type FoundRun, listRuns, toDelayedRun, waitUntilAdmitted } from "./find-runs.ts";
 import { detailsKey, detailsOf } from "./run-views.ts";
 import { toSubmitRequest } from "./submit-request.ts";
@@ -161,7 +163,7 @@ async function scheduleRun(
   return toDelayedRun(await call.runs.putSchedule({ scheduleId, atMs, run }));
 }
 
-/** If this process stops first, the thread stays hidden until retention deletes it. */
+/** If this process stops first, or the run enters a durable wait, a coordinator's hourly sweep deletes the thread. */
 async function deleteThreadAfterRun(call: ApiCall, run: FoundRun): Promise<void> {
   const { ports, runs, data } = call;
   const timers = {
@@ -171,7 +173,8 @@ async function deleteThreadAfterRun(call: ApiCall, run: FoundRun): Promise<void>
     await waitUntilAdmitted({ ...call, ports: { ...ports, timers } }, run, new AbortController().signal);
     await runs.wait(run.runId, { output: false }).catch(ignoreNotFound);
     await sleep(timers, temporaryThreadLingerMs);
-    await data.deleteThread({ threadId: run.threadId });
+    const ended = await runs.get(run.runId).catch(ignoreNotFound);
+    if (!ended?.waiting && !ended?.nextRunId) await data.deleteThread({ threadId: run.threadId });
   } catch (thrown) {
     ports.logger.log("warn", "Failed to delete the thread of a stateless run", {
       runId: run.runId,

@@ -85,7 +85,7 @@ export class AbandonedMessages {
     this.#started = [...this.#started, message].slice(-maxMessages);
     const { records, ports } = this.#call;
     this.#saved = this.#saved
-      .then(() => records.put("streamed-messages", this.#runId, { started: this.#started }, ttlMs))
+      .then(() => records.put("streamed-messages", this.#runId, { started: this.#started }, { ttlMs }))
       .catch((thrown) =>
         ports.logger.log("debug", "Failed to store a streamed message's ID", {
           code: AgentmaticError.from(thrown).code,

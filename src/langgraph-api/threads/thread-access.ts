@@ -6,9 +6,6 @@ import type { ServedGraph } from "../graphs/served-graph.ts";
 import { type ApiCall, ignoreNotFound, notFound, toPublicId, toStoredId } from "../request/api-call.ts";
 import { type AuthFilter, AuthRejection, matchesFilter } from "../request/authorizer.ts";
 
-/** Marks the thread of a stateless run, which searches omit. */
-export const temporaryKey = "__temporary__";
-
 /** These IDs are predictable, so a user could otherwise own the thread that another user's cron is about to use. */
 const scheduledThreadId = /@[\d-]{10}T[\d:.]{12}Z$/;
 

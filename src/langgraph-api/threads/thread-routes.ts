@@ -1,13 +1,14 @@
 import { Hono } from "hono";
 import { AgentmaticError } from "../../errors.ts";
 import { type ThreadView, threadStatuses } from "../../run/data-api.ts";
+import { temporaryKey } from "../../run/store/thread-record.ts";
 import { type ApiCall, type ApiEnv, ignoreNotFound, mayAddress, toPublicId } from "../request/api-call.ts";
 import { equalityConditions, hasEntries, matchesFilter } from "../request/authorizer.ts";
 import { pageResponse, readPage, scanPages, sortAndSlice, take } from "../request/paging.ts";
 import { RequestFields, readFields, unsupported } from "../request/request-fields.ts";
 import { updateState } from "./state-routes.ts";
 import { readWireState, toThreadSummary, toWireThread } from "./state-views.ts";
-import { authorizeThread, deleteThread, findThread, temporaryKey, tryCreateThread } from "./thread-access.ts";
+import { authorizeThread, deleteThread, findThread, tryCreateThread } from "./thread-access.ts";
 
 const retentionHint = "Configure retention on the store instead.";
 

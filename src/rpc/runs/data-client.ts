@@ -61,8 +61,8 @@ export function dataClient(client: Client<typeof RunService>): DataApi {
       const { item } = await client.getItem(addressToWire(request), options);
       return item ? itemFromWire(item) : null;
     }),
-    putItem: unary(async ({ value, ttlMs, embedding = [], context, ...address }, options) => {
-      const content = { value: objectToWire("value", value), ttlMs, embedding: [...embedding] };
+    putItem: unary(async ({ value, ttlMs, ifUpdatedAtMs, embedding = [], context, ...address }, options) => {
+      const content = { value: objectToWire("value", value), ttlMs, ifUpdatedAtMs, embedding: [...embedding] };
       await client.putItem({ ...addressToWire(address), ...content, context: callerToWire(context) }, options);
     }),
     deleteItem: unary(async (request, options) => {

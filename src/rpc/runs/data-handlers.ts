@@ -61,13 +61,14 @@ export function dataHandlers(data: DataApi, unary: WrapUnary): Pick<ServiceImpl<
       const item = await data.getItem({ ...pickScope(scope), namespace, key });
       return item ? { item: itemToWire(item) } : {};
     }),
-    putItem: unary(async ({ scope, namespace, key, value, ttlMs, embedding, context }, { known }) => {
+    putItem: unary(async ({ scope, namespace, key, value, ttlMs, ifUpdatedAtMs, embedding, context }, { known }) => {
       await data.putItem({
         ...pickScope(scope),
         namespace,
         key,
         value: requireField("value", value),
         ttlMs,
+        ifUpdatedAtMs,
         embedding: embedding.length > 0 ? embedding : undefined,
         context: { ...contextFromWire(context), ...known },
       });

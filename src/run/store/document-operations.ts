@@ -1,6 +1,7 @@
 /** Scans and read-modify-write helpers for a `DocumentStore`. */
 import { AgentmaticError } from "../../errors.ts";
 import {
+  type DocumentPut,
   type DocumentStore,
   type DocumentsQuery,
   readDocument,
@@ -37,6 +38,17 @@ export async function retryOnConflict<T>(update: () => Promise<T>): Promise<T> {
     } catch (thrown) {
       if (!AgentmaticError.is(thrown, "Conflict") || attempt === maxAttempts) throw thrown;
     }
+  }
+}
+
+/** Returns false if the key already has a document with another version. */
+export async function putIfAbsent(store: DocumentStore, put: Omit<DocumentPut, "expected">): Promise<boolean> {
+  try {
+    await store.putDocument({ ...put, expected: null });
+    return true;
+  } catch (thrown) {
+    if (AgentmaticError.is(thrown, "Conflict")) return false;
+    throw thrown;
   }
 }
 

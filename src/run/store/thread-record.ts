@@ -1,11 +1,14 @@
 /** A thread's metadata is a separate document, so changing it needs no claim and commits never touch it. */
+import type { Ports } from "../../ports.ts";
 import type { JsonObject } from "../request/json.ts";
 import { metadataTerms } from "../request/metadata.ts";
 import { isObject } from "../request/validation.ts";
-import { deleteByKey, readVersionedDocument } from "./document-operations.ts";
+import { deleteByKey, putIfAbsent, readVersionedDocument } from "./document-operations.ts";
 import { type DocumentPut, type DocumentStore, damagedDocument, type StoredDocument } from "./document-store.ts";
 
 export const threadRecordPrefix = "thread/";
+/** The metadata key that marks the thread of a stateless run, which is deleted after that run. */
+export const temporaryKey = "__temporary__";
 const format = 1;
 
 export interface ThreadRecord {
@@ -34,6 +37,30 @@ export function decodeThreadRecord(document: StoredDocument): ThreadRecord {
 export async function loadThreadRecord(store: DocumentStore, threadId: string): Promise<ThreadRecord | undefined> {
   const document = await store.getDocument(threadRecordPrefix + threadId);
   return document && decodeThreadRecord(document);
+}
+
+/** Gives a copy of a thread the record of its source, unless it has its own. A copy is never temporary. */
+export async function inheritThreadRecord(
+  store: DocumentStore,
+  threadId: string,
+  source: ThreadRecord,
+  version: string,
+): Promise<void> {
+  const { [temporaryKey]: _temporary, ...metadata } = source.metadata;
+  await putIfAbsent(store, { ...encodeThreadRecord(threadId, { ...source, metadata }), version });
+}
+
+/** Call this once the fork has its residency rule, which also covers the metadata. */
+export async function forkThreadRecord(
+  store: DocumentStore,
+  sourceId: string,
+  forkId: string,
+  ports: Ports,
+): Promise<void> {
+  const source = await loadThreadRecord(store, sourceId);
+  if (!source) return;
+  const nowMs = ports.clock.wallMs();
+  await inheritThreadRecord(store, forkId, { ...source, createdAtMs: nowMs, updatedAtMs: nowMs }, ports.ids.next());
 }
 
 export function deleteThreadRecord(store: DocumentStore, threadId: string): Promise<void> {

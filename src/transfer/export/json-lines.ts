@@ -8,7 +8,10 @@ import { type ExportCommit, type ExportRecord, transferFormat } from "./export-r
 export const maxLineChars: number = 768 * 1024 * 1024 - 1;
 
 export function serializeRecord(record: ExportRecord): string {
-  if (record.type === "thread") return JSON.stringify({ agentmatic: "thread", format: transferFormat, ...record });
+  if (record.type === "thread") {
+    const documents = record.documents && toBase64Values(record.documents);
+    return JSON.stringify({ agentmatic: "thread", format: transferFormat, ...record, documents });
+  }
   if (record.type === "end") return JSON.stringify(record);
   const { checkpoint, writes, ...commitFields } = record;
   const { values, changes, body, ...rest } = checkpoint;
@@ -63,6 +66,9 @@ function parseHeader(record: Fields, field: string): ExportRecord {
     threadId: parseString(record.threadId, `${field}.threadId`),
     checkpointId: record.checkpointId === null ? null : parseId(record.checkpointId, `${field}.checkpointId`),
     ...(record.callers === undefined ? {} : { callers: parseStrings(record.callers, `${field}.callers`) }),
+    ...(record.documents === undefined
+      ? {}
+      : { documents: parseMap(record.documents, `${field}.documents`, parseBytes) }),
   } as const;
   if (record.residency === undefined) return start;
   const { regions } = parseObject(record.residency, `${field}.residency`);

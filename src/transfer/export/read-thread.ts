@@ -6,6 +6,7 @@ import { ThreadRules } from "../../residency/thread-rules.ts";
 import { importGraph } from "../../run/lifecycle/placeholder-runs.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { maxRunsPerQuery, type RunQuery } from "../../run/store/run-store.ts";
+import { readThreadDocuments } from "../thread-documents.ts";
 import type { ExportRecord } from "./export-record.ts";
 
 /** Pages are small enough to fit in memory when each commit or run holds a megabyte. */
@@ -32,7 +33,15 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
     for (const caller of callersOf(run.spec)) callers.add(caller);
   }
   const callerFields = callers.size > 0 ? { callers: [...callers].sort() } : {};
-  yield { type: "thread", threadId, checkpointId, ...(residency ? { residency } : {}), ...callerFields };
+  const documents = await readThreadDocuments(saver, threadId);
+  yield {
+    type: "thread",
+    threadId,
+    checkpointId,
+    ...(residency ? { residency } : {}),
+    ...callerFields,
+    ...(documents && { documents }),
+  };
   let commits = 0;
   let foundCurrent = checkpointId === null;
   for (let afterSeq = 0; afterSeq < last; ) {

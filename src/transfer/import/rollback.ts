@@ -1,4 +1,5 @@
 /** Rolls back a failed import before any run can use the partial thread. */
+
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
@@ -7,6 +8,7 @@ import { end, requestCancel } from "../../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { liveRuns } from "../../run/store/run-store.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
+import { rollBackThreadDocuments } from "../thread-documents.ts";
 
 export interface FailedImport {
   readonly saver: Saver;
@@ -33,6 +35,7 @@ export async function rollBackImport(failed: FailedImport, thrown: unknown): Pro
     const [first] = await saver.commits({ threadId, afterSeq: 0, limit: 1 });
     if (first?.checkpoint.runId !== runId) await discardEmptyImport(failed, error);
     else if (!(await takeOverImport(failed)) || !(await deletePartialThread(failed))) return;
+    await rollBackThreadDocuments(failed);
     // Remove the residency rule after the data, so that the data never exists without it.
     await new ThreadRules(saver, ports.ids).rollBack(threadId, runId);
   } catch (failure) {

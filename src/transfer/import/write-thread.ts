@@ -2,7 +2,7 @@
 
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { callersOf } from "../../checkpoint/run-callers.ts";
-import type { Claim, Saver, StoredCommit } from "../../checkpoint/saver.ts";
+import type { Claim, Saver, StoredCommit, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
 import { allowsRegion, formatRegions } from "../../residency/rule.ts";
@@ -11,7 +11,10 @@ import { importGraph } from "../../run/lifecycle/placeholder-runs.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { makeSpec } from "../../run/request/run-spec.ts";
+import { isUnreadable } from "../../run/store/document-operations.ts";
+import { raisedWaits } from "../../waits/pending-waits.ts";
 import type { ExportHeader, ExportRecord } from "../export/export-record.ts";
+import { writeThreadDocuments } from "../thread-documents.ts";
 import { collectCommits, invalidExport, isRealCheckpoint } from "./collect-commits.ts";
 import { assertNotRollingBack, rollBackImport } from "./rollback.ts";
 import { writeCommits } from "./write-commits.ts";
@@ -34,6 +37,11 @@ export interface ImportedThread {
   readonly runId: string;
   /** The number of checkpoints imported. */
   readonly checkpoints: number;
+  /**
+   * Set if the thread is in a durable wait. It stays paused, so that it cannot repeat the steps of its source. Call
+   * `invoke(null)` on it to continue the wait with its original time limit.
+   */
+  readonly waiting?: true;
 }
 
 const commitsPerPage = 50;
@@ -82,13 +90,16 @@ export async function writeThread(
       // Set the residency rule before any data is written, but only once the import is certain to proceed.
       if (header.residency)
         await new ThreadRules(saver, ports.ids).narrowProvisionally(threadId, header.residency, importRunId);
+      await writeThreadDocuments({ saver, ports, threadId, runId: importRunId }, header.documents);
       const base = before ? before.seq - 1 : claim.head.seq;
       await writeCommits({ saver, claim, ports, commits, base, checkpointId: header.checkpointId });
     } catch (thrown) {
       await rollBackImport({ saver, ports, threadId, runId: importRunId, isResumable }, thrown);
       throw thrown;
     }
-    return { threadId, runId: importRunId, checkpoints: commits.filter(isRealCheckpoint).length };
+    const current = commits.findLast(({ checkpoint }) => checkpoint.ns === "");
+    const checkpoints = commits.filter(isRealCheckpoint).length;
+    return { threadId, runId: importRunId, checkpoints, ...describeWaiting(current?.writes) };
   } finally {
     await iterator.return?.(undefined);
   }
@@ -148,7 +159,18 @@ async function readFinishedImport(saver: Saver, { spec, state }: RunRecord): Pro
       `runId: import ${runId} already ended as ${state.status}; use a new runId`,
     );
   }
-  return { threadId, runId, checkpoints: await countCheckpoints(saver, threadId, runId) };
+  const checkpoints = await countCheckpoints(saver, threadId, runId);
+  return { threadId, runId, checkpoints, ...describeWaiting((await saver.get(threadId, ""))?.writes) };
+}
+
+function describeWaiting(writes: readonly TaskWrites[] = []): Pick<ImportedThread, "waiting"> {
+  try {
+    return raisedWaits({ writes }).length > 0 ? { waiting: true } : {};
+  } catch (thrown) {
+    // An import also copies writes that the engine cannot decode, such as those of LangGraph.js.
+    if (isUnreadable(thrown)) return {};
+    throw thrown;
+  }
 }
 
 /** Counts the run's checkpoints, excluding pruned and value-only commits. */

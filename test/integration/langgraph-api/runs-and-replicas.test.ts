@@ -248,3 +248,13 @@ describe("runs", () => {
     expect((await first.request("/runs/stream", post({ assistant_id: "chat", input, ...fields }))).status).toBe(status);
   });
 });
+
+it("serializes concurrent writes to an assistant across replicas", async () => {
+  const clients = [first, second].map((api) => api.client().assistants);
+  const assistantId = crypto.randomUUID();
+  const created = await Promise.allSettled(clients.map((client) => client.create({ graphId: "agent", assistantId })));
+  expect(created.filter(({ status }) => status === "rejected")).toMatchObject([{ reason: { status: 409 } }]);
+  await Promise.all(clients.map((client, index) => client.update(assistantId, { metadata: { [`k${index}`]: true } })));
+  expect(await clients[0]!.get(assistantId)).toMatchObject({ version: 3, metadata: { k0: true, k1: true } });
+  expect(await clients[1]!.setLatest(assistantId, 1)).toMatchObject({ version: 1 });
+});

@@ -1,0 +1,43 @@
+import { expect, test, vi } from "vitest";
+import { START, StateGraph } from "../../../src/mod.ts";
+import { temporaryKey } from "../../../src/run/store/thread-record.ts";
+import { searchIndexOf } from "../../../src/search/search-page.ts";
+import { deleteTemporaryThreads } from "../../../src/service/operations/delete-temporary-threads.ts";
+import { RunsService } from "../../../src/service/runs-service.ts";
+import { listChannel, TestCluster } from "./test-cluster.ts";
+
+const dayMs = 86_400_000;
+const plan = new StateGraph({ log: listChannel() })
+  .addNode("work", async (_, ctx) => {
+    if (ctx.threadId === "sleeping") await ctx.sleep(2 * dayMs);
+    return {};
+  })
+  .addEdge(START, "work")
+  .plan({ name: "g" });
+
+test.each(["a scan", "an index"])("deletes only the finished threads of stateless runs, using %s", async (method) => {
+  const cluster = new TestCluster(plan);
+  await cluster.addWorker("w0");
+  const { coordinator } = cluster.addCoordinator();
+  const { saver, ports } = coordinator;
+  if (method === "an index") Object.assign(saver, { searchIndex: searchIndexOf(saver) });
+  const runs = new RunsService(coordinator, {});
+  const data = runs.data(undefined);
+  const sweep = async () => {
+    await deleteTemporaryThreads(coordinator, data, await runs.schedules());
+    return (await data.searchThreads({ metadata: { owner: "mia" } })).threads.map(({ threadId }) => threadId).sort();
+  };
+  for (const threadId of ["done", "sleeping", "delayed"])
+    await cluster.settle(data.createThread({ threadId, metadata: { [temporaryKey]: true, owner: "mia" } }));
+  for (const threadId of ["done", "sleeping"])
+    await cluster.settle(runs.submit({ graph: "g", threadId }).then(({ runId }) => runs.wait(runId)));
+  const atMs = Math.ceil(ports.clock.wallMs()) + 2 * dayMs;
+  await cluster.settle(runs.putSchedule({ scheduleId: "s", atMs, run: { graph: "g", threadId: "delayed" } }));
+  // A fork inherits the owner, but not the temporary mark.
+  await cluster.settle(runs.fork({ threadId: "done", newThreadId: "fork" }));
+
+  expect(await cluster.settle(sweep())).toEqual(["delayed", "done", "fork", "sleeping"]);
+  vi.spyOn(ports.clock, "wallMs").mockReturnValue(atMs - dayMs);
+  expect(await cluster.settle(sweep())).toEqual(["delayed", "fork", "sleeping"]);
+  runs.close();
+});

@@ -1,0 +1,58 @@
+import { expect, test, vi } from "vitest";
+import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { encodeThreadRecord, loadThreadRecord } from "../../../src/run/store/thread-record.ts";
+import { virtualPorts } from "../../../src/testing/mod.ts";
+import { copyThread, exportThread, importThread } from "../../../src/transfer/mod.ts";
+import { SignalInbox } from "../../../src/waits/signal-inbox.ts";
+
+const detached = { threadId: "t", onWait: "return" } as const;
+const record = { metadata: { owner: "mia" }, caller: "mia", createdAtMs: 1, updatedAtMs: 1 };
+const builder = new StateGraph({ payload: Annotation<unknown>() })
+  .addNode("wait", async (_, ctx) => {
+    await ctx.sleep(60_000);
+    return { payload: await ctx.waitForSignal("go") };
+  })
+  .addEdge(START, "wait");
+
+/** Leaves thread `t` asleep in the source, with metadata and an unconsumed signal. */
+async function setUp() {
+  const [source, target, ports] = [new MemorySaver(), new MemorySaver(), virtualPorts()];
+  const original = builder.compile({ checkpointer: source, ports });
+  await source.putDocument({ ...encodeThreadRecord("t", record), version: "1", expected: null });
+  await original.invoke({}, detached);
+  await original.signal("t", "go", "first", { idempotencyKey: "k" });
+  return { source, target, ports, original, imported: builder.compile({ checkpointer: target, ports }) };
+}
+
+test("an imported thread keeps its metadata, signals and wake time", async () => {
+  const { source, target, ports, imported } = await setUp();
+  const transfer = () => importThread(target, exportThread(source, "t"), { runId: "import" });
+  expect([await transfer(), await transfer()]).toMatchObject([{ waiting: true }, { waiting: true }]);
+  expect(await loadThreadRecord(target, "t")).toMatchObject(record);
+  expect(await imported.signal("t", "go", "again", { idempotencyKey: "k" })).toEqual({ duplicate: true });
+
+  await ports.advance(50_000);
+  await imported.invoke(null, detached);
+  await ports.advance(20_000);
+  expect((await imported.getState({ threadId: "t" }))?.values).toEqual({ payload: "first" });
+});
+
+test("an import keeps the signals that reached the target first", async () => {
+  const { source, target, ports, imported } = await setUp();
+  await imported.signal("t", "go", "second");
+  await copyThread(source, "t", { to: target });
+  expect(await new SignalInbox(target, "t", ports).list()).toMatchObject([{ payload: "first" }, { payload: "second" }]);
+});
+
+test("a failed import leaves no documents", async () => {
+  const { source, target } = await setUp();
+  vi.spyOn(target, "commit").mockRejectedValue(new AgentmaticError("Unavailable", "down"));
+  await expect(copyThread(source, "t", { to: target })).rejects.toMatchObject({ code: "Unavailable" });
+  for (const key of ["thread/t", "signal/t"]) expect(await target.getDocument(key)).toBeUndefined();
+});
+
+test("a branch inherits its source's metadata", async () => {
+  const { source, original } = await setUp();
+  await original.branch({ threadId: "t" }, "branch");
+  expect(await loadThreadRecord(source, "branch")).toMatchObject({ metadata: record.metadata, caller: "mia" });
+});
