@@ -1,10 +1,13 @@
 // Runs a temporary Redis Cluster with the hash slots split evenly between its nodes.
-import { createClient } from "@redis/client";
+import { RedisClient } from "@redis/client";
 import { freePort } from "./free-port.ts";
 import { type RedisServer, type RedisSettings, startRedis } from "./redis.ts";
 import { until } from "./wait.ts";
 
 const slots = 16_384;
+
+// The driver's own `createClient` builds a class for each URL. Polling several nodes with it starves the event loop.
+const createClient = RedisClient.factory({ RESP: 2 });
 
 export class RedisCluster implements AsyncDisposable {
   /** The nodes that own slots come first. */
