@@ -5,7 +5,7 @@ lint:
   use:
     - STANDARD
   ignore:
-    # Protocols of gRPC itself and of etcd, whose names are not ours to choose.
+    # gRPC and etcd define the names in these protocols.
     - proto/grpc
     - proto/etcd
 breaking:

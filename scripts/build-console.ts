@@ -34,7 +34,7 @@ export function checkConsoleTypes(): Promise<Outcome> {
 
 async function runInConsole(program: string, args: readonly string[]): Promise<Outcome> {
   try {
-    withInstallLock(() => installLocked(folder, "the console's dependencies"));
+    withInstallLock("console", () => installLocked(folder, "the console's dependencies"));
   } catch (error) {
     return { ok: false, output: `${(error as Error).message}\n` };
   }

@@ -5,12 +5,12 @@ import { join } from "node:path";
 import { findBinary } from "../test/support/runtimes.ts";
 import { buildIfNeeded } from "./build.ts";
 import { buildConsole, checkConsoleTypes } from "./build-console.ts";
-import { command, type Outcome, root } from "./command.ts";
+import { allOf, command, type Outcome, root } from "./command.ts";
 import { checkGenerated } from "./gen.ts";
 import { checkLicences } from "./licences.ts";
 import { checkPackage } from "./package.ts";
 import { runStages, type Stage } from "./stages.ts";
-import { exampleNames, install } from "./tools.ts";
+import { exampleNames, installAll } from "./tools.ts";
 
 /** Checks that need nothing beyond `npm ci`. */
 export const sourceChecks: readonly Stage[] = [
@@ -26,7 +26,7 @@ export const sourceChecks: readonly Stage[] = [
 
 /** Checks of the built package. They need the tools and examples, which the first stage installs. */
 export const packageChecks: readonly Stage[] = [
-  { name: "install tools and examples", work: async () => install() },
+  { name: "install tools and examples", work: installAll },
   { name: "build", work: buildIfNeeded },
   { name: "types of the console", work: checkConsoleTypes },
   { name: "build the console", work: buildConsole },
@@ -51,10 +51,6 @@ async function checkProtoCompatibility(): Promise<Outcome> {
     outcomes.push(await command("buf", ["breaking", "--against", join(folder, name)]));
   }
   return allOf(outcomes);
-}
-
-function allOf(outcomes: readonly Outcome[]): Outcome {
-  return { ok: outcomes.every(({ ok }) => ok), output: outcomes.map(({ output }) => output).join("") };
 }
 
 async function checkExamples(): Promise<Outcome> {

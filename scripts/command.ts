@@ -10,7 +10,7 @@ export interface Outcome {
   /** stdout and stderr, interleaved. */
   output: string;
   /** The step could not run on this machine and counts as skipped. `output` gives the reason. */
-  undone?: boolean;
+  skipped?: boolean;
 }
 
 export interface CommandOptions {
@@ -44,4 +44,9 @@ export function command(cmd: string, args: readonly string[], options: CommandOp
     child.once("error", (error) => resolve({ ok: false, output: `${cmd}: ${error.message}` }));
     child.once("close", (code) => resolve({ ok: code === 0, output }));
   });
+}
+
+/** Combines outcomes into one that succeeds only if all of them did. */
+export function allOf(outcomes: readonly Outcome[]): Outcome {
+  return { ok: outcomes.every(({ ok }) => ok), output: outcomes.map(({ output }) => output).join("") };
 }

@@ -5,14 +5,14 @@ import { root } from "./command.ts";
 const maxWaitMs = 900_000;
 
 /**
- * Runs `install` while no other process of this checkout is installing, because parallel test files may need the same tool.
+ * Runs `install` while no other process of this checkout holds the lock `name`. Parallel tests may need the same tool.
  * Node has no file locks, so a SQLite transaction serves as one. The system releases it if the process is killed.
  */
-export function withInstallLock(install: () => void): void {
+export function withInstallLock(name: string, install: () => void): void {
   const { DatabaseSync } = process.getBuiltinModule("node:sqlite");
-  const folder = join(root, ".agentmatic");
+  const folder = join(root, ".agentmatic", "install-locks");
   mkdirSync(folder, { recursive: true });
-  const lock = new DatabaseSync(join(folder, "install.lock"), { timeout: maxWaitMs });
+  const lock = new DatabaseSync(join(folder, encodeURIComponent(name)), { timeout: maxWaitMs });
   try {
     lock.exec("BEGIN EXCLUSIVE");
     install();

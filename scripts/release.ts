@@ -62,7 +62,7 @@ async function auditDependencies(publish: boolean): Promise<Outcome> {
   // Registry mirrors may not support audits. That blocks publishing, but not a dry run.
   const unknown = !outcome.ok && outcome.output.includes("audit endpoint returned an error");
   if (publish || !unknown) return outcome;
-  return { ok: false, undone: true, output: "This registry does not support npm audit. Use one that does." };
+  return { ok: false, skipped: true, output: "This registry does not support npm audit. Use one that does." };
 }
 
 async function checkWorkingTree(): Promise<Outcome> {

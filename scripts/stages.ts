@@ -17,11 +17,11 @@ export async function runStages(stages: readonly Stage[]): Promise<Counts> {
   const counts: Counts = { passed: 0, failed: 0, skipped: 0 };
   for (const { name, work } of stages) {
     const start = performance.now();
-    const { ok, output, undone = false } = await work();
-    if (undone) console.log(`NOT DONE: ${name}`);
+    const { ok, output, skipped = false } = await work();
+    if (skipped) console.log(`skip ${name}`);
     else printStage(ok, name, performance.now() - start);
-    if (!ok || undone) process.stdout.write(`${output.trimEnd()}\n`);
-    counts[undone ? "skipped" : ok ? "passed" : "failed"]++;
+    if (!ok || skipped) process.stdout.write(`${output.trimEnd()}\n`);
+    counts[skipped ? "skipped" : ok ? "passed" : "failed"]++;
   }
   return counts;
 }

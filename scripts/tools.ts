@@ -12,7 +12,7 @@ import { findPgBouncer } from "../test/support/pgbouncer.ts";
 import { findBinaries } from "../test/support/postgres-binaries.ts";
 import { findRedis, redisDebs } from "../test/support/redis.ts";
 import { findBinary } from "../test/support/runtimes.ts";
-import { type Outcome, root } from "./command.ts";
+import { allOf, command, type Outcome, root } from "./command.ts";
 import { installConda } from "./conda.mjs";
 import { findProgram, unpackDebs, withDependencies } from "./debs.ts";
 import { withInstallLock } from "./install-lock.ts";
@@ -135,13 +135,24 @@ const tools: Record<string, Tool> = {
   package: { label: "publint and attw", isAvailable: () => hasPackages("package") },
 };
 
-/** Installs tools and examples (`examples/NAME`), by default all of them. The output explains each failure. */
-export function install(names: readonly string[] = installableNames()): Outcome {
+/** Installs every tool and example. The package managers wait for different servers, so they run in parallel. */
+export async function installAll(): Promise<Outcome> {
+  const queues = Map.groupBy(installableNames(), (name) => {
+    const tool = tools[name];
+    if (!tool) return "examples";
+    return tool.conda ? "conda" : tool.debs ? "apt" : "npm";
+  });
+  const installQueue = (names: string[]) => command(process.execPath, [import.meta.filename, ...names], { show: true });
+  return allOf(await Promise.all([...queues.values()].map(installQueue)));
+}
+
+/** Installs tools and examples (`examples/NAME`) one after another. The output explains each failure. */
+export function install(names: readonly string[]): Outcome {
   const failures: string[] = [];
   for (const name of names) {
     try {
       if (!installableNames().includes(name)) throw new Error(`Expected one of: ${installableNames().join(", ")}.`);
-      withInstallLock(() => (name in tools ? installTool(name) : installExample(basename(name))));
+      withInstallLock(name, () => (name in tools ? installTool(name) : installExample(basename(name))));
     } catch (error) {
       failures.push(`Could not install ${name}. ${tools[name]?.manualSetup ?? ""}\n${(error as Error).message}\n`);
     }
@@ -159,7 +170,8 @@ function installTool(name: string): void {
   const description = `${tool.label} into tools/${name}`;
   try {
     if (existsSync(join(folder, "package-lock.json"))) installLocked(folder, description);
-    if (tool.conda) installConda(name, description);
+    // Environments share micromamba's package cache.
+    if (tool.conda) withInstallLock("conda", () => installConda(name, description));
     if (tool.debs && !tool.isAvailable()) {
       unpackDebs(folder, tool.withDependencies ? withDependencies(tool.debs) : tool.debs, description);
     }
@@ -194,7 +206,7 @@ function needsRuntimes(name: string): boolean {
 /** Installs an example's dependencies if necessary. Throws with npm's output on failure. */
 export function installExample(name: string): void {
   const folder = join(root, "examples", name);
-  if (needsRuntimes(name)) installTool("runtimes");
+  if (needsRuntimes(name)) withInstallLock("runtimes", () => installTool("runtimes"));
   installLocked(folder, `the dependencies of examples/${name}`);
   linkPackage(folder);
 }
@@ -210,7 +222,7 @@ function linkPackage(folder: string): void {
 
 if (process.argv[1] === import.meta.filename) {
   const names = process.argv.slice(2);
-  const { ok, output } = install(names.length > 0 ? names : undefined);
+  const { ok, output } = names.length > 0 ? install(names) : await installAll();
   process.stderr.write(output);
   process.exitCode = ok ? 0 : 1;
 }
