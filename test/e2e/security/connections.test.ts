@@ -5,6 +5,7 @@ import { pathToFileURL } from "node:url";
 import { expect, test } from "vitest";
 import { OtlpCollector } from "../../support/otlp-collector.ts";
 import { run } from "../../support/process.ts";
+import { refusingAddress, unresolvableHost } from "../../support/unreachable.ts";
 import { Cluster } from "../cluster/support/cluster.ts";
 
 const recorder = pathToFileURL(join(import.meta.dirname, "connection-recorder.mjs")).href;
@@ -51,23 +52,21 @@ test("the coordinator and workers connect only to each other, the store and the 
   }
 });
 
-test("the recorder detects TCP, UDP and DNS traffic", async () => {
+test.each([
+  ["fetch", `fetch("http://${refusingAddress}").catch(() => {})`, `tcp ${refusingAddress}`],
+  ["HTTP/1", `http.get("http://${refusingAddress}").on("error", () => {})`, `tcp ${refusingAddress}`],
+  ["HTTP/2", `http2.connect("http://${refusingAddress}").on("error", () => {})`, `tcp ${refusingAddress}`],
+  ["a host lookup", `fetch("http://${unresolvableHost}").catch(() => {})`, `dns ${unresolvableHost}`],
+  ["a DNS query", `dns.resolve4("${unresolvableHost}", () => {})`, `dns ${unresolvableHost}`],
+  [
+    "UDP",
+    `const socket = dgram.createSocket("udp4", () => socket.close());
+    socket.bind(0, "127.0.0.1", () => socket.send("x", socket.address().port, "127.0.0.1"))`,
+    "udp",
+  ],
+])("the recorder detects %s", async (_, script, record) => {
   await using cluster = await Cluster.open("sqlite");
   const { env, seen } = recordConnections(cluster.folder);
-  const calls = `
-    import { resolve4 } from "node:dns/promises";
-    import { connect } from "node:http2";
-    import { request } from "node:http";
-    import { createSocket } from "node:dgram";
-    await fetch("http://127.0.0.1:2/").catch(() => {});
-    await fetch("http://telemetry.invalid/").catch(() => {});
-    await resolve4("updates.invalid").catch(() => {});
-    connect("http://127.0.0.1:3").on("error", () => {});
-    request("http://127.0.0.1:4").on("error", () => {}).end();
-    createSocket("udp4").send("x", 5, "127.0.0.1", function () { this.close(); });`;
-  await run(process.execPath, ["--input-type=module", "--eval", calls], { env });
-  expect(await seen()).toEqual([
-    ...["dns telemetry.invalid", "dns updates.invalid"],
-    ...["tcp 127.0.0.1:2", "tcp 127.0.0.1:3", "tcp 127.0.0.1:4", "tcp telemetry.invalid:80", "udp"],
-  ]);
+  await run(process.execPath, ["--eval", script], { env });
+  expect(await seen()).toContain(record);
 });

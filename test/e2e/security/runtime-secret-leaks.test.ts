@@ -12,6 +12,7 @@ import { expect, test } from "vitest";
 import { freeAddresses } from "../../support/free-port.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
+import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";
 import { CanarySecrets } from "./canary-secrets.ts";
 
@@ -101,7 +102,7 @@ test.each(["sqlite", "postgres"])(
       const init = body ? { method: "POST", body: JSON.stringify(body) } : {};
       return await (await fetch(`http://${listen}${path}`, { headers, ...init })).text();
     };
-    const webhook = `http://127.0.0.1:1/hook?key=${encodeURIComponent(canaries.plant("webhook's key"))}`;
+    const webhook = `http://${refusingAddress}/hook?key=${encodeURIComponent(canaries.plant("webhook's key"))}`;
     const messages = [{ role: "user", content: `Use card ${card}.` }];
     await send("/runs", { graph: "clerk", runId: "good", threadId: "t1", input: { messages }, webhook });
     await send("/runs", { graph: "failing", runId: "bad", threadId: "t2", input: { card } });

@@ -6,10 +6,12 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it, test } from "vitest";
+import { freePort } from "../../support/free-port.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
 import { sharedRedis } from "../../support/redis.ts";
 import { certificate } from "../../support/tls.ts";
+import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";
 import { CanarySecrets } from "./canary-secrets.ts";
 
@@ -84,7 +86,8 @@ interface StartupCase {
 const worker = (...args: readonly string[]) => ["agentmatic-worker.ts", ...args];
 const serving = ["--graphs", graphs, "--listen", "127.0.0.1:0"];
 const command = (...args: readonly string[]) => ["agentmatic.ts", ...args];
-const unreachableUrl = `postgres://me:${encodedPassword}@127.0.0.1:1/db`;
+const peerAddress = `127.0.0.1:${await freePort()}`;
+const unreachableUrl = `postgres://me:${encodedPassword}@${refusingAddress}/db`;
 
 const startupCases: Readonly<Record<string, StartupCase>> = {
   help: { args: () => worker("--help"), expected: /--tokens <file>/ },
@@ -167,7 +170,7 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
     expected: /password|refused/i,
   },
   "an unreachable Redis": {
-    args: () => worker("--migrate", "--store", `redis://me:${encodedPassword}@127.0.0.1:1`),
+    args: () => worker("--migrate", "--store", `redis://me:${encodedPassword}@${refusingAddress}`),
     expected: /reach/,
   },
   "a wrong Redis password": {
@@ -175,11 +178,16 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
     expected: /password/,
   },
   "an unreachable Upstash": {
-    args: () => worker("--migrate", "--store", `upstash+http://:${encodedPassword}@127.0.0.1:1`),
+    args: () => worker("--migrate", "--store", `upstash+http://:${encodedPassword}@${refusingAddress}`),
     expected: /reach/,
   },
   "an unreachable S3": {
-    args: () => worker("--migrate", "--store", "s3://bucket?endpoint=http%3A%2F%2F127.0.0.1%3A1&path_style=true"),
+    args: () =>
+      worker(
+        "--migrate",
+        "--store",
+        `s3://bucket?endpoint=${encodeURIComponent(`http://${refusingAddress}`)}&path_style=true`,
+      ),
     expected: /reach/,
   },
   "S3 with a key in its endpoint": {
@@ -187,7 +195,7 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
       worker(
         "--migrate",
         "--store",
-        `s3://bucket?endpoint=${encodeURIComponent(`http://me:${encodedPassword}@127.0.0.1:1`)}`,
+        `s3://bucket?endpoint=${encodeURIComponent(`http://me:${encodedPassword}@${refusingAddress}`)}`,
       ),
     expected: /endpoint: .*AWS_ACCESS_KEY_ID/,
   },
@@ -198,13 +206,13 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
           "--graphs",
           graphs,
           "--listen",
-          "127.0.0.1:9",
+          peerAddress,
           "--store",
           `sqlite://${folder}/etcd.db`,
           "--peers",
-          "127.0.0.1:9",
+          peerAddress,
         ],
-        ...["--consensus", "etcd", "--etcd", `http://root:${encodedPassword}@127.0.0.1:1`],
+        ...["--consensus", "etcd", "--etcd", `http://root:${encodedPassword}@${refusingAddress}`],
       ),
     expected: /etcd/,
   },
@@ -228,11 +236,11 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
     expected: /late/,
   },
   doctor: {
-    args: () => command("doctor", `http://me:${encodedPassword}@127.0.0.1:1/metrics`),
+    args: () => command("doctor", `http://me:${encodedPassword}@${refusingAddress}/metrics`),
     expected: /doctor|metrics/,
   },
   "a server URL with a password": {
-    args: () => command("--server", `https://me:${encodedPassword}@127.0.0.1:1`, "runs", "list"),
+    args: () => command("--server", `https://me:${encodedPassword}@${refusingAddress}`, "runs", "list"),
     expected: /address: /,
   },
   "a misspelled subcommand flag": {

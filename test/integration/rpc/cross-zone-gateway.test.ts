@@ -19,6 +19,7 @@ import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs.ts
 import type { RunsApi } from "../../../src/run/runs-api.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { collect } from "../../support/collect.ts";
+import { refusingAddress } from "../../support/unreachable.ts";
 
 const taint = "Ada-Lovelace";
 const regions = { eu: "eu-west-1", us: "us-east-1" } as const;
@@ -189,7 +190,7 @@ test("rejects IDs without a zone instead of assuming the local zone", async () =
   const rejected = { code: "ResidencyViolation", details: { zone: "" } };
   const config = new ClusterConfig({
     topology: "coordinator-worker",
-    workers: ["127.0.0.1:1"],
+    workers: [refusingAddress],
     region: regions.us,
     gateways: { eu: border.address },
   });

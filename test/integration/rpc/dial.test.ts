@@ -8,6 +8,7 @@ import { silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
 import type { ToWorker } from "../../../src/run/worker-protocol.ts";
+import { refusingAddress, unresolvableHost } from "../../support/unreachable.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { collectFrames, newRun } from "./worker-protocol-cases.ts";
 
@@ -89,8 +90,8 @@ it.each(["grpc", "connect", "grpc-web"] as const)("reaches a worker at an IPv6 a
 
 describe("an unhealthy worker", () => {
   it("is unavailable if its port is closed or its host is unknown", async () => {
-    await expect(dial("127.0.0.1:1").describe()).rejects.toMatchObject({ code: "Unavailable" });
-    await expect(dial("no-such-host.invalid:9090").describe()).rejects.toMatchObject({ code: "Unavailable" });
+    await expect(dial(refusingAddress).describe()).rejects.toMatchObject({ code: "Unavailable" });
+    await expect(dial(`${unresolvableHost}:9090`).describe()).rejects.toMatchObject({ code: "Unavailable" });
   });
 
   it.each(["grpc", "connect", "grpc-web"] as const)("is detected when it freezes, over %s", async (transport) => {
@@ -151,13 +152,13 @@ describe("host names", () => {
     const found = await resolve("localhost:9090");
     expect(found.length).toBeGreaterThan(0);
     for (const address of found) expect(["127.0.0.1:9090", "[::1]:9090"]).toContain(address);
-    expect(await resolve("127.0.0.1:1")).toEqual(["127.0.0.1:1"]);
+    expect(await resolve(refusingAddress)).toEqual([refusingAddress]);
   });
 
   it("that do not resolve fail with Unavailable and the host name", async () => {
-    await expect(resolve("no-such-host.invalid:9090")).rejects.toMatchObject({
+    await expect(resolve(`${unresolvableHost}:9090`)).rejects.toMatchObject({
       code: "Unavailable",
-      message: expect.stringContaining("no-such-host.invalid"),
+      message: expect.stringContaining(unresolvableHost),
     });
     await expect(resolve("")).rejects.toMatchObject({ code: "InvalidArgument" });
   });

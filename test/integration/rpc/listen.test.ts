@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
-import { connect, type Socket } from "node:net";
-import { afterEach, describe, expect, it } from "vitest";
+import { connect, Server, type Socket } from "node:net";
+import { afterEach, describe, expect, it, vi } from "vitest";
 import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
 import { formatAddress, isLoopback, parseAddress } from "../../../adapters/host/network/address.ts";
 import { type Listener, type ListenOptions, listen } from "../../../adapters/host/server/rpc-server.ts";
@@ -171,6 +171,12 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
   });
 
   it("reports an address that is not local", async () => {
+    const bind = Server.prototype.listen;
+    using _listen = vi.spyOn(Server.prototype, "listen").mockImplementation(function (this: Server, ...args) {
+      if (JSON.stringify(args).includes("127.0.0.1")) return bind.apply(this, args);
+      process.nextTick(() => this.emit("error", Object.assign(new Error("bind"), { code: "EADDRNOTAVAIL" })));
+      return this;
+    });
     await expect(start({ address: { host: "203.0.113.1", port: 0 } })).rejects.toMatchObject({
       message: expect.stringContaining("203.0.113.1:0"),
       cause: { code: "EADDRNOTAVAIL" },

@@ -12,6 +12,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";
 import type { NewRun } from "../../../src/run/worker-protocol.ts";
 import * as graphs from "../../fixtures/graphs.ts";
+import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";
 import { collectFrames } from "./worker-protocol-cases.ts";
 
@@ -201,7 +202,7 @@ describe("store URLs", () => {
     const memory = await openStore("memory:?region=eu-west-1&zone=eu", { logger });
     expect(await memory.identity()).toMatchObject({ region: "eu-west-1", zone: "eu" });
     expect((await openStore("sqlite:./never-opened.db", { logger })).kind).toBe("sqlite");
-    const postgres = await openStore("postgres://me:hunter2@127.0.0.1:1/db", { logger });
+    const postgres = await openStore(`postgres://me:hunter2@${refusingAddress}/db`, { logger });
     expect(postgres.kind).toBe("postgres");
     await postgres.close();
   });

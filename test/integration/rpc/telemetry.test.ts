@@ -14,6 +14,7 @@ import { metricDefinitions, metricNames } from "../../../src/telemetry/metrics/m
 import { installMetrics, noMetrics } from "../../../src/telemetry/metrics/metrics.ts";
 import { extractSpanContext, injectSpanContext, otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
 import { installSpans, noSpans } from "../../../src/telemetry/tracing/spans.ts";
+import { refusingAddress } from "../../support/unreachable.ts";
 
 const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
@@ -210,7 +211,7 @@ describe("export", () => {
     { OTEL_METRIC_EXPORT_TIMEOUT: "0" },
     { OTEL_BSP_EXPORT_TIMEOUT: "0", OTEL_BSP_MAX_QUEUE_SIZE: "0", OTEL_BSP_MAX_EXPORT_BATCH_SIZE: "0" },
   ])("starts and closes with %o", async (variables) => {
-    const env = { OTEL_EXPORTER_OTLP_ENDPOINT: "http://127.0.0.1:1", ...variables };
+    const env = { OTEL_EXPORTER_OTLP_ENDPOINT: `http://${refusingAddress}`, ...variables };
     const telemetry = await createTelemetry({ env, instance: {} });
     telemetry.spans.start("agentmatic.graph.run", {}).end();
     await telemetry.close();
@@ -249,7 +250,7 @@ describe("export", () => {
   });
 
   it("closes even if the collector is unreachable", async () => {
-    process.env.OTEL_EXPORTER_OTLP_ENDPOINT = "http://127.0.0.1:1";
+    process.env.OTEL_EXPORTER_OTLP_ENDPOINT = `http://${refusingAddress}`;
     try {
       const telemetry = await createTelemetry({ env: process.env, instance: {} });
       telemetry.spans.start("agentmatic.graph.run", {}).end();

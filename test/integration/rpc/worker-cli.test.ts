@@ -6,6 +6,7 @@ import { packageVersion } from "../../../adapters/host/package-info.ts";
 import { labelsFrom, parseFlags } from "../../../bin/worker-cli/flags.ts";
 import { settingsFrom } from "../../../bin/worker-cli/settings.ts";
 import { type Child, run, start } from "../../support/process.ts";
+import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";
 
 const root = join(import.meta.dirname, "../../..");
@@ -237,7 +238,7 @@ describe("the worker process", () => {
   });
 
   it.runIf(process.platform === "linux")("hides the store password from the process list", async () => {
-    const url = "postgres://me:hunter2@127.0.0.1:1/db";
+    const url = `postgres://me:hunter2@${refusingAddress}/db`;
     const child = await launch(["--listen", "127.0.0.1:0", "--graphs", fixtures, "--store", url]);
     await child.line(/^agentmatic-worker listening/);
     expect(readFileSync(`/proc/${child.pid}/cmdline`, "utf8")).not.toContain("hunter2");

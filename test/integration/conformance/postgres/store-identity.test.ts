@@ -4,6 +4,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { format } from "../../../../adapters/postgres/sql/migrations.ts";
 import { admitAndClaim, admitRun, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
+import { refusingAddress } from "../../../support/unreachable.ts";
 import { errorWith } from "../error-with.ts";
 import { PostgresFixture } from "./fixture.ts";
 
@@ -45,7 +46,7 @@ test("fromEnv reads DATABASE_URL or the PG* variables, connects lazily and names
   vi.stubEnv("DATABASE_URL", "mysql://somewhere/else");
   expect(() => PostgresSaver.fromEnv()).toThrow(errorWith("InvalidArgument", { field: "DATABASE_URL" }));
   expect(() => PostgresSaver.fromEnv()).toThrow("postgres://");
-  vi.stubEnv("DATABASE_URL", "postgres://127.0.0.1:1/nobody-listens");
+  vi.stubEnv("DATABASE_URL", `postgres://${refusingAddress}/unused`);
   await PostgresSaver.fromEnv().close();
   const { hostname, port, username, password, pathname } = new URL(fixture.url);
   vi.stubEnv("DATABASE_URL", undefined);

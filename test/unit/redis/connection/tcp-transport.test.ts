@@ -7,11 +7,12 @@ import { TcpTransport } from "../../../../adapters/redis/connection/tcp-transpor
 import { RedisSaver } from "../../../../adapters/redis/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { VirtualClock } from "../../../../src/testing/virtual-clock.ts";
+import { refusingAddress } from "../../../support/unreachable.ts";
 import { until } from "../../../support/wait.ts";
 
 const attempts = 10;
-/** Nothing listens on port 1. Each attempt uses a different database, to simulate separate stores. */
-const urlOf = (index: number) => `redis://127.0.0.1:1/${index}`;
+/** Each attempt uses a different database, to simulate separate stores. */
+const urlOf = (index: number) => `redis://${refusingAddress}/${index}`;
 
 async function connectWithTransport(index: number): Promise<void> {
   const options = { url: urlOf(index), timeoutMs: 1_000, ports: systemPorts };
