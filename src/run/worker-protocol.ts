@@ -193,7 +193,7 @@ export interface RemoteWorker extends WorkerEndpoint {
    * While the worker's event loop is blocked, repeatedly yields for how many milliseconds. Ends without an error on
    * disconnect. In-process workers omit it.
    */
-  watchLiveness?(worker: WorkerInfo, signal: AbortSignal): AsyncIterable<number>;
+  pulse?(worker: WorkerInfo, signal: AbortSignal): AsyncIterable<number>;
   close(): Promise<void>;
 }
 

@@ -69,7 +69,7 @@ export function createDialer(options: DialOptions): Dialer {
       const client = workerClient(transport, disconnect, yieldToIo);
       const remote: RemoteWorker = {
         ...client,
-        watchLiveness: (worker, signal) => subscribeToLiveness(baseUrl, worker, signal, options.tls),
+        pulse: (worker, signal) => subscribeToLiveness(baseUrl, worker, signal, options.tls),
       };
       return withRegionAttestation(remote, { address, regionsFor, regionOf, strict: proofs !== false, logger });
     },

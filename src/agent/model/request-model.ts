@@ -106,7 +106,7 @@ async function traceRequest(
   prompt: LanguageModelV4Prompt,
   request: () => Promise<LanguageModelV4GenerateResult>,
 ): Promise<LanguageModelV4GenerateResult> {
-  span.recordContent(genAi.inputMessages, () => prompt, ["messages"], true, toGenAiMessages);
+  span.tell(genAi.inputMessages, () => prompt, ["messages"], true, toGenAiMessages);
   try {
     const result = await span.around(request);
     const { usage, response, finishReason, content } = result;
@@ -118,7 +118,7 @@ async function traceRequest(
       ...(response?.modelId ? { [genAi.responseModel]: response.modelId } : {}),
     });
     const reshape = (messages: unknown) => toGenAiMessages(messages, finishReason.unified);
-    span.recordContent(genAi.outputMessages, () => [{ role: "assistant", content }], ["messages"], false, reshape);
+    span.tell(genAi.outputMessages, () => [{ role: "assistant", content }], ["messages"], false, reshape);
     return result;
   } catch (thrown) {
     span.fail(AgentmaticError.from(thrown));

@@ -52,6 +52,7 @@ const maxErrorChars = 2_000;
  * @throws `BudgetExceeded` if a nested agent exhausts the budget.
  * @throws `ResidencyViolation` if the run may not use the tool's region.
  * @throws `StateNotSerializable` if the result cannot be represented as JSON.
+ * @throws `Unsupported` on a worker of release 0.1, which does not track approval requests.
  */
 export async function runToolCall(
   tools: ReadonlyMap<string, Tool>,
@@ -60,6 +61,10 @@ export async function runToolCall(
   budget?: Budget,
 ): Promise<ToolCallUpdate> {
   const { toolCallId, toolName } = call;
+  if (!("taskAttempt" in context)) {
+    const text = `Cannot call tool "${toolName}": the worker runs an older agentmatic than the agent's module. Upgrade the worker.`;
+    throw new AgentmaticError("Unsupported", text);
+  }
   const tracker = new UsageTracker(context, call, budget);
   let output: LanguageModelV4ToolResultOutput;
   try {
@@ -158,10 +163,10 @@ function executeTool(tool: Tool, input: unknown, toolContext: ToolCallContext, c
 }
 
 async function traceToolCall(span: CallSpan, input: unknown, run: () => unknown): Promise<unknown> {
-  span.recordContent(genAi.toolArguments, () => input, ["arguments"]);
+  span.tell(genAi.toolArguments, () => input, ["arguments"]);
   try {
     const result = await span.around(run);
-    span.recordContent(genAi.toolResult, () => (result instanceof ToolOutput ? result.parts : result), ["result"]);
+    span.tell(genAi.toolResult, () => (result instanceof ToolOutput ? result.parts : result), ["result"]);
     return result;
   } catch (thrown) {
     if (!isGraphInterrupt(thrown)) span.fail(AgentmaticError.from(thrown));

@@ -46,6 +46,6 @@ export class TurnUsage {
     this.#turnUsage = addUsage(this.#turnUsage, usage);
     this.#agentUsage = addUsage(this.#agentUsage, usage);
     this.#tracker?.count(this.#context.ns, this.#agentUsage);
-    this.#tracker?.recordResponse(messageId);
+    this.#tracker?.answered(messageId);
   }
 }

@@ -48,7 +48,7 @@ export function getBudgetStatus(
   agentBudget: Budget | undefined,
 ): BudgetStatus {
   return (
-    findUsageTracker(context)?.budgetStatus(context, agentUsage, agentBudget) ?? {
+    findUsageTracker(context)?.standing(context, agentUsage, agentBudget) ?? {
       used: agentUsage,
       budget: effectiveBudget(context.budget, agentBudget),
     }
@@ -60,6 +60,7 @@ export function getBudgetStatus(
  *
  * Nested agents report after every model response, so their usage counts even if they later fail or a parent graph
  * drops their state. Reports are cumulative, so an agent that resumes after a crash restores its earlier usage.
+ * They may come from another release of this package, so the method names must not change.
  */
 export class UsageTracker {
   readonly #node: NodeContext;
@@ -91,7 +92,7 @@ export class UsageTracker {
   }
 
   /** Combines the caller's budget with the nested agent's limits, which cover only that agent's own usage. */
-  budgetStatus(context: NodeContext, agentUsage: Usage, agentBudget: Budget | undefined): BudgetStatus {
+  standing(context: NodeContext, agentUsage: Usage, agentBudget: Budget | undefined): BudgetStatus {
     const total = this.#spent ? addUsage(this.#callerStatus.used, this.#spent) : this.#callerStatus.used;
     const { inputTokens, outputTokens, cost } = usageSince(total, agentUsage);
     const limits = context.budget === this.#node.budget ? agentBudget : effectiveBudget(context.budget, agentBudget);
@@ -110,7 +111,8 @@ export class UsageTracker {
     this.#counted.set(ns, agentUsage);
   }
 
-  recordResponse(id: string): void {
+  /** Records that a model response has been counted. */
+  answered(id: string): void {
     this.#responseIds ??= new Set();
     this.#responseIds.add(id);
   }

@@ -39,7 +39,7 @@ export class LivenessMonitor {
   listen(worker: WorkerInfo): void {
     if (this.#listening || worker.pulsePort === undefined) return;
     const listening = new AbortController();
-    const signals = this.#options.endpoint.watchLiveness?.(worker, listening.signal);
+    const signals = this.#options.endpoint.pulse?.(worker, listening.signal);
     if (!signals) return;
     this.#listening = listening;
     void this.#read(signals, listening.signal).finally(() => {

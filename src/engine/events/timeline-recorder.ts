@@ -45,8 +45,7 @@ export class TimelineRecorder {
     let outcome: TimelineSpan["outcome"] = "ok";
     let results: Attributes = {};
     return {
-      recordContent: (...args) => traced.recordContent(...args),
-      tell: (...args) => traced.recordContent(...args),
+      tell: (...args) => traced.tell(...args),
       around: (body) => traced.around(body),
       set(added) {
         results = { ...results, ...added };

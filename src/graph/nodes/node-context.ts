@@ -17,15 +17,13 @@ export interface CallSpan {
    * @param whole If true, the value is recorded only at the `full` content level.
    * @param reshape Converts the value after redaction.
    */
-  recordContent(
+  tell(
     attribute: string,
     value: () => unknown,
     path: readonly string[],
     whole?: boolean,
     reshape?: (redacted: unknown) => unknown,
   ): void;
-  /** @deprecated Use `recordContent`. */
-  tell: CallSpan["recordContent"];
   fail(error: AgentmaticError): void;
   end(): void;
   /** Runs `body` with this span as the active OpenTelemetry span. */

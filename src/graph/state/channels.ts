@@ -5,7 +5,7 @@ import type { NodeCall } from "../nodes/function-types.ts";
 import type { StandardSchema } from "../standard-schema.ts";
 
 /** Marks a channel that has no value, as distinct from the value `undefined`. */
-export const absent: unique symbol = Symbol("absent");
+export const absent: unique symbol = Symbol.for("agentmatic.absent");
 
 /**
  * One key of a graph's state. Its `kind` determines how writes are applied:

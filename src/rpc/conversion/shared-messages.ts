@@ -3,6 +3,7 @@ import { create } from "@bufbuild/protobuf";
 import { type ErrorCause, type ErrorValue, invalid, isErrorCode } from "../../errors.ts";
 import { chainCauses, flattenCauses, maxCauses } from "../../run/error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
+import { baseVersion } from "../../run/graph-version.ts";
 import { checkId } from "../../run/ids.ts";
 import type { ResidencyRule, TraceContext } from "../../run/record.ts";
 import type {
@@ -72,6 +73,16 @@ export function workerToWire(info: WorkerInfo): worker.WorkerInfo {
   });
 }
 
+/** Sends tool fingerprints apart from the versions, because coordinators of release 0.1 compare those for equality. */
+export function advertisedWorkerToWire(info: WorkerInfo): worker.WorkerInfo {
+  const message = workerToWire(info);
+  const graphs = message.graphs.map((graph) => {
+    const version = baseVersion(graph.version);
+    return { ...graph, version, versionSuffix: graph.version.slice(version.length) };
+  });
+  return { ...message, graphs };
+}
+
 export function workerFromWire(path: string, message: worker.WorkerInfo | undefined): WorkerInfo {
   const info = requireField(path, message);
   return {
@@ -80,7 +91,7 @@ export function workerFromWire(path: string, message: worker.WorkerInfo | undefi
     region: info.region,
     labels: { ...info.labels },
     slots: info.slots,
-    graphs: info.graphs.map(graphFromWire),
+    graphs: info.graphs.map((graph) => graphFromWire({ ...graph, version: graph.version + graph.versionSuffix })),
     store: storeFromWire(`${path}.store`, info.store),
     packageVersion: info.packageVersion,
     heartbeatMs: info.heartbeatMs,

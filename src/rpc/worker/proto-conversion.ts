@@ -6,6 +6,7 @@ import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import { checkId } from "../../run/ids.ts";
 import type { Dispatch, ExecuteFrame, Heartbeat, NewRun, ToCoordinator, ToWorker } from "../../run/worker-protocol.ts";
 import {
+  advertisedWorkerToWire,
   clampToUint32,
   dispatchFromWire,
   dispatchToWire,
@@ -26,7 +27,6 @@ import {
   storeToWire,
   toSafeInteger,
   workerFromWire,
-  workerToWire,
 } from "../conversion/shared-messages.ts";
 import * as wire from "../gen/agentmatic/v1/worker_pb.ts";
 import { EventBatchCodec } from "./event-batch-codec.ts";
@@ -122,7 +122,7 @@ function linkResponseFrame(
 ): MessageInitShape<typeof wire.LinkResponseSchema>["frame"] {
   switch (frame.type) {
     case "welcome":
-      return { case: "welcome", value: { ...workerToWire(frame.worker), takesBatches: true } };
+      return { case: "welcome", value: { ...advertisedWorkerToWire(frame.worker), takesBatches: true } };
     case "permits":
       return { case: "permits", value: { seen: BigInt(frame.seen), free: frame.free } };
     case "accepted":

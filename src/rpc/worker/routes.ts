@@ -9,7 +9,7 @@ import type { Dispatch, ExecuteFrame, NewRun, RunEnd, WorkerEndpoint } from "../
 import { withHeartbeats } from "../../util/stream-keepalive.ts";
 import { abortError, fromConnectError } from "../conversion/errors.ts";
 import { encodeResponseJson } from "../conversion/response-json.ts";
-import { endToWire, workerToWire } from "../conversion/shared-messages.ts";
+import { advertisedWorkerToWire, endToWire } from "../conversion/shared-messages.ts";
 import { type LinkRequest, WorkerService } from "../gen/agentmatic/v1/worker_pb.ts";
 import { createErrorMapper, mapStreamErrors } from "../handler-errors.ts";
 import { checkRequest } from "../request-field-limits.ts";
@@ -45,7 +45,7 @@ export function workerRoutes(endpoint: WorkerEndpoint, options: WorkerRoutesOpti
     async describe(_request, context) {
       try {
         const { worker, draining } = await endpoint.describe(context.signal);
-        return { worker: workerToWire(worker), draining };
+        return { worker: advertisedWorkerToWire(worker), draining };
       } catch (thrown) {
         throw mapError(thrown);
       }

@@ -37,7 +37,7 @@ export interface Span {
     whole?: boolean,
     reshape?: (redacted: unknown) => unknown,
   ): void;
-  /** @deprecated Use `recordContent`. Nodes reach this name through `ctx.callSpan`. */
+  /** The public name of `recordContent`, which nodes reach through `ctx.callSpan`. */
   tell: Span["recordContent"];
   /** Marks the span as failed. The message may contain state, so it is recorded only if content is. */
   fail(error: AgentmaticError): void;
@@ -84,7 +84,8 @@ export const noSpans: Spans = {
 };
 
 // On globalThis because an application may load two copies of this package (sources and build) in one process.
-const key = Symbol.for("agentmatic.spans");
+// Change the suffix whenever `Spans` changes incompatibly, so that different releases do not call each other.
+const key = Symbol.for("agentmatic.spans.v2");
 const globals = globalThis as { [key]?: Spans };
 
 /** Enables tracing for the graphs that run in this process. */

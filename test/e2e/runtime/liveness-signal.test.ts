@@ -23,7 +23,7 @@ test.each(runtimes())(
     const listening = new AbortController();
     const beats: number[] = [];
     const subscription = (async () => {
-      for await (const blockedMs of client.watchLiveness!(worker, listening.signal)) beats.push(blockedMs);
+      for await (const blockedMs of client.pulse!(worker, listening.signal)) beats.push(blockedMs);
     })();
     const run = newRun({}, { runId: "", threadId: "t", graph: "hog", events: [] });
     const frames = await collectFrames(client.execute({ ...run, input: { ms: 2_000, attempts: 1 } }, listening.signal));

@@ -3,6 +3,7 @@
  * check is the test. Add to it, but do not adapt it to a change.
  */
 import { z } from "zod";
+import type { overFetch } from "../../../adapters/edge/mod.ts";
 import {
   type Agent,
   Annotation,
@@ -77,6 +78,16 @@ const refund: Tool = tool({
   approval,
   execute: (_input, ctx: ToolContext) => ctx.idempotencyKey,
 });
+
+export const callSpan: NodeContext["callSpan"] = () => ({
+  set() {},
+  tell() {},
+  fail() {},
+  end() {},
+  around: (body) => body(),
+});
+
+export type LivenessHook = ReturnType<ReturnType<typeof overFetch>["dial"]>["pulse"];
 
 export function callWithMocks(): void {
   const node = { step: 1, threadId: "thread" } as NodeContext;

@@ -1,4 +1,4 @@
-/** Requests from other origins, and projects whose `Auth` has handlers for only some events. */
+/** Requests from other origins and regions, and projects whose `Auth` has handlers for only some events. */
 import { Auth } from "@langchain/langgraph-sdk/auth";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { startCluster, type TestCluster } from "./test-cluster.ts";
@@ -75,4 +75,21 @@ describe("an Auth with few handlers", () => {
     const supersteps = [{ updates: [{ values: input, asNode: "__start__" }] }];
     await expect(bob.threads.create({ graphId: "settings", supersteps })).rejects.toMatchObject({ status: 403 });
   });
+});
+
+it("hides a restricted thread from an application that declares another region", async () => {
+  const owner = cluster.replica({ contextOf: () => ({ residency: "eu" }) }).client();
+  const { thread_id } = await owner.threads.create();
+  const { run_id } = await owner.runs.create(thread_id, "settings", { input: { log: ["confidential"] } });
+  await owner.runs.join(thread_id, run_id);
+  const api = cluster.replica();
+  for (const path of ["", "/state", "/history", `/runs/${run_id}/join`]) {
+    const readFrom = async (region: string) =>
+      (await api.request(`/threads/${thread_id}${path}`, { headers: { "agentmatic-region": region } })).text();
+    expect(await readFrom("eu-central-1"), path).toContain("confidential");
+    expect(await readFrom("us-east-1"), path).not.toContain("confidential");
+  }
+  const abroad = api.client({ "agentmatic-region": "us-east-1" });
+  await expect(abroad.threads.getState(thread_id)).rejects.toMatchObject({ status: 403 });
+  expect(JSON.stringify(await abroad.threads.search())).not.toContain("confidential");
 });

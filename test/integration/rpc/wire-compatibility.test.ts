@@ -1,6 +1,9 @@
 /** Mixed-version clusters: this version against the released protos and against simulated future ones. */
+
+import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
+import { promisify } from "node:util";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import {
   type DescriptorProto,
@@ -19,7 +22,8 @@ import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
-import { CompiledGraph, MemorySaver } from "../../../src/mod.ts";
+import { Agent, CompiledGraph, MemorySaver } from "../../../src/mod.ts";
+import { scriptedModel } from "../../../src/testing/mod.ts";
 import * as graphs from "../../fixtures/graphs.ts";
 
 const folder = join(import.meta.dirname, "../../fixtures/wire");
@@ -109,6 +113,27 @@ describe("this version's worker", () => {
     expect(frames[0]).toBe("welcome");
     expect(frames).toEqual(expect.arrayContaining(["accepted", "events"]));
     expect(frames.at(-1)).toBe("end");
+  });
+
+  it("advertises an agent under the version that released and current applications each ask for", async () => {
+    const builder = () => Agent.builder("agent").llm(scriptedModel(["Hello."]));
+    const agent = builder().build();
+    const server = await serveWorker({ listen: "127.0.0.1:0", graphs: [agent], store: new MemorySaver() });
+    cleanups.push(() => server.close({ drainMs: 0 }));
+    const address = formatAddress(server.address);
+    const client = new (serviceOf(latestProtos()))(address, grpc.credentials.createInsecure());
+    cleanups.push(() => client.close());
+    const worker = { graphs: [{ name: "agent", version: agent.graph.plan.version }] };
+    expect(await promisify(client.Describe!.bind(client))({})).toMatchObject({ worker });
+    const link = client.Link!() as unknown as grpc.ClientDuplexStream<Frame, Frame>;
+    link.on("error", () => {}).write({ hello: { coordinator_id: "c", store: { id: "another", kind: "memory" } } });
+    expect(await once(link, "data")).toMatchObject([{ welcome: worker }]);
+    link.cancel();
+
+    const config = new ClusterConfig({ topology: "coordinator-worker", workers: [address] });
+    cleanups.push(() => config.close());
+    const current = builder().checkpoint(new MemorySaver()).cluster(config).build();
+    expect(await current.invoke("Hi.", { threadId: "t" })).toMatchObject({ text: "Hello." });
   });
 
   it("serves a newer coordinator, ignoring unknown fields and frames", async () => {

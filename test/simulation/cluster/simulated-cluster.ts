@@ -424,7 +424,7 @@ export class SimCluster {
         describe: () => this.#endpoint(address).endpoint.describe(),
         link: (outbound: AsyncIterable<ToWorker>, signal: AbortSignal) => this.#link(proc, address, outbound, signal),
         execute: (run, signal) => this.#endpoint(address).endpoint.execute(run, signal),
-        watchLiveness: (_worker, signal) => this.#watchLiveness(proc, address, signal),
+        pulse: (_worker, signal) => this.#watchLiveness(proc, address, signal),
         close: async () => {},
       }),
     };
