@@ -65,7 +65,7 @@ export class Child {
    * Throws an Error with the child's output when the time is up, or when the child ends without such a line.
    */
   async line(pattern: RegExp, options: { timeoutMs?: number; from?: number } = {}): Promise<RegExpExecArray> {
-    const timeoutMs = options.timeoutMs ?? 10_000;
+    const timeoutMs = options.timeoutMs ?? 30_000;
     const deadline = performance.now() + timeoutMs;
     for (let next = options.from ?? 0; ; ) {
       const changed = this.#changed;

@@ -16,7 +16,7 @@ if (!("AsyncDisposableStack" in globalThis)) {
 const [topFolder, example] = relative(root, expect.getState().testPath ?? root).split(sep);
 if (topFolder === "examples") requirePackages(`examples/${example}`);
 
-// Unit test files share a process, so each file's changes to the environment are undone.
+// Test files share a process, so each file's changes to the environment are undone.
 const variables = { ...process.env };
 afterAll(() => {
   for (const name of Object.keys(process.env)) if (!Object.hasOwn(variables, name)) delete process.env[name];

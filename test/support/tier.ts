@@ -33,3 +33,8 @@ export function isInCurrentTier(file: string): boolean {
 export function integrationOnly<Case>(cases: readonly Case[]): readonly Case[] {
   return isQuick ? [] : cases;
 }
+
+/** Test files share processes, except those with a line `// @isolate REASON`. */
+export function needsOwnProcess(file: string): boolean {
+  return /^\/\/ @isolate \S/m.test(readFileSync(join(root, file), "utf8"));
+}

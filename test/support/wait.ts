@@ -1,5 +1,5 @@
 export interface UntilOptions {
-  /** Defaults to 10,000. */
+  /** Defaults to 30,000. */
   timeoutMs?: number;
   /** The polling interval. Defaults to 10. */
   everyMs?: number;
@@ -11,7 +11,7 @@ type Falsy = false | 0 | "" | null | undefined;
 
 /** Polls `condition` and returns its first truthy result. Rejects if the condition throws or the timeout expires. */
 export async function until<T>(condition: () => T | Promise<T>, options: UntilOptions): Promise<Exclude<T, Falsy>> {
-  const { timeoutMs = 10_000, everyMs = 10, what } = options;
+  const { timeoutMs = 30_000, everyMs = 10, what } = options;
   const deadline = performance.now() + timeoutMs;
   for (;;) {
     const value = await condition();

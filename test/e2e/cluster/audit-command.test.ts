@@ -6,9 +6,9 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { installAuditKey } from "../../../src/residency/audit/signing-key.ts";
+import { bundled } from "../../support/bundle.ts";
 import { run } from "../../support/process.ts";
 
-const root = join(import.meta.dirname, "../../..");
 const region = "eu-west-1";
 const key = new Uint8Array(32).fill(7);
 
@@ -35,7 +35,7 @@ afterAll(async () => {
 });
 
 async function agentmatic(...args: string[]): Promise<{ readonly code: number | null; readonly output: string }> {
-  const command = ["--no-warnings", join(root, "bin", "agentmatic.ts"), ...args];
+  const command = ["--no-warnings", bundled("bin/agentmatic.ts"), ...args];
   const env = {
     AGENTMATIC_STORE: `sqlite:${join(folder, "runs.db")}`,
     AGENTMATIC_AUDIT_KEY: btoa(String.fromCharCode(...key)),

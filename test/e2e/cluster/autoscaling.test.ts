@@ -1,3 +1,4 @@
+// @isolate It installs or reads process-wide telemetry.
 /** Applies the manifests' autoscaling rules to the metrics of real workers, with an accelerated controller clock. */
 import { expect, test } from "vitest";
 import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";

@@ -4,6 +4,7 @@ import { request } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { bundled } from "../../support/bundle.ts";
 import { type Child, run, start } from "../../support/process.ts";
 import { until } from "../../support/wait.ts";
 
@@ -39,7 +40,9 @@ afterAll(async () => {
 });
 
 async function agentmatic(...args: string[]): Promise<{ readonly code: number | null; readonly output: string }> {
-  return await run(command[0], [...command.slice(1), "--server", server, ...args], { cwd: folder });
+  return await run(process.execPath, ["--no-warnings", bundled("bin/agentmatic.ts"), "--server", server, ...args], {
+    cwd: folder,
+  });
 }
 
 test("submits, resumes and lists a run that interrupts", async () => {

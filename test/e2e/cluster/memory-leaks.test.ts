@@ -1,3 +1,4 @@
+// @isolate It measures the process's memory.
 /**
  * Checks the coordinator and worker for memory leaks. Both run in this process so that the heap can be measured, and
  * they communicate over a real connection.

@@ -7,6 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { connectRuns } from "../../../adapters/cluster/mod.ts";
+import { bundled } from "../../support/bundle.ts";
 import { type Child, start } from "../../support/process.ts";
 import { until } from "../../support/wait.ts";
 import { type Container, kustomize, type PodSpec, type Probe, podOf } from "../deploy/manifests.ts";
@@ -15,7 +16,6 @@ import { relayResult, relayStart } from "./graphs.ts";
 import { Cluster } from "./support/cluster.ts";
 import { canIsolate } from "./support/virtual-network.ts";
 
-const root = join(import.meta.dirname, "../../..");
 const readyTimeoutMs = 90_000;
 /** Three pods start six processes, and one pod is then restarted. */
 const testTimeoutMs = 300_000;
@@ -119,11 +119,11 @@ class Pods implements AsyncDisposable {
     const { network } = this.topology;
     const host = network!.hosts[this.#names.indexOf(name)]!;
     const [program = "", ...wrapperArgs] = [...network!.on(host), "unshare", "-m", "sh", "-ec", sandboxScript, "sh"];
-    const command = [process.execPath, join(root, "bin", "agentmatic-worker.ts"), ...resolved];
+    const command = [process.execPath, bundled("bin/agentmatic-worker.ts"), ...resolved];
     const child = await start(program, [...wrapperArgs, join(folder, "hosts"), ...volumes.values(), "--", ...command], {
       env: {
         // The image sets this variable.
-        AGENTMATIC_GRAPHS: join(import.meta.dirname, "graphs.ts"),
+        AGENTMATIC_GRAPHS: bundled("test/e2e/cluster/graphs.ts"),
         NODE_NO_WARNINGS: "1",
         NODE_COMPILE_CACHE: join(tmpdir(), "agentmatic-compile-cache"),
         ...Object.fromEntries(values),

@@ -1,3 +1,4 @@
+// @isolate It measures the process's memory.
 /** Streams from real worker processes, over gRPC. */
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";

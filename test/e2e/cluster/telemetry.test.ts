@@ -1,3 +1,4 @@
+// @isolate It installs or reads process-wide telemetry.
 /** Collects a cluster's spans and metrics with a real Prometheus server and an OTLP collector. */
 import { expect, test } from "vitest";
 import { metricDefinitions } from "../../../src/telemetry/metrics/metric-definitions.ts";

@@ -1,3 +1,4 @@
+// @isolate It installs or reads process-wide telemetry.
 /** Queries in the alerts, dashboard and autoscalers must be valid PromQL over metrics that workers export. */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";

@@ -5,12 +5,12 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { makeProgram } from "../../../bin/commands/program.ts";
 import type { PeerMember } from "../../../src/peer/admin-api.ts";
+import { bundled } from "../../support/bundle.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { type Child, start } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { until } from "../../support/wait.ts";
 
-const root = join(import.meta.dirname, "../../..");
 const startTimeoutMs = 90_000;
 let folder = "";
 let addresses: string[] = [];
@@ -23,15 +23,9 @@ async function startPeer(
 ): Promise<Child> {
   const all = runtimes();
   const { cmd, args } = all[addresses.indexOf(address) % all.length]!.command([
-    join(root, "bin", "agentmatic-worker.ts"),
+    bundled("bin/agentmatic-worker.ts"),
     ...["--listen", address, "--peers", peers.join(), "--data-dir", join(folder, address.replace(":", "-"))],
-    ...[
-      "--store",
-      `sqlite://${folder}/runs.db`,
-      "--graphs",
-      join(root, "test", "fixtures", "graphs.ts"),
-      ...extraFlags,
-    ],
+    ...["--store", `sqlite://${folder}/runs.db`, "--graphs", bundled("test/fixtures/graphs.ts"), ...extraFlags],
   ]);
   const child = await start(cmd, args, { env: { AGENTMATIC_LOG: "error" } });
   children.set(address, child);

@@ -1,3 +1,4 @@
+// @isolate It installs or reads process-wide telemetry.
 /** A cluster's processes must connect only to configured addresses. */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";

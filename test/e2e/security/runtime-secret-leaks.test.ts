@@ -9,6 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import postgres from "postgres";
 import { expect, test } from "vitest";
+import { bundled } from "../../support/bundle.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
@@ -16,8 +17,8 @@ import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";
 import { CanarySecrets } from "./canary-secrets.ts";
 
-const program = join(import.meta.dirname, "../../../bin/agentmatic-worker.ts");
-const graphs = join(import.meta.dirname, "graphs.ts");
+const program = bundled("bin/agentmatic-worker.ts");
+const graphs = bundled("test/e2e/security/graphs.ts");
 
 /** Starts an OTLP collector that records raw request bodies. */
 async function openCollector() {

@@ -6,6 +6,7 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it, test } from "vitest";
+import { bundled } from "../../support/bundle.ts";
 import { freePort } from "../../support/free-port.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
@@ -15,8 +16,7 @@ import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";
 import { CanarySecrets } from "./canary-secrets.ts";
 
-const root = join(import.meta.dirname, "../../..");
-const graphs = join(root, "test", "fixtures", "graphs.ts");
+const graphs = bundled("test/fixtures/graphs.ts");
 const folder = mkdtempSync(join(tmpdir(), "agentmatic-secrets-"));
 const canaries = new CanarySecrets();
 const password = canaries.plant("store password");
@@ -268,7 +268,7 @@ describe("a process that exits at startup prints no secret", () => {
   )("$what", async ({ args, env, expected, index }) => {
     const [program = "", ...rest] = args();
     const childEnv = { ...secrets, AGENTMATIC_LOG_FORMAT: index % 2 ? "json" : "text", ...env?.() };
-    const { output } = await run(process.execPath, [join(root, "bin", program), ...rest], {
+    const { output } = await run(process.execPath, [bundled(`bin/${program}`), ...rest], {
       cwd: folder,
       env: childEnv,
     });
@@ -281,7 +281,7 @@ test.runIf(process.platform === "linux")("a command hides its arguments from the
   const server = createServer((_request, response) => response.end());
   await new Promise<void>((done) => server.listen(0, "127.0.0.1", done));
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/metrics?key=${encodeURIComponent(token)}`;
-  await using child = await start(process.execPath, [join(root, "bin", "agentmatic.ts"), "doctor", url]);
+  await using child = await start(process.execPath, [bundled("bin/agentmatic.ts"), "doctor", url]);
   const commandLine = () => readFileSync(`/proc/${child.pid}/cmdline`, "utf8");
   await until(() => commandLine().startsWith("agentmatic"), { what: "the process title to change" });
   expect(canaries.findIn(commandLine())).toEqual([]);

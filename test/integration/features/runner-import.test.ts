@@ -1,3 +1,4 @@
+// @isolate It mocks a module.
 // This test needs a process that has not loaded the runner. Unit tests share modules, so it cannot be one of them.
 import { expect, test, vi } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";

@@ -1,3 +1,4 @@
+// @isolate It installs or reads process-wide telemetry.
 import { context, propagation, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import {

@@ -1,3 +1,4 @@
+// @isolate It installs or reads process-wide telemetry.
 import { Hono } from "hono";
 import { describe, expect, it } from "vitest";
 import { listenHttp } from "../../../adapters/host/server/operations-server.ts";

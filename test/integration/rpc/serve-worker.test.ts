@@ -1,3 +1,4 @@
+// @isolate It installs or reads process-wide telemetry.
 import { afterEach, describe, expect, it } from "vitest";
 import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
 import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";

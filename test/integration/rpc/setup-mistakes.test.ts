@@ -16,6 +16,7 @@ import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { inspectSetup } from "../../../bin/commands/doctor/doctor-setup.ts";
 import { Annotation, MemorySaver, type Saver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
+import { bundled } from "../../support/bundle.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { run } from "../../support/process.ts";
 import { certificate } from "../../support/tls.ts";
@@ -35,7 +36,7 @@ let worker: Awaited<ReturnType<typeof serveWorker>>;
 let address: string;
 const storeUrl = (name: string) => `sqlite://${folder}/${name}.db`;
 const cli = (...args: string[]) =>
-  run(process.execPath, [join(import.meta.dirname, "../../../bin/agentmatic.ts"), ...args], {
+  run(process.execPath, [bundled("bin/agentmatic.ts"), ...args], {
     env: { AGENTMATIC_TOKEN: token },
   });
 

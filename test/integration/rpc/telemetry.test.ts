@@ -1,3 +1,4 @@
+// @isolate It installs or reads process-wide telemetry.
 import { createServer } from "node:http";
 import { context, propagation, ROOT_CONTEXT, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";

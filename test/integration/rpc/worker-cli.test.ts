@@ -5,13 +5,13 @@ import { afterAll, afterEach, describe, expect, it } from "vitest";
 import { packageVersion } from "../../../adapters/host/package-info.ts";
 import { labelsFrom, parseFlags } from "../../../bin/worker-cli/flags.ts";
 import { settingsFrom } from "../../../bin/worker-cli/settings.ts";
+import { bundled } from "../../support/bundle.ts";
 import { type Child, run, start } from "../../support/process.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";
 
-const root = join(import.meta.dirname, "../../..");
-const program = join(root, "bin", "agentmatic-worker.ts");
-const fixtures = join(root, "test", "fixtures", "graphs.ts");
+const program = bundled("bin/agentmatic-worker.ts");
+const fixtures = bundled("test/fixtures/graphs.ts");
 const folder = mkdtempSync(join(tmpdir(), "agentmatic-command-"));
 const children: Child[] = [];
 const noEnv = {

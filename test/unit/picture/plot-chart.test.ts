@@ -1,3 +1,4 @@
+// @isolate It mocks a module.
 import { isDeepStrictEqual } from "node:util";
 import fc from "fast-check";
 import { beforeEach, describe, expect, it, vi } from "vitest";

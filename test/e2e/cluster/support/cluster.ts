@@ -1,4 +1,4 @@
-/** A cluster of real processes for one test: a store, workers started from their sources, coordinators in this process. */
+/** A cluster of real processes for one test: a store, workers, coordinators in this process. */
 import { readFileSync } from "node:fs";
 import { mkdir, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -9,6 +9,7 @@ import { RedisSaver } from "../../../../adapters/redis/mod.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { lockHolders, SqliteSaver, stuckHolders } from "../../../../adapters/sqlite/mod.ts";
 import { type Saver, systemPorts } from "../../../../src/mod.ts";
+import { bundled, isBundled } from "../../../support/bundle.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { type Child, start } from "../../../support/process.ts";
 import { sharedRedis } from "../../../support/redis.ts";
@@ -161,7 +162,11 @@ export class Cluster {
     wrapper: readonly string[] = [],
     runtime: Runtime = runtimes()[0]!,
   ): Promise<Child> {
-    const { cmd, args } = runtime.command(scriptArgs);
+    const modules = scriptArgs.filter((arg) => arg.endsWith(".ts"));
+    const useBundle = runtime.name === "node" && modules.every(isBundled);
+    const { cmd, args } = runtime.command(
+      scriptArgs.map((arg) => (useBundle && modules.includes(arg) ? bundled(arg) : arg)),
+    );
     const [program = "", ...rest] = [...wrapper, cmd, ...args];
     const child = await start(program, rest, {
       env: {

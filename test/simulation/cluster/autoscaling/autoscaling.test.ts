@@ -1,3 +1,4 @@
+// @isolate It installs or reads process-wide telemetry.
 /** Runs the autoscaler algorithm, with the rules from the Kubernetes manifests, against a burst of load. */
 // @tier integration
 import { describe, expect, it, test } from "vitest";
