@@ -7,10 +7,11 @@ import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
 import { decodeValues } from "../../../src/checkpoint/load-run-result.ts";
 import type { Saver } from "../../../src/mod.ts";
+import { bundled } from "../../support/bundle.ts";
 import { run, start } from "../../support/process.ts";
 import type { ChildOptions } from "./durability-child.ts";
 
-const file = join(import.meta.dirname, "durability-child.ts");
+const file = bundled("test/integration/features/durability-child.ts");
 /** The number of supersteps by which `async` durability may run ahead of the store. */
 const maxAsyncLag = 16;
 let folder = "";

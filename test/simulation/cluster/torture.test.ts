@@ -1,9 +1,9 @@
-// AGENTMATIC_TEST_LONG=1 runs 100 times as many seeds. AGENTMATIC_TEST_SEED=n replays one.
+// AGENTMATIC_TEST_LONG=1 runs thousands of seeds. AGENTMATIC_TEST_SEED=n replays one.
 import { expect, test } from "vitest";
-import { givenSeed } from "../../support/seed.ts";
+import { givenSeed, isLong } from "../../support/seed.ts";
 import { torture } from "./torture.ts";
 
-const seedCount = process.env.AGENTMATIC_TEST_LONG ? 4_000 : 40;
+const seedCount = isLong ? 4_000 : 12;
 const replaySeed = givenSeed();
 const seeds = replaySeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [replaySeed];
 

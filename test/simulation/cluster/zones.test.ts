@@ -1,12 +1,15 @@
-// AGENTMATIC_TEST_LONG=1 runs 20 times as many seeds. AGENTMATIC_TEST_SEED=n replays one.
+// AGENTMATIC_TEST_LONG=1 runs 1,000 seeds. AGENTMATIC_TEST_SEED=n replays one.
 import { expect, test } from "vitest";
 import { enforcementPoints } from "../../../src/residency/enforcement-points.ts";
 import { givenSeed, isLong } from "../../support/seed.ts";
 import { simulateThreeZones } from "./three-zone-scenario.ts";
 
 const replaySeed = givenSeed();
-const seeds =
-  replaySeed === undefined ? Array.from({ length: isLong ? 1_000 : 50 }, (_, index) => index + 1) : [replaySeed];
+const firstSeeds = (length: number) =>
+  replaySeed === undefined ? Array.from({ length }, (_, index) => index + 1) : [replaySeed];
+const seeds = firstSeeds(isLong ? 1_000 : 12);
+/** The search for a planted leak stops at the first seed that finds it. */
+const searchSeeds = firstSeeds(isLong ? 1_000 : 50);
 
 test(`EU runs finish under faults and their data never reaches another zone (${seeds.length} seeds)`, {
   timeout: 600_000,
@@ -34,12 +37,12 @@ test.each(enforcementPoints)(
   "detects a leak when the %s enforcement point is disabled",
   { timeout: 600_000 },
   async (point) => {
-    for (const seed of seeds) {
+    for (const seed of searchSeeds) {
       const { leaks } = await simulateThreeZones(seed, point);
       if (leaks.length === 0) continue;
       console.info(`without ${point}, seed ${seed}: ${leaks[0]}`);
       return;
     }
-    expect.fail(`No leak was detected in ${seeds.length} seeds.`);
+    expect.fail(`No leak was detected in ${searchSeeds.length} seeds.`);
   },
 );

@@ -2,17 +2,16 @@
 // in known-differences.ts, each of which has a maximum frequency.
 import fc from "fast-check";
 import { beforeAll, expect, test } from "vitest";
-import { givenPath, givenSeed } from "../../support/seed.ts";
+import { givenPath, givenSeed, isLong } from "../../support/seed.ts";
 import type { Library } from "./build-graph.ts";
 import { type Comparison, compare } from "./compare-libraries.ts";
 import { differences } from "./known-differences.ts";
 import { agentmatic, langgraph } from "./libraries.ts";
 import { caseArb } from "./random-graphs.ts";
 
-const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 /** The fast-check path of a single graph to replay. */
 const path = givenPath();
-const graphs = path !== undefined ? 1 : isLong ? 20_000 : 500;
+const graphs = path !== undefined ? 1 : isLong ? 20_000 : 200;
 /** A fixed seed means that a new failure comes from a code change. Long runs use random seeds. */
 const defaultSeed = 3;
 

@@ -1,3 +1,4 @@
+// @isolate Forced garbage collections are slow on a heap that other test files have filled.
 /** Fuzzes every decoder of external data. Each must accept or reject any input quickly, without leaking memory. */
 import { describe, expect, test } from "vitest";
 import { isLong, replayable } from "../../support/seed.ts";
@@ -10,11 +11,11 @@ import { streamTargets } from "./stream-targets.ts";
 type TargetGroup = readonly [sample: number, long: number, targets: readonly Target[]];
 
 const groups: readonly TargetGroup[] = [
-  [2_000, 150_000, [...codecTargets(), ...streamTargets()]],
-  [500, 40_000, [await threadTarget()]],
-  [500, 40_000, await langgraphTargets()],
-  [500, 40_000, documentTargets()],
-  [200, 50_000, await requestTargets()],
+  [1_000, 150_000, [...codecTargets(), ...streamTargets()]],
+  [250, 40_000, [await threadTarget()]],
+  [250, 40_000, await langgraphTargets()],
+  [250, 40_000, documentTargets()],
+  [150, 50_000, await requestTargets()],
 ];
 
 describe.each(groups.flatMap(([sample, long, targets]) => targets.map((target) => ({ target, sample, long }))))(

@@ -123,7 +123,8 @@ function formatInput(input: unknown): string {
 }
 
 async function retainedMb(): Promise<number> {
-  const { heapUsed, external } = await retainedMemory();
+  // Collections cost more than the fuzzing itself, and two are precise enough for a limit in megabytes.
+  const { heapUsed, external } = await retainedMemory(2);
   return Math.round((heapUsed + external) / 1e6);
 }
 

@@ -3,11 +3,9 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import type { Durability } from "../../../src/mod.ts";
 import { checkCrashes, type Question, virtualPorts } from "../../../src/testing/mod.ts";
-import { replayable } from "../../support/seed.ts";
+import { isLong, replayable } from "../../support/seed.ts";
 import { EffectTracker } from "./effect-tracker.ts";
 import { build, type GraphDescription, graphArb } from "./random-graphs.ts";
-
-const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 
 /** Derives each resume value from its interrupt's value. Multiple interrupts are resumed by ID. */
 function resumeValueFor(interrupts: readonly Question[]): unknown {
@@ -36,9 +34,9 @@ async function check(description: GraphDescription, durability: Durability) {
 
 // Graphs that fail are included, and must fail in the same way.
 test.each<[Durability, number]>([
-  ["sync", isLong ? 6_000 : 60],
-  ["async", isLong ? 3_000 : 30],
-  ["exit", isLong ? 3_000 : 30],
+  ["sync", isLong ? 6_000 : 16],
+  ["async", isLong ? 3_000 : 10],
+  ["exit", isLong ? 3_000 : 10],
 ])(
   "%s durability: %i random graphs recover from a crash before and after every write",
   { timeout: isLong ? 3_000_000 : 300_000 },

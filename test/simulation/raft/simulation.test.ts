@@ -7,8 +7,11 @@ import { runSimulation } from "./sim/run-simulation.ts";
 
 const replaySeed = givenSeed();
 const first = replaySeed ?? Math.floor(Math.random() * 2 ** 30);
-/** The default takes about 15 seconds of CPU, and the long tier several hours. */
-const count = Number(process.env.AGENTMATIC_TEST_SEEDS ?? (replaySeed !== undefined ? 1 : isLong ? 1_000_000 : 1_000));
+const quickCount = 200;
+/** The default takes a few seconds of CPU, and the long tier several hours. */
+const count = Number(
+  process.env.AGENTMATIC_TEST_SEEDS ?? (replaySeed !== undefined ? 1 : isLong ? 1_000_000 : quickCount),
+);
 const maxTraceLines = 80;
 
 test("stays safe under random faults and recovers when they stop", { timeout: 86_400_000 }, async () => {
@@ -23,7 +26,7 @@ test("stays safe under random faults and recovers when they stop", { timeout: 86
   }
   console.log(`${count} clusters: ${JSON.stringify(total)}`);
   // Guards against a simulation that passes because too little happens.
-  if (count >= 1_000) {
+  if (count >= quickCount) {
     expect(total.elections).toBeGreaterThan(2 * count);
     expect(Math.min(total.changes, total.snapshots)).toBeGreaterThan(count / 2);
     expect(total.acknowledged).toBeGreaterThan(30 * count);

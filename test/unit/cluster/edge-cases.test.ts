@@ -1,9 +1,9 @@
 /** Regression tests for interactions between coordinators, workers and callers. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, Command, encodeValue, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import type { Worker } from "../../../src/worker/worker.ts";
-import { cpuMs } from "../../support/cpu-time.ts";
+import { ReadCounter } from "../../support/read-counter.ts";
 import { collectGarbage, retainedMemory } from "../../support/retained-memory.ts";
 import { until } from "../../support/wait.ts";
 import { collectEvents, listChannel, newRun, stepsGraph, TestCluster } from "./test-cluster.ts";
@@ -126,10 +126,8 @@ test("a coordinator that lost a takeover race does not keep polling the runs", a
   expect(reads).toBeLessThan(50);
 });
 
-test("the CPU cost of resuming grows less than quadratically with the number of tasks", {
-  timeout: 60_000,
-}, async () => {
-  const resumeMs = async (count: number): Promise<number> => {
+test("resuming takes linear work in the number of pending writes", async () => {
+  const countReads = async (count: number): Promise<number> => {
     const checkpointer = new MemorySaver();
     let fails = true;
     const failed = Promise.withResolvers<void>();
@@ -147,15 +145,18 @@ test("the CPU cost of resuming grows less than quadratically with the number of 
       .compile({ checkpointer });
     await expect(graph.invoke({}, { threadId: "t" })).rejects.toMatchObject({ code: "NodeFailed" });
     fails = false;
-    const tookMs = await cpuMs(async () => {
-      expect(await graph.invoke(null, { threadId: "t" })).toEqual({ n: count });
+    const counter = new ReadCounter();
+    const get = checkpointer.get.bind(checkpointer);
+    vi.spyOn(checkpointer, "get").mockImplementation(async (...args) => {
+      const stored = await get(...args);
+      return stored && { ...stored, writes: stored.writes.map((write) => counter.watch(write)) };
     });
+    expect(await graph.invoke(null, { threadId: "t" })).toEqual({ n: count });
     expect(ran).toBe(count + 1);
-    return tookMs;
+    return counter.reads;
   };
-  await resumeMs(1_000);
-  const few = await resumeMs(1_000);
-  expect((await resumeMs(10_000)) / few).toBeLessThan(50);
+  // Searching the writes once per task would give a ratio of 100.
+  expect((await countReads(1_000)) / (await countReads(100))).toBeLessThan(15);
 });
 
 function interruptingGraph() {

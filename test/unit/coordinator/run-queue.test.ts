@@ -200,7 +200,16 @@ test("random operations never lose, duplicate or needlessly delay a run, or exce
 });
 
 /** Fills a queue with runs of many keys, a tenth of them unplaceable, and measures a drain that places one run. */
-function measureDrain(runs: number): { offers: number; drainMs: number } {
+function measureDrain(runs: number): { offers: number; ageReads: number } {
+  let ageReads = 0;
+  // Comparing two runs by age calls `valueOf`, which lets the test count the comparisons.
+  const counted = (sinceMs: number) =>
+    ({
+      valueOf() {
+        ageReads++;
+        return sinceMs;
+      },
+    }) as number;
   const queue = new RunQueue<number>({ perKey: { concurrency: 50 } });
   const priorities: readonly Priority[] = ["high", "normal", "low"];
   for (let i = 0; i < runs; i++) {
@@ -210,15 +219,14 @@ function measureDrain(runs: number): { offers: number; drainMs: number } {
       key: `key ${i % Math.ceil(runs / 100)}`,
       priority: priorities[i % 3]!,
       needs,
-      sinceMs: i,
+      sinceMs: counted(i),
     });
   }
   let offers = 0;
-  const drains = 2_001;
-  const tookMs: number[] = [];
+  const drains = 2_000;
+  ageReads = 0;
   for (let round = 0; round < drains; round++) {
     let placed: number | undefined;
-    const startMs = performance.now();
     queue.drain(0, (item) => {
       offers++;
       if (item % 10 === 0) return "keep";
@@ -227,21 +235,16 @@ function measureDrain(runs: number): { offers: number; drainMs: number } {
       return "done";
     });
     queue.remove(placed!);
-    tookMs.push(performance.now() - startMs);
-    queue.add(placed!, { ...defaults, key: `key ${round}`, needs: "here", sinceMs: runs + round });
+    queue.add(placed!, { ...defaults, key: `key ${round}`, needs: "here", sinceMs: counted(runs + round) });
   }
-  // The median excludes garbage collection pauses.
-  return { offers: offers / drains, drainMs: tookMs.sort((a, b) => a - b)[drains >> 1]! };
+  return { offers: offers / drains, ageReads };
 }
 
 test("a drain costs about the same with 100,000 queued runs as with 1,000", () => {
-  measureDrain(1_000);
   const few = measureDrain(1_000);
   const many = measureDrain(100_000);
   // A drain offers the placed run, the next run, and one unplaceable run.
   expect(many.offers).toBeLessThanOrEqual(3);
-  const ratio = many.drainMs / few.drainMs;
-  console.log(`Drain of 100,000 runs: ${(many.drainMs * 1_000).toFixed(1)} µs, ${ratio.toFixed(1)} × that of 1,000`);
   // A linear scan would give a ratio of 100.
-  expect(ratio).toBeLessThan(20);
+  expect(many.ageReads / few.ageReads).toBeLessThan(5);
 });

@@ -9,8 +9,8 @@ import type { PeerDialer, PeerFrame } from "../../../src/peer/transport/protocol
 import { type Ports, sleep, type Timers } from "../../../src/ports.ts";
 import { raceAbort } from "../../../src/run/lifecycle/abort-signal.ts";
 import type { OwnershipListener, PeerProcess } from "../../../src/run/peer-ownership.ts";
-import { type VirtualPorts, virtualPorts } from "../../../src/testing/virtual-clock.ts";
 import { TestDisk } from "./simulated-disk.ts";
+import { type SimulatedPorts, simulatedPorts } from "./simulated-ports.ts";
 
 /** The longest network delay of a frame. */
 const maxDelayMs = 10;
@@ -76,7 +76,7 @@ class StoppableTimers implements Timers {
 }
 
 export class Cluster {
-  readonly ports: VirtualPorts;
+  readonly ports: SimulatedPorts;
   readonly addresses: readonly string[];
   readonly store: MemorySaver;
   readonly disks: Map<string, TestDisk> = new Map();
@@ -90,7 +90,7 @@ export class Cluster {
 
   constructor(size: number, seed: number = 1, sizes: LogSizes = defaultLogSizes) {
     this.#sizes = sizes;
-    this.ports = virtualPorts({ seed });
+    this.ports = simulatedPorts(seed);
     this.store = new MemorySaver();
     this.addresses = Array.from({ length: size }, (_, index) => `peer-${index + 1}:9090`);
   }

@@ -6,6 +6,7 @@ import { END, START } from "../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../src/graph/state/channels.ts";
 import { shorten } from "../../../src/picture/label-text.ts";
 import { drawMermaid } from "../../../src/picture/mod.ts";
+import { isLong } from "../../support/seed.ts";
 import { graphOf, nestedGraph, nodeNames, oddNames } from "./chart-fixtures.ts";
 import { loadParsers, type Parsers } from "./parsers.ts";
 
@@ -117,7 +118,7 @@ describe("Mermaid's parser", () => {
         );
         expect(read.edges.length - dotted.length).toBe(names.length + ends.length);
       }),
-      { numRuns: 60 },
+      { numRuns: isLong ? 60 : 25 },
     );
   });
 

@@ -6,6 +6,7 @@ import type { Chart } from "../../../src/picture/chart.ts";
 import { dagreLayout } from "../../../src/picture/layout/dagre-layout.ts";
 import { type Area, type Direction, type Plot, plotChart } from "../../../src/picture/layout/plot-chart.ts";
 import type { Point } from "../../../src/picture/layout/types.ts";
+import { isLong } from "../../support/seed.ts";
 import { charts } from "./chart-fixtures.ts";
 
 vi.mock("../../../src/picture/layout/dagre-layout.ts", { spy: true });
@@ -27,7 +28,7 @@ function expectNoViolations(check: Check): void {
     fc.property(charts(), directions, (chart, direction) => {
       expect(everyLevel(plotChart(chart, direction), chart, check)).toEqual([]);
     }),
-    { numRuns: 100 },
+    { numRuns: isLong ? 100 : 25 },
   );
 }
 
@@ -106,7 +107,7 @@ describe.each(["dagre", "fallback"])("a plot with the %s layout", (algorithm) =>
       fc.property(charts(), directions, (chart, direction) => {
         expect(plotChart(structuredClone(chart), direction)).toEqual(plotChart(chart, direction));
       }),
-      { numRuns: 30 },
+      { numRuns: isLong ? 30 : 10 },
     );
   });
 

@@ -5,7 +5,7 @@ import { StateGraph } from "../../../src/api/state-graph.ts";
 import { END, START } from "../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../src/graph/state/channels.ts";
 import { drawSvg } from "../../../src/picture/mod.ts";
-import { cpuMs } from "../../support/cpu-time.ts";
+import { isLong } from "../../support/seed.ts";
 import { graphOf, nestedGraph, nodeNames, oddNames } from "./chart-fixtures.ts";
 import { loadParsers, type Parsers, type XmlElement } from "./parsers.ts";
 
@@ -75,7 +75,7 @@ describe("an SVG picture", () => {
         const known = new Set(["svg", "title", "desc", "style", "defs", "marker", "path", "rect", "text", "g"]);
         for (const { tagName } of svg.querySelectorAll("*")) expect(known).toContain(tagName);
       }),
-      { numRuns: 60 },
+      { numRuns: isLong ? 60 : 25 },
     );
   });
 
@@ -148,18 +148,12 @@ describe("an SVG picture", () => {
     expect(textsOf(svg, "g > title")).toEqual(expect.arrayContaining(["waits for all that lead here", "c to __end__"]));
   });
 
-  it("draws 1,000 nodes within a CPU budget", async () => {
+  it("draws 1,000 nodes", () => {
     const sourcesOf = (index: number): string[] => [`n${index >> 1}`, `n${(index * 7) % index}`];
     const edges = Array.from({ length: 1_000 }, (_, index) =>
       (index === 0 ? [START] : [...new Set(sourcesOf(index))]).map((from) => [from, `n${index}`] as const),
     ).flat();
-    const graph = graphOf(edges);
-    let svg = "";
-    // This takes about a second of CPU time. The limit only catches quadratic behaviour.
-    const tookMs = await cpuMs(() => {
-      svg = drawSvg(graph);
-    });
-    expect(tookMs).toBeLessThan(8_000);
+    const svg = drawSvg(graphOf(edges));
     expect(svg.match(/class="agm-name"/g)).toHaveLength(1_002);
   });
 

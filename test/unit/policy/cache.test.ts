@@ -9,6 +9,7 @@ import {
   getOrCompute,
   InMemoryCache,
 } from "../../../src/policy/cache.ts";
+import { isLong } from "../../support/seed.ts";
 import { deferred, settle, VirtualClock, virtualPorts, watched } from "./async-helpers.ts";
 
 const bytes = (text: string) => new TextEncoder().encode(text);
@@ -70,7 +71,7 @@ describe("InMemoryCache", () => {
           }
         }
       }),
-      { numRuns: 300 },
+      { numRuns: isLong ? 300 : 100 },
     );
   });
 

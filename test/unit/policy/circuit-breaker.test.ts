@@ -9,6 +9,7 @@ import {
   maxServices,
 } from "../../../src/policy/circuit-breaker.ts";
 import { mentioning } from "../../support/error-matchers.ts";
+import { isLong } from "../../support/seed.ts";
 import { type Deferred, deferred, settle, virtualPorts, watched } from "./async-helpers.ts";
 
 const down = new Error("down");
@@ -449,6 +450,6 @@ test("matches the reference model, allows one probe at a time and always recover
       await end(callCount - 1, "ok");
       expect(breakers.states()[0]?.state).toBe("closed");
     }),
-    { numRuns: 300 },
+    { numRuns: isLong ? 300 : 100 },
   );
 });

@@ -10,7 +10,7 @@ import { START, StateGraph } from "../../../src/mod.ts";
 import type { WhenBusy } from "../../../src/run/runner.ts";
 import type { SubmitRequest } from "../../../src/run/runs-api.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
-import { generator } from "../../support/seed.ts";
+import { generator, isLong } from "../../support/seed.ts";
 import { listChannel, stepsGraph, TestCluster } from "../cluster/test-cluster.ts";
 
 const outcomeOf = async (cluster: TestCluster, runId: string) => {
@@ -161,10 +161,10 @@ function useSqlite(cluster: TestCluster, name: string): void {
 }
 
 test.each([
-  ["memory", "interrupt", 60],
-  ["memory", "rollback", 60],
-  ["sqlite", "interrupt", 12],
-  ["sqlite", "rollback", 12],
+  ["memory", "interrupt", isLong ? 60 : 20],
+  ["memory", "rollback", isLong ? 60 : 20],
+  ["sqlite", "interrupt", isLong ? 12 : 6],
+  ["sqlite", "rollback", isLong ? 12 : 6],
 ] as const)("%s: %s stays correct when the coordinator and a worker crash", async (store, whenBusy, seeds) => {
   const seen = { cancelled: 0, succeeded: 0 };
   for (let seed = 1; seed <= seeds; seed++) {

@@ -12,7 +12,7 @@ import {
 } from "../../../src/testing/conformance/fixtures.ts";
 import { copyThread, exportThread, importThread } from "../../../src/transfer/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
-import { givenPath, givenSeed } from "../../support/seed.ts";
+import { givenPath, givenSeed, isLong } from "../../support/seed.ts";
 
 const [seed, path] = [givenSeed(), givenPath()];
 const replay = { ...(seed === undefined ? {} : { seed }), ...(path === undefined ? {} : { path }) };
@@ -81,7 +81,7 @@ describe("a thread that is exported and imported", () => {
           expect([end.log.length, end.answer]).toEqual([steps + 1, "yes"]);
         }
       }),
-      { numRuns: 25, ...replay },
+      { numRuns: isLong ? 25 : 10, ...replay },
     );
   });
 

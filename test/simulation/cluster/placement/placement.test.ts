@@ -1,7 +1,7 @@
 /** Tests the real placement strategies, filters and permits with several coordinators, in virtual time. */
 import { expect, test } from "vitest";
 import { resolveStrategy, type Strategy } from "../../../../src/placement/strategies.ts";
-import { replayable } from "../../../support/seed.ts";
+import { isLong, replayable } from "../../../support/seed.ts";
 import { mean, percentile, type Scenario, simulate } from "./load-scenario.ts";
 
 const strategies = ["least-loaded", "round-robin", "consistent-hash"] as const;
@@ -20,10 +20,10 @@ const small: Omit<Scenario, "seed"> = {
 };
 const large: Omit<Scenario, "seed"> = {
   ...small,
-  workers: 1_000,
+  workers: isLong ? 1_000 : 250,
   slots: 2,
   workMs: 2_000,
-  durationMs: 1_000,
+  durationMs: isLong ? 1_000 : 2_000,
   delayMs: 50,
 };
 
@@ -54,11 +54,11 @@ test("permits: give nearly all slots to a coordinator that receives all the runs
 // These tests need seconds of CPU, and take several times longer on a busy machine.
 const largeTimeoutMs = 120_000;
 test.each(strategies)(
-  "%s: finishes every run exactly once on 1,000 workers with churn",
+  `%s: finishes every run exactly once on ${large.workers} workers with churn`,
   (name) =>
     replayable((_random, seed) => {
       const outcome = simulate({ ...large, seed, strategy: () => resolveStrategy(name), churnIntervalMs: 100 });
-      expect(outcome.accepted).toBeGreaterThan(5_000);
+      expect(outcome.accepted).toBeGreaterThan(5 * large.workers);
       expect(outcome).toMatchObject({ lost: 0, endedTwice: 0 });
     }),
   largeTimeoutMs,

@@ -3,6 +3,7 @@
  * Usage: `node test/simulation/raft/sim/planted-bug-report.ts [BUG...]`
  */
 import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
@@ -11,6 +12,7 @@ import { plantedBugs } from "./planted-bugs.ts";
 export interface Finding {
   readonly seed: number;
   readonly problem: string;
+  readonly isCrash: boolean;
 }
 
 /** The rarest bug is detected by one seed in a few thousand. */
@@ -18,7 +20,7 @@ export const maxSeeds = 30_000;
 const page = join(import.meta.dirname, "../../../../docs/internals/raft-proof.md");
 const tableHeader = "| Bug | Rule it breaks | Seed |";
 
-/** Returns the first seed in the range that detects the bug. */
+/** Returns the first seed in the range that detects the bug. Throws if the patch is broken. */
 export async function findFailingSeed(name: string, first: number, last: number): Promise<Finding | undefined> {
   const files = ["../../cluster/plant-bug-hook.ts", "run-seeds.ts"].map((file) => join(import.meta.dirname, file)) as [
     string,
@@ -27,11 +29,12 @@ export async function findFailingSeed(name: string, first: number, last: number)
   const args = ["--no-warnings", "--import", files[0], files[1], String(first), String(last)];
   const env = { ...process.env, AGENTMATIC_TEST_RULE: name };
   const child = spawn(process.execPath, args, { env, stdio: ["ignore", "pipe", "inherit"] });
-  const found = await text(child.stdout);
+  const [found, [code]] = await Promise.all([text(child.stdout), once(child, "exit")]);
+  if (code !== 0) throw new Error(`${name}: the simulation exited with code ${code}; check that the patch applies.`);
   if (found === "") return undefined;
   const finding = JSON.parse(found) as Finding;
-  // A ReferenceError means that the patch is broken, not that the bug was detected.
-  if (finding.problem.includes("ReferenceError")) throw new Error(`${name}: ${finding.problem}`);
+  // A TypeError or a similar crash means that the patch is broken, not that the bug was detected.
+  if (finding.isCrash) throw new Error(`${name}: the patched code crashed; update the patch. ${finding.problem}`);
   return finding;
 }
 

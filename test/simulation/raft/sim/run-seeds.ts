@@ -6,8 +6,8 @@ import { runSimulation } from "./run-simulation.ts";
 
 const [first = 1, last = first] = process.argv.slice(2).map(Number);
 for (let seed = first; seed <= last; seed++) {
-  const { problem } = runSimulation(seed);
+  const { problem, isCrash } = runSimulation(seed);
   if (problem === undefined) continue;
-  console.log(JSON.stringify({ seed, problem }));
+  console.log(JSON.stringify({ seed, problem, isCrash }));
   break;
 }

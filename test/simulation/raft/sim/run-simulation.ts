@@ -2,6 +2,8 @@
  * Simulates one cluster from a seed. Clients send requests under random faults while every step is checked. Once the
  * faults stop, the members must agree on a leader and a log, and serve requests again.
  */
+
+import { AgentmaticError } from "../../../../src/errors.ts";
 import { generator } from "../../../support/seed.ts";
 import { Cluster } from "./cluster.ts";
 import { injectFaults } from "./inject-faults.ts";
@@ -18,6 +20,8 @@ const serveTimeouts = 3;
 export interface Outcome {
   /** The violation, if any. */
   readonly problem: string | undefined;
+  /** True if the problem came from neither an invariant check nor a check in the core, such as a `TypeError`. */
+  readonly isCrash: boolean;
   /** Empty unless tracing is enabled. */
   readonly trace: readonly string[];
   readonly committed: number;
@@ -39,6 +43,7 @@ export function runSimulation(seed: number, tracing = false): Outcome {
     randomNetworkConditions(sim),
   );
   let problem: string | undefined;
+  let isCrash = false;
   try {
     runPhases(cluster);
   } catch (thrown) {
@@ -46,11 +51,12 @@ export function runSimulation(seed: number, tracing = false): Outcome {
     const text =
       thrown instanceof InvariantViolation ? thrown.message : String(thrown instanceof Error ? thrown.stack : thrown);
     problem = `${Math.round(sim.nowMs)} ms: ${text}`;
+    isCrash = !(thrown instanceof InvariantViolation || AgentmaticError.is(thrown));
   }
   const { checker, history } = cluster;
   const { lastCommitted: committed, elections, changes, snapshots } = checker;
   const acknowledged = history.acknowledged.length;
-  return { problem, trace: sim.trace ?? [], committed, elections, changes, snapshots, acknowledged };
+  return { problem, isCrash, trace: sim.trace ?? [], committed, elections, changes, snapshots, acknowledged };
 }
 
 function randomDriverSettings(sim: Sim): DriverSettings {

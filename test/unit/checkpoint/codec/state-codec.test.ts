@@ -11,6 +11,7 @@ import {
 import { maxValueDepth } from "../../../../src/checkpoint/codec/traversal.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { mentioning } from "../../../support/error-matchers.ts";
+import { isLong } from "../../../support/seed.ts";
 
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes.subarray(1));
 const stored = (json: string) => new Uint8Array([formatNumber, ...new TextEncoder().encode(json)]);
@@ -338,7 +339,7 @@ describe("properties", () => {
         if ("Bun" in globalThis) expect(decoded).toEqual(value);
         else expect(decoded).toStrictEqual(value);
       }),
-      { numRuns: 2000 },
+      { numRuns: isLong ? 2_000 : 500 },
     );
   });
 
@@ -365,7 +366,7 @@ describe("properties", () => {
         expect(decodeValue(bytes)).toStrictEqual(value);
         return true;
       }),
-      { numRuns: 2000 },
+      { numRuns: isLong ? 2_000 : 500 },
     );
   });
 
@@ -384,7 +385,7 @@ describe("properties", () => {
           return AgentmaticError.is(error, "DataLoss");
         }
       }),
-      { numRuns: 2000 },
+      { numRuns: isLong ? 2_000 : 500 },
     );
   });
 });

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { type MessagesOf, messagesChannel, removeMessage } from "../../../../src/graph/state/messages-channel.ts";
 import { Annotation, END, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
-import { replayable } from "../../../support/seed.ts";
+import { isLong, replayable } from "../../../support/seed.ts";
 
 interface Item {
   id: number;
@@ -104,9 +104,10 @@ async function compareWithStore(steps: number, random: () => number, before = 80
 
 test("lists stored as deltas match the state that nodes saw, including in-place mutations", async () => {
   await replayable(async (random) => {
-    for (let round = 0; round < 15; round++) await compareWithStore(1 + Math.floor(random() * 120), random);
+    for (let round = 0; round < (isLong ? 15 : 6); round++)
+      await compareWithStore(1 + Math.floor(random() * 120), random);
     // Repeat with long conversations.
-    for (const before of [600, 600, 600, 1_995, 5_000, 5_000, 5_000, 5_000])
+    for (const before of isLong ? [600, 600, 600, 1_995, 5_000, 5_000, 5_000, 5_000] : [600, 1_995, 5_000])
       await compareWithStore(1 + Math.floor(random() * 20), random, before);
   });
 });

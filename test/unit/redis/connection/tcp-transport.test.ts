@@ -1,8 +1,8 @@
 import { once } from "node:events";
 import { type AddressInfo, createServer, type Server, type Socket } from "node:net";
 import { createServer as createTlsServer } from "node:tls";
-import { createClient } from "@redis/client";
-import { expect, test } from "vitest";
+import { RedisClient } from "@redis/client";
+import { expect, test, vi } from "vitest";
 import { TcpTransport } from "../../../../adapters/redis/connection/tcp-transport.ts";
 import { RedisSaver } from "../../../../adapters/redis/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
@@ -21,26 +21,14 @@ async function connectWithTransport(index: number): Promise<void> {
   await transport.close();
 }
 
-/** `createClient()` rebuilds a class with every command for each URL, which is expensive. */
-async function connectWithCreateClient(index: number): Promise<void> {
-  const client = createClient({ url: urlOf(index), socket: { reconnectStrategy: false } });
-  client.on("error", () => {});
-  await expect(client.connect()).rejects.toMatchObject({ code: "ECONNREFUSED" });
-}
-
-test("a connection attempt uses less than half the CPU of createClient(), to keep mass reconnects cheap", async () => {
-  const [transportCpu, driverCpu] = [await cpuTimeOf(connectWithTransport), await cpuTimeOf(connectWithCreateClient)];
-  expect(transportCpu / driverCpu).toBeLessThan(0.5);
+// `createClient()` builds a class with every command for each URL, which takes longer than connecting.
+test("connections to different URLs share one client class, to keep mass reconnects cheap", async () => {
+  using connect = vi.spyOn(RedisClient.prototype, "connect");
+  for (let index = 0; index < attempts; index++) await connectWithTransport(index);
+  const classes = connect.mock.contexts.map((client) => (client as object).constructor);
+  expect(classes).toHaveLength(attempts);
+  expect(new Set(classes).size).toBe(1);
 });
-
-/** Measures the CPU time of all attempts except the first, which loads the driver. */
-async function cpuTimeOf(attempt: (index: number) => Promise<void>): Promise<number> {
-  await attempt(0);
-  const before = process.cpuUsage();
-  for (let index = 1; index <= attempts; index++) await attempt(index);
-  const { user, system } = process.cpuUsage(before);
-  return user + system;
-}
 
 /** Creates a saver with a stopped clock, so that no timeout fires. */
 function saverWithoutTimeouts(url: string, cluster = false): RedisSaver {

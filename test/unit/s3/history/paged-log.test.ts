@@ -37,14 +37,17 @@ function growThread(commits: number): {
   let thread = newThread("t");
   let maxHeadBytes = 0;
   for (let seq = 1; seq <= commits; seq++) {
+    const previous = thread;
     thread = append(thread, [commit(seq)]);
     if (isFull(thread)) {
+      // The head only grows between spills, so it is largest just before one.
+      maxHeadBytes = Math.max(maxHeadBytes, packThread(previous).length);
       const spilled = spill(thread, () => `k${objects.size}-${Math.floor(seq)}-${nextKey++}`);
       for (const { key, body } of spilled.objects) objects.set(key, body);
       thread = spilled.thread;
     }
-    maxHeadBytes = Math.max(maxHeadBytes, packThread(thread).length);
   }
+  maxHeadBytes = Math.max(maxHeadBytes, packThread(thread).length);
   return { thread, objects, maxHeadBytes };
 }
 
