@@ -21,7 +21,9 @@ const entries = [
   "test/e2e/cluster/version-graphs.ts",
   "test/e2e/cluster/support/coordinator-child.ts",
   "test/e2e/cluster/support/peer-child.ts",
+  "test/e2e/faults/sqlite-child.ts",
   "test/e2e/security/graphs.ts",
+  "test/integration/conformance/sqlite/child-process.ts",
   "test/integration/features/durability-child.ts",
 ];
 const sources = ["{src,adapters,bin,test}/**/!(*.test).ts", "package-lock.json"];

@@ -3,19 +3,21 @@
 // "start" control only the gateway.
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { randomBytes, randomUUID } from "node:crypto";
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { findGateway, type Gateway, missingS3Message } from "./ceph-binaries.ts";
+import { createDataDirectory } from "./data-directory.ts";
 import { freePort } from "./free-port.ts";
 import { until } from "./wait.ts";
 
 const startTimeoutMs = 60_000;
 const stopTimeoutMs = 5_000;
 const capacityBytes = 2 * 1024 ** 3;
+/** By default, Ceph formats debug messages for an in-memory log even if it does not write them. */
+const quietSubsystems = ["rgw", "osd", "ms", "optracker", "objclass", "objecter", "rados", "memstore", "auth"];
 
-const home = mkdtempSync(join(tmpdir(), "agentmatic-s3-"));
+const home = createDataDirectory("s3");
 const children: ChildProcess[] = [];
 let gateway: ChildProcess | undefined;
 let stopping = false;
@@ -119,7 +121,14 @@ function renderConfig(gateway: Gateway, monitor: number, fsid: string): string {
     "admin socket": join(home, "$name.asok"),
     "crash dir": home,
     "heartbeat file": "",
-    "debug rgw": 0,
+    ...Object.fromEntries(quietSubsystems.map((name) => [`debug ${name}`, "0/0"])),
+    "osd enable op tracker": "false",
+    "osd op num shards": 1,
+    "osd op num threads per shard": 1,
+    "ms async op threads": 1,
+    // A LIST request reads every shard of the bucket's index, and the default is 11.
+    "rgw override bucket index max shards": 1,
+    "rgw dynamic resharding": "false",
     "rgw thread pool size": 64,
     ...gateway.settings,
   };

@@ -2,9 +2,10 @@
 // closes, which also happens if the parent is killed.
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { chownSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { chownSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { createDataDirectory } from "./data-directory.ts";
 import { freePort } from "./free-port.ts";
 import { type Account, findAccount, findBinaries, type PostgresTool, reachableBinaries } from "./postgres-binaries.ts";
 
@@ -15,6 +16,8 @@ const stopTimeoutMs = 3_000;
 let server: ChildProcess | undefined;
 let stopping = false;
 const home = mkdtempSync(join(tmpdir(), "agentmatic-postgres-"));
+// `home` can hold a copy of the binaries, and in-memory file systems often forbid running programs.
+const data = createDataDirectory("postgres-data");
 process.stdin.resume().once("close", stop).once("error", stop);
 process.once("SIGTERM", stop);
 process.once("SIGINT", stop);
@@ -53,11 +56,10 @@ async function startServer(): Promise<string> {
 function initialise(bin: string, account: Account | undefined, password: string): void {
   const passwordFile = join(home, "password");
   writeFileSync(passwordFile, password, { mode: 0o600 });
-  mkdirSync(join(home, "data"), { mode: 0o700 });
-  if (account) for (const name of ["password", "data"]) chownSync(join(home, name), account.uid, account.gid);
+  if (account) for (const path of [passwordFile, data]) chownSync(path, account.uid, account.gid);
   const flags = ["--username=postgres", `--pwfile=${passwordFile}`, "--auth=scram-sha-256", "--encoding=UTF8"];
   // Only initdb skips fsync. The server syncs as it would in production.
-  const result = spawnSync(join(bin, "initdb"), ["--no-sync", "--locale=C", ...flags, "-D", join(home, "data")], {
+  const result = spawnSync(join(bin, "initdb"), ["--no-sync", "--locale=C", ...flags, "-D", data], {
     ...account,
     cwd: home,
     env: { ...process.env, LC_ALL: "C" },
@@ -75,7 +77,7 @@ function listen(bin: string, account: Account | undefined, port: number): Promis
     fsync: "on",
   };
   const flags = Object.entries(settings).flatMap(([name, value]) => ["-c", `${name}=${value}`]);
-  const child = spawn(join(bin, "postgres"), ["-D", join(home, "data"), ...flags], {
+  const child = spawn(join(bin, "postgres"), ["-D", data, ...flags], {
     ...account,
     cwd: home,
     env: { ...process.env, LC_ALL: "C" },
@@ -111,7 +113,7 @@ async function stop(): Promise<void> {
     server.kill(signal);
     await waitForExit(server);
   }
-  rmSync(home, { recursive: true, force: true, maxRetries: 5 });
+  for (const folder of [home, data]) rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
   process.exit(0);
 }
 

@@ -1,13 +1,10 @@
 // Runs a temporary Redis Cluster with the hash slots split evenly between its nodes.
-import { RedisClient } from "@redis/client";
 import { freePort } from "./free-port.ts";
 import { type RedisServer, type RedisSettings, startRedis } from "./redis.ts";
+import { createRedisClient } from "./redis-client.ts";
 import { until } from "./wait.ts";
 
 const slots = 16_384;
-
-// The driver's own `createClient` builds a class for each URL. Polling several nodes with it starves the event loop.
-const createClient = RedisClient.factory({ RESP: 2 });
 
 export class RedisCluster implements AsyncDisposable {
   /** The nodes that own slots come first. */
@@ -98,7 +95,7 @@ export class RedisCluster implements AsyncDisposable {
 }
 
 export async function sendCommand(node: RedisServer, ...args: string[]): Promise<unknown> {
-  const client = createClient({ url: node.url, RESP: 2 });
+  const client = createRedisClient(node.url);
   await client.connect();
   try {
     return await client.sendCommand(args);

@@ -3,11 +3,9 @@
 import { Buffer } from "node:buffer";
 import { createHash, randomBytes } from "node:crypto";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
-import { createClient } from "@redis/client";
+import { createRedisClient, type TestRedisClient } from "./redis-client.ts";
 
 type Reply = { readonly result: unknown } | { readonly error: string };
-
-const clientOf = (url: string) => createClient({ url, RESP: 2, maintNotifications: "disabled" });
 
 export class RestProxy implements AsyncDisposable {
   readonly url: string;
@@ -22,9 +20,9 @@ export class RestProxy implements AsyncDisposable {
   prelude = "";
   readonly #scripts: Map<string, string> = new Map();
   readonly #server: Server;
-  readonly #redis: ReturnType<typeof clientOf>;
+  readonly #redis: TestRedisClient;
 
-  private constructor(redis: ReturnType<typeof clientOf>, server: Server, port: number, token: string) {
+  private constructor(redis: TestRedisClient, server: Server, port: number, token: string) {
     this.#redis = redis;
     this.#server = server;
     this.url = `http://127.0.0.1:${port}`;
@@ -33,7 +31,7 @@ export class RestProxy implements AsyncDisposable {
   }
 
   static async start(url: string): Promise<RestProxy> {
-    const redis = clientOf(url);
+    const redis = createRedisClient(url);
     redis.on("error", () => {});
     await redis.connect();
     const server = createServer();

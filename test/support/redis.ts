@@ -1,10 +1,10 @@
 // Runs a temporary Redis server on a free loopback port, with `appendfsync always`.
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
-import { mkdtempSync, rmSync } from "node:fs";
+import { rmSync } from "node:fs";
 import { connect as dial } from "node:net";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { findProgram } from "../../scripts/debs.ts";
+import { createDataDirectory } from "./data-directory.ts";
 import { freePort } from "./free-port.ts";
 import { requireProgram, requireTool } from "./tools.ts";
 import { until } from "./wait.ts";
@@ -60,7 +60,7 @@ export class RedisServer implements AsyncDisposable {
   readonly port: number;
   readonly #program: Program;
   readonly #settings: RedisSettings;
-  readonly #folder: string = mkdtempSync(join(tmpdir(), "agentmatic-redis-"));
+  readonly #folder: string = createDataDirectory("redis");
   #child: ChildProcess | undefined;
   #log = "";
 
@@ -74,9 +74,10 @@ export class RedisServer implements AsyncDisposable {
   /** Starts the server, or restarts it with the same data and port. */
   async start(): Promise<void> {
     const flags = Object.entries(this.#settings).flatMap(([name, value]) => [`--${name}`, value]);
-    // The shell kills the server when stdin closes, which happens even if this process is killed.
-    const watchdogScript = `"$@" & server=$!; cat > /dev/null; kill -9 $server`;
-    const child = spawn("sh", ["-c", watchdogScript, "sh", this.#program.path, ...flags], {
+    // The shell kills the server when stdin closes, which happens even if this process is killed. It also deletes
+    // the data, unless `kill()` asked to keep it.
+    const watchdogScript = `data=$1; shift; "$@" & server=$!; read keep; kill -9 $server; [ "$keep" ] || rm -rf "$data"`;
+    const child = spawn("sh", ["-c", watchdogScript, "sh", this.#folder, this.#program.path, ...flags], {
       cwd: this.#folder,
       env: { ...process.env, ...this.#program.env },
       stdio: ["pipe", "pipe", "pipe"],
@@ -105,7 +106,7 @@ export class RedisServer implements AsyncDisposable {
     if (!child) return;
     child.ref();
     const exited = new Promise((resolve) => child.once("exit", resolve));
-    child.stdin?.end();
+    child.stdin?.end("keep\n");
     await exited;
     await until(async () => !(await respondsToPing(this.port)), { what: "Redis to exit" });
   }
@@ -122,7 +123,8 @@ let processServer: Promise<RedisServer> | undefined;
 export async function sharedRedis(): Promise<string> {
   const externalUrl = process.env.AGENTMATIC_TEST_REDIS;
   if (externalUrl) return externalUrl;
-  processServer ??= startRedis();
+  // Test files share a process and leave their keys behind.
+  processServer ??= startRedis({ maxmemory: "2gb" });
   return (await processServer).url;
 }
 

@@ -12,6 +12,7 @@ import type { Ownership } from "../../../src/run/peer-ownership.ts";
 import { type EtcdCluster, type EtcdServer, startEtcd } from "../../support/etcd.ts";
 import { start } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { type Fault, FaultProxy } from "./fault-proxy.ts";
 
@@ -20,6 +21,10 @@ const testTimeoutMs = 120_000;
 const longLeaseMs = 60_000;
 
 const frozenLeaseMs = 2_000;
+
+const workloadRuns = isLong ? 3_000 : 600;
+/** A server is killed each time this many runs are done. */
+const killThresholds = isLong ? [500, 1_500] : [100];
 
 /** A clock at 20 times the speed, which shortens the client's ten-second retry deadline. */
 const fastClockPorts: Ports = {
@@ -208,8 +213,8 @@ describe("one server", () => {
       const cluster = "restart";
       const peers = await Promise.all(["a", "b", "c"].map((peer) => joinPeer([server.url], cluster, peer)));
       const load = new Workload(peers);
-      const running = load.run(3_000);
-      for (const threshold of [500, 1_500]) {
+      const running = load.run(workloadRuns);
+      for (const threshold of killThresholds) {
         await until(() => load.done > threshold, { what: "the workload to make progress", timeoutMs: 60_000 });
         await server.kill();
         await server.start();
@@ -246,7 +251,7 @@ describe("one server", () => {
     testTimeoutMs,
   );
 
-  test.each(runtimes().map((runtime) => [runtime.name, runtime] as const))(
+  test.concurrent.each(runtimes().map((runtime) => [runtime.name, runtime] as const))(
     "a %s process that is frozen beyond its lease loses its runs and rejoins",
     async (name, { command }) => {
       const cluster = `frozen-${name}`;
@@ -326,12 +331,15 @@ describe("three servers", () => {
       const cluster = "leader";
       const peers = await Promise.all(["a", "b", "c"].map((peer) => joinPeer(etcd.endpoints, cluster, peer)));
       const load = new Workload(peers);
-      const running = load.run(3_000);
-      for (const threshold of [500, 1_500]) {
+      const running = load.run(workloadRuns);
+      for (const threshold of killThresholds) {
         await until(() => load.done > threshold, { what: "the workload to make progress", timeoutMs: 60_000 });
         const leader = await etcd.leader();
         await leader.kill();
-        await until(() => load.done > threshold + 200, { what: "progress under a new leader", timeoutMs: 60_000 });
+        await until(() => load.done > threshold + (isLong ? 200 : 100), {
+          what: "progress under a new leader",
+          timeoutMs: 60_000,
+        });
         await leader.start();
         await leader.ready();
       }

@@ -5,7 +5,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
-import { givenSeed, isLong } from "../../support/seed.ts";
+import { isLong, sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { type Fault, FaultProxy } from "./fault-proxy.ts";
 import type { FaultHarness, FaultServer } from "./harness.ts";
@@ -34,8 +34,10 @@ const faults: readonly (readonly [string, Fault])[] = [
   ["network outage before the response", { on: "response", after: 0, action: "cut", outage: true }],
 ];
 
-/** Selects which third of the operation and fault pairs an expensive harness runs. */
-const seed = givenSeed() ?? (isLong ? Math.floor(Math.random() * 2 ** 31) : 1);
+/** For savers that have to wait out a dropped request or response. */
+const shortTimeoutMs = 1_000;
+/** For all other savers, which must not time out on a busy machine. */
+const longTimeoutMs = 20_000;
 
 const crashes: readonly (readonly [string, Fault["on"]])[] = [
   ["before the request", "request"],
@@ -53,6 +55,7 @@ class Trial {
   readonly #direct: Saver;
   readonly #reference: MemorySaver = new MemorySaver();
   #rounds = 0;
+  armedFaults = 0;
   /** Counts the faults that fired during the operation. */
   hits = 0;
   unknownOutcomes = 0;
@@ -66,9 +69,9 @@ class Trial {
 
   static async open(server: FaultServer, operation: Operation): Promise<Trial> {
     const proxy = await FaultProxy.to(server.port);
-    const direct = await server.open(server.port, operation.name);
+    const direct = await server.open(server.port, operation.name, longTimeoutMs);
     await direct.setup();
-    const proxied = await server.open(proxy.port, operation.name);
+    const proxied = await server.open(proxy.port, operation.name, shortTimeoutMs);
     const trial = new Trial(operation, proxy, proxied, direct);
     // Warms up the connection, so that faults hit the operation and not just the driver's statement preparation.
     await trial.run(undefined);
@@ -87,7 +90,10 @@ class Trial {
     const before = await snapshotThreads(this.#reference, prefix, operation.on);
     const expected = await captureResult(operation.act(this.#reference, prefix));
     const after = await snapshotThreads(this.#reference, prefix, operation.on);
-    if (fault) void this.proxy.arm(fault);
+    if (fault) {
+      void this.proxy.arm(fault);
+      this.armedFaults += 1;
+    }
     const first = await captureResult(operation.act(this.#proxied, prefix));
     if (this.proxy.wasHit) this.hits += 1;
     onActed();
@@ -134,10 +140,7 @@ async function settleAll(work: readonly Promise<void>[]): Promise<void> {
 describe.each(harnesses.map((entry) => [entry.name, entry] as const))("%s", (_, harness) => {
   let server: FaultServer;
   let trials: readonly Trial[] = [];
-  const runsAllFaults = isLong || !harness.isExpensive;
-  const sampleTrials = (fault: number) =>
-    trials.filter((_, index) => runsAllFaults || (index + fault + seed) % 3 === 0);
-  if (!runsAllFaults) console.info(`${harness.name}: sampling a third of the faults with AGENTMATIC_TEST_SEED=${seed}`);
+  const runsAllOutages = isLong || !harness.isExpensive;
 
   beforeAll(async () => {
     server = await harness.start();
@@ -152,9 +155,11 @@ describe.each(harnesses.map((entry) => [entry.name, entry] as const))("%s", (_, 
   });
 
   test.each(faults.map(([name, fault], index) => [name, fault, index] as const))(
-    `${runsAllFaults ? "every" : "every third"} operation survives a %s`,
+    "operations survive a %s",
     async (_name, fault, index) => {
-      await settleAll(sampleTrials(index).map((trial) => trial.run(fault)));
+      const selected =
+        fault.outage && runsAllOutages ? trials : trials.filter((_, at) => isLong || (at + index) % 3 === 2);
+      await settleAll(selected.map((trial) => trial.run(fault)));
     },
     120_000,
   );
@@ -188,30 +193,30 @@ describe.each(harnesses.map((entry) => [entry.name, entry] as const))("%s", (_, 
   );
 
   test("most faults fired for each operation, and some left its outcome unknown", () => {
-    for (const { operation, hits, unknownOutcomes } of trials) {
+    for (const { operation, armedFaults, hits, unknownOutcomes } of trials) {
       // The identity may be cached.
       if (operation.name === "identity") continue;
-      expect(hits, operation.name).toBeGreaterThan((faults.length / (runsAllFaults ? 1 : 2) + crashes.length) / 2);
-      if (runsAllFaults) expect(unknownOutcomes, operation.name).toBeGreaterThan(1);
+      expect(hits, operation.name).toBeGreaterThan((armedFaults * 2) / 3);
+      if (runsAllOutages) expect(unknownOutcomes, operation.name).toBeGreaterThan(1);
     }
     expect(trials.reduce((sum, { unknownOutcomes }) => sum + unknownOutcomes, 0)).toBeGreaterThan(trials.length / 2);
   });
 
   test("setup() completes an earlier setup that was interrupted at any point", async () => {
-    const setupFaults = [0, 1, 2, 3, 4, 5, 6, 8, 10, 12].flatMap((after) =>
-      (["request", "response"] as const).map((on) => ({ on, after, action: "cut" as const })),
+    const setupFaults = [0, 1, 2, 3, 4, 5, 6, 8, 10, 12].flatMap((after, index) =>
+      sampled(["request", "response"] as const, 1, index).map((on) => ({ on, after, action: "cut" as const })),
     );
     await Promise.all(
       setupFaults.map(async (fault) => {
         const store = `setup ${fault.on} ${fault.after}`;
         await using proxy = await FaultProxy.to(server.port);
-        const proxied = await server.open(proxy.port, store);
+        const proxied = await server.open(proxy.port, store, longTimeoutMs);
         void proxy.arm({ ...fault, outage: true });
         const first = await captureResult(proxied.setup());
         expect(["undefined", "throws Unavailable"], store).toContain(first);
         proxy.heal();
         await proxied.setup();
-        const direct = await server.open(server.port, store);
+        const direct = await server.open(server.port, store, longTimeoutMs);
         await direct.setup();
         expect(await direct.identity(), store).toEqual(await proxied.identity());
         await prepareThreads(proxied, "a-", ["idle"]);

@@ -11,11 +11,11 @@ export const harness: FaultHarness = {
     const { port } = new URL(server.url);
     return {
       port: Number(port),
-      async open(targetPort, store) {
+      async open(targetPort, store, timeoutMs) {
         const url = new URL(server.url);
         url.port = String(targetPort);
         const schema = store.toLowerCase().replaceAll(/\W/g, "_");
-        return new PostgresSaver({ url: url.href, schema, connections: 1, statementTimeoutMs: 1_000 });
+        return new PostgresSaver({ url: url.href, schema, connections: 1, statementTimeoutMs: timeoutMs });
       },
       crash: () => server.stop("SIGQUIT"),
       async restart() {
@@ -29,7 +29,7 @@ export const harness: FaultHarness = {
             )
             .finally(() => sql.end());
         };
-        await until(acceptsQueries, { what: "the server to accept queries", timeoutMs: 20_000 });
+        await until(acceptsQueries, { what: "the server to accept queries", timeoutMs: 20_000, everyMs: 50 });
       },
       [Symbol.asyncDispose]: () => server[Symbol.asyncDispose](),
     };

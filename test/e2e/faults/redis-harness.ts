@@ -12,9 +12,9 @@ function harnessOf(name: string, startServer: () => Promise<RedisServer>): Fault
       const server = await startServer();
       return {
         port: server.port,
-        async open(port, store) {
+        async open(port, store, timeoutMs) {
           const prefix = store.replaceAll(/\W/g, "-");
-          return new RedisSaver({ url: `redis://127.0.0.1:${port}`, prefix, timeoutMs: 1_000 });
+          return new RedisSaver({ url: `redis://127.0.0.1:${port}`, prefix, timeoutMs });
         },
         crash: () => server.kill(),
         restart: () => server.start(),

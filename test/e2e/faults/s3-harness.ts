@@ -15,9 +15,9 @@ function harnessOf(name: string, startServer: () => Promise<S3Server>): FaultHar
       const { options } = await createBucket(server.url);
       return {
         port: Number(new URL(server.url).port),
-        async open(port, store) {
+        async open(port, store, timeoutMs) {
           const prefix = store.replaceAll(/\W/g, "-");
-          return new S3Saver({ ...options(`http://127.0.0.1:${port}`), prefix, timeoutMs: 1_000 });
+          return new S3Saver({ ...options(`http://127.0.0.1:${port}`), prefix, timeoutMs });
         },
         crash: () => server.kill(),
         restart: () => server.start(),

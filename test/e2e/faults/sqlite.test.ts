@@ -2,8 +2,7 @@
  * P7, P20: kills a process during every SQLite write. An acknowledged write must be stored, any other must be atomic,
  * the file must stay intact, and a retry must succeed.
  */
-import { copyFile, mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { copyFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { fileURLToPath } from "node:url";
@@ -12,10 +11,12 @@ import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { equal } from "../../../src/testing/assert.ts";
 import { dumpStore, seedFormat1 } from "../../fixtures/sqlite/sample-data.ts";
+import { bundled } from "../../support/bundle.ts";
+import { createDataDirectory } from "../../support/data-directory.ts";
 import { type Child, start } from "../../support/process.ts";
 import { captureResult, operations, prepareThreads, snapshotThreads } from "./saver-operations.ts";
 
-const program = fileURLToPath(new URL("sqlite-child.ts", import.meta.url));
+const program = bundled("test/e2e/faults/sqlite-child.ts");
 const fixture = fileURLToPath(new URL("../../fixtures/sqlite/format-1.db", import.meta.url));
 const writes = operations.filter(({ isReadOnly }) => !isReadOnly);
 const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
@@ -27,7 +28,7 @@ let path: string;
 let savers: SqliteSaver[];
 
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), "agentmatic-sqlite-"));
+  folder = createDataDirectory("sqlite");
   path = join(folder, "store.db");
   savers = [];
 });

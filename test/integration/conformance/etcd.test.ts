@@ -42,7 +42,7 @@ class Group implements OwnershipGroup, AsyncDisposable {
   }
 }
 
-describe.each([
+describe.concurrent.each([
   ["one server", 1, 0],
   ["three servers, one of them killed", 3, 1],
 ] as const)("%s", (_, size, killed) => {

@@ -1,9 +1,9 @@
 /** The SQLite conformance harness. Each case gets a directory, and each store a file. */
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import type { OpenOptions } from "../../../src/testing/conformance/conformance-case.ts";
+import { createDataDirectory } from "../../support/data-directory.ts";
 import type { Harness, HarnessContext } from "./harness.ts";
 
 export const harness: Harness = {
@@ -13,7 +13,7 @@ export const harness: Harness = {
 };
 
 async function create(): Promise<HarnessContext> {
-  const folder = await mkdtemp(join(tmpdir(), "agentmatic-sqlite-"));
+  const folder = createDataDirectory("sqlite");
   const clients: SqliteSaver[] = [];
   return {
     async open({ store = "main", zone = "", region = "", setup = true }: OpenOptions = {}) {

@@ -1,4 +1,5 @@
-// Saver wrappers must be transparent, so they pass the same suite. The cases are sampled on SQLite.
+// Saver wrappers must be transparent, so they pass the same suite. Each wrapper runs all of it on the memory saver.
+// Their combination runs a sample.
 import { describe, test } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { compressed, encrypted, KeyRing } from "../../../src/savers/mod.ts";
@@ -33,8 +34,9 @@ const variants: readonly (readonly [string, Harness, (saver: Saver) => Saver])[]
 const maxCases = Math.ceil(saverCases.length / 3);
 
 describe.each(variants)("%s", (_, harness, wrap) => {
+  const count = wrap === layers["compressed and encrypted"] ? maxCases : saverCases.length;
   test.each(
-    sampled(saverCases, harness === memory ? saverCases.length : maxCases).map(
+    sampled(saverCases, count, harness === memory ? 1 : 0).map(
       (testCase) => [displayTitle(testCase), testCase] as const,
     ),
   )(

@@ -5,6 +5,7 @@ import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { systemPorts } from "../../../src/ports.ts";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import type { HarnessContext } from "../conformance/harness.ts";
 import {
@@ -69,7 +70,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     const [replicaA, replicaB] = await replicas(2);
     const first = chainGraph(replicaA!.saver, "x");
     const second = chainGraph(same ? replicaA!.saver : replicaB!.saver, "y");
-    for (let round = 0; round < 8; round++) {
+    for (let round = 0; round < (isLong ? 8 : 3); round++) {
       const before = round === 0 ? [] : await logOf(first);
       const results = await Promise.allSettled([
         first.invoke({ log: ["x"] }, config),
@@ -109,7 +110,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     const running = graph.invoke({ log: ["in"] }, sync);
     await gate.reached;
     const watcher = chainGraph(replicaB!.saver);
-    for (let read = 0; read < 20; read++) {
+    for (let read = 0; read < (isLong ? 20 : 3); read++) {
       expect((await watcher.getState(config)).next).toEqual(["b"]);
       expect((await graph.getState(config)).next).toEqual(["b"]);
       for await (const _state of watcher.getStateHistory(config)) break;

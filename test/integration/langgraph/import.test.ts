@@ -1,6 +1,5 @@
 // Imports databases written by LangGraph.js's own checkpointers, and continues their threads.
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync, type SQLInputValue } from "node:sqlite";
 import { pathToFileURL } from "node:url";
@@ -14,10 +13,12 @@ import { AgentmaticSaver, importThreads, openSource } from "../../../adapters/la
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { encrypted, KeyRing } from "../../../src/savers/mod.ts";
-import { root } from "../../support/imports.ts";
+import { bundled } from "../../support/bundle.ts";
+import { createDataDirectory } from "../../support/data-directory.ts";
 import { startPgBouncer } from "../../support/pgbouncer.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run } from "../../support/process.ts";
+import { isLong, sampled } from "../../support/seed.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { chainGraph, featureGraph } from "./sample-graphs.ts";
 
@@ -28,11 +29,13 @@ interface SourceDatabase {
   close(): Promise<void>;
 }
 
+const command = bundled("bin/agentmatic-import.ts");
+
 let folder: string;
 const resources: { close(): Promise<void> }[] = [];
 
-beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), "agentmatic-import-"));
+beforeEach(() => {
+  folder = createDataDirectory("import");
 });
 
 afterEach(async () => {
@@ -136,7 +139,7 @@ async function allTuples(checkpointer: BaseCheckpointSaver, threadId: string): P
 describe.each([
   ["postgres", createPostgresSource],
   ["sqlite", createSqliteSource],
-] as const)("an import from LangGraph.js's %s", (_name, createSource) => {
+] as const)("an import from LangGraph.js's %s", (name, createSource) => {
   async function createSeededSource(): Promise<SourceDatabase> {
     const from = await createSource();
     resources.push(from);
@@ -144,7 +147,7 @@ describe.each([
     return from;
   }
 
-  it.each(["memory:", "sqlite", "postgres"])(
+  it.each(sampled(["memory:", "sqlite", "postgres"], 2, name === "postgres" ? 0 : 2))(
     "copies every checkpoint and write into %s, where the threads continue",
     async (kind) => {
       const from = await createSeededSource();
@@ -252,7 +255,6 @@ describe.each([
     await store.setup();
     await chainGraph(new AgentmaticSaver(store), "own").invoke({ log: [] }, threadConfig("waits"));
     await store.close();
-    const command = join(root, "bin", "agentmatic-import.ts");
     const args = [command, "--from", from.url, "--to", to];
     const dry = await run(process.execPath, [...args, "--dry-run", "--thread", "done"]);
     expect(summaryCounts(dry.output)).toEqual({ imported: 1, existing: 0, conflicting: 0, empty: 0, failed: 0 });
@@ -260,6 +262,8 @@ describe.each([
     expect(output).toMatch(/^waits: taken$/m);
     expect(summaryCounts(output)).toEqual({ imported: 2, existing: 0, conflicting: 1, empty: 0, failed: 0 });
     expect(code).toBe(1);
+    // The remaining checks do not depend on the kind of source.
+    if (name === "postgres" && !isLong) return;
     const fresh = await createDatabase();
     const early = await run(process.execPath, [command, "--from", from.url, "--to", fresh, "--dry-run"]);
     expect(summaryCounts(early.output)).toMatchObject({ imported: 3 });
@@ -276,7 +280,7 @@ describe.each([
     const to = `sqlite:${join(folder, "encrypted.db")}`;
     const key = `k1:${Buffer.alloc(32, 1).toString("base64")}`;
     const env = { AGENTMATIC_ENCRYPTION_KEYS: key };
-    const args = [join(root, "bin", "agentmatic-import.ts"), "--from", from.url, "--to", to];
+    const args = [command, "--from", from.url, "--to", to];
     expect(await run(process.execPath, args, { env })).toMatchObject({ code: 0 });
     const store = await openStore(to);
     resources.push(store);
@@ -348,7 +352,7 @@ describe("the Postgres source", () => {
 
   it("keeps the password out of the command's output", async () => {
     const url = "postgres://u:hunter2#x@127.0.0.1/db";
-    const args = [join(root, "bin", "agentmatic-import.ts"), "--from", url, "--to", "memory:"];
+    const args = [command, "--from", url, "--to", "memory:"];
     const { code, output } = await run(process.execPath, args);
     expect(output).toMatch(/^agentmatic-import: from: .*\n$/);
     expect(output).not.toContain("hunter2");
@@ -358,7 +362,7 @@ describe("the Postgres source", () => {
   it("is closed, so that the command exits, if the target URL is invalid", async () => {
     const from = await createPostgresSource();
     resources.push(from);
-    const args = [join(root, "bin", "agentmatic-import.ts"), "--from", from.url, "--to", "nowhere://x"];
+    const args = [command, "--from", from.url, "--to", "nowhere://x"];
     expect(await run(process.execPath, args)).toMatchObject({ code: 2 });
   });
 });

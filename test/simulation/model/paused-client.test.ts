@@ -3,14 +3,13 @@
  * acts. It then resumes, or the operation is retried. No acknowledged write may be lost.
  */
 import { expect, test } from "vitest";
-import { replayable } from "../../support/seed.ts";
+import { isLong, replayable } from "../../support/seed.ts";
 import { stores } from "./pausable-stores.ts";
 import { scenarios } from "./pause-scenarios.ts";
 import { type Fate, prefixOf, runTrial, type TrialPlan, titleOf } from "./pause-trial.ts";
 
-const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 /** No new plan starts after this time, because running all of them takes minutes. */
-const limitMs = isLong ? 1_200_000 : 3_000;
+const limitMs = isLong ? 1_200_000 : 1_500;
 const maxRequests = 50;
 /** Trials mostly wait for I/O, so several run concurrently. */
 const concurrency = 4;

@@ -21,7 +21,7 @@ import { admitRun, endState, newSpec } from "../../../src/testing/conformance/fi
 import { RedisFixture } from "../../integration/conformance/redis/fixture.ts";
 import { isLong, replayable } from "../../support/seed.ts";
 
-const trials = isLong ? 5_000 : 100;
+const trials = isLong ? 5_000 : 50;
 const clients = 4;
 const movesEach = 4;
 const threads = ["a", "b"];

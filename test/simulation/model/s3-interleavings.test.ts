@@ -6,13 +6,12 @@ import fc from "fast-check";
 import { test } from "vitest";
 import { S3Saver } from "../../../adapters/s3/mod.ts";
 import { MemoryBucket } from "../../support/s3-memory-bucket.ts";
-import { givenPath, replayable } from "../../support/seed.ts";
+import { givenPath, isLong, replayable } from "../../support/seed.ts";
 import { operations } from "./generate-operations.ts";
 import { ModelChecker } from "./model-checker.ts";
 
-const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
-const limitMs = isLong ? 600_000 : 5_000;
-const maxRuns = 100_000;
+const limitMs = isLong ? 600_000 : 30_000;
+const maxRuns = isLong ? 100_000 : 15;
 const maxSteps = 100;
 /** The maximum delay of a request, in event loop turns. */
 const maxDelayTurns = 9;

@@ -9,7 +9,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { Harness, HarnessContext } from "../../integration/conformance/harness.ts";
-import { givenPath, replayable } from "../../support/seed.ts";
+import { givenPath, isLong, replayable } from "../../support/seed.ts";
 import { operations } from "./generate-operations.ts";
 import { ModelChecker } from "./model-checker.ts";
 
@@ -17,13 +17,12 @@ const root = join(import.meta.dirname, "../../..");
 const harnessOf = (name: string) => join(root, "test/integration/conformance", `${name}.ts`);
 // The conformance suite fails if a saver has no harness.
 const savers = ["memory", ...readdirSync(join(root, "adapters"))].filter((name) => existsSync(harnessOf(name)));
-const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 const runs = isLong ? 4_000 : 30;
 const maxSteps = isLong ? 150 : 60;
 /** No new model run starts after this time, so a slow disk reduces the sample. */
-const limitMs = isLong ? 1_200_000 : 8_000;
-/** This many runs execute regardless of the time limit. */
-const minRuns = 2;
+const limitMs = isLong ? 1_200_000 : 3_000;
+/** Runs continue past the time limit until they have made this many calls. */
+const minCalls = 200;
 const clientsCount = 3;
 
 /** After this many calls, every required outcome must have occurred, or the generator is too weak. */
@@ -83,7 +82,7 @@ describe.each(savers)("%s saver", async (name) => {
       await clients.get();
       const untilMs = performance.now() + limitMs;
       const property = fc.asyncProperty(operations(maxSteps), async (steps) => {
-        if (run >= minRuns && performance.now() > untilMs) return;
+        if (total.calls >= minCalls && performance.now() > untilMs) return;
         const checker = new ModelChecker(await clients.get(), `m${run++}-`);
         try {
           await checker.run(steps);

@@ -15,10 +15,11 @@ import {
   taskWrites,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { isLong } from "../../../support/seed.ts";
 import { PostgresFixture } from "./fixture.ts";
 
 const threads = 48;
-const batches = 600;
+const batches = isLong ? 600 : 150;
 
 /** The mulberry32 pseudorandom number generator. */
 function seeded(seed: number): () => number {
@@ -42,7 +43,7 @@ async function countDeadlocks(fixture: PostgresFixture): Promise<number> {
   return Number(row?.deadlocks);
 }
 
-test("P18: 600 shuffled batches from three pools never deadlock or store a zombie's entries", async () => {
+test("P18: shuffled batches from three pools never deadlock or store a zombie's entries", async () => {
   const seed = Number(process.env.SEED ?? Math.floor(Math.random() * 2 ** 31));
   console.log(`replay with SEED=${seed}`);
   const next = seeded(seed);

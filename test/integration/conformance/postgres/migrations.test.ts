@@ -18,6 +18,7 @@ import {
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { dumpStore, seedFormat1, seedFormat2, seedFormat3 } from "../../../fixtures/sqlite/sample-data.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
+import { bundled } from "../../../support/bundle.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { start } from "../../../support/process.ts";
 import { until } from "../../../support/wait.ts";
@@ -25,7 +26,7 @@ import { errorWith } from "../error-with.ts";
 import { PostgresFixture } from "./fixture.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/postgres");
-const program = join(import.meta.dirname, "../../../../bin/agentmatic-worker.ts");
+const program = bundled("bin/agentmatic-worker.ts");
 const dayMs = 24 * 60 * 60 * 1000;
 
 /** Creates a database from the fixture of the given format, and returns its URL. */

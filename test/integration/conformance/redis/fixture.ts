@@ -1,20 +1,20 @@
 /** Shared helpers for the Redis tests: an isolated store and a fault-injecting proxy. */
 import { randomBytes } from "node:crypto";
 import { createServer, connect as dial, type Server, type Socket } from "node:net";
-import { createClient } from "@redis/client";
 import { RedisSaver, type RedisSaverOptions } from "../../../../adapters/redis/mod.ts";
 import { sharedRedis } from "../../../support/redis.ts";
+import { createRedisClient, type TestRedisClient } from "../../../support/redis-client.ts";
 
 /** An isolated key prefix and the savers opened on it. */
 export class RedisFixture implements AsyncDisposable {
   readonly url: string;
   readonly prefix: string = `fixture-${randomBytes(6).toString("hex")}`;
   readonly #savers: RedisSaver[] = [];
-  readonly #client: ReturnType<typeof clientOf>;
+  readonly #client: TestRedisClient;
 
   private constructor(url: string) {
     this.url = url;
-    this.#client = clientOf(url);
+    this.#client = createRedisClient(url);
     this.#client.on("error", () => {});
   }
 
@@ -56,10 +56,6 @@ export class RedisFixture implements AsyncDisposable {
     for (const saver of this.#savers) await saver.close();
     if (this.#client.isOpen) this.#client.destroy();
   }
-}
-
-function clientOf(url: string) {
-  return createClient({ url, RESP: 2, maintNotifications: "disabled" });
 }
 
 /** A TCP proxy that measures traffic and can drop responses, stop forwarding or refuse connections. */

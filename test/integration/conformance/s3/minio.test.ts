@@ -1,10 +1,11 @@
 /** P22, P23 on MinIO, which maps keys to file paths and accepts `If-Match` on a missing key. */
 import { afterAll, beforeAll } from "vitest";
+import { deltaCases } from "../../../../src/testing/conformance/cases/channel-deltas.ts";
 import { storeCases } from "../../../../src/testing/conformance/cases/store-setup.ts";
 import { saverCases } from "../../../../src/testing/mod.ts";
 import { startMinio } from "../../../support/minio.ts";
 import { createBucket, type S3Server, type TestBucket } from "../../../support/s3.ts";
-import { sampled } from "../../../support/seed.ts";
+import { isLong, sampled } from "../../../support/seed.ts";
 import { runSuite } from "../run-suite.ts";
 import { contextOn } from "../s3.ts";
 
@@ -18,5 +19,8 @@ beforeAll(async () => {
 afterAll(() => server?.stop());
 
 // The store cases always run, because MinIO differs from Ceph's gateway on IDs and members.
-const others = saverCases.filter((testCase) => !storeCases.includes(testCase));
+// The delta cases make over a thousand commits and use no other kind of request, so only long runs repeat them here.
+const others = saverCases.filter(
+  (testCase) => !storeCases.includes(testCase) && (isLong || !deltaCases.includes(testCase)),
+);
 runSuite("s3 saver on MinIO", async () => contextOn(bucket), undefined, [...storeCases, ...sampled(others, 8)]);

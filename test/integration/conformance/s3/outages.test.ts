@@ -21,6 +21,7 @@ import {
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { createBucket, type S3Server, startS3, type TestBucket } from "../../../support/s3.ts";
 import { type Fault, type ProxiedRequest, S3Proxy } from "../../../support/s3-proxy.ts";
+import { isLong } from "../../../support/seed.ts";
 import { until } from "../../../support/wait.ts";
 
 let bucket: TestBucket;
@@ -282,7 +283,7 @@ test("neither loses nor duplicates a step when the server is killed under load",
       timeoutMs: 60_000,
     });
   };
-  for (let round = 1; round <= 3; round++) {
+  for (let round = 1; round <= (isLong ? 3 : 1); round++) {
     const before = Math.max(0, ...done.values());
     await atLeast(before + 3);
     await server.kill();

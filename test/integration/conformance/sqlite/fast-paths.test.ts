@@ -1,8 +1,7 @@
 /**
  * The SQLite saver skips row reads, row writes, recompilation and event-loop yields. None of that may affect results.
  */
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
@@ -21,13 +20,14 @@ import {
   nextCommit,
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { createDataDirectory } from "../../../support/data-directory.ts";
 import { definePlainSuperstepTests } from "../plain-superstep-tests.ts";
 
 let folder: string;
 let path: string;
 
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), "agentmatic-sqlite-"));
+  folder = createDataDirectory("sqlite");
   path = join(folder, "store.db");
 });
 

@@ -1,6 +1,5 @@
 // Pruning and expiry on SQLite: disk space, index use, corruption and concurrency.
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -17,6 +16,7 @@ import {
   nextCommit,
   taskWrites,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { createDataDirectory } from "../../../support/data-directory.ts";
 
 let folder: string;
 let path: string;
@@ -24,7 +24,7 @@ let db: DatabaseSync;
 let savers: SqliteSaver[];
 
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), "agentmatic-sqlite-"));
+  folder = createDataDirectory("sqlite");
   path = join(folder, "store.db");
   savers = [];
   await openSaver();

@@ -1,6 +1,5 @@
 // setup() migrates old files, and older processes that still have them open get a clear error.
-import { copyFile, mkdtemp, readdir, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { copyFile, readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { afterEach, beforeEach, expect, test } from "vitest";
@@ -16,8 +15,15 @@ import {
   requireRun,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { dumpStore, seedFormat1, seedFormat2, seedFormat3, seedPlainSteps } from "../../../fixtures/sqlite/sample-data.ts";
+import {
+  dumpStore,
+  seedFormat1,
+  seedFormat2,
+  seedFormat3,
+  seedPlainSteps,
+} from "../../../fixtures/sqlite/sample-data.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
+import { createDataDirectory } from "../../../support/data-directory.ts";
 import { errorWith } from "../error-with.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/sqlite");
@@ -26,7 +32,7 @@ let path: string;
 let savers: SqliteSaver[];
 
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), "agentmatic-sqlite-"));
+  folder = createDataDirectory("sqlite");
   path = join(folder, "store.db");
   savers = [];
 });

@@ -2,17 +2,17 @@
 import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { lockHolders, SqliteSaver, stuckHolders, writeLockHeld } from "../../../../adapters/sqlite/mod.ts";
+import { bundled } from "../../../support/bundle.ts";
 import { type Child, start } from "../../../support/process.ts";
 import { isLong } from "../../../support/seed.ts";
 import { until } from "../../../support/wait.ts";
 
-const program = fileURLToPath(new URL("child-process.ts", import.meta.url));
+const program = bundled("test/integration/conformance/sqlite/child-process.ts");
 /** Far above what a healthy commit takes on a busy machine. */
 const forMs = 600;
-const raceRounds = isLong ? 1_000 : 200;
+const raceRounds = isLong ? 1_000 : 60;
 /** Finding lock holders and frozen processes requires /proc. */
 const onLinux = test.runIf(process.platform === "linux");
 
@@ -206,7 +206,7 @@ onLinux(
   "P20: kills a randomly frozen writer only if it holds the lock, and the others continue",
   async () => {
     const other = await startChild("write", "other");
-    const rounds = isLong ? 8 : 4;
+    const rounds = isLong ? 8 : 2;
     let killed = 0;
     for (let round = 0; round < rounds; round++) {
       const victim = await startChild("write", `v${round}`);

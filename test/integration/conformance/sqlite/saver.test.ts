@@ -1,6 +1,5 @@
 /** Behaviour specific to SQLite: options, file handling and group commit. */
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
@@ -10,6 +9,7 @@ import { format } from "../../../../adapters/sqlite/sql/migrations.ts";
 import type { Commit, Fence } from "../../../../src/checkpoint/saver.ts";
 import type { RunSpec } from "../../../../src/run/record.ts";
 import { admitAndClaim, admitRun, nextCommit } from "../../../../src/testing/conformance/fixtures.ts";
+import { createDataDirectory } from "../../../support/data-directory.ts";
 import { errorWith } from "../error-with.ts";
 
 let folder: string;
@@ -17,7 +17,7 @@ let path: string;
 let stores: SqliteSaver[];
 
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), "agentmatic-sqlite-"));
+  folder = createDataDirectory("sqlite");
   path = join(folder, "store.db");
   stores = [];
 });
