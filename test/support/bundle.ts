@@ -14,8 +14,12 @@ const entries = [
   "bin/agentmatic-worker.ts",
   "bin/agentmatic-import.ts",
   "adapters/host/liveness/liveness-thread.ts",
+  "src/mod.ts",
+  // Otherwise this is inlined into the CLI, and the chunk that imports it deadlocks on the CLI's top-level await.
+  "src/savers/retention/erasure.ts",
   "test/fixtures/graphs.ts",
   "test/e2e/cluster/graphs.ts",
+  "test/e2e/cluster/langgraph-graphs.ts",
   "test/e2e/cluster/rollout-graphs.ts",
   "test/e2e/cluster/stream-graphs.ts",
   "test/e2e/cluster/version-graphs.ts",

@@ -4,13 +4,14 @@ import { expect, test } from "vitest";
 import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
 import { Autoscaler, syncMs } from "../../simulation/cluster/autoscaling/autoscaler.ts";
 import { evaluate, readRules } from "../../simulation/cluster/autoscaling/burst-scenario.ts";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, readMetric, type WorkerProcess } from "./support/cluster.ts";
 import { cleanVerdict } from "./support/durability-checker.ts";
 import { LoadGenerator, startRelay } from "./support/load-generator.ts";
 
 const [slots, maxReplicas, busyLanes] = [2, 3, 10];
-const input = { rounds: 8, width: 2, ms: 40 };
+const input = isLong ? { rounds: 8, width: 2, ms: 40 } : { rounds: 3, width: 2, ms: 100 };
 const testTimeoutMs = 300_000;
 
 test(
@@ -43,7 +44,12 @@ test(
     await until(async () => (await decide()) === maxReplicas, { what: "the maximum number of workers", ...options });
     await heavyLoad.stop();
     const lightLoad = new LoadGenerator(1, (runId) => start(`calm-${runId}`));
-    await until(async () => (await decide()) === 1, { what: "one worker to be left", ...options });
+    // Scaling down takes about 25 decisions, because of the stabilization window.
+    await until(async () => (await decide()) === 1, {
+      what: "one worker to be left",
+      ...options,
+      everyMs: isLong ? 500 : 100,
+    });
     await lightLoad.stop();
     expect(Math.max(...sizes)).toBe(maxReplicas);
     expect(await cluster.verdict()).toMatchObject({

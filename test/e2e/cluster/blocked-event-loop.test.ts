@@ -1,6 +1,6 @@
 /** A worker whose event loop is blocked by a node is busy, not dead (docs/internals/protocol.md, P5, P14). */
 import { expect, test } from "vitest";
-import { sampled } from "../../support/seed.ts";
+import { isLong, sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { hog, type RelayInput } from "./graphs.ts";
 import { bindGraph } from "./support/bind-graph.ts";
@@ -8,7 +8,7 @@ import { Cluster, readMetric } from "./support/cluster.ts";
 import { cleanVerdict } from "./support/durability-checker.ts";
 import { LoadGenerator, startRelay } from "./support/load-generator.ts";
 
-const small: RelayInput = { rounds: 3, width: 2, ms: 20 };
+const small: RelayInput = isLong ? { rounds: 3, width: 2, ms: 20 } : { rounds: 2, width: 2, ms: 150 };
 
 /** Blocks a worker's event loop for `ms` in one run's first attempt, under background load. */
 async function runBlockingNode(
@@ -27,7 +27,7 @@ async function runBlockingNode(
   const load = new LoadGenerator(4, async (runId) => (await startRelay(cluster, coordinator, runId, small)).end);
   await until(() => cluster.starts().length > 20, { what: "the background load to start", timeoutMs: 30_000 });
   const graph = bindGraph(hog, coordinator, cluster.saver);
-  const handle = await graph.start({ ms, attempts: 1 }, { threadId: "t-hog", runId: "hog" }, []);
+  const handle = await graph.start({ ms, attempts: 1, idle: !isLong }, { threadId: "t-hog", runId: "hog" }, []);
   cluster.accepted.push("hog");
   const start = await until(() => cluster.starts("hog")[0], { what: "the blocking node to start", timeoutMs: 30_000 });
   const worker = workers.find(({ pid }) => pid === start.pid)!;
@@ -42,7 +42,7 @@ async function runBlockingNode(
 }
 
 // The first timeout is the default. The second outlasts the ping timeouts of two successive connections.
-test.each(sampled([3_000, 30_000]))(
+test.concurrent.each(sampled([3_000, 30_000]))(
   "does not hand off or repeat tasks when a node blocks for ten seconds (silentMs %i)",
   async (silentMs) => {
     await using cluster = await Cluster.open("sqlite");
@@ -56,7 +56,7 @@ test.each(sampled([3_000, 30_000]))(
   },
 );
 
-test("hands off the run when a node blocks for longer than --busy-ms", async () => {
+test.concurrent("hands off the run when a node blocks for longer than --busy-ms", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { handedOff } = await runBlockingNode(cluster, 10_000, { busyMs: 2_000 });
   expect(handedOff).toContain("hog");

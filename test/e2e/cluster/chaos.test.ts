@@ -8,7 +8,7 @@ import type { Coordinator } from "../../../adapters/cluster/mod.ts";
 import { AgentmaticError } from "../../../src/mod.ts";
 import { isLong, replayable, sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
-import { type ChaosContext, faultKinds, injectFault, proxiedUrl, shuffleFaults } from "./support/chaos-faults.ts";
+import { applicableFaults, type ChaosContext, faultKinds, injectFault, proxiedUrl } from "./support/chaos-faults.ts";
 import { type Cluster, everyStore } from "./support/cluster.ts";
 import { cleanVerdict, type Verdict } from "./support/durability-checker.ts";
 import {
@@ -18,6 +18,7 @@ import {
   startRelay,
   type ThreadPosition,
 } from "./support/load-generator.ts";
+import { shuffleFaults } from "./support/shuffle-faults.ts";
 import { openStoreOutage } from "./support/store-outage.ts";
 import { TcpProxy } from "./support/tcp-proxy.ts";
 
@@ -25,7 +26,7 @@ const faults = Number(process.env.AGENTMATIC_CHAOS_FAULTS) || (isLong ? 150 : fa
 const workerCount = 3;
 const lanes = 4;
 const runsPerThread = 3;
-const input = { rounds: 5, width: 2, ms: 40 };
+const input = isLong ? { rounds: 5, width: 2, ms: 40 } : { rounds: 3, width: 2, ms: 80 };
 /** A worker may start tasks for two thirds of its lease, so that window has closed when its heartbeat times out. */
 const limits = { silentMs: 2_000, leaseMs: 3_000, takeoverMs: 3_000 };
 /** All runs must finish within this time after the last fault, even on a loaded machine. */
@@ -64,7 +65,7 @@ describe.runIf(process.platform === "linux").concurrent("chaos", () => {
         await cluster.ready(coordinator, workerCount);
 
         const load = new QueuedRunLoad(cluster, coordinator);
-        const next = shuffleFaults(context);
+        const next = shuffleFaults(applicableFaults(context), random);
         const faultCounts: Record<string, number> = {};
         for (let n = 0; n < faults; n++) {
           const fault = next.next().value;

@@ -8,11 +8,10 @@ import { bundled } from "../../support/bundle.ts";
 import { type Child, run, start } from "../../support/process.ts";
 import { until } from "../../support/wait.ts";
 
-const root = join(import.meta.dirname, "../../..");
-const command = [process.execPath, "--no-warnings", join(root, "bin", "agentmatic.ts")] as const;
+const command = [process.execPath, "--no-warnings", bundled("bin/agentmatic.ts")] as const;
 
 const graphs = (word: string) => `
-import { Annotation, END, START, StateGraph } from ${JSON.stringify(join(root, "src", "mod.ts"))};
+import { Annotation, END, START, StateGraph } from ${JSON.stringify(bundled("src/mod.ts"))};
 const state = { text: Annotation(), notes: Annotation({ reducer: (a, b) => [...a, ...b], default: () => [] }) };
 export const mail = new StateGraph(state)
   .addNode("read", ({ text }) => ({ notes: [\`${word} \${text}\`] }))
@@ -40,7 +39,7 @@ afterAll(async () => {
 });
 
 async function agentmatic(...args: string[]): Promise<{ readonly code: number | null; readonly output: string }> {
-  return await run(process.execPath, ["--no-warnings", bundled("bin/agentmatic.ts"), "--server", server, ...args], {
+  return await run(command[0], [...command.slice(1), "--server", server, ...args], {
     cwd: folder,
   });
 }

@@ -3,6 +3,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { decodeValue, type RunState } from "../../../src/mod.ts";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { gated, relay } from "./graphs.ts";
 import { bindGraph } from "./support/bind-graph.ts";
@@ -30,13 +31,16 @@ describe.concurrent("coordinators", () => {
       // The workers keep renewing their leases without a coordinator.
       const leases = async () => (await readRunStates(cluster)).filter(({ owner }) => owner).map(({ lease }) => lease);
       const before = await leases();
-      await until(async () => (await leases()).every((lease, n) => lease >= before[n]! + 2), { what: "two renewals" });
+      await until(async () => (await leases()).every((lease, n) => lease >= before[n]! + 2), {
+        what: "two renewals",
+        everyMs: 100,
+      });
 
       const coordinator = cluster.coordinator([a!.address, b!.address], { takeoverMs });
       await coordinator.connect();
       await until(async () => (await readRunStates(cluster)).every((state) => state.coordinator === coordinator.id), {
         what: "the new coordinator to own every run",
-        timeoutMs: 20_000,
+        everyMs: 100,
       });
       // Running runs are reattached without restarting. Queued runs get a new attempt, which invalidates any dispatch
       // that the dead coordinator sent.
@@ -77,7 +81,6 @@ describe.concurrent("coordinators", () => {
       await Promise.all(replicas.map((replica) => replica.connect()));
       await until(() => onA.every((runId) => cluster.starts(runId).some(({ attempt }) => attempt === 2)), {
         what: "the dead worker's runs to resume elsewhere",
-        timeoutMs: 20_000,
       });
       // A replica must observe an unchanged lease for the whole timeout, measured from its own start.
       expect(nowMs() - t).toBeGreaterThanOrEqual(takeoverMs);
@@ -104,7 +107,7 @@ describe.concurrent("coordinators", () => {
       const coordinator = cluster.coordinator(addresses, { takeoverMs });
       await cluster.ready(coordinator, 2);
       // There are more runs than slots, so some are still queued when their coordinator is frozen.
-      const input = { rounds: 8, width: 2, ms: 40 };
+      const input = isLong ? { rounds: 8, width: 2, ms: 40 } : { rounds: 3, width: 2, ms: 120 };
       const runs = Array.from({ length: 12 }, (_, n) => ({ runId: `c${n}`, graph: "relay", input }) as const);
       const [child, ...localRuns] = await Promise.all([
         cluster.coordinatorChild({ workers: addresses, takeoverMs, runs }),
@@ -127,7 +130,7 @@ describe.concurrent("coordinators", () => {
       });
       child.signal("SIGCONT");
       // The resumed coordinator must still report each outcome to its callers.
-      for (const { runId } of runs) await child.line(new RegExp(`^ended ${runId} succeeded$`), { timeoutMs: 20_000 });
+      for (const { runId } of runs) await child.line(new RegExp(`^ended ${runId} succeeded$`));
       expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(24), staleStarts: 0 });
       const records = await Promise.all(cluster.accepted.map((runId) => cluster.saver.getRun(runId)));
       for (const record of records) {
@@ -149,7 +152,10 @@ describe.concurrent("coordinators", () => {
       const workers = await cluster.startWorkers(2);
       const addresses = workers.map(({ address }) => address);
       const input = { rounds: 1, width: 1, ms: 5 };
-      const runs = Array.from({ length: 150 }, (_, n) => ({ runId: `a${n}`, graph: "relay", input }) as const);
+      const runs = Array.from(
+        { length: isLong ? 150 : 50 },
+        (_, n) => ({ runId: `a${n}`, graph: "relay", input }) as const,
+      );
       const child = await cluster.spawnCoordinator({ workers: addresses, takeoverMs, runs });
       await child.line(/^accepted /, { timeoutMs: 30_000 });
       await child.kill();
@@ -166,7 +172,6 @@ describe.concurrent("coordinators", () => {
         (await cluster.saver.listRuns({ statuses: ["queued", "running"], limit: 1000 })).length;
       await until(async () => (await countUnfinished()) === 0, {
         what: "every stored run to end",
-        timeoutMs: 20_000,
         everyMs: 100,
       });
       await Promise.all(runs.map(async ({ runId }) => (await startRelay(cluster, coordinator, runId, input)).end));

@@ -3,13 +3,14 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/mod.ts";
+import { isLong } from "../../support/seed.ts";
 import { hasSmallDisks, SmallDisk } from "../../support/small-disk.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster } from "./support/cluster.ts";
 import { cleanVerdict } from "./support/durability-checker.ts";
 import { startRelay } from "./support/load-generator.ts";
 
-const input = { rounds: 40, width: 2, ms: 40 };
+const input = isLong ? { rounds: 40, width: 2, ms: 40 } : { rounds: 10, width: 2, ms: 160 };
 const small = { rounds: 1, width: 1, ms: 5 };
 const runs = 8;
 

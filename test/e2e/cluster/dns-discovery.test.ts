@@ -4,15 +4,18 @@ import { ClusterConfig, type Coordinator } from "../../../adapters/cluster/mod.t
 import { systemPorts } from "../../../src/ports.ts";
 import { DnsServer } from "../../support/dns-server.ts";
 import { freePort } from "../../support/free-port.ts";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster } from "./support/cluster.ts";
 import { cleanVerdict } from "./support/durability-checker.ts";
 import { computePercentiles, formatPercentiles, LoadGenerator, startRelay } from "./support/load-generator.ts";
 
 const name = "workers.test";
-const input = { rounds: 3, width: 2, ms: 30 };
+const input = isLong ? { rounds: 3, width: 2, ms: 30 } : { rounds: 2, width: 2, ms: 100 };
 const everyMs = 300;
 const lanes = 6;
+/** These runs take long enough for several DNS lookups. */
+const runsPerOutage = (isLong ? 5 : 3) * lanes;
 
 function hostsOf(coordinator: Coordinator): string[] {
   const up = coordinator.workers().filter(({ healthy, draining }) => healthy && !draining);
@@ -54,10 +57,10 @@ describe.runIf(process.platform === "linux")("discovery", () => {
     // Known workers must be kept when DNS returns no records or is down.
     const knownHosts = hostsOf(coordinator);
     await dns.setHosts({});
-    await waitForMoreRuns(5 * lanes, "while the name has no addresses");
+    await waitForMoreRuns(runsPerOutage, "while the name has no addresses");
     expect(hostsOf(coordinator)).toEqual(knownHosts);
     await dns.stop();
-    await waitForMoreRuns(5 * lanes, "without a name server");
+    await waitForMoreRuns(runsPerOutage, "without a name server");
     expect(hostsOf(coordinator)).toEqual(knownHosts);
     await dns.start();
 

@@ -6,6 +6,7 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import type { RelayInput } from "./graphs.ts";
 import { Cluster, readyz, storeKinds } from "./support/cluster.ts";
@@ -13,7 +14,7 @@ import { cleanVerdict } from "./support/durability-checker.ts";
 import { nowMs } from "./support/execution-log.ts";
 import { runsInFlight, startGated, startRelay } from "./support/load-generator.ts";
 
-const input: RelayInput = { rounds: 12, width: 3, ms: 50 };
+const input: RelayInput = isLong ? { rounds: 12, width: 3, ms: 50 } : { rounds: 5, width: 3, ms: 150 };
 
 /** Returns the PID of the worker that started the gated run's blocking step. */
 function gatedRunPid(cluster: Cluster): number | undefined {

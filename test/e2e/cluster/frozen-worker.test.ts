@@ -2,6 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { lockHolders } from "../../../adapters/sqlite/mod.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import type { RelayInput } from "./graphs.ts";
 import {
@@ -18,15 +19,17 @@ import { nowMs } from "./support/execution-log.ts";
 import {
   computePercentiles,
   formatPercentiles,
+  LoadGenerator,
   measureHandoffs,
   runsInFlight,
   startRelay,
 } from "./support/load-generator.ts";
 
 const fencedOut = "agentmatic_fenced_out_total";
-const runs = 8;
-/** These runs last well beyond the heartbeat timeout. */
-const input: RelayInput = { rounds: 40, width: 2, ms: 60 };
+const runs = isLong ? 8 : 6;
+const workerCount = isLong ? 3 : 2;
+/** These runs outlast the heartbeat timeout. */
+const input: RelayInput = isLong ? { rounds: 40, width: 2, ms: 60 } : { rounds: 10, width: 2, ms: 150 };
 
 /**
  * Freezes a busy worker outside a transaction. Inside one it would have to be killed, and the runs would finish while
@@ -54,9 +57,9 @@ describe.runIf(process.platform === "linux")("zombies", () => {
     "%s: hands off a frozen worker's runs, fences it when it resumes and then gives it new runs",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
-      const workers = await cluster.startWorkers(3);
+      const workers = await cluster.startWorkers(workerCount);
       const coordinator = cluster.coordinator(workers.map(({ address }) => address));
-      await cluster.ready(coordinator, 3);
+      await cluster.ready(coordinator, workerCount);
       const ends = await Promise.all(
         Array.from({ length: runs }, (_, n) => startRelay(cluster, coordinator, `r${n}`, input)),
       );
@@ -74,11 +77,12 @@ describe.runIf(process.platform === "linux")("zombies", () => {
       worker.child.signal("SIGCONT");
       await until(async () => (await readMetric(worker, "agentmatic_active_runs")) === 0, {
         what: "the zombie's slots to be free",
+        everyMs: 100,
       });
       expect(await readMetric(worker, fencedOut), `fenced runs among ${ownedRuns.join()}`).toBe(ownedRuns.length);
       expect(await dumpRuns(cluster.saver, cluster.accepted)).toBe(before);
 
-      await cluster.ready(coordinator, 3);
+      await cluster.ready(coordinator, workerCount);
       const resumedAtMs = nowMs();
       const small = { rounds: 2, width: 2, ms: 20 };
       const newRuns = Array.from({ length: 12 }, (_, n) => startRelay(cluster, coordinator, `late${n}`, small));
@@ -94,9 +98,10 @@ describe.runIf(process.platform === "linux")("zombies", () => {
     const workers = await cluster.startWorkers(2);
     const coordinator = cluster.coordinator(workers.map(({ address }) => address));
     await cluster.ready(coordinator, 2);
-    const busy = { rounds: 30, width: 4, ms: 10 };
-    const ends = await Promise.all(
-      Array.from({ length: 16 }, (_, n) => startRelay(cluster, coordinator, `r${n}`, busy)),
+    const busy = { rounds: isLong ? 30 : 4, width: 4, ms: 10 };
+    const load = new LoadGenerator(
+      isLong ? 16 : 8,
+      async (runId) => (await startRelay(cluster, coordinator, runId, busy)).end,
     );
     const victim = await until(
       async () => {
@@ -110,7 +115,7 @@ describe.runIf(process.platform === "linux")("zombies", () => {
       { what: "a worker to be frozen inside a transaction", timeoutMs: 60_000, everyMs: 3 },
     );
     expect(await killIfHoldingLock(cluster, victim)).toBe(true);
-    await Promise.all(ends.map(({ end }) => end));
+    await load.stop();
     expect(await cluster.verdict()).toMatchObject(cleanVerdict(cluster.accepted.length));
   });
 
@@ -118,14 +123,14 @@ describe.runIf(process.platform === "linux")("zombies", () => {
     "%s: the checker detects a zombie's writes when fencing is disabled",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
-      const workers = await cluster.startWorkers(3, {
+      const workers = await cluster.startWorkers(workerCount, {
         env: { AGENTMATIC_UNSAFE_NO_FENCE: "1", AGENTMATIC_LOG: "error" },
       });
       const coordinator = cluster.coordinator(
         workers.map(({ address }) => address),
         { silentMs: 1_000 },
       );
-      await cluster.ready(coordinator, 3);
+      await cluster.ready(coordinator, workerCount);
       const ends = await Promise.all(
         Array.from({ length: runs }, (_, n) => startRelay(cluster, coordinator, `r${n}`, input)),
       );
@@ -137,7 +142,7 @@ describe.runIf(process.platform === "linux")("zombies", () => {
       worker.child.signal("SIGCONT");
       await until(async () => (await readMetric(worker, "agentmatic_active_runs")) === 0, {
         what: "the zombie to finish its runs",
-        timeoutMs: 30_000,
+        everyMs: 100,
       });
       await Promise.allSettled(ends.map(({ end }) => end));
       const verdict = await cluster.verdict().catch(AgentmaticError.from);

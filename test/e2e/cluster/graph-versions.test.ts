@@ -22,9 +22,9 @@ import {
 import { versionVariable } from "./version-graphs.ts";
 
 const rounds = isLong ? 3 : 1;
-const lanes = 12;
+const lanes = isLong ? 12 : 6;
 const workerCount = 3;
-const input: RelayInput = { rounds: 8, width: 2, ms: 40 };
+const input: RelayInput = isLong ? { rounds: 8, width: 2, ms: 40 } : { rounds: 4, width: 2, ms: 100 };
 const waitTimeoutMs = 60_000;
 
 test.concurrent.each(storeKinds)(
@@ -88,7 +88,11 @@ test(
         drainMs: 100,
         flags: ["--peers", addresses.join(), "--data-dir", join(cluster.folder, `peer-${index}`)],
       });
-      await until(async () => (await readyz(peer)) === 200, { what: "the peer to be ready", timeoutMs: waitTimeoutMs });
+      await until(async () => (await readyz(peer)) === 200, {
+        what: "the peer to be ready",
+        everyMs: 100,
+        timeoutMs: waitTimeoutMs,
+      });
       return peer;
     };
     const oldPeers = await Promise.all(addresses.map((_, index) => startPeer(index, "1")));

@@ -135,11 +135,14 @@ export const poison = new StateGraph({
 export const hog = new StateGraph({
   ms: Annotation<number>(),
   attempts: Annotation<number>(),
+  /** Blocks like synchronous I/O instead of spinning, which leaves the CPU to other tests. */
+  idle: Annotation<boolean>(),
   trail: trail(),
 })
   .addNode("hold", (state, ctx) => {
     const { end } = logNodeStart(ctx, state.trail);
     const endMs = ctx.attempt > state.attempts ? 0 : performance.now() + state.ms;
+    if (state.idle) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, endMs - performance.now());
     while (performance.now() < endMs);
     return { trail: [end()] };
   })

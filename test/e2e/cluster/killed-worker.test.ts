@@ -1,7 +1,7 @@
 // @tier both
 /** Workers killed with SIGKILL in the middle of runs (docs/internals/protocol.md, P1, P6, P8, P10, P14). */
 import { afterEach, expect, test } from "vitest";
-import { replayable } from "../../support/seed.ts";
+import { isLong, replayable } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import type { RelayInput } from "./graphs.ts";
 import { Cluster, storeKinds, type WorkerProcess } from "./support/cluster.ts";
@@ -16,12 +16,13 @@ import {
 } from "./support/load-generator.ts";
 import { expectEvents, type Stream, streamRelay } from "./support/stream-assertions.ts";
 
-const long = process.env.AGENTMATIC_TEST_LONG === "1";
-const kills = long ? 110 : 6;
+const kills = isLong ? 110 : 3;
+/** Kills continue up to this limit until there are enough samples. */
+const maxKills = isLong ? 550 : 30;
 /** A long run reports the 99th percentile of hand-off latency, which needs this many samples. */
 const minTimedKills = 100;
 const minWorkers = 3;
-const lanes = 20;
+const lanes = isLong ? 20 : 12;
 /** Parallel tasks end 250 ms apart, so that kills find half-finished supersteps even when commits are slow. */
 const input: RelayInput = { rounds: 4, width: 3, ms: 250 };
 
@@ -51,7 +52,7 @@ test.each(storeKinds)(
 
       const killLog: Kill[] = [];
       let replacing: Promise<unknown> = Promise.resolve();
-      while (killLog.length < kills || (!hasEnoughSamples(killLog) && killLog.length < 5 * kills)) {
+      while (killLog.length < kills || (!hasEnoughSamples(killLog) && killLog.length < maxKills)) {
         const victim = await until(() => workers.length > minWorkers && pickBusyWorker(random), {
           what: "a busy worker and enough spare workers",
           timeoutMs: 90_000,
@@ -76,7 +77,7 @@ test.each(storeKinds)(
       }
       report(kind, killLog);
     }),
-  long ? 1_200_000 : 240_000,
+  isLong ? 1_200_000 : 240_000,
 );
 
 /**
@@ -84,7 +85,7 @@ test.each(storeKinds)(
  * also needs enough kills that caused a hand-off.
  */
 function hasEnoughSamples(killLog: readonly Kill[]): boolean {
-  return cluster.storedTasks.length > 0 && (!long || handoffsOf(killLog).length >= minTimedKills);
+  return cluster.storedTasks.length > 0 && (!isLong || handoffsOf(killLog).length >= minTimedKills);
 }
 
 /** Returns the hand-off latencies in milliseconds, grouped by kill. */
@@ -134,6 +135,6 @@ function report(kind: string, killLog: readonly Kill[]): void {
     `${kind}: ${killLog.length} kills, ${cluster.accepted.length} runs, ${cluster.storedTasks.length} tasks with pending writes; hand-off latency: ` +
       `${formatPercentiles(runs)}; the slowest of each kill: ${formatPercentiles(slowest)}`,
   );
-  if (!long) return;
+  if (!isLong) return;
   expect(slowest.count).toBeGreaterThanOrEqual(minTimedKills);
 }

@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
 import { collectFrames, newRun } from "../../integration/rpc/worker-protocol-cases.ts";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { hog, leak, type RelayInput } from "./graphs.ts";
 import { bindGraph } from "./support/bind-graph.ts";
@@ -10,7 +11,7 @@ import { cleanVerdict } from "./support/durability-checker.ts";
 import { LoadGenerator, startRelay } from "./support/load-generator.ts";
 
 const processCount = 2;
-const input: RelayInput = { rounds: 6, width: 2, ms: 40 };
+const input: RelayInput = isLong ? { rounds: 6, width: 2, ms: 40 } : { rounds: 3, width: 2, ms: 120 };
 
 const executingPids = (cluster: Cluster): Set<number> => new Set(cluster.starts().map(({ pid }) => pid));
 
@@ -33,6 +34,7 @@ test("the coordinator discovers every process, and runs continue while a killed 
   expect(await readMetric(worker, "agentmatic_slots")).toBe(4 * processCount);
   await until(async () => (await readMetric(worker, "agentmatic_active_runs")) === 6, {
     what: "six active runs in all",
+    everyMs: 100,
   });
   expect(pids).not.toContain(worker.pid);
   const before = await readMetric(worker, "agentmatic_runs_total");
@@ -87,14 +89,15 @@ test("balances direct clients across the processes, which exit with their parent
   for (const pid of pids) await until(() => !isAlive(pid), { what: `process ${pid} to end` });
 });
 
-test("a blocked process keeps its run by signalling liveness through the shared port", async () => {
+// The remaining tests mostly wait for timeouts, so they run together.
+test.concurrent("a blocked process keeps its run by signalling liveness through the shared port", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { worker, coordinator } = await startPool(cluster);
   const handedOff: string[] = [];
   coordinator.observe((event) => void (event.type === "handoff" && handedOff.push(event.runId)));
   expect(await readMetric(worker, "agentmatic_slots")).toBe(4 * processCount);
   const graph = bindGraph(hog, coordinator, cluster.saver);
-  const handle = await graph.start({ ms: 7_000, attempts: 1 }, { threadId: "t", runId: "hog" }, []);
+  const handle = await graph.start({ ms: 7_000, attempts: 1, idle: !isLong }, { threadId: "t", runId: "hog" }, []);
   cluster.accepted.push("hog");
   await until(() => coordinator.workers().some(({ loopDelayMs }) => loopDelayMs > 3_500), {
     what: "the liveness signal",
@@ -108,11 +111,11 @@ test("a blocked process keeps its run by signalling liveness through the shared 
   expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(1), repeatedInFlight: 0 });
 });
 
-test("kills and replaces a process that blocks for longer than --busy-ms", async () => {
+test.concurrent("kills and replaces a process that blocks for longer than --busy-ms", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { worker, coordinator } = await startPool(cluster, { busyMs: 2_000 });
   const graph = bindGraph(hog, coordinator, cluster.saver);
-  const handle = await graph.start({ ms: 600_000, attempts: 1 }, { threadId: "t", runId: "hog" }, []);
+  const handle = await graph.start({ ms: 600_000, attempts: 1, idle: !isLong }, { threadId: "t", runId: "hog" }, []);
   cluster.accepted.push("hog");
   expect(await handle.end).toMatchObject({ status: "succeeded" });
   const [first] = cluster.starts("hog");
@@ -131,7 +134,7 @@ function isAlive(pid: number): boolean {
   }
 }
 
-test("drains and replaces a process that exceeds --max-memory", async () => {
+test.concurrent("drains and replaces a process that exceeds --max-memory", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { worker, coordinator } = await startPool(cluster, { maxMemory: "500M", env: { AGENTMATIC_LOG: "info" } });
   const handedOff: string[] = [];
@@ -139,23 +142,19 @@ test("drains and replaces a process that exceeds --max-memory", async () => {
   // Memory is first reported half a second after startup.
   const includesAllProcesses = async () =>
     (await readMetric(worker, "agentmatic_memory_bytes")) > processCount * 50 * 2 ** 20;
-  await until(includesAllProcesses, { what: "the memory of all processes" });
+  await until(includesAllProcesses, { what: "the memory of all processes", everyMs: 100 });
   const load = new LoadGenerator(3, async (runId) => (await startRelay(cluster, coordinator, runId, input)).end);
   const graph = bindGraph(leak, coordinator, cluster.saver);
-  const leaking = new LoadGenerator(1, async (runId) => {
-    const end = await graph.invoke({ megabytes: 60 }, { threadId: `leak-${runId}`, runId: `leak-${runId}` });
-    cluster.accepted.push(`leak-${runId}`);
-    return end;
-  });
+  await graph.invoke({ megabytes: 500 }, { threadId: "leak", runId: "leak" });
+  cluster.accepted.push("leak");
   await until(() => executingPids(cluster).size > processCount, { what: "a replacement process", timeoutMs: 60_000 });
-  await leaking.stop();
   await load.stop();
   expect(worker.child.output).toMatch(/"why":"[^"]*\d+ MiB/);
   expect(handedOff).toEqual([]);
   expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(cluster.accepted.length), repeatedInFlight: 0 });
 });
 
-test("a single-process worker exits with 0 when it exceeds --max-memory", async () => {
+test.concurrent("a single-process worker exits with 0 when it exceeds --max-memory", async () => {
   await using cluster = await Cluster.open("sqlite");
   const worker = await cluster.startWorker({ maxMemory: "1M" });
   expect(await worker.child.exited).toEqual({ code: 0, signal: null });

@@ -3,24 +3,24 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
-import { replayable } from "../../support/seed.ts";
+import { isLong, replayable } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, storeKinds } from "./support/cluster.ts";
 import { cleanVerdict } from "./support/durability-checker.ts";
 import { LoadGenerator, runsInFlight } from "./support/load-generator.ts";
+import { shuffleFaults } from "./support/shuffle-faults.ts";
 import { expectEvents, type Stream, streamRelay } from "./support/stream-assertions.ts";
 import { TcpProxy } from "./support/tcp-proxy.ts";
 
 const faultKinds = ["cut", "reset", "stall", "refuse"] as const;
-const long = process.env.AGENTMATIC_TEST_LONG === "1";
-const faultCount = long ? 200 : 24;
+const faultCount = isLong ? 200 : 12;
 /** A fault may be shorter or longer than the heartbeat timeout. */
 const maxFaultMs = 2_000;
 const maxPauseMs = 400;
 const silentMs = 1_000;
-const lanes = 8;
+const lanes = isLong ? 8 : 4;
 /** Runs outlast the heartbeat timeout, so they are still active when a stall is detected. */
-const input = { rounds: 16, width: 2, ms: 40 };
+const input = isLong ? { rounds: 16, width: 2, ms: 40 } : { rounds: 8, width: 2, ms: 120 };
 
 describe.concurrent("network", () => {
   test.each(storeKinds)(
@@ -37,22 +37,25 @@ describe.concurrent("network", () => {
         );
         await cluster.ready(coordinator, 2);
 
+        let handoffs = 0;
+        coordinator.observe(({ type }) => void (type === "handoff" && handoffs++));
         const streams: Stream[] = [];
         const load = new LoadGenerator(lanes, async (runId) => {
           const stream = await streamRelay(cluster, coordinator, runId, input);
           streams.push(stream);
           await stream.done;
         });
-        // The first stall always exceeds the timeout, which guarantees a hand-off. The other faults are random.
+        // The first stall lasts until it causes a hand-off. The other faults are random.
         await until(() => runsInFlight(cluster, workers[0]!.pid).size > 0, { what: "the first worker to be busy" });
         proxies[0]!.stall(true);
-        await sleep(1.5 * silentMs);
+        await until(() => handoffs > 0, { what: "a hand-off from the stalled worker" });
         proxies[0]!.stall(false);
         const countsByKind: Record<string, number> = {};
         await Promise.all(
           proxies.map(async (proxy) => {
+            const faults = shuffleFaults(faultKinds, random);
             for (let n = 0; n < faultCount / proxies.length; n++) {
-              const fault = faultKinds[Math.floor(random() * faultKinds.length)]!;
+              const fault = faults.next().value;
               countsByKind[fault] = (countsByKind[fault] ?? 0) + 1;
               await injectFault(proxy, fault, random);
               await sleep(random() * maxPauseMs);
@@ -71,7 +74,7 @@ describe.concurrent("network", () => {
         expect(await cluster.verdict()).toMatchObject(cleanVerdict(cluster.accepted.length));
         for (const stream of streams) expectEvents(stream, input);
       }),
-    long ? 900_000 : 120_000,
+    isLong ? 900_000 : 120_000,
   );
 });
 

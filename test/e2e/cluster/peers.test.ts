@@ -3,23 +3,31 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, it } from "vitest";
 import { connectPeers } from "../../../adapters/cluster/peers/raft-peer.ts";
+import { bundled } from "../../support/bundle.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { type Child, start } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import type { ChildOptions } from "./support/peer-child.ts";
 
 const root = mkdtempSync(join(tmpdir(), "agentmatic-peers-"));
-const file = join(import.meta.dirname, "support/peer-child.ts");
-afterAll(() => rmSync(root, { recursive: true, force: true }));
+const file = bundled("test/e2e/cluster/support/peer-child.ts");
+const pauseMs = isLong ? 0 : 50;
+const processes = new AsyncDisposableStack();
+
+afterAll(async () => {
+  await processes.disposeAsync();
+  rmSync(root, { recursive: true, force: true });
+});
 
 /** Each peer uses a different runtime, to check that they interoperate. */
-function startPeer(address: string, peers: readonly string[]): Promise<Child> {
+async function startPeer(address: string, peers: readonly string[]): Promise<Child> {
   const all = runtimes();
   const runtime = all[peers.indexOf(address) % all.length]!;
-  const options: ChildOptions = { address, peers, dataDir: join(root, address.replace(":", "-")) };
+  const options: ChildOptions = { address, peers, pauseMs, dataDir: join(root, address.replace(":", "-")) };
   const { cmd, args } = runtime.command([file, JSON.stringify(options)]);
-  return start(cmd, args);
+  return processes.use(await start(cmd, args));
 }
 
 describe("Raft peer processes", () => {
@@ -27,18 +35,18 @@ describe("Raft peer processes", () => {
     const peers = await freeAddresses(3);
     const started = await Promise.all(peers.map((address) => startPeer(address, peers)));
     const children = new Map(peers.map((address, at) => [address, started[at]!]));
-    for (const child of children.values()) await child.line(/^admits/, { timeoutMs: 30_000 });
+    for (const child of children.values()) await child.line(/^admits/);
 
     const client = connectPeers(peers);
     const oldLeader = (await client.members()).find(({ role }) => role === "leader")!;
     const others = [...children].filter(([address]) => address !== oldLeader.address).map(([, child]) => child);
     await children.get(oldLeader.address)!.kill();
     for (const child of others) {
-      await child.line(new RegExp(`^gone ${oldLeader.process!.coordinatorId}`), { timeoutMs: 30_000 });
+      await child.line(new RegExp(`^gone ${oldLeader.process!.coordinatorId}`));
     }
 
     const restarted = await startPeer(oldLeader.address, peers);
-    await restarted.line(/^admits/, { timeoutMs: 30_000 });
+    await restarted.line(/^admits/);
     const ids = (await client.members()).map(({ id }) => id);
     expect(ids).toEqual([1, 2, 3]);
 
@@ -46,11 +54,11 @@ describe("Raft peer processes", () => {
     await restarted.kill();
     rmSync(join(root, oldLeader.address.replace(":", "-")), { recursive: true });
     const wiped = await startPeer(oldLeader.address, peers);
-    const [failure] = await wiped.line(/^failed .*/, { timeoutMs: 20_000 });
+    const [failure] = await wiped.line(/^failed .*/);
     expect(failure).toMatch(/agentmatic peers remove .*agentmatic peers add/);
     await client.remove(oldLeader.address);
     await client.add(oldLeader.address);
-    await (await startPeer(oldLeader.address, peers)).line(/^admits/, { timeoutMs: 20_000 });
+    await (await startPeer(oldLeader.address, peers)).line(/^admits/);
     await until(async () => (await client.members()).every(({ role }) => role !== "learner"), {
       what: "the learner to be promoted",
     });

@@ -1,5 +1,6 @@
 /** A run that kills whatever process executes it (docs/internals/protocol.md, P14). */
 import { expect, test } from "vitest";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { hog, poison } from "./graphs.ts";
 import { bindGraph } from "./support/bind-graph.ts";
@@ -17,7 +18,7 @@ test.concurrent.each(storeKinds)(
     await cluster.startWorkers(2);
     const coordinator = cluster.coordinator(workers.map(({ address }) => address));
     await cluster.ready(coordinator, 2);
-    const input = { rounds: 3, width: 2, ms: 40 };
+    const input = isLong ? { rounds: 3, width: 2, ms: 40 } : { rounds: 2, width: 2, ms: 150 };
     const load = new LoadGenerator(6, async (runId) => (await startRelay(cluster, coordinator, runId, input)).end);
 
     // Acts as a supervisor that restarts each worker that exits.
@@ -70,13 +71,13 @@ test.concurrent.each(storeKinds)(
   "%s: P14: dead-letters a run after maxAttempts if its step makes every worker unresponsive",
   async (kind) => {
     await using cluster = await Cluster.open(kind);
-    const workers = await cluster.startWorkers(2, { busyMs: 0 });
+    const workers = await cluster.startWorkers(2, { busyMs: 0, flags: ["--heartbeat-ms", "200"] });
     const addresses = workers.map(({ address }) => address);
     const coordinator = cluster.coordinator(addresses, { silentMs: 1_000 });
     await cluster.ready(coordinator, 2);
     const graph = bindGraph(hog, coordinator, cluster.saver);
     // With the liveness signal disabled, a blocked event loop looks like a frozen worker.
-    const handle = await graph.start({ ms: 2_500 }, { threadId: "t", runId: "hog", maxAttempts }, []);
+    const handle = await graph.start({ ms: 2_500, idle: !isLong }, { threadId: "t", runId: "hog", maxAttempts }, []);
     cluster.accepted.push("hog");
     expect(await handle.end).toMatchObject({ status: "dead", error: { code: "DeadLettered" } });
     const [stored] = await readStoredRuns(cluster.saver, ["hog"]);

@@ -5,15 +5,18 @@ import { expect, test } from "vitest";
 import type { Coordinator } from "../../../adapters/cluster/mod.ts";
 import { type AgentMessage, textOf } from "../../../src/agent/messages.ts";
 import { Command, type InvokeConfig } from "../../../src/mod.ts";
+import { bundled } from "../../support/bundle.ts";
 import { type Runtime, runtimes } from "../../support/runtimes.ts";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { createSupport, poisonOrder, type Release, releaseVariable } from "./rollout-graphs.ts";
 import { bindGraph } from "./support/bind-graph.ts";
 import { Cluster, type WorkerProcess } from "./support/cluster.ts";
 import { LoadGenerator } from "./support/load-generator.ts";
 
-const lanes = 6;
+const lanes = isLong ? 6 : 3;
 const timeoutMs = 60_000;
+const releases = { 1: createSupport(1), 2: createSupport(2) };
 
 test("no healthy run is lost, stranded or dead, no state is dropped, and no refund skips its approval", async () => {
   await using cluster = await Cluster.open("postgres");
@@ -98,7 +101,7 @@ class Application {
   }
 
   graph(release = this.release) {
-    return bindGraph(createSupport(release), this.#coordinator, this.#cluster.saver);
+    return bindGraph(releases[release], this.#coordinator, this.#cluster.saver);
   }
 
   async refund(threadId: string, order: string, config: InvokeConfig = {}): Promise<void> {
@@ -128,10 +131,11 @@ class Pod {
 
   constructor(cluster: Cluster, runtime: Runtime, release: Release) {
     this.runtime = runtime;
-    const graphs = join(import.meta.dirname, "rollout-graphs.ts");
+    const program = bundled("bin/agentmatic-worker.ts");
+    const graphs = bundled("test/e2e/cluster/rollout-graphs.ts");
     const env = { [releaseVariable]: String(release) };
     const start = async (listen: string): Promise<WorkerProcess> => {
-      const worker = await cluster.startWorker({ listen, runtime, graphs, env, drainMs: 1_500 });
+      const worker = await cluster.startWorker({ listen, runtime, program, graphs, env, drainMs: 1_500 });
       void worker.child.exited.then(() => {
         if (!this.#stopping) this.#worker = start(worker.address);
       });

@@ -12,8 +12,8 @@ import { openStoreOutage } from "./support/store-outage.ts";
 /** Exceeds the 4,500 ms lease. In a long run it also exhausts the write retries, so workers release their runs. */
 const outageMs = isLong ? writeRetryMs : 5_000;
 const allowedReason = isLong ? "refused" : "";
-const input = { rounds: 20, width: 3, ms: 40 };
-const runs = 12;
+const input = isLong ? { rounds: 20, width: 3, ms: 40 } : { rounds: 7, width: 3, ms: 120 };
+const runs = isLong ? 12 : 6;
 
 describe.concurrent("outages", () => {
   test.each(sampled(everyStore, 2, 1))(
@@ -37,7 +37,7 @@ describe.concurrent("outages", () => {
       const status = kind === "sqlite" ? 200 : 503;
       await until(async () => (await readyz(workers[0]!)) === status, {
         what: `the other worker to answer ${status}`,
-        timeoutMs: 30_000,
+        everyMs: 100,
       });
       await store.restore();
 
@@ -53,7 +53,10 @@ describe.concurrent("outages", () => {
           `${runId}: hand-offs from live workers`,
         ).toEqual([]);
       }
-      await until(async () => (await readyz(workers[0]!)) === 200, { what: "the other worker to be ready again" });
+      await until(async () => (await readyz(workers[0]!)) === 200, {
+        what: "the other worker to be ready again",
+        everyMs: 100,
+      });
     },
   );
 });

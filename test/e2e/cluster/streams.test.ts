@@ -109,7 +109,7 @@ test("a stalled reader applies backpressure to a remote worker", async () => {
     if (record!.state.lease !== lease) renewals++;
     lease = record!.state.lease;
     expect(await isResponsive()).toBe(true);
-    await new Promise((resolve) => setTimeout(resolve, 20));
+    await new Promise((resolve) => setTimeout(resolve, 100));
   }
   expect((await retainedBytes()) - before).toBeLessThan(80_000_000);
   let received = 1;

@@ -20,7 +20,7 @@ test("traces a handed-off run under its caller's span and exposes worker metrics
     const slots = async () => (await prometheus.query("agentmatic_slots")).size;
     const active = async () => (await prometheus.query("sum(agentmatic_active_runs)")).get("{}");
     const hasScraped = async () => (await slots()) === 2 && (await active()) === 1;
-    await until(hasScraped, { what: "Prometheus to have both workers and the run", timeoutMs: 30_000 });
+    await until(hasScraped, { what: "Prometheus to have both workers and the run", everyMs: 100 });
     const steps = "histogram_quantile(0.99, sum by (le) (agentmatic_step_seconds_bucket))";
     expect([...(await prometheus.query(steps)).values()][0]).toBeGreaterThan(0);
     for (const { metrics } of workers) {

@@ -3,7 +3,10 @@ import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
+import { describeExposure } from "../../../bin/worker-cli/auth-options.ts";
+import { parseFlags } from "../../../bin/worker-cli/flags.ts";
 import { freeAddresses } from "../../support/free-port.ts";
+import { isLong } from "../../support/seed.ts";
 import { certificate } from "../../support/tls.ts";
 import { until } from "../../support/wait.ts";
 import { hog } from "./graphs.ts";
@@ -16,21 +19,32 @@ const { authority, worker, client } = certificate;
 const flags = ["--tls-cert", worker.cert, "--tls-key", worker.key, "--tls-ca", authority];
 const tls = { ...client, ca: authority };
 
-test.each([1, 2])("carries runs and liveness signals over mTLS with %i worker processes", async (processes) => {
-  await using cluster = await Cluster.open("sqlite");
-  const { address, child } = await cluster.startWorker({ flags, ...(processes > 1 ? { processes } : {}) });
-  expect(child.output).not.toMatch(/\bTLS\b/);
-  const coordinator = cluster.coordinator([address], { tls });
-  await cluster.ready(coordinator, processes);
-  const graph = bindGraph(hog, coordinator, cluster.saver);
-  const handle = await graph.start({ ms: 6_000, attempts: 1 }, { threadId: "t", runId: "hog" }, []);
-  cluster.accepted.push("hog");
-  // This exceeds the 3 s heartbeat timeout, after which the run would otherwise be handed off.
-  const isBlocked = () => coordinator.workers().some(({ loopDelayMs }) => loopDelayMs > 3_500);
-  await until(isBlocked, { what: "the liveness signal", timeoutMs: 30_000 });
-  expect(await handle.end).toMatchObject({ status: "succeeded", attempt: 1 });
-  expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(1), repeatedInFlight: 0 });
+// The workers below listen on loopback, where the warning never appears.
+test("mTLS removes the warning about a public port, and TLS alone does not", () => {
+  const warningFor = (args: readonly string[]) =>
+    describeExposure(parseFlags(["--listen", "0.0.0.0:9090", ...args], "1", () => {})!, {});
+  expect(warningFor([])).toMatch(/\bTLS\b/);
+  expect(warningFor(["--tls-cert", worker.cert, "--tls-key", worker.key])).toMatch(/authentication/);
+  expect(warningFor(flags)).toBeUndefined();
 });
+
+test.concurrent.each([1, 2])(
+  "carries runs and liveness signals over mTLS with %i worker processes",
+  async (processes) => {
+    await using cluster = await Cluster.open("sqlite");
+    const { address } = await cluster.startWorker({ flags, ...(processes > 1 ? { processes } : {}) });
+    const coordinator = cluster.coordinator([address], { tls });
+    await cluster.ready(coordinator, processes);
+    const graph = bindGraph(hog, coordinator, cluster.saver);
+    const handle = await graph.start({ ms: 6_000, attempts: 1, idle: !isLong }, { threadId: "t", runId: "hog" }, []);
+    cluster.accepted.push("hog");
+    // This exceeds the 3 s heartbeat timeout, after which the run would otherwise be handed off.
+    const isBlocked = () => coordinator.workers().some(({ loopDelayMs }) => loopDelayMs > 3_500);
+    await until(isBlocked, { what: "the liveness signal", timeoutMs: 30_000 });
+    expect(await handle.end).toMatchObject({ status: "succeeded", attempt: 1 });
+    expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(1), repeatedInFlight: 0 });
+  },
+);
 
 test("authenticates peers and applications with certificates and tokens", async () => {
   await using cluster = await Cluster.open("sqlite");
@@ -51,7 +65,11 @@ test("authenticates peers and applications with certificates and tokens", async 
     });
   });
   for (const peer of await Promise.all(started)) {
-    await until(async () => (await readyz(peer)) === 200, { what: "a peer to be ready", timeoutMs: 60_000 });
+    await until(async () => (await readyz(peer)) === 200, {
+      what: "a peer to be ready",
+      everyMs: 100,
+      timeoutMs: 60_000,
+    });
   }
   await using config = new ClusterConfig({ topology: "p2p", peers, consensus: "raft", tls, token });
   const application = config.runner({ saver: cluster.saver, graph: { name: "", version: "" } });

@@ -67,14 +67,6 @@ export const proxyFaults: Readonly<Record<string, Fault>> = {
   },
 };
 
-/** Yields every fault kind once per cycle, in random order. */
-export function* shuffleFaults(kinds: readonly string[], random: () => number): Generator<string, never> {
-  for (;;) {
-    const left = [...kinds];
-    while (left.length > 0) yield left.splice(Math.floor(random() * left.length), 1)[0]!;
-  }
-}
-
 export function pickPeers({ group, random }: FaultContext, count: number): string[] {
   const left = [...group.addresses];
   return Array.from({ length: count }, () => left.splice(Math.floor(random() * left.length), 1)[0]!);

@@ -72,7 +72,7 @@ afterAll(async () => {
 test(
   "transfers leadership, adds a peer, submits a run and removes peers",
   async () => {
-    const before = await until(leader, { what: "a leader", timeoutMs: startTimeoutMs });
+    const before = await until(leader, { what: "a leader", everyMs: 100, timeoutMs: startTimeoutMs });
     const next = addresses.slice(0, 3).find((address) => address !== before)!;
     expect(await agentmatic("peers", "transfer", next)).toEqual({ address: next, transfer: true });
     expect(await leader()).toBe(next);
@@ -83,6 +83,7 @@ test(
     const role = async () => (await members()).find(({ address }) => address === fourth)?.role;
     await until(async () => (await role()) === "voter", {
       what: "the new peer to become a voter",
+      everyMs: 100,
       timeoutMs: startTimeoutMs,
     });
     const { run } = await agentmatic<{ run: { status: string } }>(
@@ -97,7 +98,7 @@ test(
     const workerCount = async () => (await agentmatic<{ workers: unknown[] }>("workers")).workers.length;
     await until(async () => (await workerCount()) === 4, {
       what: "the other peers to discover the new worker",
-      timeoutMs: 30_000,
+      everyMs: 100,
     });
 
     await agentmatic("peers", "remove", fourth);

@@ -59,7 +59,7 @@ test("on SIGTERM a leader transfers leadership first and hands off its runs at t
   const { child } = group.peer(leader);
   child.signal("SIGTERM");
   // The blocked run delays the leader's exit, but not the leadership transfer.
-  await until(async () => (await group.leader()) !== leader, { what: "another leader", timeoutMs });
+  await until(async () => (await group.leader()) !== leader, { what: "another leader", everyMs: 100, timeoutMs });
   expect(isBusy()).toBe(true);
   writeFileSync(gate, "");
   expect(await child.exited).toEqual({ code: 0, signal: null });

@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "vitest";
 import { AgentmaticError } from "../../../src/mod.ts";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { cleanVerdict } from "../cluster/support/durability-checker.ts";
 import {
@@ -11,12 +12,13 @@ import {
   measureHandoffs,
   startRelay,
 } from "../cluster/support/load-generator.ts";
+import { shuffleFaults } from "../cluster/support/shuffle-faults.ts";
 import { expectEvents, streamRelay } from "../cluster/support/stream-assertions.ts";
-import { type Fault, type FaultContext, shuffleFaults } from "./peer-faults.ts";
+import type { Fault, FaultContext } from "./peer-faults.ts";
 import { PeerGroup, type PeerGroupOptions } from "./peer-group.ts";
 
 const lanes = 3;
-const input = { rounds: 4, width: 2, ms: 40 };
+const input = isLong ? { rounds: 4, width: 2, ms: 40 } : { rounds: 3, width: 2, ms: 120 };
 /** All runs must finish within this time after the last fault, even on a loaded machine. */
 export const settleTimeoutMs = 180_000;
 /** The time allowed for one fault, including recovery. */

@@ -143,12 +143,9 @@ export function injectFault(context: ChaosContext, kind: FaultKind, n: number): 
   return faults[kind](context, n);
 }
 
-/** Yields every fault kind once per cycle, in random order. Store partitions are skipped for SQLite. */
-export function* shuffleFaults({ random, storeProxies }: ChaosContext): Generator<FaultKind, never> {
-  for (;;) {
-    const left = faultKinds.filter((kind) => storeProxies.size > 0 || kind !== "worker partitioned from the store");
-    while (left.length > 0) yield left.splice(Math.floor(random() * left.length), 1)[0]!;
-  }
+/** Store partitions do not apply to SQLite. */
+export function applicableFaults({ storeProxies }: ChaosContext): FaultKind[] {
+  return faultKinds.filter((kind) => storeProxies.size > 0 || kind !== "worker partitioned from the store");
 }
 
 /** Stalls or resets a worker's connections for a random time around `limitMs`. */

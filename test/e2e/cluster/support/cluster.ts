@@ -48,6 +48,8 @@ export interface WorkerOptions {
   readonly maxMemory?: string;
   /** The number of worker processes that share the port. Defaults to one. */
   readonly processes?: number;
+  /** The worker's entry file. Defaults to the bundle on Node and to the sources on other runtimes. */
+  readonly program?: string;
   /** The graphs module to serve. Defaults to `graphs.ts`. */
   readonly graphs?: string;
   readonly env?: Record<string, string>;
@@ -119,6 +121,7 @@ export class Cluster {
     const {
       listen = "127.0.0.1:0",
       slots = 16,
+      program = workerFile,
       graphs = graphsFile,
       store = this.url,
       env = {},
@@ -141,7 +144,7 @@ export class Cluster {
     for (const [name, value] of Object.entries(flags)) {
       if (value !== undefined) args.push(`--${name}`, String(value));
     }
-    const child = await this.spawn([workerFile, ...args], env, wrapper, runtime);
+    const child = await this.spawn([program, ...args], env, wrapper, runtime);
     const pattern = /^agentmatic-worker listening on (\S+) \(metrics (\S+)\) id=(\S+)$/;
     // A multi-process worker needs twice as long, because it starts one process first to validate the settings.
     const timeoutMs = startTimeoutMs * (processes === undefined ? 1 : 2);

@@ -2,7 +2,7 @@
  * A log that node functions write themselves, one file per process. It bypasses the engine and the store, whose unique
  * keys would hide duplicate executions.
  */
-import { mkdirSync, openSync, readdirSync, readFileSync, writeSync } from "node:fs";
+import { closeSync, mkdirSync, openSync, readdirSync, readSync, statSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import type { NodeContext } from "../../../../src/mod.ts";
@@ -107,6 +107,7 @@ export class ExecutionLogReader {
   readonly #folder: string;
   readonly #read: Map<string, number> = new Map();
   readonly #lines: ExecutionLogEntry[] = [];
+  readonly #unfinished: Map<string, NodeStart> = new Map();
 
   constructor(folder: string) {
     this.#folder = folder;
@@ -116,18 +117,42 @@ export class ExecutionLogReader {
     return this.lines().filter((line) => line.at === "start");
   }
 
+  /** Returns the node starts that have no matching end. */
+  unfinished(): NodeStart[] {
+    this.#readNewLines();
+    return [...this.#unfinished.values()];
+  }
+
   /** Returns all complete lines so far. Lines are ordered only within each process. */
   lines(): readonly ExecutionLogEntry[] {
+    this.#readNewLines();
+    return this.#lines;
+  }
+
+  #readNewLines(): void {
     for (const name of readdirSync(this.#folder)) {
-      const bytes = readFileSync(join(this.#folder, name));
-      const from = this.#read.get(name) ?? 0;
-      const to = bytes.lastIndexOf(10) + 1;
-      this.#read.set(name, to);
-      for (const line of bytes.subarray(from, to).toString("utf8").split("\n")) {
+      const offset = this.#read.get(name) ?? 0;
+      const bytes = readFrom(join(this.#folder, name), offset);
+      const length = bytes.lastIndexOf("\n") + 1;
+      this.#read.set(name, offset + length);
+      for (const line of bytes.toString("utf8", 0, length).split("\n")) {
         if (line === "") continue;
-        this.#lines.push(JSON.parse(line) as ExecutionLogEntry);
+        const entry = JSON.parse(line) as ExecutionLogEntry;
+        this.#lines.push(entry);
+        if (entry.at === "start") this.#unfinished.set(entry.exec, entry);
+        if (entry.at === "end") this.#unfinished.delete(entry.exec);
       }
     }
-    return this.#lines;
+  }
+}
+
+function readFrom(path: string, position: number): Buffer {
+  const bytes = Buffer.alloc(statSync(path).size - position);
+  if (bytes.length === 0) return bytes;
+  const descriptor = openSync(path, "r");
+  try {
+    return bytes.subarray(0, readSync(descriptor, bytes, { position }));
+  } finally {
+    closeSync(descriptor);
   }
 }

@@ -80,10 +80,7 @@ export class LoadGenerator {
 
 /** Returns the runs that have a node executing in process `pid`. */
 export function runsInFlight(cluster: Cluster, pid: number): Set<string> {
-  const lines = cluster.executionLog.lines();
-  const ended = new Set(lines.flatMap((line) => (line.at === "end" ? [line.exec] : [])));
-  const starts = lines.filter((line) => line.at === "start" && line.pid === pid && !ended.has(line.exec));
-  return new Set((starts as NodeStart[]).map(({ runId }) => runId));
+  return new Set(cluster.executionLog.unfinished().flatMap((start) => (start.pid === pid ? [start.runId] : [])));
 }
 
 /**

@@ -1,5 +1,6 @@
 /** A Raft peer process for tests to kill or freeze. It admits runs in a loop and prints its progress and failures. */
 import process from "node:process";
+import { setTimeout as sleep } from "node:timers/promises";
 import { openPeer } from "../../../../adapters/cluster/peers/raft-peer.ts";
 import { listen } from "../../../../adapters/host/server/rpc-server.ts";
 import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
@@ -9,11 +10,13 @@ export interface ChildOptions {
   readonly address: string;
   readonly peers: readonly string[];
   readonly dataDir: string;
+  /** The pause between admissions. */
+  readonly pauseMs: number;
 }
 
 let isStopping = false;
 
-const { address, ...options } = JSON.parse(process.argv[2]!) as ChildOptions;
+const { address, pauseMs, ...options } = JSON.parse(process.argv[2]!) as ChildOptions;
 const coordinatorId = systemPorts.ids.next();
 const load = () => ({ active: 0, slots: 1, queued: 0 });
 const peer = await openPeer({
@@ -47,6 +50,7 @@ console.log(`entered ${coordinatorId}`);
 for (let count = 1; !isStopping; count++) {
   if (!(await succeeds(() => peer.ownership.admit(`${coordinatorId}-${count}`)))) console.log("refused");
   if (count === 10) console.log(`admits ${peer.status().role}`);
+  await sleep(pauseMs);
 }
 
 async function succeeds(operation: () => Promise<void>): Promise<boolean> {
