@@ -11,10 +11,12 @@ import { packageVersion } from "../adapters/host/package-info.ts";
 import { MemorySaver } from "../src/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../src/errors.ts";
+import { handleClosedPipes } from "./closed-pipes.ts";
 import { createImportCommand, type Flags } from "./import-cli/flags.ts";
 
 // Setting the title hides the arguments, which may contain passwords, from the process list.
 process.title = "agentmatic-import";
+handleClosedPipes();
 
 try {
   process.exitCode = await main();

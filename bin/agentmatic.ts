@@ -6,6 +6,7 @@ import { CommanderError } from "commander";
 import { escapeControls } from "../adapters/host/logging/escape-controls.ts";
 import { packageVersion } from "../adapters/host/package-info.ts";
 import { AgentmaticError } from "../src/errors.ts";
+import { handleClosedPipes } from "./closed-pipes.ts";
 import { makeProgram } from "./commands/program.ts";
 
 const { dirname, filename } = import.meta;
@@ -21,13 +22,18 @@ const args = "Deno" in globalThis ? ["run", "--allow-all", workerFile] : [worker
 process.title = "agentmatic";
 
 const program = makeProgram({ version: packageVersion, worker: { command: process.execPath, args }, modules });
+const isServer = () => ["serve", "dev"].includes(program.args[0] ?? "");
+// A command that follows a run would otherwise never end. Shells report death by SIGPIPE as 141.
+handleClosedPipes(() => {
+  if (!isServer()) process.exit(process.exitCode ?? 141);
+});
 try {
   await program.parseAsync();
 } catch (thrown) {
   process.exitCode = exitCodeOf(thrown);
 }
 // Servers import the user's code, whose timers and connections would keep the process alive.
-if (["serve", "dev"].includes(program.args[0] ?? "")) process.stderr.write("", () => process.exit());
+if (isServer()) process.stderr.write("", () => process.exit());
 
 function exitCodeOf(thrown: unknown): number {
   // Commander has already printed its message. It also throws after --help and --version.

@@ -19,6 +19,7 @@ import {
 } from "../../adapters/host/serve-worker.ts";
 import type { PortLimits } from "../../adapters/host/server/rpc-server.ts";
 import { AgentmaticError } from "../../src/errors.ts";
+import { handleClosedPipes } from "../closed-pipes.ts";
 import { isProjectConfig, readProjectConfig } from "../langgraph-json/project-config.ts";
 import { loadProjectEnv } from "../langgraph-json/project-loader.ts";
 import { loadEnvFiles } from "../loader/env-files.ts";
@@ -48,6 +49,7 @@ let runtime: Runtime;
 export async function runWorker(graphs?: EmbeddedGraphs): Promise<void> {
   // Setting the title hides the arguments, which may contain the store's password, from the process list.
   process.title = "agentmatic-worker";
+  handleClosedPipes();
   try {
     await main(graphs);
   } catch (thrown) {
