@@ -167,11 +167,11 @@ const noBytes = new Uint8Array(0);
 
 /** Strips a pruned checkpoint down to the values that are still referenced. */
 export function stripCheckpoint(checkpoint: NewCheckpoint, needs: ReferencedChannels): NewCheckpoint {
-  const { deltas: _deltas, changes = {}, ...lastSegment } = checkpoint;
+  const { deltas: _deltas, changes = {}, ...fields } = checkpoint;
   return {
-    ...lastSegment,
+    ...fields,
     versions: {},
-    ...keepReferenced({ values: lastSegment.values, changes }, needs),
+    ...keepReferenced({ values: fields.values, changes }, needs),
     body: noBytes,
   };
 }

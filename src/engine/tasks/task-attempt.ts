@@ -328,7 +328,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   /** Pauses those idle timeouts while the task waits for slow subscribers. */
   pauseIdleTimeout(wait: Promise<void>): void {
-    this.timeout?.pauseIdleTimeout(wait);
+    // The tool timeouts of an agent bundled with release 0.1 lack this method. They have no idle limit.
+    this.timeout?.pauseIdleTimeout?.(wait);
     (this.parent ?? this.options.scope.parentTask)?.pauseIdleTimeout(wait);
   }
 }

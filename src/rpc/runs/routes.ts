@@ -172,7 +172,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       return { states: states.map((state) => stateToWire(omitValues ? { ...state, values: null } : state, budget)) };
     }),
     updateState: unary(async ({ threadId, values, asNode, checkpointId, graph, options: runOptions }, caller) => {
-      const { checkpointId: withContext } = await runs.updateState({
+      const { checkpointId: newCheckpointId } = await runs.updateState({
         threadId,
         values: values ? jsonFromWire("values", values) : null,
         ...optionalString("asNode", asNode),
@@ -180,7 +180,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
         ...optionalString("graph", graph),
         ...resolveRunOptions(caller, runOptions),
       });
-      return { checkpointId: withContext };
+      return { checkpointId: newCheckpointId };
     }),
     fork: unary(async ({ threadId, checkpointId, newThreadId }) => {
       return await runs.fork({

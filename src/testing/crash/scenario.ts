@@ -120,11 +120,11 @@ export class Scenario {
 
   #newProcess(): Saver {
     return createCrashingSaver(this.#options.open(), {
-      beforeWrite: (nextRun) => {
+      beforeWrite: (description) => {
         this.writes++;
         const { crashPoint } = this.#options;
         if (this.crashedAt !== undefined || this.writes !== crashPoint?.at) return undefined;
-        this.crashedAt = nextRun;
+        this.crashedAt = description;
         return crashPoint.when;
       },
       afterWrite: (writes, checkpoint) => {
