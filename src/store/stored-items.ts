@@ -97,9 +97,10 @@ export class StoredItems implements ItemsApi {
       const document = await saver.getDocument(documentKey);
       const previous = this.#open(document);
       if (ifUpdatedAtMs !== undefined && ifUpdatedAtMs !== (previous?.item.updatedAtMs ?? 0)) return false;
-      // A conditional write must change the time, even within one millisecond or on a slower clock.
-      const nowMs = Math.max(ports.clock.wallMs(), (ifUpdatedAtMs ?? -1) + 1);
-      const times = { createdAtMs: previous?.item.createdAtMs ?? nowMs, updatedAtMs: nowMs };
+      const nowMs = ports.clock.wallMs();
+      // `ifUpdatedAtMs` must detect every write, even within one millisecond or from a slower clock.
+      const updatedAtMs = Math.max(Math.floor(nowMs), (previous?.item.updatedAtMs ?? 0) + 1);
+      const times = { createdAtMs: previous?.item.createdAtMs ?? updatedAtMs, updatedAtMs };
       const item = { namespace, key, value, ...times, ...(ttlMs === undefined ? {} : { expiresAtMs: nowMs + ttlMs }) };
       await saver.putDocument({
         key: documentKey,

@@ -49,7 +49,18 @@ export async function writeThreadDocuments(target: ImportTarget, { record, inbox
   }
 }
 
-/** Deletes the documents that a failed import created, unless someone else has changed them since. */
-export async function rollBackThreadDocuments({ saver, threadId, runId }: ImportTarget): Promise<void> {
-  for (const { prefix } of kinds) await deleteIfUnchanged(saver, { key: prefix + threadId, version: runId });
+/**
+ * Deletes the documents that a failed import created, unless another writer has also written them. Returns false if
+ * imported data may therefore remain.
+ */
+export async function rollBackThreadDocuments(
+  { saver, threadId, runId }: ImportTarget,
+  imported: EncodedValues = {},
+): Promise<boolean> {
+  let isClean = true;
+  for (const { name, prefix } of kinds) {
+    const isDeleted = await deleteIfUnchanged(saver, { key: prefix + threadId, version: runId });
+    if (!isDeleted && imported[name]) isClean = false;
+  }
+  return isClean;
 }

@@ -81,7 +81,8 @@ export async function createRun(
       ? await scheduleRun(call, storedId, bound, delaySeconds)
       : await call.runs.submit({ ...bound, runId: storedId });
   call.notifier.notify(thread.threadId);
-  if (isTemporary) void deleteThreadAfterRun(call, run);
+  // A webhook is retried for a day and needs the run's result. The hourly sweep waits for its delivery.
+  if (isTemporary && request.webhook === undefined) void deleteThreadAfterRun(call, run);
   return run;
 }
 

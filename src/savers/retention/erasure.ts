@@ -112,7 +112,7 @@ class Erasure {
     // Delete schedules first, so that they start no new runs during the erasure.
     for await (const document of eachDocument(this.#saver, schedulePrefix, this.#strictness))
       if (this.#ownsSchedule(document)) await this.#remove(document);
-    for await (const { key, value } of eachDocument(this.#saver, markerPrefix)) {
+    for await (const { key, value } of eachDocument(this.#saver, markerPrefix, this.#strictness)) {
       if (decoder.decode(value) === this.#markerValue) await this.#eraseThread(key.slice(markerPrefix.length));
     }
     const threadIds = await this.#findThreads();
@@ -159,7 +159,7 @@ class Erasure {
 
   /** Timers are keyed by time. Those without a run are deleted too, because an erasure that crashed may have left them. */
   async #eraseTimers(): Promise<void> {
-    for await (const document of eachDocument(this.#saver, timerPrefix)) {
+    for await (const document of eachDocument(this.#saver, timerPrefix, this.#strictness)) {
       const { runId, threadId } = decodeTimer(document);
       const isOwned = this.#ownsThread(threadId) || this.#threads.has(threadId);
       const isOrphaned = this.#tenant === undefined && runId !== undefined && !(await this.#saver.getRun(runId));
@@ -178,8 +178,8 @@ class Erasure {
       value: encoder.encode(this.#markerValue),
     };
     if (!dryRun) {
-      const before = await saver.getDocument(marker.key);
-      await saver.putDocument({ ...marker, expected: before?.version ?? null });
+      const before = await readDocumentVersion(saver, marker.key);
+      await saver.putDocument({ ...marker, expected: before ?? null });
     }
     for (let tries = 1; ; tries++) {
       if (cancel && !dryRun) await this.#cancelRuns(threadId);
@@ -290,7 +290,8 @@ class Erasure {
       scan(`run ${spec.runId}`, JSON.stringify([others, state]), decoder.decode(input), decoder.decode(settings));
     }
     for await (const threadId of this.#allThreads()) scan(`thread ${threadId}`, threadId);
-    for (const prefix of [schedulePrefix, itemPrefix, ...runDocumentPrefixes, ...threadDocumentPrefixes]) {
+    const otherPrefixes = [schedulePrefix, itemPrefix, timerPrefix, markerPrefix];
+    for (const prefix of [...otherPrefixes, ...runDocumentPrefixes, ...threadDocumentPrefixes]) {
       for await (const { key, value } of eachDocument(this.#saver, prefix)) scan(key, key, decoder.decode(value));
     }
     return mentions;

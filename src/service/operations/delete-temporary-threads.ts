@@ -10,7 +10,7 @@ import { readActiveWaits } from "../../waits/wait-status.ts";
 
 /** Leaves clients ample time to fetch a result from another replica. */
 const minIdleMs = 60 * 60 * 1000;
-const maxThreadsPerSweep = 1_000;
+const pageSize = 1_000;
 
 /** @param schedules The stored schedules, which include the delayed runs that still need their threads. */
 export async function deleteTemporaryThreads(
@@ -20,29 +20,38 @@ export async function deleteTemporaryThreads(
 ): Promise<void> {
   const beforeMs = Math.max(0, Math.floor(ports.clock.wallMs() - minIdleMs));
   const scheduled = new Set(schedules.map(({ run }) => run.threadId));
-  for (const threadId of await findTemporaryThreads(saver, data, beforeMs)) {
+  await visitTemporaryThreads(saver, data, beforeMs, async (threadId) => {
     try {
-      if (scheduled.has(threadId) || !enforcer.isInside(await enforcer.threadRule(threadId))) continue;
+      if (scheduled.has(threadId) || !enforcer.isInside(await enforcer.threadRule(threadId))) return;
       if (await isFinished(saver, await data.getThread({ threadId }), beforeMs)) await data.deleteThread({ threadId });
     } catch (thrown) {
       if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "ThreadBusy", "NotFound")) throw thrown;
     }
-  }
+  });
 }
 
-async function findTemporaryThreads(saver: Saver, data: DataApi, beforeMs: number): Promise<string[]> {
-  if (saver.searchIndex) {
-    const query = { metadata: { [temporaryKey]: true }, untilMs: beforeMs, limit: maxThreadsPerSweep };
-    return (await data.searchThreads(query)).threads.map(({ threadId }) => threadId);
+/** Visits every page, because the first may hold only threads that are still in use. */
+async function visitTemporaryThreads(
+  saver: Saver,
+  data: DataApi,
+  beforeMs: number,
+  visit: (threadId: string) => Promise<void>,
+): Promise<void> {
+  if (!saver.searchIndex) {
+    // Without an index, a search would also read every run.
+    return await sweepDocuments(saver, threadRecordPrefix, async (document) => {
+      const { metadata, createdAtMs } = decodeThreadRecord(document);
+      if (metadata[temporaryKey] === true && createdAtMs < beforeMs)
+        await visit(document.key.slice(threadRecordPrefix.length));
+    });
   }
-  // Without an index, a search would also read every run.
-  const found: string[] = [];
-  await sweepDocuments(saver, threadRecordPrefix, async (document) => {
-    const { metadata, createdAtMs } = decodeThreadRecord(document);
-    if (metadata[temporaryKey] === true && createdAtMs < beforeMs && found.length < maxThreadsPerSweep)
-      found.push(document.key.slice(threadRecordPrefix.length));
-  });
-  return found;
+  const query = { metadata: { [temporaryKey]: true }, untilMs: beforeMs, limit: pageSize };
+  let after: string | undefined;
+  do {
+    const page = await data.searchThreads({ ...query, after });
+    for (const { threadId } of page.threads) await visit(threadId);
+    after = page.next;
+  } while (after !== undefined);
 }
 
 async function isFinished(saver: Saver, thread: ThreadView, beforeMs: number): Promise<boolean> {

@@ -1,6 +1,6 @@
 /** Rolls back a failed import before any run can use the partial thread. */
 
-import type { Saver } from "../../checkpoint/saver.ts";
+import type { EncodedValues, Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { ThreadRules } from "../../residency/thread-rules.ts";
@@ -17,6 +17,7 @@ export interface FailedImport {
   readonly runId: string;
   /** Whether the caller supplied the run ID, and so can continue the import with another call. */
   readonly isResumable: boolean;
+  readonly documents: EncodedValues | undefined;
 }
 
 /** After these errors, the import may be retried or another call may be continuing it. */
@@ -35,7 +36,7 @@ export async function rollBackImport(failed: FailedImport, thrown: unknown): Pro
     const [first] = await saver.commits({ threadId, afterSeq: 0, limit: 1 });
     if (first?.checkpoint.runId !== runId) await discardEmptyImport(failed, error);
     else if (!(await takeOverImport(failed)) || !(await deletePartialThread(failed))) return;
-    await rollBackThreadDocuments(failed);
+    if (!(await rollBackThreadDocuments(failed, failed.documents))) return;
     // Remove the residency rule after the data, so that the data never exists without it.
     await new ThreadRules(saver, ports.ids).rollBack(threadId, runId);
   } catch (failure) {

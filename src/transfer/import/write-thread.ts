@@ -94,7 +94,8 @@ export async function writeThread(
       const base = before ? before.seq - 1 : claim.head.seq;
       await writeCommits({ saver, claim, ports, commits, base, checkpointId: header.checkpointId });
     } catch (thrown) {
-      await rollBackImport({ saver, ports, threadId, runId: importRunId, isResumable }, thrown);
+      const { documents } = header;
+      await rollBackImport({ saver, ports, threadId, runId: importRunId, isResumable, documents }, thrown);
       throw thrown;
     }
     const current = commits.findLast(({ checkpoint }) => checkpoint.ns === "");

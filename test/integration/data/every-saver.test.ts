@@ -129,6 +129,14 @@ describe.each([
     expect(await threadIds({ statuses: ["idle"] })).toEqual(["rejected"]);
   });
 
+  test("a conditional write detects another write in the same millisecond", async () => {
+    const address = { namespace: ["counters"], key: "a" };
+    await data.putItem({ ...address, value: { count: 1 } });
+    const ifUpdatedAtMs = (await data.getItem(address))!.updatedAtMs;
+    await data.putItem({ ...address, value: { count: 2 } });
+    await expect(data.putItem({ ...address, value: {}, ifUpdatedAtMs })).rejects.toMatchObject({ code: "Conflict" });
+  });
+
   test("stores, filters and expires items", async () => {
     const store = new LongTermStore(data);
     const search = async (...request: Parameters<typeof store.search>) =>

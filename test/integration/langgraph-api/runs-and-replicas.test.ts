@@ -1,7 +1,8 @@
 /** Features that cannot be compared with the development server: native agents, replicas, crons and delays. */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { z } from "zod";
-import { createReactAgent, MessagesAnnotation, START, StateGraph, tool } from "../../../src/mod.ts";
+import { createReactAgent, MessagesAnnotation, START, StateGraph, systemPorts, tool } from "../../../src/mod.ts";
+import type { Timers } from "../../../src/ports.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import {
   type Api,
@@ -257,4 +258,18 @@ it("serializes concurrent writes to an assistant across replicas", async () => {
   await Promise.all(clients.map((client, index) => client.update(assistantId, { metadata: { [`k${index}`]: true } })));
   expect(await clients[0]!.get(assistantId)).toMatchObject({ version: 3, metadata: { k0: true, k1: true } });
   expect(await clients[1]!.setLatest(assistantId, 1)).toMatchObject({ version: 1 });
+});
+
+it("keeps a stateless run whose webhook is undelivered", async () => {
+  const timers: Timers = {
+    // Skip the minute for which a stateless run stays readable.
+    after: (delayMs, ...rest) => systemPorts.timers.after(delayMs === 60_000 ? 0 : delayMs, ...rest),
+  };
+  const webhooks = { secret: `whsec_${btoa("s".repeat(24))}`, fetch: async () => new Response(null, { status: 503 }) };
+  const { runs } = cluster.replica({}, { ports: { ...systemPorts, timers }, webhooks }).client();
+  const hooked = await runs.create(null, "chat", { input, webhook: "http://127.0.0.1/hook" });
+  await runs.join(hooked.thread_id, hooked.run_id);
+  const plain = await runs.create(null, "chat", { input });
+  await expect.poll(() => cluster.saver.getRun(plain.run_id), eventually).toBeUndefined();
+  expect(await cluster.saver.getRun(hooked.run_id)).toBeDefined();
 });

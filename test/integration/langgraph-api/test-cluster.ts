@@ -1,7 +1,7 @@
 /** A worker and any number of API replicas on one in-memory store. Clients reach a replica without a socket. */
 import { Client } from "@langchain/langgraph-sdk";
 import { type LangGraphFetchOptions, langGraphFetch } from "../../../adapters/cluster/langgraph-fetch.ts";
-import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
+import { ClusterConfig, type ClusterOptions } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
@@ -16,7 +16,7 @@ export interface Api {
 
 export interface TestCluster {
   readonly saver: MemorySaver;
-  replica(options?: Partial<LangGraphFetchOptions>): Api;
+  replica(options?: Partial<LangGraphFetchOptions>, cluster?: Pick<ClusterOptions, "ports" | "webhooks">): Api;
   close(): Promise<void>;
 }
 
@@ -35,11 +35,12 @@ export async function startCluster(moreGraphs: LangGraphFetchOptions["graphs"] =
   const configs: ClusterConfig[] = [];
   return {
     saver: openSaver(),
-    replica(options) {
+    replica(options, cluster) {
       const config = new ClusterConfig({
         topology: "coordinator-worker",
         region,
         workers: [formatAddress(worker.address)],
+        ...cluster,
       });
       configs.push(config);
       const handler = langGraphFetch(config.coordinator(openSaver()), {

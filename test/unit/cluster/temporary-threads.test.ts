@@ -23,6 +23,9 @@ test.each(["a scan", "an index"])("deletes only the finished threads of stateles
   if (method === "an index") Object.assign(saver, { searchIndex: searchIndexOf(saver) });
   const runs = new RunsService(coordinator, {});
   const data = runs.data(undefined);
+  // One thread per page, so that those still in use come before the finished one.
+  const search = data.searchThreads.bind(data);
+  vi.spyOn(data, "searchThreads").mockImplementation((query) => search(query.limit ? { ...query, limit: 1 } : query));
   const sweep = async () => {
     await deleteTemporaryThreads(coordinator, data, await runs.schedules());
     return (await data.searchThreads({ metadata: { owner: "mia" } })).threads.map(({ threadId }) => threadId).sort();

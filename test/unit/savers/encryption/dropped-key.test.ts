@@ -1,5 +1,5 @@
 /** Documents that were encrypted with a key which is no longer in the ring. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { readCatalog } from "../../../../src/run/store/graph-catalog.ts";
 import { encrypted, erase, KeyRing, ThreadExpiry } from "../../../../src/savers/mod.ts";
@@ -57,6 +57,15 @@ test("erasure deletes what it can attribute before it reports an unreadable docu
   await expect(erase(saver, { caller: "mia" })).rejects.toMatchObject({ code: "FailedPrecondition" });
   expect(await store.threads({ limit: 1 })).toEqual([]);
   expect(await store.getDocument("thread/t")).toBeUndefined();
+});
+
+test.each(["timer/0.a", "erasure/a"])("erasure deletes and scrubs before it reports an unreadable %s", async (key) => {
+  const { store, open, graph } = await setUp(key, "erasure/t");
+  const { scrub } = Object.assign(store, { scrub: vi.fn(async () => {}) });
+  await graph.invoke({}, { threadId: "t", caller: "mia" });
+  await expect(erase(open("new"), { caller: "mia" })).rejects.toMatchObject({ code: "FailedPrecondition" });
+  expect(await store.threads({ limit: 1 })).toEqual([]);
+  expect(scrub).toHaveBeenCalled();
 });
 
 test("a key rotation re-encrypts the catalog of each graph that workers serve", async () => {
