@@ -27,6 +27,8 @@ const entries = [
   "test/e2e/cluster/support/peer-child.ts",
   "test/e2e/faults/sqlite-child.ts",
   "test/e2e/security/graphs.ts",
+  "test/e2e/security/worker-child.ts",
+  "test/e2e/console/graphs.ts",
   "test/integration/conformance/sqlite/child-process.ts",
   "test/integration/features/durability-child.ts",
 ];

@@ -9,14 +9,14 @@ import { serveSite } from "../site.ts";
 
 const folder = join(import.meta.dirname, "..");
 
-it("completes every step and the approval after a process is killed", async () => {
+it.concurrent("completes every step and the approval after a process is killed", async () => {
   const args = ["--disable-warning=ExperimentalWarning", join(folder, "main.ts")];
   const { code, output } = await run(process.execPath, args, { timeoutMs: 100_000 });
   expect(output.trimEnd().split("\n").at(-1), output).toBe('RESULT {"steps":["weather","route"],"booked":true}');
   expect(code).toBe(0);
 });
 
-it("a cross-origin browser page starts, streams and resumes a run", async () => {
+it.concurrent("a cross-origin browser page starts, streams and resumes a run", async () => {
   await using redis = await startRedis();
   await using store = await RestProxy.start(redis.url);
   const env = { UPSTASH_REDIS_REST_URL: store.url, UPSTASH_REDIS_REST_TOKEN: store.token };

@@ -2,6 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, it } from "vitest";
+import { isLong } from "../../../test/support/seed.ts";
 import { classify, loadModel, saveModel, Trainer } from "../classifier.ts";
 import { isTraining, openCorpus } from "../corpus.ts";
 import { parseMail } from "../parse.ts";
@@ -52,19 +53,20 @@ describe("classifier", () => {
   });
 
   it("is over 95% accurate on held-out emails", async () => {
+    const stride = isLong ? 1 : 4;
     const corpus = openCorpus();
     const trainer = new Trainer();
-    for (let i = 0; i < corpus.size; i += 2) {
+    for (let i = 0; i < corpus.size; i += 2 * stride) {
       expect(isTraining(i)).toBe(true);
       trainer.add(await parseMail(corpus.read(i)), corpus.entry(i).label);
     }
     const model = trainer.finish();
     let correct = 0;
     let total = 0;
-    for (let i = 1; i < corpus.size; i += 6) {
+    for (let i = 1; i < corpus.size; i += 6 * stride) {
       correct += Number(classify(model, await parseMail(corpus.read(i))).label === corpus.entry(i).label);
       total++;
     }
     expect(correct / total).toBeGreaterThan(0.95);
-  }, 60_000);
+  });
 });

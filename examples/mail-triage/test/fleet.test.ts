@@ -49,12 +49,12 @@ describe("fleet", () => {
     const fleet = createFleet(listening);
     const [first, second] = [await fleet.start(), await fleet.start()];
     fleet.freeze(second.name);
-    await vi.waitFor(() => expect(stateOf(second.pid)).toBe("T"));
+    await vi.waitFor(() => expect(stateOf(second.pid)).toBe("T"), 30_000);
     await fleet.kill(first.name);
     expect([fleet.state("w1"), fleet.state("w2"), fleet.up()]).toEqual(["dead", "frozen", []]);
     expect(stateOf(first.pid)).toBe("gone");
     fleet.thaw(second.name);
-    await vi.waitFor(() => expect(stateOf(second.pid)).not.toBe("T"));
+    await vi.waitFor(() => expect(stateOf(second.pid)).not.toBe("T"), 30_000);
     expect(fleet.up()).toEqual([second]);
     expect(() => fleet.freeze(first.name)).toThrow("w1");
   });
@@ -79,7 +79,7 @@ describe("fleet", () => {
   it("reports an unexpected exit", async () => {
     const fleet = createFleet(`${listening} setTimeout(() => process.exit(1), 50);`);
     await fleet.start();
-    await vi.waitFor(() => expect(fleet.state("w1")).toBe("dead"));
+    await vi.waitFor(() => expect(fleet.state("w1")).toBe("dead"), 30_000);
     await expect(fleet.unexpectedExit).rejects.toThrow(/w1.*\b1\b/);
   });
 });

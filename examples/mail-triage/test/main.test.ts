@@ -2,6 +2,7 @@ import { join } from "node:path";
 import { describe, expect, it } from "vitest";
 import { createDatabase } from "../../../test/support/postgres.ts";
 import { run } from "../../../test/support/process.ts";
+import { isLong } from "../../../test/support/seed.ts";
 
 const main = join(import.meta.dirname, "..", "main.ts");
 
@@ -20,20 +21,22 @@ const noViolations = { lost: 0, committedTwice: 0, finishedTasksRerun: 0, vanish
 
 describe("the main job", () => {
   it("loses no runs on SQLite while workers are killed and frozen", async () => {
-    const { code, output } = await triage("--mails", "600", "--kills", "2", "--freezes", "1");
-    expect(output).toMatch(/SIGKILL/);
-    expect(output).toMatch(/SIGSTOP/);
+    const mails = isLong ? 600 : 400;
+    const { code, output } = await triage("--mails", `${mails}`, "--kills", "2", "--freezes", "1");
+    expect(output, output).toMatch(/SIGKILL/);
+    expect(output, output).toMatch(/SIGSTOP/);
     const result = resultOf(output);
-    expect(result).toMatchObject({ ...noViolations, accepted: 600, finished: 600, store: "sqlite" });
+    expect(result).toMatchObject({ ...noViolations, accepted: mails, finished: mails, store: "sqlite" });
     expect(result.killHandoffs).toBeGreaterThan(0);
     expect(result.ticketEffects).toBe(result.tickets);
     expect(code).toBe(0);
   });
 
   it("loses no runs on Postgres", async () => {
+    const mails = isLong ? 300 : 200;
     const store = await createDatabase();
-    const { code, output } = await triage("--mails", "300", "--workers", "2", "--freezes", "0", "--store", store);
-    expect(resultOf(output)).toMatchObject({ ...noViolations, accepted: 300, finished: 300, store: "postgres" });
+    const { code, output } = await triage("--mails", `${mails}`, "--workers", "2", "--freezes", "0", "--store", store);
+    expect(resultOf(output)).toMatchObject({ ...noViolations, accepted: mails, finished: mails, store: "postgres" });
     expect(output).not.toContain(new URL(store).password);
     expect(code).toBe(0);
   });

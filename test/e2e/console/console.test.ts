@@ -8,11 +8,12 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { buildConsole } from "../../../scripts/build-console.ts";
-import { root } from "../../../scripts/command.ts";
 import { tokenAccess } from "../../../src/auth/bearer-tokens.ts";
 import type { SubmitRequest } from "../../../src/run/runs-api.ts";
 import { openBrowser } from "../../support/browser.ts";
+import { bundled } from "../../support/bundle.ts";
 import { start } from "../../support/process.ts";
+import { isLong } from "../../support/seed.ts";
 import { ConsolePage } from "./console-page.ts";
 
 vi.setConfig({ testTimeout: 120_000, hookTimeout: 300_000 });
@@ -49,12 +50,12 @@ async function startWorker(name: string, region: string) {
     "8",
   ];
   const args = [
-    join(root, "bin/agentmatic-worker.ts"),
+    bundled("bin/agentmatic-worker.ts"),
     ...flags,
     "--store",
     store,
     "--graphs",
-    join(import.meta.dirname, "graphs.ts"),
+    bundled("test/e2e/console/graphs.ts"),
   ];
   const child = stack.use(await start(process.execPath, args, { env: { CONSOLE_TEST_FOLDER: folder } }));
   const [, address] = await child.line(/listening on (\S+)/, { timeoutMs: 120_000 });
@@ -103,7 +104,7 @@ it("finds a failed run, shows its stack and retries it", async () => {
   await ui.see("The risk service answered 503", "tbody tr:only-child");
   await ui.page.click("a:text('claim-2040')");
   await ui.page.click("summary:text('Stack trace')");
-  await ui.see("graphs.ts", "pre");
+  await ui.see("graphs.js", "pre");
   await ui.see("score_risk", ".graph-node.bad");
   await ui.audit("failed-run");
   await ui.open("runs?graph=claims");
@@ -182,11 +183,13 @@ it("creates a schedule, and asks before deleting it", async () => {
   await ui.see("No schedules");
 });
 
-it("shows a 10,000-step run with a 5 MB state in few requests and elements", async () => {
-  const input = { left: 10_000 };
-  await execute({ graph: "countdown", runId: "long", input, maxSteps: 10_001, settings: { durability: "async" } });
+it("shows a long run with a 5 MB state in few requests and elements", async () => {
+  // Even one element per step would exceed the limit below.
+  const steps = isLong ? 10_000 : 2_000;
+  const input = { left: steps };
+  await execute({ graph: "countdown", runId: "long", input, maxSteps: steps + 1, settings: { durability: "async" } });
   await ui.open("runs?id=long&tab=state");
-  await ui.see("10,000 steps");
+  await ui.see(`${steps.toLocaleString("en-US")} steps`);
   await ui.page.click("summary:has-text('5,000 items')");
   await ui.see("Show more of 5,000");
   expect(await ui.count("*")).toBeLessThan(2_000);

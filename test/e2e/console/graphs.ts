@@ -76,8 +76,12 @@ export const claims = new StateGraph({
 
 const fiveMegabytes = () => Array.from({ length: 5_000 }, (_, index) => String(index).padEnd(1_000, "x"));
 
-export const countdown = new StateGraph({ left: Annotation<number>(), rows: Annotation<string[]>() })
-  .addNode("tick", ({ left = 1 }) => ({ left: left - 1, ...(left === 10_000 && { rows: fiveMegabytes() }) }))
+/** A run of 2,000 steps or more also gets a large state. */
+export const countdown = new StateGraph({ left: Annotation<number>(), rows: Annotation<string[] | undefined>() })
+  .addNode("tick", ({ left = 1, rows }) => ({
+    left: left - 1,
+    ...(left >= 2_000 && !rows && { rows: fiveMegabytes() }),
+  }))
   .addEdge(START, "tick")
   .addConditionalEdges("tick", ({ left }) => (left ? "tick" : END))
   .compile({ name: "countdown" });

@@ -8,6 +8,7 @@ import { root } from "../../support/imports.ts";
 import { ModelServer } from "../../support/model-server.ts";
 import { createProject } from "../../support/project.ts";
 import { type Runtime, runtimes } from "../../support/runtimes.ts";
+import { sampled } from "../../support/seed.ts";
 import { configure, expectRefundToSurviveKill, shell, startBackend } from "./starter-project.ts";
 
 const timeoutMs = 240_000;
@@ -31,11 +32,20 @@ async function init({ command }: Runtime): Promise<string> {
 }
 
 it.each(runtimes())(
-  "a new $name project passes its test and survives a kill on EU workers",
+  "a new $name project passes its test and serves its agent",
   async (runtime) => {
     const cwd = await init(runtime);
     expect(await shell(cwd, `${toolchains[runtime.name].run} test`)).toMatch(/pass 2|2 pass/);
-    await expectRefundToSurviveKill(cwd, runtime.name);
+    const post = await startBackend(cwd, runtime.name);
+    expect(await post("messages", { text: "Refund order 7" })).toMatchObject({ approvals: [{ tool: "refund" }] });
+  },
+  timeoutMs,
+);
+
+it.each(sampled(runtimes()))(
+  "a new $name project survives a kill on EU workers",
+  async (runtime) => {
+    await expectRefundToSurviveKill(await init(runtime), runtime.name);
   },
   timeoutMs,
 );

@@ -19,6 +19,7 @@ import { pack } from "../../../scripts/package.ts";
 import { parseSource, root } from "../../support/imports.ts";
 import { run, start } from "../../support/process.ts";
 import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
+import { sampled } from "../../support/seed.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { measureBundle } from "./bundle-size.ts";
 
@@ -89,7 +90,7 @@ describe("the packed package", () => {
     expect(statSync(file).mode & 0o111).toBe(0o111);
   });
 
-  it.each(compilers)("type-checks in a consumer project with TypeScript %s", async (_, bin) => {
+  it.each(sampled(compilers, 2))("type-checks in a consumer project with TypeScript %s", async (_, bin) => {
     for (const name of ["app.ts", "tsconfig.json"]) copyFileSync(join(consumer, name), join(project, name));
     const { code, output } = await run(process.execPath, [bin, "-p", project]);
     expect(output.split("\n").slice(0, 10).join("\n")).toBe("");

@@ -37,7 +37,14 @@ test.each(sampled(runtimes().filter(({ name }) => name !== "node")))(
   "the core unit tests pass on $name",
   async ({ name, command }) => {
     for (const folder of folders) expect(existsSync(join(root, folder)), folder).toBe(true);
-    const { cmd, args } = command([vitest, "run", "--reporter=dot", ...(flags[name] ?? []), ...folders]);
+    const { cmd, args } = command([
+      vitest,
+      "run",
+      "--reporter=dot",
+      "--maxWorkers=1",
+      ...(flags[name] ?? []),
+      ...folders,
+    ]);
     // Without --bun, Bun would delegate to Node.
     const forced = name === "bun" ? ["--bun", ...args] : args;
     // The nested vitest run must not inherit this run's variables.

@@ -5,7 +5,7 @@ import { connectRuns } from "../../../adapters/cluster/mod.ts";
 import { parseJson } from "../../../bin/commands/cluster/server-connection.ts";
 import { parseFlags } from "../../../bin/worker-cli/flags.ts";
 import { addressFromPort } from "../../../bin/worker-cli/listen-address.ts";
-import { root } from "../../support/imports.ts";
+import { bundled } from "../../support/bundle.ts";
 import { start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { runtimes } from "../../support/runtimes.ts";
@@ -13,7 +13,7 @@ import { runtimes } from "../../support/runtimes.ts";
 const waitOptions = { timeoutMs: 60_000 };
 const parse = (...args: string[]) => parseFlags(args, "1", () => {});
 const graphModule = (body: string) => `
-  import { Annotation, START, StateGraph } from ${JSON.stringify(join(root, "src/mod.ts"))};
+  import { Annotation, START, StateGraph } from ${JSON.stringify(bundled("src/mod.ts"))};
   export const g = new StateGraph({ text: Annotation() })
     .addNode("a", () => { ${body} }).addEdge(START, "a").compile({ name: "g" });`;
 
@@ -42,7 +42,7 @@ it.each(runtimes())("on $name, the environment overrides --env-file, which overr
     "extra.env": "A=extra\nB=extra\n",
     "agentmatic.config.mjs": `${graphModule("")} console.log(process.env.A, process.env.B, process.env.C);`,
   });
-  const { cmd, args } = command([join(root, "bin/agentmatic-worker.ts"), "--env-file", "extra.env"]);
+  const { cmd, args } = command([bundled("bin/agentmatic-worker.ts"), "--env-file", "extra.env"]);
   await using worker = await start(cmd, args, { cwd, env: { A: "real", PORT: undefined } });
   const [, port] = await worker.line(/listening on 127\.0\.0\.1:(\d+)/, waitOptions);
   expect(port).not.toBe("9090");
@@ -55,7 +55,7 @@ it("dev prints node output, names a broken file and reloads imports from other f
     "lib/word.ts": 'export const word = "one";',
     "agent/graphs.ts": `import { word } from "../lib/word"; ${graphModule('console.log("printed", word); return {};')}`,
   });
-  const args = [join(root, "bin/agentmatic.ts"), "dev", "agent/graphs.ts", "--workers", "1", "--listen", "0"];
+  const args = [bundled("bin/agentmatic.ts"), "dev", "agent/graphs.ts", "--workers", "1", "--listen", "0"];
   const dev = await start(process.execPath, args, { cwd });
   try {
     const [, address = ""] = await dev.line(/serving g on (\S+),/, waitOptions);

@@ -1,4 +1,4 @@
-/** Hands one run off across all three runtimes, on every store. */
+/** Hands one run off across all three runtimes, on SQLite and Redis, or in a long run on every store. */
 import { expect, test } from "vitest";
 import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
 import { sampled } from "../../support/seed.ts";
@@ -23,7 +23,7 @@ const cases = storeVariants.map((variant, index) => {
   return { ...variant, order, names: order.map(({ name }) => name).join(", then ") };
 });
 
-test.each(sampled(cases, 3))("$store: continues one run on $names", async ({ order, ...variant }) => {
+test.each(sampled(cases, 2, 3))("$store: continues one run on $names", async ({ order, ...variant }) => {
   await using opened = await openStoreVariant(variant);
   const { cluster } = opened;
   const workers: WorkerProcess[] = [];

@@ -6,13 +6,13 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
 import { AgentmaticError } from "../../../src/mod.ts";
+import { bundled } from "../../support/bundle.ts";
 import { start } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { until } from "../../support/wait.ts";
 
-const root = join(import.meta.dirname, "../../..");
-const program = join(root, "bin", "agentmatic-worker.ts");
-const graphs = join(root, "test", "fixtures", "graphs.ts");
+const program = bundled("bin/agentmatic-worker.ts");
+const graphs = bundled("test/fixtures/graphs.ts");
 
 test.each(runtimes())("on $name, routes to each process, restarts a killed one and exits cleanly", async (runtime) => {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-processes-"));

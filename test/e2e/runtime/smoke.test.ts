@@ -1,10 +1,10 @@
 /** Smoke-tests a worker on each runtime: protocols, probes, SQLite and hand-off after a kill. */
-import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import * as grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
-import { afterEach, describe, expect, it } from "vitest";
+import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { createDialer, type DialProtocol } from "../../../adapters/cluster/transport/dialer.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
@@ -23,10 +23,6 @@ const fixtures = join(root, "test", "fixtures", "graphs.ts");
 const protocols: readonly DialProtocol[] = ["grpc", "connect", "grpc-web"];
 const never = new AbortController().signal;
 const cleanups: (() => Promise<unknown> | unknown)[] = [];
-
-afterEach(async () => {
-  for (const close of cleanups.splice(0).reverse()) await close();
-});
 
 interface WorkerProcess {
   readonly child: Child;
@@ -63,8 +59,19 @@ function readExecutionLog(folder: string): ExecutionLogLine[] {
 }
 
 describe.each(runtimes())("a worker on $name", (runtime) => {
-  it("serves gRPC, Connect, gRPC-web, JSON over HTTP/1.1 and probes, and exits on SIGTERM", async () => {
-    const { child, address, metrics, id } = await startWorker(runtime, newFolder());
+  let folder: string;
+  let workers: [WorkerProcess, WorkerProcess];
+
+  beforeAll(async () => {
+    folder = newFolder();
+    workers = [await startWorker(runtime, folder), await startWorker(runtime, folder)];
+  });
+  afterAll(async () => {
+    for (const close of cleanups.splice(0).reverse()) await close();
+  });
+
+  it("serves gRPC, Connect, gRPC-web, JSON over HTTP/1.1 and probes", async () => {
+    const { address, metrics, id } = workers[0];
     for (const transport of protocols) {
       const client = createDialer({ transport }).dial(address);
       expect((await client.describe()).worker).toMatchObject({ workerId: id, store: { kind: "sqlite", shared: true } });
@@ -87,12 +94,10 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
     const text = await (await fetch(`http://${metrics}/metrics`)).text();
     expect(text).toContain('agentmatic_runs_total{status="succeeded"} 4\n');
     expect(text).toContain(`runtime="${runtime.name}"`);
-    child.signal("SIGTERM");
-    expect(await child.exited).toEqual({ code: 0, signal: null });
   });
 
   it("serves a gzip-compressing grpc-js client built from the proto files", async () => {
-    const { address } = await startWorker(runtime, newFolder());
+    const { address } = workers[1];
     const includeDirs = [join(root, "proto")];
     const definition = loadSync(["agentmatic/v1/worker.proto"], { includeDirs, enums: String });
     // biome-ignore lint/suspicious/noExplicitAny: proto-loader makes its classes at run time
@@ -115,8 +120,8 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
   });
 
   it("resumes a killed worker's run from its last checkpoint", async () => {
-    const folder = newFolder();
-    const workers = [await startWorker(runtime, folder), await startWorker(runtime, folder)];
+    // Discards the executions of the earlier tests.
+    writeFileSync(join(folder, "witness.jsonl"), "");
     const saver = SqliteSaver.fromUrl(`sqlite:${join(folder, "runs.db")}`);
     cleanups.push(() => saver.close());
     const config = new ClusterConfig({
@@ -153,5 +158,11 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
     expect(after.length).toBeGreaterThan(0);
     expect(after.filter((taskId) => before.has(taskId)).length).toBeLessThanOrEqual(1);
     expect(new Set(after).size).toBe(after.length);
+  });
+
+  it("exits on SIGTERM", async () => {
+    const { child } = workers.find(({ child }) => !child.exitStatus)!;
+    child.signal("SIGTERM");
+    expect(await child.exited).toEqual({ code: 0, signal: null });
   });
 });

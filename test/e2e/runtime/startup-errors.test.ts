@@ -1,12 +1,11 @@
-import { join } from "node:path";
 import { expect, test } from "vitest";
+import { bundled } from "../../support/bundle.ts";
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { certificate } from "../../support/tls.ts";
 
-const root = join(import.meta.dirname, "../../..");
-const program = join(root, "bin", "agentmatic-worker.ts");
-const graphs = join(root, "test", "fixtures", "graphs.ts");
+const program = bundled("bin/agentmatic-worker.ts");
+const graphs = bundled("test/fixtures/graphs.ts");
 const { worker, client } = certificate;
 
 test.each(runtimes())(

@@ -6,7 +6,8 @@
 import { type ClientHttp2Stream, connect as connectHttp2, constants } from "node:http2";
 import { Duplex } from "node:stream";
 import { connect as connectTls } from "node:tls";
-import { gzipSync } from "node:zlib";
+import { promisify } from "node:util";
+import { gzip } from "node:zlib";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { runtimes } from "../../support/runtimes.ts";
 import { givenSeed, isLong, sampled } from "../../support/seed.ts";
@@ -201,7 +202,8 @@ describe("a worker on Node withstands", () => {
   });
 
   it("gzip bombs", async () => {
-    const bomb = gzipSync(new Uint8Array(100 * megabyte));
+    // Compressing synchronously would block the well-behaved client past the worker's timeouts.
+    const bomb = await promisify(gzip)(new Uint8Array(100 * megabyte));
     const headers = { "content-type": "application/proto", "content-encoding": "gzip" };
     const statuses = await sendCalls(40, headers, (stream) => stream.end(bomb));
     expect(new Set(statuses)).toEqual(new Set([429]));

@@ -1,7 +1,7 @@
 /** Starts a worker process with limits low enough for a test to reach. */
 import { readFileSync } from "node:fs";
-import { join } from "node:path";
 import type { ServeWorkerOptions } from "../../../adapters/host/serve-worker.ts";
+import { bundled } from "../../support/bundle.ts";
 import { type Child, start } from "../../support/process.ts";
 import type { Runtime } from "../../support/runtimes.ts";
 
@@ -23,11 +23,11 @@ export const limits = {
   firstBytesMs: 1_000,
   requestMs: 3_000,
   stalledMs: 1_000,
-  idleMs: 2_000,
+  idleMs: 1_000,
 } as const satisfies ServeWorkerOptions["limits"];
 
 export async function startWorker(runtime: Runtime, options: Partial<ServeWorkerOptions> = {}): Promise<Worker> {
-  const file = join(import.meta.dirname, "worker-child.ts");
+  const file = bundled("test/e2e/security/worker-child.ts");
   const { cmd, args } = runtime.command([file, JSON.stringify({ limits, ...options })]);
   const child = await start(cmd, args, { env: { AGENTMATIC_LOG: "error" } });
   const [, address = "", metrics = ""] = await child.line(/^listening on (\S+) (\S+)$/, { timeoutMs: 90_000 });

@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import { request } from "node:http";
 import { request as requestSecurely } from "node:https";
 import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { isLong } from "../../support/seed.ts";
 import { certificate } from "../../support/tls.ts";
 import { until } from "../../support/wait.ts";
 import { executePath } from "./attacker.ts";
@@ -10,7 +11,7 @@ import type { Worker } from "./start-worker.ts";
 
 /** Far above the normal latency, to allow for loaded machines. */
 const responseTimeoutMs = 15_000;
-const pauseMs = 10;
+const pauseMs = isLong ? 10 : 50;
 const run = JSON.stringify({ newRun: { graph: "echo", input: { text: "a" } } });
 
 export class WellBehavedClient {

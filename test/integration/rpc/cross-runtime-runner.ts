@@ -1,6 +1,7 @@
 /**
- * Runs the worker protocol cases between two processes on any runtimes. `serve` prints its address. `call ADDRESS` runs
- * every case over every protocol, and prints each failure and the totals. Add `tls` as the last argument to use mTLS.
+ * Runs the worker protocol cases between two processes on any runtimes. `serve` prints its address.
+ * `call ADDRESS PROTOCOL,...` runs every case over each protocol, and prints each failure and the totals.
+ * Add `tls` as the last argument to use mTLS.
  */
 import process from "node:process";
 import { createDialer, type DialProtocol } from "../../../adapters/cluster/transport/dialer.ts";
@@ -11,11 +12,11 @@ import { certificate } from "../../support/tls.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { cases } from "./worker-protocol-cases.ts";
 
-const [verb, address = ""] = process.argv.slice(2);
+const [verb, address = "", protocolList = ""] = process.argv.slice(2);
 const { authority: ca, worker, client: caller } = certificate;
 const secure = process.argv.at(-1) === "tls";
 const caseTimeoutMs = 20_000;
-const protocols: readonly DialProtocol[] = ["grpc", "connect", "grpc-web"];
+const protocols = protocolList.split(",") as DialProtocol[];
 
 if (verb === "serve") await serve();
 else await callAll();

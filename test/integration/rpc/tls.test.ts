@@ -6,23 +6,25 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { connect } from "node:tls";
-import { afterEach, describe, expect, it } from "vitest";
+import { afterEach, describe, expect, it, vi } from "vitest";
 import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
 import { type ClientTls, checkTls, readPem } from "../../../adapters/host/auth/tls.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type ListenOptions, listen } from "../../../adapters/host/server/rpc-server.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
+import { sampled } from "../../support/seed.ts";
 import { certificate } from "../../support/tls.ts";
-import { until } from "../../support/wait.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { cases } from "./worker-protocol-cases.ts";
 
 const { authority, worker, renewed, client, selfSigned } = certificate;
+const reloadIntervalMs = 5_000;
 const cleanups: (() => Promise<unknown> | unknown)[] = [];
 
 afterEach(async () => {
   for (const close of cleanups.splice(0).reverse()) await close();
+  vi.useRealTimers();
 });
 
 async function start(tls: ListenOptions["tls"], logger: Logger = silentLogger): Promise<string> {
@@ -39,12 +41,16 @@ function dial(address: string, tls?: ClientTls) {
 }
 
 describe("mTLS", () => {
-  it.each(["grpc", "connect", "grpc-web"] as const)("passes the worker protocol cases over %s", async (transport) => {
-    const address = await start({ ...worker, ca: authority });
-    const remote = createDialer({ transport, tls: { ...client, ca: authority } }).dial(address);
-    cleanups.push(() => remote.close());
-    for (const run of Object.values(cases)) await run(remote);
-  });
+  // test/e2e/runtime/protocols.test.ts always runs the other two protocols over mTLS.
+  it.each(sampled(["grpc-web", "grpc", "connect"] as const))(
+    "passes the worker protocol cases over %s",
+    async (transport) => {
+      const address = await start({ ...worker, ca: authority });
+      const remote = createDialer({ transport, tls: { ...client, ca: authority } }).dial(address);
+      cleanups.push(() => remote.close());
+      for (const run of Object.values(cases)) await run(remote);
+    },
+  );
 
   it("also serves HTTP/1.1", async () => {
     const address = await start({ ...worker, ca: authority });
@@ -98,6 +104,7 @@ describe("a server's certificate", () => {
   });
 
   it("is reloaded when its files change, without disrupting clients", async () => {
+    vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
     const folder = mkdtempSync(join(tmpdir(), "agentmatic-tls-"));
     cleanups.push(() => rmSync(folder, { recursive: true, force: true }));
     const files = { cert: join(folder, "tls.crt"), key: join(folder, "tls.key") };
@@ -112,22 +119,19 @@ describe("a server's certificate", () => {
     await remote.describe();
     expect(await subjectAt(address)).toBe("worker");
     install(renewed);
-    await until(async () => (await subjectAt(address)) === "renewed", {
-      what: "the new certificate",
-      timeoutMs: 20_000,
-    });
+    vi.advanceTimersByTime(reloadIntervalMs);
+    expect(await subjectAt(address)).toBe("renewed");
     await remote.describe();
     // A certificate that does not match the key is ignored.
     levels.length = 0;
     copyFileSync(selfSigned.cert, files.cert);
-    await until(() => levels.includes("warn"), {
-      what: "the failed reload to be logged",
-      timeoutMs: 20_000,
-    });
+    vi.advanceTimersByTime(reloadIntervalMs);
+    expect(levels).toContain("warn");
     expect(await subjectAt(address)).toBe("renewed");
   });
 
   it("keeps the previous CA if the CA file is emptied", async () => {
+    vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
     const folder = mkdtempSync(join(tmpdir(), "agentmatic-tls-"));
     cleanups.push(() => rmSync(folder, { recursive: true, force: true }));
     const ca = join(folder, "ca.crt");
@@ -138,10 +142,8 @@ describe("a server's certificate", () => {
       { log: (_level, _message, fields) => void logged.push(fields?.error) },
     );
     writeFileSync(ca, "");
-    await until(() => logged.some((error) => String(error).startsWith("tls.ca:")), {
-      what: "the failed reload to be logged",
-      timeoutMs: 20_000,
-    });
+    vi.advanceTimersByTime(reloadIntervalMs);
+    expect(logged).toContainEqual(expect.stringMatching(/^tls\.ca:/));
     await dial(address, { ca: authority, ...client }).describe();
   });
 });
