@@ -2,14 +2,15 @@
 import { expect } from "vitest";
 import type { AgentmaticError, ErrorCode } from "../../src/errors.ts";
 
-/** A name or value that a message must contain. A number does not match part of a longer number. */
+/** A name or value that a message must contain. A word or number does not match part of a longer one. */
 export type Mention = string | number;
 
 /** Matches a non-empty string that contains all of `mentions`, in any order. */
 export function mentioning(...mentions: readonly Mention[]): string {
   const lookaheads = mentions.map((mention) => {
     const escaped = String(mention).replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
-    return typeof mention === "number" ? `(?=.*(?<!\\d)${escaped}(?!\\d))` : `(?=.*${escaped})`;
+    if (typeof mention === "number") return `(?=.*(?<!\\d)${escaped}(?!\\d))`;
+    return /^\w+$/.test(mention) ? `(?=.*\\b${escaped}\\b)` : `(?=.*${escaped})`;
   });
   return expect.stringMatching(new RegExp(`^${lookaheads.join("")}.`, "s"));
 }

@@ -6,9 +6,9 @@ import { beforeAll, describe, expect, it } from "vitest";
 import { install } from "../../../adapters/node/mod.ts";
 import * as ours from "../../../src/mod.ts";
 import { CompiledGraph, type NodeContext, StateGraph } from "../../../src/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { root } from "../../support/imports.ts";
 import { requirePackages } from "../../support/tools.ts";
-import { mentioning } from "../features/helpers.ts";
 import { programs } from "./langgraph-programs.ts";
 
 const folder = join(requirePackages("langgraph"), "@langchain", "langgraph", "dist");

@@ -13,8 +13,9 @@ import {
   StateSchema,
 } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { invalidField, mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
-import { checkpointerModes, invalidField, listChannel, mentioning, thread } from "./helpers.ts";
+import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
 describe("a Send with a timeout", () => {
   const send = (name: string, timeout?: number) => new Send("work", name, { timeout });

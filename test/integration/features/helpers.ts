@@ -1,5 +1,4 @@
 /** Helpers shared by the feature tests. */
-import { expect } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { Annotation, type Channel, MemorySaver } from "../../../src/mod.ts";
 
@@ -48,15 +47,4 @@ export async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
   const found: T[] = [];
   for await (const item of items) found.push(item);
   return found;
-}
-
-/** Matches a message that contains all these names or values as whole words, in any order. */
-export function mentioning(...identifiers: readonly (string | number)[]): unknown {
-  const escaped = identifiers.map((identifier) => String(identifier).replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"));
-  return expect.stringMatching(new RegExp(`^${escaped.map((text) => `(?=.*(?<!\\w)${text}(?!\\w))`).join("")}`, "s"));
-}
-
-/** Describes an `InvalidArgument` error for `toMatchObject`, with the identifiers that its message must contain. */
-export function invalidField(field: string, ...identifiers: readonly string[]): object {
-  return { code: "InvalidArgument", details: { field }, message: mentioning(...identifiers) };
 }

@@ -2,7 +2,8 @@
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { Annotation, Command, MemorySaver, type NodeContext, Send, START, StateGraph } from "../../../src/mod.ts";
-import { invalidField, listChannel, mentioning, thread } from "./helpers.ts";
+import { invalidField, mentioning } from "../../support/error-matchers.ts";
+import { listChannel, thread } from "./helpers.ts";
 
 const resume = (answer: unknown) => new Command({ resume: answer });
 const channels = { items: Annotation<string[]>, log: listChannel() };

@@ -15,8 +15,9 @@ import {
   START,
   StateGraph,
 } from "../../../src/mod.ts";
+import { invalidField, mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
-import { collect, invalidField, listChannel, mentioning, thread } from "./helpers.ts";
+import { collect, listChannel, thread } from "./helpers.ts";
 
 const resume = (answer: unknown) => new Command({ resume: answer });
 

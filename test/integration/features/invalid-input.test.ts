@@ -13,8 +13,9 @@ import {
   StateGraph,
   type StateOf,
 } from "../../../src/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
-import { checkpointerModes, listChannel, mentioning, thread } from "./helpers.ts";
+import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
 const spec = { value: Annotation<unknown>(), log: listChannel() };
 type Spec = typeof spec;

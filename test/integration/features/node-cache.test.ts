@@ -16,8 +16,9 @@ import {
   systemPorts,
   untracked,
 } from "../../../src/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, listChannel, mentioning, thread } from "./helpers.ts";
+import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
 const cachePolicy = true;
 const texts = ({ messages }: { messages: readonly Message[] }) => messages.map(({ content }) => content);

@@ -16,9 +16,10 @@ import {
   StateGraph,
   systemPorts,
 } from "../../../src/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, listChannel, mentioning, thread } from "./helpers.ts";
+import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
 /** Returns ports whose clock moves only in `advance`. */
 function virtualTime(random?: () => number) {

@@ -8,8 +8,8 @@ import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Agent, Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { freeAddresses } from "../../support/free-port.ts";
-import { mentioning } from "./helpers.ts";
 
 const state = () => ({
   at: Annotation<Date>,

@@ -5,11 +5,12 @@ import { join } from "node:path";
 import { afterEach, expect, it } from "vitest";
 import { z } from "zod";
 import { Agent, Annotation, MemorySaver, MemoryStore, START, StateGraph, tool } from "../../../src/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { start } from "../../support/process.ts";
 import { rateLimitExcess } from "../../support/rate-limit-excess.ts";
 import { until } from "../../support/wait.ts";
 import { scripted, toolCallPart } from "../../unit/agent/model-helpers.ts";
-import { checkpointerModes, mentioning } from "./helpers.ts";
+import { checkpointerModes } from "./helpers.ts";
 
 const folders: string[] = [];
 afterEach(async () => {

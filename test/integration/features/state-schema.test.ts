@@ -12,7 +12,8 @@ import {
   StateGraph,
   StateSchema,
 } from "../../../src/mod.ts";
-import { checkpointerModes, listChannel, mentioning, thread } from "./helpers.ts";
+import { mentioning } from "../../support/error-matchers.ts";
+import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
 const Order = z.object({
   items: z.array(z.object({ sku: z.string(), count: z.number().int().positive() })),

@@ -21,8 +21,9 @@ import {
   topic,
   untracked,
 } from "../../../src/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
-import { checkpointerModes, listChannel, mentioning, recordingSaver, thread } from "./helpers.ts";
+import { checkpointerModes, listChannel, recordingSaver, thread } from "./helpers.ts";
 
 describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   it("last value: keeps the newest write and omits unwritten channels", async () => {

@@ -3,8 +3,8 @@ import { expect, test } from "vitest";
 import { Annotation, decodeValue, END, encodeValue, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import type { RunSettings } from "../../../src/run/request/run-settings.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { collectEvents, TestCluster } from "../../unit/cluster/test-cluster.ts";
-import { mentioning } from "./helpers.ts";
 
 /** Counts to ten, and awaits the callback in each step. */
 function counter(onStep: (n: number, ctx: NodeContext) => unknown) {

@@ -18,8 +18,8 @@ import {
   type StreamMode,
 } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { invalidField, mentioning } from "../../support/error-matchers.ts";
 import { requirePackages } from "../../support/tools.ts";
-import { invalidField, mentioning } from "./helpers.ts";
 
 /** The API that both libraries share. */
 interface Library {

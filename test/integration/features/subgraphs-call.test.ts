@@ -14,8 +14,9 @@ import {
   StateGraph,
   systemPorts,
 } from "../../../src/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, collect, listChannel, mentioning, thread } from "./helpers.ts";
+import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
 
 beforeAll(install);
 afterAll(() => installAsyncContext(undefined as never));

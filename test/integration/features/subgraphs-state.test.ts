@@ -11,7 +11,8 @@ import {
   START,
   StateGraph,
 } from "../../../src/mod.ts";
-import { collect, listChannel, mentioning, recordingSaver, thread } from "./helpers.ts";
+import { mentioning } from "../../support/error-matchers.ts";
+import { collect, listChannel, recordingSaver, thread } from "./helpers.ts";
 
 const resume = (answer: unknown) => new Command({ resume: answer });
 

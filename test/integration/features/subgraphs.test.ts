@@ -15,9 +15,10 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
-import { checkpointerModes, collect, listChannel, mentioning, thread } from "./helpers.ts";
+import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
 
 /** Builds a sequence of nodes that each log their name. */
 function sequence(...names: string[]) {

@@ -32,7 +32,7 @@ import { toGenAiMessages } from "../../../src/telemetry/tracing/gen-ai-messages.
 import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
 import { installSpans, noSpans } from "../../../src/telemetry/tracing/spans.ts";
 import { scriptedModel } from "../../../src/testing/model/scripted-model.ts";
-import { invalidField } from "./helpers.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 
 const exporter = new InMemorySpanExporter();
 

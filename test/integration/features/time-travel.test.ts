@@ -19,9 +19,9 @@ import {
   StateGraph,
   type StateSnapshot,
 } from "../../../src/mod.ts";
+import { invalidField, mentioning } from "../../support/error-matchers.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { integrationOnly } from "../../support/tier.ts";
-import { invalidField, mentioning } from "./helpers.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 

@@ -19,10 +19,10 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 import { buildUnversioned, buildVersion1, buildVersion3, migrate } from "../../fixtures/threads/graphs.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { isQuick } from "../../support/tier.ts";
-import { mentioning } from "./helpers.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 
 const fixtures = join(import.meta.dirname, "../../fixtures/threads");

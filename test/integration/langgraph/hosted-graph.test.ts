@@ -16,7 +16,7 @@ import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-save
 import { Annotation as OurAnnotation, StateGraph as OurGraph } from "../../../src/mod.ts";
 import { refreshed } from "../../../src/savers/mod.ts";
 import { copyThread } from "../../../src/transfer/mod.ts";
-import { invalidField, mentioning } from "../features/helpers.ts";
+import { invalidField, mentioning } from "../../support/error-matchers.ts";
 import { chainGraph, featureGraph, interruptGraph, State } from "./sample-graphs.ts";
 
 async function collect(parts: AsyncIterable<unknown>): Promise<unknown[]> {

@@ -7,9 +7,9 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { langgraphThread } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { queueManyRuns } from "../../support/queue-many-runs.ts";
 import { until } from "../../support/wait.ts";
-import { mentioning } from "../features/helpers.ts";
 import { chainGraph, Gate, type Graph, State, twoInterruptsGraph, withDelayedClaim } from "./sample-graphs.ts";
 
 const thread = { configurable: { thread_id: "t" } };

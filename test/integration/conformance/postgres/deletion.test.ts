@@ -10,8 +10,8 @@ import {
   taskWrites,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";
-import { errorWith } from "../error-with.ts";
 import { PostgresFixture, PostgresProxy } from "./fixture.ts";
 import { createLongThread, insertEarlierRuns } from "./long-thread.ts";
 

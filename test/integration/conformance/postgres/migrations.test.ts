@@ -19,10 +19,10 @@ import {
 import { dumpStore, seedFormat1, seedFormat2, seedFormat3 } from "../../../fixtures/sqlite/sample-data.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
 import { bundled } from "../../../support/bundle.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { start } from "../../../support/process.ts";
 import { until } from "../../../support/wait.ts";
-import { errorWith } from "../error-with.ts";
 import { PostgresFixture } from "./fixture.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/postgres");

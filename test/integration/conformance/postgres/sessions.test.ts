@@ -11,8 +11,8 @@ import {
   commitStep,
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { createDatabase } from "../../../support/postgres.ts";
-import { errorWith } from "../error-with.ts";
 import { PostgresFixture } from "./fixture.ts";
 
 /** Creates a database in which every session starts with the setting. */

@@ -4,8 +4,8 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { format } from "../../../../adapters/postgres/sql/migrations.ts";
 import { admitAndClaim, admitRun, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { refusingAddress } from "../../../support/unreachable.ts";
-import { errorWith } from "../error-with.ts";
 import { PostgresFixture } from "./fixture.ts";
 
 const variables = ["DATABASE_URL", "PGHOST", "PGPORT", "PGUSER", "PGPASSWORD", "PGDATABASE"];

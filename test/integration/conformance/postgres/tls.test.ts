@@ -11,9 +11,9 @@ import { resolveTls } from "../../../../adapters/postgres/connection/tls.ts";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { run } from "../../../support/process.ts";
 import { runtimes } from "../../../support/runtimes.ts";
-import { errorWith } from "../error-with.ts";
 import { RestartableServer } from "./fixture.ts";
 
 const folder = join(import.meta.dirname, "../../../fixtures/tls");

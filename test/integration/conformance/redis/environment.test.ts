@@ -1,7 +1,7 @@
 // Tests `RedisSaver.fromEnv` without connecting to a server.
 import { afterEach, expect, test, vi } from "vitest";
 import { RedisSaver } from "../../../../adapters/redis/mod.ts";
-import { errorWith } from "../error-with.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 
 afterEach(() => vi.unstubAllEnvs());
 

@@ -11,10 +11,10 @@ import {
   commitStep,
   taskWrites,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { type RedisServer, startRedis } from "../../../support/redis.ts";
 import { RedisCluster, sendCommand } from "../../../support/redis-cluster.ts";
 import { RestProxy } from "../../../support/redis-rest.ts";
-import { errorWith } from "../error-with.ts";
 import { RedisFixture, RedisProxy } from "./fixture.ts";
 
 const safeSettings = {

@@ -9,8 +9,8 @@ import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
 import { admitAndClaim, commitFinalStep, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
 import { dumpS3Store, longId, prefix, seedLongId, seedPagedThread } from "../../../fixtures/s3/sample-data.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { createBucket } from "../../../support/s3.ts";
-import { errorWith } from "../error-with.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/s3");
 

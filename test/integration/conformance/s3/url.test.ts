@@ -3,8 +3,8 @@ import { afterEach, beforeAll, beforeEach, expect, test, vi } from "vitest";
 import { openStore } from "../../../../adapters/host/config/store-url.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { admitAndClaim, admitRun, commitFinalStep, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { createBucket, sharedUrl, type TestBucket } from "../../../support/s3.ts";
-import { errorWith } from "../error-with.ts";
 
 let testBucket: TestBucket;
 let server: URL;

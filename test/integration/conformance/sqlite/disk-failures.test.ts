@@ -7,7 +7,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { admitAndClaim, bytes, nextCommit } from "../../../../src/testing/conformance/fixtures.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
-import { errorWith } from "../error-with.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 
 let folder: string;
 let path: string;

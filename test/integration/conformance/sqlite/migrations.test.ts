@@ -24,7 +24,7 @@ import {
 } from "../../../fixtures/sqlite/sample-data.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
 import { createDataDirectory } from "../../../support/data-directory.ts";
-import { errorWith } from "../error-with.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 
 const fixtures = join(import.meta.dirname, "../../../fixtures/sqlite");
 let folder: string;

@@ -10,7 +10,7 @@ import type { Commit, Fence } from "../../../../src/checkpoint/saver.ts";
 import type { RunSpec } from "../../../../src/run/record.ts";
 import { admitAndClaim, admitRun, nextCommit } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDataDirectory } from "../../../support/data-directory.ts";
-import { errorWith } from "../error-with.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 
 let folder: string;
 let path: string;
