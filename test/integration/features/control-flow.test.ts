@@ -36,7 +36,7 @@ describe("a Send with a timeout", () => {
   });
 
   it("rejects a negative timeout and a misspelled option", () => {
-    expect(() => send("a", -1)).toThrow(expect.objectContaining(invalidField("Send.timeout")));
+    expect(() => send("a", -1)).toThrow(invalidField("Send.timeout"));
     expect(() => new Send("work", 1, { timeOut: 5 } as object)).toThrow("Send.timeOut");
   });
 });

@@ -414,7 +414,7 @@ describe("span content", () => {
     ["redact[0]", { redact: ["a.**"] }],
   ])("rejects an invalid %s option", (field, options) => {
     expect(() => createContentRecorder(options as ContentOptions)).toThrow(
-      expect.objectContaining(invalidField(field)),
+      invalidField(field),
     );
   });
 });

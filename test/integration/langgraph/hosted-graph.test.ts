@@ -206,7 +206,7 @@ describe("fromLangGraph", () => {
     const graph = fromLangGraph(chainGraph(new MemorySaver()));
     await expect(graph.invoke({ log: [] })).rejects.toMatchObject({ code: "FailedPrecondition" });
     await expect(graph.getState(threadConfig("t"))).rejects.toMatchObject({ code: "FailedPrecondition" });
-    expect(() => fromLangGraph({})).toThrow(expect.objectContaining(invalidField("compiled")));
+    expect(() => fromLangGraph({})).toThrow(invalidField("compiled"));
     const stored = fromLangGraph(chainGraph(new MemorySaver()), { checkpointer: new Store() });
     const fork = { configurable: { thread_id: "t", checkpoint_id: "c" } };
     await expect(stored.invoke(null, fork)).rejects.toMatchObject({ code: "NotFound" });
