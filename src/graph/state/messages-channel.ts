@@ -135,16 +135,17 @@ function needsId(entry: unknown): entry is object {
   return (id === undefined || id === null) && Object.getPrototypeOf(entry) === Object.prototype;
 }
 
-const reducers: WeakSet<object> = new WeakSet([messagesReducer]);
+// A registered symbol, because a globally installed worker runs graphs that import the project's copy of this package.
+const reducerTag = Symbol.for("agentmatic.messagesReducer");
+registerMessagesReducer(messagesReducer);
 
 /** Registers a wrapper of `messagesReducer`, so that its channels are also treated as message channels. */
 export function registerMessagesReducer<Reducer extends object>(reducer: Reducer): Reducer {
-  reducers.add(reducer);
-  return reducer;
+  return Object.defineProperty(reducer, reducerTag, { value: true });
 }
 
 export function isMessagesChannel(channel: Channel<unknown, unknown> | undefined): boolean {
-  return channel?.reduce !== undefined && reducers.has(channel.reduce);
+  return channel?.reduce !== undefined && Object.hasOwn(channel.reduce, reducerTag);
 }
 
 /** Returns true if the update only adds messages with new, distinct IDs. Quadratic, so meant for short lists. */

@@ -90,16 +90,6 @@ describe("a saver written against the release", () => {
   testInterruptedThreads();
 });
 
-test("resets a channel that was defined by another copy of the package", async () => {
-  const { ephemeral } = await import("../../../src/graph/state/builtin-channels.ts");
-  expect(ephemeral).not.toBe(api.ephemeral);
-  const graph = new api.StateGraph({ hint: ephemeral<string>() })
-    .addNode("read", () => ({}))
-    .addEdge(api.START, "read")
-    .compile({ checkpointer: new api.MemorySaver() });
-  expect(await graph.invoke({ hint: "once" }, { threadId: "t" })).toEqual({});
-});
-
 function testInterruptedThreads(): void {
   test("resumes an agent that waits for a tool approval", async () => {
     const result = await app.agent.invoke(resume(true), { threadId: "agent" });

@@ -413,8 +413,6 @@ describe("span content", () => {
     ["redact[1]", { redact: ["a", "messages[0].content"] }],
     ["redact[0]", { redact: ["a.**"] }],
   ])("rejects an invalid %s option", (field, options) => {
-    expect(() => createContentRecorder(options as ContentOptions)).toThrow(
-      invalidField(field),
-    );
+    expect(() => createContentRecorder(options as ContentOptions)).toThrow(invalidField(field));
   });
 });
