@@ -25,7 +25,8 @@ const maxDeletionsPerSweep = 10_000;
  * unchanged.
  *
  * These runs are kept: each caller's newest run on a thread (`erase` finds a person's threads by it), dead-lettered
- * runs, runs with an undelivered webhook, and all runs of a thread that is busy or waits for a human.
+ * runs, runs with an undelivered webhook, the run that wrote the current state, and all runs of a thread that is busy or
+ * waits for a human.
  *
  * @example
  * const expiry = new RunExpiry(saver, { ttlMs: 30 * 24 * 60 * 60 * 1000 });
@@ -61,10 +62,7 @@ export class RunExpiry extends PeriodicSweep {
       const expired = await this.#findExpired(threadId, beforeMs);
       if (expired.length === 0) return 0;
       const claims = await loadDeletableClaims(this.#saver, threadId);
-      // A hosted graph's current state must stay in its companion thread, along with the run that leads to it.
-      const current = claims.length > 0 ? await this.#saver.get(threadId, "") : undefined;
       for (const spec of expired) {
-        if (spec.runId === current?.checkpoint.runId) continue;
         await this.#deleteRun(spec, claimIdsOf(spec, claims));
         deleted += 1;
       }
@@ -84,12 +82,14 @@ export class RunExpiry extends PeriodicSweep {
     const candidates = new Set(supersededRuns(runs));
     const isBusy = runs.some(({ state }) => !isTerminal(state.status));
     if (candidates.size === 0 || isBusy || (await awaitsResume(this.#saver, threadId, runs))) return [];
+    // Forks and hosted graphs need the run that wrote the current state, which is not always the newest run.
+    const current = await this.#saver.get(threadId, "");
+    const neededRunIds = new Set(current ? [current.checkpoint.runId] : []);
     const expired: RunSpec[] = [];
-    const neededWakeRuns = new Set<string>();
     for (const run of runs.toReversed()) {
-      const mayExpire = candidates.has(run) && !neededWakeRuns.has(run.spec.runId);
+      const mayExpire = candidates.has(run) && !neededRunIds.has(run.spec.runId);
       if (mayExpire && (await this.#hasExpired(run, beforeMs))) expired.push(run.spec);
-      else neededWakeRuns.add(wakeRunId(run.spec.runId));
+      else neededRunIds.add(wakeRunId(run.spec.runId));
     }
     return expired;
   }

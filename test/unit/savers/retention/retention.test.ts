@@ -71,6 +71,16 @@ describe("RunExpiry", () => {
     expect((await graph.invoke({}, { threadId: "t" })).log).toHaveLength(5);
   });
 
+  test("keeps the run that wrote the current state when a newer run wrote nothing", async () => {
+    const { saver, graph, options, age, runIds } = setUp();
+    for (const runId of ["a", "b"]) await graph.invoke({}, { threadId: "t", runId });
+    const resume = graph.invoke(new Command({ resume: "yes" }), { threadId: "t", runId: "rejected" });
+    await expect(resume).rejects.toBeInstanceOf(AgentmaticError);
+    await age();
+    await new RunExpiry(saver, options).sweep();
+    expect(await runIds()).toEqual(["b", "rejected"]);
+  });
+
   test("leaves a thread erasable by each of its callers", async () => {
     const { saver, graph, options, age, runIds } = setUp();
     for (const runId of ["x1", "x2", "y1"])
