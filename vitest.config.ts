@@ -34,6 +34,7 @@ export default defineConfig({
 });
 
 function projectOf(file: string): "e2e" | "isolated" | "shared" {
-  if (needsOwnProcess(file)) return "isolated";
-  return /^(test\/e2e|examples)\//.test(file) ? "e2e" : "shared";
+  // Examples are applications, which keep state in their modules.
+  if (needsOwnProcess(file) || file.startsWith("examples/")) return "isolated";
+  return file.startsWith("test/e2e/") ? "e2e" : "shared";
 }

@@ -1,7 +1,8 @@
 // Runs before each test file.
 import { createRequire } from "node:module";
 import { relative, sep } from "node:path";
-import { afterAll, expect } from "vitest";
+import { afterAll, expect, vi } from "vitest";
+import { restoreEnvironment } from "./environment.ts";
 import { root } from "./imports.ts";
 import { givenSeed } from "./seed.ts";
 import { requirePackages } from "./tools.ts";
@@ -16,11 +17,11 @@ if (!("AsyncDisposableStack" in globalThis)) {
 const [topFolder, example] = relative(root, expect.getState().testPath ?? root).split(sep);
 if (topFolder === "examples") requirePackages(`examples/${example}`);
 
-// Test files share a process, so each file's changes to the environment are undone.
+// Test files share a process, so each file's stubs and changes to the environment are undone.
 const variables = { ...process.env };
 afterAll(() => {
-  for (const name of Object.keys(process.env)) if (!Object.hasOwn(variables, name)) delete process.env[name];
-  Object.assign(process.env, variables);
+  vi.useRealTimers().restoreAllMocks().unstubAllGlobals().unstubAllEnvs();
+  restoreEnvironment(variables);
 });
 
 // fast-check prints the seed of a failing run. Set AGENTMATIC_TEST_SEED to replay it.

@@ -15,6 +15,7 @@ import { metricDefinitions, metricNames } from "../../../src/telemetry/metrics/m
 import { installMetrics, noMetrics } from "../../../src/telemetry/metrics/metrics.ts";
 import { extractSpanContext, injectSpanContext, otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
 import { installSpans, noSpans } from "../../../src/telemetry/tracing/spans.ts";
+import { restoreEnvironment } from "../../support/environment.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
 
 const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -187,7 +188,7 @@ describe("export", () => {
       telemetry.spans.start("agentmatic.graph.run", { "agentmatic.graph": "mail" }).end();
       await telemetry.close();
       trace.disable();
-      process.env = before;
+      restoreEnvironment(before);
     };
     try {
       await send({});
@@ -230,7 +231,7 @@ describe("export", () => {
       for (let n = 0; n < 1_500; n++) telemetry.spans.start("agentmatic.graph.run", {}).end();
       await expect(telemetry.close()).resolves.toBeUndefined();
     } finally {
-      process.env = before;
+      restoreEnvironment(before);
     }
     expect(lines).toEqual([["warn", expect.any(String), expect.objectContaining({ code: "ERR_INVALID_PROTOCOL" })]]);
   });

@@ -10,6 +10,7 @@ import type { Commit, Fence } from "../../../../src/checkpoint/saver.ts";
 import type { RunSpec } from "../../../../src/run/record.ts";
 import { admitAndClaim, admitRun, nextCommit } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDataDirectory } from "../../../support/data-directory.ts";
+import { restoreEnvironment } from "../../../support/environment.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 
 let folder: string;
@@ -116,7 +117,7 @@ describe("configuration", () => {
       process.env.AGENTMATIC_SQLITE_PATH = "/var/c.db";
       expect(SqliteSaver.fromEnv().path).toBe("/var/c.db");
     } finally {
-      process.env = originalEnv;
+      restoreEnvironment(originalEnv);
     }
   });
 
