@@ -52,7 +52,8 @@ function createTransport(
   url: string,
   { protocol = "connect", token, ...options }: FetchOptions,
 ): Transport {
-  if (!/^https?:$/.test(URL.parse(url)?.protocol ?? "")) throw invalid(field, `"${url}" is not an https:// URL`);
+  if (!/^https?:$/.test(URL.parse(url)?.protocol ?? ""))
+    throw invalid(field, `"${url}" is not an http:// or https:// URL`);
   const create = protocol === "connect" ? createConnectTransport : createGrpcWebTransport;
   return create({
     baseUrl: url,

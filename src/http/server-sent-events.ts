@@ -3,7 +3,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Timers } from "../ports.ts";
 import type { JoinFrame } from "../run/runs-api.ts";
 import { heartbeatIntervalMs, orTimeout } from "../util/stream-keepalive.ts";
-import { TokenAbbreviator } from "./token-abbreviator.ts";
+import { MessageChunkCompactor } from "./token-abbreviator.ts";
 
 /** The ID of the final event. A browser that sends it as `Last-Event-ID` gets a response that stops it reconnecting. */
 export const finalEventId = "end";
@@ -20,7 +20,7 @@ export function eventStream(
   onDisconnect: () => void,
   compact = false,
 ): ReadableStream {
-  const abbreviator = compact ? new TokenAbbreviator() : undefined;
+  const compactor = compact ? new MessageChunkCompactor() : undefined;
   // Reading starts immediately so that a disconnect before the first event is noticed too.
   let next: Promise<IteratorResult<JoinFrame>> | undefined = frames.next();
   next.catch(() => undefined);
@@ -36,7 +36,7 @@ export function eventStream(
         }
         next = undefined;
         if (result.done) controller.close();
-        else controller.enqueue(encoder.encode(formatFrame(result.value, abbreviator)));
+        else controller.enqueue(encoder.encode(formatFrame(result.value, compactor)));
       } catch (thrown) {
         const error = AgentmaticError.from(thrown);
         // The browser reconnects and resumes automatically, so only permanent errors are reported.
@@ -52,12 +52,12 @@ export function eventStream(
   });
 }
 
-function formatFrame(frame: JoinFrame, abbreviator: TokenAbbreviator | undefined): string {
+function formatFrame(frame: JoinFrame, compactor: MessageChunkCompactor | undefined): string {
   const { type, ...data } = frame;
   if (frame.type === "end") return `id: ${finalEventId}\nevent: end\ndata: ${JSON.stringify(data)}\n\n`;
   // An event without an ID leaves the browser's `Last-Event-ID` unchanged.
   const id = frame.id === "" ? "" : `id: ${frame.id}\n`;
-  return `${id}event: ${frame.kind}\ndata: ${JSON.stringify(abbreviator?.abbreviate(frame) ?? data)}\n\n`;
+  return `${id}event: ${frame.kind}\ndata: ${JSON.stringify(compactor?.abbreviate(frame) ?? data)}\n\n`;
 }
 
 function formatFailure({ code, message, details }: AgentmaticError): string {

@@ -2,7 +2,7 @@
 import { isObject } from "../run/request/validation.ts";
 import type { JoinedEvent } from "../run/runs-api.ts";
 
-export class TokenAbbreviator {
+export class MessageChunkCompactor {
   /** The previous event without its text, if it was a token. */
   #previous: string | undefined;
 

@@ -90,7 +90,7 @@ export function createJwtVerifier({ keys, issuer, audience }: JwtIssuer): (token
 /** Returns the `region` claim. Throws `Unauthenticated` if it is missing. */
 export function regionClaim({ region }: JWTPayload): string {
   if (typeof region === "string" && region !== "") return region;
-  throw new AgentmaticError("Unauthenticated", 'Invalid JWT: the "region" claim is missing.');
+  throw new AgentmaticError("Unauthenticated", 'Invalid JWT: the "region" claim must be a non-empty string.');
 }
 
 /** Returns the `region` claim of this process's own token without verifying it. Throws `InvalidArgument`. */

@@ -196,7 +196,10 @@ export class RunQueue<T> {
     this.countRunning(item, key);
   }
 
-  /** Advances the virtual clocks. Tags never lag behind them, so a blocked key accumulates no credit. */
+  /**
+   * Advances the fair-queuing virtual clocks. A key's start time is first raised to its priority's clock, so it earns no
+   * credit while it is blocked.
+   */
   #charge(tenant: TenantState<SubQueue<T>>, priority: Priority): void {
     const share = tenant.shareFor(priority);
     const served = Math.max(this.#served[priority] + costs[priority], this.#clock);

@@ -57,7 +57,7 @@ export interface StoredSuperstep {
 export interface HostedRollback {
   /** The labels of the invocations whose writes are discarded. */
   readonly labels: readonly string[];
-  /** The last checkpoint before them, or null if they started the thread. */
+  /** The last checkpoint before the discarded invocations, or null if they started the thread. */
   readonly checkpointId: string | null;
 }
 

@@ -51,7 +51,7 @@ export async function updateHostedState(
   if (request.kind !== "update") {
     throw new AgentmaticError(
       "Unsupported",
-      `A LangGraph.js graph does not support state updates of kind "${request.kind}".`,
+      `A LangGraph.js graph does not support state updates of kind "${request.kind}". Use "update" or "copy".`,
     );
   }
   await thread.sync();
