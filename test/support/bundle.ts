@@ -3,7 +3,7 @@
  * thousand modules, and a test run starts hundreds of workers. test/e2e/runtime covers the unbundled sources, and
  * test/e2e/package covers the published build.
  */
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, statSync, utimesSync } from "node:fs";
 import { join, relative, resolve } from "node:path";
 import { hashFiles } from "../../scripts/hash-files.ts";
 import { root } from "./imports.ts";
@@ -32,6 +32,8 @@ const entries = [
 ];
 const sources = ["{src,adapters,bin,test}/**/!(*.test).ts", "package-lock.json"];
 const cacheFolder = join(root, ".agentmatic", "test-bundle");
+/** Outdated bundles are kept for this long, because a running test may still use them. */
+const maxUnusedMs = 86_400_000;
 const bundleFolder = await buildIfNeeded();
 
 /** Returns whether a file, absolute or relative to the repository, has a bundled version. */
@@ -52,10 +54,15 @@ function toEntry(file: string): string {
 async function buildIfNeeded(): Promise<string> {
   const hash = hashFiles(sources).slice(0, 16);
   const folder = join(cacheFolder, hash);
-  if (existsSync(folder)) return folder;
+  if (existsSync(folder)) {
+    utimesSync(folder, new Date(), new Date());
+    return folder;
+  }
   mkdirSync(cacheFolder, { recursive: true });
   for (const name of readdirSync(cacheFolder)) {
-    if (!name.startsWith(hash)) rmSync(join(cacheFolder, name), { recursive: true, force: true });
+    const other = join(cacheFolder, name);
+    const usedAtMs = statSync(other, { throwIfNoEntry: false })?.mtimeMs ?? 0;
+    if (Date.now() - usedAtMs > maxUnusedMs) rmSync(other, { recursive: true, force: true });
   }
   const draft = mkdtempSync(`${folder}-`);
   try {

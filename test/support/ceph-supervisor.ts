@@ -9,6 +9,7 @@ import { createInterface } from "node:readline";
 import { findGateway, type Gateway, missingS3Message } from "./ceph-binaries.ts";
 import { createDataDirectory } from "./data-directory.ts";
 import { freePort } from "./free-port.ts";
+import { isLong } from "./seed.ts";
 import { until } from "./wait.ts";
 
 const startTimeoutMs = 60_000;
@@ -16,6 +17,16 @@ const stopTimeoutMs = 5_000;
 const capacityBytes = 2 * 1024 ** 3;
 /** By default, Ceph formats debug messages for an in-memory log even if it does not write them. */
 const quietSubsystems = ["rgw", "osd", "ms", "optracker", "objclass", "objecter", "rados", "memstore", "auth"];
+/** Benchmarks and long runs keep Ceph's defaults instead. */
+const lowCpuSettings = {
+  "osd enable op tracker": "false",
+  "osd op num shards": 1,
+  "osd op num threads per shard": 1,
+  "ms async op threads": 1,
+  // A LIST request reads every shard of the bucket's index, and the default is 11.
+  "rgw override bucket index max shards": 1,
+  "rgw dynamic resharding": "false",
+};
 
 const home = createDataDirectory("s3");
 const children: ChildProcess[] = [];
@@ -122,13 +133,7 @@ function renderConfig(gateway: Gateway, monitor: number, fsid: string): string {
     "crash dir": home,
     "heartbeat file": "",
     ...Object.fromEntries(quietSubsystems.map((name) => [`debug ${name}`, "0/0"])),
-    "osd enable op tracker": "false",
-    "osd op num shards": 1,
-    "osd op num threads per shard": 1,
-    "ms async op threads": 1,
-    // A LIST request reads every shard of the bucket's index, and the default is 11.
-    "rgw override bucket index max shards": 1,
-    "rgw dynamic resharding": "false",
+    ...(process.env.VITEST !== undefined && !isLong && lowCpuSettings),
     "rgw thread pool size": 64,
     ...gateway.settings,
   };

@@ -22,6 +22,7 @@ const variables = { ...process.env };
 afterAll(() => {
   vi.useRealTimers().restoreAllMocks().unstubAllGlobals().unstubAllEnvs();
   restoreEnvironment(variables);
+  Reflect.deleteProperty(globalThis, Symbol.for("agentmatic.async-context"));
 });
 
 // fast-check prints the seed of a failing run. Set AGENTMATIC_TEST_SEED to replay it.

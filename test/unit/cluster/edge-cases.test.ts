@@ -1,3 +1,4 @@
+// @isolate It measures the process's memory.
 /** Regression tests for interactions between coordinators, workers and callers. */
 import { expect, test, vi } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";

@@ -1,3 +1,4 @@
+// @isolate It measures the process's memory.
 /** Regression tests for in-process runs. */
 import { expect, test, vi } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";

@@ -1,3 +1,4 @@
+// @isolate It installs a global DOM.
 // @tier integration
 import fc from "fast-check";
 import { beforeAll, describe, expect, it } from "vitest";

@@ -1,3 +1,4 @@
+// @isolate It installs a global DOM.
 // @tier integration
 import fc from "fast-check";
 import { beforeAll, describe, expect, it } from "vitest";
@@ -5,6 +6,7 @@ import { StateGraph } from "../../../src/api/state-graph.ts";
 import { END, START } from "../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../src/graph/state/channels.ts";
 import { drawSvg } from "../../../src/picture/mod.ts";
+import { cpuMs } from "../../support/cpu-time.ts";
 import { isLong } from "../../support/seed.ts";
 import { graphOf, nestedGraph, nodeNames, oddNames } from "./chart-fixtures.ts";
 import { loadParsers, type Parsers, type XmlElement } from "./parsers.ts";
@@ -148,13 +150,15 @@ describe("an SVG picture", () => {
     expect(textsOf(svg, "g > title")).toEqual(expect.arrayContaining(["waits for all that lead here", "c to __end__"]));
   });
 
-  it("draws 1,000 nodes", () => {
+  it("draws 1,000 nodes", async () => {
     const sourcesOf = (index: number): string[] => [`n${index >> 1}`, `n${(index * 7) % index}`];
     const edges = Array.from({ length: 1_000 }, (_, index) =>
       (index === 0 ? [START] : [...new Set(sourcesOf(index))]).map((from) => [from, `n${index}`] as const),
     ).flat();
     const svg = drawSvg(graphOf(edges));
     expect(svg.match(/class="agm-name"/g)).toHaveLength(1_002);
+    // Drawing takes about a second of CPU time. The limit only catches quadratic behavior.
+    if (isLong) expect(await cpuMs(() => void drawSvg(graphOf(edges)))).toBeLessThan(8_000);
   });
 
   it("rejects an oversized graph by name", () => {
