@@ -90,7 +90,7 @@ export {
   type WaitForSignalOptions,
   waitForSignal,
 } from "./graph/nodes/node-context.ts";
-export type { AddNodes, CheckedEdges, NodeNames, WithNodes } from "./graph/nodes/node-names.ts";
+export type { AddNodes, CheckedEdges, NodeNames, WithNodes } from "./graph/nodes/node-name-types.ts";
 export type { Node, NodeOptions, NodeReturn, Path } from "./graph/nodes/node-options.ts";
 export type { TaskOptions } from "./graph/nodes/task-options.ts";
 export type { JsonSchema, StandardIssue, StandardResult, StandardSchema } from "./graph/standard-schema.ts";
@@ -125,9 +125,9 @@ export type { LimitPass } from "./policy/rate-limit/limit-registry.ts";
 export type { RetryPolicy } from "./policy/retry.ts";
 export type { TimeoutPolicy } from "./policy/timeout.ts";
 export * from "./ports.ts";
-export type { StoreItem } from "./run/data-api.ts";
+export type { StoreItem } from "./run/thread-search-and-store-api.ts";
 export type { MessageChunk } from "./run/events/message-chunk.ts";
-export { RunControl } from "./run/lifecycle/run-control.ts";
+export { RunControl } from "./run/lifecycle/graceful-stop-control.ts";
 export type * from "./run/record.ts";
 export type { Durability } from "./run/request/run-settings.ts";
 export type { SignalOptions, SignalReceipt } from "./run/request/signal-request.ts";

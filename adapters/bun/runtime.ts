@@ -1,6 +1,6 @@
 import process from "node:process";
 import type { Ports } from "../../src/ports.ts";
-import { checkWorkerOptions } from "../host/config/worker-options.ts";
+import { checkWorkerOptions } from "../host/config/validate-worker-options.ts";
 import { createRuntime, type Runtime } from "../host/runtime.ts";
 import { type ServeWorkerOptions, serveWorker as serve, type WorkerServer } from "../host/serve-worker.ts";
 

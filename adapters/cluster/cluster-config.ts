@@ -8,7 +8,7 @@ import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import type { Runner } from "../../src/run/runner.ts";
 import type { RunsApi } from "../../src/run/runs-api.ts";
 import type { GraphRef } from "../../src/run/worker-protocol.ts";
-import { withServiceErrors } from "../../src/service/caller-api.ts";
+import { withServiceErrors } from "../../src/service/caller-residency-wrapper.ts";
 import { auditKeyFrom } from "../host/config/audit-key.ts";
 import { environment } from "../host/config/environment.ts";
 import { zonesFrom } from "../host/config/zones.ts";
@@ -16,7 +16,7 @@ import { releaseReused, reuseAcrossReloads } from "../host/hot-reload.ts";
 import { dnsDiscovery } from "../host/network/dns-discovery.ts";
 import { type ClusterOptions, checkClusterOptions, type FromDnsOptions, resolvePorts } from "./cluster-options.ts";
 import { Coordinator } from "./coordinator.ts";
-import { openDefaultSaver } from "./default-saver.ts";
+import { openDefaultSaver } from "./open-saver-from-env.ts";
 import { PeerClient } from "./peers/peer-client.ts";
 import { connectRuns, type RunsClient } from "./runs-client.ts";
 

@@ -14,7 +14,7 @@ import type { WebhookSettings } from "../../src/service/webhooks/webhooks.ts";
 import { installedMetrics } from "../../src/telemetry/metrics/metrics.ts";
 import { otelSpans } from "../../src/telemetry/tracing/otel-spans.ts";
 import { environment } from "../host/config/environment.ts";
-import { coordinatorMetrics } from "../host/telemetry/coordinator-metrics.ts";
+import { coordinatorMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
 import { isExportEnabled } from "../host/telemetry/otel-env.ts";
 import { type ClusterOptions, resolvePorts } from "./cluster-options.ts";
 import { createDialer } from "./transport/dialer.ts";

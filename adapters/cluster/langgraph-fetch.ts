@@ -6,7 +6,7 @@ import { type CorsOptions, withCors } from "../../src/http/cors.ts";
 import { createLangGraphApp, type RouteGroup } from "../../src/langgraph-api/app.ts";
 import { indexGraphs, type ServedGraph } from "../../src/langgraph-api/graphs/served-graph.ts";
 import { RecordStore } from "../../src/langgraph-api/record-store.ts";
-import type { CallerScope } from "../../src/langgraph-api/request/api-call.ts";
+import type { CallerScope } from "../../src/langgraph-api/request/api-call-context.ts";
 import {
   type AuthHandlers,
   allowAll,
@@ -17,16 +17,16 @@ import {
 import type { LangGraphCors } from "../../src/langgraph-api/request/cors.ts";
 import { checkOutboundCall } from "../../src/residency/check-outbound-call.ts";
 import { regionHeader } from "../../src/residency/cross-zone/redacted-runs.ts";
-import { dataApiOf } from "../../src/run/data-api.ts";
+import { dataApiOf } from "../../src/run/thread-search-and-store-api.ts";
 import { normalizeContext } from "../../src/run/request/caller-context.ts";
 import type { ContextOf } from "../../src/run/runs-api.ts";
 import { rethrowAsServiceError } from "../../src/run/store/transient-errors.ts";
 import type { EmbeddingIndex } from "../../src/store/long-term-store.ts";
 import { noMetrics } from "../../src/telemetry/metrics/metrics.ts";
 import { authenticateCaller, type Caller, RegionBoundary } from "../host/auth/caller-authorization.ts";
-import { revocableRuns } from "../host/auth/revocable-runs.ts";
+import { revocableRuns } from "../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
-import { type ServedRuns, startBackgroundJobs } from "./served-runs.ts";
+import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
 
 /** Options for `langGraphFetch`. */
 export interface LangGraphFetchOptions extends CorsOptions {

@@ -23,14 +23,14 @@ export {
   type ThreadStatus,
   type ThreadsPage,
   type ThreadView,
-} from "../../src/run/data-api.ts";
+} from "../../src/run/thread-search-and-store-api.ts";
 export type {
   GraphDescription,
   Timeline,
   TimelineRequest,
   TimelineSpan,
   TimelineStep,
-} from "../../src/run/inspection-api.ts";
+} from "../../src/run/timeline-and-graph-api.ts";
 export type * from "../../src/run/runs-api.ts";
 export type { Token } from "../host/auth/bearer-interceptor.ts";
 export { type JwtOptions, jwtAccess } from "../host/auth/jwt.ts";
@@ -42,4 +42,4 @@ export { Coordinator } from "./coordinator.ts";
 export { type LangGraphFetchOptions, langGraphFetch } from "./langgraph-fetch.ts";
 export { connectRuns, type RunsClient } from "./runs-client.ts";
 export { type RunsServer, runsFetch, type ServeRunsOptions, serveRuns } from "./serve-runs.ts";
-export type { ServedRuns } from "./served-runs.ts";
+export type { ServedRuns } from "./runs-server-dependencies.ts";

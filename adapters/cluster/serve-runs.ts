@@ -12,15 +12,15 @@ import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../src/rpc/runs/routes.ts";
 import type { RunsApi } from "../../src/run/runs-api.ts";
 import { authenticateCaller, RegionBoundary, unauthenticatedError } from "../host/auth/caller-authorization.ts";
-import { revocableRuns } from "../host/auth/revocable-runs.ts";
+import { revocableRuns } from "../host/auth/end-calls-on-revocation.ts";
 import { checkTls, type TlsOptions } from "../host/auth/tls.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 import { type Address, parseAddress } from "../host/network/address.ts";
-import { isConsolePath, serveConsoleFile } from "../host/server/console-files.ts";
+import { isConsolePath, serveConsoleFile } from "../host/server/web-console-files.ts";
 import type { Handlers, MountOptions } from "../host/server/request-listener.ts";
 import { listen, type PortLimits } from "../host/server/rpc-server.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
-import { type ServedRuns, startBackgroundJobs } from "./served-runs.ts";
+import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
 
 /** Options for `serveRuns`. */
 export interface ServeRunsOptions extends CorsOptions, MountOptions, Pick<RunsAppOptions, "contextOf"> {

@@ -24,7 +24,7 @@ import { Worker } from "../../src/worker/worker.ts";
 import { RegionBoundary } from "../host/auth/caller-authorization.ts";
 import { collectPlans, type Graphs } from "../host/config/exported-graphs.ts";
 import { withCommitMetrics } from "../host/telemetry/commit-metrics.ts";
-import { coordinatorMetrics } from "../host/telemetry/coordinator-metrics.ts";
+import { coordinatorMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
 import { overFetch } from "./fetch.ts";
 import { ports as edgePorts } from "./ports.ts";
 

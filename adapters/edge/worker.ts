@@ -19,7 +19,7 @@ import { readQueueDepths } from "../../src/run/store/queue-depth.ts";
 import { metricNames } from "../../src/telemetry/metrics/metric-definitions.ts";
 import { TextMetrics } from "../../src/telemetry/metrics/prometheus-text.ts";
 import { authenticateCaller, type Caller, unauthenticatedError } from "../host/auth/caller-authorization.ts";
-import { revocableRuns } from "../host/auth/revocable-runs.ts";
+import { revocableRuns } from "../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 
 import { install } from "./async-context.ts";

@@ -30,7 +30,7 @@ import {
 } from "./config/peer-options.ts";
 import { loadSaverWrapper } from "./config/saver-wrappers.ts";
 import { openStore } from "./config/store-url.ts";
-import { type LivenessReporter, startLivenessReporter } from "./liveness/liveness-reporter.ts";
+import { type LivenessReporter, startLivenessReporter } from "./liveness/blocked-event-loop-reporter.ts";
 import { createUsageReader } from "./liveness/resource-usage.ts";
 import { StoreHealthMonitor } from "./liveness/store-health-monitor.ts";
 import { logCallError } from "./logging/log-call-error.ts";

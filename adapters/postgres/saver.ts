@@ -47,15 +47,15 @@ import { deleteThread, expire } from "./operations/delete-thread.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./operations/documents.ts";
 import { commits, deleteRun, prune, threads, touch } from "./operations/history.ts";
 import { renew } from "./operations/leases.ts";
-import { beat, members, removeMember } from "./operations/members.ts";
+import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
 import { admit, getRun, listRuns, updateRun } from "./operations/runs.ts";
 import { createSearchIndex } from "./operations/search.ts";
 import { checkOptions, names, type PostgresSaverOptions } from "./options.ts";
 import { toCheckpoints } from "./sql/checkpoints.ts";
-import { checkText } from "./sql/literals.ts";
+import { checkText } from "./sql/array-literals.ts";
 import { nameRow, toHead } from "./sql/rows.ts";
 import { headFields } from "./sql/statements.ts";
-import { PostgresStore } from "./store.ts";
+import { PostgresStore } from "./store-setup.ts";
 
 const defaultSchema = "agentmatic";
 const defaultConnections = 6;

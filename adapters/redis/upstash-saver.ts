@@ -2,7 +2,7 @@ import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { environment } from "../host/config/environment.ts";
 import { unquote } from "../host/config/unquote.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
-import { ScriptedSaver, type ScriptedSaverOptions, storeOptionNames } from "./scripted-saver.ts";
+import { ScriptedSaver, type ScriptedSaverOptions, storeOptionNames } from "./lua-saver-base.ts";
 
 /** Options for `UpstashSaver`. */
 export interface UpstashSaverOptions extends ScriptedSaverOptions {

@@ -1,6 +1,6 @@
 /** Each thread's head object is the source of truth and references the rest of its data (see head/). */
 import type { S3Client } from "@aws-sdk/client-s3";
-import { validateDeltas } from "../../src/checkpoint/deltas/delta-index.ts";
+import { validateDeltas } from "../../src/checkpoint/deltas/commit-references.ts";
 import { checkPrune } from "../../src/checkpoint/prune-plan.ts";
 import {
   type CheckpointQuery,
@@ -57,7 +57,7 @@ import { Members } from "./operations/member-heartbeats.ts";
 import { deleteRun, deleteThread, expire, prune } from "./operations/prune-and-delete.ts";
 import { type Repaired, type RepairRequest, repair } from "./operations/repair.ts";
 import { claim, deleteLiveMarker, getRun, updateRun } from "./operations/runs.ts";
-import { S3Store } from "./store.ts";
+import { S3Store } from "./store-context.ts";
 
 /** Options for `S3Saver`. */
 export interface S3SaverOptions {

@@ -58,13 +58,13 @@ import {
   type SqliteSession,
   type Synchronous,
 } from "./connection/connection.ts";
-import { FileGuard } from "./connection/file-guard.ts";
+import { FileGuard } from "./connection/replaced-file-guard.ts";
 import { fromEnvironment, parseUrl } from "./connection/url.ts";
 import { toStoreError } from "./errors.ts";
 import * as checkpoints from "./operations/checkpoints.ts";
 import * as documents from "./operations/documents.ts";
 import * as history from "./operations/history.ts";
-import * as members from "./operations/members.ts";
+import * as members from "./operations/member-heartbeats.ts";
 import * as runs from "./operations/runs.ts";
 import { scrub } from "./operations/scrub-deleted-data.ts";
 import { executeSearch } from "./operations/search.ts";

@@ -14,12 +14,12 @@ import { startLocalCluster } from "../server/connect-cluster.ts";
 import { defaultLocalWorkers, maxLocalWorkers } from "../server/local-workers.ts";
 import { ReloadingApi } from "../server/reloading-api.ts";
 import { langGraphPath, openProject, type ServedProject, warnIfIndexIsUnusable } from "../server/served-project.ts";
-import { createDefaultStore } from "../server/server-store.ts";
+import { createDefaultStore } from "../server/default-sqlite-store.ts";
 import { listenForStopSignal } from "../server/stop-signal.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";
 import { addressOption, integerOption, originsOption } from "../worker-cli/flags.ts";
 import { defaultServer } from "../worker-cli/listen-address.ts";
-import { defaultModule } from "../worker-cli/settings.ts";
+import { defaultModule } from "../worker-cli/resolve-graphs-and-store.ts";
 import { SourceWatcher } from "./source-watcher.ts";
 
 interface Flags {

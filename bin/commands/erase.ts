@@ -7,7 +7,7 @@ import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers.ts";
 import { openStore } from "../../adapters/host/config/store-url.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Erased, erase } from "../../src/savers/retention/erasure.ts";
-import { storeSetting } from "../worker-cli/settings.ts";
+import { storeSetting } from "../worker-cli/resolve-graphs-and-store.ts";
 import { outputFor } from "./cluster/server-connection.ts";
 
 interface Options {

@@ -14,7 +14,7 @@ import type { AuditEntry } from "../../src/residency/audit/audit-record.ts";
 import { type AuditFinding, auditRun, auditRuns, pruneAuditRecords } from "../../src/residency/audit/audit-runs.ts";
 import { Zones } from "../../src/residency/zones.ts";
 import { timeOption } from "../worker-cli/flags.ts";
-import { storeSetting } from "../worker-cli/settings.ts";
+import { storeSetting } from "../worker-cli/resolve-graphs-and-store.ts";
 import { outputFor } from "./cluster/server-connection.ts";
 import { formatTable } from "./output.ts";
 

@@ -1,6 +1,6 @@
 /** `agentmatic serve`: the production server for the runs API, the LangGraph API and the console. */
 import type { Command } from "commander";
-import { runServer } from "../server/run-server.ts";
+import { runServer } from "../server/server-lifecycle.ts";
 import { addServeFlags, type ServeFlags } from "../server/serve-flags.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";
 

@@ -1,7 +1,7 @@
 /** Writes a new project from the package's templates folder. */
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join, relative } from "node:path";
-import { readTextFile } from "../../adapters/host/config/text-file.ts";
+import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { codeFolder, packageVersion } from "../../adapters/host/package-info.ts";
 import type { RuntimeName } from "../../adapters/host/runtime.ts";
 import { AgentmaticError } from "../../src/errors.ts";

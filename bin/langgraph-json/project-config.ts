@@ -1,6 +1,6 @@
 /** Reads and validates langgraph.json, without running any of the project's code. */
 import { dirname, resolve } from "node:path";
-import { readTextFile } from "../../adapters/host/config/text-file.ts";
+import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { isObject } from "../../src/run/request/validation.ts";
 import { findUnsupportedKeys, routeGroups, type UnsupportedKey } from "./unsupported-keys.ts";

@@ -7,11 +7,11 @@ import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
 import { jwtFrom } from "../worker-cli/auth-options.ts";
 import { webhooksFrom } from "../worker-cli/peer-options.ts";
-import { findStore, storeSetting } from "../worker-cli/settings.ts";
+import { findStore, storeSetting } from "../worker-cli/resolve-graphs-and-store.ts";
 import { tlsFrom } from "../worker-cli/tls-options.ts";
 import { defaultLocalWorkers, LocalWorkers, type LocalWorkersOptions } from "./local-workers.ts";
 import type { ServeFlags } from "./serve-flags.ts";
-import { createDefaultStore, openServerStore } from "./server-store.ts";
+import { createDefaultStore, openServerStore } from "./default-sqlite-store.ts";
 
 export interface Cluster {
   readonly coordinator: Coordinator;

@@ -28,7 +28,7 @@ import { type Flags, labelsFrom, parseFlags } from "./flags.ts";
 import { addressFromPort } from "./listen-address.ts";
 import { takeParentAccess } from "./parent-token.ts";
 import { peerOptionsFrom } from "./peer-options.ts";
-import { type EmbeddedGraphs, findDefaultModule, settingsFrom, storeSetting } from "./settings.ts";
+import { type EmbeddedGraphs, findDefaultModule, settingsFrom, storeSetting } from "./resolve-graphs-and-store.ts";
 import { tlsFrom } from "./tls-options.ts";
 
 /** One worker, or several behind one port. */

@@ -2,7 +2,7 @@ import { defaultBusyMs, defaultDrainMs } from "../../adapters/host/serve-worker.
 import { maxTokens } from "../../src/auth/bearer-tokens.ts";
 import { reauthorizeIntervalMs } from "../../src/auth/watch-credential-revocation.ts";
 import { maxEncodedValueBytes } from "../../src/checkpoint/codec/state-codec.ts";
-import { maxValueDepth } from "../../src/checkpoint/codec/traversal.ts";
+import { maxValueDepth } from "../../src/checkpoint/codec/path-and-size-tracker.ts";
 import { defaultMaxCommitBytes } from "../../src/checkpoint/size-limits.ts";
 import { defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "../../src/coordinator/options.ts";
 import { defaultMaxQueued } from "../../src/coordinator/queue/limits.ts";

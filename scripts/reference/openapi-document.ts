@@ -6,7 +6,7 @@ import type { SourceTypes } from "./source-types.ts";
 const typeModules = [
   "src/errors.ts",
   "src/run/runs-api.ts",
-  "src/run/data-api.ts",
+  "src/run/thread-search-and-store-api.ts",
   "src/run/request/signal-request.ts",
 ];
 

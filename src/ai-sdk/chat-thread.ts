@@ -13,7 +13,7 @@ import type { RunHandle, Runner } from "../run/runner.ts";
 import { liveRuns } from "../run/store/run-store.ts";
 import { readActiveWaits } from "../waits/wait-status.ts";
 import { buildWakeRequest } from "../waits/wake-run.ts";
-import { type ChatConversation, messagesOf, messageWrites } from "./conversation.ts";
+import { type ChatConversation, messagesOf, messageWrites } from "./stored-conversation.ts";
 
 type ChatGraph = Pick<CompiledGraph, "plan" | "openThread">;
 

@@ -1,9 +1,9 @@
 import type { AgentMessage } from "../agent/messages.ts";
 import type { OpenInterrupt } from "../checkpoint/stored-interrupts.ts";
 import type { MessageChunk } from "../run/events/message-chunk.ts";
-import type { UIChunk } from "./chunk-log.ts";
-import { DraftStep } from "./draft-step.ts";
-import type { Decision } from "./submission.ts";
+import type { UIChunk } from "./ui-chunk-log.ts";
+import { DraftStep } from "./uncommitted-step-stream.ts";
+import type { Decision } from "./parse-chat-submission.ts";
 import {
   abandoned,
   approvalOf,

@@ -33,7 +33,7 @@ import type { GraphRef, RunEnd } from "../run/worker-protocol.ts";
 import { installedSpans } from "../telemetry/tracing/spans.ts";
 import type { Mutable } from "../util/mutable.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
-import type { GraphWaits } from "./graph-waits.ts";
+import type { GraphWaits } from "./continue-waiting-runs.ts";
 import {
   buildRunContext,
   encodeSettings,
@@ -582,7 +582,7 @@ export class CompiledGraph<
     if (this.#waits) return this.#waits;
     const saver = await this.#requireSaver();
     const runner = this.#runner ?? (await this.#openRunner());
-    const { GraphWaits } = await import("./graph-waits.ts");
+    const { GraphWaits } = await import("./continue-waiting-runs.ts");
     this.#waits ??= new GraphWaits({
       graph: graphRefOf(this.plan),
       saver,

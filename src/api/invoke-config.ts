@@ -6,7 +6,7 @@ import { currentContextOrNone } from "../graph/nodes/node-context.ts";
 import { checkUpdate } from "../graph/standard-schema.ts";
 import { allowsRegion, expandRule, intersectRules, narrowRule, type Residency } from "../residency/rule.ts";
 import { Zones, type ZoneTable } from "../residency/zones.ts";
-import type { RunControl } from "../run/lifecycle/run-control.ts";
+import type { RunControl } from "../run/lifecycle/graceful-stop-control.ts";
 import type { Priority, ResidencyRule } from "../run/record.ts";
 import { checkSettings, type Durability, type RunSettings } from "../run/request/run-settings.ts";
 import { checkObject, checkOneOf, checkSignal, isObject } from "../run/request/validation.ts";

@@ -8,7 +8,7 @@ import { findPlanByNamespace } from "../engine/subgraphs/namespaces.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { END, INTERRUPT, type Plan } from "../graph/execution-plan.ts";
 import type { Clock, Logger } from "../ports.ts";
-import { UpdateDeduplicator } from "../run/events/early-updates.ts";
+import { UpdateDeduplicator } from "../run/events/early-task-updates.ts";
 import { type EventKind, eventKinds, isNotice, type NoticeKind, type RunEvent } from "../run/events/run-event.ts";
 import { isObject } from "../run/request/validation.ts";
 import type { InvokeConfig } from "./invoke-config.ts";

@@ -1,6 +1,6 @@
 /** Resolves the config of an `invoke` inside a node, which runs the graph as a subgraph of that node's run. */
 import type { Saver } from "../checkpoint/saver.ts";
-import { getRunHost, hasNodeEnded } from "../engine/execution/run-host.ts";
+import { getRunHost, hasNodeEnded } from "../engine/execution/worker-access-for-adapters.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import {

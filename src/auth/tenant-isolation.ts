@@ -5,9 +5,9 @@
 
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import { type DataApi, dataApiOf, interceptDataCalls, type ThreadView } from "../run/data-api.ts";
+import { type DataApi, dataApiOf, interceptDataCalls, type ThreadView } from "../run/thread-search-and-store-api.ts";
 import { newRunId, newThreadIdInSameZone, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
-import { moveRun } from "../run/move-run.ts";
+import { moveRun } from "../run/move-run-to-version.ts";
 import type { CallerContext } from "../run/request/caller-context.ts";
 import type {
   JoinFrame,

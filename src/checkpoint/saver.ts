@@ -20,7 +20,7 @@ import type { DocumentStore } from "../run/store/document-store.ts";
 import type { Admission, Admitted, RunStore } from "../run/store/run-store.ts";
 import type { Claimer, Fence, Taken, ThreadHead } from "../run/store/thread-claim.ts";
 import type { NewCheckpoint, TaskWrites } from "./commit-data.ts";
-import type { HistoryStore } from "./history-store.ts";
+import type { HistoryStore } from "./history-maintenance-interface.ts";
 import type { SearchIndex } from "./search-index.ts";
 
 export type { Fence, ThreadHead } from "../run/store/thread-claim.ts";
@@ -33,8 +33,8 @@ export type {
   PruneRequest,
   StoredCommit,
   ThreadsQuery,
-} from "./history-store.ts";
-export { threadQueryMax } from "./history-store.ts";
+} from "./history-maintenance-interface.ts";
+export { threadQueryMax } from "./history-maintenance-interface.ts";
 
 export interface ClaimRequest extends Claimer {
   readonly threadId: string;

@@ -1,5 +1,5 @@
 /** The optional part of the `Saver` interface that answers searches from indexes. A saver without it is scanned. */
-import type { ThreadStatus } from "../run/data-api.ts";
+import type { ThreadStatus } from "../run/thread-search-and-store-api.ts";
 import type { RunStatus } from "../run/record.ts";
 import { compareCodePoints } from "./code-point-order.ts";
 

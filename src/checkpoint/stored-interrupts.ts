@@ -2,7 +2,7 @@
 
 import type { RunEnd } from "../run/worker-protocol.ts";
 import { decodeValue } from "./codec/state-codec.ts";
-import { requireItemsWithIds } from "./codec/validate-body.ts";
+import { requireItemsWithIds } from "./codec/validate-checkpoint-body.ts";
 import { isDone } from "./commit-data.ts";
 import type { StoredCheckpoint, TaskWrites } from "./saver.ts";
 

@@ -29,7 +29,7 @@ import { annotateAcceptedError, annotateAdmissionError } from "../run/store/tran
 import type { GraphRef, RunEnd } from "../run/worker-protocol.ts";
 import { noMetrics } from "../telemetry/metrics/metrics.ts";
 import { noSpans, type Spans } from "../telemetry/tracing/spans.ts";
-import { ActivityHistory } from "./activity-history.ts";
+import { ActivityHistory } from "./throughput-history.ts";
 import { ConsensusClient } from "./dispatch/consensus-client.ts";
 import { Dispatcher } from "./dispatch/dispatcher.ts";
 import type { TrackedRun } from "./dispatch/tracked-run.ts";

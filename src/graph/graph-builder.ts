@@ -14,7 +14,7 @@ import {
 import { END, type PathFunction, type Plan, START } from "./execution-plan.ts";
 import type { Settings } from "./nodes/function-types.ts";
 import type { Nestable } from "./nodes/node-context.ts";
-import type { AddNodes, CheckedEdges, EdgeEnd } from "./nodes/node-names.ts";
+import type { AddNodes, CheckedEdges, EdgeEnd } from "./nodes/node-name-types.ts";
 import {
   draftNode,
   type Node,

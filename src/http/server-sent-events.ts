@@ -3,7 +3,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Timers } from "../ports.ts";
 import type { JoinFrame } from "../run/runs-api.ts";
 import { heartbeatIntervalMs, orTimeout } from "../util/stream-keepalive.ts";
-import { MessageChunkCompactor } from "./token-abbreviator.ts";
+import { MessageChunkCompactor } from "./message-chunk-compactor.ts";
 
 /** The ID of the final event. A browser that sends it as `Last-Event-ID` gets a response that stops it reconnecting. */
 export const finalEventId = "end";

@@ -7,7 +7,7 @@ import { inputTooLarge } from "../run/request/input-limits.ts";
 import { checkOneOf } from "../run/request/validation.ts";
 import { assistantRoutes } from "./assistants/assistant-routes.ts";
 import { cronRoutes } from "./cron-routes.ts";
-import { type ApiCall, type ApiEnv, type CallerScope, notFound } from "./request/api-call.ts";
+import { type ApiCall, type ApiEnv, type CallerScope, notFound } from "./request/api-call-context.ts";
 import { corsMiddleware, type LangGraphCors } from "./request/cors.ts";
 import { csrfMiddleware } from "./request/csrf-middleware.ts";
 import { errorResponse } from "./request/error-responses.ts";

@@ -3,7 +3,7 @@
  * belong to a reserved tenant, which hides them from graphs and from the store routes.
  */
 
-import type { ItemScope, ItemsApi, PutItemRequest } from "../run/data-api.ts";
+import type { ItemScope, ItemsApi, PutItemRequest } from "../run/thread-search-and-store-api.ts";
 import type { CallerContext } from "../run/request/caller-context.ts";
 import type { JsonObject } from "../run/request/json.ts";
 import { retryOnConflict } from "../run/store/document-operations.ts";

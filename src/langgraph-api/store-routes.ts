@@ -1,10 +1,10 @@
 /** The long-term store. Items have no metadata, so authorization handlers check or rewrite `value.namespace`. */
 import { Hono } from "hono";
 import { AgentmaticError, invalid } from "../errors.ts";
-import type { ItemsApi, StoreItem } from "../run/data-api.ts";
+import type { ItemsApi, StoreItem } from "../run/thread-search-and-store-api.ts";
 import { LongTermStore } from "../store/long-term-store.ts";
 import { overrideMethods } from "../util/override-methods.ts";
-import { type ApiCall, type ApiEnv, toTimestamp } from "./request/api-call.ts";
+import { type ApiCall, type ApiEnv, toTimestamp } from "./request/api-call-context.ts";
 import type { AuthFilter, AuthUser } from "./request/authorizer.ts";
 import { readPage } from "./request/paging.ts";
 import { type RequestFields, readFields } from "./request/request-fields.ts";

@@ -17,7 +17,7 @@ import { Zones, type ZoneTable } from "../residency/zones.ts";
 import type { EventKind, RunEvent } from "../run/events/run-event.ts";
 import { baseVersion } from "../run/graph-version.ts";
 import { admitRun, listRunsToCancel } from "../run/lifecycle/multitask-strategies.ts";
-import type { RunControl } from "../run/lifecycle/run-control.ts";
+import type { RunControl } from "../run/lifecycle/graceful-stop-control.ts";
 import { StallDetector } from "../run/lifecycle/stall-detector.ts";
 import { deadState, end as endState, handOff, isPoison, requestCancel } from "../run/lifecycle/state-transitions.ts";
 import { currentGraph, isTerminal, type ResidencyRule, type RunRecord, type RunState } from "../run/record.ts";

@@ -3,7 +3,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { type MemberId, none } from "../raft/types.ts";
 import type { Ownership } from "../run/peer-ownership.ts";
-import { ActiveMember } from "./active-member.ts";
+import { ActiveMember } from "./running-raft-member.ts";
 import type { PeerLoad, PeerMember, PeerStatus, RemoveOptions } from "./admin-api.ts";
 import { ConsensusHealth } from "./consensus-health.ts";
 import type { DataDirectory } from "./log/data-directory.ts";
@@ -14,7 +14,7 @@ import {
   type InitialCluster,
   initialHardState,
 } from "./membership/bootstrap.ts";
-import { type ClaimStoreOptions, claimStore } from "./membership/claim-store.ts";
+import { type ClaimStoreOptions, claimStore } from "./membership/bind-store-to-cluster.ts";
 import { JoinGuard } from "./membership/join-guard.ts";
 import { MemberIdentity } from "./membership/member-identity.ts";
 import { PeerOwnership } from "./peer-ownership.ts";

@@ -1,5 +1,5 @@
 /** Text descriptions of a chart for screen readers and tooltips. */
-import type { Chart, Shape } from "./chart.ts";
+import type { Chart, Shape } from "./graph-to-chart.ts";
 import { shorten } from "./label-text.ts";
 
 const maxNameColumns = 60;

@@ -1,6 +1,6 @@
 /** The result of `getGraphAsync()`: nodes and edges as data, with methods to draw them. */
 import type { Plan } from "../graph/execution-plan.ts";
-import type { Chart } from "./chart.ts";
+import type { Chart } from "./graph-to-chart.ts";
 import { type MermaidOptions, toMermaid } from "./mermaid.ts";
 import { type PictureOptions, readOptions } from "./options.ts";
 import { toSvg } from "./svg.ts";

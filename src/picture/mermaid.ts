@@ -1,7 +1,7 @@
 /** Renders a graph as a Mermaid flowchart, which GitHub, GitLab and Notion can display. */
 import type { Plan } from "../graph/execution-plan.ts";
 import { describeChart, shapesOf } from "./accessible-description.ts";
-import type { Chart, Shape } from "./chart.ts";
+import type { Chart, Shape } from "./graph-to-chart.ts";
 import { sanitize, shorten } from "./label-text.ts";
 import { type PictureOptions, readOptions } from "./options.ts";
 import type { Mark } from "./status-marks.ts";

@@ -1,7 +1,7 @@
 /** Options shared by the Mermaid and SVG renderers. */
 import { invalid } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";
-import { buildChart, type Chart, parseXrayDepth } from "./chart.ts";
+import { buildChart, type Chart, parseXrayDepth } from "./graph-to-chart.ts";
 import type { Direction } from "./layout/plot-chart.ts";
 import { collectMarks, type PictureState } from "./status-marks.ts";
 

@@ -1,7 +1,7 @@
 /** Renders a graph as a self-contained SVG image for light and dark pages. */
 import type { Plan } from "../graph/execution-plan.ts";
 import { describeChart, describeLine } from "./accessible-description.ts";
-import type { Chart, Shape } from "./chart.ts";
+import type { Chart, Shape } from "./graph-to-chart.ts";
 import { columnsOf, escapeXml, shorten } from "./label-text.ts";
 import { metrics, type Plot, type PlotBox, type PlotLine, plotChart } from "./layout/plot-chart.ts";
 import type { Point } from "./layout/types.ts";

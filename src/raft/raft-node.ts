@@ -7,7 +7,7 @@ import { RaftLog } from "./log/raft-log.ts";
 import { applyChange } from "./membership-change.ts";
 import { step } from "./message-dispatch.ts";
 import { acceptProposals, forwardProposal, maybeLeaveJoint } from "./proposals.ts";
-import type { RaftMachine } from "./raft-machine.ts";
+import type { RaftMachine } from "./driver-interface.ts";
 import { RaftState } from "./raft-state.ts";
 import { requestRead } from "./reads/read-index.ts";
 import { ReadyBuilder } from "./ready-builder.ts";

@@ -3,7 +3,7 @@
  * `http` serve it. Values are JSON unless marked as encoded.
  */
 import type { ErrorValue } from "../errors.ts";
-import type { DataApi } from "./data-api.ts";
+import type { DataApi } from "./thread-search-and-store-api.ts";
 import type { DeliveryOptions } from "./events/delivery-options.ts";
 import type { EventKind } from "./events/run-event.ts";
 import type { Priority, ResidencyRule, RunKind, RunStatus } from "./record.ts";

@@ -8,7 +8,7 @@ import {
   type ThreadHit,
 } from "../checkpoint/search-index.ts";
 import { AgentmaticError } from "../errors.ts";
-import type { ThreadStatus } from "../run/data-api.ts";
+import type { ThreadStatus } from "../run/thread-search-and-store-api.ts";
 import { isPlaceholderRun } from "../run/lifecycle/placeholder-runs.ts";
 import { isTerminal, type RunRecord, type RunStatus } from "../run/record.ts";
 import { metadataTerms } from "../run/request/metadata.ts";

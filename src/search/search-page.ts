@@ -9,7 +9,7 @@ import {
   type SearchQuery,
 } from "../checkpoint/search-index.ts";
 import { invalid } from "../errors.ts";
-import type { SearchRequest } from "../run/data-api.ts";
+import type { SearchRequest } from "../run/thread-search-and-store-api.ts";
 import { checkId, zoned, zoneOf } from "../run/ids.ts";
 import { checkMetadata, metadataTerms } from "../run/request/metadata.ts";
 import { checkCount, checkLength, checkOneOf } from "../run/request/validation.ts";

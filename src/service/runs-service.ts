@@ -13,7 +13,7 @@ import type { StateUpdateRequest } from "../engine/state/state-update-request.ts
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../residency/cross-zone/redacted-runs.ts";
-import type { DataApi } from "../run/data-api.ts";
+import type { DataApi } from "../run/thread-search-and-store-api.ts";
 import { pickDelivery } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
@@ -57,8 +57,8 @@ import {
 import type { RunEnd } from "../run/worker-protocol.ts";
 import { deleteExpiredItems } from "../store/item-record.ts";
 import { Poller } from "../util/poller.ts";
-import { type CallerRule, createCallerApi } from "./caller-api.ts";
-import { DataService } from "./data-service.ts";
+import { type CallerRule, createCallerApi } from "./caller-residency-wrapper.ts";
+import { DataService } from "./thread-search-and-store-service.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { readCursor } from "./events/cursor.ts";
 import { FeedRegistry } from "./events/feed-registry.ts";

@@ -14,9 +14,9 @@ import { sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler } from "../waits/timer-scheduler.ts";
 import { readWaitStatus } from "../waits/wait-status.ts";
 import { buildWakeRequest, wakeRunId } from "../waits/wake-run.ts";
-import type { CallerRule } from "./caller-api.ts";
+import type { CallerRule } from "./caller-residency-wrapper.ts";
 import { resolveGraph } from "./operations/resolve-graph-version.ts";
-import { HeldWebhooks } from "./webhooks/held-webhooks.ts";
+import { HeldWebhooks } from "./webhooks/waiting-run-webhooks.ts";
 
 export class WaitingRuns {
   readonly #coordinator: CoordinatorCore;

@@ -3,7 +3,7 @@
  * label and a hash of the whole address, so a namespace is a key range and the names are encrypted with the value.
  */
 import { invalid } from "../errors.ts";
-import type { StoreItem } from "../run/data-api.ts";
+import type { StoreItem } from "../run/thread-search-and-store-api.ts";
 import { checkName, zoned } from "../run/ids.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { hashJson } from "../run/request/metadata.ts";

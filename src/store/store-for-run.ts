@@ -1,10 +1,10 @@
 /** Gives a run the long-term store of its tenant and zone, under its residency rule. */
-import { callersOf } from "../checkpoint/run-callers.ts";
+import { callersOf } from "../checkpoint/callers-for-erasure.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkOutboundCall } from "../residency/check-outbound-call.ts";
-import { type DataMethod, interceptDataCalls } from "../run/data-api.ts";
+import { type DataMethod, interceptDataCalls } from "../run/thread-search-and-store-api.ts";
 import { zoneOf } from "../run/ids.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { eachRun } from "../run/store/run-store.ts";

@@ -15,7 +15,7 @@ import type {
   PutItemRequest,
   SearchItemsRequest,
   StoreItem,
-} from "../run/data-api.ts";
+} from "../run/thread-search-and-store-api.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { checkJsonObject } from "../run/request/metadata.ts";
 import { checkCount } from "../run/request/validation.ts";

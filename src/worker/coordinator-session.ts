@@ -1,14 +1,14 @@
 /** The worker's side of its connection to one coordinator. */
 import { AgentmaticError, errorValue } from "../errors.ts";
 import { AsyncQueue } from "../run/events/async-queue.ts";
-import { readEarlyUpdate } from "../run/events/early-updates.ts";
+import { readEarlyUpdate } from "../run/events/early-task-updates.ts";
 import { EventBacklog, eventBytes, waitForBoth } from "../run/events/event-backlog.ts";
-import { concatTokens, unpackTokens } from "../run/events/packed-tokens.ts";
+import { concatTokens, unpackTokens } from "../run/events/packed-model-tokens.ts";
 import { maxUnreadBytes, type RunEvent } from "../run/events/run-event.ts";
-import { checkSameStore } from "../run/store/store-identity.ts";
+import { checkSameStore } from "../run/store/check-same-store.ts";
 import type { RunEnd, StoreRef, ToCoordinator, ToWorker } from "../run/worker-protocol.ts";
 import type { RunSubscriber } from "./run-event-publisher.ts";
-import { TokenWindow } from "./token-window.ts";
+import { TokenWindow } from "./model-token-batching.ts";
 import type { ActiveRun, WorkerSlots } from "./worker-slots.ts";
 
 /** With this many unread frames, the coordinator's runs pause at their next superstep. */

@@ -2,9 +2,9 @@
 
 import { AgentmaticError, fromErrorValue } from "../errors.ts";
 import { AsyncQueue } from "../run/events/async-queue.ts";
-import { readEarlyUpdate } from "../run/events/early-updates.ts";
+import { readEarlyUpdate } from "../run/events/early-task-updates.ts";
 import { EventBacklog, eventBytes, waitForBoth } from "../run/events/event-backlog.ts";
-import { unpackTokens } from "../run/events/packed-tokens.ts";
+import { unpackTokens } from "../run/events/packed-model-tokens.ts";
 import { maxUnreadBytes } from "../run/events/run-event.ts";
 import { annotateAcceptedError, rethrowAsServiceError } from "../run/store/transient-errors.ts";
 import type {

@@ -1,6 +1,6 @@
 import { type Command, CommanderError } from "commander";
 import { describe, expect, test } from "vitest";
-import { diagnose, type MetricsSample, parseSample } from "../../bin/commands/doctor/doctor-diagnosis.ts";
+import { diagnose, type MetricsSample, parseSample } from "../../bin/commands/doctor/scaling-diagnosis.ts";
 import { makeProgram } from "../../bin/commands/program.ts";
 
 const idle: MetricsSample = {

@@ -24,7 +24,7 @@ import { logCallError } from "../../host/logging/log-call-error.ts";
 import { packageVersion } from "../../host/package-info.ts";
 import type { Fallback, Handlers } from "../../host/server/request-listener.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
-import { coordinatorMetrics } from "../../host/telemetry/coordinator-metrics.ts";
+import { coordinatorMetrics } from "../../host/telemetry/deduplicate-run-metrics.ts";
 import type { RaftMetrics } from "../../host/telemetry/metrics-sampler.ts";
 import { createDialer } from "../transport/dialer.ts";
 import { createRegionVerifier, withRegionAttestation } from "../transport/region-attestation.ts";

@@ -11,7 +11,7 @@ import { Http2SessionManager } from "@connectrpc/connect-node";
 import { certificateRegions } from "../../host/auth/certificate-region.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
 import { maxSessionMegabytes, trackAbandonedBytes } from "../../host/network/http2-shutdown.ts";
-import { processSettings } from "../../host/processes/connection-route.ts";
+import { processSettings } from "../../host/processes/detect-target-process.ts";
 import { connect } from "./connect-socket.ts";
 
 export interface SessionOptions {

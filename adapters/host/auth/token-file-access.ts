@@ -6,7 +6,7 @@ import { type Access, readBearerToken } from "../../../src/auth/grant.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { redactIfSecret } from "../config/redact.ts";
-import { readTextFile } from "../config/text-file.ts";
+import { readTextFile } from "../config/read-text-file.ts";
 import { isLoopback } from "../network/address.ts";
 import { type JwtOptions, jwtAccess } from "./jwt.ts";
 import type { TlsOptions } from "./tls.ts";

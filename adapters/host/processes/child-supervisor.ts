@@ -8,7 +8,7 @@ import { type Ports, sleep } from "../../../src/ports.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../src/util/backoff.ts";
 import { isInExecutable } from "../package-info.ts";
 import type { Backend } from "./connection-router.ts";
-import { createSecret, secretHeader } from "./process-secret.ts";
+import { createSecret, secretHeader } from "./parent-authentication.ts";
 
 /** A child's position in the process pool, passed to it in an environment variable. */
 export interface ProcessSlot {

@@ -12,8 +12,8 @@ import { proxyToLoopback } from "../network/loopback-proxy.ts";
 import { peek } from "../network/protocol-detection.ts";
 import { limitConnections } from "../server/connection-limit.ts";
 import { connectionQuota, defaultFirstBytesMs, type Listener, type PortLimits } from "../server/rpc-server.ts";
-import { parseRoute, type Route } from "./connection-route.ts";
-import { prependSecret } from "./process-secret.ts";
+import { parseRoute, type Route } from "./detect-target-process.ts";
+import { prependSecret } from "./parent-authentication.ts";
 
 /** A running child process and its loopback ports. */
 export interface Backend {

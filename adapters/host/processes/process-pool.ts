@@ -6,7 +6,7 @@ import { checkTls, type TlsOptions } from "../auth/tls.ts";
 import { type Address, parseAddress } from "../network/address.ts";
 import { listenHttp } from "../server/operations-server.ts";
 import type { Listener, PortLimits } from "../server/rpc-server.ts";
-import { sumMetrics, withoutGauges } from "../telemetry/sum-metrics.ts";
+import { sumMetrics, withoutGauges } from "../telemetry/merge-process-metrics.ts";
 import { ChildSupervisor, type ChildSupervisorOptions } from "./child-supervisor.ts";
 import { type Backend, startConnectionRouter } from "./connection-router.ts";
 

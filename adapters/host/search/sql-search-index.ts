@@ -12,7 +12,7 @@ import {
   type SearchQuery,
   type ThreadHit,
 } from "../../../src/checkpoint/search-index.ts";
-import type { ThreadStatus } from "../../../src/run/data-api.ts";
+import type { ThreadStatus } from "../../../src/run/thread-search-and-store-api.ts";
 import { zoned } from "../../../src/run/ids.ts";
 import { importGraph, invokeGraph } from "../../../src/run/lifecycle/placeholder-runs.ts";
 import type { RunStatus } from "../../../src/run/record.ts";

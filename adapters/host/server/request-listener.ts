@@ -31,7 +31,7 @@ import {
 import { limitHttpBody, limitRpcBody } from "./body-limits.ts";
 import type { CallLimiter, LimitedCall, RequestListener } from "./call-limiter.ts";
 import { createFetchListener } from "./fetch-listener.ts";
-import { createLimitedGzip } from "./limited-gzip.ts";
+import { createLimitedGzip } from "./gzip-concurrency-limit.ts";
 
 export type Fetch = (request: Request) => Response | Promise<Response>;
 

@@ -21,11 +21,11 @@ import { closeGracefully, maxSessionMegabytes, trackAbandonedBytes } from "../ne
 import { defaultStalledMs, proxyToLoopback } from "../network/loopback-proxy.ts";
 import { isHttp2 } from "../network/protocol-detection.ts";
 import { watchForStall } from "../network/stall-detection.ts";
-import { peekAfterSecret } from "../processes/process-secret.ts";
+import { peekAfterSecret } from "../processes/parent-authentication.ts";
 import { CallLimiter, type RequestListener } from "./call-limiter.ts";
 import { type ClientQuotaOptions, clientKey } from "./client-quota.ts";
 import { limitConnections } from "./connection-limit.ts";
-import { withConsole } from "./console-listener.ts";
+import { withConsole } from "./web-console-listener.ts";
 import { createRequestListener, type HandlerOptions } from "./request-listener.ts";
 
 /** Resource limits for a port. The defaults are well above what coordinators and browsers need. */

@@ -9,7 +9,7 @@ import {
   getCheckpointId,
   type SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
-import { deserializeValue } from "../../../src/checkpoint/langgraph/binary-envelope.ts";
+import { deserializeValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { unpackValue } from "../../../src/checkpoint/langgraph/channel-values.ts";
 import type { Saver, StoredCheckpoint } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";

@@ -11,7 +11,7 @@ import {
   type Envelope,
   packEnvelope,
   unpackEnvelope,
-} from "../../../src/checkpoint/langgraph/binary-envelope.ts";
+} from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import {
   computeDelta,
   packValue,

@@ -15,7 +15,7 @@ import {
   deserializeValue,
   packEnvelope,
   type SerializedValue,
-} from "../../../src/checkpoint/langgraph/binary-envelope.ts";
+} from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { unpackWrites, type WritesHeader } from "../../../src/checkpoint/langgraph/writes-envelope.ts";
 import type { TaskWriteKind, TaskWrites } from "../../../src/checkpoint/saver.ts";
 

@@ -11,7 +11,7 @@ import {
   requireThreadId,
   type ThreadConfig,
 } from "../../../src/api/invoke-config.ts";
-import { wrapperOutput } from "../../../src/checkpoint/langgraph/wrapper-state.ts";
+import { wrapperOutput } from "../../../src/checkpoint/langgraph/legacy-wrapper-state.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { HostedPlan } from "../../../src/engine/execution/graph-runtime.ts";
 import {
@@ -30,11 +30,11 @@ import { deleteThreadRecord } from "../../../src/run/store/thread-record.ts";
 import type { AgentmaticStoreOptions } from "../agentmatic-store.ts";
 import { AgentmaticSaver } from "../checkpointer/agentmatic-saver.ts";
 import type { CompiledLangGraph } from "./definition/compiled-graph-type.ts";
-import { describeGraph } from "./definition/describe-graph.ts";
-import { copyGraph, type GraphSource, importLangGraph, toGraphSource } from "./definition/graph-source.ts";
-import { inspectGraph } from "./definition/inspect-graph.ts";
-import { encodeCallConfig, encodeCallInput, type LangGraphConfig } from "./invocation/call-config.ts";
-import { omitReservedKeys, type StreamSettings } from "./invocation/run-request.ts";
+import { describeGraph } from "./definition/to-execution-plan.ts";
+import { copyGraph, type GraphSource, importLangGraph, toGraphSource } from "./definition/resolve-exported-graph.ts";
+import { inspectGraph } from "./definition/describe-for-assistant-api.ts";
+import { encodeCallConfig, encodeCallInput, type LangGraphConfig } from "./invocation/encode-call.ts";
+import { omitReservedKeys, type StreamSettings } from "./invocation/decode-run-request.ts";
 import { LangGraphRuntime } from "./langgraph-runtime.ts";
 import { graphVersion } from "./persistence/legacy-wrapper-threads.ts";
 import type { HostedUpdate } from "./state/update-hosted-state.ts";

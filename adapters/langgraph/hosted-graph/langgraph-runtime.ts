@@ -16,14 +16,14 @@ import { langgraphDetails } from "../../../src/run/store/langgraph-thread-ids.ts
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { AgentmaticStore, type AgentmaticStoreOptions } from "../agentmatic-store.ts";
 import type { CompiledLangGraph } from "./definition/compiled-graph-type.ts";
-import type { GraphSource } from "./definition/graph-source.ts";
+import type { GraphSource } from "./definition/resolve-exported-graph.ts";
 import { createLedger, type InterruptLedger, interruptsOf, unanswered } from "./interrupts/interrupt-ledger.ts";
 import { createAmbientContext } from "./invocation/ambient-context.ts";
 import { type InvocationResult, invokeHostedGraph } from "./invocation/invoke-hosted-graph.ts";
 import { type PreparedInvocation, prepareInvocation } from "./invocation/prepare-invocation.ts";
-import { type HostedSettings, readHostedRequest, readHostedSettings } from "./invocation/run-request.ts";
-import { parseCheckpointMap } from "./persistence/checkpoint-map.ts";
-import { HostedThread } from "./persistence/hosted-thread.ts";
+import { type HostedSettings, readHostedRequest, readHostedSettings } from "./invocation/decode-run-request.ts";
+import { parseCheckpointMap } from "./persistence/subgraph-checkpoint-map.ts";
+import { HostedThread } from "./persistence/companion-thread-sync.ts";
 import { toWrapperResult } from "./persistence/legacy-wrapper-threads.ts";
 import { readUntrackedOutput, trackStructuredResponse } from "./state/untracked-output.ts";
 import { readClientUpdate, updateHostedState } from "./state/update-hosted-state.ts";

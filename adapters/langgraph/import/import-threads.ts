@@ -1,6 +1,6 @@
 /** Imports threads and their history from a LangGraph.js checkpointer database. */
 
-import { packEnvelope } from "../../../src/checkpoint/langgraph/binary-envelope.ts";
+import { packEnvelope } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { packValue } from "../../../src/checkpoint/langgraph/channel-values.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";

@@ -1,8 +1,8 @@
 /** Reads the tables of `@langchain/langgraph-checkpoint-postgres`. */
 import type { PendingQuery, Row, Sql, TransactionSql } from "postgres";
-import type { SerializedValue } from "../../../src/checkpoint/langgraph/binary-envelope.ts";
+import type { SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { openPostgres } from "../../host/config/postgres-url.ts";
+import { openPostgres } from "../../host/config/open-external-postgres.ts";
 import {
   type CheckpointKey,
   keyPages,

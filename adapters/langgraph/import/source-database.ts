@@ -1,6 +1,6 @@
 /** The interface for reading a LangGraph.js checkpointer database, and the helpers that its implementations share. */
 
-import type { SerializedValue } from "../../../src/checkpoint/langgraph/binary-envelope.ts";
+import type { SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 
 export interface SourceWrite {

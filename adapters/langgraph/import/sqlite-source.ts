@@ -3,7 +3,7 @@
  * JSON.
  */
 
-import type { SerializedValue } from "../../../src/checkpoint/langgraph/binary-envelope.ts";
+import type { SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import {
   type CheckpointKey,

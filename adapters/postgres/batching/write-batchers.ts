@@ -13,11 +13,11 @@ import type { RunRecord } from "../../../src/run/record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store.ts";
 import type { Taken } from "../../../src/run/store/thread-claim.ts";
 import { acceptedSummaryFields, type CommitShape, claimFields, commitVerdictFields } from "../sql/fenced-writes.ts";
-import { textArray } from "../sql/literals.ts";
+import { textArray } from "../sql/array-literals.ts";
 import { type NamedRow, nameRow, nameRows, type Rows, toHead } from "../sql/rows.ts";
 import { nameRecordRow, type RecordField, toRecord } from "../sql/run-record.ts";
 import { admitFields } from "../sql/runs.ts";
-import type { PostgresStore } from "../store.ts";
+import type { PostgresStore } from "../store-setup.ts";
 import { again, Batcher } from "./batcher.ts";
 import {
   type AdmitEntry,

@@ -1,7 +1,7 @@
 /** Translates libpq's TLS parameters and variables, most of which the driver does not support. */
 import { isIP } from "node:net";
 import { invalid } from "../../../src/errors.ts";
-import { normalizePem, readTextFile } from "../../host/config/text-file.ts";
+import { normalizePem, readTextFile } from "../../host/config/read-text-file.ts";
 
 /** The driver's `ssl`. */
 export type Tls = false | "prefer" | "require" | TlsFiles;

@@ -2,7 +2,7 @@
 import { isIP } from "node:net";
 import { invalid } from "../../../src/errors.ts";
 import { unquote } from "../../host/config/unquote.ts";
-import { checkCredentials } from "../../host/config/url-credentials.ts";
+import { checkCredentials } from "../../host/config/detect-unescaped-credentials.ts";
 import { parseUrlParameters, percentDecode, type UrlParameters } from "./url-parameters.ts";
 
 export interface PostgresUrl {

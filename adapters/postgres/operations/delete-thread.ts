@@ -10,10 +10,10 @@ import {
   type ThreadCounters,
   threadInUseSqlState,
 } from "../sql/delete-thread.ts";
-import { checkText, toTimestamp } from "../sql/literals.ts";
+import { checkText, toTimestamp } from "../sql/array-literals.ts";
 import { hourMs } from "../sql/migrations.ts";
 import { nameRow } from "../sql/rows.ts";
-import type { PostgresStore } from "../store.ts";
+import type { PostgresStore } from "../store-setup.ts";
 import { maxRaceRetries } from "./runs.ts";
 
 const expiryConcurrency = 4;

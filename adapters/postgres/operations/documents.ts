@@ -10,8 +10,8 @@ import {
 } from "../../../src/run/store/document-store.ts";
 import type { Parameter } from "../connection/client.ts";
 import { toDocument } from "../sql/documents.ts";
-import { byteLiteral, checkText, textArray, toTimestamp } from "../sql/literals.ts";
-import type { PostgresStore } from "../store.ts";
+import { byteLiteral, checkText, textArray, toTimestamp } from "../sql/array-literals.ts";
+import type { PostgresStore } from "../store-setup.ts";
 import { explainMissingSearchSchema } from "./search.ts";
 
 export async function getDocument(store: PostgresStore, key: string): Promise<StoredDocument | undefined> {

@@ -12,9 +12,9 @@ import {
 import { checkLimit } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { toCommits } from "../sql/history.ts";
-import { checkText, toTimestamp } from "../sql/literals.ts";
+import { checkText, toTimestamp } from "../sql/array-literals.ts";
 import { hourMs } from "../sql/migrations.ts";
-import type { PostgresStore } from "../store.ts";
+import type { PostgresStore } from "../store-setup.ts";
 import { applyPrunePlan, loadCommitIndex, withHeadSnapshot } from "./prune.ts";
 import { getRun } from "./runs.ts";
 

@@ -7,7 +7,7 @@ import { renewParameters } from "../batching/parameters.ts";
 import { findLockedThreads, maxBatchEntries } from "../batching/write-batchers.ts";
 import { renewFields } from "../sql/fenced-writes.ts";
 import { nameRows } from "../sql/rows.ts";
-import type { PostgresStore } from "../store.ts";
+import type { PostgresStore } from "../store-setup.ts";
 
 export async function renew(store: PostgresStore, batch: readonly RenewRequest[]): Promise<readonly RenewResult[]> {
   await store.ready();

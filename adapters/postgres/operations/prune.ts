@@ -5,7 +5,7 @@
  */
 
 import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
-import { readVersions, type Versions } from "../../../src/checkpoint/deltas/delta-index.ts";
+import { readVersions, type Versions } from "../../../src/checkpoint/deltas/commit-references.ts";
 import {
   type HistoryRow,
   keepReferenced,
@@ -16,9 +16,9 @@ import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Parameter } from "../connection/client.ts";
 import { headSnapshotFields, indexFields, removeFields, writtenFields } from "../sql/history.ts";
-import { byteArray, intArray } from "../sql/literals.ts";
+import { byteArray, intArray } from "../sql/array-literals.ts";
 import { bytes, json, nameRow, nameRows, type Row } from "../sql/rows.ts";
-import type { PostgresStore } from "../store.ts";
+import type { PostgresStore } from "../store-setup.ts";
 import { beingDeleted } from "./delete-thread.ts";
 
 /** The limits per statement on rows and on rewritten value bytes. */

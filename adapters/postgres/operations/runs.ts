@@ -7,11 +7,11 @@ import { type RunRecord, type RunState, runStatuses } from "../../../src/run/rec
 import { type Admission, type Admitted, maxRunsPerQuery, type RunQuery } from "../../../src/run/store/run-store.ts";
 import { admitEntry } from "../batching/parameters.ts";
 import { type AdmitBatcher, toTaken } from "../batching/write-batchers.ts";
-import { byteLiteral, checkText, textArray } from "../sql/literals.ts";
+import { byteLiteral, checkText, textArray } from "../sql/array-literals.ts";
 import { encodeJson, type Row } from "../sql/rows.ts";
 import { nameRecordRow, toRecord } from "../sql/run-record.ts";
 import { confirmRunFields, updateRunFields } from "../sql/runs.ts";
-import type { PostgresStore } from "../store.ts";
+import type { PostgresStore } from "../store-setup.ts";
 
 /** The retry limit for a statement that was invalidated by a concurrent change. */
 export const maxRaceRetries = 64;

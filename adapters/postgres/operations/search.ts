@@ -4,10 +4,10 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import type { SearchParameters } from "../../host/search/search-dialect.ts";
 import { SqlSearchIndex } from "../../host/search/sql-search-index.ts";
 import type { Parameter } from "../connection/client.ts";
-import { textArray } from "../sql/literals.ts";
+import { textArray } from "../sql/array-literals.ts";
 import { nameRow, nameRows } from "../sql/rows.ts";
 import { nearestStatement, searchDialect } from "../sql/search.ts";
-import type { PostgresStore } from "../store.ts";
+import type { PostgresStore } from "../store-setup.ts";
 
 export function createSearchIndex(store: PostgresStore, name: string): SearchIndex {
   const schema = `"${name}"`;

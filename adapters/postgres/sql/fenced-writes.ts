@@ -7,7 +7,7 @@
  * matter (a queued successor), the statement changes nothing and returns `again`. Data-modifying CTEs cannot see each
  * other's changes, so later steps read RETURNING.
  */
-import { batchTableSql, type Columns, nextParameterNumber } from "./batch-table.ts";
+import { batchTableSql, type Columns, nextParameterNumber } from "./batch-as-array-parameters.ts";
 import { hourMs } from "./migrations.ts";
 import { recordColumns } from "./run-record.ts";
 

@@ -1,5 +1,5 @@
 /** SQL for run records and cluster members. Statements that modify a run lock its thread's head first (P17). */
-import { batchTableSql, type Columns } from "./batch-table.ts";
+import { batchTableSql, type Columns } from "./batch-as-array-parameters.ts";
 import { notifySql, runsOf, setLastUsed, successorOf, unfinishedStatuses } from "./fenced-writes.ts";
 import { hourMs } from "./migrations.ts";
 import { recordColumns } from "./run-record.ts";

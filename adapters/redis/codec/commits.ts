@@ -10,7 +10,7 @@ import {
   toSeqRanges,
   type Versions,
   versionsJson,
-} from "../../../src/checkpoint/deltas/delta-index.ts";
+} from "../../../src/checkpoint/deltas/commit-references.ts";
 import type {
   NewCheckpoint,
   StoredCheckpoint,

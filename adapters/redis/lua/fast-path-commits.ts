@@ -5,7 +5,7 @@
  */
 import { stateField as field } from "../codec/run-records.ts";
 import { jsonLists, numberHelpers, releaseHelper } from "./helpers.ts";
-import { tipHelpers } from "./thread-tip.ts";
+import { tipHelpers } from "./fast-path-thread-tip.ts";
 
 /** Defines `nextTipTime`, which returns the new tip's timestamp, or nil if the current tip is not the expected one. */
 const nextTipTimeHelper = `

@@ -3,7 +3,7 @@
  * write, so no script is partly applied (https://redis.io/docs/latest/develop/programmability/eval-intro/). Scripts
  * that free memory start with a deletion, which Redis accepts even when it is full.
  */
-import { spanHelpers, tipHelpers } from "./thread-tip.ts";
+import { spanHelpers, tipHelpers } from "./fast-path-thread-tip.ts";
 
 /** Numbers are stored as strings. Zero-padding makes their lexicographic order match their numeric order. */
 export const numberHelpers = `

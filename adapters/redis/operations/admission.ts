@@ -17,7 +17,7 @@ import { checkText } from "../codec/text-encoding.ts";
 import type { Reply } from "../connection/transport.ts";
 import { touchThread } from "../lua/indexes.ts";
 import { admit as admitScript } from "../lua/thread-writes.ts";
-import type { RedisStore } from "../store.ts";
+import type { RedisStore } from "../store-context.ts";
 import { checkClaimer } from "./checkpoints.ts";
 import { evict } from "./index-eviction.ts";
 import { readRecord, releaseTokenInBackground } from "./runs.ts";

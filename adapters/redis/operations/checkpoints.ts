@@ -1,6 +1,6 @@
 /** Claims, fenced writes, and reads of checkpoints. */
 
-import { validateDeltas } from "../../../src/checkpoint/deltas/delta-index.ts";
+import { validateDeltas } from "../../../src/checkpoint/deltas/commit-references.ts";
 import {
   type CheckpointQuery,
   type Claim,
@@ -40,9 +40,9 @@ import { toRecord } from "../codec/run-records.ts";
 import { checkText, packText } from "../codec/text-encoding.ts";
 import type { Reply } from "../connection/transport.ts";
 import * as reads from "../lua/thread-reads.ts";
-import { type FastPathCommit, isFastPathCommit, tipsOf } from "../lua/thread-tip.ts";
+import { type FastPathCommit, isFastPathCommit, tipsOf } from "../lua/fast-path-thread-tip.ts";
 import * as scripts from "../lua/thread-writes.ts";
-import type { RedisStore } from "../store.ts";
+import type { RedisStore } from "../store-context.ts";
 import { ok, toFailedWrite } from "./fast-path-committer.ts";
 import { releaseTokenInBackground } from "./runs.ts";
 

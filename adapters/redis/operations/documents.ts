@@ -9,7 +9,7 @@ import {
   type StoredDocument,
 } from "../../../src/run/store/document-store.ts";
 import { checkText, decodeBytes, encodeBytes } from "../codec/text-encoding.ts";
-import type { RedisStore } from "../store.ts";
+import type { RedisStore } from "../store-context.ts";
 
 const documents = `
 local VALUES, ORDER = KEYS[1], KEYS[2]

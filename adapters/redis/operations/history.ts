@@ -28,7 +28,7 @@ import * as index from "../lua/indexes.ts";
 import * as removals from "../lua/prune.ts";
 import * as reads from "../lua/thread-reads.ts";
 import { removeThread, touch as touchScript } from "../lua/thread-writes.ts";
-import type { RedisStore } from "../store.ts";
+import type { RedisStore } from "../store-context.ts";
 import { evict } from "./index-eviction.ts";
 import { locateRun, readRecord } from "./runs.ts";
 

@@ -5,7 +5,7 @@
  */
 import * as index from "../lua/indexes.ts";
 import { absent } from "../lua/thread-writes.ts";
-import type { RedisStore } from "../store.ts";
+import type { RedisStore } from "../store-context.ts";
 
 /** Limits the entries per script, because a script blocks the server. */
 const maxBatchSize = 1_000;

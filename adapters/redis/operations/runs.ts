@@ -10,7 +10,7 @@ import type { Reply } from "../connection/transport.ts";
 import * as index from "../lua/indexes.ts";
 import { liveIds, record as recordScript, runIds } from "../lua/thread-reads.ts";
 import { update } from "../lua/thread-writes.ts";
-import type { RedisStore } from "../store.ts";
+import type { RedisStore } from "../store-context.ts";
 import { evict } from "./index-eviction.ts";
 
 /** One listing evicts at most this many index entries that have no record. */

@@ -20,7 +20,7 @@ import {
 } from "../head/head-changes.ts";
 import type { Thread } from "../head/thread-head.ts";
 import type { LoadedRunObject, RunObject } from "../run-object-store.ts";
-import type { S3Store } from "../store.ts";
+import type { S3Store } from "../store-context.ts";
 import { copySpec, findRun, maxConflictAttempts, toRecord } from "./runs.ts";
 
 /** Signals that admission needs a new token, because a concurrent deletion may still target the current one. */

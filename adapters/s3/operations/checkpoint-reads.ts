@@ -12,7 +12,7 @@ import type { Thread } from "../head/thread-head.ts";
 import { type HistoryReader, retryIfRewritten } from "../history/history-reader.ts";
 import { type CommitEntry, checkpointKey, namespaceKey } from "../history/log-entries.ts";
 import { unpackCommit } from "../history/payloads.ts";
-import type { S3Store } from "../store.ts";
+import type { S3Store } from "../store-context.ts";
 
 export function get(
   { heads, reader }: S3Store,

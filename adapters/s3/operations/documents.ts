@@ -17,7 +17,7 @@ import { timerPrefix } from "../../../src/run/store/timer-documents.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { maxListKeys } from "../connection/bucket-client.ts";
 import { pack, unpack } from "../object-format.ts";
-import type { S3Store } from "../store.ts";
+import type { S3Store } from "../store-context.ts";
 
 interface DocumentObject extends StoredDocument {
   /** Marks a tombstone. */

@@ -10,7 +10,7 @@ import { type Thread, unpackThread } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
 import type { HeadRun } from "../history/log-entries.ts";
 import type { LoadedRunObject } from "../run-object-store.ts";
-import type { S3Store } from "../store.ts";
+import type { S3Store } from "../store-context.ts";
 import { findRun, toRecord } from "./runs.ts";
 
 const maxConcurrentReads = 32;

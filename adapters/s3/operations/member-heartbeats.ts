@@ -6,7 +6,7 @@ import { type Member, maxMembers } from "../../../src/run/store/run-store.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { KeyedMutex } from "../../../src/util/keyed-mutex.ts";
 import { type ListedObject, maxListKeys } from "../connection/bucket-client.ts";
-import type { S3Store } from "../store.ts";
+import type { S3Store } from "../store-context.ts";
 
 interface StoredMember extends Member {
   /** A random value that keeps ETags from repeating. */

@@ -7,7 +7,7 @@ import { maxListKeys } from "../connection/bucket-client.ts";
 import { isDeleted } from "../head/head-changes.ts";
 import type { DeletedRun, Thread } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
-import type { S3Store } from "../store.ts";
+import type { S3Store } from "../store-context.ts";
 
 export interface PendingDeletes {
   readonly runs: readonly Pick<DeletedRun, "runId" | "token">[];

@@ -23,7 +23,7 @@ import { type CommitEntry, checkpointKey, type LogEntry, type TreeRef } from "..
 import { appendPages, buildPages, type NewObject } from "../history/paged-log.ts";
 import { type PayloadTarget, packCommit, storePayload, unpackCommit } from "../history/payloads.ts";
 import { epochOf } from "../keys.ts";
-import type { S3Store } from "../store.ts";
+import type { S3Store } from "../store-context.ts";
 import { listIdleThreads } from "./listing.ts";
 import {
   deleteUnderPrefix,

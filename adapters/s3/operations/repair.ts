@@ -2,7 +2,7 @@
 
 import { retryIfRewritten } from "../history/history-reader.ts";
 import { epochOf } from "../keys.ts";
-import type { S3Store } from "../store.ts";
+import type { S3Store } from "../store-context.ts";
 import { allThreads } from "./listing.ts";
 import { deleteUnderPrefix, processPendingDeletes } from "./pending-deletes.ts";
 

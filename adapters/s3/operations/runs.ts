@@ -5,7 +5,7 @@ import { revisionConflict, runNotFound, staleAttempt } from "../../../src/checkp
 import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/record.ts";
 import { claimRun, findRunView, type HeadRunView, isDeleted, updateRunState } from "../head/head-changes.ts";
 import type { LoadedRunObject } from "../run-object-store.ts";
-import type { S3Store } from "../store.ts";
+import type { S3Store } from "../store-context.ts";
 
 /** How many times an operation is attempted when concurrent changes invalidate what it read. */
 export const maxConflictAttempts = 10;

@@ -10,7 +10,7 @@ import { sleep } from "../../../src/ports.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
 import { delayMs, lockTimeoutError, type RetryPorts } from "../connection/busy-retry.ts";
 import type { SqliteConnection, SqliteSession } from "../connection/connection.ts";
-import type { FileGuard } from "../connection/file-guard.ts";
+import type { FileGuard } from "../connection/replaced-file-guard.ts";
 import { isBusy, toStoreError } from "../errors.ts";
 import { checkStoredFormat } from "../store-identity.ts";
 

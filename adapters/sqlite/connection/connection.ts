@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { dirname } from "node:path";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Database, openDatabase, type Row, type Statement } from "./driver.ts";
-import { rejectHardLinks } from "./file-guard.ts";
+import { rejectHardLinks } from "./replaced-file-guard.ts";
 
 export type Synchronous = "full" | "normal";
 

@@ -12,7 +12,7 @@ import {
   type Versions,
   validateDeltas,
   versionsJson,
-} from "../../../src/checkpoint/deltas/delta-index.ts";
+} from "../../../src/checkpoint/deltas/commit-references.ts";
 import type {
   CheckpointQuery,
   Commit,

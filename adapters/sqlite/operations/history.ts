@@ -3,7 +3,7 @@
  * that checkpoint reads need not skip them.
  */
 import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
-import { readVersions } from "../../../src/checkpoint/deltas/delta-index.ts";
+import { readVersions } from "../../../src/checkpoint/deltas/commit-references.ts";
 import {
   type HistoryRow,
   type PrunePlan,

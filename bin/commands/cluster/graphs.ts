@@ -7,7 +7,7 @@ import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
 import { escapeControls } from "../../../adapters/host/logging/escape-controls.ts";
 import { invalid } from "../../../src/errors.ts";
 import { graphRefOf } from "../../../src/run/graph-version.ts";
-import { loadGraphs } from "../../worker-cli/settings.ts";
+import { loadGraphs } from "../../worker-cli/resolve-graphs-and-store.ts";
 import { outputFor } from "./server-connection.ts";
 
 interface DrawOptions {

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Command, Option } from "commander";
 import type { RunsClient } from "../../../adapters/cluster/runs-client.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { dataApiOf } from "../../../src/run/data-api.ts";
+import { dataApiOf } from "../../../src/run/thread-search-and-store-api.ts";
 import { flattenCauses } from "../../../src/run/error-cause.ts";
 import { type RunStatus, runStatuses, terminalStatuses } from "../../../src/run/record.ts";
 import type { SignalOptions } from "../../../src/run/request/signal-request.ts";

@@ -7,7 +7,7 @@ import {
   type ThreadStatus,
   type ThreadView,
   threadStatuses,
-} from "../../../src/run/data-api.ts";
+} from "../../../src/run/thread-search-and-store-api.ts";
 import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
 import type { JsonObject } from "../../../src/run/request/json.ts";
 import { checkMetadata } from "../../../src/run/request/metadata.ts";

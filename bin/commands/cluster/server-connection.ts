@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import type { Command } from "commander";
 import { connectRuns, type RunsClient } from "../../../adapters/cluster/runs-client.ts";
 import { environment, splitList } from "../../../adapters/host/config/environment.ts";
-import { readTextFile } from "../../../adapters/host/config/text-file.ts";
+import { readTextFile } from "../../../adapters/host/config/read-text-file.ts";
 import { invalid } from "../../../src/errors.ts";
 import type { Json } from "../../../src/run/request/json.ts";
 import { defaultServer } from "../../worker-cli/listen-address.ts";

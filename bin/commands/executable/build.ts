@@ -13,7 +13,7 @@ import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { adapterModule } from "../../langgraph-json/host-graphs.ts";
 import { isProjectConfig, type ProjectConfig, readProjectConfig } from "../../langgraph-json/project-config.ts";
 import { adapterUrl, projectFiles, workerModules } from "../../langgraph-json/project-loader.ts";
-import { defaultModule } from "../../worker-cli/settings.ts";
+import { defaultModule } from "../../worker-cli/resolve-graphs-and-store.ts";
 import { containerFile } from "./container-file.ts";
 import { writeImportMap } from "./deno-import-map.ts";
 

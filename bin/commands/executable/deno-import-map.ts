@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { readTextFile } from "../../../adapters/host/config/text-file.ts";
+import { readTextFile } from "../../../adapters/host/config/read-text-file.ts";
 import { isProjectFile, type ModuleImport, resolveExactly } from "../../loader/scan-imports.ts";
 
 /** Writes an import map for `entries` into `folder` and returns its path, or undefined if Deno needs none. */

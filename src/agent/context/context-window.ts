@@ -8,7 +8,7 @@ import { isContextLengthError, isPromptRejection, toLogFields } from "../model/m
 import type { ContextWindowSettings } from "./context-window-options.ts";
 import { limitToolOutput } from "./limit-tool-output.ts";
 import { hasFiles } from "./message-files.ts";
-import { addIds, applyOmissions, findPromptEdits, findUnanswered, proposeOmissions } from "./prompt-edits.ts";
+import { addIds, applyOmissions, findPromptEdits, findUnanswered, proposeOmissions } from "./omit-rejected-content.ts";
 import { type GenerateText, summarizeMessages, summaryMessages } from "./summarize-messages.ts";
 import { charsPerToken, countMessagesToSkip, skipMessages } from "./trim-messages.ts";
 

@@ -6,7 +6,7 @@ import type {
   LanguageModelV4ToolResultPart,
 } from "@ai-sdk/provider";
 import { isObject } from "../../run/request/validation.ts";
-import { toWellFormed } from "../context/to-well-formed.ts";
+import { toWellFormed } from "../context/to-well-formed-unicode.ts";
 import type { AgentMessage } from "../messages.ts";
 
 type AssistantMessage = Extract<LanguageModelV4Message, { role: "assistant" }>;

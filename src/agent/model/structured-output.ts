@@ -8,7 +8,7 @@ import {
   jsonSchemaOf,
   type StandardSchema,
 } from "../../graph/standard-schema.ts";
-import { convertSchemaWithSdk, needsSdkConversion } from "../sdk-utilities.ts";
+import { convertSchemaWithSdk, needsSdkConversion } from "../load-ai-sdk-utilities.ts";
 
 type Format = Pick<LanguageModelV4CallOptions, "responseFormat">;
 

@@ -1,6 +1,6 @@
 /** Token and cost accounting, and budget enforcement. */
 import type { LanguageModelV4Usage } from "@ai-sdk/provider";
-import type { RunHost } from "../../engine/execution/run-host.ts";
+import type { RunHost } from "../../engine/execution/worker-access-for-adapters.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
 import { Annotation, type Channel } from "../../graph/state/channels.ts";

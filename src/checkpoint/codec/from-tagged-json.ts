@@ -1,8 +1,8 @@
 /** Converts tags back to values. Stored data is untrusted, so it is validated and never evaluated. */
 import { AgentmaticError } from "../../errors.ts";
 import { fromBase64 } from "./base64.ts";
-import { maxRegexpLength, tagKey } from "./tags.ts";
-import { maxValueDepth, setOwn } from "./traversal.ts";
+import { maxRegexpLength, tagKey } from "./json-type-tags.ts";
+import { maxValueDepth, setOwn } from "./path-and-size-tracker.ts";
 
 /** A tag adds an object and an array to each level of the value. */
 const maxJsonDepth = 2 * maxValueDepth + 2;

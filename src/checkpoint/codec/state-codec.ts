@@ -10,7 +10,7 @@
  */
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { fromTaggedJson } from "./from-tagged-json.ts";
-import { tagKey } from "./tags.ts";
+import { tagKey } from "./json-type-tags.ts";
 import { toTaggedJson } from "./to-tagged-json.ts";
 
 /** The stored format that this version writes, and the only one that it reads. */

@@ -1,6 +1,6 @@
 /** Replaces values that JSON cannot represent with tags. Plain data is returned without copying. */
 import type { AgentmaticError } from "../../errors.ts";
-import { leafTag, tag, tagBuiltIn, tagKey } from "./tags.ts";
+import { leafTag, tag, tagBuiltIn, tagKey } from "./json-type-tags.ts";
 import {
   maxNameLength,
   maxValueDepth,
@@ -9,7 +9,7 @@ import {
   type Segment,
   setOwn,
   type Traversal,
-} from "./traversal.ts";
+} from "./path-and-size-tracker.ts";
 
 /** Throws `StateNotSerializable` with the offending value's path, starting at `root`. */
 export function toTaggedJson(value: unknown, root: string, maxBytes: number): unknown {

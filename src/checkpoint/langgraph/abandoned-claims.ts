@@ -7,7 +7,7 @@ import { invokeGraph } from "../../run/lifecycle/placeholder-runs.ts";
 import { end } from "../../run/lifecycle/state-transitions.ts";
 import type { RunRecord } from "../../run/record.ts";
 import { eachRun, maxRunsPerQuery, type RunStore } from "../../run/store/run-store.ts";
-import type { HistoryStore } from "../history-store.ts";
+import type { HistoryStore } from "../history-maintenance-interface.ts";
 
 /** How long an invocation may go without writing before it releases its claim. */
 export const defaultReleaseAfterMs = 10_000;

@@ -3,7 +3,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { applyByteDeltas, createByteDelta, isOpaqueValue, opaqueMarker } from "../deltas/byte-deltas.ts";
 import { piecesMax } from "../saver.ts";
-import type { SerializedValue } from "./binary-envelope.ts";
+import type { SerializedValue } from "./multi-value-envelope.ts";
 
 const format = 1;
 const headerBytes = 3;

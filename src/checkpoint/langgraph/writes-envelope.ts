@@ -1,5 +1,5 @@
 /** The stored form of a LangGraph task's pending writes. */
-import { corruptDataError, type Envelope, unpackEnvelope } from "./binary-envelope.ts";
+import { corruptDataError, type Envelope, unpackEnvelope } from "./multi-value-envelope.ts";
 
 export interface WritesHeader {
   readonly taskId: string;

@@ -15,7 +15,7 @@ import { transientCodes } from "../../run/store/transient-errors.ts";
 import type { RunEnd, ToCoordinator } from "../../run/worker-protocol.ts";
 import { RunMover } from "../graph-versions/run-mover.ts";
 import { VersionPlanner } from "../graph-versions/version-planner.ts";
-import { PerStore } from "../per-zone-store.ts";
+import { PerStore } from "../per-zone-instances.ts";
 import { BacklogStats } from "../queue/backlog-stats.ts";
 import { QueueDepthReporter } from "../queue/depth-reporter.ts";
 import { RecoverySweeper } from "../recovery/recovery-sweeper.ts";

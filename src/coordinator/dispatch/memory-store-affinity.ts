@@ -7,7 +7,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { WorkerView } from "../../placement/worker-view.ts";
 import type { Ports } from "../../ports.ts";
 import { logNames, type RunRecord, type RunSpec } from "../../run/record.ts";
-import { isSameStore } from "../../run/store/store-identity.ts";
+import { isSameStore } from "../../run/store/check-same-store.ts";
 import type { InlineRun, RunEnd } from "../../run/worker-protocol.ts";
 
 /** The most thread-to-worker pins kept. The oldest are evicted first. */

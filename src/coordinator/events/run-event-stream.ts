@@ -5,7 +5,7 @@
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { AgentmaticError } from "../../errors.ts";
 import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
-import { readEarlyUpdate } from "../../run/events/early-updates.ts";
+import { readEarlyUpdate } from "../../run/events/early-task-updates.ts";
 import { eventBytes } from "../../run/events/event-backlog.ts";
 import {
   type EventKind,

@@ -2,7 +2,7 @@
 import { type CheckpointEventData, type CheckpointSource, sendTargets } from "../../checkpoint/checkpoint-body.ts";
 import { encodeEventPayload } from "../../checkpoint/codec/event-payload.ts";
 import { type Plan, PREVIOUS, START } from "../../graph/execution-plan.ts";
-import { earlyUpdateId } from "../../run/events/early-updates.ts";
+import { earlyUpdateId } from "../../run/events/early-task-updates.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope.ts";
 import { hasRepeatedChannel } from "../persistence/stored-updates.ts";

@@ -5,7 +5,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import type { Ports } from "../../ports.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
-import type { RunControl } from "../../run/lifecycle/run-control.ts";
+import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import type { ResidencyRule, TraceContext } from "../../run/record.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import { noMetrics } from "../../telemetry/metrics/metrics.ts";
@@ -13,14 +13,14 @@ import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-
 import { noSpan, noSpans, type Spans } from "../../telemetry/tracing/spans.ts";
 import { runAttributes } from "../events/telemetry.ts";
 import { unresumableInterruptError } from "../interrupts/interrupt.ts";
-import { NoopJournal } from "../persistence/journal.ts";
+import { NoopJournal } from "../persistence/checkpoint-journal.ts";
 import { selectOutput } from "../state/snapshot.ts";
 import type { Values } from "../state/state-writer.ts";
 import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
 import { ParentCommand } from "../tasks/node-errors.ts";
 import { CancellationScope, stopOnAbort } from "./cancellation-scope.ts";
 import { GraphLoop } from "./graph-loop.ts";
-import { deadlineError } from "./run-limits.ts";
+import { deadlineError } from "./run-limit-errors.ts";
 import type { RunScope } from "./run-scope.ts";
 
 export interface EphemeralRunOptions {

@@ -9,7 +9,7 @@ import { emitCommitEvents } from "../events/stream-events.ts";
 import { readCheckpointWrites, startStepTimer } from "../events/telemetry.ts";
 import { hitsBreakpoint } from "../interrupts/breakpoints.ts";
 import { CheckpointBuilder, type CheckpointFields, collectWrittenObjects } from "../persistence/checkpoint-builder.ts";
-import type { CommitParts, JournalEntry } from "../persistence/journal.ts";
+import type { CommitParts, JournalEntry } from "../persistence/checkpoint-journal.ts";
 import { mergePendingWrites, readPendingCommands } from "../persistence/pending-commands.ts";
 import { completedWritesByTask, restoreOutcomes } from "../persistence/pending-writes.ts";
 import { stateSerializationError } from "../persistence/serialization-errors.ts";
@@ -42,7 +42,7 @@ import { runEntryEdges } from "../tasks/run-task.ts";
 import type { Waiter } from "./cancellation-scope.ts";
 import { EventLoopYielder } from "./event-loop-yielder.ts";
 import { InfrastructureError } from "./infrastructure-error.ts";
-import { effectiveMaxSteps, stepLimitError } from "./run-limits.ts";
+import { effectiveMaxSteps, stepLimitError } from "./run-limit-errors.ts";
 import type { RunScope, TaskLocation } from "./run-scope.ts";
 import { Superstep, type SuperstepOptions, type SuperstepResult } from "./superstep.ts";
 

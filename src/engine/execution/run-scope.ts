@@ -7,14 +7,14 @@ import type { Nestable, SubgraphState } from "../../graph/nodes/node-context.ts"
 import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
 import type { Ports } from "../../ports.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
-import type { RunControl } from "../../run/lifecycle/run-control.ts";
+import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import type { ResidencyRule, TraceContext } from "../../run/record.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import type { Metrics } from "../../telemetry/metrics/metrics.ts";
 import type { ContentRecorder } from "../../telemetry/tracing/content-recorder.ts";
 import type { Spans } from "../../telemetry/tracing/spans.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
-import type { Journal } from "../persistence/journal.ts";
+import type { Journal } from "../persistence/checkpoint-journal.ts";
 import type { RunWaits } from "../waits/run-waits.ts";
 import type { CancellationScope } from "./cancellation-scope.ts";
 

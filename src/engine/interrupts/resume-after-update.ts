@@ -4,7 +4,7 @@ import { encodeValue, stringifyTagged } from "../../checkpoint/codec/state-codec
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { pendingInterrupts, readInterrupts, readResumeValues } from "../../checkpoint/stored-interrupts.ts";
 import { nodePath } from "../../graph/execution-plan.ts";
-import type { Journal } from "../persistence/journal.ts";
+import type { Journal } from "../persistence/checkpoint-journal.ts";
 import { sendTaskPath } from "../state/superstep-transitions.ts";
 import type { ResumeValues } from "./resume-values.ts";
 

@@ -1,7 +1,7 @@
 /** Journals for `async` and `exit` durability, which let a graph continue before its superstep is stored. */
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import type { Durability } from "../../run/request/run-settings.ts";
-import { type CommitParts, type JournalEntry, StoreJournal, type StoreJournalOptions } from "./journal.ts";
+import { type CommitParts, type JournalEntry, StoreJournal, type StoreJournalOptions } from "./checkpoint-journal.ts";
 
 /** A superstep waits for the store once this many writes are queued. */
 const maxQueuedWrites = 16;

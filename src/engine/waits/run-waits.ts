@@ -29,7 +29,7 @@ import { type WakeInput, wakeRunId } from "../../waits/wake-run.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import { earlierResumeValues } from "../interrupts/resume-values.ts";
 import { isApprovalRequest } from "../interrupts/tool-approvals.ts";
-import type { Journal } from "../persistence/journal.ts";
+import type { Journal } from "../persistence/checkpoint-journal.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 
 export interface StoredWait {

@@ -3,7 +3,7 @@ import { sha1 } from "@noble/hashes/legacy.js";
 import { bytesToHex, concatBytes, hexToBytes, utf8ToBytes } from "@noble/hashes/utils.js";
 import type { JsonObject } from "../../run/request/json.ts";
 import type { ServedGraph } from "../graphs/served-graph.ts";
-import { type ApiCall, notFound, toTimestamp } from "../request/api-call.ts";
+import { type ApiCall, notFound, toTimestamp } from "../request/api-call-context.ts";
 import { matchesFilter } from "../request/authorizer.ts";
 
 export interface Assistant {

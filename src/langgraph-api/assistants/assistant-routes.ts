@@ -3,7 +3,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { retryOnConflict } from "../../run/store/document-operations.ts";
 import { type GraphInspector, inspectPlan } from "../graphs/served-graph.ts";
-import { type ApiCall, type ApiEnv, ignoreNotFound, notFound, toTimestamp } from "../request/api-call.ts";
+import { type ApiCall, type ApiEnv, ignoreNotFound, notFound, toTimestamp } from "../request/api-call-context.ts";
 import { hasEntries, matchesFilter, withAuthUser } from "../request/authorizer.ts";
 import { pageResponse, readPage, sortAndSlice } from "../request/paging.ts";
 import { RequestFields, readFields, readQuery, unsupported } from "../request/request-fields.ts";

@@ -1,6 +1,6 @@
 import { AgentmaticError, type ErrorValue } from "../../errors.ts";
 import { toErrorResponse } from "../../http/error-response.ts";
-import type { ApiCall } from "./api-call.ts";
+import type { ApiCall } from "./api-call-context.ts";
 import { AuthRejection } from "./authorizer.ts";
 
 /** Logs and masks an unexpected error, because its message may contain state. */

@@ -3,7 +3,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { sleep } from "../../ports.ts";
-import type { ThreadView } from "../../run/data-api.ts";
+import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import { zoned, zoneOf } from "../../run/ids.ts";
 import type { JsonObject } from "../../run/request/json.ts";
@@ -11,7 +11,7 @@ import { isObject } from "../../run/request/validation.ts";
 import type { SubmitRequest, ThreadState } from "../../run/runs-api.ts";
 import { temporaryKey } from "../../run/store/thread-record.ts";
 import { findRunnableAssistant } from "../assistants/assistant-records.ts";
-import { type ApiCall, ignoreNotFound, notFound } from "../request/api-call.ts";
+import { type ApiCall, ignoreNotFound, notFound } from "../request/api-call-context.ts";
 import { type AuthFilter, hasEntries } from "../request/authorizer.ts";
 import { RequestFields, unsupported } from "../request/request-fields.ts";
 import { allEventKinds, readStreamModes, toEventKinds } from "../streams/stream-modes.ts";

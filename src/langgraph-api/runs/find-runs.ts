@@ -5,7 +5,7 @@ import { sleep } from "../../ports.ts";
 import type { RunStatus } from "../../run/record.ts";
 import { scheduledRunId } from "../../run/request/scheduled-run.ts";
 import type { ScheduleView } from "../../run/runs-api.ts";
-import { type ApiCall, ignoreNotFound, notFound, toPublicId, toStoredId } from "../request/api-call.ts";
+import { type ApiCall, ignoreNotFound, notFound, toPublicId, toStoredId } from "../request/api-call-context.ts";
 import { scanPages } from "../request/paging.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
 import { isGraphRun, type RunSummary } from "./run-views.ts";

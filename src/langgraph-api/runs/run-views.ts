@@ -5,7 +5,7 @@ import { isObject } from "../../run/request/validation.ts";
 import type { RunResult, RunView } from "../../run/runs-api.ts";
 import { defaultAssistantId } from "../assistants/assistant-records.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
-import { type ApiCall, toPublicId, toTimestamp } from "../request/api-call.ts";
+import { type ApiCall, toPublicId, toTimestamp } from "../request/api-call-context.ts";
 import { toRunError } from "../request/error-responses.ts";
 
 export type RunSummary = Pick<RunView, "runId" | "threadId" | "status" | "createdAtMs" | "metadata"> & {

@@ -10,7 +10,7 @@ import type { EncodedRun, SubmitRequest } from "../../run/runs-api.ts";
 import { type Assistant, requireGraph } from "../assistants/assistant-records.ts";
 import { fromClientInput, fromClientValues } from "../graphs/message-conversion.ts";
 import type { ServedGraph } from "../graphs/served-graph.ts";
-import type { ApiCall } from "../request/api-call.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
 import { allowAll, withAuthUser } from "../request/authorizer.ts";
 import { RequestFields } from "../request/request-fields.ts";
 import { toHostedModes } from "../streams/stream-modes.ts";

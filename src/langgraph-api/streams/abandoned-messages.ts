@@ -4,8 +4,8 @@ import { hashJson } from "../../run/request/metadata.ts";
 import { isObject } from "../../run/request/validation.ts";
 import type { JoinFrame } from "../../run/runs-api.ts";
 import { findMessages, isFlatMessage } from "../graphs/message-conversion.ts";
-import type { ApiCall } from "../request/api-call.ts";
-import type { SequencedEvent } from "./protocol-encoder.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import type { SequencedEvent } from "./v2-protocol-encoder.ts";
 
 interface StartedMessage {
   readonly id: string;

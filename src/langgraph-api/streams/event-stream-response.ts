@@ -1,6 +1,6 @@
 import { errorValue } from "../../errors.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
-import type { ApiCall } from "../request/api-call.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
 import { toPublicError, toRunError } from "../request/error-responses.ts";
 
 export interface ServerSentEvent {

@@ -1,7 +1,7 @@
 /** Finds a thread's runs in order, whichever replica accepts them. */
 import { isTerminal } from "../../run/record.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
-import { type ApiCall, toStoredId } from "../request/api-call.ts";
+import { type ApiCall, toStoredId } from "../request/api-call-context.ts";
 import { type FoundRun, listRuns } from "../runs/find-runs.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
 

@@ -1,5 +1,5 @@
 import type { JoinFrame, JoinOptions } from "../../run/runs-api.ts";
-import { type ApiCall, ignoreNotFound } from "../request/api-call.ts";
+import { type ApiCall, ignoreNotFound } from "../request/api-call-context.ts";
 import { type FoundRun, waitUntilAdmitted } from "../runs/find-runs.ts";
 import { detailsOf } from "../runs/run-views.ts";
 

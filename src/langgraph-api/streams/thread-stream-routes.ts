@@ -1,15 +1,15 @@
 /** The streams that span a thread's runs, and the commands of protocol v2. */
 import { Hono } from "hono";
 import { isTerminal } from "../../run/record.ts";
-import type { ApiCall, ApiEnv } from "../request/api-call.ts";
+import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
 import { readFields, readQuery, unsupported } from "../request/request-fields.ts";
 import type { FoundRun } from "../runs/find-runs.ts";
 import { authorizeThread, findThread } from "../threads/thread-access.ts";
 import { type EventBatches, eventStreamResponse } from "./event-stream-response.ts";
 import { followThread } from "./follow-thread.ts";
-import { executeCommand } from "./protocol-commands.ts";
-import { readSubscription, streamProtocol } from "./protocol-stream.ts";
-import { streamRun } from "./run-stream.ts";
+import { executeCommand } from "./v2-protocol-commands.ts";
+import { readSubscription, streamProtocol } from "./v2-thread-stream.ts";
+import { streamRun } from "./v1-run-stream.ts";
 
 export function threadStreamRoutes(): Hono<ApiEnv> {
   const app = new Hono<ApiEnv>().basePath("/threads/:id");

@@ -1,9 +1,9 @@
 import { Hono } from "hono";
 import { invalid } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
-import type { ThreadView } from "../../run/data-api.ts";
+import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
 import { fromClientValues } from "../graphs/message-conversion.ts";
-import { type ApiCall, type ApiEnv, toPublicId } from "../request/api-call.ts";
+import { type ApiCall, type ApiEnv, toPublicId } from "../request/api-call-context.ts";
 import { hasEntries, withAuthUser } from "../request/authorizer.ts";
 import { readPage, scanPages } from "../request/paging.ts";
 import { type RequestFields, readFields, readQuery } from "../request/request-fields.ts";

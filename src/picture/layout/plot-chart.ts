@@ -1,5 +1,5 @@
 /** Measures a chart and positions it in pixels from the top left. Subgraphs are plotted first and placed as single boxes. */
-import type { Chart, Line, Shape } from "../chart.ts";
+import type { Chart, Line, Shape } from "../graph-to-chart.ts";
 import { columnsOf, shorten } from "../label-text.ts";
 import { dagreLayout } from "./dagre-layout.ts";
 import { fallbackLayout } from "./fallback-layout.ts";

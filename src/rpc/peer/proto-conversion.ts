@@ -4,7 +4,7 @@ import { invalid } from "../../errors.ts";
 import type { PeerLoad, PeerMember } from "../../peer/admin-api.ts";
 import type { Hello, PeerFrame } from "../../peer/transport/protocol.ts";
 import type { ConfChange, ConfState, Entry, MemberId, Message, Proposal, Snapshot } from "../../raft/types.ts";
-import { requireField, toSafeInteger } from "../conversion/shared-messages.ts";
+import { requireField, toSafeInteger } from "../conversion/common-proto-messages.ts";
 import * as wire from "../gen/agentmatic/v1/raft_pb.ts";
 
 export function frameToWire(frame: PeerFrame): wire.ExchangeRequest {

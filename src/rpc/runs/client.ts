@@ -5,7 +5,7 @@ import type { RunResult, RunsApi } from "../../run/runs-api.ts";
 import { statusToWire } from "../conversion/enums.ts";
 import { fromConnectError } from "../conversion/errors.ts";
 import { jsonToWire } from "../conversion/json.ts";
-import { kindsToWire } from "../conversion/shared-messages.ts";
+import { kindsToWire } from "../conversion/common-proto-messages.ts";
 import { type JoinResponse, RunService } from "../gen/agentmatic/v1/service_pb.ts";
 import { unaryCall } from "../unary-call.ts";
 import { dataClient } from "./data-client.ts";

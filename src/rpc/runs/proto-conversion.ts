@@ -39,7 +39,7 @@ import {
   encodeResponseJson,
   newValueBudget,
   type ValueBudget,
-} from "../conversion/response-json.ts";
+} from "../conversion/state-in-responses.ts";
 import {
   contextFromWire,
   contextToWire,
@@ -53,7 +53,7 @@ import {
   toSafeInteger,
   workerFromWire,
   workerToWire,
-} from "../conversion/shared-messages.ts";
+} from "../conversion/common-proto-messages.ts";
 import * as wire from "../gen/agentmatic/v1/service_pb.ts";
 
 /** Returns `{ [name]: text }`, or `{}` if the text is empty. */

@@ -5,7 +5,7 @@
 import { create } from "@bufbuild/protobuf";
 import { invalid } from "../../errors.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
-import { eventFromWire, eventToWire } from "../conversion/shared-messages.ts";
+import { eventFromWire, eventToWire } from "../conversion/common-proto-messages.ts";
 import { type EventBatch, EventBatchSchema } from "../gen/agentmatic/v1/worker_pb.ts";
 
 export class EventBatchCodec {

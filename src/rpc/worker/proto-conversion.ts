@@ -27,7 +27,7 @@ import {
   storeToWire,
   toSafeInteger,
   workerFromWire,
-} from "../conversion/shared-messages.ts";
+} from "../conversion/common-proto-messages.ts";
 import * as wire from "../gen/agentmatic/v1/worker_pb.ts";
 import { EventBatchCodec } from "./event-batch-codec.ts";
 

@@ -5,7 +5,7 @@
  */
 
 import { belongsToTenant, checkTenant } from "../../auth/tenant-isolation.ts";
-import { callersOf } from "../../checkpoint/run-callers.ts";
+import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";

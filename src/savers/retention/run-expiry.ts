@@ -1,4 +1,4 @@
-import { callersOf } from "../../checkpoint/run-callers.ts";
+import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { AuditRecordStore } from "../../residency/audit/audit-record-store.ts";
@@ -8,10 +8,10 @@ import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store.ts";
 import { wakeRunId } from "../../waits/wake-run.ts";
 import { heldWebhookPrefix } from "./expire-wait-documents.ts";
-import { claimIdsOf, loadDeletableClaims } from "./hosted-history.ts";
+import { claimIdsOf, loadDeletableClaims } from "./hosted-graph-history.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
-import { withoutRefresh } from "./refreshed-saver.ts";
-import { awaitsResume, loadThreadRuns } from "./thread-runs.ts";
+import { withoutRefresh } from "./ttl-refreshing-saver.ts";
+import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
 
 /** Options for `RunExpiry`. */
 export type RunExpiryOptions = SweepOptions;

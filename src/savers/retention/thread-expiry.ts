@@ -7,8 +7,8 @@ import { eachRun, maxRunsPerQuery } from "../../run/store/run-store.ts";
 import { decodeThreadRecord, deleteThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import { expireWaitDocuments } from "./expire-wait-documents.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
-import { fitRefreshInterval, withoutRefresh } from "./refreshed-saver.ts";
-import { awaitsResume, awaitsTimer, loadThreadRuns } from "./thread-runs.ts";
+import { fitRefreshInterval, withoutRefresh } from "./ttl-refreshing-saver.ts";
+import { awaitsResume, awaitsTimer, loadThreadRuns } from "./cleanup-eligibility.ts";
 
 /** Options for `ThreadExpiry`. */
 export interface ThreadExpiryOptions extends SweepOptions {

@@ -1,6 +1,6 @@
 /** A run's most recent events, numbered from 1, with their size in bytes. */
 
-import { readEarlyUpdate } from "../../run/events/early-updates.ts";
+import { readEarlyUpdate } from "../../run/events/early-task-updates.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
 import type { Position } from "./cursor.ts";
 

@@ -8,7 +8,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { RunRecord } from "../../run/record.ts";
 import type { BoundRequest } from "../../run/runner.ts";
 import type { ForkRequest, NewRunOptions } from "../../run/runs-api.ts";
-import { type CallerRule, inheritResidency } from "../caller-api.ts";
+import { type CallerRule, inheritResidency } from "../caller-residency-wrapper.ts";
 
 interface Fork {
   readonly options: NewRunOptions;

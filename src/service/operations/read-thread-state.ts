@@ -10,7 +10,7 @@ import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { HistoryRequest, StateRequest, ThreadState } from "../../run/runs-api.ts";
 import { isHostedClaim, stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
-import { addWrapperState, companionThreadState, publishedThreadState } from "../hosted-views.ts";
+import { addWrapperState, companionThreadState, publishedThreadState } from "../langgraph-checkpoint-views.ts";
 import { threadState } from "../response-views.ts";
 import { decodeHistoryPage } from "./history-page.ts";
 

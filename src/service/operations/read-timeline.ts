@@ -6,7 +6,7 @@ import { type StoredTimeline, type TimelineTail, timelineTailTaskId } from "../.
 import { verifyAuditRecord } from "../../residency/audit/audit-record.ts";
 import { loadAuditRecord } from "../../residency/audit/audit-record-store.ts";
 import { installedAuditKey } from "../../residency/audit/signing-key.ts";
-import type { ResidencyReport, Timeline, TimelineStep } from "../../run/inspection-api.ts";
+import type { ResidencyReport, Timeline, TimelineStep } from "../../run/timeline-and-graph-api.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 
 /** A page ends once it has read this much. An entry is a commit or a span. */

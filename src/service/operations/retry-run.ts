@@ -8,7 +8,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { currentGraph, type RunRecord } from "../../run/record.ts";
 import type { JsonObject } from "../../run/request/json.ts";
 import type { BoundRequest } from "../../run/runner.ts";
-import type { CallerRule } from "../caller-api.ts";
+import type { CallerRule } from "../caller-residency-wrapper.ts";
 import { resolveGraph } from "./resolve-graph-version.ts";
 
 /** Throws `FailedPrecondition` if the thread has advanced since the run, or if no worker serves the graph. */

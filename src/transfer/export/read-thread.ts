@@ -1,4 +1,4 @@
-import { callersOf } from "../../checkpoint/run-callers.ts";
+import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver, ThreadHead } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { systemPorts } from "../../ports.ts";
@@ -6,7 +6,7 @@ import { ThreadRules } from "../../residency/thread-rules.ts";
 import { importGraph } from "../../run/lifecycle/placeholder-runs.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { maxRunsPerQuery, type RunQuery } from "../../run/store/run-store.ts";
-import { readThreadDocuments } from "../thread-documents.ts";
+import { readThreadDocuments } from "../thread-metadata-and-signals.ts";
 import type { ExportRecord } from "./export-record.ts";
 
 /** Pages are small enough to fit in memory when each commit or run holds a megabyte. */

@@ -8,7 +8,7 @@ import { end, requestCancel } from "../../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { liveRuns } from "../../run/store/run-store.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
-import { rollBackThreadDocuments } from "../thread-documents.ts";
+import { rollBackThreadDocuments } from "../thread-metadata-and-signals.ts";
 
 export interface FailedImport {
   readonly saver: Saver;

@@ -1,7 +1,7 @@
 /** Writes a thread into a store as an import run, whose claim excludes other writers (P3). */
 
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { callersOf } from "../../checkpoint/run-callers.ts";
+import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Claim, Saver, StoredCommit, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
@@ -14,7 +14,7 @@ import { makeSpec } from "../../run/request/run-spec.ts";
 import { isUnreadable } from "../../run/store/document-operations.ts";
 import { raisedWaits } from "../../waits/pending-waits.ts";
 import type { ExportHeader, ExportRecord } from "../export/export-record.ts";
-import { writeThreadDocuments } from "../thread-documents.ts";
+import { writeThreadDocuments } from "../thread-metadata-and-signals.ts";
 import { collectCommits, invalidExport, isRealCheckpoint } from "./collect-commits.ts";
 import { assertNotRollingBack, rollBackImport } from "./rollback.ts";
 import { writeCommits } from "./write-commits.ts";

@@ -5,7 +5,7 @@ import { afterAll, expect, it } from "vitest";
 import { createDialer, type DialOptions } from "../../../adapters/cluster/transport/dialer.ts";
 import { type Address, formatAddress } from "../../../adapters/host/network/address.ts";
 import { startConnectionRouter } from "../../../adapters/host/processes/connection-router.ts";
-import { createSecret, secretHeader } from "../../../adapters/host/processes/process-secret.ts";
+import { createSecret, secretHeader } from "../../../adapters/host/processes/parent-authentication.ts";
 import { serveWorker } from "../../../adapters/host/serve-worker.ts";
 import { node } from "../../../adapters/node/mod.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";

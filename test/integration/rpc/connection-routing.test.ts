@@ -1,7 +1,7 @@
 import { connect as connectHttp2 } from "node:http2";
 import { type AddressInfo, connect, createServer } from "node:net";
 import { describe, expect, it } from "vitest";
-import { parseRoute, processSettings, type Route } from "../../../adapters/host/processes/connection-route.ts";
+import { parseRoute, processSettings, type Route } from "../../../adapters/host/processes/detect-target-process.ts";
 
 /** The first bytes that Node's own HTTP/2 client sends. */
 async function captureClientPreface(customSettings?: Record<number, number>): Promise<Uint8Array> {

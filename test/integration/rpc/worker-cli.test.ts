@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { afterAll, afterEach, describe, expect, it } from "vitest";
 import { packageVersion } from "../../../adapters/host/package-info.ts";
 import { labelsFrom, parseFlags } from "../../../bin/worker-cli/flags.ts";
-import { settingsFrom } from "../../../bin/worker-cli/settings.ts";
+import { settingsFrom } from "../../../bin/worker-cli/resolve-graphs-and-store.ts";
 import { bundled } from "../../support/bundle.ts";
 import { type Child, run, start } from "../../support/process.ts";
 import { refusingAddress } from "../../support/unreachable.ts";

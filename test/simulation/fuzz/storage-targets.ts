@@ -9,7 +9,7 @@ import { toJson } from "../../../src/checkpoint/codec/plain-json.ts";
 import { decodeValue, encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import { createByteDelta } from "../../../src/checkpoint/deltas/byte-deltas.ts";
 import { applyListDeltas, decodeListDelta, encodeListDelta } from "../../../src/checkpoint/deltas/list-deltas.ts";
-import { packEnvelope } from "../../../src/checkpoint/langgraph/binary-envelope.ts";
+import { packEnvelope } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { packValue } from "../../../src/checkpoint/langgraph/channel-values.ts";
 import type { Checkpoint } from "../../../src/checkpoint/saver.ts";
 import { checkpointEvents } from "../../../src/coordinator/events/replay.ts";

@@ -13,7 +13,7 @@ import * as scripts from "../../../adapters/redis/lua/thread-writes.ts";
 import { admit } from "../../../adapters/redis/operations/admission.ts";
 import { deleteRun, deleteThread } from "../../../adapters/redis/operations/history.ts";
 import { getRun, listRuns, readRecord, updateRun } from "../../../adapters/redis/operations/runs.ts";
-import { RedisStore } from "../../../adapters/redis/store.ts";
+import { RedisStore } from "../../../adapters/redis/store-context.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts as ports } from "../../../src/ports.ts";
 import { isTerminal } from "../../../src/run/record.ts";

@@ -3,7 +3,7 @@ import { expect, test, vi } from "vitest";
 import { MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import { makeSpec } from "../../../src/run/request/run-spec.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
-import { HeldWebhooks } from "../../../src/service/webhooks/held-webhooks.ts";
+import { HeldWebhooks } from "../../../src/service/webhooks/waiting-run-webhooks.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
 const release = (version: string) =>

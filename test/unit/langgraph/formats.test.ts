@@ -14,7 +14,7 @@ import {
   packEnvelope,
   type SerializedValue,
   unpackEnvelope,
-} from "../../../src/checkpoint/langgraph/binary-envelope.ts";
+} from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import {
   computeDelta,
   packValue,

@@ -4,7 +4,7 @@ import type { CompiledGraph } from "../../../src/api/compiled-graph.ts";
 import { StateGraph } from "../../../src/api/state-graph.ts";
 import { END, START } from "../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../src/graph/state/channels.ts";
-import type { Chart, Line, Shape } from "../../../src/picture/chart.ts";
+import type { Chart, Line, Shape } from "../../../src/picture/graph-to-chart.ts";
 
 /** Names that contain markup, quotes, Mermaid keywords, or wide or invisible characters. */
 export const oddNames: readonly string[] = [

@@ -1,15 +1,15 @@
 /** The path of tokens from a task to a coordinator: packing, the window and the wire. */
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { TokenPacker } from "../../../src/engine/events/token-packer.ts";
+import { TokenPacker } from "../../../src/engine/events/model-token-packer.ts";
 import { decodeValue, encodeValue } from "../../../src/mod.ts";
 import { EventBatchSchema } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
 import { EventBatchCodec } from "../../../src/rpc/worker/event-batch-codec.ts";
-import { unpackTokens } from "../../../src/run/events/packed-tokens.ts";
+import { unpackTokens } from "../../../src/run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import type { ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol.ts";
 import { virtualPorts } from "../../../src/testing/virtual-clock.ts";
-import { TokenWindow } from "../../../src/worker/token-window.ts";
+import { TokenWindow } from "../../../src/worker/model-token-batching.ts";
 import { stepsGraph, TestCluster } from "../cluster/test-cluster.ts";
 
 function tokenSource(runId: string): (delta: string, id?: string) => RunEvent {

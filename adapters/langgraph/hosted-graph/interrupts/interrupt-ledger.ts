@@ -21,7 +21,7 @@ import {
 import type { ResumeValues } from "../../../../src/engine/interrupts/resume-values.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/validation.ts";
-import type { LangGraphCommandFields } from "../invocation/run-request.ts";
+import type { LangGraphCommandFields } from "../invocation/decode-run-request.ts";
 import { toPlainData } from "../state/wire-values.ts";
 
 export interface InterruptLedger {

@@ -1,6 +1,6 @@
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
 import { Superstep } from "../../../../src/engine/execution/superstep.ts";
-import { NoopJournal } from "../../../../src/engine/persistence/journal.ts";
+import { NoopJournal } from "../../../../src/engine/persistence/checkpoint-journal.ts";
 import { blankSnapshot, formatCheckpointId } from "../../../../src/engine/state/snapshot.ts";
 import { nodeIdentifiers } from "../../../../src/graph/execution-plan.ts";
 import type { NodeContext } from "../../../../src/graph/nodes/node-context.ts";

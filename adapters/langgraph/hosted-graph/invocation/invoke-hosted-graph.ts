@@ -6,13 +6,13 @@ import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import type { OpenInterrupt } from "../../../../src/checkpoint/stored-interrupts.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
-import { importLangGraph } from "../definition/graph-source.ts";
+import { importLangGraph } from "../definition/resolve-exported-graph.ts";
 import { hitsInterruptAfter } from "../interrupts/breakpoints.ts";
 import { unknownInterruptId } from "../interrupts/interrupt-ledger.ts";
 import { AttemptSaver, type AttemptSaverOptions } from "../persistence/attempt-saver.ts";
 import { fromWire, unpackResumeValue } from "../state/wire-values.ts";
 import { type LangGraphChunk, streamGraph } from "../streaming/stream-graph.ts";
-import type { InvocationConfig, InvocationInput, LangGraphCommandFields, StreamSettings } from "./run-request.ts";
+import type { InvocationConfig, InvocationInput, LangGraphCommandFields, StreamSettings } from "./decode-run-request.ts";
 
 export interface Invocation extends Omit<AttemptSaverOptions, "beforeResume"> {
   readonly graph: CompiledLangGraph;

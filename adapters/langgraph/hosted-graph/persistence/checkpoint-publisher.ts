@@ -21,9 +21,9 @@ import { langgraphDetails } from "../../../../src/run/store/langgraph-thread-ids
 import type { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
-import { outputChannels, stateChannels } from "../definition/describe-graph.ts";
+import { outputChannels, stateChannels } from "../definition/to-execution-plan.ts";
 import { readGraphState } from "../state/read-graph-state.ts";
-import { commonPrefixLength, isEqual, shareUnchanged } from "../state/share-unchanged.ts";
+import { commonPrefixLength, isEqual, shareUnchanged } from "../state/reuse-unchanged-values.ts";
 import { toPlainData } from "../state/wire-values.ts";
 import type { StoredSuperstep } from "./attempt-saver.ts";
 

@@ -6,7 +6,7 @@
 import { StateGraph } from "../../../../src/api/state-graph.ts";
 import { decodeBody, encodeBody } from "../../../../src/checkpoint/checkpoint-body.ts";
 import { encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
-import { stringifySerialized } from "../../../../src/checkpoint/langgraph/flat-messages.ts";
+import { stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
 import type { Checkpoint, NewCheckpoint, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
 import { readInterrupts, readResumeValues } from "../../../../src/checkpoint/stored-interrupts.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
@@ -14,10 +14,10 @@ import { loadSnapshot } from "../../../../src/engine/state/load-snapshot.ts";
 import type { Snapshot } from "../../../../src/engine/state/snapshot.ts";
 import { END, type Plan, START } from "../../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
-import { toLabel } from "../../../../src/run/store/invocation-label.ts";
+import { toLabel } from "../../../../src/run/store/langgraph-invocation-label.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
 import type { InterruptLedger } from "../interrupts/interrupt-ledger.ts";
-import type { InvocationInput } from "../invocation/run-request.ts";
+import type { InvocationInput } from "../invocation/decode-run-request.ts";
 
 /** `drained` identifies an invocation that a worker drain cut short. */
 type Feed = InvocationInput & { readonly drained?: { readonly label: string; readonly feed: InvocationInput } };

@@ -9,10 +9,10 @@ import { copyThread } from "../../../../src/transfer/thread-transfer.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import { claimRunPrefix, encodeNamespace, toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
-import { copyGraph } from "../definition/graph-source.ts";
-import { type HostedSettings, hasPlainOptions, omitReservedKeys } from "../invocation/run-request.ts";
+import { copyGraph } from "../definition/resolve-exported-graph.ts";
+import { type HostedSettings, hasPlainOptions, omitReservedKeys } from "../invocation/decode-run-request.ts";
 import { belongsToInvocation } from "../persistence/attempt-saver.ts";
-import type { HostedThread } from "../persistence/hosted-thread.ts";
+import type { HostedThread } from "../persistence/companion-thread-sync.ts";
 import { fromWire, type WireValue } from "./wire-values.ts";
 
 export interface HostedUpdate {

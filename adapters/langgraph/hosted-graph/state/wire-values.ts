@@ -3,9 +3,9 @@
  */
 
 import { JsonPlusSerializer } from "@langchain/langgraph-checkpoint";
-import { maxValueDepth } from "../../../../src/checkpoint/codec/traversal.ts";
-import { deserializeValue } from "../../../../src/checkpoint/langgraph/binary-envelope.ts";
-import { parseSerialized, stringifySerialized } from "../../../../src/checkpoint/langgraph/flat-messages.ts";
+import { maxValueDepth } from "../../../../src/checkpoint/codec/path-and-size-tracker.ts";
+import { deserializeValue } from "../../../../src/checkpoint/langgraph/multi-value-envelope.ts";
+import { parseSerialized, stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
 
 /** A serialized value: its type name, and JSON text or bytes. */
 export type WireValue = readonly [type: string, data: string | Uint8Array];

@@ -2,7 +2,7 @@
 import { createEvent } from "../../../../src/engine/events/stream-events.ts";
 import type { RunScope } from "../../../../src/engine/execution/run-scope.ts";
 import { isObject } from "../../../../src/run/request/validation.ts";
-import type { HostedSettings } from "../invocation/run-request.ts";
+import type { HostedSettings } from "../invocation/decode-run-request.ts";
 import { toPlainData, toWire } from "../state/wire-values.ts";
 import type { LangGraphChunk } from "./stream-graph.ts";
 

@@ -7,7 +7,7 @@ import {
   type Columns,
   nextParameterNumber,
   type Value,
-} from "../../../../adapters/postgres/sql/batch-table.ts";
+} from "../../../../adapters/postgres/sql/batch-as-array-parameters.ts";
 import { bytes } from "../../../../adapters/postgres/sql/rows.ts";
 import { PostgresFixture } from "./fixture.ts";
 

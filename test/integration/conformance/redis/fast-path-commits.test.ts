@@ -6,7 +6,7 @@ import { TcpTransport } from "../../../../adapters/redis/connection/tcp-transpor
 import type { ScriptCall, Transport } from "../../../../adapters/redis/connection/transport.ts";
 import { makeKeys } from "../../../../adapters/redis/keys.ts";
 import { reserve, settle } from "../../../../adapters/redis/lua/indexes.ts";
-import { ScriptedSaver } from "../../../../adapters/redis/scripted-saver.ts";
+import { ScriptedSaver } from "../../../../adapters/redis/lua-saver-base.ts";
 import type { Commit, Saver } from "../../../../src/checkpoint/saver.ts";
 import {
   admitAndClaim,

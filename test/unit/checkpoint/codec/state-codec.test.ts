@@ -8,7 +8,7 @@ import {
   formatNumber,
   maxEncodedValueBytes,
 } from "../../../../src/checkpoint/codec/state-codec.ts";
-import { maxValueDepth } from "../../../../src/checkpoint/codec/traversal.ts";
+import { maxValueDepth } from "../../../../src/checkpoint/codec/path-and-size-tracker.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { mentioning } from "../../../support/error-matchers.ts";
 import { isLong } from "../../../support/seed.ts";

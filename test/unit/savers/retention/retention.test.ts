@@ -2,7 +2,7 @@ import { describe, expect, test, vi } from "vitest";
 import { AgentmaticError, Annotation, Command, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { auditRun } from "../../../../src/residency/audit/audit-runs.ts";
 import { erase, RunExpiry, refreshed, ThreadExpiry } from "../../../../src/savers/mod.ts";
-import { withoutRefresh } from "../../../../src/savers/retention/refreshed-saver.ts";
+import { withoutRefresh } from "../../../../src/savers/retention/ttl-refreshing-saver.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 
 const dayMs = 86_400_000;

@@ -6,7 +6,7 @@
  * literals character by character, which takes longer than storing a few kilobytes of state.
  */
 import { Buffer } from "node:buffer";
-import { intArray, textArray } from "./literals.ts";
+import { intArray, textArray } from "./array-literals.ts";
 
 export type Columns = readonly (readonly [name: string, type: "text" | "bigint" | "bytea"])[];
 

@@ -2,8 +2,8 @@
 
 import { decodeBody, selectOutputValues } from "../checkpoint/checkpoint-body.ts";
 import { toJson } from "../checkpoint/codec/plain-json.ts";
-import { readCompanionState } from "../checkpoint/langgraph/companion-state.ts";
-import { parseSerialized } from "../checkpoint/langgraph/flat-messages.ts";
+import { readCompanionState } from "../checkpoint/langgraph/interpret-checkpoint.ts";
+import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import { decodeNamespace } from "../checkpoint/langgraph/namespace-encoding.ts";
 import {
   applyPendingState,
@@ -11,7 +11,7 @@ import {
   readPendingState,
   readPublishedDetails,
 } from "../checkpoint/langgraph/published-checkpoint.ts";
-import { wrapperOutput } from "../checkpoint/langgraph/wrapper-state.ts";
+import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { decodeValues } from "../checkpoint/load-run-result.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 import { pendingInterrupts, readInterrupts } from "../checkpoint/stored-interrupts.ts";

@@ -1,7 +1,7 @@
 /** Describes a LangGraph.js graph for the assistant routes of the LangGraph API. */
 import { describeChannels, type GraphInspector } from "../../../../src/langgraph-api/graphs/served-graph.ts";
 import type { CompiledLangGraph } from "./compiled-graph-type.ts";
-import { stateChannels } from "./describe-graph.ts";
+import { stateChannels } from "./to-execution-plan.ts";
 
 export function inspectGraph(graph: CompiledLangGraph): GraphInspector {
   return {

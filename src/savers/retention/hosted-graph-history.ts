@@ -1,12 +1,12 @@
 /** Finds what the runs of a hosted LangGraph.js graph wrote to their companion thread. */
-import { isEnvelope, unpackEnvelope } from "../../checkpoint/langgraph/binary-envelope.ts";
+import { isEnvelope, unpackEnvelope } from "../../checkpoint/langgraph/multi-value-envelope.ts";
 import { findCompanionThread } from "../../checkpoint/langgraph/companion-thread.ts";
-import { parseSerialized } from "../../checkpoint/langgraph/flat-messages.ts";
+import { parseSerialized } from "../../checkpoint/langgraph/plain-message-conversion.ts";
 import type { Saver, StoredCommit } from "../../checkpoint/saver.ts";
 import type { RunRecord, RunSpec } from "../../run/record.ts";
 import { isObject } from "../../run/request/validation.ts";
-import { forkLabel, runLabel } from "../../run/store/invocation-label.ts";
-import { loadThreadRuns } from "./thread-runs.ts";
+import { forkLabel, runLabel } from "../../run/store/langgraph-invocation-label.ts";
+import { loadThreadRuns } from "./cleanup-eligibility.ts";
 
 const commitsPerPage = 50;
 

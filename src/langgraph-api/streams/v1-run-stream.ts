@@ -5,7 +5,7 @@ import { isObject } from "../../run/request/validation.ts";
 import type { JoinedEvent, OnDisconnect, RunResult } from "../../run/runs-api.ts";
 import { readCursor } from "../../service/events/cursor.ts";
 import { type FlatMessage, findMessages, toClientValues } from "../graphs/message-conversion.ts";
-import { type ApiCall, toPublicId } from "../request/api-call.ts";
+import { type ApiCall, toPublicId } from "../request/api-call-context.ts";
 import { hasEntries } from "../request/authorizer.ts";
 import type { FoundRun } from "../runs/find-runs.ts";
 import { detailsOf, failureOf, wireStatuses } from "../runs/run-views.ts";

@@ -3,8 +3,8 @@
  * is flat, as in LangGraph's server API: `{ type: "human", id, content }`.
  */
 import { isObject } from "../../run/request/validation.ts";
-import { maxValueDepth } from "../codec/traversal.ts";
-import { corruptDataError } from "./binary-envelope.ts";
+import { maxValueDepth } from "../codec/path-and-size-tracker.ts";
+import { corruptDataError } from "./multi-value-envelope.ts";
 
 const classesByType: ReadonlyMap<unknown, string> = new Map([
   ["human", "HumanMessage"],

@@ -1,7 +1,7 @@
 /** The part of the runs API that manages stored data: thread records, search and the long-term store. */
 
 import { AgentmaticError } from "../errors.ts";
-import type { InspectionApi } from "./inspection-api.ts";
+import type { InspectionApi } from "./timeline-and-graph-api.ts";
 import type { RunStatus } from "./record.ts";
 import type { CallerContext } from "./request/caller-context.ts";
 import type { JsonObject } from "./request/json.ts";

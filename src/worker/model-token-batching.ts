@@ -4,7 +4,7 @@
  * order.
  */
 import type { Timers } from "../ports.ts";
-import { concatTokens } from "../run/events/packed-tokens.ts";
+import { concatTokens } from "../run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../run/events/run-event.ts";
 
 export interface TokenWindowOptions {

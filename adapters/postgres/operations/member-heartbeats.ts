@@ -1,9 +1,9 @@
 /** Records the heartbeats of cluster members (coordinators and peers). */
 import { type Member, maxMembers } from "../../../src/run/store/run-store.ts";
-import { checkText } from "../sql/literals.ts";
+import { checkText } from "../sql/array-literals.ts";
 import { nameRow, nameRows } from "../sql/rows.ts";
 import { memberFields } from "../sql/runs.ts";
-import type { PostgresStore } from "../store.ts";
+import type { PostgresStore } from "../store-setup.ts";
 
 export async function beat(store: PostgresStore, memberId: string): Promise<number> {
   checkText("memberId", memberId);

@@ -7,9 +7,9 @@ import { isObject } from "../../run/request/validation.ts";
 import { applyByteDeltas } from "../deltas/byte-deltas.ts";
 import type { Checkpoint, StoredCheckpoint, TaskWrites } from "../saver.ts";
 import type { OpenInterrupt } from "../stored-interrupts.ts";
-import { unpackEnvelope } from "./binary-envelope.ts";
+import { unpackEnvelope } from "./multi-value-envelope.ts";
 import { unpackValue } from "./channel-values.ts";
-import { parseSerialized } from "./flat-messages.ts";
+import { parseSerialized } from "./plain-message-conversion.ts";
 import type { HostedTask } from "./published-checkpoint.ts";
 import { unpackWrites } from "./writes-envelope.ts";
 

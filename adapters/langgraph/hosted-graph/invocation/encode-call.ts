@@ -12,7 +12,7 @@ import {
   type InvocationInput,
   omitReservedKeys,
   type StreamSettings,
-} from "./run-request.ts";
+} from "./decode-run-request.ts";
 
 export interface LangGraphConfig extends InvokeConfig, Pick<RunnableConfig, "metadata" | "tags" | "runName"> {
   /** The LangGraph stream modes. Default: `values` for `invoke`, and the graph's `streamMode` for `stream`. */

@@ -2,14 +2,14 @@
 import { invalid } from "../../errors.ts";
 import { isTerminal } from "../../run/record.ts";
 import { isObject } from "../../run/request/validation.ts";
-import { type ApiCall, toPublicId } from "../request/api-call.ts";
+import { type ApiCall, toPublicId } from "../request/api-call-context.ts";
 import { RequestFields } from "../request/request-fields.ts";
 import type { FoundRun } from "../runs/find-runs.ts";
 import { detailsOf } from "../runs/run-views.ts";
 import { AbandonedMessages } from "./abandoned-messages.ts";
 import type { EventBatches, ServerSentEvent } from "./event-stream-response.ts";
 import { joinRun } from "./join-run.ts";
-import { ProtocolEncoder, type SequencedEvent } from "./protocol-encoder.ts";
+import { ProtocolEncoder, type SequencedEvent } from "./v2-protocol-encoder.ts";
 import { allEventKinds } from "./stream-modes.ts";
 
 export interface Subscription {

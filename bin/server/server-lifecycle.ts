@@ -9,12 +9,12 @@ import { startTelemetry } from "../../adapters/host/telemetry/telemetry.ts";
 import type { Logger } from "../../src/ports.ts";
 import { accessFrom } from "../worker-cli/auth-options.ts";
 import { defaultServer, portFrom } from "../worker-cli/listen-address.ts";
-import { defaultModule, findDefaultModule } from "../worker-cli/settings.ts";
+import { defaultModule, findDefaultModule } from "../worker-cli/resolve-graphs-and-store.ts";
 import { tlsFrom } from "../worker-cli/tls-options.ts";
 import { type AccessSettings, accessPolicy, mayListenPublicly } from "./access-policy.ts";
 import { connectCluster, frontsCluster, startLocalCluster } from "./connect-cluster.ts";
 import type { ServeFlags } from "./serve-flags.ts";
-import { serveOperations } from "./serve-operations.ts";
+import { serveOperations } from "./serve-health-and-metrics.ts";
 import {
   langGraphPath,
   loadApiOptions,

@@ -11,7 +11,7 @@ import type {
   SearchItemsRequest,
   SearchRunsRequest,
   SearchThreadsRequest,
-} from "../run/data-api.ts";
+} from "../run/thread-search-and-store-api.ts";
 import type { CallerContext } from "../run/request/caller-context.ts";
 import type { SignalRequest } from "../run/request/signal-request.ts";
 import { checkNestedObject, readBody } from "./request-body.ts";

@@ -26,9 +26,9 @@ import {
   type ThreadsPage,
   type ThreadView,
   threadStatuses,
-} from "../run/data-api.ts";
+} from "../run/thread-search-and-store-api.ts";
 import { checkId, checkZone, zoned, zoneOf } from "../run/ids.ts";
-import type { GraphDescription, Timeline, TimelineRequest } from "../run/inspection-api.ts";
+import type { GraphDescription, Timeline, TimelineRequest } from "../run/timeline-and-graph-api.ts";
 import { isPlaceholderRun } from "../run/lifecycle/placeholder-runs.ts";
 import { type ResidencyRule, type RunRecord, runStatuses } from "../run/record.ts";
 import { type CallerContext, normalizeContext } from "../run/request/caller-context.ts";

@@ -3,8 +3,8 @@
  * ones.
  */
 
-import { type DataApi, interceptDataCalls } from "../run/data-api.ts";
-import { moveRun } from "../run/move-run.ts";
+import { type DataApi, interceptDataCalls } from "../run/thread-search-and-store-api.ts";
+import { moveRun } from "../run/move-run-to-version.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import type { BoundRequest } from "../run/runner.ts";
 import type { RuledRuns, RunsApi } from "../run/runs-api.ts";

@@ -1,7 +1,7 @@
 /** What a route knows about the server and the caller. */
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import type { DataApi } from "../../run/data-api.ts";
+import type { DataApi } from "../../run/thread-search-and-store-api.ts";
 import { checkId, zoned, zoneOf } from "../../run/ids.ts";
 import type { CallerContext } from "../../run/request/caller-context.ts";
 import type { RunsApi } from "../../run/runs-api.ts";

@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { allowsRegion, expandRule, formatRegions } from "../../../src/residency/rule.ts";
 import type { Zones } from "../../../src/residency/zones.ts";
 import { servesVersion } from "../../../src/run/graph-version.ts";
-import { isSameStore } from "../../../src/run/store/store-identity.ts";
+import { isSameStore } from "../../../src/run/store/check-same-store.ts";
 import type { StoreRef, WorkerInfo } from "../../../src/run/worker-protocol.ts";
 
 export interface Check {

@@ -3,7 +3,7 @@
  * a released kind must never change.
  */
 import { toBase64 } from "./base64.ts";
-import { notSerializable, readOwn, type Segment, type Traversal } from "./traversal.ts";
+import { notSerializable, readOwn, type Segment, type Traversal } from "./path-and-size-tracker.ts";
 
 export const tagKey = "$am";
 

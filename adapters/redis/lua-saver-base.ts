@@ -43,7 +43,7 @@ import { deleteDocument, getDocument, listDocuments, putDocument } from "./opera
 import { toFailedWrite } from "./operations/fast-path-committer.ts";
 import * as history from "./operations/history.ts";
 import * as runs from "./operations/runs.ts";
-import { RedisStore } from "./store.ts";
+import { RedisStore } from "./store-context.ts";
 
 export interface ScriptedSaverOptions {
   /** The prefix of all keys. Stores with different prefixes can share a server. Defaults to `agentmatic`. */

@@ -1,5 +1,5 @@
 import type { MessageChunk } from "../run/events/message-chunk.ts";
-import type { UIChunk } from "./chunk-log.ts";
+import type { UIChunk } from "./ui-chunk-log.ts";
 import type { MessagePart } from "./ui-parts.ts";
 
 type DraftPart =

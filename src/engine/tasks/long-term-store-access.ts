@@ -1,4 +1,4 @@
-import { dataMethods } from "../../run/data-api.ts";
+import { dataMethods } from "../../run/thread-search-and-store-api.ts";
 import { isInfrastructureError } from "../../run/store/transient-errors.ts";
 import type { LongTermStore } from "../../store/long-term-store.ts";
 import { storeForRun } from "../../store/store-for-run.ts";

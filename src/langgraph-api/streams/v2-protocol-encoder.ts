@@ -12,7 +12,7 @@ import type { ServedGraph } from "../graphs/served-graph.ts";
 import { detailsOf, failureOf, type RunSummary } from "../runs/run-views.ts";
 import { toWireStep } from "../threads/state-views.ts";
 import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "./chunk-decoder.ts";
-import { type EventDraft, type EventSource, MessageEvents } from "./message-events.ts";
+import { type EventDraft, type EventSource, MessageEvents } from "./v2-message-events.ts";
 
 export interface SequencedEvent extends EventDraft {
   readonly seq: number;

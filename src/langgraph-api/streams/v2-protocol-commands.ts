@@ -1,13 +1,13 @@
 /** The commands of stream protocol v2. */
 import { AgentmaticError } from "../../errors.ts";
 import type { JsonObject } from "../../run/request/json.ts";
-import { type ApiCall, ignoreNotFound, toPublicId } from "../request/api-call.ts";
+import { type ApiCall, ignoreNotFound, toPublicId } from "../request/api-call-context.ts";
 import { RequestFields } from "../request/request-fields.ts";
 import { createRun } from "../runs/create-run.ts";
 import { detailsOf } from "../runs/run-views.ts";
 import { readWireState } from "../threads/state-views.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
-import { seqsPerRun } from "./protocol-encoder.ts";
+import { seqsPerRun } from "./v2-protocol-encoder.ts";
 
 type Reply = { type: "success"; result: object; meta?: object } | { type: "error"; error: string; message: string };
 type Command = (call: ApiCall, threadId: string, params: RequestFields) => Promise<Reply>;
