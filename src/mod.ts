@@ -125,12 +125,12 @@ export type { LimitPass } from "./policy/rate-limit/limit-registry.ts";
 export type { RetryPolicy } from "./policy/retry.ts";
 export type { TimeoutPolicy } from "./policy/timeout.ts";
 export * from "./ports.ts";
-export type { StoreItem } from "./run/thread-search-and-store-api.ts";
 export type { MessageChunk } from "./run/events/message-chunk.ts";
 export { RunControl } from "./run/lifecycle/graceful-stop-control.ts";
 export type * from "./run/record.ts";
 export type { Durability } from "./run/request/run-settings.ts";
 export type { SignalOptions, SignalReceipt } from "./run/request/signal-request.ts";
+export type { StoreItem } from "./run/thread-search-and-store-api.ts";
 export {
   type EmbeddingIndex,
   LongTermStore,

@@ -7,6 +7,7 @@ export type { KeyLimits, QueueOptions } from "../../src/coordinator/queue/limits
 export type { LoadBalancing, Strategy } from "../../src/placement/strategies.ts";
 export type { Discovery } from "../../src/placement/worker-discovery.ts";
 export type { WorkerView } from "../../src/placement/worker-view.ts";
+export type * from "../../src/run/runs-api.ts";
 export {
   type CreateThreadRequest,
   type DataApi,
@@ -31,7 +32,6 @@ export type {
   TimelineSpan,
   TimelineStep,
 } from "../../src/run/timeline-and-graph-api.ts";
-export type * from "../../src/run/runs-api.ts";
 export type { Token } from "../host/auth/bearer-interceptor.ts";
 export { type JwtOptions, jwtAccess } from "../host/auth/jwt.ts";
 export type { ClientTls, TlsOptions } from "../host/auth/tls.ts";
@@ -41,5 +41,5 @@ export type { ClusterOptions, FromDnsOptions } from "./cluster-options.ts";
 export { Coordinator } from "./coordinator.ts";
 export { type LangGraphFetchOptions, langGraphFetch } from "./langgraph-fetch.ts";
 export { connectRuns, type RunsClient } from "./runs-client.ts";
-export { type RunsServer, runsFetch, type ServeRunsOptions, serveRuns } from "./serve-runs.ts";
 export type { ServedRuns } from "./runs-server-dependencies.ts";
+export { type RunsServer, runsFetch, type ServeRunsOptions, serveRuns } from "./serve-runs.ts";

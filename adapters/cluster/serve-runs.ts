@@ -16,9 +16,9 @@ import { revocableRuns } from "../host/auth/end-calls-on-revocation.ts";
 import { checkTls, type TlsOptions } from "../host/auth/tls.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 import { type Address, parseAddress } from "../host/network/address.ts";
-import { isConsolePath, serveConsoleFile } from "../host/server/web-console-files.ts";
 import type { Handlers, MountOptions } from "../host/server/request-listener.ts";
 import { listen, type PortLimits } from "../host/server/rpc-server.ts";
+import { isConsolePath, serveConsoleFile } from "../host/server/web-console-files.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
 import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
 

@@ -1,7 +1,7 @@
 /** `agentmatic serve`: the production server for the runs API, the LangGraph API and the console. */
 import type { Command } from "commander";
-import { runServer } from "../server/server-lifecycle.ts";
 import { addServeFlags, type ServeFlags } from "../server/serve-flags.ts";
+import { runServer } from "../server/server-lifecycle.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";
 
 const examples = `

@@ -3,8 +3,8 @@ import { statSync } from "node:fs";
 import process from "node:process";
 import { parseEnv } from "node:util";
 import { Option } from "commander";
-import { redactIfSecret } from "../../adapters/host/config/redact.ts";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
+import { redactIfSecret } from "../../adapters/host/config/redact.ts";
 import { invalid } from "../../src/errors.ts";
 
 type Variables = Record<string, string | undefined>;

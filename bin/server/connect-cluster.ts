@@ -9,9 +9,9 @@ import { jwtFrom } from "../worker-cli/auth-options.ts";
 import { webhooksFrom } from "../worker-cli/peer-options.ts";
 import { findStore, storeSetting } from "../worker-cli/resolve-graphs-and-store.ts";
 import { tlsFrom } from "../worker-cli/tls-options.ts";
+import { createDefaultStore, openServerStore } from "./default-sqlite-store.ts";
 import { defaultLocalWorkers, LocalWorkers, type LocalWorkersOptions } from "./local-workers.ts";
 import type { ServeFlags } from "./serve-flags.ts";
-import { createDefaultStore, openServerStore } from "./default-sqlite-store.ts";
 
 export interface Cluster {
   readonly coordinator: Coordinator;

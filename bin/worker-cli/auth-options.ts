@@ -3,8 +3,8 @@
 import type { JwtOptions } from "../../adapters/host/auth/jwt.ts";
 import { createAccess, isExposedWithoutAuth } from "../../adapters/host/auth/token-file-access.ts";
 import type { Env } from "../../adapters/host/config/environment.ts";
-import { redactIfSecret } from "../../adapters/host/config/redact.ts";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
+import { redactIfSecret } from "../../adapters/host/config/redact.ts";
 import { isLoopback, parseAddress } from "../../adapters/host/network/address.ts";
 import type { Access } from "../../src/auth/grant.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";

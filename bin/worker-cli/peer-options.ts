@@ -1,8 +1,8 @@
 /** Builds the peer options from flags and the environment. */
 import { type Env, splitList } from "../../adapters/host/config/environment.ts";
 import type { EtcdSettings, PeerOptions } from "../../adapters/host/config/peer-options.ts";
-import { redactIfSecret } from "../../adapters/host/config/redact.ts";
 import { normalizePem, readTextFile } from "../../adapters/host/config/read-text-file.ts";
+import { redactIfSecret } from "../../adapters/host/config/redact.ts";
 import { invalid } from "../../src/errors.ts";
 import { jwtFrom } from "./auth-options.ts";
 import type { Flags } from "./flags.ts";

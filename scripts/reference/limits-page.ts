@@ -1,8 +1,8 @@
 import { defaultBusyMs, defaultDrainMs } from "../../adapters/host/serve-worker.ts";
 import { maxTokens } from "../../src/auth/bearer-tokens.ts";
 import { reauthorizeIntervalMs } from "../../src/auth/watch-credential-revocation.ts";
-import { maxEncodedValueBytes } from "../../src/checkpoint/codec/state-codec.ts";
 import { maxValueDepth } from "../../src/checkpoint/codec/path-and-size-tracker.ts";
+import { maxEncodedValueBytes } from "../../src/checkpoint/codec/state-codec.ts";
 import { defaultMaxCommitBytes } from "../../src/checkpoint/size-limits.ts";
 import { defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "../../src/coordinator/options.ts";
 import { defaultMaxQueued } from "../../src/coordinator/queue/limits.ts";

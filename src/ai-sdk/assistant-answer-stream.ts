@@ -8,9 +8,9 @@ import { isObject } from "../run/request/validation.ts";
 import type { RunHandle } from "../run/runner.ts";
 import type { RunEnd } from "../run/worker-protocol.ts";
 import type { ChatThread } from "./chat-thread.ts";
-import { ChunkLog } from "./ui-chunk-log.ts";
-import { type ChatConversation, lastTurn, messagesOf, splitTurns } from "./stored-conversation.ts";
 import type { Decision } from "./parse-chat-submission.ts";
+import { type ChatConversation, lastTurn, messagesOf, splitTurns } from "./stored-conversation.ts";
+import { ChunkLog } from "./ui-chunk-log.ts";
 import { UIMessageWriter } from "./ui-message-writer.ts";
 import type { Visibility } from "./ui-parts.ts";
 

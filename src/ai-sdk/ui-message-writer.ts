@@ -1,9 +1,8 @@
 import type { AgentMessage } from "../agent/messages.ts";
 import type { OpenInterrupt } from "../checkpoint/stored-interrupts.ts";
 import type { MessageChunk } from "../run/events/message-chunk.ts";
-import type { UIChunk } from "./ui-chunk-log.ts";
-import { DraftStep } from "./uncommitted-step-stream.ts";
 import type { Decision } from "./parse-chat-submission.ts";
+import type { UIChunk } from "./ui-chunk-log.ts";
 import {
   abandoned,
   approvalOf,
@@ -15,6 +14,7 @@ import {
   type Visibility,
   visibleParts,
 } from "./ui-parts.ts";
+import { DraftStep } from "./uncommitted-step-stream.ts";
 
 /**
  * Writes tokens and stored messages as the chunks of one UI message, with a step per model response. Tokens are only a

@@ -32,8 +32,8 @@ import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol.ts";
 import { installedSpans } from "../telemetry/tracing/spans.ts";
 import type { Mutable } from "../util/mutable.ts";
-import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import type { GraphWaits } from "./continue-waiting-runs.ts";
+import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import {
   buildRunContext,
   encodeSettings,

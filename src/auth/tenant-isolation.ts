@@ -5,7 +5,6 @@
 
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import { type DataApi, dataApiOf, interceptDataCalls, type ThreadView } from "../run/thread-search-and-store-api.ts";
 import { newRunId, newThreadIdInSameZone, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
 import { moveRun } from "../run/move-run-to-version.ts";
 import type { CallerContext } from "../run/request/caller-context.ts";
@@ -21,6 +20,7 @@ import type {
 } from "../run/runs-api.ts";
 import { langgraphPrefix } from "../run/store/langgraph-thread-ids.ts";
 import { annotateForkError, mapErrorRunId } from "../run/store/transient-errors.ts";
+import { type DataApi, dataApiOf, interceptDataCalls, type ThreadView } from "../run/thread-search-and-store-api.ts";
 
 const separator = "/";
 const defaultThreadLimit = 100;

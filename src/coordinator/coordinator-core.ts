@@ -29,7 +29,6 @@ import { annotateAcceptedError, annotateAdmissionError } from "../run/store/tran
 import type { GraphRef, RunEnd } from "../run/worker-protocol.ts";
 import { noMetrics } from "../telemetry/metrics/metrics.ts";
 import { noSpans, type Spans } from "../telemetry/tracing/spans.ts";
-import { ActivityHistory } from "./throughput-history.ts";
 import { ConsensusClient } from "./dispatch/consensus-client.ts";
 import { Dispatcher } from "./dispatch/dispatcher.ts";
 import type { TrackedRun } from "./dispatch/tracked-run.ts";
@@ -37,6 +36,7 @@ import type { CoordinatorEvent } from "./events/coordinator-event.ts";
 import { type AcceptedRun, type CoordinatorOptions, defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "./options.ts";
 import { explainWait } from "./queue/explain-wait.ts";
 import { checkQueue, defaultMaxQueued, limitsForKey, type QueueOptions } from "./queue/limits.ts";
+import { ActivityHistory } from "./throughput-history.ts";
 import { misconfigurationError } from "./workers/connection-problems.ts";
 import { Fleet } from "./workers/fleet.ts";
 import type { WorkerLink } from "./workers/worker-link.ts";

@@ -4,7 +4,6 @@ import { type Context, Hono } from "hono";
 import { bodyLimit } from "hono/body-limit";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { systemPorts, type Timers } from "../ports.ts";
-import { dataApiOf } from "../run/thread-search-and-store-api.ts";
 import { type DeliveryOptions, pickDelivery } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { moveRun } from "../run/move-run-to-version.ts";
@@ -28,13 +27,14 @@ import type {
   UpdateStateRequest,
 } from "../run/runs-api.ts";
 import { type PolledRuns, startPollers } from "../run/runs-api.ts";
+import { dataApiOf } from "../run/thread-search-and-store-api.ts";
 import type { RunContext } from "../run/worker-protocol.ts";
 import { checkCsrf } from "./csrf.ts";
-import { dataRoutes } from "./thread-search-and-store-routes.ts";
 import { toErrorResponse } from "./error-response.ts";
 import { longPoll } from "./long-poll.ts";
 import { checkNestedObject, omitUndefined, parseQueryInteger, readBody } from "./request-body.ts";
 import { eventStream, finalEventId } from "./server-sent-events.ts";
+import { dataRoutes } from "./thread-search-and-store-routes.ts";
 
 /** Options for `createRunsApp`. */
 export interface RunsAppOptions {

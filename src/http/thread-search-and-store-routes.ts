@@ -1,6 +1,8 @@
 /** The HTTP routes for thread records, search and the long-term store. */
 import { type Context, Hono } from "hono";
 import { AgentmaticError } from "../errors.ts";
+import type { CallerContext } from "../run/request/caller-context.ts";
+import type { SignalRequest } from "../run/request/signal-request.ts";
 import type {
   CreateThreadRequest,
   DataApi,
@@ -12,8 +14,6 @@ import type {
   SearchRunsRequest,
   SearchThreadsRequest,
 } from "../run/thread-search-and-store-api.ts";
-import type { CallerContext } from "../run/request/caller-context.ts";
-import type { SignalRequest } from "../run/request/signal-request.ts";
 import { checkNestedObject, readBody } from "./request-body.ts";
 
 interface DataEnv {

@@ -5,7 +5,14 @@ import type { JsonObject } from "../run/request/json.ts";
 import type { ScheduleRequest, ScheduleView } from "../run/runs-api.ts";
 import { isInfrastructureError } from "../run/store/transient-errors.ts";
 import { findRunnableAssistant, resolveAssistantId } from "./assistants/assistant-records.ts";
-import { type ApiCall, type ApiEnv, ignoreNotFound, notFound, toStoredId, toTimestamp } from "./request/api-call-context.ts";
+import {
+  type ApiCall,
+  type ApiEnv,
+  ignoreNotFound,
+  notFound,
+  toStoredId,
+  toTimestamp,
+} from "./request/api-call-context.ts";
 import { type AuthFilter, hasEntries, matchesFilter } from "./request/authorizer.ts";
 import { pageResponse, readPage, sortAndSlice } from "./request/paging.ts";
 import { RequestFields, readFields } from "./request/request-fields.ts";

@@ -3,11 +3,11 @@
  * belong to a reserved tenant, which hides them from graphs and from the store routes.
  */
 
-import type { ItemScope, ItemsApi, PutItemRequest } from "../run/thread-search-and-store-api.ts";
 import type { CallerContext } from "../run/request/caller-context.ts";
 import type { JsonObject } from "../run/request/json.ts";
 import { retryOnConflict } from "../run/store/document-operations.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
+import type { ItemScope, ItemsApi, PutItemRequest } from "../run/thread-search-and-store-api.ts";
 import { scanPages, take } from "./request/paging.ts";
 
 type Collection = "assistants" | "crons" | "streamed-messages";

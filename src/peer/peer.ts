@@ -3,23 +3,23 @@ import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { type MemberId, none } from "../raft/types.ts";
 import type { Ownership } from "../run/peer-ownership.ts";
-import { ActiveMember } from "./running-raft-member.ts";
 import type { PeerLoad, PeerMember, PeerStatus, RemoveOptions } from "./admin-api.ts";
 import { ConsensusHealth } from "./consensus-health.ts";
 import type { DataDirectory } from "./log/data-directory.ts";
 import { DiskLog, type LogSizes, type RecoveredLog } from "./log/disk-log.ts";
+import { type ClaimStoreOptions, claimStore } from "./membership/bind-store-to-cluster.ts";
 import {
   bootstrapIdentity,
   createInitialSnapshot,
   type InitialCluster,
   initialHardState,
 } from "./membership/bootstrap.ts";
-import { type ClaimStoreOptions, claimStore } from "./membership/bind-store-to-cluster.ts";
 import { JoinGuard } from "./membership/join-guard.ts";
 import { MemberIdentity } from "./membership/member-identity.ts";
 import { PeerOwnership } from "./peer-ownership.ts";
 import { Proposer } from "./proposer.ts";
 import type { Timing } from "./raft-driver.ts";
+import { ActiveMember } from "./running-raft-member.ts";
 import { OwnershipState } from "./state/ownership-state.ts";
 import { OwnershipStateMachine } from "./state/ownership-state-machine.ts";
 import { decodeState } from "./state/snapshot-codec.ts";

@@ -3,7 +3,6 @@
  * `http` serve it. Values are JSON unless marked as encoded.
  */
 import type { ErrorValue } from "../errors.ts";
-import type { DataApi } from "./thread-search-and-store-api.ts";
 import type { DeliveryOptions } from "./events/delivery-options.ts";
 import type { EventKind } from "./events/run-event.ts";
 import type { Priority, ResidencyRule, RunKind, RunStatus } from "./record.ts";
@@ -12,6 +11,7 @@ import type { Json, JsonObject } from "./request/json.ts";
 import type { RunSettings } from "./request/run-settings.ts";
 import type { RunsPage, RunView } from "./run-view.ts";
 import type { WhenBusy } from "./runner.ts";
+import type { DataApi } from "./thread-search-and-store-api.ts";
 import type { RunContext, RunEnd, WorkerInfo } from "./worker-protocol.ts";
 
 export type { RunsPage, RunView, RunWait, WaitReason } from "./run-view.ts";

@@ -1,12 +1,12 @@
 /** The part of the runs API that manages stored data: thread records, search and the long-term store. */
 
 import { AgentmaticError } from "../errors.ts";
-import type { InspectionApi } from "./timeline-and-graph-api.ts";
 import type { RunStatus } from "./record.ts";
 import type { CallerContext } from "./request/caller-context.ts";
 import type { JsonObject } from "./request/json.ts";
 import type { SignalReceipt, SignalRequest } from "./request/signal-request.ts";
 import type { RunsPage } from "./run-view.ts";
+import type { InspectionApi } from "./timeline-and-graph-api.ts";
 
 export interface DataRequest {
   /** Withholds data whose residency rule excludes this region. The server sets it from the caller's headers. */

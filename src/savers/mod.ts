@@ -8,7 +8,7 @@ export { type EncryptedOptions, encrypted } from "./encryption/encrypted-saver.t
 export { type EncryptionKey, KeyRing } from "./encryption/key-ring.ts";
 export { RegionalSaver } from "./regional-saver.ts";
 export { type Erased, type EraseOptions, type ErasureSubject, erase, type Whose } from "./retention/erasure.ts";
-export { type RefreshedOptions, refreshed } from "./retention/ttl-refreshing-saver.ts";
 export { RunExpiry, type RunExpiryOptions } from "./retention/run-expiry.ts";
 export { ThreadExpiry, type ThreadExpiryOptions } from "./retention/thread-expiry.ts";
+export { type RefreshedOptions, refreshed } from "./retention/ttl-refreshing-saver.ts";
 export { limited } from "./size-limited-saver.ts";

@@ -8,7 +8,6 @@ import {
   type ThreadHit,
 } from "../checkpoint/search-index.ts";
 import { AgentmaticError } from "../errors.ts";
-import type { ThreadStatus } from "../run/thread-search-and-store-api.ts";
 import { isPlaceholderRun } from "../run/lifecycle/placeholder-runs.ts";
 import { isTerminal, type RunRecord, type RunStatus } from "../run/record.ts";
 import { metadataTerms } from "../run/request/metadata.ts";
@@ -21,6 +20,7 @@ import {
   type ThreadRecord,
   threadRecordPrefix,
 } from "../run/store/thread-record.ts";
+import type { ThreadStatus } from "../run/thread-search-and-store-api.ts";
 
 const runsPerPage = 500;
 const maxScannedRuns = 250_000;

@@ -3,15 +3,15 @@
 import { decodeBody, selectOutputValues } from "../checkpoint/checkpoint-body.ts";
 import { toJson } from "../checkpoint/codec/plain-json.ts";
 import { readCompanionState } from "../checkpoint/langgraph/interpret-checkpoint.ts";
-import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
+import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { decodeNamespace } from "../checkpoint/langgraph/namespace-encoding.ts";
+import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import {
   applyPendingState,
   type HostedTask,
   readPendingState,
   readPublishedDetails,
 } from "../checkpoint/langgraph/published-checkpoint.ts";
-import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { decodeValues } from "../checkpoint/load-run-result.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 import { pendingInterrupts, readInterrupts } from "../checkpoint/stored-interrupts.ts";

@@ -4,8 +4,8 @@ import { decodeBody, selectOutputValues, sendTargets } from "../checkpoint/check
 import { toJson } from "../checkpoint/codec/plain-json.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { isDone } from "../checkpoint/commit-data.ts";
-import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
+import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import { decodeValues } from "../checkpoint/load-run-result.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 import { type OpenInterrupt, pendingInterrupts } from "../checkpoint/stored-interrupts.ts";

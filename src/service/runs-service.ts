@@ -13,7 +13,6 @@ import type { StateUpdateRequest } from "../engine/state/state-update-request.ts
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../residency/cross-zone/redacted-runs.ts";
-import type { DataApi } from "../run/thread-search-and-store-api.ts";
 import { pickDelivery } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
@@ -54,11 +53,11 @@ import {
   mapErrorRunId,
   withRetryThreadId,
 } from "../run/store/transient-errors.ts";
+import type { DataApi } from "../run/thread-search-and-store-api.ts";
 import type { RunEnd } from "../run/worker-protocol.ts";
 import { deleteExpiredItems } from "../store/item-record.ts";
 import { Poller } from "../util/poller.ts";
 import { type CallerRule, createCallerApi } from "./caller-residency-wrapper.ts";
-import { DataService } from "./thread-search-and-store-service.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { readCursor } from "./events/cursor.ts";
 import { FeedRegistry } from "./events/feed-registry.ts";
@@ -72,6 +71,7 @@ import { prepareRetry } from "./operations/retry-run.ts";
 import { checkEncoded } from "./operations/validate-encoded-run.ts";
 import { runResult, runView, withOutcome } from "./response-views.ts";
 import { Schedules } from "./schedules.ts";
+import { DataService } from "./thread-search-and-store-service.ts";
 import { WaitingRuns } from "./waiting-runs.ts";
 import { isServerShutdown, watchDisconnect } from "./watch-disconnect.ts";
 import { type WebhookNetwork, type WebhookSettings, Webhooks } from "./webhooks/webhooks.ts";

@@ -9,26 +9,7 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import type { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { allowsRegion, intersectRules } from "../residency/rule.ts";
-import {
-  type CreateThreadRequest,
-  type DataApi,
-  type DataRequest,
-  type ItemRequest,
-  type ListNamespacesRequest,
-  type PatchThreadRequest,
-  type PutItemRequest,
-  type SearchItemsRequest,
-  type SearchRunsRequest,
-  type SearchThreadsRequest,
-  type StoreItem,
-  type ThreadRequest,
-  type ThreadStatus,
-  type ThreadsPage,
-  type ThreadView,
-  threadStatuses,
-} from "../run/thread-search-and-store-api.ts";
 import { checkId, checkZone, zoned, zoneOf } from "../run/ids.ts";
-import type { GraphDescription, Timeline, TimelineRequest } from "../run/timeline-and-graph-api.ts";
 import { isPlaceholderRun } from "../run/lifecycle/placeholder-runs.ts";
 import { type ResidencyRule, type RunRecord, runStatuses } from "../run/record.ts";
 import { type CallerContext, normalizeContext } from "../run/request/caller-context.ts";
@@ -48,6 +29,25 @@ import {
   type ThreadRecord,
   threadRecordPrefix,
 } from "../run/store/thread-record.ts";
+import {
+  type CreateThreadRequest,
+  type DataApi,
+  type DataRequest,
+  type ItemRequest,
+  type ListNamespacesRequest,
+  type PatchThreadRequest,
+  type PutItemRequest,
+  type SearchItemsRequest,
+  type SearchRunsRequest,
+  type SearchThreadsRequest,
+  type StoreItem,
+  type ThreadRequest,
+  type ThreadStatus,
+  type ThreadsPage,
+  type ThreadView,
+  threadStatuses,
+} from "../run/thread-search-and-store-api.ts";
+import type { GraphDescription, Timeline, TimelineRequest } from "../run/timeline-and-graph-api.ts";
 import { searchIndexOf, searchPage } from "../search/search-page.ts";
 import { type ItemAccess, StoredItems } from "../store/stored-items.ts";
 import { deleteInbox } from "../waits/signal-inbox.ts";

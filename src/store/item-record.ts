@@ -3,13 +3,13 @@
  * label and a hash of the whole address, so a namespace is a key range and the names are encrypted with the value.
  */
 import { invalid } from "../errors.ts";
-import type { StoreItem } from "../run/thread-search-and-store-api.ts";
 import { checkName, zoned } from "../run/ids.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { hashJson } from "../run/request/metadata.ts";
 import { checkLength, isObject } from "../run/request/validation.ts";
 import { deleteIfUnchanged, readVersionedDocument, sweepDocuments } from "../run/store/document-operations.ts";
 import { type DocumentStore, damagedDocument, itemPrefix, type StoredDocument } from "../run/store/document-store.ts";
+import type { StoreItem } from "../run/thread-search-and-store-api.ts";
 
 const format = 1;
 export const maxNamespaceDepth = 32;

@@ -7,6 +7,12 @@ import type { SearchIndex } from "../checkpoint/search-index.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { allowsRegion, intersectRules } from "../residency/rule.ts";
+import type { ResidencyRule } from "../run/record.ts";
+import { checkJsonObject } from "../run/request/metadata.ts";
+import { checkCount } from "../run/request/validation.ts";
+import { eachDocument, retryOnConflict } from "../run/store/document-operations.ts";
+import type { StoredDocument } from "../run/store/document-store.ts";
+import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import type {
   ItemRequest,
   ItemScope,
@@ -16,12 +22,6 @@ import type {
   SearchItemsRequest,
   StoreItem,
 } from "../run/thread-search-and-store-api.ts";
-import type { ResidencyRule } from "../run/record.ts";
-import { checkJsonObject } from "../run/request/metadata.ts";
-import { checkCount } from "../run/request/validation.ts";
-import { eachDocument, retryOnConflict } from "../run/store/document-operations.ts";
-import type { StoredDocument } from "../run/store/document-store.ts";
-import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import { compileFilter } from "./item-filter.ts";
 import {
   checkLabels,

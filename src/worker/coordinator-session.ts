@@ -7,8 +7,8 @@ import { concatTokens, unpackTokens } from "../run/events/packed-model-tokens.ts
 import { maxUnreadBytes, type RunEvent } from "../run/events/run-event.ts";
 import { checkSameStore } from "../run/store/check-same-store.ts";
 import type { RunEnd, StoreRef, ToCoordinator, ToWorker } from "../run/worker-protocol.ts";
-import type { RunSubscriber } from "./run-event-publisher.ts";
 import { TokenWindow } from "./model-token-batching.ts";
+import type { RunSubscriber } from "./run-event-publisher.ts";
 import type { ActiveRun, WorkerSlots } from "./worker-slots.ts";
 
 /** With this many unread frames, the coordinator's runs pause at their next superstep. */

@@ -3,12 +3,12 @@ import { type Ports, systemPorts } from "../../src/ports.ts";
 import { createRegionChecker } from "../../src/residency/enforcement-points.ts";
 import { ResidencyEnforcer } from "../../src/residency/residency-enforcer.ts";
 import { Zones } from "../../src/residency/zones.ts";
-import type { DataApi } from "../../src/run/thread-search-and-store-api.ts";
 import type { RunRecord, RunStatus } from "../../src/run/record.ts";
 import type { JsonObject } from "../../src/run/request/json.ts";
 import { makeSpec } from "../../src/run/request/run-spec.ts";
-import { DataService } from "../../src/service/thread-search-and-store-service.ts";
+import type { DataApi } from "../../src/run/thread-search-and-store-api.ts";
 import { runView } from "../../src/service/response-views.ts";
+import { DataService } from "../../src/service/thread-search-and-store-service.ts";
 import { noMetrics as metrics } from "../../src/telemetry/metrics/metrics.ts";
 
 /** Serves a saver's data without a coordinator, which would start executing the seeded runs. */

@@ -5,8 +5,8 @@ import { createServer, isIP, type Server, type Socket } from "node:net";
 import { createSecureContext, createServer as createTlsServer, connect as dial, type TLSSocket } from "node:tls";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
-import { redactIfSecret } from "../config/redact.ts";
 import { normalizePem, readTextFile } from "../config/read-text-file.ts";
+import { redactIfSecret } from "../config/redact.ts";
 
 /**
  * TLS credentials. Each value is PEM text or a file path. Files are reloaded, so certificates can be rotated without a

@@ -12,11 +12,11 @@ import {
   type SearchQuery,
   type ThreadHit,
 } from "../../../src/checkpoint/search-index.ts";
-import type { ThreadStatus } from "../../../src/run/thread-search-and-store-api.ts";
 import { zoned } from "../../../src/run/ids.ts";
 import { importGraph, invokeGraph } from "../../../src/run/lifecycle/placeholder-runs.ts";
 import type { RunStatus } from "../../../src/run/record.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
+import type { ThreadStatus } from "../../../src/run/thread-search-and-store-api.ts";
 import type { SearchDialect, SearchParameters } from "./search-dialect.ts";
 
 /** A filter with fewer matches than this has them sorted. */

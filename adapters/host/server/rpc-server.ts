@@ -25,8 +25,8 @@ import { peekAfterSecret } from "../processes/parent-authentication.ts";
 import { CallLimiter, type RequestListener } from "./call-limiter.ts";
 import { type ClientQuotaOptions, clientKey } from "./client-quota.ts";
 import { limitConnections } from "./connection-limit.ts";
-import { withConsole } from "./web-console-listener.ts";
 import { createRequestListener, type HandlerOptions } from "./request-listener.ts";
+import { withConsole } from "./web-console-listener.ts";
 
 /** Resource limits for a port. The defaults are well above what coordinators and browsers need. */
 export interface PortLimits {

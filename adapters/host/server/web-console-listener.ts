@@ -2,8 +2,8 @@ import { checkLoopbackHost } from "../../../src/http/csrf.ts";
 import { toErrorResponse } from "../../../src/http/error-response.ts";
 import { type Address, isLoopback } from "../network/address.ts";
 import type { RequestListener } from "./call-limiter.ts";
-import { isConsolePath, serveConsoleFile } from "./web-console-files.ts";
 import { createFetchListener } from "./fetch-listener.ts";
+import { isConsolePath, serveConsoleFile } from "./web-console-files.ts";
 
 interface Port {
   readonly address: Address;

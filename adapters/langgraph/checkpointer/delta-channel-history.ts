@@ -9,8 +9,8 @@ import {
   getCheckpointId,
   type SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
-import { deserializeValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { unpackValue } from "../../../src/checkpoint/langgraph/channel-values.ts";
+import { deserializeValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import type { Saver, StoredCheckpoint } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { readChannels } from "../codec/checkpoint.ts";

@@ -6,19 +6,19 @@ import type {
   SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
 import {
-  corruptDataError,
-  deserializeValue,
-  type Envelope,
-  packEnvelope,
-  unpackEnvelope,
-} from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
-import {
   computeDelta,
   packValue,
   rebuildChannel,
   type StoredChannel,
   unpackValue,
 } from "../../../src/checkpoint/langgraph/channel-values.ts";
+import {
+  corruptDataError,
+  deserializeValue,
+  type Envelope,
+  packEnvelope,
+  unpackEnvelope,
+} from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import type { NewCheckpoint, Checkpoint as Stored } from "../../../src/checkpoint/saver.ts";
 import { isObject } from "../../../src/run/request/validation.ts";
 

@@ -1,7 +1,7 @@
 /** Imports threads and their history from a LangGraph.js checkpointer database. */
 
-import { packEnvelope } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { packValue } from "../../../src/checkpoint/langgraph/channel-values.ts";
+import { packEnvelope } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";

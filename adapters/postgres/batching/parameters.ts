@@ -24,9 +24,9 @@ import type { RunState } from "../../../src/run/record.ts";
 import type { Admission } from "../../../src/run/store/run-store.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim.ts";
 import type { Parameter } from "../connection/client.ts";
+import { byteArray, checkText, intArray, textArray, toTimestamp } from "../sql/array-literals.ts";
 import { batchTableParameters, type Value } from "../sql/batch-as-array-parameters.ts";
 import { type CommitShape, commitColumns, finishColumns } from "../sql/fenced-writes.ts";
-import { byteArray, checkText, intArray, textArray, toTimestamp } from "../sql/array-literals.ts";
 import { encodeJson } from "../sql/rows.ts";
 import { admitColumns } from "../sql/runs.ts";
 

@@ -4,13 +4,13 @@ import { type ExpireRequest, threadQueryMax } from "../../../src/checkpoint/save
 import { checkIdle, checkLimit } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { responseMarginMs, type StatementOptions } from "../connection/client.ts";
+import { checkText, toTimestamp } from "../sql/array-literals.ts";
 import {
   deleteThreadFields,
   largeDeletionTimeoutMs,
   type ThreadCounters,
   threadInUseSqlState,
 } from "../sql/delete-thread.ts";
-import { checkText, toTimestamp } from "../sql/array-literals.ts";
 import { hourMs } from "../sql/migrations.ts";
 import { nameRow } from "../sql/rows.ts";
 import type { PostgresStore } from "../store-setup.ts";

@@ -9,8 +9,8 @@ import {
   type StoredDocument,
 } from "../../../src/run/store/document-store.ts";
 import type { Parameter } from "../connection/client.ts";
-import { toDocument } from "../sql/documents.ts";
 import { byteLiteral, checkText, textArray, toTimestamp } from "../sql/array-literals.ts";
+import { toDocument } from "../sql/documents.ts";
 import type { PostgresStore } from "../store-setup.ts";
 import { explainMissingSearchSchema } from "./search.ts";
 

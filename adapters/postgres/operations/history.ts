@@ -11,8 +11,8 @@ import {
 } from "../../../src/checkpoint/saver.ts";
 import { checkLimit } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { toCommits } from "../sql/history.ts";
 import { checkText, toTimestamp } from "../sql/array-literals.ts";
+import { toCommits } from "../sql/history.ts";
 import { hourMs } from "../sql/migrations.ts";
 import type { PostgresStore } from "../store-setup.ts";
 import { applyPrunePlan, loadCommitIndex, withHeadSnapshot } from "./prune.ts";

@@ -15,8 +15,8 @@ import {
 import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Parameter } from "../connection/client.ts";
-import { headSnapshotFields, indexFields, removeFields, writtenFields } from "../sql/history.ts";
 import { byteArray, intArray } from "../sql/array-literals.ts";
+import { headSnapshotFields, indexFields, removeFields, writtenFields } from "../sql/history.ts";
 import { bytes, json, nameRow, nameRows, type Row } from "../sql/rows.ts";
 import type { PostgresStore } from "../store-setup.ts";
 import { beingDeleted } from "./delete-thread.ts";

@@ -1,7 +1,7 @@
 /** Reads Redis connection settings from a URL or from environment variables. */
 import { invalid } from "../../../src/errors.ts";
-import { unquote } from "../../host/config/unquote.ts";
 import { checkCredentials } from "../../host/config/detect-unescaped-credentials.ts";
+import { unquote } from "../../host/config/unquote.ts";
 import { sentinelAdvice } from "./errors.ts";
 
 export interface RedisConfig {

@@ -4,8 +4,8 @@
  * return 0, or -1 if the thread may be on another server. The general script then determines the cause.
  */
 import { stateField as field } from "../codec/run-records.ts";
-import { jsonLists, numberHelpers, releaseHelper } from "./helpers.ts";
 import { tipHelpers } from "./fast-path-thread-tip.ts";
+import { jsonLists, numberHelpers, releaseHelper } from "./helpers.ts";
 
 /** Defines `nextTipTime`, which returns the new tip's timestamp, or nil if the current tip is not the expected one. */
 const nextTipTimeHelper = `

@@ -1,7 +1,7 @@
 /** Scripts that read a thread. Each call sees a consistent snapshot; long lists are paginated. */
 import { stateField as field } from "../codec/run-records.ts";
-import { headPrelude, readPrelude, threadPrelude } from "./helpers.ts";
 import { spanHelpers } from "./fast-path-thread-tip.ts";
+import { headPrelude, readPrelude, threadPrelude } from "./helpers.ts";
 
 /**
  * Returns a run's record, or "<status> <token>" if it is filtered out. ARGV: run, then optional filters ("" for none):

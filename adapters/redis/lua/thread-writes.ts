@@ -4,8 +4,8 @@
  */
 import { stateField as field } from "../codec/run-records.ts";
 import { addBarriersHelper, hitsBarrierHelper } from "./admission-barriers.ts";
-import { headPrelude, recordHelpers, releaseHelper, threadPrelude } from "./helpers.ts";
 import { spanHelpers } from "./fast-path-thread-tip.ts";
+import { headPrelude, recordHelpers, releaseHelper, threadPrelude } from "./helpers.ts";
 
 /** Defines `applyClaim`, which moves a run's state to "running" at the given head, as the other savers do (P1, P8). */
 const claimPrelude = `${threadPrelude}

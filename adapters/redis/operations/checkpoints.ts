@@ -39,8 +39,8 @@ import {
 import { toRecord } from "../codec/run-records.ts";
 import { checkText, packText } from "../codec/text-encoding.ts";
 import type { Reply } from "../connection/transport.ts";
-import * as reads from "../lua/thread-reads.ts";
 import { type FastPathCommit, isFastPathCommit, tipsOf } from "../lua/fast-path-thread-tip.ts";
+import * as reads from "../lua/thread-reads.ts";
 import * as scripts from "../lua/thread-writes.ts";
 import type { RedisStore } from "../store-context.ts";
 import { ok, toFailedWrite } from "./fast-path-committer.ts";

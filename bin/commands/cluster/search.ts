@@ -1,6 +1,10 @@
 /** `agentmatic runs search`, and `agentmatic threads` search, create, get, update and delete. */
 import { type Command, Option } from "commander";
 import { invalid } from "../../../src/errors.ts";
+import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
+import type { JsonObject } from "../../../src/run/request/json.ts";
+import { checkMetadata } from "../../../src/run/request/metadata.ts";
+import type { RunView } from "../../../src/run/runs-api.ts";
 import {
   dataApiOf,
   type SearchRequest,
@@ -8,10 +12,6 @@ import {
   type ThreadView,
   threadStatuses,
 } from "../../../src/run/thread-search-and-store-api.ts";
-import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
-import type { JsonObject } from "../../../src/run/request/json.ts";
-import { checkMetadata } from "../../../src/run/request/metadata.ts";
-import type { RunView } from "../../../src/run/runs-api.ts";
 import { integerOption } from "../../worker-cli/flags.ts";
 import { formatAge, formatTable, previewJson } from "../output.ts";
 import { maxPageSize, parseJson, withRunsClient } from "./server-connection.ts";

@@ -2,8 +2,8 @@
 import type { LanguageModelV4Prompt } from "@ai-sdk/provider";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
-import type { LanguageModel } from "../model/language-model.ts";
 import { loadSdkUtilities } from "../load-ai-sdk-utilities.ts";
+import type { LanguageModel } from "../model/language-model.ts";
 import { type FileOrText, type FilePart, listFiles, omittedFileNote, replaceFiles } from "./message-files.ts";
 
 /**

@@ -4,8 +4,8 @@ import type { FlexibleSchema, Tool as SdkTool, ToolExecutionOptions } from "@ai-
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { checkUpdate, isStandardSchema } from "../../graph/standard-schema.ts";
-import { buildPrompt } from "../model/build-prompt.ts";
 import { convertSchemaWithSdk, loadSdkUtilities } from "../load-ai-sdk-utilities.ts";
+import { buildPrompt } from "../model/build-prompt.ts";
 import { fromSdkOutput } from "./ai-sdk-tool-output.ts";
 import { readPolicies, type Tool, type ToolContext, type ToolDefinition, type ToolPolicies } from "./tool.ts";
 

@@ -12,9 +12,9 @@ import {
 import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";
 import { readTimeout } from "../../policy/timeout.ts";
 import { checkCount } from "../../run/request/validation.ts";
+import { convertSchemaWithSdk, needsSdkConversion } from "../load-ai-sdk-utilities.ts";
 import type { AgentMessage } from "../messages.ts";
 import { checkSharedLimit, type SharedModelLimit } from "../model/rate-limit.ts";
-import { convertSchemaWithSdk, needsSdkConversion } from "../load-ai-sdk-utilities.ts";
 
 /** What every caller of a tool provides, including a test that calls `execute` directly. See {@link ToolRunContext}. */
 export interface ToolContext

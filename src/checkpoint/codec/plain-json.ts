@@ -6,8 +6,8 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Json } from "../../run/request/json.ts";
 import { toBase64 } from "./base64.ts";
-import { decodeValue } from "./state-codec.ts";
 import { maxValueDepth } from "./path-and-size-tracker.ts";
+import { decodeValue } from "./state-codec.ts";
 
 export function valueToJson(bytes: Uint8Array): Json {
   return toJson(decodeValue(bytes));

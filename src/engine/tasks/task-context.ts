@@ -7,15 +7,15 @@ import { parseTaskOptions } from "../../graph/nodes/task-options.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import { checkOutboundCall } from "../../residency/check-outbound-call.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
+import { TokenPacker } from "../events/model-token-packer.ts";
 import { createEvent } from "../events/stream-events.ts";
 import { createCallSpanStarter } from "../events/telemetry.ts";
-import { TokenPacker } from "../events/model-token-packer.ts";
-import type { RunHost } from "../execution/worker-access-for-adapters.ts";
 import { noContext } from "../execution/run-scope.ts";
+import type { RunHost } from "../execution/worker-access-for-adapters.ts";
 import { receiveSignal, sleepDurably } from "../waits/wait-calls.ts";
+import { createTaskStore } from "./long-term-store-access.ts";
 import { acquireSharedLimit } from "./shared-rate-limit.ts";
 import { TaskAttempt, type TaskAttemptOptions } from "./task-attempt.ts";
-import { createTaskStore } from "./long-term-store-access.ts";
 
 /** Creates an attempt together with its context. */
 export function startAttempt(options: TaskAttemptOptions): TaskAttempt {

@@ -1,10 +1,10 @@
 /** What a route knows about the server and the caller. */
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import type { DataApi } from "../../run/thread-search-and-store-api.ts";
 import { checkId, zoned, zoneOf } from "../../run/ids.ts";
 import type { CallerContext } from "../../run/request/caller-context.ts";
 import type { RunsApi } from "../../run/runs-api.ts";
+import type { DataApi } from "../../run/thread-search-and-store-api.ts";
 import type { EmbeddingIndex } from "../../store/long-term-store.ts";
 import type { ServedGraph } from "../graphs/served-graph.ts";
 import type { RecordStore } from "../record-store.ts";

@@ -3,13 +3,13 @@
 import { AgentmaticError } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { sleep } from "../../ports.ts";
-import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import { zoned, zoneOf } from "../../run/ids.ts";
 import type { JsonObject } from "../../run/request/json.ts";
 import { isObject } from "../../run/request/validation.ts";
 import type { SubmitRequest, ThreadState } from "../../run/runs-api.ts";
 import { temporaryKey } from "../../run/store/thread-record.ts";
+import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
 import { findRunnableAssistant } from "../assistants/assistant-records.ts";
 import { type ApiCall, ignoreNotFound, notFound } from "../request/api-call-context.ts";
 import { type AuthFilter, hasEntries } from "../request/authorizer.ts";

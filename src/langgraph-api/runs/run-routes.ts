@@ -9,8 +9,8 @@ import { toPublicError, toRunError } from "../request/error-responses.ts";
 import { pageResponse, readPage, take } from "../request/paging.ts";
 import { RequestFields, readFields, readQuery, unsupported } from "../request/request-fields.ts";
 import { eventStreamResponse } from "../streams/event-stream-response.ts";
-import { type RunStreamOptions, streamRun } from "../streams/v1-run-stream.ts";
 import { readStreamModes } from "../streams/stream-modes.ts";
+import { type RunStreamOptions, streamRun } from "../streams/v1-run-stream.ts";
 import { authorizeThread, ignoreDenied } from "../threads/thread-access.ts";
 import { createRun } from "./create-run.ts";
 import {

@@ -9,8 +9,8 @@ import { detailsOf } from "../runs/run-views.ts";
 import { AbandonedMessages } from "./abandoned-messages.ts";
 import type { EventBatches, ServerSentEvent } from "./event-stream-response.ts";
 import { joinRun } from "./join-run.ts";
-import { ProtocolEncoder, type SequencedEvent } from "./v2-protocol-encoder.ts";
 import { allEventKinds } from "./stream-modes.ts";
+import { ProtocolEncoder, type SequencedEvent } from "./v2-protocol-encoder.ts";
 
 export interface Subscription {
   readonly channels: readonly string[];

@@ -1,7 +1,7 @@
 /** Finds, creates and deletes threads on behalf of a user. A thread's metadata decides who may use it and its runs. */
 import { AgentmaticError, invalid } from "../../errors.ts";
-import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
 import type { JsonObject } from "../../run/request/json.ts";
+import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
 import type { ServedGraph } from "../graphs/served-graph.ts";
 import { type ApiCall, ignoreNotFound, notFound, toPublicId, toStoredId } from "../request/api-call-context.ts";
 import { type AuthFilter, AuthRejection, matchesFilter } from "../request/authorizer.ts";

@@ -1,7 +1,7 @@
 import { Hono } from "hono";
 import { AgentmaticError } from "../../errors.ts";
-import { type ThreadView, threadStatuses } from "../../run/thread-search-and-store-api.ts";
 import { temporaryKey } from "../../run/store/thread-record.ts";
+import { type ThreadView, threadStatuses } from "../../run/thread-search-and-store-api.ts";
 import { type ApiCall, type ApiEnv, ignoreNotFound, mayAddress, toPublicId } from "../request/api-call-context.ts";
 import { equalityConditions, hasEntries, matchesFilter } from "../request/authorizer.ts";
 import { pageResponse, readPage, scanPages, sortAndSlice, take } from "../request/paging.ts";

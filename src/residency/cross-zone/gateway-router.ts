@@ -3,10 +3,10 @@
  * application stores nothing and receives only redacted responses.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { dataApiOf, interceptDataCalls } from "../../run/thread-search-and-store-api.ts";
 import { checkZoneName, zoneOf } from "../../run/ids.ts";
 import { moveRun } from "../../run/move-run-to-version.ts";
 import type { RunsApi } from "../../run/runs-api.ts";
+import { dataApiOf, interceptDataCalls } from "../../run/thread-search-and-store-api.ts";
 
 export interface Gateway {
   /** Shown in error messages. */

@@ -5,11 +5,11 @@
  * Fields are allow-listed, so new ones are hidden by default.
  */
 import { AgentmaticError, type ErrorCode, type ErrorValue, invalid } from "../../errors.ts";
-import { dataApiOf, interceptDataCalls } from "../../run/thread-search-and-store-api.ts";
 import { moveRun } from "../../run/move-run-to-version.ts";
 import { normalizeScheduledRun } from "../../run/request/scheduled-run.ts";
 import type { JoinFrame, NewRunOptions, RunResult, RunsApi, RunView, ScheduleView } from "../../run/runs-api.ts";
 import { copyRetryId } from "../../run/store/transient-errors.ts";
+import { dataApiOf, interceptDataCalls } from "../../run/thread-search-and-store-api.ts";
 
 /** The header in which an application declares its region. End-user requests do not have it. */
 export const regionHeader = "agentmatic-region";

@@ -1,8 +1,8 @@
 /** Implements `PeerEndpoint` for a remote peer over a Connect transport. */
 import { createClient, type Transport } from "@connectrpc/connect";
 import type { PeerEndpoint } from "../../peer/transport/protocol.ts";
-import { fromConnectError } from "../conversion/errors.ts";
 import { toSafeInteger } from "../conversion/common-proto-messages.ts";
+import { fromConnectError } from "../conversion/errors.ts";
 import { PeerService } from "../gen/agentmatic/v1/raft_pb.ts";
 import { flatMapAsync } from "../streams/flat-map-async.ts";
 import { unaryCall } from "../unary-call.ts";

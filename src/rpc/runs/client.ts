@@ -2,10 +2,10 @@
 import { createClient, type Transport } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
 import type { RunResult, RunsApi } from "../../run/runs-api.ts";
+import { kindsToWire } from "../conversion/common-proto-messages.ts";
 import { statusToWire } from "../conversion/enums.ts";
 import { fromConnectError } from "../conversion/errors.ts";
 import { jsonToWire } from "../conversion/json.ts";
-import { kindsToWire } from "../conversion/common-proto-messages.ts";
 import { type JoinResponse, RunService } from "../gen/agentmatic/v1/service_pb.ts";
 import { unaryCall } from "../unary-call.ts";
 import { dataClient } from "./data-client.ts";

@@ -1,16 +1,16 @@
 /** Implements `DataApi` for a remote coordinator. */
 
 import type { CallOptions, Client } from "@connectrpc/connect";
-import type { DataApi, ItemRequest } from "../../run/thread-search-and-store-api.ts";
 import { type CallerContext, normalizeContext } from "../../run/request/caller-context.ts";
+import type { DataApi, ItemRequest } from "../../run/thread-search-and-store-api.ts";
+import { contextToWire } from "../conversion/common-proto-messages.ts";
 import { statusToWire } from "../conversion/enums.ts";
 import { jsonToWire, objectToWire } from "../conversion/json.ts";
-import { contextToWire } from "../conversion/common-proto-messages.ts";
 import type { RunService } from "../gen/agentmatic/v1/service_pb.ts";
 import { unaryCall } from "../unary-call.ts";
 import { itemFromWire, pickScope, searchToWire, threadFromWire } from "./data-conversion.ts";
-import { graphDescriptionFromWire, timelineFromWire } from "./timeline-and-graph-conversion.ts";
 import { optionalString, runFromWire } from "./proto-conversion.ts";
+import { graphDescriptionFromWire, timelineFromWire } from "./timeline-and-graph-conversion.ts";
 
 export function dataClient(client: Client<typeof RunService>): DataApi {
   return {

@@ -1,10 +1,16 @@
 /** Converts `DataApi` values to and from protobuf messages. */
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
-import type { ItemScope, SearchRequest, StoreItem, ThreadStatus, ThreadView } from "../../run/thread-search-and-store-api.ts";
 import type { JsonObject } from "../../run/request/json.ts";
-import { objectToWire } from "../conversion/json.ts";
+import type {
+  ItemScope,
+  SearchRequest,
+  StoreItem,
+  ThreadStatus,
+  ThreadView,
+} from "../../run/thread-search-and-store-api.ts";
 import { requireField } from "../conversion/common-proto-messages.ts";
+import { objectToWire } from "../conversion/json.ts";
 import * as wire from "../gen/agentmatic/v1/service_pb.ts";
 import { optionalString } from "./proto-conversion.ts";
 

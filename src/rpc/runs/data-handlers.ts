@@ -2,15 +2,15 @@
 
 import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext, ServiceImpl } from "@connectrpc/connect";
-import type { CreateThreadRequest, DataApi, DataMethod, ThreadStatus } from "../../run/thread-search-and-store-api.ts";
 import type { CallerContext } from "../../run/request/caller-context.ts";
+import type { CreateThreadRequest, DataApi, DataMethod, ThreadStatus } from "../../run/thread-search-and-store-api.ts";
+import { contextFromWire, requireField } from "../conversion/common-proto-messages.ts";
 import { statusFromWire } from "../conversion/enums.ts";
 import { jsonFromWire } from "../conversion/json.ts";
-import { contextFromWire, requireField } from "../conversion/common-proto-messages.ts";
 import type { RunService } from "../gen/agentmatic/v1/service_pb.ts";
 import { itemToWire, pickScope, searchFromWire, threadToWire } from "./data-conversion.ts";
-import { asMessageInit } from "./timeline-and-graph-conversion.ts";
 import { runToWire } from "./proto-conversion.ts";
+import { asMessageInit } from "./timeline-and-graph-conversion.ts";
 
 /** Adds request validation, caller lookup and error mapping to a handler. */
 type WrapUnary = <Request extends Message, Response>(

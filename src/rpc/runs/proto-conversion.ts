@@ -24,6 +24,20 @@ import type {
   WaitReason,
 } from "../../run/runs-api.ts";
 import {
+  contextFromWire,
+  contextToWire,
+  errorFromWire,
+  errorToWire,
+  graphFromWire,
+  graphToWire,
+  kindsFromWire,
+  kindsToWire,
+  requireField,
+  toSafeInteger,
+  workerFromWire,
+  workerToWire,
+} from "../conversion/common-proto-messages.ts";
+import {
   kindFromWire,
   kindToWire,
   runKindFromWire,
@@ -40,20 +54,6 @@ import {
   newValueBudget,
   type ValueBudget,
 } from "../conversion/state-in-responses.ts";
-import {
-  contextFromWire,
-  contextToWire,
-  errorFromWire,
-  errorToWire,
-  graphFromWire,
-  graphToWire,
-  kindsFromWire,
-  kindsToWire,
-  requireField,
-  toSafeInteger,
-  workerFromWire,
-  workerToWire,
-} from "../conversion/common-proto-messages.ts";
 import * as wire from "../gen/agentmatic/v1/service_pb.ts";
 
 /** Returns `{ [name]: text }`, or `{}` if the text is empty. */

@@ -4,18 +4,18 @@ import type { Message } from "@bufbuild/protobuf";
 import type { ConnectRouter, HandlerContext, ServiceImpl } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
 import { type Clock, systemPorts, type Timers } from "../../ports.ts";
-import { dataApiOf } from "../../run/thread-search-and-store-api.ts";
 import { moveRun } from "../../run/move-run-to-version.ts";
 import type { CallerContext } from "../../run/request/caller-context.ts";
 import { rejectIdentityKeys } from "../../run/request/langgraph-identity.ts";
 import { traceOf } from "../../run/request/trace-context.ts";
 import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../run/runs-api.ts";
+import { dataApiOf } from "../../run/thread-search-and-store-api.ts";
 import type { RunContext } from "../../run/worker-protocol.ts";
 import { withHeartbeats } from "../../util/stream-keepalive.ts";
+import { kindsFromWire } from "../conversion/common-proto-messages.ts";
 import { statusFromWire } from "../conversion/enums.ts";
 import { jsonFromWire } from "../conversion/json.ts";
 import { newValueBudget } from "../conversion/state-in-responses.ts";
-import { kindsFromWire } from "../conversion/common-proto-messages.ts";
 import {
   type Question,
   type RunOptions,

@@ -9,8 +9,8 @@ import type {
   ToWorker,
   WorkerEndpoint,
 } from "../../run/worker-protocol.ts";
-import { fromConnectError } from "../conversion/errors.ts";
 import { workerFromWire } from "../conversion/common-proto-messages.ts";
+import { fromConnectError } from "../conversion/errors.ts";
 import { type LinkResponse, WorkerService } from "../gen/agentmatic/v1/worker_pb.ts";
 import { batchFrames, type EventLoopYield } from "../streams/batch-frames.ts";
 import { flatMapAsync } from "../streams/flat-map-async.ts";

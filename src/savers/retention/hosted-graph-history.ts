@@ -1,6 +1,7 @@
 /** Finds what the runs of a hosted LangGraph.js graph wrote to their companion thread. */
-import { isEnvelope, unpackEnvelope } from "../../checkpoint/langgraph/multi-value-envelope.ts";
+
 import { findCompanionThread } from "../../checkpoint/langgraph/companion-thread.ts";
+import { isEnvelope, unpackEnvelope } from "../../checkpoint/langgraph/multi-value-envelope.ts";
 import { parseSerialized } from "../../checkpoint/langgraph/plain-message-conversion.ts";
 import type { Saver, StoredCommit } from "../../checkpoint/saver.ts";
 import type { RunRecord, RunSpec } from "../../run/record.ts";

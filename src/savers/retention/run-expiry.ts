@@ -7,11 +7,11 @@ import { deleteByKey } from "../../run/store/document-operations.ts";
 import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store.ts";
 import { wakeRunId } from "../../waits/wake-run.ts";
+import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { heldWebhookPrefix } from "./expire-wait-documents.ts";
 import { claimIdsOf, loadDeletableClaims } from "./hosted-graph-history.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { withoutRefresh } from "./ttl-refreshing-saver.ts";
-import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
 
 /** Options for `RunExpiry`. */
 export type RunExpiryOptions = SweepOptions;

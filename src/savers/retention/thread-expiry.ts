@@ -5,10 +5,10 @@ import { deleteIfUnchanged, sweepDocuments } from "../../run/store/document-oper
 import { stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store.ts";
 import { decodeThreadRecord, deleteThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
+import { awaitsResume, awaitsTimer, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { expireWaitDocuments } from "./expire-wait-documents.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { fitRefreshInterval, withoutRefresh } from "./ttl-refreshing-saver.ts";
-import { awaitsResume, awaitsTimer, loadThreadRuns } from "./cleanup-eligibility.ts";
 
 /** Options for `ThreadExpiry`. */
 export interface ThreadExpiryOptions extends SweepOptions {

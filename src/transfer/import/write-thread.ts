@@ -1,7 +1,7 @@
 /** Writes a thread into a store as an import run, whose claim excludes other writers (P3). */
 
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
+import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Claim, Saver, StoredCommit, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";

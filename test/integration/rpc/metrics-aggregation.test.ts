@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { prometheusMetrics } from "../../../adapters/host/telemetry/prometheus-metrics.ts";
 import { sumMetrics, withoutGauges } from "../../../adapters/host/telemetry/merge-process-metrics.ts";
+import { prometheusMetrics } from "../../../adapters/host/telemetry/prometheus-metrics.ts";
 
 /** Renders the metrics of one process. */
 async function renderMetrics(active: number, depth: number, ended: number): Promise<string> {

@@ -11,16 +11,16 @@ import {
 } from "../../../adapters/langgraph/codec/thread-and-namespace-ids.ts";
 import { applyByteDeltas, createByteDelta } from "../../../src/checkpoint/deltas/byte-deltas.ts";
 import {
-  packEnvelope,
-  type SerializedValue,
-  unpackEnvelope,
-} from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
-import {
   computeDelta,
   packValue,
   rebuildChannel,
   unpackValue,
 } from "../../../src/checkpoint/langgraph/channel-values.ts";
+import {
+  packEnvelope,
+  type SerializedValue,
+  unpackEnvelope,
+} from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { piecesMax } from "../../../src/checkpoint/saver.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { givenSeed } from "../../support/seed.ts";

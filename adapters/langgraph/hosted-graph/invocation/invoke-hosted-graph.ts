@@ -12,7 +12,12 @@ import { unknownInterruptId } from "../interrupts/interrupt-ledger.ts";
 import { AttemptSaver, type AttemptSaverOptions } from "../persistence/attempt-saver.ts";
 import { fromWire, unpackResumeValue } from "../state/wire-values.ts";
 import { type LangGraphChunk, streamGraph } from "../streaming/stream-graph.ts";
-import type { InvocationConfig, InvocationInput, LangGraphCommandFields, StreamSettings } from "./decode-run-request.ts";
+import type {
+  InvocationConfig,
+  InvocationInput,
+  LangGraphCommandFields,
+  StreamSettings,
+} from "./decode-run-request.ts";
 
 export interface Invocation extends Omit<AttemptSaverOptions, "beforeResume"> {
   readonly graph: CompiledLangGraph;

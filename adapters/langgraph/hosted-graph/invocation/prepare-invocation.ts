@@ -13,11 +13,15 @@ import {
   unanswered,
   unknownInterruptId,
 } from "../interrupts/interrupt-ledger.ts";
-import { type CheckpointMap, findSubgraphsToRewind, rewindWithResumeError } from "../persistence/subgraph-checkpoint-map.ts";
-import { findHostedRollback } from "../persistence/find-hosted-rollback.ts";
 import type { HostedThread } from "../persistence/companion-thread-sync.ts";
-import type { Invocation } from "./invoke-hosted-graph.ts";
+import { findHostedRollback } from "../persistence/find-hosted-rollback.ts";
+import {
+  type CheckpointMap,
+  findSubgraphsToRewind,
+  rewindWithResumeError,
+} from "../persistence/subgraph-checkpoint-map.ts";
 import type { HostedRequest } from "./decode-run-request.ts";
+import type { Invocation } from "./invoke-hosted-graph.ts";
 
 export interface PreparedInvocation extends Pick<Invocation, "input" | "resume" | "rollback" | "unkeyedResume"> {
   /** The checkpoint to start from, if it is not the latest. */

@@ -4,6 +4,7 @@
  */
 import type { CheckpointTuple } from "@langchain/langgraph-checkpoint";
 import { encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
+import { hasWrapperChannels } from "../../../../src/checkpoint/langgraph/legacy-wrapper-state.ts";
 import {
   isPublished,
   type PendingState,
@@ -12,7 +13,6 @@ import {
   readPendingState,
   readPublishedDetails,
 } from "../../../../src/checkpoint/langgraph/published-checkpoint.ts";
-import { hasWrapperChannels } from "../../../../src/checkpoint/langgraph/legacy-wrapper-state.ts";
 import type { RunFinish, StoredCheckpoint, TaskWrites, ThreadHead } from "../../../../src/checkpoint/saver.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
 import type { CommitParts } from "../../../../src/engine/persistence/checkpoint-journal.ts";

@@ -1,8 +1,8 @@
 /** Delivers the `UntrackedValue`s that LangGraph returns to its caller but never stores. */
 import { isObject } from "../../../../src/run/request/validation.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
-import { outputChannels } from "../definition/to-execution-plan.ts";
 import { copyGraph } from "../definition/resolve-exported-graph.ts";
+import { outputChannels } from "../definition/to-execution-plan.ts";
 import { toPlainData } from "./wire-values.ts";
 
 /**

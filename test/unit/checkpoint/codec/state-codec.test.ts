@@ -2,13 +2,13 @@ import { isDeepStrictEqual } from "node:util";
 import { runInNewContext } from "node:vm";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
+import { maxValueDepth } from "../../../../src/checkpoint/codec/path-and-size-tracker.ts";
 import {
   decodeValue,
   encodeValue,
   formatNumber,
   maxEncodedValueBytes,
 } from "../../../../src/checkpoint/codec/state-codec.ts";
-import { maxValueDepth } from "../../../../src/checkpoint/codec/path-and-size-tracker.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { mentioning } from "../../../support/error-matchers.ts";
 import { isLong } from "../../../support/seed.ts";
