@@ -6,7 +6,7 @@
  *   `run`), the run queue (`active`, `tickets`), the last-used time (`touched`, or `was` after deletion), the last prune
  *   ID (`pruned`) and the admission barriers.
  * - `<prefix>:{t:<thread>}:data` (hash): commit metadata (`m:`), channel values (`v:`), checkpoint ID lookups (`n:`), task
- *   writes (`w:`), run records and the `tip` (lua/thread-tip.ts).
+ *   writes (`w:`), run records and the `tip` (lua/fast-path-thread-tip.ts).
  * - `<prefix>:{t:<thread>}:order` (lexicographically sorted set): commit spans (`c`), the run queue (`q`), runs (`r`) and
  *   task writes (`w`).
  * - `<prefix>:{index}:…`: the run and thread indexes. Entries are hints, written before the data that they point to.

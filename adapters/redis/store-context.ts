@@ -18,7 +18,7 @@ import { FastPathCommitter } from "./operations/fast-path-committer.ts";
 import { RunThreadCache } from "./operations/run-thread-cache.ts";
 
 /**
- * The storage format of new stores. Format 2 added unlisted commits and spans (lua/thread-tip.ts); format 3 moved their
+ * The storage format of new stores. Format 2 added unlisted commits and spans (lua/fast-path-thread-tip.ts); format 3 moved their
  * timestamp into the tip and inlined small values. Existing stores are not upgraded, because older processes may still
  * be using them.
  */

@@ -22,7 +22,7 @@ import type { Taken } from "../../../src/run/store/thread-claim.ts";
 import type { Reply } from "../connection/transport.ts";
 import { decodeBytes, encodeBytes, unpackText } from "./text-encoding.ts";
 
-/** The first line of a commit's meta, which scripts read by position (see `headerOf` in lua/thread-tip.ts). */
+/** The first line of a commit's meta, which scripts read by position (see `headerOf` in lua/fast-path-thread-tip.ts). */
 type CommitHeader = readonly [
   ns: string,
   checkpointId: string,

@@ -1,5 +1,5 @@
 /**
- * Fast-path scripts that commit ordinary supersteps for many threads at once (see thread-tip.ts). They accept a subset
+ * Fast-path scripts that commit ordinary supersteps for many threads at once (see fast-path-thread-tip.ts). They accept a subset
  * of what the general commit script accepts, with the same effect. For a commit that they skip they write nothing and
  * return 0, or -1 if the thread may be on another server. The general script then determines the cause.
  */

@@ -2,7 +2,7 @@
  * The state codec serializes a value without loss or rejects it.
  *
  * The encoding is one format byte followed by UTF-8 JSON. Values that JSON cannot represent become tags, which are
- * objects with the single key `$am` (see `tags.ts`).
+ * objects with the single key `$am` (see `json-type-tags.ts`).
  *
  * Supported beyond JSON: undefined, NaN, ±Infinity, -0, BigInt, Date, Map, Set, Uint8Array, RegExp, URL, null-prototype
  * objects and Error. An error keeps its name, message, cause, enumerable fields and built-in class, but not its stack,

@@ -54,7 +54,7 @@ export interface RunEvent {
   readonly durable?: false;
   /** The payload, encoded by the state codec. */
   readonly data: Uint8Array;
-  /** Set only between a worker and a coordinator. `data` is then a template: see `packed-tokens.ts`. */
+  /** Set only between a worker and a coordinator. `data` is then a template: see `packed-model-tokens.ts`. */
   readonly tokens?: PackedTokens;
 }
 

@@ -1,4 +1,4 @@
-/** Encodes a LangGraph call as the input and options of a run. `run-request.ts` decodes them on the worker. */
+/** Encodes a LangGraph call as the input and options of a run. `decode-run-request.ts` decodes them on the worker. */
 import type { RunnableConfig } from "@langchain/core/runnables";
 import type { BaseCache, BaseStore } from "@langchain/langgraph-checkpoint";
 import { type InvokeConfig, parseCheckpointRef } from "../../../../src/api/invoke-config.ts";
