@@ -59,16 +59,16 @@ export function restoreWrites(
 export type FailureCount = number | string;
 
 /**
- * Describes a subgraph invocation. `tried` is the calling task's failure count, `from` is the step of this call's
- * input, and `first` is that step in the first attempt that called the same graph. `begun` is the failure count when
- * the subgraph received its input, if not zero.
+ * Records a subgraph invocation, so that a retry of the parent task can resume it. `inputStep` is the step that received
+ * its input, and `originalInputStep` is that step in the first attempt that called the same graph. Both failure counts
+ * are the parent task's. `failureCountAtStart` is omitted if it is zero.
  */
 export type StoredCall = readonly [
   graph: string,
-  tried: FailureCount,
-  from: number,
-  first: number,
-  begun?: FailureCount,
+  failureCount: FailureCount,
+  inputStep: number,
+  originalInputStep: number,
+  failureCountAtStart?: FailureCount,
 ];
 
 export interface CheckpointBody {

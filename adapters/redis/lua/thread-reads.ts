@@ -40,7 +40,10 @@ local head = readHead()
 return {head.commit, head.seq, head.checkpoint, head.run, head.touched, head.active}
 `;
 
-/** Reads one checkpoint. ARGV: namespace, mode ("current", "named" or "newest"), checkpoint ID. */
+/**
+ * Reads one checkpoint. ARGV: namespace, mode, checkpoint ID. The mode is "current" (the thread's head), "named" (by ID)
+ * or "newest" (the namespace's last commit).
+ */
 export const get: string = `${readPrelude}
 local ns, mode, checkpoint = unpack(ARGV)
 if mode == 'current' then checkpoint = readHead().checkpoint end

@@ -84,7 +84,7 @@ async function addMissed(
 function replayLimitError(what: string): AgentmaticError {
   return new AgentmaticError(
     "ResourceExhausted",
-    `Cannot replay the run's events: ${what} were missed, which exceeds the replay limit.`,
+    `Cannot replay the run's events: ${what} were missed, which exceeds the replay limit. Read the current state with getState().`,
   );
 }
 

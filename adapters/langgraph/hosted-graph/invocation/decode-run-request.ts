@@ -58,7 +58,7 @@ export interface HostedSettings {
   /** The options to pass to LangGraph. */
   readonly config: InvocationConfig;
   readonly stream: StreamSettings;
-  /** Undefined for a run with plain input. */
+  /** The settings that `fromLangGraph` sent. Undefined if the run was started another way. */
   readonly client?: ClientSettings;
   readonly checkpointNs?: string | undefined;
 }
