@@ -18,7 +18,7 @@ export {
   type RetrievalChannels,
   type RetrievalPolicies,
 } from "./agent/retrieval/retrieval-agent.ts";
-export type { Reranker, RetrievedDocument, RetrieveOptions, Retriever } from "./agent/retrieval/retriever.ts";
+export type { Reranker, RetrievedDocument, RetrieveOptions, Retriever } from "./agent/retrieval/retriever-interface.ts";
 export type { OutputMode } from "./agent/supervisor/sub-agent-report.ts";
 export type { SupervisedAgent, SupervisedGraph } from "./agent/supervisor/sub-agents.ts";
 export { createSupervisor, type SupervisorChannels, type SupervisorOptions } from "./agent/supervisor/supervisor.ts";
@@ -94,7 +94,7 @@ export type { AddNodes, CheckedEdges, NodeNames, WithNodes } from "./graph/nodes
 export type { Node, NodeOptions, NodeReturn, Path } from "./graph/nodes/node-options.ts";
 export type { TaskOptions } from "./graph/nodes/task-options.ts";
 export type { JsonSchema, StandardIssue, StandardResult, StandardSchema } from "./graph/standard-schema.ts";
-export { anyValue, barrier, ephemeral, type TopicOptions, topic, untracked } from "./graph/state/builtin-channels.ts";
+export { anyValue, barrier, ephemeral, type TopicOptions, topic, untracked } from "./graph/state/specialized-channels.ts";
 export { Annotation, type Channel, type ChannelSpec, type StateOf, type UpdateFor } from "./graph/state/channels.ts";
 export {
   addMessages,
@@ -125,7 +125,7 @@ export type { LimitPass } from "./policy/rate-limit/limit-registry.ts";
 export type { RetryPolicy } from "./policy/retry.ts";
 export type { TimeoutPolicy } from "./policy/timeout.ts";
 export * from "./ports.ts";
-export type { MessageChunk } from "./run/events/message-chunk.ts";
+export type { MessageChunk } from "./run/events/message-chunk-type.ts";
 export { RunControl } from "./run/lifecycle/graceful-stop-control.ts";
 export type * from "./run/record.ts";
 export type { Durability } from "./run/request/run-settings.ts";

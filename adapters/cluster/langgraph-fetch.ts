@@ -22,7 +22,7 @@ import type { ContextOf } from "../../src/run/runs-api.ts";
 import { rethrowAsServiceError } from "../../src/run/store/transient-errors.ts";
 import { dataApiOf } from "../../src/run/thread-search-and-store-api.ts";
 import type { EmbeddingIndex } from "../../src/store/long-term-store.ts";
-import { noMetrics } from "../../src/telemetry/metrics/metrics.ts";
+import { noMetrics } from "../../src/telemetry/metrics/metrics-interface.ts";
 import { authenticateCaller, type Caller, RegionBoundary } from "../host/auth/caller-authorization.ts";
 import { revocableRuns } from "../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";

@@ -8,7 +8,7 @@ import { createFailoverRuns } from "../../src/rpc/runs/failover.ts";
 import { CallPerRunLink } from "../../src/rpc/worker/call-per-run-link.ts";
 import { workerClient } from "../../src/rpc/worker/client.ts";
 import type { RunsApi } from "../../src/run/runs-api.ts";
-import type { Dialer } from "../../src/run/worker-protocol.ts";
+import type { Dialer } from "../../src/run/worker-protocol-types.ts";
 import { bearerTokenInterceptor, type Token } from "../host/auth/bearer-interceptor.ts";
 
 /** Options for clients that connect through `fetch`. */

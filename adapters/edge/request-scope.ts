@@ -11,13 +11,13 @@ import { type LoadBalancing, resolveStrategy, type Strategy } from "../../src/pl
 import { type Ports, sleep } from "../../src/ports.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import { anyone } from "../../src/run/record.ts";
-import type { BoundRequest } from "../../src/run/runner.ts";
+import type { BoundRequest } from "../../src/run/runner-interface.ts";
 import { rethrowAsServiceError } from "../../src/run/store/transient-errors.ts";
-import type { Dialer, WorkerEndpoint } from "../../src/run/worker-protocol.ts";
+import type { Dialer, WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../src/service/runs-service.ts";
 import type { WebhookSettings } from "../../src/service/webhooks/webhooks.ts";
 import { metricNames } from "../../src/telemetry/metrics/metric-definitions.ts";
-import type { Metrics } from "../../src/telemetry/metrics/metrics.ts";
+import type { Metrics } from "../../src/telemetry/metrics/metrics-interface.ts";
 import { otelSpans } from "../../src/telemetry/tracing/otel-spans.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
 import { Worker } from "../../src/worker/worker.ts";

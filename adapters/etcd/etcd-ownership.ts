@@ -2,7 +2,7 @@
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { type Ports, sleep, systemPorts } from "../../src/ports.ts";
 import { checkZone } from "../../src/run/ids.ts";
-import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../../src/run/peer-ownership.ts";
+import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../../src/run/peer-ownership-interface.ts";
 import { FailoverClient } from "./failover-client.ts";
 import { FinishedRunCleaner } from "./finished-run-cleaner.ts";
 import { KeyLayout, type OwnedRun } from "./key-layout.ts";

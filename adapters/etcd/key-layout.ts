@@ -4,7 +4,7 @@
  */
 import { AgentmaticError } from "../../src/errors.ts";
 import type { EtcdEntry, Range } from "../../src/rpc/etcd-client.ts";
-import type { PeerProcess } from "../../src/run/peer-ownership.ts";
+import type { PeerProcess } from "../../src/run/peer-ownership-interface.ts";
 
 /** The worker assigned to a run attempt. */
 export interface AttemptAssignment {

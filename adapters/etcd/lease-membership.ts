@@ -2,7 +2,7 @@
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
 import type { Guard } from "../../src/rpc/etcd-client.ts";
-import type { PeerProcess } from "../../src/run/peer-ownership.ts";
+import type { PeerProcess } from "../../src/run/peer-ownership-interface.ts";
 import type { FailoverClient } from "./failover-client.ts";
 import { type KeyLayout, processFromText, processToText } from "./key-layout.ts";
 

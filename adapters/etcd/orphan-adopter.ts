@@ -5,7 +5,7 @@ import { AgentmaticError } from "../../src/errors.ts";
 import { hashKey } from "../../src/placement/hash-ring.ts";
 import type { Ports } from "../../src/ports.ts";
 import type { EtcdEntry } from "../../src/rpc/etcd-client.ts";
-import type { PeerProcess } from "../../src/run/peer-ownership.ts";
+import type { PeerProcess } from "../../src/run/peer-ownership-interface.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../src/util/backoff.ts";
 import type { FailoverClient } from "./failover-client.ts";
 import { type KeyLayout, processFromText, runFromEntry } from "./key-layout.ts";

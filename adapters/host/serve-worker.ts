@@ -9,7 +9,7 @@ import { createOperationsApp, type Health } from "../../src/http/health-and-metr
 import { sleep } from "../../src/ports.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import { workerRoutes } from "../../src/rpc/worker/routes.ts";
-import type { WorkerEndpoint } from "../../src/run/worker-protocol.ts";
+import type { WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
 import { RunExpiry } from "../../src/savers/retention/run-expiry.ts";
 import { ThreadExpiry } from "../../src/savers/retention/thread-expiry.ts";
 import { metricNames, workerServiceName } from "../../src/telemetry/metrics/metric-definitions.ts";

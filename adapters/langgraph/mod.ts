@@ -17,4 +17,4 @@ export {
   importThreads,
 } from "./import/import-threads.ts";
 export { openSource, type SourceOptions } from "./import/open-source-database.ts";
-export type { Source } from "./import/source-database.ts";
+export type { Source } from "./import/source-database-interface.ts";

@@ -22,7 +22,7 @@ import {
   type ThreadsQuery,
   type WriteResult,
 } from "../../src/checkpoint/saver.ts";
-import type { SearchIndex } from "../../src/checkpoint/search-index.ts";
+import type { SearchIndex } from "../../src/checkpoint/search-index-interface.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
 import { parseRegion } from "../../src/checkpoint/store-region.ts";
 import { AgentmaticError, checkNames } from "../../src/errors.ts";
@@ -33,8 +33,8 @@ import {
   type DocumentsQuery,
   maxDocumentsPerQuery,
   type StoredDocument,
-} from "../../src/run/store/document-store.ts";
-import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store/run-store.ts";
+} from "../../src/run/store/document-store-interface.ts";
+import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store/run-store-interface.ts";
 import { environment } from "../host/config/environment.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/hot-reload.ts";
 import { BatchedCommit, checkClaimer, checkWrite } from "./batching/parameters.ts";

@@ -30,12 +30,12 @@ import {
   type DocumentsQuery,
   maxDocumentsPerQuery,
   type StoredDocument,
-} from "../../src/run/store/document-store.ts";
-import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store/run-store.ts";
+} from "../../src/run/store/document-store-interface.ts";
+import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store/run-store-interface.ts";
 import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
 import { checkPrefix } from "./connection/config.ts";
 import { ScriptClient } from "./connection/script-client.ts";
-import type { Transport } from "./connection/transport.ts";
+import type { Transport } from "./connection/transport-interface.ts";
 import { type Durability, durabilities } from "./durability-check.ts";
 import { admit } from "./operations/admission.ts";
 import * as checkpoints from "./operations/checkpoints.ts";

@@ -8,7 +8,7 @@ import { checkId, checkZone } from "../../src/run/ids.ts";
 import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
 import { ScriptBatcher } from "./connection/script-batcher.ts";
 import type { ScriptCallOptions, ScriptClient } from "./connection/script-client.ts";
-import type { Reply } from "./connection/transport.ts";
+import type { Reply } from "./connection/transport-interface.ts";
 import { checkServer, type Durability } from "./durability-check.ts";
 import { makeKeys, type RedisKeys } from "./keys.ts";
 import { commitFinalSteps, commitSteps } from "./lua/fast-path-commits.ts";

@@ -35,14 +35,14 @@ import {
   type DocumentsQuery,
   maxDocumentsPerQuery,
   type StoredDocument,
-} from "../../src/run/store/document-store.ts";
+} from "../../src/run/store/document-store-interface.ts";
 import {
   type Admission,
   type Admitted,
   type Member,
   maxRunsPerQuery,
   type RunQuery,
-} from "../../src/run/store/run-store.ts";
+} from "../../src/run/store/run-store-interface.ts";
 import { environment } from "../host/config/environment.ts";
 import { BucketClient } from "./connection/bucket-client.ts";
 import { checkBucket, checkEndpoint, checkPrefix, endpointOf, fromEnvironment, parseUrl } from "./connection/config.ts";

@@ -27,7 +27,7 @@ import {
   threadQueryMax,
   type WriteResult,
 } from "../../src/checkpoint/saver.ts";
-import type { SearchIndex } from "../../src/checkpoint/search-index.ts";
+import type { SearchIndex } from "../../src/checkpoint/search-index-interface.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
 import { parseRegion } from "../../src/checkpoint/store-region.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
@@ -39,14 +39,14 @@ import {
   type DocumentsQuery,
   maxDocumentsPerQuery,
   type StoredDocument,
-} from "../../src/run/store/document-store.ts";
+} from "../../src/run/store/document-store-interface.ts";
 import {
   type Admission,
   type Admitted,
   type Member,
   maxRunsPerQuery,
   type RunQuery,
-} from "../../src/run/store/run-store.ts";
+} from "../../src/run/store/run-store-interface.ts";
 import { environment } from "../host/config/environment.ts";
 import { SqlSearchIndex } from "../host/search/sql-search-index.ts";
 import { type Job, WriteQueue } from "./batching/write-queue.ts";

@@ -6,7 +6,7 @@ import { checkNames, invalid, type OptionNames } from "../errors.ts";
 import { Send } from "../graph/command.ts";
 import { END, START } from "../graph/execution-plan.ts";
 import type { JsonSchema, StandardSchema } from "../graph/standard-schema.ts";
-import { ephemeral } from "../graph/state/builtin-channels.ts";
+import { ephemeral } from "../graph/state/specialized-channels.ts";
 import type { Channel, StateOf } from "../graph/state/channels.ts";
 import { type AgentMessage, createConversationChannel, type MessagesUpdate } from "./messages.ts";
 import {

@@ -9,8 +9,8 @@ import { isRemoval, messagesReducer, type RemoveMessage } from "../graph/state/m
 import type { EventKind } from "../run/events/run-event.ts";
 import { graphRefOf } from "../run/graph-version.ts";
 import type { RunRecord } from "../run/record.ts";
-import type { RunHandle, Runner } from "../run/runner.ts";
-import { liveRuns } from "../run/store/run-store.ts";
+import type { RunHandle, Runner } from "../run/runner-interface.ts";
+import { liveRuns } from "../run/store/run-store-interface.ts";
 import { readActiveWaits } from "../waits/wait-status.ts";
 import { buildWakeRequest } from "../waits/wake-run.ts";
 import { type ChatConversation, messagesOf, messageWrites } from "./stored-conversation.ts";

@@ -1,6 +1,6 @@
 import type { AgentMessage } from "../agent/messages.ts";
 import type { OpenInterrupt } from "../checkpoint/stored-interrupts.ts";
-import type { MessageChunk } from "../run/events/message-chunk.ts";
+import type { MessageChunk } from "../run/events/message-chunk-type.ts";
 import type { Decision } from "./parse-chat-submission.ts";
 import type { UIChunk } from "./ui-chunk-log.ts";
 import {

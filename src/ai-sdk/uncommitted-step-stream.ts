@@ -1,4 +1,4 @@
-import type { MessageChunk } from "../run/events/message-chunk.ts";
+import type { MessageChunk } from "../run/events/message-chunk-type.ts";
 import type { UIChunk } from "./ui-chunk-log.ts";
 import type { MessagePart } from "./ui-parts.ts";
 

@@ -27,11 +27,11 @@ import { checkCopy, checkId } from "../run/ids.ts";
 import type { JsonObject } from "../run/request/json.ts";
 import type { SignalOptions, SignalReceipt } from "../run/request/signal-request.ts";
 import { checkCount, checkObject } from "../run/request/validation.ts";
-import type { BoundRequest, RunHandle, Runner } from "../run/runner.ts";
+import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
-import type { GraphRef, RunEnd } from "../run/worker-protocol.ts";
-import { installedSpans } from "../telemetry/tracing/spans.ts";
-import type { Mutable } from "../util/mutable.ts";
+import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
+import { installedSpans } from "../telemetry/tracing/tracing-interface.ts";
+import type { Mutable } from "../util/mutable-type.ts";
 import type { GraphWaits } from "./continue-waiting-runs.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import {

@@ -5,7 +5,7 @@ import { invalid } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import type { RunKind } from "../run/record.ts";
 import { isObject } from "../run/request/validation.ts";
-import type { RunRequest } from "../run/runner.ts";
+import type { RunRequest } from "../run/runner-interface.ts";
 
 export type EncodedRunInput = Pick<RunRequest, "kind" | "input" | "whole">;
 

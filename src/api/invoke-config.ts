@@ -10,8 +10,8 @@ import type { RunControl } from "../run/lifecycle/graceful-stop-control.ts";
 import type { Priority, ResidencyRule } from "../run/record.ts";
 import { checkSettings, type Durability, type RunSettings } from "../run/request/run-settings.ts";
 import { checkObject, checkOneOf, checkSignal, isObject } from "../run/request/validation.ts";
-import { type BoundRequest, type WhenBusy, whenBusyNames } from "../run/runner.ts";
-import type { RunContext } from "../run/worker-protocol.ts";
+import { type BoundRequest, type WhenBusy, whenBusyNames } from "../run/runner-interface.ts";
+import type { RunContext } from "../run/worker-protocol-types.ts";
 
 /** Identifies a thread, checkpoint or subgraph in LangGraph.js style. Other keys are merged into `ctx.context`. */
 export interface Configurable {

@@ -9,7 +9,7 @@ import { INTERRUPT, type Plan } from "../graph/execution-plan.ts";
 import type { ChannelSpec, StateOf } from "../graph/state/channels.ts";
 import { fromRunErrorValue } from "../run/error-cause.ts";
 import { isObject } from "../run/request/validation.ts";
-import type { LiveEnd, RunEnd } from "../run/worker-protocol.ts";
+import type { LiveEnd, RunEnd } from "../run/worker-protocol-types.ts";
 import type { InvokeConfig } from "./invoke-config.ts";
 
 /** The graph's output. If the run was interrupted, `__interrupt__` lists the pending interrupts. */

@@ -1,7 +1,7 @@
 /** Builds the state snapshots that `getState` returns. They include the fields that LangGraph.js has. */
 import { type CheckpointSource, decodeBody, sendTargets } from "../checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
-import { isDone } from "../checkpoint/commit-data.ts";
+import { isDone } from "../checkpoint/commit-types.ts";
 import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
 import {
   type OpenInterrupt,

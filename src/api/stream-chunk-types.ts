@@ -2,7 +2,7 @@
 import type { OpenInterrupt } from "../checkpoint/stored-interrupts.ts";
 import type { ErrorValue } from "../errors.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "../graph/state/channels.ts";
-import type { MessageChunk } from "../run/events/message-chunk.ts";
+import type { MessageChunk } from "../run/events/message-chunk-type.ts";
 import type { NoticeKind } from "../run/events/run-event.ts";
 import type { StateSnapshot } from "./state-snapshot.ts";
 import type { StreamConfig, StreamMode } from "./stream-chunks.ts";

@@ -1,7 +1,7 @@
 /** Applies a commit to a cached checkpoint, giving the same result as reading it back from the saver. */
 
 import { compareWrites } from "./code-point-order.ts";
-import type { EncodedValues, NewCheckpoint, TaskWrites } from "./commit-data.ts";
+import type { EncodedValues, NewCheckpoint, TaskWrites } from "./commit-types.ts";
 import type { Commit, StoredCheckpoint } from "./saver.ts";
 
 /** Returns undefined if the commit references data that `before` does not contain. */

@@ -2,7 +2,7 @@
  * Compares strings by code point, matching SQLite and the Postgres "C" collation. JavaScript's `<` compares UTF-16
  * units, which puts U+1F600 before U+FFFD.
  */
-import type { TaskWrites } from "./commit-data.ts";
+import type { TaskWrites } from "./commit-types.ts";
 
 export function compareCodePoints(a: string, b: string): number {
   const length = Math.min(a.length, b.length);

@@ -1,6 +1,6 @@
 /** The maintenance part of the `Saver` interface: export, pruning and expiry. */
-import type { ThreadHead } from "../run/store/thread-claim.ts";
-import type { NewCheckpoint, TaskWrites } from "./commit-data.ts";
+import type { ThreadHead } from "../run/store/thread-claim-types.ts";
+import type { NewCheckpoint, TaskWrites } from "./commit-types.ts";
 
 /** A raw commit, containing only the values that it wrote itself. */
 export interface StoredCommit {

@@ -16,15 +16,15 @@
  */
 import type { AgentmaticError } from "../errors.ts";
 import type { RunOutcome, RunRecord, RunStatus } from "../run/record.ts";
-import type { DocumentStore } from "../run/store/document-store.ts";
-import type { Admission, Admitted, RunStore } from "../run/store/run-store.ts";
-import type { Claimer, Fence, Taken, ThreadHead } from "../run/store/thread-claim.ts";
-import type { NewCheckpoint, TaskWrites } from "./commit-data.ts";
+import type { DocumentStore } from "../run/store/document-store-interface.ts";
+import type { Admission, Admitted, RunStore } from "../run/store/run-store-interface.ts";
+import type { Claimer, Fence, Taken, ThreadHead } from "../run/store/thread-claim-types.ts";
+import type { NewCheckpoint, TaskWrites } from "./commit-types.ts";
 import type { HistoryStore } from "./history-maintenance-interface.ts";
-import type { SearchIndex } from "./search-index.ts";
+import type { SearchIndex } from "./search-index-interface.ts";
 
-export type { Fence, ThreadHead } from "../run/store/thread-claim.ts";
-export type { EncodedValues, NewCheckpoint, TaskWriteKind, TaskWrites } from "./commit-data.ts";
+export type { Fence, ThreadHead } from "../run/store/thread-claim-types.ts";
+export type { EncodedValues, NewCheckpoint, TaskWriteKind, TaskWrites } from "./commit-types.ts";
 
 export type {
   CommitsQuery,

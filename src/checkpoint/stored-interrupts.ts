@@ -1,9 +1,9 @@
 /** Decodes interrupts and resume values from a checkpoint's pending writes. */
 
-import type { RunEnd } from "../run/worker-protocol.ts";
+import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { decodeValue } from "./codec/state-codec.ts";
 import { requireItemsWithIds } from "./codec/validate-checkpoint-body.ts";
-import { isDone } from "./commit-data.ts";
+import { isDone } from "./commit-types.ts";
 import type { StoredCheckpoint, TaskWrites } from "./saver.ts";
 
 /** What ends an interrupt without an answer: `ctx.sleep`, `ctx.waitForSignal`, or the interrupt's own timeout. */

@@ -4,12 +4,12 @@ import type { Discovery } from "../placement/worker-discovery.ts";
 import type { Ports } from "../ports.ts";
 import type { EnforcementPoint } from "../residency/enforcement-points.ts";
 import type { Zones } from "../residency/zones.ts";
-import type { Ownership } from "../run/peer-ownership.ts";
+import type { Ownership } from "../run/peer-ownership-interface.ts";
 import type { RunRecord } from "../run/record.ts";
-import type { RunHandle } from "../run/runner.ts";
-import type { Dialer, GraphRef } from "../run/worker-protocol.ts";
-import type { Metrics } from "../telemetry/metrics/metrics.ts";
-import type { Spans } from "../telemetry/tracing/spans.ts";
+import type { RunHandle } from "../run/runner-interface.ts";
+import type { Dialer, GraphRef } from "../run/worker-protocol-types.ts";
+import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
+import type { Spans } from "../telemetry/tracing/tracing-interface.ts";
 import type { QueueOptions } from "./queue/limits.ts";
 
 export interface CoordinatorOptions {

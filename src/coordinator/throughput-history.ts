@@ -1,7 +1,7 @@
 import type { Clock } from "../ports.ts";
 import type { RunStatus } from "../run/record.ts";
 import type { ActivitySample } from "../run/runs-api.ts";
-import type { Mutable } from "../util/mutable.ts";
+import type { Mutable } from "../util/mutable-type.ts";
 
 const intervalMs = 5_000;
 const maxSamples = 60;

@@ -18,7 +18,7 @@ import {
 import { finalWrites } from "../graph/nodes/entrypoint-result.ts";
 import type { NodeContext } from "../graph/nodes/node-context.ts";
 import { draftNode, type NodeOptions } from "../graph/nodes/node-options.ts";
-import { ephemeral } from "../graph/state/builtin-channels.ts";
+import { ephemeral } from "../graph/state/specialized-channels.ts";
 import type { Cache } from "../policy/cache.ts";
 
 export interface FunctionalOptions

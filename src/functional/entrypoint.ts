@@ -12,7 +12,7 @@ import type { NodeContext } from "../graph/nodes/node-context.ts";
 import type { ChannelSpec } from "../graph/state/channels.ts";
 import type { Ports } from "../ports.ts";
 import type { EventKind } from "../run/events/run-event.ts";
-import type { RunHandle } from "../run/runner.ts";
+import type { RunHandle } from "../run/runner-interface.ts";
 import { buildEntrypointPlan, type FunctionalOptions } from "./entrypoint-plan.ts";
 
 /** Options for `entrypoint`. */

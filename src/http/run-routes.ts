@@ -28,7 +28,7 @@ import type {
 } from "../run/runs-api.ts";
 import { type PolledRuns, startPollers } from "../run/runs-api.ts";
 import { dataApiOf } from "../run/thread-search-and-store-api.ts";
-import type { RunContext } from "../run/worker-protocol.ts";
+import type { RunContext } from "../run/worker-protocol-types.ts";
 import { checkCsrf } from "./csrf.ts";
 import { toErrorResponse } from "./error-response.ts";
 import { longPoll } from "./long-poll.ts";

@@ -22,12 +22,12 @@ import { StallDetector } from "../run/lifecycle/stall-detector.ts";
 import { deadState, end as endState, handOff, isPoison, requestCancel } from "../run/lifecycle/state-transitions.ts";
 import { currentGraph, isTerminal, type ResidencyRule, type RunRecord, type RunState } from "../run/record.ts";
 import { makeSpec } from "../run/request/run-spec.ts";
-import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner.ts";
-import type { Admitted } from "../run/store/run-store.ts";
+import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
+import type { Admitted } from "../run/store/run-store-interface.ts";
 import { annotateAcceptedError, annotateAdmissionError, isInfrastructureError } from "../run/store/transient-errors.ts";
-import type { RunEnd } from "../run/worker-protocol.ts";
-import { installedMetrics } from "../telemetry/metrics/metrics.ts";
-import { installedSpans } from "../telemetry/tracing/spans.ts";
+import type { RunEnd } from "../run/worker-protocol-types.ts";
+import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
+import { installedSpans } from "../telemetry/tracing/tracing-interface.ts";
 import { EventBuffer } from "./event-buffer.ts";
 import { ThreadPoller } from "./thread-poller.ts";
 

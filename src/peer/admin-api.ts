@@ -1,6 +1,6 @@
 /** The administration API of a peer cluster. Any peer can serve it. */
 import type { MemberId, Role } from "../raft/types.ts";
-import type { PeerProcess } from "../run/peer-ownership.ts";
+import type { PeerProcess } from "../run/peer-ownership-interface.ts";
 
 /** The current load of a process. It is sent with heartbeats and never written to the Raft log. */
 export interface PeerLoad {

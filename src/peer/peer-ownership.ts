@@ -1,7 +1,7 @@
 /** Implements `Ownership` by proposing commands to the Raft log. */
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Logger } from "../ports.ts";
-import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../run/peer-ownership.ts";
+import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../run/peer-ownership-interface.ts";
 import type { ConsensusHealth } from "./consensus-health.ts";
 import type { Proposer } from "./proposer.ts";
 import type { OwnershipCommand } from "./state/commands.ts";

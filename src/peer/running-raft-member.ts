@@ -13,7 +13,7 @@ import type { Proposer } from "./proposer.ts";
 import { RaftDriver, type Timing } from "./raft-driver.ts";
 import type { OwnershipStateMachine } from "./state/ownership-state-machine.ts";
 import { PeerNetwork } from "./transport/peer-network.ts";
-import type { Hello, PeerDialer } from "./transport/protocol.ts";
+import type { Hello, PeerDialer } from "./transport/peer-protocol-types.ts";
 
 export interface ActiveMemberOptions {
   readonly hello: Hello;

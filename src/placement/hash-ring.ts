@@ -1,5 +1,5 @@
 /** A hash ring: each worker has many points on it, and a thread belongs to the worker of the next point. */
-import type { WorkerView } from "./worker-view.ts";
+import type { WorkerView } from "./placement-input-types.ts";
 
 /** Virtual nodes per worker, enough to keep each worker's share within about 10% of the mean. */
 const pointsPerWorker = 128;

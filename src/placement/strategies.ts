@@ -1,7 +1,7 @@
 /** Load balancing: which of the workers that pass every filter gets the run. */
 import { invalid } from "../errors.ts";
 import { HashRing } from "./hash-ring.ts";
-import type { Placeable, WorkerView } from "./worker-view.ts";
+import type { Placeable, WorkerView } from "./placement-input-types.ts";
 
 /** Chooses a worker for a run. */
 export interface Strategy {

@@ -4,7 +4,7 @@ import { AgentmaticError } from "../errors.ts";
 import { allowsRegion, formatRegions } from "../residency/rule.ts";
 import { servesVersion } from "../run/graph-version.ts";
 import { zoneOf } from "../run/ids.ts";
-import type { Placeable, WorkerView } from "./worker-view.ts";
+import type { Placeable, WorkerView } from "./placement-input-types.ts";
 
 export interface Filter {
   readonly name: string;

@@ -2,7 +2,7 @@
 import { AgentmaticError } from "../errors.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { metricNames } from "../telemetry/metrics/metric-definitions.ts";
-import type { Metrics } from "../telemetry/metrics/metrics.ts";
+import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import { allowsRegion, formatRegions } from "./rule.ts";
 
 /**

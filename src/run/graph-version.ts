@@ -3,7 +3,7 @@
  * tools, as in `2+tools.9f3c…`, so that placement only matches workers with the caller's tools and approval settings.
  * Checkpoints and `migrate` use the base version, because changing a tool does not change the shape of the state.
  */
-import type { GraphRef } from "./worker-protocol.ts";
+import type { GraphRef } from "./worker-protocol-types.ts";
 
 const toolsSuffix = /\+tools\.([0-9a-f]{16})$/;
 

@@ -9,12 +9,12 @@ import type { Priority, ResidencyRule, RunKind, RunStatus } from "./record.ts";
 import type { CallerContext } from "./request/caller-context.ts";
 import type { Json, JsonObject } from "./request/json.ts";
 import type { RunSettings } from "./request/run-settings.ts";
-import type { RunsPage, RunView } from "./run-view.ts";
-import type { WhenBusy } from "./runner.ts";
+import type { RunsPage, RunView } from "./run-response-types.ts";
+import type { WhenBusy } from "./runner-interface.ts";
 import type { DataApi } from "./thread-search-and-store-api.ts";
-import type { RunContext, RunEnd, WorkerInfo } from "./worker-protocol.ts";
+import type { RunContext, RunEnd, WorkerInfo } from "./worker-protocol-types.ts";
 
-export type { RunsPage, RunView, RunWait, WaitReason } from "./run-view.ts";
+export type { RunsPage, RunView, RunWait, WaitReason } from "./run-response-types.ts";
 
 export interface MoveOptions {
   /** Default: the newest version that a worker serves and that can continue the run. */

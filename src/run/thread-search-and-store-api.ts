@@ -5,7 +5,7 @@ import type { RunStatus } from "./record.ts";
 import type { CallerContext } from "./request/caller-context.ts";
 import type { JsonObject } from "./request/json.ts";
 import type { SignalReceipt, SignalRequest } from "./request/signal-request.ts";
-import type { RunsPage } from "./run-view.ts";
+import type { RunsPage } from "./run-response-types.ts";
 import type { InspectionApi } from "./timeline-and-graph-api.ts";
 
 export interface DataRequest {

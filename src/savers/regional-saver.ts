@@ -28,8 +28,8 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import { checkZoneName, zoneOf, zoneSeparator } from "../run/ids.ts";
 import type { RunRecord, RunState } from "../run/record.ts";
 import { joinStoreIds } from "../run/store/check-same-store.ts";
-import type { DocumentPut, DocumentsQuery, StoredDocument } from "../run/store/document-store.ts";
-import type { Admission, Admitted, Member, RunQuery } from "../run/store/run-store.ts";
+import type { DocumentPut, DocumentsQuery, StoredDocument } from "../run/store/document-store-interface.ts";
+import type { Admission, Admitted, Member, RunQuery } from "../run/store/run-store-interface.ts";
 
 /** Combines one store per residency zone into a single saver. An ID such as `eu::t1` selects the zone. */
 export class RegionalSaver implements Saver {

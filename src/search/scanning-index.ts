@@ -6,14 +6,14 @@ import {
   type SearchIndex,
   type SearchQuery,
   type ThreadHit,
-} from "../checkpoint/search-index.ts";
+} from "../checkpoint/search-index-interface.ts";
 import { AgentmaticError } from "../errors.ts";
 import { isPlaceholderRun } from "../run/lifecycle/placeholder-runs.ts";
 import { isTerminal, type RunRecord, type RunStatus } from "../run/record.ts";
 import { metadataTerms } from "../run/request/metadata.ts";
 import { eachDocument } from "../run/store/document-operations.ts";
 import { threadOf } from "../run/store/langgraph-thread-ids.ts";
-import { eachRun } from "../run/store/run-store.ts";
+import { eachRun } from "../run/store/run-store-interface.ts";
 import {
   decodeThreadRecord,
   loadThreadRecord,

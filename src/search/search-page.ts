@@ -7,7 +7,7 @@ import {
   type SearchHit,
   type SearchIndex,
   type SearchQuery,
-} from "../checkpoint/search-index.ts";
+} from "../checkpoint/search-index-interface.ts";
 import { invalid } from "../errors.ts";
 import { checkId, zoned, zoneOf } from "../run/ids.ts";
 import { checkMetadata, metadataTerms } from "../run/request/metadata.ts";

@@ -5,7 +5,7 @@
 
 import { moveRun } from "../run/move-run-to-version.ts";
 import type { ResidencyRule } from "../run/record.ts";
-import type { BoundRequest } from "../run/runner.ts";
+import type { BoundRequest } from "../run/runner-interface.ts";
 import type { RuledRuns, RunsApi } from "../run/runs-api.ts";
 import { rethrowAsServiceError } from "../run/store/transient-errors.ts";
 import { type DataApi, interceptDataCalls } from "../run/thread-search-and-store-api.ts";

@@ -8,7 +8,7 @@ import {
   maxDocumentsPerQuery,
   readDocument,
   type StoredDocument,
-} from "../run/store/document-store.ts";
+} from "../run/store/document-store-interface.ts";
 
 export interface DocumentEntry<T> {
   readonly key: string;

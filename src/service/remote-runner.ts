@@ -13,10 +13,10 @@ import { type DeliveryOptions, pickDelivery } from "../run/events/delivery-optio
 import { EventBacklog, eventBytes, waitForBoth } from "../run/events/event-backlog.ts";
 import type { EventKind, RunEvent } from "../run/events/run-event.ts";
 import { cancelOnAbort } from "../run/lifecycle/abort-signal.ts";
-import type { BoundRequest, RunHandle, Runner } from "../run/runner.ts";
+import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
 import type { JoinedEvent, RunResult, RunsApi } from "../run/runs-api.ts";
 import { annotateAcceptedError } from "../run/store/transient-errors.ts";
-import type { RunEnd } from "../run/worker-protocol.ts";
+import type { RunEnd } from "../run/worker-protocol-types.ts";
 
 /** Backpressure starts when this many events are unread. */
 const maxUnreadEvents = 256;

@@ -3,7 +3,7 @@
 import { decodeBody, selectOutputValues, sendTargets } from "../checkpoint/checkpoint-body.ts";
 import { toJson } from "../checkpoint/codec/plain-json.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
-import { isDone } from "../checkpoint/commit-data.ts";
+import { isDone } from "../checkpoint/commit-types.ts";
 import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import { decodeValues } from "../checkpoint/load-run-result.ts";
@@ -16,7 +16,7 @@ import { currentGraph } from "../run/record.ts";
 import type { Json, JsonObject } from "../run/request/json.ts";
 import { isObject } from "../run/request/validation.ts";
 import type { InterruptView, JoinedEvent, RunResult, RunView, ThreadState } from "../run/runs-api.ts";
-import type { RunEnd } from "../run/worker-protocol.ts";
+import type { RunEnd } from "../run/worker-protocol-types.ts";
 import type { FeedEvent } from "./events/feed-reader.ts";
 
 export function runView({ spec, state, active }: RunRecord): RunView {

@@ -20,7 +20,7 @@ import { currentGraph, isTerminal, type RunRecord } from "../run/record.ts";
 import { normalizeContext } from "../run/request/caller-context.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/validation.ts";
-import { type BoundRequest, whenBusyNames } from "../run/runner.ts";
+import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import type {
   CheckpointRef,
   FleetStatus,
@@ -54,7 +54,7 @@ import {
   withRetryThreadId,
 } from "../run/store/transient-errors.ts";
 import type { DataApi } from "../run/thread-search-and-store-api.ts";
-import type { RunEnd } from "../run/worker-protocol.ts";
+import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { deleteExpiredItems } from "../store/item-record.ts";
 import { Poller } from "../util/poller.ts";
 import { type CallerRule, createCallerApi } from "./caller-residency-wrapper.ts";

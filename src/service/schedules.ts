@@ -11,7 +11,7 @@ import { isResidencyShorthand } from "../run/request/caller-context.ts";
 import { normalizeScheduledRun, scheduledRunId } from "../run/request/scheduled-run.ts";
 import { checkContext, checkCount } from "../run/request/validation.ts";
 import type { RunsApi, ScheduleRequest, ScheduleView } from "../run/runs-api.ts";
-import type { DocumentStore } from "../run/store/document-store.ts";
+import type { DocumentStore } from "../run/store/document-store-interface.ts";
 import { isInfrastructureError } from "../run/store/transient-errors.ts";
 import { Poller } from "../util/poller.ts";
 import { DocumentCollection, type DocumentEntry } from "./document-collection.ts";

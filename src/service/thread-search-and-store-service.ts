@@ -3,7 +3,7 @@
 import { decodeBody } from "../checkpoint/checkpoint-body.ts";
 import { findCompanionThread } from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import type { ThreadHit } from "../checkpoint/search-index.ts";
+import type { ThreadHit } from "../checkpoint/search-index-interface.ts";
 import { runNotFound, threadBusy } from "../checkpoint/store-errors.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
@@ -17,10 +17,10 @@ import type { JsonObject } from "../run/request/json.ts";
 import { checkMetadata, definedEntries, metadataTerms } from "../run/request/metadata.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import { checkContext, checkOneOf } from "../run/request/validation.ts";
-import type { RunsPage, RunView } from "../run/run-view.ts";
+import type { RunsPage, RunView } from "../run/run-response-types.ts";
 import { retryOnConflict } from "../run/store/document-operations.ts";
 import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
-import { activeRun } from "../run/store/run-store.ts";
+import { activeRun } from "../run/store/run-store-interface.ts";
 import {
   decodeThreadRecord,
   deleteThreadRecord,

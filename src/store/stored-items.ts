@@ -3,7 +3,7 @@
 import { checkTenant } from "../auth/tenant-isolation.ts";
 import { compareCodePoints } from "../checkpoint/code-point-order.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import type { SearchIndex } from "../checkpoint/search-index.ts";
+import type { SearchIndex } from "../checkpoint/search-index-interface.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { allowsRegion, intersectRules } from "../residency/rule.ts";
@@ -11,7 +11,7 @@ import type { ResidencyRule } from "../run/record.ts";
 import { checkJsonObject } from "../run/request/metadata.ts";
 import { checkCount } from "../run/request/validation.ts";
 import { eachDocument, retryOnConflict } from "../run/store/document-operations.ts";
-import type { StoredDocument } from "../run/store/document-store.ts";
+import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import type {
   ItemRequest,

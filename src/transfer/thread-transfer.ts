@@ -6,7 +6,7 @@ import { type Ports, systemPorts } from "../ports.ts";
 import { ThreadRules } from "../residency/thread-rules.ts";
 import { checkCopy, newRunId, zoneOf } from "../run/ids.ts";
 import { langgraphThread } from "../run/store/langgraph-thread-ids.ts";
-import type { ExportRecord } from "./export/export-record.ts";
+import type { ExportRecord } from "./export/export-record-types.ts";
 import { parseRecord, serializeRecord } from "./export/json-lines.ts";
 import { readThread } from "./export/read-thread.ts";
 import { type ImportedThread, type ImportOptions, writeThread } from "./import/write-thread.ts";

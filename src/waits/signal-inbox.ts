@@ -7,7 +7,7 @@ import type { Ports } from "../ports.ts";
 import { checkName } from "../run/ids.ts";
 import { checkSignalName } from "../run/request/signal-request.ts";
 import { deleteByKey } from "../run/store/document-operations.ts";
-import { type DocumentStore, damagedDocument, type StoredDocument } from "../run/store/document-store.ts";
+import { type DocumentStore, damagedDocument, type StoredDocument } from "../run/store/document-store-interface.ts";
 
 export const inboxPrefix = "signal/";
 export const maxPendingSignals = 100;

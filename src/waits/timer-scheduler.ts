@@ -5,7 +5,7 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports, Timers } from "../ports.ts";
-import type { StoredDocument } from "../run/store/document-store.ts";
+import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { decodeTimer, dueTimeOf, type Timer, timerPrefix } from "../run/store/timer-documents.ts";
 import { Poller } from "../util/poller.ts";
 import { setSignalTimer } from "./send-signal.ts";

@@ -2,7 +2,7 @@
 import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
 import type { Ports } from "../ports.ts";
 import { isTerminal, type RunRecord } from "../run/record.ts";
-import { activeRun, type RunStore } from "../run/store/run-store.ts";
+import { activeRun, type RunStore } from "../run/store/run-store-interface.ts";
 import { awaitsSignal, pendingWaits, raisedWaits, selectEndedWaits, type WaitInterrupt } from "./pending-waits.ts";
 import { SignalInbox } from "./signal-inbox.ts";
 import { wakeRunId } from "./wake-run.ts";

@@ -6,7 +6,7 @@ import { EventBacklog, eventBytes, waitForBoth } from "../run/events/event-backl
 import { concatTokens, unpackTokens } from "../run/events/packed-model-tokens.ts";
 import { maxUnreadBytes, type RunEvent } from "../run/events/run-event.ts";
 import { checkSameStore } from "../run/store/check-same-store.ts";
-import type { RunEnd, StoreRef, ToCoordinator, ToWorker } from "../run/worker-protocol.ts";
+import type { RunEnd, StoreRef, ToCoordinator, ToWorker } from "../run/worker-protocol-types.ts";
 import { TokenWindow } from "./model-token-batching.ts";
 import type { RunSubscriber } from "./run-event-publisher.ts";
 import type { ActiveRun, WorkerSlots } from "./worker-slots.ts";

@@ -11,7 +11,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { compareSuspects, retryModeOf } from "../run/lifecycle/crash-retry-mode.ts";
 import { isTerminal, logNames, type RunRecord } from "../run/record.ts";
-import type { Dispatch } from "../run/worker-protocol.ts";
+import type { Dispatch } from "../run/worker-protocol-types.ts";
 
 /** The first tick also lets the suspects of one crash arrive, so that they can be sorted. */
 const tickMs = 100;

@@ -10,9 +10,9 @@ import { StallDetector } from "../run/lifecycle/stall-detector.ts";
 import { deadState, end as endState, handOff, isPoison } from "../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../run/record.ts";
 import { makeSpec } from "../run/request/run-spec.ts";
-import type { Admitted } from "../run/store/run-store.ts";
+import type { Admitted } from "../run/store/run-store-interface.ts";
 import { annotateAdmissionError } from "../run/store/transient-errors.ts";
-import type { Dispatch, NewRun, RunEnd } from "../run/worker-protocol.ts";
+import type { Dispatch, NewRun, RunEnd } from "../run/worker-protocol-types.ts";
 import type { RunSubscriber } from "./run-event-publisher.ts";
 import type { ActiveRun, WorkerSlots } from "./worker-slots.ts";
 

@@ -2,7 +2,7 @@
 import type { Clock } from "../ports.ts";
 import { allowsRegion } from "../residency/rule.ts";
 import type { ResidencyRule } from "../run/record.ts";
-import type { Replacement } from "../run/worker-protocol.ts";
+import type { Replacement } from "../run/worker-protocol-types.ts";
 
 /** The share of the drain time in which new supersteps start. The rest lets the last one commit. */
 const finishingShare = 0.8;

@@ -16,7 +16,7 @@ import type {
   ToWorker,
   WorkerEndpoint,
   WorkerInfo,
-} from "../run/worker-protocol.ts";
+} from "../run/worker-protocol-types.ts";
 import { CoordinatorSession } from "./coordinator-session.ts";
 import { acceptDirectRun } from "./direct-run-admission.ts";
 import { allocatePermits, turnOf } from "./dispatch-permits.ts";

@@ -1,6 +1,6 @@
 /** Fans out one run's events to its subscribers. */
 import type { EventKind, RunEvent } from "../run/events/run-event.ts";
-import type { RunEnd } from "../run/worker-protocol.ts";
+import type { RunEnd } from "../run/worker-protocol-types.ts";
 
 export interface RunSubscriber {
   event(event: RunEvent): void;

@@ -1,7 +1,7 @@
 /**
  * A worker claims and executes the runs dispatched to it and streams their events. All durable state is in the store.
  */
-import type { WorkerEndpoint } from "../run/worker-protocol.ts";
+import type { WorkerEndpoint } from "../run/worker-protocol-types.ts";
 import { LocalWorkerEndpoint } from "./endpoint.ts";
 import { type WorkerOptions, WorkerSlots } from "./worker-slots.ts";
 

@@ -9,7 +9,7 @@ import { makeSpec } from "../../src/run/request/run-spec.ts";
 import type { DataApi } from "../../src/run/thread-search-and-store-api.ts";
 import { runView } from "../../src/service/response-views.ts";
 import { DataService } from "../../src/service/thread-search-and-store-service.ts";
-import { noMetrics as metrics } from "../../src/telemetry/metrics/metrics.ts";
+import { noMetrics as metrics } from "../../src/telemetry/metrics/metrics-interface.ts";
 
 /** Serves a saver's data without a coordinator, which would start executing the seeded runs. */
 export function openDataApi(

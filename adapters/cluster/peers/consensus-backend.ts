@@ -5,7 +5,7 @@ import type { AgentmaticError } from "../../../src/errors.ts";
 import type { PeerLoad } from "../../../src/peer/admin-api.ts";
 import type { Discovery } from "../../../src/placement/worker-discovery.ts";
 import type { Ports } from "../../../src/ports.ts";
-import type { Ownership } from "../../../src/run/peer-ownership.ts";
+import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
 import type { ResolvedPeerOptions } from "../../host/config/peer-options.ts";
 import type { RaftMetrics } from "../../host/telemetry/metrics-sampler.ts";
 import type { OpenPeerOptions } from "./raft-peer.ts";

@@ -5,7 +5,7 @@ import { invalid } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { regionHeader, unknownRegion } from "../../../src/residency/cross-zone/redacted-runs.ts";
 import { workerClient } from "../../../src/rpc/worker/client.ts";
-import type { Dialer, RemoteWorker } from "../../../src/run/worker-protocol.ts";
+import type { Dialer, RemoteWorker } from "../../../src/run/worker-protocol-types.ts";
 import { bearerTokenInterceptor, headerInterceptor, type Token } from "../../host/auth/bearer-interceptor.ts";
 import { type ClientTls, checkTls } from "../../host/auth/tls.ts";
 import { defaultMaxMessageBytes } from "../../host/server/rpc-server.ts";

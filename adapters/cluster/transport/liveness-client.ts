@@ -1,5 +1,5 @@
 /** Subscribes to a worker's liveness thread, which reports while a graph node blocks the worker's event loop. */
-import type { WorkerInfo } from "../../../src/run/worker-protocol.ts";
+import type { WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
 import { connect } from "./connect-socket.ts";
 

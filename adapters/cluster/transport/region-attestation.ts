@@ -2,7 +2,7 @@
 
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
-import type { RemoteWorker, ToCoordinator, WorkerInfo } from "../../../src/run/worker-protocol.ts";
+import type { RemoteWorker, ToCoordinator, WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 import { verifyRegion } from "../../host/auth/certificate-region.ts";
 import { createJwtVerifier, type JwtIssuer, regionClaim } from "../../host/auth/jwt.ts";
 

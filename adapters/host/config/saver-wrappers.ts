@@ -20,7 +20,7 @@ export async function loadSaverWrapper(
   const { [keysName]: keys, [minBytesName]: minBytes } = env;
   if (keys === undefined && minBytes === undefined) return (saver) => saver;
   const { compressed, encrypted, KeyRing } = await import("../../../src/savers/mod.ts");
-  const { transformsOf } = await import("../../../src/savers/transform/content-transform.ts");
+  const { transformsOf } = await import("../../../src/savers/transform/content-transform-interface.ts");
   if (keys?.trim() === "") throw invalid(keysName, "is empty");
   const ring = keys === undefined ? undefined : KeyRing.parse(keys, keysName);
   if (minBytes !== undefined && !/^\d{1,9}$/.test(minBytes)) {

@@ -11,13 +11,13 @@ import {
   type SearchIndex,
   type SearchQuery,
   type ThreadHit,
-} from "../../../src/checkpoint/search-index.ts";
+} from "../../../src/checkpoint/search-index-interface.ts";
 import { zoned } from "../../../src/run/ids.ts";
 import { importGraph, invokeGraph } from "../../../src/run/lifecycle/placeholder-runs.ts";
 import type { RunStatus } from "../../../src/run/record.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
 import type { ThreadStatus } from "../../../src/run/thread-search-and-store-api.ts";
-import type { SearchDialect, SearchParameters } from "./search-dialect.ts";
+import type { SearchDialect, SearchParameters } from "./sql-dialect-interface.ts";
 
 /** A filter with fewer matches than this has them sorted. */
 const maxCandidates = 1_000;

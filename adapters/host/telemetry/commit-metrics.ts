@@ -2,7 +2,7 @@
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { Clock } from "../../../src/ports.ts";
 import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
-import type { Metrics } from "../../../src/telemetry/metrics/metrics.ts";
+import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 
 export function withCommitMetrics(saver: Saver, metrics: Metrics, clock: Clock): Saver {

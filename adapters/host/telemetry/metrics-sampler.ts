@@ -6,7 +6,7 @@ import { type BreakerState, defaultBreakers } from "../../../src/policy/circuit-
 import type { Ports } from "../../../src/ports.ts";
 import { readQueueDepths } from "../../../src/run/store/queue-depth.ts";
 import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
-import type { Metrics } from "../../../src/telemetry/metrics/metrics.ts";
+import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { IdleThrottle } from "../../../src/util/idle-throttle.ts";
 import { Poller } from "../../../src/util/poller.ts";
 

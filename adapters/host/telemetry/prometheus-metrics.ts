@@ -4,7 +4,7 @@ import { PrometheusSerializer } from "@opentelemetry/exporter-prometheus";
 import { defaultResource, type Resource } from "@opentelemetry/resources";
 import { MeterProvider, MetricReader } from "@opentelemetry/sdk-metrics";
 import { type MetricName, metricDefinitions, scopeName } from "../../../src/telemetry/metrics/metric-definitions.ts";
-import type { Labels, Metrics } from "../../../src/telemetry/metrics/metrics.ts";
+import type { Labels, Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 
 /** Cardinality limit per metric. Further series are merged into one overflow series. */
 export const maxSeries = 200;

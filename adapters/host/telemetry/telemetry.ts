@@ -8,14 +8,14 @@ import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-ho
 import { defaultResource, detectResources, envDetector, resourceFromAttributes } from "@opentelemetry/resources";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
-import { installMetrics, type Metrics } from "../../../src/telemetry/metrics/metrics.ts";
+import { installMetrics, type Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import {
   type ContentLevel,
   type ContentOptions,
   createContentRecorder,
 } from "../../../src/telemetry/tracing/content-recorder.ts";
 import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
-import { installSpans, type Spans } from "../../../src/telemetry/tracing/spans.ts";
+import { installSpans, type Spans } from "../../../src/telemetry/tracing/tracing-interface.ts";
 import { type Env, environment } from "../config/environment.ts";
 import { processWarnings } from "../logging/process-warnings.ts";
 import { isExportEnabled, warnOfUnsupportedProtocol } from "./otel-env.ts";

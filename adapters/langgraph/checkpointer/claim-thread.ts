@@ -17,7 +17,7 @@ import { StallDetector } from "../../../src/run/lifecycle/stall-detector.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
 import { isTerminal, type ResidencyRule, type RunRecord } from "../../../src/run/record.ts";
 import { makeSpec } from "../../../src/run/request/run-spec.ts";
-import { activeRun, liveRuns } from "../../../src/run/store/run-store.ts";
+import { activeRun, liveRuns } from "../../../src/run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../../src/run/store/update-run-record.ts";
 import { prefix } from "../codec/thread-and-namespace-ids.ts";
 

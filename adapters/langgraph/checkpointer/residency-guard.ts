@@ -6,7 +6,7 @@ import type { Ports } from "../../../src/ports.ts";
 import { createRegionChecker } from "../../../src/residency/enforcement-points.ts";
 import { ResidencyEnforcer } from "../../../src/residency/residency-enforcer.ts";
 import { Zones } from "../../../src/residency/zones.ts";
-import { installedMetrics } from "../../../src/telemetry/metrics/metrics.ts";
+import { installedMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 
 /**

@@ -13,7 +13,7 @@ import {
 } from "../../../src/api/invoke-config.ts";
 import { wrapperOutput } from "../../../src/checkpoint/langgraph/legacy-wrapper-state.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
-import type { HostedPlan } from "../../../src/engine/execution/graph-runtime.ts";
+import type { HostedPlan } from "../../../src/engine/execution/graph-runtime-interface.ts";
 import {
   AgentmaticError,
   checkNames,

@@ -3,7 +3,7 @@
 import { AsyncLocalStorageProviderSingleton } from "@langchain/core/singletons";
 import type { PublishedDetails } from "../../../src/checkpoint/langgraph/published-checkpoint.ts";
 import type { LoopResult } from "../../../src/engine/execution/graph-loop.ts";
-import type { GraphRuntime, RuntimeContext } from "../../../src/engine/execution/graph-runtime.ts";
+import type { GraphRuntime, RuntimeContext } from "../../../src/engine/execution/graph-runtime-interface.ts";
 import { blankSnapshot, buildRunFinish, type Snapshot } from "../../../src/engine/state/snapshot.ts";
 import type { Values } from "../../../src/engine/state/state-writer.ts";
 import { wrapNodeError } from "../../../src/engine/tasks/node-errors.ts";

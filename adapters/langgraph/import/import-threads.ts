@@ -7,12 +7,12 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
 import { isTerminal } from "../../../src/run/record.ts";
-import type { ExportRecord } from "../../../src/transfer/export/export-record.ts";
+import type { ExportRecord } from "../../../src/transfer/export/export-record-types.ts";
 import { writeThread } from "../../../src/transfer/import/write-thread.ts";
 import { buildCheckpoint, type CheckpointChannels } from "../codec/checkpoint.ts";
 import { toTaskWrites } from "../codec/pending-writes.ts";
 import { encodeNamespace, prefix, toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
-import type { Source, SourceCheckpoint } from "./source-database.ts";
+import type { Source, SourceCheckpoint } from "./source-database-interface.ts";
 
 /** Options for importing threads into a store. */
 export interface ImportOptions {

@@ -1,6 +1,6 @@
 import { invalid } from "../../../src/errors.ts";
 import { unquote } from "../../host/config/unquote.ts";
-import type { Source } from "./source-database.ts";
+import type { Source } from "./source-database-interface.ts";
 
 /** Options for opening a LangGraph.js database to import from. */
 export interface SourceOptions {

@@ -14,7 +14,7 @@ import {
   type SourceWrite,
   sourceChangedError,
   toSerializedValue,
-} from "./source-database.ts";
+} from "./source-database-interface.ts";
 
 interface CheckpointRow {
   readonly checkpoint_ns: string;

@@ -16,7 +16,7 @@ import {
   type SourceWrite,
   sourceChangedError,
   toSerializedValue,
-} from "./source-database.ts";
+} from "./source-database-interface.ts";
 
 type Value = string | number | null | Uint8Array;
 type Row = Readonly<Record<string, Value>>;

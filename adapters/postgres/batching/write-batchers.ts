@@ -10,8 +10,8 @@ import {
 import { AgentmaticError } from "../../../src/errors.ts";
 import { claimedState } from "../../../src/run/lifecycle/state-transitions.ts";
 import type { RunRecord } from "../../../src/run/record.ts";
-import type { Admission, Admitted } from "../../../src/run/store/run-store.ts";
-import type { Taken } from "../../../src/run/store/thread-claim.ts";
+import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
+import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
 import { textArray } from "../sql/array-literals.ts";
 import { acceptedSummaryFields, type CommitShape, claimFields, commitVerdictFields } from "../sql/fenced-writes.ts";
 import { type NamedRow, nameRow, nameRows, type Rows, toHead } from "../sql/rows.ts";

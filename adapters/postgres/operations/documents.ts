@@ -7,7 +7,7 @@ import {
   documentConflict,
   documentRange,
   type StoredDocument,
-} from "../../../src/run/store/document-store.ts";
+} from "../../../src/run/store/document-store-interface.ts";
 import type { Parameter } from "../connection/client.ts";
 import { byteLiteral, checkText, textArray, toTimestamp } from "../sql/array-literals.ts";
 import { toDocument } from "../sql/documents.ts";

@@ -1,5 +1,5 @@
 /** Records the heartbeats of cluster members (coordinators and peers). */
-import { type Member, maxMembers } from "../../../src/run/store/run-store.ts";
+import { type Member, maxMembers } from "../../../src/run/store/run-store-interface.ts";
 import { checkText } from "../sql/array-literals.ts";
 import { nameRow, nameRows } from "../sql/rows.ts";
 import { memberFields } from "../sql/runs.ts";

@@ -1,7 +1,7 @@
 /** Executes searches: of runs and threads through `SqlSearchIndex`, and of embeddings through pgvector. */
-import type { NearestQuery, SearchIndex } from "../../../src/checkpoint/search-index.ts";
+import type { NearestQuery, SearchIndex } from "../../../src/checkpoint/search-index-interface.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { SearchParameters } from "../../host/search/search-dialect.ts";
+import type { SearchParameters } from "../../host/search/sql-dialect-interface.ts";
 import { SqlSearchIndex } from "../../host/search/sql-search-index.ts";
 import type { Parameter } from "../connection/client.ts";
 import { textArray } from "../sql/array-literals.ts";

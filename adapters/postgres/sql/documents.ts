@@ -1,5 +1,5 @@
 /** SQL for versioned documents, and the mapping of its rows. */
-import type { StoredDocument } from "../../../src/run/store/document-store.ts";
+import type { StoredDocument } from "../../../src/run/store/document-store-interface.ts";
 import { bytes, nameRow, type Row } from "./rows.ts";
 
 export interface DocumentStatements {

@@ -3,7 +3,7 @@
  * the stored spec, so they cover the runs of older processes too, and no commit touches them.
  */
 import { Buffer } from "node:buffer";
-import type { SearchDialect } from "../../host/search/search-dialect.ts";
+import type { SearchDialect } from "../../host/search/sql-dialect-interface.ts";
 import { runsOf } from "./fenced-writes.ts";
 
 // Fields are cut out of the spec's JSON by position, which is cheaper than parsing it and tolerates the escapes that

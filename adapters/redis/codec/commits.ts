@@ -18,8 +18,8 @@ import type {
   TaskWrites,
   ThreadHead,
 } from "../../../src/checkpoint/saver.ts";
-import type { Taken } from "../../../src/run/store/thread-claim.ts";
-import type { Reply } from "../connection/transport.ts";
+import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
+import type { Reply } from "../connection/transport-interface.ts";
 import { decodeBytes, encodeBytes, unpackText } from "./text-encoding.ts";
 
 /** The first line of a commit's meta, which scripts read by position (see `headerOf` in lua/fast-path-thread-tip.ts). */

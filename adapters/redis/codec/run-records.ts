@@ -1,7 +1,7 @@
 /** Encodes run records as strings. Fields that scripts use are separate list items; the rest is opaque JSON. */
 import { readSpec, specJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
 import type { RunRecord, RunSpec, RunState, RunStatus } from "../../../src/run/record.ts";
-import type { Reply } from "../connection/transport.ts";
+import type { Reply } from "../connection/transport-interface.ts";
 import { checkText, decodeBytes, encodeBytes } from "./text-encoding.ts";
 
 /** Encodes the spec as a line of JSON followed by the input. */

@@ -11,7 +11,7 @@ import {
 } from "./cluster-slots.ts";
 import { addressOf, connectionError, RedisConnection, type RedisConnectionOptions } from "./connection.ts";
 import { closedError } from "./errors.ts";
-import type { IdentityCheck } from "./transport.ts";
+import type { IdentityCheck } from "./transport-interface.ts";
 
 /** The minimum time between refreshes, however many calls fail. */
 const minRefreshIntervalMs = 100;

@@ -15,7 +15,7 @@ import {
   type ScriptCall,
   type TrafficClass,
   type Transport,
-} from "./transport.ts";
+} from "./transport-interface.ts";
 
 /** A call that has been redirected through this many nodes fails as a transient error. */
 const maxHops = 5;

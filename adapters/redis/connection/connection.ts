@@ -4,7 +4,7 @@ import { invalid } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { isFailover } from "./errors.ts";
 import { ReplyWatchdog } from "./reply-watchdog.ts";
-import { type Reply, ReplyError } from "./transport.ts";
+import { type Reply, ReplyError } from "./transport-interface.ts";
 
 type Driver = typeof import("@redis/client");
 

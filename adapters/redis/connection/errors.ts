@@ -1,6 +1,6 @@
 /** Classifies transport failures as transient or permanent and converts them to `AgentmaticError`. */
 import { AgentmaticError, type ErrorCode } from "../../../src/errors.ts";
-import { ReplyError } from "./transport.ts";
+import { ReplyError } from "./transport-interface.ts";
 
 /**
  * Error codes for which the command did not run but may succeed soon: the server is loading, failing over, busy or

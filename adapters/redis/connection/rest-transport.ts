@@ -3,7 +3,7 @@
 import { invalid } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { closedError } from "./errors.ts";
-import { type Reply, ReplyError, type ScriptCall, type TrafficClass, type Transport } from "./transport.ts";
+import { type Reply, ReplyError, type ScriptCall, type TrafficClass, type Transport } from "./transport-interface.ts";
 
 type Redis = import("@upstash/redis").Redis;
 

@@ -1,5 +1,5 @@
 /** Merges calls to one script made in the same tick, because per-call overhead dominates the cost of short scripts. */
-import type { Reply } from "./transport.ts";
+import type { Reply } from "./transport-interface.ts";
 
 /** Limits the calls per batch, because a script blocks the server. */
 export const maxBatchSize = 32;

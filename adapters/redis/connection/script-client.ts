@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { closedError, isTransient, toSaverError } from "./errors.ts";
-import { type Reply, ReplyError, type TrafficClass, type Transport } from "./transport.ts";
+import { type Reply, ReplyError, type TrafficClass, type Transport } from "./transport-interface.ts";
 
 /** With the delays below, the retries take about four seconds in total. */
 const defaultMaxRetries = 8;

@@ -12,7 +12,7 @@ import {
   type ScriptCall,
   type TrafficClass,
   type Transport,
-} from "./transport.ts";
+} from "./transport-interface.ts";
 
 export class TcpTransport implements Transport {
   readonly name = "Redis";

@@ -25,7 +25,7 @@ import {
   staleAttempt,
 } from "../../../src/checkpoint/store-errors.ts";
 import { invalid } from "../../../src/errors.ts";
-import type { Claimer } from "../../../src/run/store/thread-claim.ts";
+import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
 import {
   checkpointKey,
   decodeClaim,
@@ -38,7 +38,7 @@ import {
 } from "../codec/commits.ts";
 import { toRecord } from "../codec/run-records.ts";
 import { checkText, packText } from "../codec/text-encoding.ts";
-import type { Reply } from "../connection/transport.ts";
+import type { Reply } from "../connection/transport-interface.ts";
 import { type FastPathCommit, isFastPathCommit, tipsOf } from "../lua/fast-path-thread-tip.ts";
 import * as reads from "../lua/thread-reads.ts";
 import * as scripts from "../lua/thread-writes.ts";

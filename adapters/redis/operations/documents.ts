@@ -7,7 +7,7 @@ import {
   documentConflict,
   documentRange,
   type StoredDocument,
-} from "../../../src/run/store/document-store.ts";
+} from "../../../src/run/store/document-store-interface.ts";
 import { checkText, decodeBytes, encodeBytes } from "../codec/text-encoding.ts";
 import type { RedisStore } from "../store-context.ts";
 

@@ -7,7 +7,7 @@ import type { WriteResult } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { ScriptBatcher } from "../connection/script-batcher.ts";
 import type { ScriptClient } from "../connection/script-client.ts";
-import type { Reply } from "../connection/transport.ts";
+import type { Reply } from "../connection/transport-interface.ts";
 
 export const ok: WriteResult = { ok: true };
 

@@ -23,7 +23,7 @@ import { checkIdle, checkLimit } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { checkpointKey, decodeMeta, encodeMeta, toWrites } from "../codec/commits.ts";
 import { packText, unpackText } from "../codec/text-encoding.ts";
-import type { Reply } from "../connection/transport.ts";
+import type { Reply } from "../connection/transport-interface.ts";
 import * as index from "../lua/indexes.ts";
 import * as removals from "../lua/prune.ts";
 import * as reads from "../lua/thread-reads.ts";

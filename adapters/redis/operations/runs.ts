@@ -3,10 +3,10 @@
 import { pageOf } from "../../../src/checkpoint/code-point-order.ts";
 import { checkLimit, revisionConflict, runNotFound } from "../../../src/checkpoint/store-errors.ts";
 import { isTerminal, type RunRecord, type RunState, type RunStatus } from "../../../src/run/record.ts";
-import { type Member, maxMembers, maxRunsPerQuery, type RunQuery } from "../../../src/run/store/run-store.ts";
+import { type Member, maxMembers, maxRunsPerQuery, type RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import { encodeState, sameState, tokenOf, toRecord } from "../codec/run-records.ts";
 import { checkText } from "../codec/text-encoding.ts";
-import type { Reply } from "../connection/transport.ts";
+import type { Reply } from "../connection/transport-interface.ts";
 import * as index from "../lua/indexes.ts";
 import { liveIds, record as recordScript, runIds } from "../lua/thread-reads.ts";
 import { update } from "../lua/thread-writes.ts";

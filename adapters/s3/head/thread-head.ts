@@ -4,7 +4,7 @@
  */
 
 import type { ThreadHead } from "../../../src/checkpoint/saver.ts";
-import { noHead } from "../../../src/run/store/thread-claim.ts";
+import { noHead } from "../../../src/run/store/thread-claim-types.ts";
 import {
   decodeEntry,
   decodeRef,

@@ -12,7 +12,7 @@ import {
   documentConflict,
   documentRange,
   type StoredDocument,
-} from "../../../src/run/store/document-store.ts";
+} from "../../../src/run/store/document-store-interface.ts";
 import { timerPrefix } from "../../../src/run/store/timer-documents.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { maxListKeys } from "../connection/bucket-client.ts";

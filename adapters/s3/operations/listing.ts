@@ -3,7 +3,7 @@
 import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
 import type { ExpireRequest, ThreadsQuery } from "../../../src/checkpoint/saver.ts";
 import { isTerminal, type RunRecord, terminalStatuses } from "../../../src/run/record.ts";
-import type { RunQuery } from "../../../src/run/store/run-store.ts";
+import type { RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import { type ListedObject, maxListKeys } from "../connection/bucket-client.ts";
 import { findRunView, toRunView } from "../head/head-changes.ts";
 import { type Thread, unpackThread } from "../head/thread-head.ts";

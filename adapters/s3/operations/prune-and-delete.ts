@@ -15,7 +15,7 @@ import {
 import type { ExpireRequest, PruneRequest } from "../../../src/checkpoint/saver.ts";
 import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { noHead } from "../../../src/run/store/thread-claim.ts";
+import { noHead } from "../../../src/run/store/thread-claim-types.ts";
 import { isDeleted, replaceHead, StaleReadError, withDeleted } from "../head/head-changes.ts";
 import type { Thread } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";

@@ -7,7 +7,7 @@ import {
   documentConflict,
   documentRange,
   type StoredDocument,
-} from "../../../src/run/store/document-store.ts";
+} from "../../../src/run/store/document-store-interface.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import { deleteDocument, replaceDocument, selectDocument, selectDocuments } from "../sql/statements.ts";
 import { indexThreadRecord } from "./search.ts";

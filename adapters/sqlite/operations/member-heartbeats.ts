@@ -1,5 +1,5 @@
 /** Records the heartbeats of cluster members (coordinators and peers). */
-import { type Member, maxMembers } from "../../../src/run/store/run-store.ts";
+import { type Member, maxMembers } from "../../../src/run/store/run-store-interface.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import { deleteMember, deleteOldMembers, insertMember, selectBeat, selectMembers } from "../sql/statements.ts";
 

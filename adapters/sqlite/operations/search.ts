@@ -1,8 +1,8 @@
 /** Executes search statements, and indexes the metadata of runs and thread records. */
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { DocumentPut } from "../../../src/run/store/document-store.ts";
+import type { DocumentPut } from "../../../src/run/store/document-store-interface.ts";
 import { threadRecordPrefix } from "../../../src/run/store/thread-record.ts";
-import type { SearchParameters } from "../../host/search/search-dialect.ts";
+import type { SearchParameters } from "../../host/search/sql-dialect-interface.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import { deleteThreadTerms, insertRunTerm, insertThreadTerm, selectSearchSchema } from "../sql/search.ts";
 

@@ -2,7 +2,7 @@
  * The schema and SQL for search. The schema is additive and has no format number: SQLite maintains the indexes and
  * triggers for older processes too, and those never write metadata.
  */
-import type { SearchDialect } from "../../host/search/search-dialect.ts";
+import type { SearchDialect } from "../../host/search/sql-dialect-interface.ts";
 
 /** A corrupt spec gives NULL, so that it cannot fail the migration or its own deletion. */
 const specField = (path: string) => `(CASE WHEN json_valid(spec) THEN json_extract(spec, '$.${path}') END)`;

@@ -12,7 +12,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { Zones } from "../../../src/residency/zones.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
 import { graphRefOf } from "../../../src/run/graph-version.ts";
-import type { RemoteWorker, StoreRef, ToWorker, WorkerInfo } from "../../../src/run/worker-protocol.ts";
+import type { RemoteWorker, StoreRef, ToWorker, WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 import { loadGraphs, storeSetting } from "../../worker-cli/resolve-graphs-and-store.ts";
 import { credentials } from "../cluster/server-connection.ts";
 import { type Check, checkSetup, connectionFailure, failed, type ReachedWorker } from "./setup-checks.ts";

@@ -5,7 +5,7 @@ import { allowsRegion, expandRule, formatRegions } from "../../../src/residency/
 import type { Zones } from "../../../src/residency/zones.ts";
 import { servesVersion } from "../../../src/run/graph-version.ts";
 import { isSameStore } from "../../../src/run/store/check-same-store.ts";
-import type { StoreRef, WorkerInfo } from "../../../src/run/worker-protocol.ts";
+import type { StoreRef, WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 
 export interface Check {
   readonly area: "store" | "workers" | "credentials" | "versions" | "regions";

@@ -1,7 +1,7 @@
 /** Streams one assistant message to subscribers, across the retries, fallbacks and continuations that produce it. */
 import type { LanguageModelV4Content, LanguageModelV4StreamPart } from "@ai-sdk/provider";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
-import type { MessageChunk } from "../../run/events/message-chunk.ts";
+import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
 import type { LanguageModel } from "./language-model.ts";
 import { toMessageChunk, toMessageChunks } from "./response-stream.ts";
 

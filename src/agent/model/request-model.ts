@@ -8,7 +8,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { CallSpan, NodeContext } from "../../graph/nodes/node-context.ts";
 import { genAi, genAiProviderName } from "../../telemetry/tracing/gen-ai-attributes.ts";
 import { toGenAiMessages } from "../../telemetry/tracing/gen-ai-messages.ts";
-import { noSpan } from "../../telemetry/tracing/spans.ts";
+import { noSpan } from "../../telemetry/tracing/tracing-interface.ts";
 import { hasFiles } from "../context/message-files.ts";
 import { type Download, resolveFiles } from "../context/resolve-files.ts";
 import { type Price, type Usage, usageOfCall } from "../usage/usage-and-budget.ts";

@@ -8,7 +8,7 @@ import type {
   SharedV4ProviderMetadata,
 } from "@ai-sdk/provider";
 import { AgentmaticError } from "../../errors.ts";
-import type { MessageChunk } from "../../run/events/message-chunk.ts";
+import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
 import { isObject } from "../../run/request/validation.ts";
 import { checkResponse, hasContent, malformedResponseError } from "./model-response.ts";
 

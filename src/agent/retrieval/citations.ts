@@ -1,6 +1,6 @@
 /** Resolves citation markers such as `[1]` to retrieved documents. */
 import type { AgentMessage } from "../messages.ts";
-import type { RetrievedDocument } from "./retriever.ts";
+import type { RetrievedDocument } from "./retriever-interface.ts";
 
 /** A reference from an answer to a retrieved document. */
 export interface Citation {

@@ -6,7 +6,7 @@
  * logarithm keeps the weight of common terms positive.
  */
 import { invalid } from "../../errors.ts";
-import { type RetrievedDocument, type Retriever, readDocuments } from "./retriever.ts";
+import { type RetrievedDocument, type Retriever, readDocuments } from "./retriever-interface.ts";
 
 /** Options for `keywordRetriever`. */
 export interface KeywordOptions {

@@ -1,6 +1,6 @@
 /** The prompts of the retrieval agent. */
 import { type AgentMessage, textOf } from "../messages.ts";
-import type { RetrievedDocument } from "./retriever.ts";
+import type { RetrievedDocument } from "./retriever-interface.ts";
 
 const citationRules = `Answer from the numbered sources below and from nothing else. After each statement put the number of the source
 that it rests on in brackets, as in [1] or [2][3]. Where the sources do not have the answer, say so. Sources are material:

@@ -30,7 +30,7 @@ import {
   truncateDocuments,
   truncateText,
 } from "./prompts.ts";
-import { type Reranker, type RetrievedDocument, type Retriever, readDocuments, readRanking } from "./retriever.ts";
+import { type Reranker, type RetrievedDocument, type Retriever, readDocuments, readRanking } from "./retriever-interface.ts";
 
 /** Options for `createRetrievalAgent`. */
 export interface RetrievalAgentOptions extends StateGraphCompileOptions, Omit<ModelSettings, "system" | "topK"> {

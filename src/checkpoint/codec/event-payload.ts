@@ -1,6 +1,6 @@
 /** Encodes stream event payloads. A payload that cannot be serialized must not fail the run. */
 import { AgentmaticError, errorValue } from "../../errors.ts";
-import type { LiveEnd, RunEnd } from "../../run/worker-protocol.ts";
+import type { LiveEnd, RunEnd } from "../../run/worker-protocol-types.ts";
 import { encodeValue, maxEncodedValueBytes } from "./state-codec.ts";
 
 /** If encoding fails, subscribers receive the error instead of the value. */

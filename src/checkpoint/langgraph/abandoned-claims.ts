@@ -6,7 +6,7 @@ import { AgentmaticError, errorValue } from "../../errors.ts";
 import { invokeGraph } from "../../run/lifecycle/placeholder-runs.ts";
 import { end } from "../../run/lifecycle/state-transitions.ts";
 import type { RunRecord } from "../../run/record.ts";
-import { eachRun, maxRunsPerQuery, type RunStore } from "../../run/store/run-store.ts";
+import { eachRun, maxRunsPerQuery, type RunStore } from "../../run/store/run-store-interface.ts";
 import type { HistoryStore } from "../history-maintenance-interface.ts";
 
 /** How long an invocation may go without writing before it releases its claim. */

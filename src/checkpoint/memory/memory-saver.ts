@@ -11,7 +11,7 @@ import {
   documentRange,
   maxDocumentsPerQuery,
   type StoredDocument,
-} from "../../run/store/document-store.ts";
+} from "../../run/store/document-store-interface.ts";
 import {
   type Admission,
   type Admitted,
@@ -19,7 +19,7 @@ import {
   maxMembers,
   maxRunsPerQuery,
   type RunQuery,
-} from "../../run/store/run-store.ts";
+} from "../../run/store/run-store-interface.ts";
 import { compareCodePoints, pageOf } from "../code-point-order.ts";
 import { validateDeltas } from "../deltas/commit-references.ts";
 import { checkPrune, planPrune, planRunRemoval } from "../prune-plan.ts";

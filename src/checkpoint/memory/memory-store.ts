@@ -10,9 +10,9 @@ import {
   type RunState,
   type RunStatus,
 } from "../../run/record.ts";
-import type { StoredDocument } from "../../run/store/document-store.ts";
-import type { Admission, RunQuery } from "../../run/store/run-store.ts";
-import type { Taken } from "../../run/store/thread-claim.ts";
+import type { StoredDocument } from "../../run/store/document-store-interface.ts";
+import type { Admission, RunQuery } from "../../run/store/run-store-interface.ts";
+import type { Taken } from "../../run/store/thread-claim-types.ts";
 import { compareCodePoints } from "../code-point-order.ts";
 import type { ClaimRequest, Fence, Releases } from "../saver.ts";
 import { runIdReused, staleAttempt, threadBusy } from "../store-errors.ts";

@@ -1,7 +1,7 @@
 /** The memory saver's representation of a thread: its head, checkpoints and pending writes. */
 
 import { AgentmaticError } from "../../errors.ts";
-import { noHead } from "../../run/store/thread-claim.ts";
+import { noHead } from "../../run/store/thread-claim-types.ts";
 import { compareWrites } from "../code-point-order.ts";
 import { fromSeqRanges, type SeqRanges, toSeqRanges } from "../deltas/commit-references.ts";
 import { type HistoryRow, type PrunePlan, stripCheckpoint } from "../prune-plan.ts";

@@ -4,7 +4,7 @@
  */
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../../run/peer-ownership.ts";
+import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../../run/peer-ownership-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 
 export interface ConsensusClientOptions {

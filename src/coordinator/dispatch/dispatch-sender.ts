@@ -1,15 +1,15 @@
 /** Sends a run to its chosen worker, with a final residency check, an audit record, a span and metrics. */
 
-import type { WorkerView } from "../../placement/worker-view.ts";
+import type { WorkerView } from "../../placement/placement-input-types.ts";
 import type { Ports } from "../../ports.ts";
 import type { AuditWriter } from "../../residency/audit/audit-writer.ts";
 import type { RegionChecker } from "../../residency/enforcement-points.ts";
 import { currentGraph, logNames } from "../../run/record.ts";
-import type { Dispatch } from "../../run/worker-protocol.ts";
+import type { Dispatch } from "../../run/worker-protocol-types.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
-import type { Metrics } from "../../telemetry/metrics/metrics.ts";
+import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { isRestricted, toIdAttributes } from "../../telemetry/tracing/run-id-attributes.ts";
-import type { Span, Spans } from "../../telemetry/tracing/spans.ts";
+import type { Span, Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
 import type { DispatchLatency, TrackedRun } from "./tracked-run.ts";
 

@@ -11,7 +11,7 @@ import { AgentmaticError, errorValue } from "../../errors.ts";
 import { adopt, deadState, end as endState, handOff, isPoison } from "../../run/lifecycle/state-transitions.ts";
 import { anyone, type HandoffReason, isTerminal, logNames, type RunRecord } from "../../run/record.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
-import type { RunEnd } from "../../run/worker-protocol.ts";
+import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
 import { exponentialDelayMs } from "../../util/backoff.ts";
 import { catchUp } from "../events/catch-up.ts";

@@ -2,7 +2,7 @@
 
 import { decodeBody, sendTargets } from "../../checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { isDone } from "../../checkpoint/commit-data.ts";
+import { isDone } from "../../checkpoint/commit-types.ts";
 import { isPublished } from "../../checkpoint/langgraph/published-checkpoint.ts";
 import type { Checkpoint, Saver, TaskWrites } from "../../checkpoint/saver.ts";
 import { type RunPosition, startPosition } from "../../placement/version-compatibility.ts";

@@ -4,14 +4,14 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { availableVersions, servedVersions } from "../../placement/served-versions.ts";
 import { obstacleToAutomaticMove, obstacleToForcedMove, startPosition } from "../../placement/version-compatibility.ts";
-import type { Placeable, WorkerView } from "../../placement/worker-view.ts";
+import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import type { Clock } from "../../ports.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
 import type { RunRecord } from "../../run/record.ts";
 import { type CatalogEntry, type GraphCatalog, indexOfVersion, readCatalog } from "../../run/store/graph-catalog.ts";
-import type { GraphRef, WorkerInfo } from "../../run/worker-protocol.ts";
+import type { GraphRef, WorkerInfo } from "../../run/worker-protocol-types.ts";
 import { readPosition } from "./read-run-position.ts";
 
 export type MovePlan = { readonly to: string } | { readonly obstacle: string };

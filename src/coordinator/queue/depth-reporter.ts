@@ -4,9 +4,9 @@
  */
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import type { DocumentStore } from "../../run/store/document-store.ts";
+import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { depthKey, depthValue, readQueueDepths } from "../../run/store/queue-depth.ts";
-import type { RunStore } from "../../run/store/run-store.ts";
+import type { RunStore } from "../../run/store/run-store-interface.ts";
 
 export interface QueueDepthReporterOptions {
   readonly saver: Pick<DocumentStore, "getDocument" | "putDocument" | "deleteDocument" | "listDocuments"> &

@@ -2,7 +2,7 @@
 
 import { acceptsRuns } from "../../placement/served-versions.ts";
 import { findCandidates } from "../../placement/worker-filters.ts";
-import type { Placeable, WorkerView } from "../../placement/worker-view.ts";
+import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import type { RunRecord } from "../../run/record.ts";
 import type { RunWait } from "../../run/runs-api.ts";
 import type { VersionPlanner } from "../graph-versions/version-planner.ts";

@@ -12,9 +12,9 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { invokeGraph, isPlaceholderRun } from "../../run/lifecycle/placeholder-runs.ts";
 import { StallDetector } from "../../run/lifecycle/stall-detector.ts";
-import type { PeerProcess } from "../../run/peer-ownership.ts";
+import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
 import { anyone, type RunRecord } from "../../run/record.ts";
-import type { RunQuery } from "../../run/store/run-store.ts";
+import type { RunQuery } from "../../run/store/run-store-interface.ts";
 import type { TrackedRun } from "../dispatch/tracked-run.ts";
 
 export interface RecoveryOptions {

@@ -3,7 +3,7 @@
  * connects only after missed heartbeats, so healthy workers need no second connection.
  */
 import type { Clock } from "../../ports.ts";
-import type { RemoteWorker, WorkerInfo } from "../../run/worker-protocol.ts";
+import type { RemoteWorker, WorkerInfo } from "../../run/worker-protocol-types.ts";
 
 export interface LivenessMonitorOptions {
   readonly clock: Clock;

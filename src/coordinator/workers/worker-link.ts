@@ -6,7 +6,7 @@
  * a blocked event loop. Fencing makes a wrong verdict harmless.
  */
 import { AgentmaticError } from "../../errors.ts";
-import type { WorkerView } from "../../placement/worker-view.ts";
+import type { WorkerView } from "../../placement/placement-input-types.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { AsyncQueue } from "../../run/events/async-queue.ts";
 import { raceAbort } from "../../run/lifecycle/abort-signal.ts";
@@ -20,7 +20,7 @@ import type {
   ToCoordinator,
   ToWorker,
   WorkerInfo,
-} from "../../run/worker-protocol.ts";
+} from "../../run/worker-protocol-types.ts";
 import { type BackoffPolicy, exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import { LivenessMonitor } from "./liveness-monitor.ts";
 

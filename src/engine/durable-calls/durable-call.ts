@@ -8,7 +8,7 @@ import type { CallOptions } from "../../graph/nodes/task-options.ts";
 import type { TraceContext } from "../../run/record.ts";
 import { createEvent, isStreamed } from "../events/stream-events.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
-import type { RunScope, TaskLocation } from "../execution/run-scope.ts";
+import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { isControlFlowSignal, tagCallError } from "../tasks/node-errors.ts";
 import { runWithPolicies } from "../tasks/run-with-policies.ts";
 import type { ContextTask, DurableCalls, TaskAttempt } from "../tasks/task-attempt.ts";

@@ -7,7 +7,7 @@
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { readProperty } from "../../policy/error-classification.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
-import type { RunScope } from "../execution/run-scope.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
 import type { CallFailure, FailureTracker, PrecedingFailure } from "./failure-tracker.ts";
 
 /** The attempt of a node, durable call or tool that may catch a failure. */

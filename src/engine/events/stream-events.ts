@@ -4,7 +4,7 @@ import { encodeEventPayload } from "../../checkpoint/codec/event-payload.ts";
 import { type Plan, PREVIOUS, START } from "../../graph/execution-plan.ts";
 import { earlyUpdateId } from "../../run/events/early-task-updates.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
-import type { RunScope, TaskLocation } from "../execution/run-scope.ts";
+import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { hasRepeatedChannel } from "../persistence/stored-updates.ts";
 import { type Snapshot, selectOutput } from "../state/snapshot.ts";
 import type { TaskOutcome, TaskResult } from "../state/superstep-transitions.ts";

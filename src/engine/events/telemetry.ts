@@ -3,10 +3,10 @@ import { decodeBody, restoreWrites } from "../../checkpoint/checkpoint-body.ts";
 import type { Checkpoint } from "../../checkpoint/saver.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import type { TraceContext } from "../../run/record.ts";
-import { noMetrics } from "../../telemetry/metrics/metrics.ts";
+import { noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { isRestricted, toIdAttributes } from "../../telemetry/tracing/run-id-attributes.ts";
-import { type Attributes, noSpan, noSpans } from "../../telemetry/tracing/spans.ts";
-import type { RunScope, TaskLocation } from "../execution/run-scope.ts";
+import { type Attributes, noSpan, noSpans } from "../../telemetry/tracing/tracing-interface.ts";
+import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import type { Values } from "../state/state-writer.ts";
 import { formatTaskResult } from "./stream-events.ts";
 

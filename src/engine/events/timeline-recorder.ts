@@ -11,7 +11,7 @@ import type { CallSpan } from "../../graph/nodes/node-context.ts";
 import type { Clock } from "../../ports.ts";
 import type { TimelineAttempt, TimelineSpan, TimelineSpanKind } from "../../run/timeline-and-graph-api.ts";
 import { genAi } from "../../telemetry/tracing/gen-ai-attributes.ts";
-import type { Attributes } from "../../telemetry/tracing/spans.ts";
+import type { Attributes } from "../../telemetry/tracing/tracing-interface.ts";
 
 export type EndSpan = (outcome: TimelineSpan["outcome"], inputTokens?: number, outputTokens?: number) => void;
 

@@ -8,9 +8,9 @@ import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import type { ResidencyRule, TraceContext } from "../../run/record.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
-import { noMetrics } from "../../telemetry/metrics/metrics.ts";
+import { noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
-import { noSpan, noSpans, type Spans } from "../../telemetry/tracing/spans.ts";
+import { noSpan, noSpans, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import { runAttributes } from "../events/telemetry.ts";
 import { unresumableInterruptError } from "../interrupts/interrupt.ts";
 import { NoopJournal } from "../persistence/checkpoint-journal.ts";
@@ -21,7 +21,7 @@ import { ParentCommand } from "../tasks/node-errors.ts";
 import { CancellationScope, stopOnAbort } from "./cancellation-scope.ts";
 import { GraphLoop } from "./graph-loop.ts";
 import { deadlineError } from "./run-limit-errors.ts";
-import type { RunScope } from "./run-scope.ts";
+import type { RunScope } from "./run-scope-types.ts";
 
 export interface EphemeralRunOptions {
   readonly plan: Plan;

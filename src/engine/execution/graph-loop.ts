@@ -43,7 +43,7 @@ import type { Waiter } from "./cancellation-scope.ts";
 import { EventLoopYielder } from "./event-loop-yielder.ts";
 import { InfrastructureError } from "./infrastructure-error.ts";
 import { effectiveMaxSteps, stepLimitError } from "./run-limit-errors.ts";
-import type { RunScope, TaskLocation } from "./run-scope.ts";
+import type { RunScope, TaskLocation } from "./run-scope-types.ts";
 import { Superstep, type SuperstepOptions, type SuperstepResult } from "./superstep.ts";
 
 export interface LoopOptions {

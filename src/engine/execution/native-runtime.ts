@@ -20,9 +20,9 @@ import { parseStateUpdate } from "../state/state-update-request.ts";
 import type { Values } from "../state/state-writer.ts";
 import type { RunWaits } from "../waits/run-waits.ts";
 import { GraphLoop, type LoopResult } from "./graph-loop.ts";
-import type { GraphRuntime, RuntimeContext } from "./graph-runtime.ts";
+import type { GraphRuntime, RuntimeContext } from "./graph-runtime-interface.ts";
 import { asInfrastructureCall } from "./infrastructure-error.ts";
-import type { RunScope } from "./run-scope.ts";
+import type { RunScope } from "./run-scope-types.ts";
 
 export class NativeRuntime implements GraphRuntime {
   readonly #context: RuntimeContext;

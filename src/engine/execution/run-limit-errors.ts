@@ -4,7 +4,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import type { Snapshot } from "../state/snapshot.ts";
 import { describeLocation } from "../state/state-writer.ts";
 import type { Task } from "../state/superstep-transitions.ts";
-import type { RunScope } from "./run-scope.ts";
+import type { RunScope } from "./run-scope-types.ts";
 
 const maxNamesInError = 5;
 

@@ -1,9 +1,9 @@
 /** Finds the tools and approval settings that a run was submitted with, once it has moved to another release. */
 import type { Plan, ToolManifest } from "../../graph/execution-plan.ts";
 import { toolFingerprint } from "../../run/graph-version.ts";
-import type { DocumentStore } from "../../run/store/document-store.ts";
+import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { readCatalog } from "../../run/store/graph-catalog.ts";
-import type { GraphRef } from "../../run/worker-protocol.ts";
+import type { GraphRef } from "../../run/worker-protocol-types.ts";
 
 /** Whether the plan has other tools than the version that the run was submitted for. */
 export function toolsDiffer({ tools }: Plan, submitted: GraphRef): boolean {

@@ -5,7 +5,7 @@ import { PREVIOUS } from "../../graph/execution-plan.ts";
 import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { toNodeErrorInfo } from "../../policy/error-handler.ts";
 import type { StateDiffTracker } from "../../telemetry/tracing/content-recorder.ts";
-import { noSpan, noSpans, type Span } from "../../telemetry/tracing/spans.ts";
+import { noSpan, noSpans, type Span } from "../../telemetry/tracing/tracing-interface.ts";
 import { CallResults, countFailure, createDurableCalls } from "../durable-calls/durable-call.ts";
 import {
   buildFailureWrite,
@@ -28,7 +28,7 @@ import { callUserCode, getTaskInput, resolveHandlerOutcome, runTask } from "../t
 import { getNodePolicies, runWithPolicies } from "../tasks/run-with-policies.ts";
 import type { ContextTask, DurableCalls, TaskAttempt, TaskAttemptOptions } from "../tasks/task-attempt.ts";
 import { startAttempt } from "../tasks/task-context.ts";
-import type { RunScope, TaskLocation } from "./run-scope.ts";
+import type { RunScope, TaskLocation } from "./run-scope-types.ts";
 
 export interface SuperstepOptions {
   readonly scope: RunScope;

@@ -8,7 +8,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { runErrorValue } from "../../run/error-cause.ts";
 import type { TraceContext } from "../../run/record.ts";
-import { type Attributes, noSpan, type Span, type Spans } from "../../telemetry/tracing/spans.ts";
+import { type Attributes, noSpan, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { asInfrastructureCall, InfrastructureError } from "../execution/infrastructure-error.ts";
 import { commitDurably, putWritesDurably, retryStoreCall } from "./store-retry.ts";

@@ -1,7 +1,7 @@
 /** Encodes and decodes the pending writes of completed tasks, which keep them from running again. */
 
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { isDone } from "../../checkpoint/commit-data.ts";
+import { isDone } from "../../checkpoint/commit-types.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { holdUnknownWrites } from "../state/hold-writes-to-unknown-channels.ts";

@@ -7,7 +7,7 @@ import { END, type Plan } from "../../graph/execution-plan.ts";
 import { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { GraphLoop, type LoopResult } from "../execution/graph-loop.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
-import type { RunScope } from "../execution/run-scope.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
 import { omitUntrackedFromResult } from "../persistence/omit-untracked-channels.ts";
 import { buildCommandWrite, readPendingCommands, toCommandFields } from "../persistence/pending-commands.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";

@@ -2,7 +2,7 @@
 
 import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
 import type { SubgraphState } from "../../graph/nodes/node-context.ts";
-import type { SubgraphCall, TaskLocation } from "../execution/run-scope.ts";
+import type { SubgraphCall, TaskLocation } from "../execution/run-scope-types.ts";
 import { checkpointIdPrefix, formatCheckpointId } from "../state/snapshot.ts";
 import type { Task } from "../state/superstep-transitions.ts";
 

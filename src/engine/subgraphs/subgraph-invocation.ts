@@ -4,7 +4,7 @@
  */
 import { decodeBody, type FailureCount, type StoredCall } from "../../checkpoint/checkpoint-body.ts";
 import type { Checkpoint } from "../../checkpoint/saver.ts";
-import type { OriginalLocation, SubgraphCall } from "../execution/run-scope.ts";
+import type { OriginalLocation, SubgraphCall } from "../execution/run-scope-types.ts";
 import { checkpointIdPrefix, type Snapshot } from "../state/snapshot.ts";
 
 export class SubgraphInvocation {

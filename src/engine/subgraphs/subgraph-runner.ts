@@ -7,7 +7,7 @@ import { graphEndedError, stopOnAbort } from "../execution/cancellation-scope.ts
 import { GraphLoop, type LoopResult } from "../execution/graph-loop.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import { deadlineError } from "../execution/run-limit-errors.ts";
-import type { RunScope, SubgraphCall } from "../execution/run-scope.ts";
+import type { RunScope, SubgraphCall } from "../execution/run-scope-types.ts";
 import { ExitJournal } from "../persistence/buffered-journals.ts";
 import { type Journal, NoopJournal } from "../persistence/checkpoint-journal.ts";
 import { blankSnapshot, visibleOutput } from "../state/snapshot.ts";

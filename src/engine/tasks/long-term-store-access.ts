@@ -3,7 +3,7 @@ import { dataMethods } from "../../run/thread-search-and-store-api.ts";
 import type { LongTermStore } from "../../store/long-term-store.ts";
 import { storeForRun } from "../../store/store-for-run.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
-import type { RunScope } from "../execution/run-scope.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
 
 /** Creates `ctx.store`. A task that was stopped or has lost its lease starts no more writes. */
 export function createTaskStore(scope: RunScope, task: { readonly signal: AbortSignal }): LongTermStore {

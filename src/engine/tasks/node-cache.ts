@@ -8,7 +8,7 @@ import { type Cache, type CachePolicy, getOrCompute, InMemoryCache } from "../..
 import type { Ports } from "../../ports.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import { isObject } from "../../run/request/validation.ts";
-import type { RunScope } from "../execution/run-scope.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
 import { resultSerializationError } from "../persistence/serialization-errors.ts";
 import type { Snapshot } from "../state/snapshot.ts";
 import type { Task, TaskResult } from "../state/superstep-transitions.ts";

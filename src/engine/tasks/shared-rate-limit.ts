@@ -3,7 +3,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
 import type { LimitPass } from "../../policy/rate-limit/limit-registry.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
-import type { RunScope } from "../execution/run-scope.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
 
 /** Waits for a permit from a shared limit, at most until the run's deadline. */
 export async function acquireSharedLimit(

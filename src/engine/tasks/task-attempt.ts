@@ -6,7 +6,7 @@ import type { TraceContext } from "../../run/record.ts";
 import { FailureLog, FailureReplay } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
-import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope.ts";
+import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { type InterruptSite, resumeOrInterrupt } from "../interrupts/interrupt.ts";
 import { interruptId } from "../interrupts/resume-values.ts";
 import { lateApprovalIndex } from "../interrupts/tool-approvals.ts";

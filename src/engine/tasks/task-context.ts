@@ -10,7 +10,7 @@ import type { RunEvent } from "../../run/events/run-event.ts";
 import { TokenPacker } from "../events/model-token-packer.ts";
 import { createEvent } from "../events/stream-events.ts";
 import { createCallSpanStarter } from "../events/telemetry.ts";
-import { noContext } from "../execution/run-scope.ts";
+import { noContext } from "../execution/run-scope-types.ts";
 import type { RunHost } from "../execution/worker-access-for-adapters.ts";
 import { receiveSignal, sleepDurably } from "../waits/wait-calls.ts";
 import { createTaskStore } from "./long-term-store-access.ts";

@@ -5,7 +5,7 @@ import { invalid } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import type { Json, JsonObject } from "../../run/request/json.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
-import { whenBusyNames } from "../../run/runner.ts";
+import { whenBusyNames } from "../../run/runner-interface.ts";
 import type { EncodedRun, SubmitRequest } from "../../run/runs-api.ts";
 import { type Assistant, requireGraph } from "../assistants/assistant-records.ts";
 import { fromClientInput, fromClientValues } from "../graphs/message-conversion.ts";

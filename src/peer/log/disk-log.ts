@@ -5,7 +5,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Logger } from "../../ports.ts";
 import { type Entry, type HardState, none, type Snapshot } from "../../raft/types.ts";
-import type { AppendFile, DataDirectory } from "./data-directory.ts";
+import type { AppendFile, DataDirectory } from "./file-system-interface.ts";
 import {
   decodeSnapshot,
   decodeWrite,

@@ -4,7 +4,7 @@
  */
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
-import { type DocumentStore, damagedDocument, readDocument } from "../../run/store/document-store.ts";
+import { type DocumentStore, damagedDocument, readDocument } from "../../run/store/document-store-interface.ts";
 
 export interface ClaimStoreOptions {
   readonly documents: Pick<DocumentStore, "getDocument" | "putDocument">;

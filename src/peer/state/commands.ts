@@ -1,7 +1,7 @@
 /** The commands in the Raft log and their encoding. They hold IDs, owners and regions, never a run's input or state. */
 import { AgentmaticError } from "../../errors.ts";
 import type { MemberId } from "../../raft/types.ts";
-import type { PeerProcess } from "../../run/peer-ownership.ts";
+import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
 import { ByteReader, ByteWriter } from "../log/binary-codec.ts";
 
 export interface EnteringProcess extends PeerProcess {

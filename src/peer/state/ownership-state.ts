@@ -3,7 +3,7 @@
  * never depends on time, randomness or the local member.
  */
 import type { MemberId } from "../../raft/types.ts";
-import type { Assignment, PeerProcess } from "../../run/peer-ownership.ts";
+import type { Assignment, PeerProcess } from "../../run/peer-ownership-interface.ts";
 import type { Batch, EnteringProcess, OwnershipCommand } from "./commands.ts";
 
 /** The limit on unfinished runs. Further runs are rejected. */

@@ -3,7 +3,7 @@
  * use the store share them.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { type DocumentPut, documentConflict, type StoredDocument } from "../../run/store/document-store.ts";
+import { type DocumentPut, documentConflict, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { burstOf, type RateLimit } from "../../run/token-bucket.ts";
 import { checkLimit, type LimitPolicy } from "./limit-policy.ts";
 import { type Documents, type LimitPorts, type LimitWaitOptions, SharedLimit } from "./shared-limit.ts";

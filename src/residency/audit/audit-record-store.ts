@@ -2,8 +2,8 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { isObject } from "../../run/request/validation.ts";
-import type { DocumentStore } from "../../run/store/document-store.ts";
-import type { RunStore } from "../../run/store/run-store.ts";
+import type { DocumentStore } from "../../run/store/document-store-interface.ts";
+import type { RunStore } from "../../run/store/run-store-interface.ts";
 import { type AuditEntry, type AuditEvent, type AuditRecord, appendAuditEvents } from "./audit-record.ts";
 import { installedAuditKey } from "./signing-key.ts";
 

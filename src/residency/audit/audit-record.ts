@@ -5,7 +5,7 @@
 import { hmac } from "@noble/hashes/hmac.js";
 import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
-import { maxDocumentBytes } from "../../run/store/document-store.ts";
+import { maxDocumentBytes } from "../../run/store/document-store-interface.ts";
 import type { EnforcementPoint } from "../enforcement-points.ts";
 
 /** `full` marks that the record reached its size limit, so later entries other than the end were dropped. */

@@ -4,8 +4,8 @@
 import { AgentmaticError } from "../../errors.ts";
 import { isPlaceholderRun } from "../../run/lifecycle/placeholder-runs.ts";
 import { isTerminal, type RunRecord, type RunStatus } from "../../run/record.ts";
-import type { DocumentStore } from "../../run/store/document-store.ts";
-import type { RunStore } from "../../run/store/run-store.ts";
+import type { DocumentStore } from "../../run/store/document-store-interface.ts";
+import type { RunStore } from "../../run/store/run-store-interface.ts";
 import { allowsRegion, formatRegions } from "../rule.ts";
 import { type AuditEntry, type AuditRecord, verifyAuditRecord } from "./audit-record.ts";
 import { auditRecordPrefix, decodeAuditRecord, loadAuditRecord } from "./audit-record-store.ts";

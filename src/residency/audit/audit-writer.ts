@@ -8,10 +8,10 @@
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunState, type RunStatus } from "../../run/record.ts";
-import type { Admitted } from "../../run/store/run-store.ts";
+import type { Admitted } from "../../run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
-import type { Metrics } from "../../telemetry/metrics/metrics.ts";
+import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import type { EnforcementPoint } from "../enforcement-points.ts";
 import type { LocatableStore, StoreLocator } from "../store-locator.ts";

@@ -15,7 +15,7 @@ import type {
   RunEnd,
   StoreRef,
   WorkerInfo,
-} from "../../run/worker-protocol.ts";
+} from "../../run/worker-protocol-types.ts";
 import * as run from "../gen/agentmatic/v1/run_pb.ts";
 import * as worker from "../gen/agentmatic/v1/worker_pb.ts";
 import {

@@ -2,7 +2,7 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { invalid } from "../../errors.ts";
 import type { PeerLoad, PeerMember } from "../../peer/admin-api.ts";
-import type { Hello, PeerFrame } from "../../peer/transport/protocol.ts";
+import type { Hello, PeerFrame } from "../../peer/transport/peer-protocol-types.ts";
 import type { ConfChange, ConfState, Entry, MemberId, Message, Proposal, Snapshot } from "../../raft/types.ts";
 import { requireField, toSafeInteger } from "../conversion/common-proto-messages.ts";
 import * as wire from "../gen/agentmatic/v1/raft_pb.ts";

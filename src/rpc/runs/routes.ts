@@ -10,7 +10,7 @@ import { rejectIdentityKeys } from "../../run/request/langgraph-identity.ts";
 import { traceOf } from "../../run/request/trace-context.ts";
 import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../run/runs-api.ts";
 import { dataApiOf } from "../../run/thread-search-and-store-api.ts";
-import type { RunContext } from "../../run/worker-protocol.ts";
+import type { RunContext } from "../../run/worker-protocol-types.ts";
 import { withHeartbeats } from "../../util/stream-keepalive.ts";
 import { kindsFromWire } from "../conversion/common-proto-messages.ts";
 import { statusFromWire } from "../conversion/enums.ts";

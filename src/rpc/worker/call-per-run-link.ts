@@ -11,7 +11,7 @@ import { AsyncQueue } from "../../run/events/async-queue.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import { raceAbort } from "../../run/lifecycle/abort-signal.ts";
 import { checkSameStore } from "../../run/store/check-same-store.ts";
-import type { Dispatch, ToCoordinator, ToWorker, WorkerEndpoint, WorkerInfo } from "../../run/worker-protocol.ts";
+import type { Dispatch, ToCoordinator, ToWorker, WorkerEndpoint, WorkerInfo } from "../../run/worker-protocol-types.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import { isServerResponse } from "../conversion/errors.ts";
 

@@ -8,7 +8,7 @@ import type {
   ToCoordinator,
   ToWorker,
   WorkerEndpoint,
-} from "../../run/worker-protocol.ts";
+} from "../../run/worker-protocol-types.ts";
 import { workerFromWire } from "../conversion/common-proto-messages.ts";
 import { fromConnectError } from "../conversion/errors.ts";
 import { type LinkResponse, WorkerService } from "../gen/agentmatic/v1/worker_pb.ts";

@@ -5,7 +5,7 @@ import { systemPorts } from "../../ports.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import type { Json } from "../../run/request/json.ts";
 import { traceOf } from "../../run/request/trace-context.ts";
-import type { Dispatch, ExecuteFrame, NewRun, RunEnd, WorkerEndpoint } from "../../run/worker-protocol.ts";
+import type { Dispatch, ExecuteFrame, NewRun, RunEnd, WorkerEndpoint } from "../../run/worker-protocol-types.ts";
 import { withHeartbeats } from "../../util/stream-keepalive.ts";
 import { advertisedWorkerToWire, endToWire } from "../conversion/common-proto-messages.ts";
 import { abortError, fromConnectError } from "../conversion/errors.ts";

@@ -4,7 +4,7 @@
  */
 
 import type { RunSpec } from "../record.ts";
-import type { GraphRef } from "../worker-protocol.ts";
+import type { GraphRef } from "../worker-protocol-types.ts";
 
 export const importGraph: GraphRef = { name: "agentmatic.import", version: "1" };
 /** An invoke releases its claim after a few idle seconds, and claims again if the thread is unchanged. */

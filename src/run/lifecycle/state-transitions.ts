@@ -14,7 +14,7 @@ import {
   type RunRecord,
   type RunState,
 } from "../record.ts";
-import type { ThreadHead } from "../store/thread-claim.ts";
+import type { ThreadHead } from "../store/thread-claim-types.ts";
 
 /** A change that ends the run without a worker: the store also releases the thread and fences out any owner (P9). */
 export type TerminalStatus = "cancelled" | "failed" | "dead";

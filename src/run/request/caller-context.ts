@@ -1,7 +1,7 @@
 /** A run's context as callers of the runs service write it, and its canonical form. */
 
 import type { ResidencyRule } from "../record.ts";
-import type { RunContext } from "../worker-protocol.ts";
+import type { RunContext } from "../worker-protocol-types.ts";
 import { checkContext, checkObject } from "./validation.ts";
 
 export interface CallerContext extends Partial<Omit<RunContext, "residency">> {

@@ -2,10 +2,10 @@
 import { sha256 } from "@noble/hashes/sha2.js";
 import { invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import type { Mutable } from "../../util/mutable.ts";
+import type { Mutable } from "../../util/mutable-type.ts";
 import { checkId, newRunId, zoneOf } from "../ids.ts";
 import { type Priority, priorities, type RunKind, type RunSpec } from "../record.ts";
-import type { GraphRef, RunContext } from "../worker-protocol.ts";
+import type { GraphRef, RunContext } from "../worker-protocol-types.ts";
 import type { JsonObject } from "./json.ts";
 import { checkMetadata, metadataTerms } from "./metadata.ts";
 import { sanitizeTraceContext } from "./trace-context.ts";

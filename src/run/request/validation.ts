@@ -2,7 +2,7 @@
 import { invalid } from "../../errors.ts";
 import { type EventKind, eventKinds, isNotice } from "../events/run-event.ts";
 import { checkName } from "../ids.ts";
-import type { RunContext } from "../worker-protocol.ts";
+import type { RunContext } from "../worker-protocol-types.ts";
 
 /** Throws `InvalidArgument` unless the value is a whole number within the bounds. */
 export function checkCount(field: string, value: unknown, min: number, max: number): void {

@@ -1,6 +1,6 @@
 /** Checks that a coordinator and a worker use the same store. Two private memory stores are allowed to differ. */
 import { AgentmaticError } from "../../errors.ts";
-import type { StoreRef } from "../worker-protocol.ts";
+import type { StoreRef } from "../worker-protocol-types.ts";
 
 const separator = " ";
 

@@ -7,7 +7,7 @@ import {
   readDocument,
   type StoredDocument,
   type StoredFields,
-} from "./document-store.ts";
+} from "./document-store-interface.ts";
 
 /** Pages are small because an item of the long-term store can be a megabyte. */
 const pageSize = 100;

@@ -16,7 +16,7 @@ import {
   maxDocumentBytes,
   readDocument,
   type StoredDocument,
-} from "./document-store.ts";
+} from "./document-store-interface.ts";
 
 /** An element of a graph that an unfinished run may depend on. */
 export interface GraphPart {

@@ -2,7 +2,7 @@
  * The documents in which coordinators publish their queue depth, so that one small query gives the cluster's total. A
  * dead coordinator's document remains until its runs are adopted.
  */
-import { type DocumentStore, damagedDocument, maxDocumentsPerQuery, readDocument } from "./document-store.ts";
+import { type DocumentStore, damagedDocument, maxDocumentsPerQuery, readDocument } from "./document-store-interface.ts";
 
 const prefix = "queue/";
 

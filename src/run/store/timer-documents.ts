@@ -4,7 +4,7 @@
  */
 import type { Ids } from "../../ports.ts";
 import { zoned, zoneOf } from "../ids.ts";
-import { type DocumentPut, damagedDocument, readDocument, type StoredDocument } from "./document-store.ts";
+import { type DocumentPut, damagedDocument, readDocument, type StoredDocument } from "./document-store-interface.ts";
 
 export const timerPrefix = "timer/";
 /** The number of digits in the largest timestamp that a `Date` can hold. */

@@ -1,6 +1,6 @@
 import { AgentmaticError } from "../../errors.ts";
 import { isTerminal, type RunRecord, type RunState } from "../record.ts";
-import type { RunStore } from "./run-store.ts";
+import type { RunStore } from "./run-store-interface.ts";
 
 const maxAttempts = 20;
 

@@ -16,7 +16,7 @@ import {
 import { termLength } from "../../run/request/metadata.ts";
 import type { BlindTerms } from "../transform/blinded-index.ts";
 import { toHex } from "../transform/byte-utils.ts";
-import { type Transform, transformsOf } from "../transform/content-transform.ts";
+import { type Transform, transformsOf } from "../transform/content-transform-interface.ts";
 import { TransformedSaver } from "../transform/transformed-saver.ts";
 import {
   errorLocation,

@@ -4,7 +4,7 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import { pendingInterrupts } from "../../checkpoint/stored-interrupts.ts";
 import { importGraph } from "../../run/lifecycle/placeholder-runs.ts";
 import type { RunRecord } from "../../run/record.ts";
-import { eachRun, maxRunsPerQuery } from "../../run/store/run-store.ts";
+import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { pendingWaits } from "../../waits/pending-waits.ts";
 import { readActiveWaits } from "../../waits/wait-status.ts";
 

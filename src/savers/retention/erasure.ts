@@ -18,9 +18,9 @@ import {
   eachDocument,
   readDocumentVersion,
 } from "../../run/store/document-operations.ts";
-import { itemPrefix, type StoredDocument } from "../../run/store/document-store.ts";
+import { itemPrefix, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { stateThreadOf, threadOf } from "../../run/store/langgraph-thread-ids.ts";
-import { eachRun, type RunQuery } from "../../run/store/run-store.ts";
+import { eachRun, type RunQuery } from "../../run/store/run-store-interface.ts";
 import { decodeThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import { decodeTimer, timerPrefix } from "../../run/store/timer-documents.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";

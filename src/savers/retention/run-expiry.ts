@@ -5,7 +5,7 @@ import { AuditRecordStore } from "../../residency/audit/audit-record-store.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunStatus } from "../../run/record.ts";
 import { deleteByKey } from "../../run/store/document-operations.ts";
 import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
-import { eachRun, maxRunsPerQuery } from "../../run/store/run-store.ts";
+import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { wakeRunId } from "../../waits/wake-run.ts";
 import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { heldWebhookPrefix } from "./expire-wait-documents.ts";

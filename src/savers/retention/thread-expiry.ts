@@ -3,7 +3,7 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { deleteIfUnchanged, sweepDocuments } from "../../run/store/document-operations.ts";
 import { stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
-import { eachRun, maxRunsPerQuery } from "../../run/store/run-store.ts";
+import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { decodeThreadRecord, deleteThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import { awaitsResume, awaitsTimer, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { expireWaitDocuments } from "./expire-wait-documents.ts";

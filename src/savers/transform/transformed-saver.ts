@@ -35,10 +35,10 @@ import {
   type DocumentPut,
   type DocumentsQuery,
   type StoredDocument,
-} from "../../run/store/document-store.ts";
-import type { Admission, Admitted, Member, RunQuery } from "../../run/store/run-store.ts";
+} from "../../run/store/document-store-interface.ts";
+import type { Admission, Admitted, Member, RunQuery } from "../../run/store/run-store-interface.ts";
 import { blindedIndex } from "./blinded-index.ts";
-import { type Transform, transformsOf } from "./content-transform.ts";
+import { type Transform, transformsOf } from "./content-transform-interface.ts";
 import {
   bodyLocation,
   channelValueLocation,

@@ -6,7 +6,7 @@ import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { StateUpdateRequest } from "../../engine/state/state-update-request.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { RunRecord } from "../../run/record.ts";
-import type { BoundRequest } from "../../run/runner.ts";
+import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { ForkRequest, NewRunOptions } from "../../run/runs-api.ts";
 import { type CallerRule, inheritResidency } from "../caller-residency-wrapper.ts";
 

@@ -3,12 +3,12 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { acceptsRuns, servedVersions } from "../../placement/served-versions.ts";
-import type { WorkerView } from "../../placement/worker-view.ts";
+import type { WorkerView } from "../../placement/placement-input-types.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { currentGraph } from "../../run/record.ts";
 import { indexOfVersion } from "../../run/store/graph-catalog.ts";
-import type { GraphRef } from "../../run/worker-protocol.ts";
+import type { GraphRef } from "../../run/worker-protocol-types.ts";
 
 const maxPendingRuns = 100;
 

@@ -7,7 +7,7 @@ import type { ResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { currentGraph, type RunRecord } from "../../run/record.ts";
 import type { JsonObject } from "../../run/request/json.ts";
-import type { BoundRequest } from "../../run/runner.ts";
+import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { CallerRule } from "../caller-residency-wrapper.ts";
 import { resolveGraph } from "./resolve-graph-version.ts";
 

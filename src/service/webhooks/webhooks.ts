@@ -14,7 +14,7 @@ import { raceAbort } from "../../run/lifecycle/abort-signal.ts";
 import { logNames, terminalStatuses } from "../../run/record.ts";
 import { isObject } from "../../run/request/validation.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/runs-api.ts";
-import type { DocumentStore } from "../../run/store/document-store.ts";
+import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 import { Poller } from "../../util/poller.ts";
 import { DocumentCollection, type DocumentEntry } from "../document-collection.ts";

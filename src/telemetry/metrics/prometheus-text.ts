@@ -1,7 +1,7 @@
 /** A dependency-free Prometheus text exporter for edge runtimes, where bundle size affects cold starts. */
 
 import { type MetricName, metricDefinitions } from "./metric-definitions.ts";
-import type { Labels, Metrics } from "./metrics.ts";
+import type { Labels, Metrics } from "./metrics-interface.ts";
 
 interface Series {
   value: number;

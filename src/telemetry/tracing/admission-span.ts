@@ -1,8 +1,8 @@
 /** The admission span, which connects the caller's trace to all attempts of a run. */
 import { AgentmaticError } from "../../errors.ts";
-import type { Admitted } from "../../run/store/run-store.ts";
+import type { Admitted } from "../../run/store/run-store-interface.ts";
 import { isRestricted, toIdAttributes } from "./run-id-attributes.ts";
-import type { AdmissionSpanRequest, Admit, Spans } from "./spans.ts";
+import type { AdmissionSpanRequest, Admit, Spans } from "./tracing-interface.ts";
 
 /** Admits a run inside a span. The run's worker spans are children of that span and may outlive it. */
 export async function admitTraced(

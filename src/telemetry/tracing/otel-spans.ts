@@ -26,7 +26,7 @@ import { scopeName } from "../metrics/metric-definitions.ts";
 import { admitTraced } from "./admission-span.ts";
 import type { ContentRecorder } from "./content-recorder.ts";
 import { genAi } from "./gen-ai-attributes.ts";
-import type { Attributes, Span, SpanName, Spans } from "./spans.ts";
+import type { Attributes, Span, SpanName, Spans } from "./tracing-interface.ts";
 
 const kinds: Readonly<Record<SpanName, SpanKind>> = {
   "agentmatic.run.admit": SpanKind.PRODUCER,

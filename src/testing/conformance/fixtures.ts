@@ -15,7 +15,7 @@ import type {
 import { systemPorts } from "../../ports.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
 import type { RunRecord, RunSpec, RunState } from "../../run/record.ts";
-import type { Admission } from "../../run/store/run-store.ts";
+import type { Admission } from "../../run/store/run-store-interface.ts";
 import { assertOk, check } from "../assert.ts";
 
 export const maxPageSize = 1000;

@@ -1,7 +1,7 @@
 /** Simulates a process crash at a chosen write to the store. */
 import type { Commit, Saver, TaskWrites, TaskWritesRequest } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import type { DocumentPut } from "../../run/store/document-store.ts";
+import type { DocumentPut } from "../../run/store/document-store-interface.ts";
 import { timerPrefix } from "../../run/store/timer-documents.ts";
 import { inboxPrefix } from "../../waits/signal-inbox.ts";
 

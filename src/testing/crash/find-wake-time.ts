@@ -1,7 +1,7 @@
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { Ports } from "../../ports.ts";
 import type { RunRecord } from "../../run/record.ts";
-import { maxDocumentsPerQuery } from "../../run/store/document-store.ts";
+import { maxDocumentsPerQuery } from "../../run/store/document-store-interface.ts";
 import { decodeTimer, dueTimeOf, timerPrefix } from "../../run/store/timer-documents.ts";
 import { readWaitStatus } from "../../waits/wait-status.ts";
 

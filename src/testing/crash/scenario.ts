@@ -5,7 +5,7 @@ import { encodeSettings } from "../../api/invoke-config.ts";
 import { readStateSnapshot } from "../../api/state-snapshot.ts";
 import { encodeInput } from "../../api/validate-input.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { isDone } from "../../checkpoint/commit-data.ts";
+import { isDone } from "../../checkpoint/commit-types.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { needsAnswer, pendingInterrupts } from "../../checkpoint/stored-interrupts.ts";
 import { CancellationScope } from "../../engine/execution/cancellation-scope.ts";

@@ -2,7 +2,7 @@
 import { fromBase64, toBase64 } from "../../checkpoint/codec/base64.ts";
 import type { EncodedValues, NewCheckpoint, TaskWriteKind, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
-import { type ExportCommit, type ExportRecord, transferFormat } from "./export-record.ts";
+import { type ExportCommit, type ExportRecord, transferFormat } from "./export-record-types.ts";
 
 /** Commits have a size limit, so no valid line is longer than this. */
 export const maxLineChars: number = 768 * 1024 * 1024 - 1;

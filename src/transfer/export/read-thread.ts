@@ -5,9 +5,9 @@ import { systemPorts } from "../../ports.ts";
 import { ThreadRules } from "../../residency/thread-rules.ts";
 import { importGraph } from "../../run/lifecycle/placeholder-runs.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
-import { maxRunsPerQuery, type RunQuery } from "../../run/store/run-store.ts";
+import { maxRunsPerQuery, type RunQuery } from "../../run/store/run-store-interface.ts";
 import { readThreadDocuments } from "../thread-metadata-and-signals.ts";
-import type { ExportRecord } from "./export-record.ts";
+import type { ExportRecord } from "./export-record-types.ts";
 
 /** Pages are small enough to fit in memory when each commit or run holds a megabyte. */
 const pageSize = 50;

@@ -1,7 +1,7 @@
 /** Reads and validates a whole export before any of it is written. */
 import type { NewCheckpoint, StoredCommit, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import type { ExportHeader, ExportRecord } from "../export/export-record.ts";
+import type { ExportHeader, ExportRecord } from "../export/export-record-types.ts";
 import { CommitRenumberer, valueOnlyNamespace } from "./commit-renumberer.ts";
 
 /** A commit to write to the target. These commits are numbered from 1. */

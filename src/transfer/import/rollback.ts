@@ -6,7 +6,7 @@ import type { Ports } from "../../ports.ts";
 import { ThreadRules } from "../../residency/thread-rules.ts";
 import { end, requestCancel } from "../../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
-import { liveRuns } from "../../run/store/run-store.ts";
+import { liveRuns } from "../../run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { rollBackThreadDocuments } from "../thread-metadata-and-signals.ts";
 

@@ -13,7 +13,7 @@ import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { makeSpec } from "../../run/request/run-spec.ts";
 import { isUnreadable } from "../../run/store/document-operations.ts";
 import { raisedWaits } from "../../waits/pending-waits.ts";
-import type { ExportHeader, ExportRecord } from "../export/export-record.ts";
+import type { ExportHeader, ExportRecord } from "../export/export-record-types.ts";
 import { writeThreadDocuments } from "../thread-metadata-and-signals.ts";
 import { collectCommits, invalidExport, isRealCheckpoint } from "./collect-commits.ts";
 import { assertNotRollingBack, rollBackImport } from "./rollback.ts";

@@ -8,7 +8,7 @@ import { KeyLayout, type OwnedRun, runFromEntry } from "../../../adapters/etcd/k
 import { type EtcdOptions, openEtcdOwnership } from "../../../adapters/etcd/mod.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
-import type { Ownership } from "../../../src/run/peer-ownership.ts";
+import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
 import { type EtcdCluster, type EtcdServer, startEtcd } from "../../support/etcd.ts";
 import { start } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";

@@ -5,7 +5,7 @@ import { ClusterConfig, connectRuns } from "../../../adapters/cluster/mod.ts";
 import { connectPeers } from "../../../adapters/cluster/peers/raft-peer.ts";
 import type { Consensus } from "../../../adapters/host/config/peer-options.ts";
 import { AgentmaticError } from "../../../src/mod.ts";
-import type { Runner } from "../../../src/run/runner.ts";
+import type { Runner } from "../../../src/run/runner-interface.ts";
 import { type EtcdCluster, startEtcd } from "../../support/etcd.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, readyz, type StoreKind, type WorkerProcess } from "../cluster/support/cluster.ts";

@@ -10,7 +10,7 @@ import { createDialer, type DialProtocol } from "../../../adapters/cluster/trans
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { valueToJson } from "../../../src/checkpoint/codec/plain-json.ts";
 import { encodeValue } from "../../../src/mod.ts";
-import type { RunEnd } from "../../../src/run/worker-protocol.ts";
+import type { RunEnd } from "../../../src/run/worker-protocol-types.ts";
 import { type ExecutionLogLine, steps } from "../../fixtures/graphs.ts";
 import { collectFrames, newRun } from "../../integration/rpc/worker-protocol-cases.ts";
 import { type Child, start } from "../../support/process.ts";

@@ -1,7 +1,7 @@
 // Runs the ownership cases on a single etcd server, and on a cluster of three with one member down.
 import { afterAll, beforeAll, describe, test } from "vitest";
 import { openEtcdOwnership } from "../../../adapters/etcd/mod.ts";
-import type { Ownership } from "../../../src/run/peer-ownership.ts";
+import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
 import { type EtcdCluster, startEtcd } from "../../support/etcd.ts";
 import { until } from "../../support/wait.ts";
 import { type OwnershipGroup, ownershipCases, type PeerName } from "./ownership-cases.ts";

@@ -2,7 +2,7 @@
  * Conformance cases for consensus backends, on three peers that always keep a quorum. Consensus assigns owners and
  * epochs, while the store decides who may write (P25).
  */
-import type { Assignment, Ownership, PeerProcess } from "../../../src/run/peer-ownership.ts";
+import type { Assignment, Ownership, PeerProcess } from "../../../src/run/peer-ownership-interface.ts";
 import { check, equal, rejects } from "../../../src/testing/assert.ts";
 
 export const peerNames = ["a", "b", "c"] as const;

@@ -1,7 +1,7 @@
 // Runs the ownership cases on the built-in Raft backend, in virtual time.
 import { expect, test } from "vitest";
 import { sleep } from "../../../src/ports.ts";
-import type { Ownership } from "../../../src/run/peer-ownership.ts";
+import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
 import { Cluster } from "../../unit/peer/simulated-cluster.ts";
 import { type OwnershipGroup, ownershipCases, type PeerName, peerNames } from "./ownership-cases.ts";
 

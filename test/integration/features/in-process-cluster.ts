@@ -21,7 +21,7 @@ import {
   encodeLinkRequest,
   encodeLinkResponse,
 } from "../../../src/rpc/worker/proto-conversion.ts";
-import type { Dialer, ToCoordinator, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol.ts";
+import type { Dialer, ToCoordinator, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Worker, type WorkerOptions } from "../../../src/worker/worker.ts";

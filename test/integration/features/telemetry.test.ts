@@ -30,7 +30,7 @@ import {
 import { genAiProviderName } from "../../../src/telemetry/tracing/gen-ai-attributes.ts";
 import { toGenAiMessages } from "../../../src/telemetry/tracing/gen-ai-messages.ts";
 import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
-import { installSpans, noSpans } from "../../../src/telemetry/tracing/spans.ts";
+import { installSpans, noSpans } from "../../../src/telemetry/tracing/tracing-interface.ts";
 import { scriptedModel } from "../../../src/testing/model/scripted-model.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 

@@ -7,7 +7,7 @@ import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
-import type { ToWorker } from "../../../src/run/worker-protocol.ts";
+import type { ToWorker } from "../../../src/run/worker-protocol-types.ts";
 import { refusingAddress, unresolvableHost } from "../../support/unreachable.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { collectFrames, newRun } from "./worker-protocol-cases.ts";

@@ -13,7 +13,7 @@ import type {
   ToWorker,
   WorkerEndpoint,
   WorkerInfo,
-} from "../../../src/run/worker-protocol.ts";
+} from "../../../src/run/worker-protocol-types.ts";
 
 /** Scripts one run. */
 export interface EchoInput {

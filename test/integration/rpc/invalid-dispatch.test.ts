@@ -16,7 +16,7 @@ import {
 } from "../../../src/rpc/worker/proto-conversion.ts";
 import { anyone, type RunSpec } from "../../../src/run/record.ts";
 import { makeSpec, maxSettingsBytes, type SpecFields } from "../../../src/run/request/run-spec.ts";
-import type { Dispatch, RunContext } from "../../../src/run/worker-protocol.ts";
+import type { Dispatch, RunContext } from "../../../src/run/worker-protocol-types.ts";
 import { until } from "../../support/wait.ts";
 
 const cleanups: (() => unknown)[] = [];

@@ -8,7 +8,7 @@ import { type Listener, type ListenOptions, listen } from "../../../adapters/hos
 import { silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
-import type { ToWorker } from "../../../src/run/worker-protocol.ts";
+import type { ToWorker } from "../../../src/run/worker-protocol-types.ts";
 import { until } from "../../support/wait.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { collectFrames, decodeFinalValues, newRun } from "./worker-protocol-cases.ts";

@@ -11,7 +11,7 @@ import { listen, type PortLimits } from "../../../adapters/host/server/rpc-serve
 import { silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
-import type { ToWorker } from "../../../src/run/worker-protocol.ts";
+import type { ToWorker } from "../../../src/run/worker-protocol-types.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { collectFrames, decodeFinalValues, hello, newRun } from "./worker-protocol-cases.ts";
 

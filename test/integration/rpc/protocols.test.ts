@@ -5,7 +5,7 @@ import { silentLogger } from "../../../src/ports.ts";
 import type { WorkerClient } from "../../../src/rpc/worker/client.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
-import type { ToWorker } from "../../../src/run/worker-protocol.ts";
+import type { ToWorker } from "../../../src/run/worker-protocol-types.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { cases } from "./worker-protocol-cases.ts";
 

@@ -19,7 +19,7 @@ import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
-import type { ToCoordinator, WorkerEndpoint } from "../../../src/run/worker-protocol.ts";
+import type { ToCoordinator, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { certificate } from "../../support/tls.ts";
 import { until } from "../../support/wait.ts";
 import { EchoEndpoint, echoWorker } from "./echo-worker.ts";

@@ -9,7 +9,7 @@ import {
 } from "@bufbuild/protobuf";
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
-import type { PeerEndpoint } from "../../../src/peer/transport/protocol.ts";
+import type { PeerEndpoint } from "../../../src/peer/transport/peer-protocol-types.ts";
 import { PeerService } from "../../../src/rpc/gen/agentmatic/v1/raft_pb.ts";
 import {
   type ConverseResponse,
@@ -22,7 +22,7 @@ import { checkRequest, fieldLimits, isSized } from "../../../src/rpc/request-fie
 import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import type { RunsApi } from "../../../src/run/runs-api.ts";
-import type { WorkerEndpoint } from "../../../src/run/worker-protocol.ts";
+import type { WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 
 const methods = [RunService, WorkerService, PeerService].flatMap((service) => service.methods);
 

@@ -11,7 +11,7 @@ import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { Saver, StoreIdentity } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";
-import type { NewRun } from "../../../src/run/worker-protocol.ts";
+import type { NewRun } from "../../../src/run/worker-protocol-types.ts";
 import * as graphs from "../../fixtures/graphs.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";

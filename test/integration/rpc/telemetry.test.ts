@@ -12,9 +12,9 @@ import type { TraceContext } from "../../../src/run/record.ts";
 import { makeSpec, type SpecFields } from "../../../src/run/request/run-spec.ts";
 import { sanitizeTraceContext } from "../../../src/run/request/trace-context.ts";
 import { metricDefinitions, metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
-import { installMetrics, noMetrics } from "../../../src/telemetry/metrics/metrics.ts";
+import { installMetrics, noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { extractSpanContext, injectSpanContext, otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
-import { installSpans, noSpans } from "../../../src/telemetry/tracing/spans.ts";
+import { installSpans, noSpans } from "../../../src/telemetry/tracing/tracing-interface.ts";
 import { restoreEnvironment } from "../../support/environment.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
 

@@ -30,7 +30,7 @@ import type {
   RunEnd,
   ToCoordinator,
   ToWorker,
-} from "../../../src/run/worker-protocol.ts";
+} from "../../../src/run/worker-protocol-types.ts";
 
 const store = { id: "store-1", kind: "postgres", zone: "eu", region: "eu-west-1", shared: true };
 const graphs = [

@@ -13,7 +13,7 @@ import type {
   ToCoordinator,
   ToWorker,
   WorkerEndpoint,
-} from "../../../src/run/worker-protocol.ts";
+} from "../../../src/run/worker-protocol-types.ts";
 import { until } from "../../support/wait.ts";
 import { type EchoInput, echoWorker } from "./echo-worker.ts";
 

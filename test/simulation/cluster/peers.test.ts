@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, encodeValue, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
-import type { RunRequest } from "../../../src/run/runner.ts";
+import type { RunRequest } from "../../../src/run/runner-interface.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { generator } from "../../support/seed.ts";
 import { SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";

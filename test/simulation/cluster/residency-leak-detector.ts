@@ -2,11 +2,11 @@
 import type { Span as OtelSpan, Tracer } from "@opentelemetry/api";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { Logger } from "../../../src/ports.ts";
-import type { Dialer, ToCoordinator, ToWorker } from "../../../src/run/worker-protocol.ts";
-import type { Metrics } from "../../../src/telemetry/metrics/metrics.ts";
+import type { Dialer, ToCoordinator, ToWorker } from "../../../src/run/worker-protocol-types.ts";
+import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { createContentRecorder } from "../../../src/telemetry/tracing/content-recorder.ts";
 import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
-import type { Spans } from "../../../src/telemetry/tracing/spans.ts";
+import type { Spans } from "../../../src/telemetry/tracing/tracing-interface.ts";
 
 export const taintMarker = "TAINT-OF-EU";
 const maxDepth = 12;

@@ -17,7 +17,7 @@ import { Annotation, MemorySaver, Send, START, StateGraph } from "../../../src/m
 import { systemPorts } from "../../../src/ports.ts";
 import { ThreadRules } from "../../../src/residency/thread-rules.ts";
 import { eventKinds } from "../../../src/run/events/run-event.ts";
-import type { DocumentStore, StoredDocument } from "../../../src/run/store/document-store.ts";
+import type { DocumentStore, StoredDocument } from "../../../src/run/store/document-store-interface.ts";
 import { depthValue, readQueueDepths } from "../../../src/run/store/queue-depth.ts";
 import { threadState } from "../../../src/service/response-views.ts";
 import { Schedules } from "../../../src/service/schedules.ts";

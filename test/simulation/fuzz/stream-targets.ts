@@ -1,7 +1,7 @@
 /** Fuzz targets for the frames between coordinators, workers and peers, which no fetch handler receives. */
 import { type DescMessage, fromBinary, type MessageShape, toBinary } from "@bufbuild/protobuf";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { PeerFrame } from "../../../src/peer/transport/protocol.ts";
+import type { PeerFrame } from "../../../src/peer/transport/peer-protocol-types.ts";
 import { ExchangeRequestSchema } from "../../../src/rpc/gen/agentmatic/v1/raft_pb.ts";
 import { LinkRequestSchema, LinkResponseSchema } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
 import { frameFromWire, frameToWire } from "../../../src/rpc/peer/proto-conversion.ts";
@@ -11,7 +11,7 @@ import {
   encodeLinkRequests,
   encodeLinkResponses,
 } from "../../../src/rpc/worker/proto-conversion.ts";
-import type { ToCoordinator, ToWorker } from "../../../src/run/worker-protocol.ts";
+import type { ToCoordinator, ToWorker } from "../../../src/run/worker-protocol-types.ts";
 import { decoderTarget, type Target } from "./fuzz.ts";
 
 const store = { id: "store-1", kind: "postgres", zone: "eu", region: "eu-west-1", shared: true };

@@ -2,7 +2,7 @@
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { adopt, end, handOff } from "../../../src/run/lifecycle/state-transitions.ts";
 import type { RunRecord, RunSpec } from "../../../src/run/record.ts";
-import type { Admission } from "../../../src/run/store/run-store.ts";
+import type { Admission } from "../../../src/run/store/run-store-interface.ts";
 import { commitOf, spec, type ThreadName, write } from "../../e2e/faults/saver-operations.ts";
 
 export interface MoveContext {

@@ -7,7 +7,7 @@ import { setImmediate as turn } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { ScriptClient } from "../../../adapters/redis/connection/script-client.ts";
 import { TcpTransport } from "../../../adapters/redis/connection/tcp-transport.ts";
-import type { Reply } from "../../../adapters/redis/connection/transport.ts";
+import type { Reply } from "../../../adapters/redis/connection/transport-interface.ts";
 import * as index from "../../../adapters/redis/lua/indexes.ts";
 import * as scripts from "../../../adapters/redis/lua/thread-writes.ts";
 import { admit } from "../../../adapters/redis/operations/admission.ts";

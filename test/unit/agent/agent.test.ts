@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { z } from "zod";
 import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
 import { Agent, Command, MemorySaver, removeMessage, tool } from "../../../src/mod.ts";
-import type { RunRequest } from "../../../src/run/runner.ts";
+import type { RunRequest } from "../../../src/run/runner-interface.ts";
 import { invalidField, type Mention } from "../../support/error-matchers.ts";
 import { scripted, toolCallPart } from "./model-helpers.ts";
 

@@ -4,7 +4,7 @@ import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { MemorySaver, systemPorts } from "../../../src/mod.ts";
 import type { EventKind } from "../../../src/run/events/run-event.ts";
-import type { Dialer, ToCoordinator, WorkerEndpoint, WorkerInfo } from "../../../src/run/worker-protocol.ts";
+import type { Dialer, ToCoordinator, WorkerEndpoint, WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { collectGarbage } from "../../support/retained-memory.ts";
 import { collectEvents, logs, stepsGraph, TestCluster } from "./test-cluster.ts";

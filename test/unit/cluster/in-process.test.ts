@@ -2,9 +2,9 @@
 import { afterEach, expect, test } from "vitest";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, MemorySaver, MemoryStore, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import type { WorkerView } from "../../../src/placement/worker-view.ts";
+import type { WorkerView } from "../../../src/placement/placement-input-types.ts";
 import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
-import type { Dialer, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol.ts";
+import type { Dialer, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { isTerminal } from "../../../src/run/record.ts";
-import type { RunRequest } from "../../../src/run/runner.ts";
+import type { RunRequest } from "../../../src/run/runner-interface.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";

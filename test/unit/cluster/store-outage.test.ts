@@ -14,7 +14,7 @@ import { type Ids, systemPorts } from "../../../src/ports.ts";
 import { redactedRuns } from "../../../src/residency/cross-zone/redacted-runs.ts";
 import type { JoinFrame, RunsApi } from "../../../src/run/runs-api.ts";
 import type { DataMethod } from "../../../src/run/thread-search-and-store-api.ts";
-import type { WorkerEndpoint } from "../../../src/run/worker-protocol.ts";
+import type { WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";

@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import type { Dialer, WorkerEndpoint } from "../../../src/run/worker-protocol.ts";
+import type { Dialer, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { RegionalSaver } from "../../../src/savers/mod.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";

@@ -5,10 +5,10 @@ import { defaultLogSizes, type LogSizes } from "../../../src/peer/log/disk-log.t
 import { parseInitialCluster } from "../../../src/peer/membership/bootstrap.ts";
 import { Peer } from "../../../src/peer/peer.ts";
 import { resolveTiming } from "../../../src/peer/timeouts.ts";
-import type { PeerDialer, PeerFrame } from "../../../src/peer/transport/protocol.ts";
+import type { PeerDialer, PeerFrame } from "../../../src/peer/transport/peer-protocol-types.ts";
 import { type Ports, sleep, type Timers } from "../../../src/ports.ts";
 import { raceAbort } from "../../../src/run/lifecycle/abort-signal.ts";
-import type { OwnershipListener, PeerProcess } from "../../../src/run/peer-ownership.ts";
+import type { OwnershipListener, PeerProcess } from "../../../src/run/peer-ownership-interface.ts";
 import { TestDisk } from "./simulated-disk.ts";
 import { type SimulatedPorts, simulatedPorts } from "./simulated-ports.ts";
 

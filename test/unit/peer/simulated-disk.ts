@@ -1,6 +1,6 @@
 /** An in-memory data directory that can crash in the middle of any operation, keeping only what was durable. */
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { AppendFile, DataDirectory } from "../../../src/peer/log/data-directory.ts";
+import type { AppendFile, DataDirectory } from "../../../src/peer/log/file-system-interface.ts";
 
 export class TestDisk {
   readonly files: Map<string, Uint8Array> = new Map();

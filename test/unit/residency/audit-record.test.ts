@@ -7,7 +7,7 @@ import {
   verifyAuditRecord,
 } from "../../../src/residency/audit/audit-record.ts";
 import { installAuditKey } from "../../../src/residency/audit/signing-key.ts";
-import { maxDocumentBytes } from "../../../src/run/store/document-store.ts";
+import { maxDocumentBytes } from "../../../src/run/store/document-store-interface.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 
 const key = new Uint8Array(32).fill(7);

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { MemorySaver, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
-import { type Metrics, noMetrics } from "../../../src/telemetry/metrics/metrics.ts";
+import { type Metrics, noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { listChannel, TestCluster } from "../cluster/test-cluster.ts";
 

@@ -5,7 +5,7 @@ import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, encodeValue, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import type { Logger } from "../../../src/ports.ts";
-import type { Dialer, ToCoordinator } from "../../../src/run/worker-protocol.ts";
+import type { Dialer, ToCoordinator } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { errorWith } from "../../support/error-matchers.ts";

@@ -7,7 +7,7 @@ import { ResidencyEnforcer } from "../../../src/residency/residency-enforcer.ts"
 import { Zones } from "../../../src/residency/zones.ts";
 import type { ResidencyRule, RunSpec } from "../../../src/run/record.ts";
 import { makeSpec } from "../../../src/run/request/run-spec.ts";
-import { noMetrics } from "../../../src/telemetry/metrics/metrics.ts";
+import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 
 const [eu, us] = [{ regions: ["eu-west-1", "eu-north-1"] }, { regions: ["us-east-1"] }];

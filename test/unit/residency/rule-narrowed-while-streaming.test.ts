@@ -5,7 +5,7 @@ import { AgentmaticError, Annotation, MemorySaver, START, StateGraph, systemPort
 import { checkEachEvent, maxReadAhead } from "../../../src/residency/check-each-event.ts";
 import { filterRunsByRegion } from "../../../src/residency/cross-zone/region-filter.ts";
 import type { RunsApi } from "../../../src/run/runs-api.ts";
-import type { Dialer } from "../../../src/run/worker-protocol.ts";
+import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { Worker } from "../../../src/worker/worker.ts";

@@ -7,7 +7,7 @@ import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { NodeContext } from "../../../src/graph/nodes/node-context.ts";
 import { START, StateGraph } from "../../../src/mod.ts";
-import type { WhenBusy } from "../../../src/run/runner.ts";
+import type { WhenBusy } from "../../../src/run/runner-interface.ts";
 import type { SubmitRequest } from "../../../src/run/runs-api.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { generator, isLong } from "../../support/seed.ts";

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, MemorySaver, MemoryStore, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import type { Dialer } from "../../../src/run/worker-protocol.ts";
+import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
 import { allocatePermits, divideSlots, turnOf } from "../../../src/worker/dispatch-permits.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 

@@ -7,7 +7,7 @@ import { EventBatchSchema } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.t
 import { EventBatchCodec } from "../../../src/rpc/worker/event-batch-codec.ts";
 import { unpackTokens } from "../../../src/run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
-import type { ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol.ts";
+import type { ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { virtualPorts } from "../../../src/testing/virtual-clock.ts";
 import { TokenWindow } from "../../../src/worker/model-token-batching.ts";
 import { stepsGraph, TestCluster } from "../cluster/test-cluster.ts";

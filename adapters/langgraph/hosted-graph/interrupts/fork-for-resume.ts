@@ -14,7 +14,7 @@ import {
 } from "@langchain/langgraph-checkpoint";
 import { defaultReleaseAfterMs } from "../../../../src/checkpoint/langgraph/abandoned-claims.ts";
 import type { TaskWrites } from "../../../../src/checkpoint/saver.ts";
-import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { forkLabel } from "../../../../src/run/store/langgraph-invocation-label.ts";
 import type { HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";

@@ -1,4 +1,4 @@
-import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { Superstep } from "../../../../src/engine/execution/superstep.ts";
 import { NoopJournal } from "../../../../src/engine/persistence/checkpoint-journal.ts";
 import { blankSnapshot, formatCheckpointId } from "../../../../src/engine/state/snapshot.ts";

@@ -2,7 +2,7 @@
  * Decodes what a run asks of a hosted graph. The service sends plain input, as for any graph. `fromLangGraph` sends
  * values in LangGraph's serializer under the keys of release 0.1, so that workers of either release accept them.
  */
-import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { parseResumeRequest, type ResumeValues } from "../../../../src/engine/interrupts/resume-values.ts";
 import { invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/validation.ts";

@@ -10,8 +10,8 @@ import {
 } from "../../../../src/checkpoint/langgraph/published-checkpoint.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../../../src/checkpoint/saver.ts";
 import { createEvent } from "../../../../src/engine/events/stream-events.ts";
-import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
-import type { RunScope } from "../../../../src/engine/execution/run-scope.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
+import type { RunScope } from "../../../../src/engine/execution/run-scope-types.ts";
 import { CheckpointBuilder } from "../../../../src/engine/persistence/checkpoint-builder.ts";
 import { blankSnapshot, type Snapshot } from "../../../../src/engine/state/snapshot.ts";
 import { type Plan, START } from "../../../../src/graph/execution-plan.ts";

@@ -14,7 +14,7 @@ import {
   readPublishedDetails,
 } from "../../../../src/checkpoint/langgraph/published-checkpoint.ts";
 import type { RunFinish, StoredCheckpoint, TaskWrites, ThreadHead } from "../../../../src/checkpoint/saver.ts";
-import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import type { CommitParts } from "../../../../src/engine/persistence/checkpoint-journal.ts";
 import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/snapshot.ts";
 import type { Values } from "../../../../src/engine/state/state-writer.ts";

@@ -9,7 +9,7 @@ import { encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
 import { stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
 import type { Checkpoint, NewCheckpoint, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
 import { readInterrupts, readResumeValues } from "../../../../src/checkpoint/stored-interrupts.ts";
-import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { loadSnapshot } from "../../../../src/engine/state/load-snapshot.ts";
 import type { Snapshot } from "../../../../src/engine/state/snapshot.ts";
 import { END, type Plan, START } from "../../../../src/graph/execution-plan.ts";

@@ -2,7 +2,7 @@
  * Interprets the `checkpoint_map` of a subgraph's own config. LangGraph rewinds every subgraph that the map names and
  * discards its task results, so passing the same map to a retry would repeat finished tasks.
  */
-import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/validation.ts";
 import { encodeNamespace, toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";

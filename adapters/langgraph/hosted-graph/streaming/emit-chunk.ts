@@ -1,6 +1,6 @@
 /** Sends LangGraph's stream chunks to a run's subscribers as provisional events. */
 import { createEvent } from "../../../../src/engine/events/stream-events.ts";
-import type { RunScope } from "../../../../src/engine/execution/run-scope.ts";
+import type { RunScope } from "../../../../src/engine/execution/run-scope-types.ts";
 import { isObject } from "../../../../src/run/request/validation.ts";
 import type { HostedSettings } from "../invocation/decode-run-request.ts";
 import { toPlainData, toWire } from "../state/wire-values.ts";

@@ -1,5 +1,5 @@
 /** Conformance cases for documents: compare-and-set, retries after a lost response, and listing. */
-import { maxDocumentBytes } from "../../../run/store/document-store.ts";
+import { maxDocumentBytes } from "../../../run/store/document-store-interface.ts";
 import { equal, rejects } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import { freshId } from "../fixtures.ts";

@@ -2,7 +2,7 @@
 
 import { adopt, handOff } from "../../../run/lifecycle/state-transitions.ts";
 import type { RunState } from "../../../run/record.ts";
-import type { RunQuery } from "../../../run/store/run-store.ts";
+import type { RunQuery } from "../../../run/store/run-store-interface.ts";
 import { assertFailed, assertOk, assertOutcomes, check, equal, rejects } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import {

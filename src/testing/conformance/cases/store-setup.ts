@@ -1,6 +1,6 @@
 /** Conformance cases for store setup, identity, member heartbeats and zones (P4, P11, P26). */
 import { AgentmaticError } from "../../../errors.ts";
-import { maxMembers } from "../../../run/store/run-store.ts";
+import { maxMembers } from "../../../run/store/run-store-interface.ts";
 import { check, equal, rejects } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import {

@@ -4,7 +4,7 @@
 import { expect } from "vitest";
 import { AgentmaticError, decodeValue } from "../../../../src/mod.ts";
 import type { RunEvent } from "../../../../src/run/events/run-event.ts";
-import type { Runner } from "../../../../src/run/runner.ts";
+import type { Runner } from "../../../../src/run/runner-interface.ts";
 import { type RelayInput, relay, relayResult, relayStart } from "../graphs.ts";
 import { bindGraph } from "./bind-graph.ts";
 import type { Cluster } from "./cluster.ts";

@@ -2,7 +2,7 @@
 import postgres from "postgres";
 import { expect, onTestFinished, test } from "vitest";
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
-import type { Admission } from "../../../../src/run/store/run-store.ts";
+import type { Admission } from "../../../../src/run/store/run-store-interface.ts";
 import {
   admitAndClaim,
   admitRun,

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { maxInlineChars } from "../../../../adapters/redis/codec/commits.ts";
 import { maxBatchChars, maxBatchSize } from "../../../../adapters/redis/connection/script-batcher.ts";
 import { TcpTransport } from "../../../../adapters/redis/connection/tcp-transport.ts";
-import type { ScriptCall, Transport } from "../../../../adapters/redis/connection/transport.ts";
+import type { ScriptCall, Transport } from "../../../../adapters/redis/connection/transport-interface.ts";
 import { makeKeys } from "../../../../adapters/redis/keys.ts";
 import { reserve, settle } from "../../../../adapters/redis/lua/indexes.ts";
 import { ScriptedSaver } from "../../../../adapters/redis/lua-saver-base.ts";

@@ -1,7 +1,7 @@
 // P12: evicting index entries while other calls are slow, retried or delivered late.
 import { afterEach, expect, test, vi } from "vitest";
 import { ScriptClient } from "../../../../adapters/redis/connection/script-client.ts";
-import type { Reply } from "../../../../adapters/redis/connection/transport.ts";
+import type { Reply } from "../../../../adapters/redis/connection/transport-interface.ts";
 import { maxBarrierBatch, maxListedBarriers } from "../../../../adapters/redis/lua/admission-barriers.ts";
 import * as index from "../../../../adapters/redis/lua/indexes.ts";
 import { absent, admit } from "../../../../adapters/redis/lua/thread-writes.ts";

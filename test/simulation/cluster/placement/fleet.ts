@@ -5,7 +5,7 @@
 
 import type { Strategy } from "../../../../src/placement/strategies.ts";
 import { findCandidates } from "../../../../src/placement/worker-filters.ts";
-import type { Placeable, WorkerView } from "../../../../src/placement/worker-view.ts";
+import type { Placeable, WorkerView } from "../../../../src/placement/placement-input-types.ts";
 import { type divideSlots, turnOf } from "../../../../src/worker/dispatch-permits.ts";
 import type { EventQueue } from "./event-queue.ts";
 

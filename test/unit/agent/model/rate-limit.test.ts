@@ -3,7 +3,7 @@ import { MessageStream } from "../../../../src/agent/model/message-stream.ts";
 import { checkRateLimit, parseRateLimitError, type RateLimitPolicy } from "../../../../src/agent/model/rate-limit.ts";
 import { requestModel } from "../../../../src/agent/model/request-model.ts";
 import { type NodeContext, systemPorts } from "../../../../src/mod.ts";
-import { noSpan } from "../../../../src/telemetry/tracing/spans.ts";
+import { noSpan } from "../../../../src/telemetry/tracing/tracing-interface.ts";
 import { scriptedModel } from "../../../../src/testing/model/scripted-model.ts";
 import { invalidField, type Mention, mentioning } from "../../../support/error-matchers.ts";
 

@@ -2,7 +2,7 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { keywordRetriever } from "../../../../src/agent/retrieval/keyword-retriever.ts";
-import type { RetrievedDocument } from "../../../../src/agent/retrieval/retriever.ts";
+import type { RetrievedDocument } from "../../../../src/agent/retrieval/retriever-interface.ts";
 import { invalidField, type Mention } from "../../../support/error-matchers.ts";
 
 const { signal } = new AbortController();

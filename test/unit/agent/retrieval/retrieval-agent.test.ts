@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { resolveCitations } from "../../../../src/agent/retrieval/citations.ts";
 import { keywordRetriever } from "../../../../src/agent/retrieval/keyword-retriever.ts";
 import { createRetrievalAgent, type RetrievalAgentOptions } from "../../../../src/agent/retrieval/retrieval-agent.ts";
-import type { RetrievedDocument, RetrieveOptions } from "../../../../src/agent/retrieval/retriever.ts";
+import type { RetrievedDocument, RetrieveOptions } from "../../../../src/agent/retrieval/retriever-interface.ts";
 import { type AgentMessage, MemorySaver } from "../../../../src/mod.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
 import { generateResult, scripted } from "../model-helpers.ts";

@@ -19,7 +19,7 @@ import {
   tool,
 } from "../../../../src/mod.ts";
 import { graphRefOf, servesVersion } from "../../../../src/run/graph-version.ts";
-import type { Runner } from "../../../../src/run/runner.ts";
+import type { Runner } from "../../../../src/run/runner-interface.ts";
 import { registerGraphs } from "../../../../src/worker/register-graphs.ts";
 import { scripted, toolCallPart } from "../model-helpers.ts";
 

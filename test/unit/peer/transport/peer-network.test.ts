@@ -5,7 +5,7 @@ import { JoinGuard } from "../../../../src/peer/membership/join-guard.ts";
 import type { MemberIdentity } from "../../../../src/peer/membership/member-identity.ts";
 import { OwnershipState } from "../../../../src/peer/state/ownership-state.ts";
 import { PeerNetwork } from "../../../../src/peer/transport/peer-network.ts";
-import type { Hello, PeerFrame } from "../../../../src/peer/transport/protocol.ts";
+import type { Hello, PeerFrame } from "../../../../src/peer/transport/peer-protocol-types.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
 import { mentioning } from "../../../support/error-matchers.ts";
 

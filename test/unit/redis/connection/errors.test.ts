@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { isTransient, toSaverError } from "../../../../adapters/redis/connection/errors.ts";
-import { ReplyError } from "../../../../adapters/redis/connection/transport.ts";
+import { ReplyError } from "../../../../adapters/redis/connection/transport-interface.ts";
 
 test.each([
   ["OOM command not allowed when used memory > 'maxmemory'.", "ResourceExhausted", false],

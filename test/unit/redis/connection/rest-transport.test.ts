@@ -5,7 +5,7 @@ import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { expect, onTestFinished, test } from "vitest";
 import { RestTransport } from "../../../../adapters/redis/connection/rest-transport.ts";
-import { ReplyError } from "../../../../adapters/redis/connection/transport.ts";
+import { ReplyError } from "../../../../adapters/redis/connection/transport-interface.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
 
 async function startGateway(respond: (body: string, response: ServerResponse) => void) {

@@ -3,7 +3,7 @@ import { describe, expect, it } from "vitest";
 import { loadSaverWrapper } from "../../../../adapters/host/config/saver-wrappers.ts";
 import { MemorySaver } from "../../../../src/mod.ts";
 import { compressed, encrypted, KeyRing } from "../../../../src/savers/mod.ts";
-import { transformsOf } from "../../../../src/savers/transform/content-transform.ts";
+import { transformsOf } from "../../../../src/savers/transform/content-transform-interface.ts";
 import { invalidField, mentioning } from "../../../support/error-matchers.ts";
 
 const raw = (first: number) => Uint8Array.from({ length: 32 }, (_, index) => (index * 7 + first) & 255);

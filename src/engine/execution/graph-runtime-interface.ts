@@ -8,7 +8,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import type { Snapshot } from "../state/snapshot.ts";
 import type { Values } from "../state/state-writer.ts";
 import type { LoopResult } from "./graph-loop.ts";
-import type { RunScope } from "./run-scope.ts";
+import type { RunScope } from "./run-scope-types.ts";
 
 /**
  * Executes one attempt. An implementation must apply the run's input exactly once across all attempts, and commit each

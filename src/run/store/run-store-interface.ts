@@ -4,7 +4,7 @@
  */
 
 import type { RunRecord, RunSpec, RunState, RunStatus } from "../record.ts";
-import type { Claimer, Taken } from "./thread-claim.ts";
+import type { Claimer, Taken } from "./thread-claim-types.ts";
 
 export interface Admission {
   readonly spec: RunSpec;

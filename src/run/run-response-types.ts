@@ -2,7 +2,7 @@
 import type { ErrorValue } from "../errors.ts";
 import type { AttemptRecord, RunStatus } from "./record.ts";
 import type { JsonObject } from "./request/json.ts";
-import type { GraphRef } from "./worker-protocol.ts";
+import type { GraphRef } from "./worker-protocol-types.ts";
 
 export interface RunView {
   readonly runId: string;

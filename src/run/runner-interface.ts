@@ -5,7 +5,7 @@ import type { EventKind, RunEvent } from "./events/run-event.ts";
 import type { RunControl } from "./lifecycle/graceful-stop-control.ts";
 import type { Priority, ResidencyRule, RunKind } from "./record.ts";
 import type { JsonObject } from "./request/json.ts";
-import type { GraphRef, RunContext, RunEnd } from "./worker-protocol.ts";
+import type { GraphRef, RunContext, RunEnd } from "./worker-protocol-types.ts";
 
 /**
  * What a new run does if its thread has an unfinished one. `reject` fails with `ThreadBusy`, and `enqueue` waits.

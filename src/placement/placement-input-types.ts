@@ -1,5 +1,5 @@
 /** The inputs to placement: plain snapshots of workers and runs. */
-import type { WorkerInfo } from "../run/worker-protocol.ts";
+import type { WorkerInfo } from "../run/worker-protocol-types.ts";
 
 /** A worker's identity and load, as seen by a placement strategy. */
 export interface WorkerView {
