@@ -94,7 +94,6 @@ export type { AddNodes, CheckedEdges, NodeNames, WithNodes } from "./graph/nodes
 export type { Node, NodeOptions, NodeReturn, Path } from "./graph/nodes/node-options.ts";
 export type { TaskOptions } from "./graph/nodes/task-options.ts";
 export type { JsonSchema, StandardIssue, StandardResult, StandardSchema } from "./graph/standard-schema.ts";
-export { anyValue, barrier, ephemeral, type TopicOptions, topic, untracked } from "./graph/state/specialized-channels.ts";
 export { Annotation, type Channel, type ChannelSpec, type StateOf, type UpdateFor } from "./graph/state/channels.ts";
 export {
   addMessages,
@@ -109,6 +108,14 @@ export {
   removeMessage,
   type WithId,
 } from "./graph/state/messages-channel.ts";
+export {
+  anyValue,
+  barrier,
+  ephemeral,
+  type TopicOptions,
+  topic,
+  untracked,
+} from "./graph/state/specialized-channels.ts";
 export type { GraphOptions, PartInit, SpecOf, StateInit } from "./graph/state/state-definition.ts";
 export { MessagesValue, ReducedValue, StateSchema, UntrackedValue } from "./graph/state/state-schema.ts";
 export { type Cache, type CachePolicy, InMemoryCache, type InMemoryCacheOptions } from "./policy/cache.ts";

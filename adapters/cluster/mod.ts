@@ -4,9 +4,9 @@ export { parseTokens, type Token as AccessToken, tokenAccess } from "../../src/a
 export type { Access, Action, Grant } from "../../src/auth/grant.ts";
 export type { CoordinatorEvent } from "../../src/coordinator/events/cluster-event-types.ts";
 export type { KeyLimits, QueueOptions } from "../../src/coordinator/queue/limits.ts";
+export type { WorkerView } from "../../src/placement/placement-input-types.ts";
 export type { LoadBalancing, Strategy } from "../../src/placement/strategies.ts";
 export type { Discovery } from "../../src/placement/worker-discovery.ts";
-export type { WorkerView } from "../../src/placement/placement-input-types.ts";
 export type * from "../../src/run/runs-api.ts";
 export {
   type CreateThreadRequest,

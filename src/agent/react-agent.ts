@@ -6,8 +6,8 @@ import { checkNames, invalid, type OptionNames } from "../errors.ts";
 import { Send } from "../graph/command.ts";
 import { END, START } from "../graph/execution-plan.ts";
 import type { JsonSchema, StandardSchema } from "../graph/standard-schema.ts";
-import { ephemeral } from "../graph/state/specialized-channels.ts";
 import type { Channel, StateOf } from "../graph/state/channels.ts";
+import { ephemeral } from "../graph/state/specialized-channels.ts";
 import { type AgentMessage, createConversationChannel, type MessagesUpdate } from "./messages.ts";
 import {
   agentOptionHints,

@@ -6,9 +6,9 @@
 
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
+import type { WorkerView } from "../placement/placement-input-types.ts";
 import { leastLoaded } from "../placement/strategies.ts";
 import { unplaceableError } from "../placement/worker-filters.ts";
-import type { WorkerView } from "../placement/placement-input-types.ts";
 import type { Ports } from "../ports.ts";
 import { createRegionChecker } from "../residency/enforcement-points.ts";
 import { ResidencyEnforcer } from "../residency/residency-enforcer.ts";

@@ -5,8 +5,8 @@ import { type MemberId, none } from "../raft/types.ts";
 import type { Ownership } from "../run/peer-ownership-interface.ts";
 import type { PeerLoad, PeerMember, PeerStatus, RemoveOptions } from "./admin-api.ts";
 import { ConsensusHealth } from "./consensus-health.ts";
-import type { DataDirectory } from "./log/file-system-interface.ts";
 import { DiskLog, type LogSizes, type RecoveredLog } from "./log/disk-log.ts";
+import type { DataDirectory } from "./log/file-system-interface.ts";
 import { type ClaimStoreOptions, claimStore } from "./membership/bind-store-to-cluster.ts";
 import {
   bootstrapIdentity,
@@ -23,7 +23,13 @@ import { ActiveMember } from "./running-raft-member.ts";
 import { OwnershipState } from "./state/ownership-state.ts";
 import { OwnershipStateMachine } from "./state/ownership-state-machine.ts";
 import { decodeState } from "./state/snapshot-codec.ts";
-import type { Introduction, IntroductionReply, PeerDialer, PeerEndpoint, PeerFrame } from "./transport/peer-protocol-types.ts";
+import type {
+  Introduction,
+  IntroductionReply,
+  PeerDialer,
+  PeerEndpoint,
+  PeerFrame,
+} from "./transport/peer-protocol-types.ts";
 
 export interface PeerCoreOptions {
   /** This peer's address, exactly as given in the peer list or to `peers add`. */

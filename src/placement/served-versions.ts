@@ -1,7 +1,7 @@
 /** Which versions of a graph the workers serve. */
 import type { Replacement } from "../run/worker-protocol-types.ts";
-import { unplaceableError } from "./worker-filters.ts";
 import type { Placeable, WorkerView } from "./placement-input-types.ts";
+import { unplaceableError } from "./worker-filters.ts";
 
 export function acceptsRuns({ healthy, draining }: WorkerView): boolean {
   return healthy && !draining;

@@ -8,7 +8,12 @@ import type { ResidencyRule } from "../run/record.ts";
 import { hashJson } from "../run/request/metadata.ts";
 import { checkLength, isObject } from "../run/request/validation.ts";
 import { deleteIfUnchanged, readVersionedDocument, sweepDocuments } from "../run/store/document-operations.ts";
-import { type DocumentStore, damagedDocument, itemPrefix, type StoredDocument } from "../run/store/document-store-interface.ts";
+import {
+  type DocumentStore,
+  damagedDocument,
+  itemPrefix,
+  type StoredDocument,
+} from "../run/store/document-store-interface.ts";
 import type { StoreItem } from "../run/thread-search-and-store-api.ts";
 
 const format = 1;

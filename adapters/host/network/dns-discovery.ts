@@ -100,6 +100,7 @@ async function resolveServices(name: string, dns: NameResolver): Promise<string[
 
 function checkName(name: string): void {
   if (typeof name !== "string" || name === "") throw invalid("name", "is empty");
-  if (/[\s/@]/.test(name)) throw invalid("name", `must be NAME:PORT or an SRV name, without whitespace, "/" or "@"; got "${name}"`);
+  if (/[\s/@]/.test(name))
+    throw invalid("name", `must be NAME:PORT or an SRV name, without whitespace, "/" or "@"; got "${name}"`);
   if (name.includes(":")) parseAddress("name", name);
 }

@@ -4,7 +4,12 @@ import { checkLimit, revisionConflict, runIdReused, runNotFound } from "../../..
 import { AgentmaticError } from "../../../src/errors.ts";
 import { checkStoreRegion } from "../../../src/residency/enforcement-points.ts";
 import { type RunRecord, type RunState, runStatuses } from "../../../src/run/record.ts";
-import { type Admission, type Admitted, maxRunsPerQuery, type RunQuery } from "../../../src/run/store/run-store-interface.ts";
+import {
+  type Admission,
+  type Admitted,
+  maxRunsPerQuery,
+  type RunQuery,
+} from "../../../src/run/store/run-store-interface.ts";
 import { admitEntry } from "../batching/parameters.ts";
 import { type AdmitBatcher, toTaken } from "../batching/write-batchers.ts";
 import { byteLiteral, checkText, textArray } from "../sql/array-literals.ts";

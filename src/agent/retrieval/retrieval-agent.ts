@@ -30,7 +30,13 @@ import {
   truncateDocuments,
   truncateText,
 } from "./prompts.ts";
-import { type Reranker, type RetrievedDocument, type Retriever, readDocuments, readRanking } from "./retriever-interface.ts";
+import {
+  type Reranker,
+  type RetrievedDocument,
+  type Retriever,
+  readDocuments,
+  readRanking,
+} from "./retriever-interface.ts";
 
 /** Options for `createRetrievalAgent`. */
 export interface RetrievalAgentOptions extends StateGraphCompileOptions, Omit<ModelSettings, "system" | "topK"> {

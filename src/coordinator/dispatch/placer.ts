@@ -2,9 +2,9 @@
 
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
+import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import type { Strategy } from "../../placement/strategies.ts";
 import { findCandidates } from "../../placement/worker-filters.ts";
-import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { listRunsToCancel } from "../../run/lifecycle/multitask-strategies.ts";
 import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../run/record.ts";

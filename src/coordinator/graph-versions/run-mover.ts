@@ -6,8 +6,8 @@
  */
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { availableVersions } from "../../placement/served-versions.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
+import { availableVersions } from "../../placement/served-versions.ts";
 import type { Ports } from "../../ports.ts";
 import { baseVersion, servesVersion } from "../../run/graph-version.ts";
 import { moveToVersion } from "../../run/lifecycle/state-transitions.ts";

@@ -2,9 +2,9 @@
 
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
+import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import { availableVersions, servedVersions } from "../../placement/served-versions.ts";
 import { obstacleToAutomaticMove, obstacleToForcedMove, startPosition } from "../../placement/version-compatibility.ts";
-import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import type { Clock } from "../../ports.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { servesVersion } from "../../run/graph-version.ts";

@@ -1,8 +1,8 @@
 /** Explains why a queued run is not executing. Computed on request, so any coordinator can answer and nothing is stored. */
 
+import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import { acceptsRuns } from "../../placement/served-versions.ts";
 import { findCandidates } from "../../placement/worker-filters.ts";
-import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import type { RunRecord } from "../../run/record.ts";
 import type { RunWait } from "../../run/runs-api.ts";
 import type { VersionPlanner } from "../graph-versions/version-planner.ts";

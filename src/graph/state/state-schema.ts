@@ -2,9 +2,9 @@
 import { invalid } from "../../errors.ts";
 import type { NodeCall } from "../nodes/function-types.ts";
 import { checkUpdate, isStandardSchema, isThenable, type StandardSchema } from "../standard-schema.ts";
-import { untracked } from "./specialized-channels.ts";
 import { type Channel, type ChannelEntry, resolveChannel, type StateOf, type UpdateFor } from "./channels.ts";
 import { type Message, type MessagesOf, messagesChannel } from "./messages-channel.ts";
+import { untracked } from "./specialized-channels.ts";
 
 export interface ReducedValueOptions<Value, Input> {
   readonly reducer: (current: Value, update: Input) => Value;

@@ -4,7 +4,14 @@ import { invalid } from "../../errors.ts";
 import { eventBytes } from "../../run/events/event-backlog.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import { checkId } from "../../run/ids.ts";
-import type { Dispatch, ExecuteFrame, Heartbeat, NewRun, ToCoordinator, ToWorker } from "../../run/worker-protocol-types.ts";
+import type {
+  Dispatch,
+  ExecuteFrame,
+  Heartbeat,
+  NewRun,
+  ToCoordinator,
+  ToWorker,
+} from "../../run/worker-protocol-types.ts";
 import {
   advertisedWorkerToWire,
   clampToUint32,

@@ -8,7 +8,13 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { RunRecord, RunSpec, RunStatus } from "../record.ts";
 import type { WhenBusy } from "../runner-interface.ts";
-import { type Admission, type Admitted, eachRun, maxRunsPerQuery, type RunStore } from "../store/run-store-interface.ts";
+import {
+  type Admission,
+  type Admitted,
+  eachRun,
+  maxRunsPerQuery,
+  type RunStore,
+} from "../store/run-store-interface.ts";
 import { isPlaceholderRun } from "./placeholder-runs.ts";
 
 const live: readonly RunStatus[] = ["queued", "running"];

@@ -4,7 +4,12 @@ import type { JsonObject } from "../request/json.ts";
 import { metadataTerms } from "../request/metadata.ts";
 import { isObject } from "../request/validation.ts";
 import { deleteByKey, putIfAbsent, readVersionedDocument } from "./document-operations.ts";
-import { type DocumentPut, type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
+import {
+  type DocumentPut,
+  type DocumentStore,
+  damagedDocument,
+  type StoredDocument,
+} from "./document-store-interface.ts";
 
 export const threadRecordPrefix = "thread/";
 /** The metadata key that marks the thread of a stateless run, which is deleted after that run. */

@@ -1,4 +1,9 @@
-import { mergeHits, type SearchHit, type SearchIndex, type SearchQuery } from "../../checkpoint/search-index-interface.ts";
+import {
+  mergeHits,
+  type SearchHit,
+  type SearchIndex,
+  type SearchQuery,
+} from "../../checkpoint/search-index-interface.ts";
 
 /** Returns the terms as stored under each encryption key, the current key first. */
 export type BlindTerms = (terms: readonly string[]) => Promise<readonly (readonly string[])[]>;

@@ -2,8 +2,8 @@
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { acceptsRuns, servedVersions } from "../../placement/served-versions.ts";
 import type { WorkerView } from "../../placement/placement-input-types.ts";
+import { acceptsRuns, servedVersions } from "../../placement/served-versions.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { currentGraph } from "../../run/record.ts";

@@ -3,7 +3,12 @@
  * after taking effect, and silent peers are declared dead.
  */
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../../../src/run/peer-ownership-interface.ts";
+import type {
+  Assignment,
+  Ownership,
+  OwnershipListener,
+  PeerProcess,
+} from "../../../src/run/peer-ownership-interface.ts";
 import type { SimProcess, Simulator } from "./simulated-cluster.ts";
 
 interface Member {

@@ -7,8 +7,8 @@
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, encodeValue, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
-import { leastLoaded, type Strategy } from "../../../src/placement/strategies.ts";
 import type { WorkerView } from "../../../src/placement/placement-input-types.ts";
+import { leastLoaded, type Strategy } from "../../../src/placement/strategies.ts";
 import { auditRuns } from "../../../src/residency/audit/audit-runs.ts";
 import type { EnforcementPoint } from "../../../src/residency/enforcement-points.ts";
 import { isTerminal, type RunSpec } from "../../../src/run/record.ts";

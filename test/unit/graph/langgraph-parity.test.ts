@@ -4,9 +4,9 @@ import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import fc from "fast-check";
 import { beforeAll, describe, expect, test } from "vitest";
-import { anyValue, barrier, ephemeral, topic, untracked } from "../../../src/graph/state/specialized-channels.ts";
 import { absent, type Channel } from "../../../src/graph/state/channels.ts";
 import { messagesReducer, REMOVE_ALL_MESSAGES, RemoveMessage } from "../../../src/graph/state/messages-channel.ts";
+import { anyValue, barrier, ephemeral, topic, untracked } from "../../../src/graph/state/specialized-channels.ts";
 import { requirePackages } from "../../support/tools.ts";
 
 interface LangGraphChannel {

@@ -3,9 +3,9 @@ import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import { Command, Overwrite, type OverwriteValue, Send } from "../../../src/graph/command.ts";
 import type { NodeContext } from "../../../src/graph/nodes/node-context.ts";
-import { topic } from "../../../src/graph/state/specialized-channels.ts";
 import { Annotation, type Channel, type StateOf, type UpdateFor } from "../../../src/graph/state/channels.ts";
 import type { Message, MessagesAnnotation, MessagesOf } from "../../../src/graph/state/messages-channel.ts";
+import { topic } from "../../../src/graph/state/specialized-channels.ts";
 import { MessagesValue, ReducedValue, StateSchema, UntrackedValue } from "../../../src/graph/state/state-schema.ts";
 import { CompiledGraph, END, START, StateGraph } from "../../../src/mod.ts";
 

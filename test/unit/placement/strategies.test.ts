@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
+import type { Placeable, WorkerView } from "../../../src/placement/placement-input-types.ts";
 import { preferLocalWorker, resolveStrategy, type Strategy } from "../../../src/placement/strategies.ts";
 import { findCandidates } from "../../../src/placement/worker-filters.ts";
-import type { Placeable, WorkerView } from "../../../src/placement/placement-input-types.ts";
 import { replayable } from "../../support/seed.ts";
 
 const graph = { name: "g", version: "1" };

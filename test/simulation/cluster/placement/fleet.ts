@@ -3,9 +3,9 @@
  * a coordinator's view of each worker is stale.
  */
 
+import type { Placeable, WorkerView } from "../../../../src/placement/placement-input-types.ts";
 import type { Strategy } from "../../../../src/placement/strategies.ts";
 import { findCandidates } from "../../../../src/placement/worker-filters.ts";
-import type { Placeable, WorkerView } from "../../../../src/placement/placement-input-types.ts";
 import { type divideSlots, turnOf } from "../../../../src/worker/dispatch-permits.ts";
 import type { EventQueue } from "./event-queue.ts";
 

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { Overwrite } from "../../../../src/graph/command.ts";
-import { anyValue, barrier, ephemeral, topic, untracked } from "../../../../src/graph/state/specialized-channels.ts";
 import { Annotation, absent, type Channel, type ChannelSpec } from "../../../../src/graph/state/channels.ts";
+import { anyValue, barrier, ephemeral, topic, untracked } from "../../../../src/graph/state/specialized-channels.ts";
 import { AgentmaticError, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { errorWith, mentioning } from "../../../support/error-matchers.ts";
 

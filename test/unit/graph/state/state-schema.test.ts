@@ -8,8 +8,8 @@ import {
   type StandardSchema,
   validate,
 } from "../../../../src/graph/standard-schema.ts";
-import { ephemeral } from "../../../../src/graph/state/specialized-channels.ts";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
+import { ephemeral } from "../../../../src/graph/state/specialized-channels.ts";
 import { MessagesValue, ReducedValue, StateSchema, UntrackedValue } from "../../../../src/graph/state/state-schema.ts";
 import { MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { errorWith, invalidField, mentioning } from "../../../support/error-matchers.ts";
