@@ -168,7 +168,10 @@ class RunStreamEncoder {
     this.#commitSeq = ns === "" ? seq : 0;
   }
 
-  /** Another `metadata` event makes the SDK start its messages over, and `values` removes those that never return. */
+  /**
+   * Discards uncommitted tokens on the client. Resending `metadata` resets the SDK's partial messages, and resending
+   * `values` removes the messages that the next attempt does not stream again.
+   */
   #discardTokens(attempt: number, tokens: "complete" | "missed"): ServerSentEvent[] {
     const hasTokens = this.#uncommitted.size > 0 || this.#tokens === "resumed";
     this.#uncommitted.clear();
