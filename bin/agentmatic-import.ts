@@ -2,7 +2,7 @@
 import process from "node:process";
 import { CommanderError } from "commander";
 import { environment } from "../adapters/host/config/environment.ts";
-import { redactArgs } from "../adapters/host/config/redact.ts";
+import { redactArgs } from "../adapters/host/config/redact-error-values.ts";
 import { loadSaverWrapper } from "../adapters/host/config/saver-wrappers.ts";
 import { openStore } from "../adapters/host/config/store-url.ts";
 /** Imports threads from a LangGraph.js database: `agentmatic-import --from postgres://… --to sqlite:./runs.db`. */

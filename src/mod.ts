@@ -6,7 +6,7 @@ export { type McpClient, type McpTool, type McpToolsOptions, mcpTools } from "./
 export type { AgentMessage, FinishReason, MessageInput, MessagesUpdate, PromptEdits } from "./agent/messages.ts";
 export type { CallSettings, ToolChoice } from "./agent/model/call-settings.ts";
 export type { AlternativeModel } from "./agent/model/fallback-models.ts";
-export type { LanguageModel } from "./agent/model/language-model.ts";
+export type { LanguageModel } from "./agent/model/call-language-model.ts";
 export type { Conversation, PrepareStep, StepInfo, StepOverrides, SystemPrompt } from "./agent/model/prepare-step.ts";
 export type { RateLimitPolicy } from "./agent/model/rate-limit.ts";
 export { type AgentChannels, type AgentState, createReactAgent, type ReactAgentOptions } from "./agent/react-agent.ts";
@@ -33,7 +33,7 @@ export {
   type ToolRunContext,
   tool,
 } from "./agent/tools/tool.ts";
-export { ToolOutput } from "./agent/tools/tool-output.ts";
+export { ToolOutput } from "./agent/tools/tool-output-classes.ts";
 export type { ToolSet } from "./agent/tools/tool-set.ts";
 export type { Price, Usage } from "./agent/usage/usage-and-budget.ts";
 export {
@@ -126,7 +126,7 @@ export {
   Breakers,
   defaultBreakers,
 } from "./policy/circuit-breaker.ts";
-export type { NodeErrorInfo } from "./policy/error-handler.ts";
+export type { NodeErrorInfo } from "./policy/node-error-info.ts";
 export type { LimitPolicy } from "./policy/rate-limit/limit-policy.ts";
 export type { LimitPass } from "./policy/rate-limit/limit-registry.ts";
 export type { RetryPolicy } from "./policy/retry.ts";

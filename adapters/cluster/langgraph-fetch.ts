@@ -17,7 +17,7 @@ import {
 import type { LangGraphCors } from "../../src/langgraph-api/request/cors.ts";
 import { checkOutboundCall } from "../../src/residency/check-outbound-call.ts";
 import { regionHeader } from "../../src/residency/cross-zone/redacted-runs.ts";
-import { normalizeContext } from "../../src/run/request/caller-context.ts";
+import { normalizeContext } from "../../src/run/request/normalize-run-context.ts";
 import type { ContextOf } from "../../src/run/runs-api.ts";
 import { rethrowAsServiceError } from "../../src/run/store/transient-errors.ts";
 import { dataApiOf } from "../../src/run/thread-search-and-store-api.ts";

@@ -3,7 +3,7 @@ import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
 import { environment } from "../host/config/environment.ts";
 import { loadSaverWrapper } from "../host/config/saver-wrappers.ts";
-import { storeUrlFromEnv } from "../host/config/store-from-env.ts";
+import { storeUrlFromEnv } from "../host/config/store-url-from-env.ts";
 import { openStore } from "../host/config/store-url.ts";
 
 /** Opens the store that a worker with this environment would use, with the same encryption and compression. */

@@ -3,10 +3,10 @@
 import { invalid } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
 import { runClient } from "../../src/rpc/runs/client.ts";
-import { createFailoverRuns } from "../../src/rpc/runs/failover.ts";
+import { createFailoverRuns } from "../../src/rpc/runs/failover-runs-client.ts";
 import type { RunsApi } from "../../src/run/runs-api.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
-import { reauthenticate } from "./reauthenticate.ts";
+import { reauthenticate } from "./retry-on-token-expiry.ts";
 import { createConnectionFactory, type DialOptions, type RpcConnection } from "./transport/dialer.ts";
 
 /** Timeouts are shorter when failover is possible, because a false positive only costs a repeated call. */

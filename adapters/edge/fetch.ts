@@ -4,7 +4,7 @@ import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/conn
 import { invalid } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import { runClient } from "../../src/rpc/runs/client.ts";
-import { createFailoverRuns } from "../../src/rpc/runs/failover.ts";
+import { createFailoverRuns } from "../../src/rpc/runs/failover-runs-client.ts";
 import { CallPerRunLink } from "../../src/rpc/worker/call-per-run-link.ts";
 import { workerClient } from "../../src/rpc/worker/client.ts";
 import type { RunsApi } from "../../src/run/runs-api.ts";

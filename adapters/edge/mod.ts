@@ -5,5 +5,5 @@ export type { Access, Action, Grant } from "../../src/auth/grant.ts";
 export type { Token } from "../host/auth/bearer-interceptor.ts";
 export { type JwtOptions, jwtAccess } from "../host/auth/jwt.ts";
 export { connectRuns, type FetchOptions, overFetch } from "./fetch.ts";
-export type { RequestScopeOptions, VisitOptions } from "./request-scope.ts";
+export type { RequestScopeOptions, VisitOptions } from "./request-scoped-cluster.ts";
 export { type EdgeContext, type EdgeWorker, type EdgeWorkerOptions, edgeWorker } from "./worker.ts";

@@ -4,7 +4,7 @@ import type { ConnectRouter } from "@connectrpc/connect";
 import { Hono } from "hono";
 import { cors } from "hono/cors";
 import { type Access, requiredActions } from "../../src/auth/grant.ts";
-import { valueToJson } from "../../src/checkpoint/codec/plain-json.ts";
+import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
 import { AgentmaticError, checkNames, type OptionNames } from "../../src/errors.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";
 import { createOperationsApp, type Health } from "../../src/http/health-and-metrics-routes.ts";
@@ -15,7 +15,7 @@ import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../src/rpc/runs/routes.ts";
 import { workerRoutes } from "../../src/rpc/worker/routes.ts";
 import type { ContextOf, RunsApi } from "../../src/run/runs-api.ts";
-import { readQueueDepths } from "../../src/run/store/queue-depth.ts";
+import { readQueueDepths } from "../../src/run/store/queue-depth-reports.ts";
 import { metricNames } from "../../src/telemetry/metrics/metric-definitions.ts";
 import { TextMetrics } from "../../src/telemetry/metrics/prometheus-text.ts";
 import { authenticateCaller, type Caller, unauthenticatedError } from "../host/auth/caller-authorization.ts";
@@ -24,7 +24,7 @@ import { logCallError } from "../host/logging/log-call-error.ts";
 
 import { install } from "./async-context.ts";
 import { ports as edgePorts } from "./ports.ts";
-import { type IsolateState, RequestScope, type RequestScopeOptions } from "./request-scope.ts";
+import { type IsolateState, RequestScope, type RequestScopeOptions } from "./request-scoped-cluster.ts";
 
 /** Options for `edgeWorker`. */
 export interface EdgeWorkerOptions extends RequestScopeOptions {

@@ -1,7 +1,7 @@
 /** Runs a worker as a server, with its store, RPC port, operations port and graceful shutdown. */
 
 import type { Access } from "../../src/auth/grant.ts";
-import { valueToJson } from "../../src/checkpoint/codec/plain-json.ts";
+import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
 import type { Saver, StoreIdentity } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { CorsOptions } from "../../src/http/cors.ts";
@@ -19,7 +19,7 @@ import { Worker } from "../../src/worker/worker.ts";
 import { install } from "./async-context.ts";
 import { resolveLocalRegion } from "./auth/certificate-region.ts";
 import { checkTls, type TlsOptions } from "./auth/tls.ts";
-import { isExposedWithoutAuth } from "./auth/token-file-access.ts";
+import { isExposedWithoutAuth } from "./auth/port-authentication.ts";
 import { auditKeyFrom } from "./config/audit-key.ts";
 import { collectPlans, type Graphs } from "./config/exported-graphs.ts";
 import {
@@ -37,7 +37,7 @@ import { logCallError } from "./logging/log-call-error.ts";
 import { type Address, parseAddress } from "./network/address.ts";
 import { packageVersion } from "./package-info.ts";
 import type { ProcessSlot } from "./processes/child-supervisor.ts";
-import type { Runtime } from "./runtime.ts";
+import type { Runtime } from "./create-runtime.ts";
 import { listenHttp } from "./server/operations-server.ts";
 import { connectionQuota, type Listener, listen, type PortLimits, type RpcListener } from "./server/rpc-server.ts";
 import { yieldToIo } from "./server/yield-to-io.ts";
@@ -401,7 +401,7 @@ class Server implements WorkerServer {
 
   /** Loads the peer code on demand and opens the peer service once the store is reachable. */
   async #openPeerService(peerOptions: ResolvedPeerOptions): Promise<PeerServer> {
-    const { PeerService } = await import("../cluster/peers/peer-service.ts");
+    const { PeerService } = await import("../cluster/peers/peer-coordinator-service.ts");
     await (await this.#startWorker()).started;
     const { metrics, spans } = this.#telemetry;
     const { region = "" } = this.#options;

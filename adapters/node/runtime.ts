@@ -1,7 +1,7 @@
 import process from "node:process";
 import type { Ports } from "../../src/ports.ts";
 import { checkWorkerOptions } from "../host/config/validate-worker-options.ts";
-import { createRuntime, type Runtime } from "../host/runtime.ts";
+import { createRuntime, type Runtime } from "../host/create-runtime.ts";
 import { type ServeWorkerOptions, serveWorker as serve, type WorkerServer } from "../host/serve-worker.ts";
 
 /** The runtime adapter for Node.js. */

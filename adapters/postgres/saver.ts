@@ -36,7 +36,7 @@ import {
 } from "../../src/run/store/document-store-interface.ts";
 import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store/run-store-interface.ts";
 import { environment } from "../host/config/environment.ts";
-import { releaseReused, reuseAcrossReloads } from "../host/hot-reload.ts";
+import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { BatchedCommit, checkClaimer, checkWrite } from "./batching/parameters.ts";
 import { createWriteBatchers, failedCommit, maxQueued, type WriteBatchers } from "./batching/write-batchers.ts";
 import { Client, responseMarginMs } from "./connection/client.ts";
@@ -45,8 +45,8 @@ import type { NotificationListener } from "./connection/notification-listener.ts
 import { parseUrl, urlFromEnv } from "./connection/url.ts";
 import { deleteThread, expire } from "./operations/delete-thread.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./operations/documents.ts";
-import { commits, deleteRun, prune, threads, touch } from "./operations/history.ts";
-import { renew } from "./operations/leases.ts";
+import { commits, deleteRun, prune, threads, touch } from "./operations/history-maintenance.ts";
+import { renew } from "./operations/renew-leases.ts";
 import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
 import { admit, getRun, listRuns, updateRun } from "./operations/runs.ts";
 import { createSearchIndex } from "./operations/search.ts";

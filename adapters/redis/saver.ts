@@ -1,7 +1,7 @@
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { environment } from "../host/config/environment.ts";
 import { unquote } from "../host/config/unquote.ts";
-import { releaseReused, reuseAcrossReloads } from "../host/hot-reload.ts";
+import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { ClusterTransport } from "./connection/cluster-transport.ts";
 import { fromEnvironment, parseUrl, type RedisConfig } from "./connection/config.ts";
 import { RestTransport } from "./connection/rest-transport.ts";

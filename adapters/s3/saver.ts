@@ -1,6 +1,6 @@
 /** Each thread's head object is the source of truth and references the rest of its data (see head/). */
 import type { S3Client } from "@aws-sdk/client-s3";
-import { validateDeltas } from "../../src/checkpoint/deltas/commit-references.ts";
+import { validateDeltas } from "../../src/checkpoint/deltas/channel-commit-references.ts";
 import { checkPrune } from "../../src/checkpoint/prune-plan.ts";
 import {
   type CheckpointQuery,
@@ -49,10 +49,10 @@ import { checkBucket, checkEndpoint, checkPrefix, endpointOf, fromEnvironment, p
 import { appendCommit, appendWrites, renewLease, touchThread } from "./head/head-changes.ts";
 import { prepareCommit, prepareWrites } from "./history/payloads.ts";
 import { S3Keys } from "./keys.ts";
-import { admit } from "./operations/admission.ts";
+import { admit } from "./operations/run-admission.ts";
 import { commits, get, list, namespaces } from "./operations/checkpoint-reads.ts";
 import { S3Documents } from "./operations/documents.ts";
-import { listRuns, threads } from "./operations/listing.ts";
+import { listRuns, threads } from "./operations/list-runs-and-threads.ts";
 import { Members } from "./operations/member-heartbeats.ts";
 import { deleteRun, deleteThread, expire, prune } from "./operations/prune-and-delete.ts";
 import { type Repaired, type RepairRequest, repair } from "./operations/repair.ts";

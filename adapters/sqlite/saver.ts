@@ -63,12 +63,12 @@ import { fromEnvironment, parseUrl } from "./connection/url.ts";
 import { toStoreError } from "./errors.ts";
 import * as checkpoints from "./operations/checkpoints.ts";
 import * as documents from "./operations/documents.ts";
-import * as history from "./operations/history.ts";
+import * as history from "./operations/history-maintenance.ts";
 import * as members from "./operations/member-heartbeats.ts";
 import * as runs from "./operations/runs.ts";
 import { scrub } from "./operations/scrub-deleted-data.ts";
 import { executeSearch } from "./operations/search.ts";
-import { findThread, headOf } from "./operations/threads.ts";
+import { findThread, headOf } from "./operations/thread-row.ts";
 import { checkOptions, type SqliteSaverOptions } from "./options.ts";
 import { searchDialect } from "./sql/search.ts";
 import { checkText, checkTime } from "./sql/validate-values.ts";
@@ -79,7 +79,7 @@ import {
   createOrMigrate,
   readIdentity,
   setMissingRegion,
-} from "./store-identity.ts";
+} from "./store-setup.ts";
 
 interface OpenStore {
   readonly files: FileGuard;

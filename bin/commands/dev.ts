@@ -10,7 +10,7 @@ import { formatAddress } from "../../adapters/host/network/address.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { projectFiles } from "../langgraph-json/project-loader.ts";
 import { accessPolicy, isLocalAddress } from "../server/access-policy.ts";
-import { startLocalCluster } from "../server/connect-cluster.ts";
+import { startLocalCluster } from "../server/connect-or-start-cluster.ts";
 import { createDefaultStore } from "../server/default-sqlite-store.ts";
 import { defaultLocalWorkers, maxLocalWorkers } from "../server/local-workers.ts";
 import { ReloadingApi } from "../server/reloading-api.ts";

@@ -2,7 +2,7 @@
 import { statSync } from "node:fs";
 import { resolve } from "node:path";
 import { type Command, Option } from "commander";
-import type { RuntimeName } from "../../adapters/host/runtime.ts";
+import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
 import { invalid } from "../../src/errors.ts";
 import { createProject } from "../init/create-project.ts";
 import { detectRuntime, toolchains } from "../init/toolchains.ts";

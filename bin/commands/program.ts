@@ -3,7 +3,7 @@
 import process from "node:process";
 import tab from "@bomb.sh/tab/commander";
 import { Command } from "commander";
-import { redactArgs } from "../../adapters/host/config/redact.ts";
+import { redactArgs } from "../../adapters/host/config/redact-error-values.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { envFileOption, loadEnvFiles } from "../loader/env-files.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";

@@ -6,7 +6,7 @@ import { auditKeyFrom } from "../../adapters/host/config/audit-key.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers.ts";
 import { openStore } from "../../adapters/host/config/store-url.ts";
-import { zonesFrom } from "../../adapters/host/config/zones.ts";
+import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { parseRegion } from "../../src/checkpoint/store-region.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";

@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
-import type { RuntimeName } from "../../adapters/host/runtime.ts";
+import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
 
 export interface Toolchain {
   readonly install: string;

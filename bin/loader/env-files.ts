@@ -4,7 +4,7 @@ import process from "node:process";
 import { parseEnv } from "node:util";
 import { Option } from "commander";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
-import { redactIfSecret } from "../../adapters/host/config/redact.ts";
+import { redactIfSecret } from "../../adapters/host/config/redact-error-values.ts";
 import { invalid } from "../../src/errors.ts";
 
 type Variables = Record<string, string | undefined>;

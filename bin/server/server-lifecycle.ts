@@ -12,7 +12,7 @@ import { defaultServer, portFrom } from "../worker-cli/listen-address.ts";
 import { defaultModule, findDefaultModule } from "../worker-cli/resolve-graphs-and-store.ts";
 import { tlsFrom } from "../worker-cli/tls-options.ts";
 import { type AccessSettings, accessPolicy, mayListenPublicly } from "./access-policy.ts";
-import { connectCluster, frontsCluster, startLocalCluster } from "./connect-cluster.ts";
+import { connectCluster, frontsCluster, startLocalCluster } from "./connect-or-start-cluster.ts";
 import type { ServeFlags } from "./serve-flags.ts";
 import { serveOperations } from "./serve-health-and-metrics.ts";
 import {

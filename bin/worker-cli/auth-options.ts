@@ -1,10 +1,10 @@
 /** Builds the worker's authentication from flags and the environment, and checks that it suits the listen address. */
 
 import type { JwtOptions } from "../../adapters/host/auth/jwt.ts";
-import { createAccess, isExposedWithoutAuth } from "../../adapters/host/auth/token-file-access.ts";
+import { createAccess, isExposedWithoutAuth } from "../../adapters/host/auth/port-authentication.ts";
 import type { Env } from "../../adapters/host/config/environment.ts";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
-import { redactIfSecret } from "../../adapters/host/config/redact.ts";
+import { redactIfSecret } from "../../adapters/host/config/redact-error-values.ts";
 import { isLoopback, parseAddress } from "../../adapters/host/network/address.ts";
 import type { Access } from "../../src/auth/grant.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";

@@ -4,7 +4,7 @@ import { availableParallelism } from "node:os";
 import { Command, CommanderError, InvalidArgumentError, Option } from "commander";
 import { splitList } from "../../adapters/host/config/environment.ts";
 import { type Consensus, consensusBackends } from "../../adapters/host/config/peer-options.ts";
-import { redactArgs, redactIfSecret } from "../../adapters/host/config/redact.ts";
+import { redactArgs, redactIfSecret } from "../../adapters/host/config/redact-error-values.ts";
 import { parseAddress } from "../../adapters/host/network/address.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { type LoadBalancing, loadBalancings } from "../../src/placement/strategies.ts";

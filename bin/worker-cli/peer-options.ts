@@ -2,7 +2,7 @@
 import { type Env, splitList } from "../../adapters/host/config/environment.ts";
 import type { EtcdSettings, PeerOptions } from "../../adapters/host/config/peer-options.ts";
 import { normalizePem, readTextFile } from "../../adapters/host/config/read-text-file.ts";
-import { redactIfSecret } from "../../adapters/host/config/redact.ts";
+import { redactIfSecret } from "../../adapters/host/config/redact-error-values.ts";
 import { invalid } from "../../src/errors.ts";
 import { jwtFrom } from "./auth-options.ts";
 import type { Flags } from "./flags.ts";

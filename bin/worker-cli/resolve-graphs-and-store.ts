@@ -5,7 +5,7 @@ import { resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import type { Env } from "../../adapters/host/config/environment.ts";
 import { collectPlans, type Graphs } from "../../adapters/host/config/exported-graphs.ts";
-import { storeUrlFromEnv } from "../../adapters/host/config/store-from-env.ts";
+import { storeUrlFromEnv } from "../../adapters/host/config/store-url-from-env.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { hostGraphs } from "../langgraph-json/host-graphs.ts";

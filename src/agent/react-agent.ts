@@ -18,8 +18,8 @@ import {
 } from "./model/model-settings.ts";
 import { type ModelTurn, runModelTurn } from "./model/model-turn.ts";
 import { createStructuredOutput } from "./model/structured-output.ts";
-import { withToolManifest } from "./tools/approval-rules.ts";
-import { planToolCalls } from "./tools/plan-tool-calls.ts";
+import { withToolManifest } from "./tools/enforce-caller-approvals.ts";
+import { planToolCalls } from "./tools/plan-tool-call-tasks.ts";
 import { runToolCall, type ToolCall } from "./tools/run-tool-call.ts";
 import { readToolSet, type ToolSet } from "./tools/tool-set.ts";
 import { type Usage, usageChannel } from "./usage/usage-and-budget.ts";

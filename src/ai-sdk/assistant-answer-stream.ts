@@ -9,7 +9,7 @@ import type { RunHandle } from "../run/runner-interface.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import type { ChatThread } from "./chat-thread.ts";
 import type { Decision } from "./parse-chat-submission.ts";
-import { type ChatConversation, lastTurn, messagesOf, splitTurns } from "./stored-conversation.ts";
+import { type ChatConversation, lastTurn, messagesOf, splitTurns } from "./conversation-turns.ts";
 import { ChunkLog } from "./ui-chunk-log.ts";
 import { UIMessageWriter } from "./ui-message-writer.ts";
 import type { Visibility } from "./ui-parts.ts";

@@ -3,7 +3,7 @@ import { removeMessage } from "../graph/state/messages-channel.ts";
 import { Answer, type AnswerOptions } from "./assistant-answer-stream.ts";
 import type { ChatThread } from "./chat-thread.ts";
 import { answerTo, type MessageSubmission, parseSubmission, type ResumeSubmission } from "./parse-chat-submission.ts";
-import { type ChatConversation, lastTurn } from "./stored-conversation.ts";
+import { type ChatConversation, lastTurn } from "./conversation-turns.ts";
 import { toUIMessages, type UIMessage } from "./ui-messages.ts";
 
 interface ChatServiceOptions extends AnswerOptions {

@@ -2,7 +2,7 @@
 import type { LanguageModelV4FilePart, LanguageModelV4TextPart } from "@ai-sdk/provider";
 import type { AgentMessage } from "../agent/messages.ts";
 import type { OpenInterrupt } from "../checkpoint/stored-interrupts.ts";
-import { isApprovalRequest } from "../engine/interrupts/tool-approvals.ts";
+import { isApprovalRequest } from "../engine/interrupts/tool-approval-positions.ts";
 import { invalid } from "../errors.ts";
 import { checkOneOf, isObject } from "../run/request/validation.ts";
 

@@ -24,7 +24,7 @@ import { pickDelivery, type SubscriptionOptions } from "../run/events/delivery-o
 import type { EventKind } from "../run/events/run-event.ts";
 import { graphRefOf } from "../run/graph-version.ts";
 import { checkCopy, checkId } from "../run/ids.ts";
-import type { JsonObject } from "../run/request/json.ts";
+import type { JsonObject } from "../run/request/json-types-and-limits.ts";
 import type { SignalOptions, SignalReceipt } from "../run/request/signal-request.ts";
 import { checkCount, checkObject } from "../run/request/validation.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
@@ -76,7 +76,7 @@ import {
   findParentContext,
   parseRootCheckpointRef,
   withCallOverrides,
-} from "./subgraph-config.ts";
+} from "./nested-invoke-config.ts";
 import { buildStateUpdate, checkInput, encodeInput } from "./validate-input.ts";
 
 /** Connects a graph to a cluster. `ClusterConfig` implements it. */

@@ -11,8 +11,8 @@ import {
 } from "../checkpoint/stored-interrupts.ts";
 import { formatTaskResult } from "../engine/events/stream-events.ts";
 import { loadSnapshot } from "../engine/state/load-snapshot.ts";
-import { blankSnapshot, visibleOutput } from "../engine/state/snapshot.ts";
-import { planTasks, type Task } from "../engine/state/superstep-transitions.ts";
+import { blankSnapshot, visibleOutput } from "../engine/state/in-memory-snapshot.ts";
+import { planTasks, type Task } from "../engine/state/plan-and-apply-superstep.ts";
 import { callNamespace, threadNamespace } from "../engine/subgraphs/namespaces.ts";
 import type { ErrorValue } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";

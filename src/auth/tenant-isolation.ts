@@ -7,7 +7,7 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
 import { newRunId, newThreadIdInSameZone, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
 import { moveRun } from "../run/move-run-to-version.ts";
-import type { CallerContext } from "../run/request/caller-context.ts";
+import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type {
   JoinFrame,
   NewRunOptions,

@@ -1,4 +1,4 @@
-import { importGraph } from "../run/lifecycle/placeholder-runs.ts";
+import { importGraph } from "../run/lifecycle/claim-only-runs.ts";
 import type { RunSpec } from "../run/record.ts";
 import { decodeValue } from "./codec/state-codec.ts";
 

@@ -6,7 +6,7 @@ import { AgentmaticError } from "../errors.ts";
 import { decodeValue, encodeJson, toTagged } from "./codec/state-codec.ts";
 import { isBody } from "./codec/validate-checkpoint-body.ts";
 import type { Checkpoint } from "./saver.ts";
-import type { StoredTimeline } from "./stored-timeline.ts";
+import type { StoredTimeline } from "./stored-timing-spans.ts";
 
 export interface SendTask {
   readonly node: string;

@@ -6,7 +6,7 @@ import { decodeBody, selectOutputValues } from "./checkpoint-body.ts";
 import { encodeOutcome } from "./codec/event-payload.ts";
 import { decodeValue } from "./codec/state-codec.ts";
 import { applyListDeltas, decodeListDelta } from "./deltas/list-deltas.ts";
-import { isPublished, publishedOutput, readPendingState } from "./langgraph/published-checkpoint.ts";
+import { isPublished, publishedOutput, readPendingState } from "./langgraph/hosted-graph-checkpoint-copy.ts";
 import type { Checkpoint, Saver, StoredCheckpoint } from "./saver.ts";
 import { pendingInterrupts } from "./stored-interrupts.ts";
 

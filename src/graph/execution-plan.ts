@@ -2,7 +2,7 @@
 
 import type { Cache, CachePolicy } from "../policy/cache.ts";
 import type { BreakerPolicy } from "../policy/circuit-breaker.ts";
-import type { NodeErrorInfo } from "../policy/error-handler.ts";
+import type { NodeErrorInfo } from "../policy/node-error-info.ts";
 import type { LimitPolicy } from "../policy/rate-limit/limit-policy.ts";
 import type { RetryPolicy } from "../policy/retry.ts";
 import type { TimeoutPolicy } from "../policy/timeout.ts";

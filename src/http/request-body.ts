@@ -2,7 +2,7 @@
 
 import { invalid } from "../errors.ts";
 import { checkValueCount } from "../run/request/input-limits.ts";
-import { jsonNestingDepth } from "../run/request/json.ts";
+import { jsonNestingDepth } from "../run/request/json-types-and-limits.ts";
 import { checkObject, isObject } from "../run/request/validation.ts";
 
 /** Throws `InvalidArgument`, naming the field, or `ResourceExhausted`. An empty body is an empty object. */

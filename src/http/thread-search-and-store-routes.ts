@@ -1,7 +1,7 @@
 /** The HTTP routes for thread records, search and the long-term store. */
 import { type Context, Hono } from "hono";
 import { AgentmaticError } from "../errors.ts";
-import type { CallerContext } from "../run/request/caller-context.ts";
+import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type { SignalRequest } from "../run/request/signal-request.ts";
 import type {
   CreateThreadRequest,

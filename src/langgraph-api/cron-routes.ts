@@ -1,7 +1,7 @@
 /** A cron is a record with the client's payload and, while it is enabled, a schedule with the same ID. */
 import { Hono } from "hono";
 import { omitUndefined } from "../http/request-body.ts";
-import type { JsonObject } from "../run/request/json.ts";
+import type { JsonObject } from "../run/request/json-types-and-limits.ts";
 import type { ScheduleRequest, ScheduleView } from "../run/runs-api.ts";
 import { isInfrastructureError } from "../run/store/transient-errors.ts";
 import { findRunnableAssistant, resolveAssistantId } from "./assistants/assistant-records.ts";

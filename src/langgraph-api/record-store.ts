@@ -3,9 +3,9 @@
  * belong to a reserved tenant, which hides them from graphs and from the store routes.
  */
 
-import type { CallerContext } from "../run/request/caller-context.ts";
-import type { JsonObject } from "../run/request/json.ts";
-import { retryOnConflict } from "../run/store/document-operations.ts";
+import type { CallerContext } from "../run/request/normalize-run-context.ts";
+import type { JsonObject } from "../run/request/json-types-and-limits.ts";
+import { retryOnConflict } from "../run/store/document-store-helpers.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import type { ItemScope, ItemsApi, PutItemRequest } from "../run/thread-search-and-store-api.ts";
 import { scanPages, take } from "./request/paging.ts";

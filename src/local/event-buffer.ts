@@ -3,7 +3,7 @@ import { AgentmaticError } from "../errors.ts";
 import { AsyncQueue } from "../run/events/async-queue.ts";
 import type { SubscriptionOptions } from "../run/events/delivery-options.ts";
 import { readEarlyUpdate } from "../run/events/early-task-updates.ts";
-import { EventBacklog, eventBytes, waitForBoth } from "../run/events/event-backlog.ts";
+import { EventBacklog, eventBytes, waitForBoth } from "../run/events/event-backpressure.ts";
 import { maxUnreadBytes, type RunEvent } from "../run/events/run-event.ts";
 
 const maxBufferedEvents = 1_024;

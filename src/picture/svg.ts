@@ -3,7 +3,7 @@ import type { Plan } from "../graph/execution-plan.ts";
 import { describeChart, describeLine } from "./accessible-description.ts";
 import type { Chart, Shape } from "./graph-to-chart.ts";
 import { columnsOf, escapeXml, shorten } from "./label-text.ts";
-import { metrics, type Plot, type PlotBox, type PlotLine, plotChart } from "./layout/plot-chart.ts";
+import { metrics, type Plot, type PlotBox, type PlotLine, plotChart } from "./layout/flowchart-pixel-layout.ts";
 import type { Point } from "./layout/types.ts";
 import { type PictureOptions, readOptions } from "./options.ts";
 import { stylesheet } from "./stylesheet.ts";

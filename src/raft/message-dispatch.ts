@@ -4,7 +4,7 @@ import { handleTimeoutNow, handleVoteRequest, handleVoteResponse, learnCommit } 
 import { handleAppend, handleHeartbeat, handleSnapshot } from "./follower.ts";
 import { handleAppendResponse, handleHeartbeatResponse } from "./leader.ts";
 import { beginTransfer } from "./leadership-transfer.ts";
-import { acceptProposals } from "./proposals.ts";
+import { acceptProposals } from "./proposal-handlers.ts";
 import type { RaftState } from "./raft-state.ts";
 import { requestRead } from "./reads/read-index.ts";
 import { type Message, none } from "./types.ts";

@@ -4,7 +4,7 @@ import type { Ports } from "../ports.ts";
 import { zoneOf } from "../run/ids.ts";
 import type { ResidencyRule, RunSpec } from "../run/record.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
-import { indexOfVersion, readCatalog } from "../run/store/graph-catalog.ts";
+import { indexOfVersion, readCatalog } from "../run/store/graph-version-catalog.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import { AuditWriter, type AuditWriterStore } from "./audit/audit-writer.ts";
 import type { RegionChecker } from "./enforcement-points.ts";

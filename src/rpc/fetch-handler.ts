@@ -4,7 +4,7 @@ import { type ConnectRouter, createConnectRouter, type Interceptor } from "@conn
 import { createFetchHandler } from "@connectrpc/connect/protocol";
 import { toConnectError } from "./conversion/errors.ts";
 import { maxMessageBytes } from "./request-field-limits.ts";
-import { limitRequestValues } from "./request-value-limit.ts";
+import { limitRequestValues } from "./json-value-count-limit.ts";
 
 /**
  * The handler returns undefined for other paths. Native gRPC is unavailable because fetch lacks HTTP trailers. If

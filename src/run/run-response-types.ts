@@ -1,7 +1,7 @@
 /** A run as the API reports it. */
 import type { ErrorValue } from "../errors.ts";
 import type { AttemptRecord, RunStatus } from "./record.ts";
-import type { JsonObject } from "./request/json.ts";
+import type { JsonObject } from "./request/json-types-and-limits.ts";
 import type { GraphRef } from "./worker-protocol-types.ts";
 
 export interface RunView {

@@ -8,10 +8,10 @@ import {
   type ThreadHit,
 } from "../checkpoint/search-index-interface.ts";
 import { AgentmaticError } from "../errors.ts";
-import { isPlaceholderRun } from "../run/lifecycle/placeholder-runs.ts";
+import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
 import { isTerminal, type RunRecord, type RunStatus } from "../run/record.ts";
 import { metadataTerms } from "../run/request/metadata.ts";
-import { eachDocument } from "../run/store/document-operations.ts";
+import { eachDocument } from "../run/store/document-store-helpers.ts";
 import { threadOf } from "../run/store/langgraph-thread-ids.ts";
 import { eachRun } from "../run/store/run-store-interface.ts";
 import {

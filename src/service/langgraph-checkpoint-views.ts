@@ -1,7 +1,7 @@
 /** Converts the checkpoints of LangGraph.js graphs to their API representation. */
 
 import { decodeBody, selectOutputValues } from "../checkpoint/checkpoint-body.ts";
-import { toJson } from "../checkpoint/codec/plain-json.ts";
+import { toJson } from "../checkpoint/codec/to-lossy-json.ts";
 import { readCompanionState } from "../checkpoint/langgraph/interpret-checkpoint.ts";
 import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { decodeNamespace } from "../checkpoint/langgraph/namespace-encoding.ts";
@@ -11,7 +11,7 @@ import {
   type HostedTask,
   readPendingState,
   readPublishedDetails,
-} from "../checkpoint/langgraph/published-checkpoint.ts";
+} from "../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { decodeValues } from "../checkpoint/load-run-result.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 import { pendingInterrupts, readInterrupts } from "../checkpoint/stored-interrupts.ts";

@@ -1,7 +1,7 @@
 /** Converts run records, results, events and checkpoints to their API representations. */
 
 import { decodeBody, selectOutputValues, sendTargets } from "../checkpoint/checkpoint-body.ts";
-import { toJson } from "../checkpoint/codec/plain-json.ts";
+import { toJson } from "../checkpoint/codec/to-lossy-json.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { isDone } from "../checkpoint/commit-types.ts";
 import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
@@ -9,11 +9,11 @@ import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversio
 import { decodeValues } from "../checkpoint/load-run-result.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 import { type OpenInterrupt, pendingInterrupts } from "../checkpoint/stored-interrupts.ts";
-import { sendTaskPath } from "../engine/state/superstep-transitions.ts";
+import { sendTaskPath } from "../engine/state/plan-and-apply-superstep.ts";
 import { END, nodePath } from "../graph/execution-plan.ts";
 import type { RunRecord } from "../run/record.ts";
 import { currentGraph } from "../run/record.ts";
-import type { Json, JsonObject } from "../run/request/json.ts";
+import type { Json, JsonObject } from "../run/request/json-types-and-limits.ts";
 import { isObject } from "../run/request/validation.ts";
 import type { InterruptView, JoinedEvent, RunResult, RunView, ThreadState } from "../run/runs-api.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";

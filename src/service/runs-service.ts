@@ -17,7 +17,7 @@ import { pickDelivery } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../run/record.ts";
-import { normalizeContext } from "../run/request/caller-context.ts";
+import { normalizeContext } from "../run/request/normalize-run-context.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/validation.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
@@ -73,7 +73,7 @@ import { runResult, runView, withOutcome } from "./response-views.ts";
 import { Schedules } from "./schedules.ts";
 import { DataService } from "./thread-search-and-store-service.ts";
 import { WaitingRuns } from "./waiting-runs.ts";
-import { isServerShutdown, watchDisconnect } from "./watch-disconnect.ts";
+import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
 import { type WebhookNetwork, type WebhookSettings, Webhooks } from "./webhooks/webhooks.ts";
 
 const cleanupIntervalMs = 60 * 60 * 1000;

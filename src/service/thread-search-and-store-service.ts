@@ -10,15 +10,15 @@ import type { Ports } from "../ports.ts";
 import type { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { allowsRegion, intersectRules } from "../residency/rule.ts";
 import { checkId, checkZone, zoned, zoneOf } from "../run/ids.ts";
-import { isPlaceholderRun } from "../run/lifecycle/placeholder-runs.ts";
+import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
 import { type ResidencyRule, type RunRecord, runStatuses } from "../run/record.ts";
-import { type CallerContext, normalizeContext } from "../run/request/caller-context.ts";
-import type { JsonObject } from "../run/request/json.ts";
+import { type CallerContext, normalizeContext } from "../run/request/normalize-run-context.ts";
+import type { JsonObject } from "../run/request/json-types-and-limits.ts";
 import { checkMetadata, definedEntries, metadataTerms } from "../run/request/metadata.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import { checkContext, checkOneOf } from "../run/request/validation.ts";
 import type { RunsPage, RunView } from "../run/run-response-types.ts";
-import { retryOnConflict } from "../run/store/document-operations.ts";
+import { retryOnConflict } from "../run/store/document-store-helpers.ts";
 import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
 import { activeRun } from "../run/store/run-store-interface.ts";
 import {
@@ -48,8 +48,8 @@ import {
   threadStatuses,
 } from "../run/thread-search-and-store-api.ts";
 import type { GraphDescription, Timeline, TimelineRequest } from "../run/timeline-and-graph-api.ts";
-import { searchIndexOf, searchPage } from "../search/search-page.ts";
-import { type ItemAccess, StoredItems } from "../store/stored-items.ts";
+import { searchIndexOf, searchPage } from "../search/execute-search.ts";
+import { type ItemAccess, StoredItems } from "../store/document-backed-store.ts";
 import { deleteInbox } from "../waits/signal-inbox.ts";
 import { listGraphs } from "./operations/list-graphs.ts";
 import { readTimeline } from "./operations/read-timeline.ts";

@@ -4,7 +4,7 @@ import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../errors.ts";
 import { checkId } from "../run/ids.ts";
 import type { RunRecord } from "../run/record.ts";
-import { normalizeContext } from "../run/request/caller-context.ts";
+import { normalizeContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import { checkContext } from "../run/request/validation.ts";
 import type { RunView, RunWait } from "../run/runs-api.ts";

@@ -1,7 +1,7 @@
 /** Filters on the values of store items, with the operators of LangGraph's `BaseStore`. */
 import { compareCodePoints } from "../checkpoint/code-point-order.ts";
 import { invalid } from "../errors.ts";
-import type { Json, JsonObject } from "../run/request/json.ts";
+import type { Json, JsonObject } from "../run/request/json-types-and-limits.ts";
 import { canonicalJson, checkJsonObject, definedEntries } from "../run/request/metadata.ts";
 import { isObject } from "../run/request/validation.ts";
 

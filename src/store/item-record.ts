@@ -7,7 +7,7 @@ import { checkName, zoned } from "../run/ids.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { hashJson } from "../run/request/metadata.ts";
 import { checkLength, isObject } from "../run/request/validation.ts";
-import { deleteIfUnchanged, readVersionedDocument, sweepDocuments } from "../run/store/document-operations.ts";
+import { deleteIfUnchanged, readVersionedDocument, sweepDocuments } from "../run/store/document-store-helpers.ts";
 import {
   type DocumentStore,
   damagedDocument,

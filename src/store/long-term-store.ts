@@ -1,6 +1,6 @@
 /** The application's view of the long-term store, in a node or over the runs API. */
 import { AgentmaticError, checkNames, invalid } from "../errors.ts";
-import type { JsonObject } from "../run/request/json.ts";
+import type { JsonObject } from "../run/request/json-types-and-limits.ts";
 import type {
   ItemScope,
   ItemsApi,

@@ -9,7 +9,7 @@ export {
 } from "./conformance/conformance-case.ts";
 export { saverCases } from "./conformance/saver-cases.ts";
 export { type CrashOptions, type CrashReport, checkCrashes, type OpenStore } from "./crash/check-crashes.ts";
-export type { Question } from "./crash/scenario.ts";
+export type { Question } from "./crash/scenario-runner.ts";
 export {
   rateLimited,
   type Script,

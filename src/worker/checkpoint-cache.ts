@@ -4,7 +4,7 @@
  * deletion changes one of the two.
  */
 
-import { applyCommit, withWrites } from "../checkpoint/apply-commit.ts";
+import { applyCommit, withWrites } from "../checkpoint/apply-commit-to-checkpoint.ts";
 import { memoizeDecoding, minMemoizedBytes } from "../checkpoint/codec/memoized-decode.ts";
 import type { Claim, Commit, Saver, StoredCheckpoint, TaskWritesRequest, WriteResult } from "../checkpoint/saver.ts";
 import { overrideMethods } from "../util/override-methods.ts";

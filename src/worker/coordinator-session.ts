@@ -2,14 +2,14 @@
 import { AgentmaticError, errorValue } from "../errors.ts";
 import { AsyncQueue } from "../run/events/async-queue.ts";
 import { readEarlyUpdate } from "../run/events/early-task-updates.ts";
-import { EventBacklog, eventBytes, waitForBoth } from "../run/events/event-backlog.ts";
+import { EventBacklog, eventBytes, waitForBoth } from "../run/events/event-backpressure.ts";
 import { concatTokens, unpackTokens } from "../run/events/packed-model-tokens.ts";
 import { maxUnreadBytes, type RunEvent } from "../run/events/run-event.ts";
 import { checkSameStore } from "../run/store/check-same-store.ts";
 import type { RunEnd, StoreRef, ToCoordinator, ToWorker } from "../run/worker-protocol-types.ts";
 import { TokenWindow } from "./model-token-batching.ts";
 import type { RunSubscriber } from "./run-event-publisher.ts";
-import type { ActiveRun, WorkerSlots } from "./worker-slots.ts";
+import type { ActiveRun, WorkerSlots } from "./run-execution-slots.ts";
 
 /** With this many unread frames, the coordinator's runs pause at their next superstep. */
 const maxOutboundFrames = 1_024;

@@ -6,7 +6,7 @@ import { toResumeValues } from "../engine/interrupts/resume-values.ts";
 import { AgentmaticError, errorValue, invalid } from "../errors.ts";
 import { sleep } from "../ports.ts";
 import { graphRefOf } from "../run/graph-version.ts";
-import { StallDetector } from "../run/lifecycle/stall-detector.ts";
+import { StallDetector } from "../run/lifecycle/heartbeat-stall-detector.ts";
 import { deadState, end as endState, handOff, isPoison } from "../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../run/record.ts";
 import { makeSpec } from "../run/request/run-spec.ts";
@@ -14,7 +14,7 @@ import type { Admitted } from "../run/store/run-store-interface.ts";
 import { annotateAdmissionError } from "../run/store/transient-errors.ts";
 import type { Dispatch, NewRun, RunEnd } from "../run/worker-protocol-types.ts";
 import type { RunSubscriber } from "./run-event-publisher.ts";
-import type { ActiveRun, WorkerSlots } from "./worker-slots.ts";
+import type { ActiveRun, WorkerSlots } from "./run-execution-slots.ts";
 
 const pollIntervalMs = 200;
 

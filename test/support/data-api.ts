@@ -4,7 +4,7 @@ import { createRegionChecker } from "../../src/residency/enforcement-points.ts";
 import { ResidencyEnforcer } from "../../src/residency/residency-enforcer.ts";
 import { Zones } from "../../src/residency/zones.ts";
 import type { RunRecord, RunStatus } from "../../src/run/record.ts";
-import type { JsonObject } from "../../src/run/request/json.ts";
+import type { JsonObject } from "../../src/run/request/json-types-and-limits.ts";
 import { makeSpec } from "../../src/run/request/run-spec.ts";
 import type { DataApi } from "../../src/run/thread-search-and-store-api.ts";
 import { runView } from "../../src/service/response-views.ts";

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, describe, expect, it, vi } from "vitest";
 import { readPem } from "../../adapters/host/auth/tls.ts";
-import { tokenFileAccess } from "../../adapters/host/auth/token-file-access.ts";
+import { tokenFileAccess } from "../../adapters/host/auth/port-authentication.ts";
 import { node } from "../../adapters/node/mod.ts";
 import { credentials } from "../../bin/commands/cluster/server-connection.ts";
 import { jwtFrom, regionTokenFrom } from "../../bin/worker-cli/auth-options.ts";

@@ -5,11 +5,11 @@ import type { PeerLoad, PeerStatus, PeersApi } from "../../../src/peer/admin-api
 import { defaultLogSizes } from "../../../src/peer/log/disk-log.ts";
 import { parseInitialCluster } from "../../../src/peer/membership/bootstrap.ts";
 import { Peer as Member } from "../../../src/peer/peer.ts";
-import { resolveTiming } from "../../../src/peer/timeouts.ts";
+import { resolveTiming } from "../../../src/peer/failure-detection-timeouts.ts";
 import type { Introduction, PeerDialer, PeerFrame } from "../../../src/peer/transport/peer-protocol-types.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { peerClient } from "../../../src/rpc/peer/client.ts";
-import { createFailoverPeers } from "../../../src/rpc/peer/failover.ts";
+import { createFailoverPeers } from "../../../src/rpc/peer/failover-membership-client.ts";
 import { peerRoutes } from "../../../src/rpc/peer/routes.ts";
 import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
 import type { DocumentStore } from "../../../src/run/store/document-store-interface.ts";

@@ -11,7 +11,7 @@ import { type ClientTls, checkTls } from "../../host/auth/tls.ts";
 import { defaultMaxMessageBytes } from "../../host/server/rpc-server.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
 import { SessionManager } from "./http2-session-manager.ts";
-import { subscribeToLiveness } from "./liveness-client.ts";
+import { subscribeToLiveness } from "./event-loop-liveness-client.ts";
 import { type Attested, createRegionVerifier, withRegionAttestation } from "./region-attestation.ts";
 
 export type DialProtocol = "grpc" | "connect" | "grpc-web";

@@ -6,7 +6,7 @@ import { createSecureContext, createServer as createTlsServer, connect as dial, 
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { normalizePem, readTextFile } from "../config/read-text-file.ts";
-import { redactIfSecret } from "../config/redact.ts";
+import { redactIfSecret } from "../config/redact-error-values.ts";
 
 /**
  * TLS credentials. Each value is PEM text or a file path. Files are reloaded, so certificates can be rotated without a

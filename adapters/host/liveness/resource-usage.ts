@@ -2,7 +2,7 @@
 import process from "node:process";
 import { getHeapStatistics } from "node:v8";
 import type { ResourceUsage } from "../../../src/worker/slot-tuner.ts";
-import type { RuntimeName } from "../runtime.ts";
+import type { RuntimeName } from "../create-runtime.ts";
 
 export interface MemoryBudget {
   /** The resident size at which the process drains and exits. */

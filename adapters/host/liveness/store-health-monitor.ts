@@ -2,7 +2,7 @@
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
-import { IdleThrottle } from "../../../src/util/idle-throttle.ts";
+import { IdleThrottle } from "../../../src/util/idle-polling-throttle.ts";
 import { Poller } from "../../../src/util/poller.ts";
 
 const checkIntervalMs = 2000;

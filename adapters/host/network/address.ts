@@ -1,6 +1,6 @@
 /** Parses and formats `HOST:PORT` addresses. */
 import { invalid } from "../../../src/errors.ts";
-import { redactIfSecret } from "../config/redact.ts";
+import { redactIfSecret } from "../config/redact-error-values.ts";
 
 export interface Address {
   readonly host: string;

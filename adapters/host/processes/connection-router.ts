@@ -8,7 +8,7 @@ import type { Logger } from "../../../src/ports.ts";
 import { createSocketServer, type TlsOptions } from "../auth/tls.ts";
 import type { Address } from "../network/address.ts";
 import { bind } from "../network/bind.ts";
-import { proxyToLoopback } from "../network/loopback-proxy.ts";
+import { proxyToLoopback } from "../network/proxy-to-loopback.ts";
 import { peek } from "../network/protocol-detection.ts";
 import { limitConnections } from "../server/connection-limit.ts";
 import { connectionQuota, defaultFirstBytesMs, type Listener, type PortLimits } from "../server/rpc-server.ts";

@@ -13,7 +13,7 @@ import {
   type ThreadHit,
 } from "../../../src/checkpoint/search-index-interface.ts";
 import { zoned } from "../../../src/run/ids.ts";
-import { importGraph, invokeGraph } from "../../../src/run/lifecycle/placeholder-runs.ts";
+import { importGraph, invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import type { RunStatus } from "../../../src/run/record.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
 import type { ThreadStatus } from "../../../src/run/thread-search-and-store-api.ts";

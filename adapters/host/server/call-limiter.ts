@@ -1,7 +1,7 @@
 /** Limits the in-flight calls on a port by count, buffered bytes and time. */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { constants, type Http2ServerRequest, type Http2ServerResponse, type Http2Session } from "node:http2";
-import { watchForStall } from "../network/stall-detection.ts";
+import { watchForStall } from "../network/stalled-client-detection.ts";
 import { ClientQuota } from "./client-quota.ts";
 
 type Request = IncomingMessage | Http2ServerRequest;

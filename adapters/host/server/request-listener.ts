@@ -21,14 +21,14 @@ import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs.ts
 import { toConnectError } from "../../../src/rpc/conversion/errors.ts";
 import { alwaysReady, healthRoutes, type Readiness } from "../../../src/rpc/health-service.ts";
 import { reflectionRoutes } from "../../../src/rpc/reflection-service.ts";
-import { limitRequestValues } from "../../../src/rpc/request-value-limit.ts";
+import { limitRequestValues } from "../../../src/rpc/json-value-count-limit.ts";
 import {
   authenticateCaller,
   type Caller,
   restrictionsKey,
   unauthenticatedError,
 } from "../auth/caller-authorization.ts";
-import { limitHttpBody, limitRpcBody } from "./body-limits.ts";
+import { limitHttpBody, limitRpcBody } from "./body-quota-and-deadline.ts";
 import type { CallLimiter, LimitedCall, RequestListener } from "./call-limiter.ts";
 import { createFetchListener } from "./fetch-listener.ts";
 import { createLimitedGzip } from "./gzip-concurrency-limit.ts";

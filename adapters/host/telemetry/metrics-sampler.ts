@@ -4,10 +4,10 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { PeerStatus } from "../../../src/peer/admin-api.ts";
 import { type BreakerState, defaultBreakers } from "../../../src/policy/circuit-breaker.ts";
 import type { Ports } from "../../../src/ports.ts";
-import { readQueueDepths } from "../../../src/run/store/queue-depth.ts";
+import { readQueueDepths } from "../../../src/run/store/queue-depth-reports.ts";
 import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
-import { IdleThrottle } from "../../../src/util/idle-throttle.ts";
+import { IdleThrottle } from "../../../src/util/idle-polling-throttle.ts";
 import { Poller } from "../../../src/util/poller.ts";
 
 const breakerStates: readonly BreakerState[] = ["closed", "open", "half-open"];

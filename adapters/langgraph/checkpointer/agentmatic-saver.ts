@@ -34,7 +34,7 @@ import {
   pruneThread,
   removeThread,
 } from "./thread-maintenance.ts";
-import { isLoopCall, WriterRegistry } from "./writer-registry.ts";
+import { isLoopCall, WriterRegistry } from "./invocation-writer-registry.ts";
 
 /** Options for `AgentmaticSaver`. */
 export interface AgentmaticSaverOptions {

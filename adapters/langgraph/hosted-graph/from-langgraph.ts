@@ -35,7 +35,7 @@ import { copyGraph, type GraphSource, importLangGraph, toGraphSource } from "./d
 import { describeGraph } from "./definition/to-execution-plan.ts";
 import { omitReservedKeys, type StreamSettings } from "./invocation/decode-run-request.ts";
 import { encodeCallConfig, encodeCallInput, type LangGraphConfig } from "./invocation/encode-call.ts";
-import { LangGraphRuntime } from "./langgraph-runtime.ts";
+import { LangGraphRuntime } from "./langgraph-attempt-executor.ts";
 import { graphVersion } from "./persistence/legacy-wrapper-threads.ts";
 import type { HostedUpdate } from "./state/update-hosted-state.ts";
 import { fromPlainData, fromWire, toWire, type WireValue } from "./state/wire-values.ts";

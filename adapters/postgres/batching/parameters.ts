@@ -7,7 +7,7 @@ import {
   toSeqRanges,
   validateDeltas,
   versionsJson,
-} from "../../../src/checkpoint/deltas/commit-references.ts";
+} from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import type {
   ClaimRequest,
   Commit,

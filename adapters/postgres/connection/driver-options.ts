@@ -1,7 +1,7 @@
 /** Makes the driver connect as libpq would for the same URL and PG* variables. */
 import { type Logger, silentLogger } from "../../../src/ports.ts";
 import { environment } from "../../host/config/environment.ts";
-import { processWarnings } from "../../host/logging/process-warnings.ts";
+import { processWarnings } from "../../host/logging/process-warning-logger.ts";
 import { requiresChannelBinding, resolveTls, type Tls } from "./tls.ts";
 import { type PostgresUrl, parseHosts } from "./url.ts";
 

@@ -5,7 +5,7 @@
  */
 
 import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
-import { readVersions, type Versions } from "../../../src/checkpoint/deltas/commit-references.ts";
+import { readVersions, type Versions } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import {
   type HistoryRow,
   keepReferenced,

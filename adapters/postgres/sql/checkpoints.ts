@@ -1,6 +1,6 @@
 /** SQL that reads checkpoints, and the mapping of its rows. */
 import { unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
-import { collectChannelData, readVersions } from "../../../src/checkpoint/deltas/commit-references.ts";
+import { collectChannelData, readVersions } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import type { StoredCheckpoint, TaskWriteKind, TaskWrites } from "../../../src/checkpoint/saver.ts";
 import { bytes, json, nameRows, type Row, text, toCommitTime } from "./rows.ts";
 

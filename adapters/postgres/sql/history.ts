@@ -1,6 +1,6 @@
 /** SQL for exporting, pruning and expiring history. Statements that modify a thread lock its head first (P17). */
 import { type ChangedValues, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
-import { readVersions } from "../../../src/checkpoint/deltas/commit-references.ts";
+import { readVersions } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import type { StoredCommit, TaskWriteKind, TaskWrites } from "../../../src/checkpoint/saver.ts";
 import { deleteSpecsSql, notBeingDeleted } from "./delete-thread.ts";
 import { bytes, json, nameRows, type Row, text, toCommitTime } from "./rows.ts";

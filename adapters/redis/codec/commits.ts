@@ -10,7 +10,7 @@ import {
   toSeqRanges,
   type Versions,
   versionsJson,
-} from "../../../src/checkpoint/deltas/commit-references.ts";
+} from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import type {
   NewCheckpoint,
   StoredCheckpoint,
@@ -20,7 +20,7 @@ import type {
 } from "../../../src/checkpoint/saver.ts";
 import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
 import type { Reply } from "../connection/transport-interface.ts";
-import { decodeBytes, encodeBytes, unpackText } from "./text-encoding.ts";
+import { decodeBytes, encodeBytes, unpackText } from "./bytes-as-text.ts";
 
 /** The first line of a commit's meta, which scripts read by position (see `headerOf` in lua/fast-path-thread-tip.ts). */
 type CommitHeader = readonly [

@@ -1,6 +1,6 @@
 /** Claims, fenced writes, and reads of checkpoints. */
 
-import { validateDeltas } from "../../../src/checkpoint/deltas/commit-references.ts";
+import { validateDeltas } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import {
   type CheckpointQuery,
   type Claim,
@@ -37,14 +37,14 @@ import {
   writeName,
 } from "../codec/commits.ts";
 import { toRecord } from "../codec/run-records.ts";
-import { checkText, packText } from "../codec/text-encoding.ts";
+import { checkText, packText } from "../codec/bytes-as-text.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { type FastPathCommit, isFastPathCommit, tipsOf } from "../lua/fast-path-thread-tip.ts";
 import * as reads from "../lua/thread-reads.ts";
 import * as scripts from "../lua/thread-writes.ts";
 import type { RedisStore } from "../store-context.ts";
 import { ok, toFailedWrite } from "./fast-path-committer.ts";
-import { releaseTokenInBackground } from "./runs.ts";
+import { releaseTokenInBackground } from "./runs-and-members.ts";
 
 /** Commits can use any connection, because a thread has only one in flight at a time. */
 const unordered = { trafficClass: "unordered" } as const;

@@ -8,7 +8,7 @@ import {
   documentRange,
   type StoredDocument,
 } from "../../../src/run/store/document-store-interface.ts";
-import { checkText, decodeBytes, encodeBytes } from "../codec/text-encoding.ts";
+import { checkText, decodeBytes, encodeBytes } from "../codec/bytes-as-text.ts";
 import type { RedisStore } from "../store-context.ts";
 
 const documents = `

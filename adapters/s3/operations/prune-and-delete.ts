@@ -24,7 +24,7 @@ import { appendPages, buildPages, type NewObject } from "../history/paged-log.ts
 import { type PayloadTarget, packCommit, storePayload, unpackCommit } from "../history/payloads.ts";
 import { epochOf } from "../keys.ts";
 import type { S3Store } from "../store-context.ts";
-import { listIdleThreads } from "./listing.ts";
+import { listIdleThreads } from "./list-runs-and-threads.ts";
 import {
   deleteUnderPrefix,
   type PendingDeletes,

@@ -3,7 +3,7 @@
 import { retryIfRewritten } from "../history/history-reader.ts";
 import { epochOf } from "../keys.ts";
 import type { S3Store } from "../store-context.ts";
-import { allThreads } from "./listing.ts";
+import { allThreads } from "./list-runs-and-threads.ts";
 import { deleteUnderPrefix, processPendingDeletes } from "./pending-deletes.ts";
 
 /** Options for `S3Saver.repair`. */

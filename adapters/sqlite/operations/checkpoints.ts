@@ -12,7 +12,7 @@ import {
   type Versions,
   validateDeltas,
   versionsJson,
-} from "../../../src/checkpoint/deltas/commit-references.ts";
+} from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import type {
   CheckpointQuery,
   Commit,
@@ -53,7 +53,7 @@ import {
 } from "../sql/statements.ts";
 import { checkText, checkTime } from "../sql/validate-values.ts";
 import { finish } from "./runs.ts";
-import { cacheRowId, checkIdle, findThread, isFenceValid, type ThreadRow } from "./threads.ts";
+import { cacheRowId, checkIdle, findThread, isFenceValid, type ThreadRow } from "./thread-row.ts";
 
 interface CheckpointRow {
   readonly seq: number;

@@ -31,7 +31,7 @@ import {
   updateState,
 } from "../sql/statements.ts";
 import { indexRun, requireSearchSchema } from "./search.ts";
-import { cacheRowId, findThread, headOf, isFenceValid, newThread } from "./threads.ts";
+import { cacheRowId, findThread, headOf, isFenceValid, newThread } from "./thread-row.ts";
 
 interface RunRow {
   readonly id: number;

@@ -6,7 +6,7 @@ import { connectRuns, type RunsClient } from "../../../adapters/cluster/runs-cli
 import { environment, splitList } from "../../../adapters/host/config/environment.ts";
 import { readTextFile } from "../../../adapters/host/config/read-text-file.ts";
 import { invalid } from "../../../src/errors.ts";
-import type { Json } from "../../../src/run/request/json.ts";
+import type { Json } from "../../../src/run/request/json-types-and-limits.ts";
 import { defaultServer } from "../../worker-cli/listen-address.ts";
 import { tlsFrom } from "../../worker-cli/tls-options.ts";
 import { createOutput, type Output } from "../output.ts";

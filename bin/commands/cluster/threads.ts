@@ -3,7 +3,7 @@ import type { Command } from "commander";
 import type { ThreadState } from "../../../src/run/runs-api.ts";
 import { integerOption } from "../../worker-cli/flags.ts";
 import { formatTable, previewJson } from "../output.ts";
-import { addThreadRecords } from "./search.ts";
+import { addThreadRecords } from "./search-and-thread-records.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
 
 export function addThreads(program: Command): void {

@@ -7,7 +7,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { integerOption } from "../../worker-cli/flags.ts";
 import { outputFor } from "../cluster/server-connection.ts";
 import { formatTable } from "../output.ts";
-import { defaultWorkerAddress, inspectSetup } from "./inspect-setup.ts";
+import { defaultWorkerAddress, inspectSetup } from "./inspect-store-and-workers.ts";
 import { type Diagnosis, diagnose, type MetricsSample, parseSample } from "./scaling-diagnosis.ts";
 
 const defaultMetrics = "127.0.0.1:9091";

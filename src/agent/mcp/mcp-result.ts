@@ -1,7 +1,7 @@
 /** Converts Model Context Protocol (MCP) tool results to output for the model. */
 import { AgentmaticError } from "../../errors.ts";
 import { isObject } from "../../run/request/validation.ts";
-import { ToolOutput } from "../tools/tool-output.ts";
+import { ToolOutput } from "../tools/tool-output-classes.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
 type Part = ToolOutput["parts"][number];

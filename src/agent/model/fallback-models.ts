@@ -6,7 +6,7 @@ import { isObject } from "../../run/request/validation.ts";
 import { checkRegionName } from "../tools/tool.ts";
 import { checkPrice, type Price } from "../usage/usage-and-budget.ts";
 import { mergeCallSettings, type ProviderSettings, providerSettingNames, readCallSettings } from "./call-settings.ts";
-import { checkModel, type LanguageModel } from "./language-model.ts";
+import { checkModel, type LanguageModel } from "./call-language-model.ts";
 import type { MessageStream } from "./message-stream.ts";
 import { isPromptRejection, toLogFields } from "./model-errors.ts";
 import { type ModelRequest, type ModelRequestOptions, type ModelResponse, requestModel } from "./request-model.ts";

@@ -2,7 +2,7 @@
 import type { LanguageModelV4Content, LanguageModelV4StreamPart } from "@ai-sdk/provider";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
-import type { LanguageModel } from "./language-model.ts";
+import type { LanguageModel } from "./call-language-model.ts";
 import { toMessageChunk, toMessageChunks } from "./response-stream.ts";
 
 export class MessageStream {

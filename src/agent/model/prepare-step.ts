@@ -7,7 +7,7 @@ import { checkRegionName } from "../tools/tool.ts";
 import { checkPrice, type Usage, usageForRun } from "../usage/usage-and-budget.ts";
 import { type CallSettings, callSettingNames, mergeCallSettings, readCallSettings } from "./call-settings.ts";
 import { type AlternativeModel, alternativeModelNames, switchModel } from "./fallback-models.ts";
-import { checkModel, type LanguageModel } from "./language-model.ts";
+import { checkModel, type LanguageModel } from "./call-language-model.ts";
 import type { ModelRequestOptions } from "./request-model.ts";
 
 /** The agent's state at the start of a model turn. */

@@ -13,7 +13,7 @@ import { hasFiles } from "../context/message-files.ts";
 import { type Download, resolveFiles } from "../context/resolve-files.ts";
 import { type Price, type Usage, usageOfCall } from "../usage/usage-and-budget.ts";
 import type { CallSettings } from "./call-settings.ts";
-import { callModel, type LanguageModel, normalizeResponse, openStream } from "./language-model.ts";
+import { callModel, type LanguageModel, normalizeResponse, openStream } from "./call-language-model.ts";
 import type { MessageStream } from "./message-stream.ts";
 import { type AssistantMessage, dropIncompleteCalls, toAssistantMessage } from "./model-response.ts";
 import { acquirePermit, type SharedModelLimit } from "./rate-limit.ts";

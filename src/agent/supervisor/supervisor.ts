@@ -18,8 +18,8 @@ import {
   readSettings,
 } from "../model/model-settings.ts";
 import { runModelTurn } from "../model/model-turn.ts";
-import { withToolManifest } from "../tools/approval-rules.ts";
-import { planToolCalls } from "../tools/plan-tool-calls.ts";
+import { withToolManifest } from "../tools/enforce-caller-approvals.ts";
+import { planToolCalls } from "../tools/plan-tool-call-tasks.ts";
 import { runToolCall, type ToolCall } from "../tools/run-tool-call.ts";
 import type { Tool } from "../tools/tool.ts";
 import { readToolSet, type ToolSet } from "../tools/tool-set.ts";

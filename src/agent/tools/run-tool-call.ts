@@ -17,13 +17,13 @@ import { isSessionLostError } from "../mcp/mcp-connection.ts";
 import type { AgentMessage } from "../messages.ts";
 import { acquirePermit } from "../model/rate-limit.ts";
 import type { Usage } from "../usage/usage-and-budget.ts";
-import { type InheritedUsage, UsageTracker } from "../usage/usage-tracker.ts";
+import { type InheritedUsage, UsageTracker } from "../usage/nested-usage-tracker.ts";
 import { requestApproval } from "./approval.ts";
-import { effectiveApproval } from "./approval-rules.ts";
+import { effectiveApproval } from "./enforce-caller-approvals.ts";
 import { toJson } from "./result-to-json.ts";
 import { type Tool, toRetryPolicies, unknownToolError } from "./tool.ts";
 import { ToolCallContext } from "./tool-call-context.ts";
-import { PreparedOutput, ToolOutput } from "./tool-output.ts";
+import { PreparedOutput, ToolOutput } from "./tool-output-classes.ts";
 
 /** The `Send` payload of a tool call task. */
 export interface ToolCall

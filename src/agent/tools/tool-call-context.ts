@@ -3,7 +3,7 @@
 import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import type { AgentMessage } from "../messages.ts";
-import type { UsageTracker } from "../usage/usage-tracker.ts";
+import type { UsageTracker } from "../usage/nested-usage-tracker.ts";
 import type { ToolRunContext } from "./tool.ts";
 
 export class ToolCallContext implements ToolRunContext {

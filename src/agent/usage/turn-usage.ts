@@ -10,7 +10,7 @@ import {
   type Usage,
   usageForRun,
 } from "./usage-and-budget.ts";
-import { findUsageTracker, getBudgetStatus, type UsageTracker } from "./usage-tracker.ts";
+import { findUsageTracker, getBudgetStatus, type UsageTracker } from "./nested-usage-tracker.ts";
 
 export class TurnUsage {
   readonly #context: NodeContext;

@@ -3,7 +3,7 @@
  * could otherwise never be pruned or expired.
  */
 import { AgentmaticError, errorValue } from "../../errors.ts";
-import { invokeGraph } from "../../run/lifecycle/placeholder-runs.ts";
+import { invokeGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import { end } from "../../run/lifecycle/state-transitions.ts";
 import type { RunRecord } from "../../run/record.ts";
 import { eachRun, maxRunsPerQuery, type RunStore } from "../../run/store/run-store-interface.ts";

@@ -10,7 +10,7 @@ import type { OpenInterrupt } from "../stored-interrupts.ts";
 import { unpackValue } from "./channel-values.ts";
 import { unpackEnvelope } from "./multi-value-envelope.ts";
 import { parseSerialized } from "./plain-message-conversion.ts";
-import type { HostedTask } from "./published-checkpoint.ts";
+import type { HostedTask } from "./hosted-graph-checkpoint-copy.ts";
 import { unpackWrites } from "./writes-envelope.ts";
 
 export interface CompanionState {

@@ -5,7 +5,7 @@
  * values in order. The header holds their types and lengths.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { jsonNestingDepth } from "../../run/request/json.ts";
+import { jsonNestingDepth } from "../../run/request/json-types-and-limits.ts";
 import { isObject } from "../../run/request/validation.ts";
 
 /** The result of `SerializerProtocol.dumpsTyped`. */

@@ -21,7 +21,7 @@ import {
   type RunQuery,
 } from "../../run/store/run-store-interface.ts";
 import { compareCodePoints, pageOf } from "../code-point-order.ts";
-import { validateDeltas } from "../deltas/commit-references.ts";
+import { validateDeltas } from "../deltas/channel-commit-references.ts";
 import { checkPrune, planPrune, planRunRemoval } from "../prune-plan.ts";
 import {
   type CheckpointQuery,

@@ -3,7 +3,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { noHead } from "../../run/store/thread-claim-types.ts";
 import { compareWrites } from "../code-point-order.ts";
-import { fromSeqRanges, type SeqRanges, toSeqRanges } from "../deltas/commit-references.ts";
+import { fromSeqRanges, type SeqRanges, toSeqRanges } from "../deltas/channel-commit-references.ts";
 import { type HistoryRow, type PrunePlan, stripCheckpoint } from "../prune-plan.ts";
 import type { Checkpoint, Fence, NewCheckpoint, StoredCheckpoint, TaskWrites, ThreadHead } from "../saver.ts";
 

@@ -13,7 +13,7 @@ import {
   sendTargets,
 } from "../../checkpoint/checkpoint-body.ts";
 import { encodeEventPayload } from "../../checkpoint/codec/event-payload.ts";
-import { isPublished, publishedEvents } from "../../checkpoint/langgraph/published-checkpoint.ts";
+import { isPublished, publishedEvents } from "../../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { decodeValues } from "../../checkpoint/load-run-result.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";

@@ -6,7 +6,7 @@ import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { AgentmaticError } from "../../errors.ts";
 import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
 import { readEarlyUpdate } from "../../run/events/early-task-updates.ts";
-import { eventBytes } from "../../run/events/event-backlog.ts";
+import { eventBytes } from "../../run/events/event-backpressure.ts";
 import {
   type EventKind,
   hasProvisionalKind,
@@ -15,7 +15,7 @@ import {
   provisionalKinds,
   type RunEvent,
 } from "../../run/events/run-event.ts";
-import { EventSubscriber, maxUnreadEvents, slowSubscriberError } from "./event-subscriber.ts";
+import { EventSubscriber, maxUnreadEvents, slowSubscriberError } from "./subscriber-event-buffer.ts";
 
 export class RunEventStream {
   readonly #runId: string;

@@ -3,12 +3,12 @@
 import { decodeBody, sendTargets } from "../../checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { isDone } from "../../checkpoint/commit-types.ts";
-import { isPublished } from "../../checkpoint/langgraph/published-checkpoint.ts";
+import { isPublished } from "../../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import type { Checkpoint, Saver, TaskWrites } from "../../checkpoint/saver.ts";
-import { type RunPosition, startPosition } from "../../placement/version-compatibility.ts";
+import { type RunPosition, startPosition } from "../../placement/run-version-compatibility.ts";
 import type { RunRecord } from "../../run/record.ts";
 import { isPlainObject } from "../../run/request/validation.ts";
-import type { CatalogEntry } from "../../run/store/graph-catalog.ts";
+import type { CatalogEntry } from "../../run/store/graph-version-catalog.ts";
 
 const maxSubgraphsRead = 200;
 

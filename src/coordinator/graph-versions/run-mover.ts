@@ -16,7 +16,7 @@ import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import type { WorkerInfo } from "../../run/worker-protocol-types.ts";
 import { placementClass } from "../dispatch/placer.ts";
 import type { TrackedRun } from "../dispatch/tracked-run.ts";
-import { type VersionPlanner, versionKey } from "./version-planner.ts";
+import { type VersionPlanner, versionKey } from "./fallback-version-planner.ts";
 
 export interface RunMoverOptions {
   readonly saver: Saver;

@@ -5,7 +5,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
-import { depthKey, depthValue, readQueueDepths } from "../../run/store/queue-depth.ts";
+import { depthKey, depthValue, readQueueDepths } from "../../run/store/queue-depth-reports.ts";
 import type { RunStore } from "../../run/store/run-store-interface.ts";
 
 export interface QueueDepthReporterOptions {

@@ -5,7 +5,7 @@ import { acceptsRuns } from "../../placement/served-versions.ts";
 import { findCandidates } from "../../placement/worker-filters.ts";
 import type { RunRecord } from "../../run/record.ts";
 import type { RunWait } from "../../run/runs-api.ts";
-import type { VersionPlanner } from "../graph-versions/version-planner.ts";
+import type { VersionPlanner } from "../graph-versions/fallback-version-planner.ts";
 import { type ConnectionProblem, describeProblems } from "../workers/connection-problems.ts";
 
 export interface PlacementContext {

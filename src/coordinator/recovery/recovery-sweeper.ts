@@ -10,8 +10,8 @@ import { releaseAbandonedClaim } from "../../checkpoint/langgraph/abandoned-clai
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { invokeGraph, isPlaceholderRun } from "../../run/lifecycle/placeholder-runs.ts";
-import { StallDetector } from "../../run/lifecycle/stall-detector.ts";
+import { invokeGraph, isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
+import { StallDetector } from "../../run/lifecycle/heartbeat-stall-detector.ts";
 import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
 import { anyone, type RunRecord } from "../../run/record.ts";
 import type { RunQuery } from "../../run/store/run-store-interface.ts";

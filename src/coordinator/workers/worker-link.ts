@@ -9,7 +9,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { WorkerView } from "../../placement/placement-input-types.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { AsyncQueue } from "../../run/events/async-queue.ts";
-import { raceAbort } from "../../run/lifecycle/abort-signal.ts";
+import { raceAbort } from "../../run/lifecycle/cancel-on-abort.ts";
 import type {
   Dialer,
   Dispatch,
@@ -22,7 +22,7 @@ import type {
   WorkerInfo,
 } from "../../run/worker-protocol-types.ts";
 import { type BackoffPolicy, exponentialDelayMs, withJitter } from "../../util/backoff.ts";
-import { LivenessMonitor } from "./liveness-monitor.ts";
+import { LivenessMonitor } from "./blocked-worker-monitor.ts";
 
 export interface LinkOptions {
   readonly address: string;

@@ -6,8 +6,8 @@ import { earlyUpdateId } from "../../run/events/early-task-updates.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { hasRepeatedChannel } from "../persistence/stored-updates.ts";
-import { type Snapshot, selectOutput } from "../state/snapshot.ts";
-import type { TaskOutcome, TaskResult } from "../state/superstep-transitions.ts";
+import { type Snapshot, selectOutput } from "../state/in-memory-snapshot.ts";
+import type { TaskOutcome, TaskResult } from "../state/plan-and-apply-superstep.ts";
 
 export interface CommitSummary {
   readonly source: CheckpointSource;

@@ -6,7 +6,7 @@ import {
   type StoredTimeline,
   type TimelineTail,
   timelineTailTaskId,
-} from "../../checkpoint/stored-timeline.ts";
+} from "../../checkpoint/stored-timing-spans.ts";
 import type { CallSpan } from "../../graph/nodes/node-context.ts";
 import type { Clock } from "../../ports.ts";
 import type { TimelineAttempt, TimelineSpan, TimelineSpanKind } from "../../run/timeline-and-graph-api.ts";

@@ -6,7 +6,7 @@ import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { TraceContext } from "../../run/record.ts";
 import { emitCommitEvents } from "../events/stream-events.ts";
-import { readCheckpointWrites, startStepTimer } from "../events/telemetry.ts";
+import { readCheckpointWrites, startStepTimer } from "../events/span-attributes-and-metrics.ts";
 import { hitsBreakpoint } from "../interrupts/breakpoints.ts";
 import { CheckpointBuilder, type CheckpointFields, collectWrittenObjects } from "../persistence/checkpoint-builder.ts";
 import type { CommitParts, JournalEntry } from "../persistence/checkpoint-journal.ts";
@@ -21,7 +21,7 @@ import {
   formatCheckpointId,
   initialSnapshot,
   type Snapshot,
-} from "../state/snapshot.ts";
+} from "../state/in-memory-snapshot.ts";
 import {
   applyCommands,
   applyInput,
@@ -33,11 +33,11 @@ import {
   type Task,
   type TaskOutcome,
   type TaskResult,
-} from "../state/superstep-transitions.ts";
+} from "../state/plan-and-apply-superstep.ts";
 import { assignMessageIds, validateInput } from "../state/validate-updates.ts";
 import { dropOutdatedWrites } from "../state/version-migration.ts";
 import { createEntryTask } from "../subgraphs/namespaces.ts";
-import type { SubgraphInvocation } from "../subgraphs/subgraph-invocation.ts";
+import type { SubgraphInvocation } from "../subgraphs/invocation-identity.ts";
 import { runEntryEdges } from "../tasks/run-task.ts";
 import type { Waiter } from "./cancellation-scope.ts";
 import { EventLoopYielder } from "./event-loop-yielder.ts";

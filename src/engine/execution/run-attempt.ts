@@ -19,7 +19,7 @@ import { type Metrics, noMetrics } from "../../telemetry/metrics/metrics-interfa
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
 import { noSpan, noSpans, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
-import { runAttributes, runIdAttributes } from "../events/telemetry.ts";
+import { runAttributes, runIdAttributes } from "../events/span-attributes-and-metrics.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { unresumableInterruptError } from "../interrupts/interrupt.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";

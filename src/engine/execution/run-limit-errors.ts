@@ -1,9 +1,9 @@
 /** Builds the errors for runs that exceed their superstep limit or deadline. */
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import type { Snapshot } from "../state/snapshot.ts";
-import { describeLocation } from "../state/state-writer.ts";
-import type { Task } from "../state/superstep-transitions.ts";
+import type { Snapshot } from "../state/in-memory-snapshot.ts";
+import { describeLocation } from "../state/apply-channel-writes.ts";
+import type { Task } from "../state/plan-and-apply-superstep.ts";
 import type { RunScope } from "./run-scope-types.ts";
 
 const maxNamesInError = 5;

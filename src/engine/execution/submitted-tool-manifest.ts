@@ -2,7 +2,7 @@
 import type { Plan, ToolManifest } from "../../graph/execution-plan.ts";
 import { toolFingerprint } from "../../run/graph-version.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
-import { readCatalog } from "../../run/store/graph-catalog.ts";
+import { readCatalog } from "../../run/store/graph-version-catalog.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 
 /** Whether the plan has other tools than the version that the run was submitted for. */

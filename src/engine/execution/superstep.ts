@@ -3,7 +3,7 @@ import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
 import { PREVIOUS } from "../../graph/execution-plan.ts";
 import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
-import { toNodeErrorInfo } from "../../policy/error-handler.ts";
+import { toNodeErrorInfo } from "../../policy/node-error-info.ts";
 import type { StateDiffTracker } from "../../telemetry/tracing/content-recorder.ts";
 import { noSpan, noSpans, type Span } from "../../telemetry/tracing/tracing-interface.ts";
 import { CallResults, countFailure, createDurableCalls } from "../durable-calls/durable-call.ts";
@@ -14,14 +14,14 @@ import {
   findFinalFailure,
 } from "../durable-calls/failure-tracker.ts";
 import { createEvent, emitEarlyUpdate, isStreamed, visibleInput, visibleResult } from "../events/stream-events.ts";
-import { nodeAttributes } from "../events/telemetry.ts";
+import { nodeAttributes } from "../events/span-attributes-and-metrics.ts";
 import { InvalidResumeValue, reopenInterrupts } from "../interrupts/resume-validation.ts";
 import { buildInterruptWrite, sortInterruptsByTask, type TaskInterrupts } from "../interrupts/resume-values.ts";
 import { buildResultWrite, completedWritesByTask, readResultWrite } from "../persistence/pending-writes.ts";
 import { interruptSerializationError } from "../persistence/serialization-errors.ts";
 import type { CompletedTask } from "../state/rejected-writes.ts";
-import type { Snapshot } from "../state/snapshot.ts";
-import type { Task, TaskOutcome } from "../state/superstep-transitions.ts";
+import type { Snapshot } from "../state/in-memory-snapshot.ts";
+import type { Task, TaskOutcome } from "../state/plan-and-apply-superstep.ts";
 import { type CacheableOutcome, nodeCacheOptions, runCacheableTask } from "../tasks/node-cache.ts";
 import { isControlFlowSignal, wrapPolicyError } from "../tasks/node-errors.ts";
 import { callUserCode, getTaskInput, resolveHandlerOutcome, runTask } from "../tasks/run-task.ts";

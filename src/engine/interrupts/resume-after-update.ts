@@ -5,7 +5,7 @@ import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { pendingInterrupts, readInterrupts, readResumeValues } from "../../checkpoint/stored-interrupts.ts";
 import { nodePath } from "../../graph/execution-plan.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
-import { sendTaskPath } from "../state/superstep-transitions.ts";
+import { sendTaskPath } from "../state/plan-and-apply-superstep.ts";
 import type { ResumeValues } from "./resume-values.ts";
 
 /** The number of consecutive state updates that a pending interrupt survives. */

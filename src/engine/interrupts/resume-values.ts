@@ -17,7 +17,7 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import { isObject } from "../../run/request/validation.ts";
 import type { WakeInput } from "../../waits/wake-run.ts";
-import { isApprovalRequest } from "./tool-approvals.ts";
+import { isApprovalRequest } from "./tool-approval-positions.ts";
 
 /** A value for the only pending interrupt, values by interrupt ID, or no value (just continue). */
 export type ResumeValues =

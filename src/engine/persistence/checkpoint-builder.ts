@@ -20,10 +20,10 @@ import { isOverwrite } from "../../graph/command.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { applyHeldWrites } from "../state/hold-writes-to-unknown-channels.ts";
-import type { Snapshot } from "../state/snapshot.ts";
-import type { TaskResult } from "../state/superstep-transitions.ts";
+import type { Snapshot } from "../state/in-memory-snapshot.ts";
+import type { TaskResult } from "../state/plan-and-apply-superstep.ts";
 import { adaptSnapshot, scheduledTaskIds } from "../state/version-migration.ts";
-import type { SubgraphInvocation } from "../subgraphs/subgraph-invocation.ts";
+import type { SubgraphInvocation } from "../subgraphs/invocation-identity.ts";
 import { omitUntrackedFromSends } from "./omit-untracked-channels.ts";
 
 interface StoredChannel {

@@ -7,7 +7,7 @@ import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { type CommandFields, Send } from "../../graph/command.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { holdUnknownWrites } from "../state/hold-writes-to-unknown-channels.ts";
-import type { TaskResult } from "../state/superstep-transitions.ts";
+import type { TaskResult } from "../state/plan-and-apply-superstep.ts";
 
 const commandSeparator = "||";
 

@@ -5,7 +5,7 @@ import { isDone } from "../../checkpoint/commit-types.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { holdUnknownWrites } from "../state/hold-writes-to-unknown-channels.ts";
-import type { Task, TaskOutcome, TaskResult } from "../state/superstep-transitions.ts";
+import type { Task, TaskOutcome, TaskResult } from "../state/plan-and-apply-superstep.ts";
 import { omitUntrackedFromResult } from "./omit-untracked-channels.ts";
 import { resultSerializationError } from "./serialization-errors.ts";
 

@@ -14,7 +14,7 @@ import { retryStoreCall } from "../persistence/store-retry.ts";
 import { findPlanByNamespace, isCalledAtCheckpoint } from "../subgraphs/namespaces.ts";
 import { parseNodeReturn, resolveOutcome, runEntryEdges } from "../tasks/run-task.ts";
 import { startAttempt } from "../tasks/task-context.ts";
-import { formatCheckpointId, type Snapshot } from "./snapshot.ts";
+import { formatCheckpointId, type Snapshot } from "./in-memory-snapshot.ts";
 import { buildBranchRequest, type StateUpdateRequest } from "./state-update-request.ts";
 import {
   applyCommands,
@@ -22,7 +22,7 @@ import {
   emptyResult,
   previewOutcomes,
   type TaskResult,
-} from "./superstep-transitions.ts";
+} from "./plan-and-apply-superstep.ts";
 import { assignMessageIds, validateChannelUpdates } from "./validate-updates.ts";
 
 async function loadBranchRequest(

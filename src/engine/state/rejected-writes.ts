@@ -7,8 +7,8 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { mergePendingWrites } from "../persistence/pending-commands.ts";
 import { buildRetractionWrite } from "../persistence/pending-writes.ts";
-import type { Snapshot } from "./snapshot.ts";
-import { previewOutcomes, type Task, type TaskOutcome } from "./superstep-transitions.ts";
+import type { Snapshot } from "./in-memory-snapshot.ts";
+import { previewOutcomes, type Task, type TaskOutcome } from "./plan-and-apply-superstep.ts";
 
 export interface CompletedTask extends TaskOutcome {
   readonly task: Task;

@@ -10,15 +10,15 @@ import { deadlineError } from "../execution/run-limit-errors.ts";
 import type { RunScope, SubgraphCall } from "../execution/run-scope-types.ts";
 import { ExitJournal } from "../persistence/buffered-journals.ts";
 import { type Journal, NoopJournal } from "../persistence/checkpoint-journal.ts";
-import { blankSnapshot, visibleOutput } from "../state/snapshot.ts";
+import { blankSnapshot, visibleOutput } from "../state/in-memory-snapshot.ts";
 import { isControlFlowSignal, ParentCommand, tagSubgraphError } from "../tasks/node-errors.ts";
 import {
   firstInvocation,
   nextInvocation,
   readPreviousInvocation,
   type SubgraphInvocation,
-} from "./subgraph-invocation.ts";
-import { UntrackedState } from "./untracked-state.ts";
+} from "./invocation-identity.ts";
+import { UntrackedState } from "./untracked-state-for-retry.ts";
 
 /** Deeper nesting is assumed to be infinite recursion. */
 const maxDepth = 32;

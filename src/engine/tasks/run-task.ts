@@ -9,15 +9,15 @@ import { checkUpdate, type StandardSchema } from "../../graph/standard-schema.ts
 import { toReadableError } from "../../policy/error-classification.ts";
 import { isObject, isPlainObject } from "../../run/request/validation.ts";
 import { InvalidResumeValue, mergeChildInterrupts } from "../interrupts/resume-validation.ts";
-import type { Snapshot } from "../state/snapshot.ts";
-import { unknownChannelError } from "../state/state-writer.ts";
+import type { Snapshot } from "../state/in-memory-snapshot.ts";
+import { unknownChannelError } from "../state/apply-channel-writes.ts";
 import {
   emptyResult,
   previewUpdates,
   type Task,
   type TaskOutcome,
   type TaskResult,
-} from "../state/superstep-transitions.ts";
+} from "../state/plan-and-apply-superstep.ts";
 import {
   assignMessageIds,
   escapeOverwrite,

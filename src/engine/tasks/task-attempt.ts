@@ -9,9 +9,9 @@ import { attemptEndedError, type CancellationScope, graphEndedError } from "../e
 import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { type InterruptSite, resumeOrInterrupt } from "../interrupts/interrupt.ts";
 import { interruptId } from "../interrupts/resume-values.ts";
-import { lateApprovalIndex } from "../interrupts/tool-approvals.ts";
-import { checkpointIdPrefix } from "../state/snapshot.ts";
-import type { Task } from "../state/superstep-transitions.ts";
+import { lateApprovalIndex } from "../interrupts/tool-approval-positions.ts";
+import { checkpointIdPrefix } from "../state/in-memory-snapshot.ts";
+import type { Task } from "../state/plan-and-apply-superstep.ts";
 import { originalTaskId, subgraphNamespaces } from "../subgraphs/namespaces.ts";
 
 export type ContextTask = Pick<Task, "id" | "index" | "path" | "isErrorHandler"> & {

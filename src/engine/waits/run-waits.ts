@@ -2,7 +2,7 @@
  * The store side of durable waits during one run attempt: it ends the waits that are over when the attempt begins, and
  * sets timers for those that remain when it stops. See docs/internals/waits.md.
  */
-import { withWrites } from "../../checkpoint/apply-commit.ts";
+import { withWrites } from "../../checkpoint/apply-commit-to-checkpoint.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import {
@@ -28,7 +28,7 @@ import { readActiveWaits } from "../../waits/wait-status.ts";
 import { type WakeInput, wakeRunId } from "../../waits/wake-run.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import { earlierResumeValues } from "../interrupts/resume-values.ts";
-import { isApprovalRequest } from "../interrupts/tool-approvals.ts";
+import { isApprovalRequest } from "../interrupts/tool-approval-positions.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 

@@ -2,7 +2,7 @@
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { type CachePolicy, checkCache } from "../../policy/cache.ts";
 import { type BreakerPolicy, checkBreaker } from "../../policy/circuit-breaker.ts";
-import type { NodeErrorInfo } from "../../policy/error-handler.ts";
+import type { NodeErrorInfo } from "../../policy/node-error-info.ts";
 import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
 import { checkLimit } from "../../policy/rate-limit/limit-policy.ts";
 import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";

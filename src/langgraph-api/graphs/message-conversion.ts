@@ -1,7 +1,7 @@
 /** Converts between the AI SDK messages of native graphs and the flat messages of LangGraph clients. */
 import { isMessagesChannel, isRemoval, removeMessage } from "../../graph/state/messages-channel.ts";
 import { omitUndefined } from "../../http/request-body.ts";
-import type { Json } from "../../run/request/json.ts";
+import type { Json } from "../../run/request/json-types-and-limits.ts";
 import { isObject } from "../../run/request/validation.ts";
 import type { ServedGraph } from "./served-graph.ts";
 

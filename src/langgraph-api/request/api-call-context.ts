@@ -2,7 +2,7 @@
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { checkId, zoned, zoneOf } from "../../run/ids.ts";
-import type { CallerContext } from "../../run/request/caller-context.ts";
+import type { CallerContext } from "../../run/request/normalize-run-context.ts";
 import type { RunsApi } from "../../run/runs-api.ts";
 import type { DataApi } from "../../run/thread-search-and-store-api.ts";
 import type { EmbeddingIndex } from "../../store/long-term-store.ts";

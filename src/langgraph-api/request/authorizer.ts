@@ -1,6 +1,6 @@
 /** Calls the handlers of a LangGraph `Auth` object, and evaluates the metadata filters that they return. */
 import { AgentmaticError, invalid } from "../../errors.ts";
-import type { Json, JsonObject } from "../../run/request/json.ts";
+import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
 import { canonicalJson } from "../../run/request/metadata.ts";
 import { isObject } from "../../run/request/validation.ts";
 

@@ -1,7 +1,7 @@
 /** Typed access to a request's JSON. Null means absent, and unknown fields are ignored, because newer SDKs add some. */
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { readJson } from "../../http/request-body.ts";
-import type { Json, JsonObject } from "../../run/request/json.ts";
+import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
 import { checkCount, checkOneOf, isObject } from "../../run/request/validation.ts";
 
 const maxIds = 1_000;

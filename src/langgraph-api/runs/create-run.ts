@@ -5,7 +5,7 @@ import { omitUndefined } from "../../http/request-body.ts";
 import { sleep } from "../../ports.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import { zoned, zoneOf } from "../../run/ids.ts";
-import type { JsonObject } from "../../run/request/json.ts";
+import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
 import { isObject } from "../../run/request/validation.ts";
 import type { SubmitRequest, ThreadState } from "../../run/runs-api.ts";
 import { temporaryKey } from "../../run/store/thread-record.ts";

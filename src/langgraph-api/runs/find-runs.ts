@@ -3,7 +3,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { sleep } from "../../ports.ts";
 import type { RunStatus } from "../../run/record.ts";
-import { scheduledRunId } from "../../run/request/scheduled-run.ts";
+import { scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
 import type { ScheduleView } from "../../run/runs-api.ts";
 import { type ApiCall, ignoreNotFound, notFound, toPublicId, toStoredId } from "../request/api-call-context.ts";
 import { scanPages } from "../request/paging.ts";

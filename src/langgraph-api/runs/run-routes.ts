@@ -1,6 +1,6 @@
 import { Hono } from "hono";
 import { errorValue, invalid } from "../../errors.ts";
-import { longPoll } from "../../http/long-poll.ts";
+import { longPoll } from "../../http/keep-alive-json-response.ts";
 import { readJson } from "../../http/request-body.ts";
 import { runStatuses } from "../../run/record.ts";
 import type { OnDisconnect } from "../../run/runs-api.ts";

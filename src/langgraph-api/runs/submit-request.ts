@@ -3,7 +3,7 @@ import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { toResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { invalid } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
-import type { Json, JsonObject } from "../../run/request/json.ts";
+import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import { whenBusyNames } from "../../run/runner-interface.ts";
 import type { EncodedRun, SubmitRequest } from "../../run/runs-api.ts";

@@ -1,5 +1,5 @@
 /** Turns the events of a native or hosted run into LangGraph's stream chunks, from which both protocols are derived. */
-import type { JsonObject } from "../../run/request/json.ts";
+import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { isObject } from "../../run/request/validation.ts";
 import type { JoinedEvent } from "../../run/runs-api.ts";

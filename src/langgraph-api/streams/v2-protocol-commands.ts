@@ -1,6 +1,6 @@
 /** The commands of stream protocol v2. */
 import { AgentmaticError } from "../../errors.ts";
-import type { JsonObject } from "../../run/request/json.ts";
+import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
 import { type ApiCall, ignoreNotFound, toPublicId } from "../request/api-call-context.ts";
 import { RequestFields } from "../request/request-fields.ts";
 import { createRun } from "../runs/create-run.ts";

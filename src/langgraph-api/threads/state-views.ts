@@ -1,6 +1,6 @@
 /** Threads and their state in LangGraph's wire format. */
 import { omitUndefined } from "../../http/request-body.ts";
-import type { Json, JsonObject } from "../../run/request/json.ts";
+import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
 import type { TaskView, ThreadState } from "../../run/runs-api.ts";
 import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";

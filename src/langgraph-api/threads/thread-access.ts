@@ -1,6 +1,6 @@
 /** Finds, creates and deletes threads on behalf of a user. A thread's metadata decides who may use it and its runs. */
 import { AgentmaticError, invalid } from "../../errors.ts";
-import type { JsonObject } from "../../run/request/json.ts";
+import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
 import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
 import type { ServedGraph } from "../graphs/served-graph.ts";
 import { type ApiCall, ignoreNotFound, notFound, toPublicId, toStoredId } from "../request/api-call-context.ts";

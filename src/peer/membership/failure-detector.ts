@@ -4,7 +4,7 @@ import { tallyVotes } from "../../raft/quorum.ts";
 import type { ConfState, MemberId } from "../../raft/types.ts";
 import type { PeerLoad } from "../admin-api.ts";
 import type { OwnershipState } from "../state/ownership-state.ts";
-import { disconnectTimeoutMs, silenceTimeoutMs } from "../timeouts.ts";
+import { disconnectTimeoutMs, silenceTimeoutMs } from "../failure-detection-timeouts.ts";
 
 interface LastContact {
   boot: number;

@@ -1,7 +1,7 @@
 /** Applies committed Raft entries to the ownership state and notifies this process of the results. */
 import type { ConfChange } from "../../raft/types.ts";
 import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
-import { decodeChangeContext, isChangeApplicable, noChange } from "../membership/membership-change-context.ts";
+import { decodeChangeContext, isChangeApplicable, noChange } from "../membership/membership-change-payload.ts";
 import type { StateMachine } from "../raft-driver.ts";
 import { type Batch, decodeBatch } from "./commands.ts";
 import type { BatchOutcome, OwnershipState, ProcessState } from "./ownership-state.ts";

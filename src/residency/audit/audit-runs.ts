@@ -2,7 +2,7 @@
  * Audits runs that have a residency rule: checks that each stayed in its regions and that its audit record is intact.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { isPlaceholderRun } from "../../run/lifecycle/placeholder-runs.ts";
+import { isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
 import { isTerminal, type RunRecord, type RunStatus } from "../../run/record.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import type { RunStore } from "../../run/store/run-store-interface.ts";

@@ -1,5 +1,5 @@
 import type { ResidencyRule } from "../../run/record.ts";
-import { normalizeContext } from "../../run/request/caller-context.ts";
+import { normalizeContext } from "../../run/request/normalize-run-context.ts";
 import type { ScheduleView } from "../../run/runs-api.ts";
 import { isInfrastructureError } from "../../run/store/transient-errors.ts";
 import type { ResidencyEnforcer } from "../residency-enforcer.ts";

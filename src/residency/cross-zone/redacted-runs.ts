@@ -6,7 +6,7 @@
  */
 import { AgentmaticError, type ErrorCode, type ErrorValue, invalid } from "../../errors.ts";
 import { moveRun } from "../../run/move-run-to-version.ts";
-import { normalizeScheduledRun } from "../../run/request/scheduled-run.ts";
+import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
 import type { JoinFrame, NewRunOptions, RunResult, RunsApi, RunView, ScheduleView } from "../../run/runs-api.ts";
 import { copyRetryId } from "../../run/store/transient-errors.ts";
 import { dataApiOf, interceptDataCalls } from "../../run/thread-search-and-store-api.ts";

@@ -3,7 +3,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { moveRun } from "../../run/move-run-to-version.ts";
 import type { ResidencyRule } from "../../run/record.ts";
-import { normalizeContext } from "../../run/request/caller-context.ts";
+import { normalizeContext } from "../../run/request/normalize-run-context.ts";
 import type { JoinFrame, RunsApi } from "../../run/runs-api.ts";
 import { dataApiOf, interceptDataCalls } from "../../run/thread-search-and-store-api.ts";
 import { checkEachEvent } from "../check-each-event.ts";

@@ -2,7 +2,7 @@
 import type { JsonObject } from "@bufbuild/protobuf";
 import type { Value } from "@bufbuild/protobuf/wkt";
 import { AgentmaticError, invalid } from "../../errors.ts";
-import { type Json, maxJsonDepth } from "../../run/request/json.ts";
+import { type Json, maxJsonDepth } from "../../run/request/json-types-and-limits.ts";
 
 /** Throws `StateNotSerializable`, naming the path below `path`, for anything that is not a JSON value. */
 export function jsonToWire(path: string, value: unknown, depth = 0): Value {

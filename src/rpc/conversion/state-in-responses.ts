@@ -4,7 +4,7 @@
  */
 import type { Value } from "@bufbuild/protobuf/wkt";
 import { invalid } from "../../errors.ts";
-import { type Json, maxJsonDepth, measureJson } from "../../run/request/json.ts";
+import { type Json, maxJsonDepth, measureJson } from "../../run/request/json-types-and-limits.ts";
 import { jsonFromWire, jsonToWire } from "./json.ts";
 
 /** A million would block the event loop for seconds, long enough for HTTP/2 pings to time out. */

@@ -8,7 +8,7 @@ import { fromConnectError } from "../conversion/errors.ts";
 import { jsonToWire } from "../conversion/json.ts";
 import { type JoinResponse, RunService } from "../gen/agentmatic/v1/service_pb.ts";
 import { unaryCall } from "../unary-call.ts";
-import { dataClient } from "./data-client.ts";
+import { dataClient } from "./thread-search-and-store-client.ts";
 import { MultiplexClient, type MultiplexOptions } from "./multiplex-client.ts";
 import {
   deliveryToWire,

@@ -4,7 +4,7 @@ import type { Client } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { AsyncQueue } from "../../run/events/async-queue.ts";
-import { raceAbort } from "../../run/lifecycle/abort-signal.ts";
+import { raceAbort } from "../../run/lifecycle/cancel-on-abort.ts";
 import { withHeartbeats } from "../../util/stream-keepalive.ts";
 import { abortError, fromCallError, fromConnectError } from "../conversion/errors.ts";
 import type {

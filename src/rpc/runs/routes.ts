@@ -5,8 +5,8 @@ import type { ConnectRouter, HandlerContext, ServiceImpl } from "@connectrpc/con
 import { AgentmaticError } from "../../errors.ts";
 import { type Clock, systemPorts, type Timers } from "../../ports.ts";
 import { moveRun } from "../../run/move-run-to-version.ts";
-import type { CallerContext } from "../../run/request/caller-context.ts";
-import { rejectIdentityKeys } from "../../run/request/langgraph-identity.ts";
+import type { CallerContext } from "../../run/request/normalize-run-context.ts";
+import { rejectIdentityKeys } from "../../run/request/reject-identity-keys.ts";
 import { traceOf } from "../../run/request/trace-context.ts";
 import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../run/runs-api.ts";
 import { dataApiOf } from "../../run/thread-search-and-store-api.ts";
@@ -26,7 +26,7 @@ import {
 import { createErrorMapper, mapStreamErrors } from "../handler-errors.ts";
 import { checkRequest } from "../request-field-limits.ts";
 import type { EventLoopYield } from "../streams/batch-frames.ts";
-import { dataHandlers } from "./data-handlers.ts";
+import { dataHandlers } from "./thread-search-and-store-handlers.ts";
 import { serveMultiplexedCalls } from "./multiplex-server.ts";
 import {
   deliveryFromWire,

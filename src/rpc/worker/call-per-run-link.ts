@@ -9,7 +9,7 @@ import { AgentmaticError, errorValue } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { AsyncQueue } from "../../run/events/async-queue.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
-import { raceAbort } from "../../run/lifecycle/abort-signal.ts";
+import { raceAbort } from "../../run/lifecycle/cancel-on-abort.ts";
 import { checkSameStore } from "../../run/store/check-same-store.ts";
 import type { Dispatch, ToCoordinator, ToWorker, WorkerEndpoint, WorkerInfo } from "../../run/worker-protocol-types.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";

@@ -1,7 +1,7 @@
 /** Converts the frames of `WorkerService` calls to and from protobuf messages. */
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { invalid } from "../../errors.ts";
-import { eventBytes } from "../../run/events/event-backlog.ts";
+import { eventBytes } from "../../run/events/event-backpressure.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import { checkId } from "../../run/ids.ts";
 import type {

@@ -3,7 +3,7 @@ import type { ConnectRouter, HandlerContext, ServiceImpl } from "@connectrpc/con
 import { AgentmaticError } from "../../errors.ts";
 import { systemPorts } from "../../ports.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
-import type { Json } from "../../run/request/json.ts";
+import type { Json } from "../../run/request/json-types-and-limits.ts";
 import { traceOf } from "../../run/request/trace-context.ts";
 import type { Dispatch, ExecuteFrame, NewRun, RunEnd, WorkerEndpoint } from "../../run/worker-protocol-types.ts";
 import { withHeartbeats } from "../../util/stream-keepalive.ts";

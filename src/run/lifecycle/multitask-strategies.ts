@@ -15,7 +15,7 @@ import {
   maxRunsPerQuery,
   type RunStore,
 } from "../store/run-store-interface.ts";
-import { isPlaceholderRun } from "./placeholder-runs.ts";
+import { isPlaceholderRun } from "./claim-only-runs.ts";
 
 const live: readonly RunStatus[] = ["queued", "running"];
 /** Admission is retried when other runs start and end on the thread concurrently. */

@@ -2,7 +2,7 @@
 import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
 import { invalid } from "../../errors.ts";
-import { type Json, type JsonObject, maxJsonDepth } from "./json.ts";
+import { type Json, type JsonObject, maxJsonDepth } from "./json-types-and-limits.ts";
 import { isObject, isPlainObject } from "./validation.ts";
 
 const maxMetadataKeys = 64;

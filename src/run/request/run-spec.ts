@@ -6,7 +6,7 @@ import type { Mutable } from "../../util/mutable-type.ts";
 import { checkId, newRunId, zoneOf } from "../ids.ts";
 import { type Priority, priorities, type RunKind, type RunSpec } from "../record.ts";
 import type { GraphRef, RunContext } from "../worker-protocol-types.ts";
-import type { JsonObject } from "./json.ts";
+import type { JsonObject } from "./json-types-and-limits.ts";
 import { checkMetadata, metadataTerms } from "./metadata.ts";
 import { sanitizeTraceContext } from "./trace-context.ts";
 import { checkContext, checkCount, checkLength, checkOneOf } from "./validation.ts";

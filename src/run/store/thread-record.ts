@@ -1,9 +1,9 @@
 /** A thread's metadata is a separate document, so changing it needs no claim and commits never touch it. */
 import type { Ports } from "../../ports.ts";
-import type { JsonObject } from "../request/json.ts";
+import type { JsonObject } from "../request/json-types-and-limits.ts";
 import { metadataTerms } from "../request/metadata.ts";
 import { isObject } from "../request/validation.ts";
-import { deleteByKey, putIfAbsent, readVersionedDocument } from "./document-operations.ts";
+import { deleteByKey, putIfAbsent, readVersionedDocument } from "./document-store-helpers.ts";
 import {
   type DocumentPut,
   type DocumentStore,

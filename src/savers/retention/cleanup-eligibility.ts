@@ -2,7 +2,7 @@
 
 import type { Saver } from "../../checkpoint/saver.ts";
 import { pendingInterrupts } from "../../checkpoint/stored-interrupts.ts";
-import { importGraph } from "../../run/lifecycle/placeholder-runs.ts";
+import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import type { RunRecord } from "../../run/record.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { pendingWaits } from "../../waits/pending-waits.ts";

@@ -17,7 +17,7 @@ import {
   deleteIfUnchanged,
   eachDocument,
   readDocumentVersion,
-} from "../../run/store/document-operations.ts";
+} from "../../run/store/document-store-helpers.ts";
 import { itemPrefix, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { stateThreadOf, threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, type RunQuery } from "../../run/store/run-store-interface.ts";

@@ -6,7 +6,7 @@ import { parseSerialized } from "../../checkpoint/langgraph/plain-message-conver
 import type { Saver, StoredCommit } from "../../checkpoint/saver.ts";
 import type { RunRecord, RunSpec } from "../../run/record.ts";
 import { isObject } from "../../run/request/validation.ts";
-import { forkLabel, runLabel } from "../../run/store/langgraph-invocation-label.ts";
+import { forkLabel, runLabel } from "../../run/store/langgraph-write-labels.ts";
 import { loadThreadRuns } from "./cleanup-eligibility.ts";
 
 const commitsPerPage = 50;

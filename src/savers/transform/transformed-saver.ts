@@ -29,7 +29,7 @@ import type {
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { type Logger, silentLogger } from "../../ports.ts";
 import type { RunRecord, RunSpec, RunState } from "../../run/record.ts";
-import { isUnreadable } from "../../run/store/document-operations.ts";
+import { isUnreadable } from "../../run/store/document-store-helpers.ts";
 import {
   checkDocument,
   type DocumentPut,

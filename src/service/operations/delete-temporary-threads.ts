@@ -3,7 +3,7 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { ScheduleView } from "../../run/runs-api.ts";
-import { isUnreadable, sweepDocuments } from "../../run/store/document-operations.ts";
+import { isUnreadable, sweepDocuments } from "../../run/store/document-store-helpers.ts";
 import { decodeThreadRecord, temporaryKey, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import type { DataApi, ThreadView } from "../../run/thread-search-and-store-api.ts";
 import { readActiveWaits } from "../../waits/wait-status.ts";

@@ -1,5 +1,5 @@
 import type { Saver } from "../../checkpoint/saver.ts";
-import { type CatalogEntry, eachCatalogEntry } from "../../run/store/graph-catalog.ts";
+import { type CatalogEntry, eachCatalogEntry } from "../../run/store/graph-version-catalog.ts";
 import type { GraphDescription } from "../../run/timeline-and-graph-api.ts";
 
 /** Lists the graph versions in the catalog, by name and then in deployment order. */

@@ -1,6 +1,6 @@
 /** Lists runs, applying the graph and caller filters that stores do not support. */
 import type { Saver } from "../../checkpoint/saver.ts";
-import { isPlaceholderRun } from "../../run/lifecycle/placeholder-runs.ts";
+import { isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
 import { type RunRecord, runStatuses } from "../../run/record.ts";
 import { checkCount, checkOneOf } from "../../run/request/validation.ts";
 import type { ListRunsRequest, RunsPage, RunView } from "../../run/runs-api.ts";

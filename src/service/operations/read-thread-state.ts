@@ -5,14 +5,14 @@
 
 import { isLangGraphCheckpoint } from "../../checkpoint/langgraph/companion-thread.ts";
 import { encodeNamespace } from "../../checkpoint/langgraph/namespace-encoding.ts";
-import { isPublished } from "../../checkpoint/langgraph/published-checkpoint.ts";
+import { isPublished } from "../../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { HistoryRequest, StateRequest, ThreadState } from "../../run/runs-api.ts";
 import { isHostedClaim, stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { addWrapperState, companionThreadState, publishedThreadState } from "../langgraph-checkpoint-views.ts";
 import { threadState } from "../response-views.ts";
-import { decodeHistoryPage } from "./history-page.ts";
+import { decodeHistoryPage } from "./decode-history-page.ts";
 
 type Store = Pick<CoordinatorCore, "saver" | "enforcer">;
 

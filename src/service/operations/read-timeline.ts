@@ -1,8 +1,8 @@
-/** Builds a run's timeline from its commits. See `src/checkpoint/stored-timeline.ts`. */
+/** Builds a run's timeline from its commits. See `src/checkpoint/stored-timing-spans.ts`. */
 import { decodeBody, sendTargets } from "../../checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { NewCheckpoint, Saver, StoredCommit } from "../../checkpoint/saver.ts";
-import { type StoredTimeline, type TimelineTail, timelineTailTaskId } from "../../checkpoint/stored-timeline.ts";
+import { type StoredTimeline, type TimelineTail, timelineTailTaskId } from "../../checkpoint/stored-timing-spans.ts";
 import { verifyAuditRecord } from "../../residency/audit/audit-record.ts";
 import { loadAuditRecord } from "../../residency/audit/audit-record-store.ts";
 import { installedAuditKey } from "../../residency/audit/signing-key.ts";

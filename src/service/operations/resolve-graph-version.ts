@@ -7,7 +7,7 @@ import { acceptsRuns, servedVersions } from "../../placement/served-versions.ts"
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { currentGraph } from "../../run/record.ts";
-import { indexOfVersion } from "../../run/store/graph-catalog.ts";
+import { indexOfVersion } from "../../run/store/graph-version-catalog.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 
 const maxPendingRuns = 100;

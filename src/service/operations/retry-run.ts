@@ -1,12 +1,12 @@
 /** Builds the request that retries a failed run from its last checkpoint, or from its input if it has none. */
 
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { readPublishedDetails } from "../../checkpoint/langgraph/published-checkpoint.ts";
+import { readPublishedDetails } from "../../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { ResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { currentGraph, type RunRecord } from "../../run/record.ts";
-import type { JsonObject } from "../../run/request/json.ts";
+import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { CallerRule } from "../caller-residency-wrapper.ts";
 import { resolveGraph } from "./resolve-graph-version.ts";

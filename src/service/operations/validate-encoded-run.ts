@@ -3,7 +3,7 @@
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { checkValueCount } from "../../run/request/input-limits.ts";
-import { checkNoIdentity } from "../../run/request/langgraph-identity.ts";
+import { checkNoIdentity } from "../../run/request/reject-identity-keys.ts";
 import { checkSettings, type RunSettings } from "../../run/request/run-settings.ts";
 import { isObject } from "../../run/request/validation.ts";
 import type { EncodedRun } from "../../run/runs-api.ts";

@@ -10,7 +10,7 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { allowsRegion } from "../../residency/rule.ts";
-import { raceAbort } from "../../run/lifecycle/abort-signal.ts";
+import { raceAbort } from "../../run/lifecycle/cancel-on-abort.ts";
 import { logNames, terminalStatuses } from "../../run/record.ts";
 import { isObject } from "../../run/request/validation.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/runs-api.ts";

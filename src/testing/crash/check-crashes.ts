@@ -14,7 +14,7 @@ import { checkCount } from "../../run/request/validation.ts";
 import type { VirtualPorts } from "../virtual-clock.ts";
 import { describeDifference, type Outcome } from "./compare-outcomes.ts";
 import type { CrashPoint } from "./crashing-saver.ts";
-import { type Question, Scenario } from "./scenario.ts";
+import { type Question, Scenario } from "./scenario-runner.ts";
 
 /** Creates an empty store, and returns a function that opens a separate client of it for each simulated process. */
 export type OpenStore = () => (() => Saver) | Promise<() => Saver>;

@@ -3,7 +3,7 @@ import type { Saver, ThreadHead } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { systemPorts } from "../../ports.ts";
 import { ThreadRules } from "../../residency/thread-rules.ts";
-import { importGraph } from "../../run/lifecycle/placeholder-runs.ts";
+import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { maxRunsPerQuery, type RunQuery } from "../../run/store/run-store-interface.ts";
 import { readThreadDocuments } from "../thread-metadata-and-signals.ts";

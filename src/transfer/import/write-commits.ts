@@ -2,7 +2,7 @@
 import type { Claim, Commit, NewCheckpoint, Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import type { CopiedCommit } from "./collect-commits.ts";
+import type { CopiedCommit } from "./read-and-validate-export.ts";
 import { commitSize } from "./commit-size.ts";
 
 export interface ImportJob {

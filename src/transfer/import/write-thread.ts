@@ -7,15 +7,15 @@ import { AgentmaticError } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
 import { allowsRegion, formatRegions } from "../../residency/rule.ts";
 import { ThreadRules } from "../../residency/thread-rules.ts";
-import { importGraph } from "../../run/lifecycle/placeholder-runs.ts";
+import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { makeSpec } from "../../run/request/run-spec.ts";
-import { isUnreadable } from "../../run/store/document-operations.ts";
+import { isUnreadable } from "../../run/store/document-store-helpers.ts";
 import { raisedWaits } from "../../waits/pending-waits.ts";
 import type { ExportHeader, ExportRecord } from "../export/export-record-types.ts";
 import { writeThreadDocuments } from "../thread-metadata-and-signals.ts";
-import { collectCommits, invalidExport, isRealCheckpoint } from "./collect-commits.ts";
+import { collectCommits, invalidExport, isRealCheckpoint } from "./read-and-validate-export.ts";
 import { assertNotRollingBack, rollBackImport } from "./rollback.ts";
 import { writeCommits } from "./write-commits.ts";
 

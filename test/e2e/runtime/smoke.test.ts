@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { createDialer, type DialProtocol } from "../../../adapters/cluster/transport/dialer.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { valueToJson } from "../../../src/checkpoint/codec/plain-json.ts";
+import { valueToJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
 import { encodeValue } from "../../../src/mod.ts";
 import type { RunEnd } from "../../../src/run/worker-protocol-types.ts";
 import { type ExecutionLogLine, steps } from "../../fixtures/graphs.ts";

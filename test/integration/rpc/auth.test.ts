@@ -15,7 +15,7 @@ import {
   tokenAccess,
 } from "../../../adapters/cluster/mod.ts";
 import { createDialer, type DialProtocol } from "../../../adapters/cluster/transport/dialer.ts";
-import { tokenFileAccess } from "../../../adapters/host/auth/token-file-access.ts";
+import { tokenFileAccess } from "../../../adapters/host/auth/port-authentication.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";

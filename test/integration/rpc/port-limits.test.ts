@@ -4,7 +4,7 @@ import { connect as connectHttp2, constants } from "node:http2";
 import { afterEach, describe, expect, it } from "vitest";
 import { createDialer, type DialProtocol } from "../../../adapters/cluster/transport/dialer.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
-import { limitRpcBody } from "../../../adapters/host/server/body-limits.ts";
+import { limitRpcBody } from "../../../adapters/host/server/body-quota-and-deadline.ts";
 import type { LimitedCall } from "../../../adapters/host/server/call-limiter.ts";
 import { ClientQuota, clientKey } from "../../../adapters/host/server/client-quota.ts";
 import { listen, type PortLimits } from "../../../adapters/host/server/rpc-server.ts";

@@ -14,7 +14,7 @@ import type { TlsOptions } from "../../../adapters/host/auth/tls.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { valueToJson } from "../../../src/checkpoint/codec/plain-json.ts";
+import { valueToJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";

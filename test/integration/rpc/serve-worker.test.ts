@@ -5,7 +5,7 @@ import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
 import { openStore } from "../../../adapters/host/config/store-url.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type ServeWorkerOptions, serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
-import { valueToJson } from "../../../src/checkpoint/codec/plain-json.ts";
+import { valueToJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
 import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { Saver, StoreIdentity } from "../../../src/checkpoint/saver.ts";

@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 import { afterEach, expect, it } from "vitest";
-import { proxyToLoopback } from "../../../adapters/host/network/loopback-proxy.ts";
+import { proxyToLoopback } from "../../../adapters/host/network/proxy-to-loopback.ts";
 
 const servers: Server[] = [];
 

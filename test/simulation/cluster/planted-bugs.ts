@@ -46,7 +46,7 @@ export const rules: readonly Rule[] = [
     invariant: "takeover waits until the lease has not been renewed for the full timeout",
     changes: [
       {
-        file: "src/run/lifecycle/stall-detector.ts",
+        file: "src/run/lifecycle/heartbeat-stall-detector.ts",
         from: "return readStartMs - seen.sinceMs >= this.#limitMs;",
         to: "return true;",
       },
@@ -181,6 +181,6 @@ export const rules: readonly Rule[] = [
   {
     name: "P29",
     invariant: "permits rotate if there are more coordinators than slots",
-    changes: [{ file: "src/worker/endpoint.ts", from: "this.#turn = turn;", to: "" }],
+    changes: [{ file: "src/worker/worker-api-endpoint.ts", from: "this.#turn = turn;", to: "" }],
   },
 ];

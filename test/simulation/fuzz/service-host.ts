@@ -1,7 +1,7 @@
 /** Serves the real APIs over an in-process coordinator and worker, without sockets. */
 import type { Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-web";
-import { valueToJson } from "../../../src/checkpoint/codec/plain-json.ts";
+import { valueToJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { createRunsApp } from "../../../src/http/mod.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";

@@ -5,7 +5,7 @@ import { deserializeCheckpoint, readChannels, readMetadata } from "../../../adap
 import { readPendingWrites, toTaskWrites } from "../../../adapters/langgraph/codec/pending-writes.ts";
 import { fromWire } from "../../../adapters/langgraph/hosted-graph/state/wire-values.ts";
 import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
-import { toJson } from "../../../src/checkpoint/codec/plain-json.ts";
+import { toJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
 import { decodeValue, encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import { createByteDelta } from "../../../src/checkpoint/deltas/byte-deltas.ts";
 import { applyListDeltas, decodeListDelta, encodeListDelta } from "../../../src/checkpoint/deltas/list-deltas.ts";
@@ -18,7 +18,7 @@ import { systemPorts } from "../../../src/ports.ts";
 import { ThreadRules } from "../../../src/residency/thread-rules.ts";
 import { eventKinds } from "../../../src/run/events/run-event.ts";
 import type { DocumentStore, StoredDocument } from "../../../src/run/store/document-store-interface.ts";
-import { depthValue, readQueueDepths } from "../../../src/run/store/queue-depth.ts";
+import { depthValue, readQueueDepths } from "../../../src/run/store/queue-depth-reports.ts";
 import { threadState } from "../../../src/service/response-views.ts";
 import { Schedules } from "../../../src/service/schedules.ts";
 import { exportThread, importThread } from "../../../src/transfer/mod.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/mod.ts";
-import { createFailoverRuns } from "../../../src/rpc/runs/failover.ts";
+import { createFailoverRuns } from "../../../src/rpc/runs/failover-runs-client.ts";
 import type {
   ForkRequest,
   ResumeRequest,

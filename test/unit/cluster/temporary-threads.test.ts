@@ -1,7 +1,7 @@
 import { expect, test, vi } from "vitest";
 import { START, StateGraph } from "../../../src/mod.ts";
 import { temporaryKey } from "../../../src/run/store/thread-record.ts";
-import { searchIndexOf } from "../../../src/search/search-page.ts";
+import { searchIndexOf } from "../../../src/search/execute-search.ts";
 import { deleteTemporaryThreads } from "../../../src/service/operations/delete-temporary-threads.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";

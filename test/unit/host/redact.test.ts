@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { redactArgs, redactIfSecret } from "../../../adapters/host/config/redact.ts";
+import { redactArgs, redactIfSecret } from "../../../adapters/host/config/redact-error-values.ts";
 
 it.each([
   ...["x", "lst", "./graphs.ts", "/etc/agentmatic/tokens", "../certs/tls.key", "worker-1.agents.internal:9090"],

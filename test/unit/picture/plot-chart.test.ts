@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { beforeEach, describe, expect, it, vi } from "vitest";
 import type { Chart } from "../../../src/picture/graph-to-chart.ts";
 import { dagreLayout } from "../../../src/picture/layout/dagre-layout.ts";
-import { type Area, type Direction, type Plot, plotChart } from "../../../src/picture/layout/plot-chart.ts";
+import { type Area, type Direction, type Plot, plotChart } from "../../../src/picture/layout/flowchart-pixel-layout.ts";
 import type { Point } from "../../../src/picture/layout/types.ts";
 import { isLong } from "../../support/seed.ts";
 import { charts } from "./chart-fixtures.ts";

@@ -16,7 +16,7 @@ import { defaultReleaseAfterMs } from "../../../../src/checkpoint/langgraph/aban
 import type { TaskWrites } from "../../../../src/checkpoint/saver.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { systemPorts } from "../../../../src/ports.ts";
-import { forkLabel } from "../../../../src/run/store/langgraph-invocation-label.ts";
+import { forkLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import type { HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { type CheckpointFactory, InvocationWriter } from "../../checkpointer/invocation-writer.ts";
 import { buildCheckpoint, serializeCheckpoint } from "../../codec/checkpoint.ts";

@@ -8,7 +8,7 @@ import { invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/validation.ts";
 import { langgraphFeed } from "../../../../src/run/store/langgraph-thread-ids.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
-import type { Breakpoints } from "../interrupts/breakpoints.ts";
+import type { Breakpoints } from "../interrupts/reapply-breakpoints.ts";
 import { fromWire, toWire, type WireValue } from "../state/wire-values.ts";
 
 type Fields = Readonly<Record<string, unknown>>;

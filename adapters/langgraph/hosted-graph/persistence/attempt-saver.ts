@@ -23,7 +23,7 @@ import { AgentmaticError } from "../../../../src/errors.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
 import { claimRunPrefix, encodeNamespace, toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
-import { addBreakpointSentinel, removeBreakpointSentinel } from "../interrupts/breakpoints.ts";
+import { addBreakpointSentinel, removeBreakpointSentinel } from "../interrupts/reapply-breakpoints.ts";
 
 export interface AttemptSaverOptions {
   readonly invoke: HostedInvocation;

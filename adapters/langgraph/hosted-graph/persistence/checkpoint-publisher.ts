@@ -1,4 +1,4 @@
-/** Publishes a hosted graph's root checkpoints to the run's thread. See `src/checkpoint/langgraph/published-checkpoint.ts`. */
+/** Publishes a hosted graph's root checkpoints to the run's thread. See `src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts`. */
 
 import type { CheckpointPendingWrite, CheckpointTuple } from "@langchain/langgraph-checkpoint";
 import type { StoredUpdate } from "../../../../src/checkpoint/checkpoint-body.ts";
@@ -7,13 +7,13 @@ import {
   type PendingState,
   type PublishedDetails,
   publishedEvents,
-} from "../../../../src/checkpoint/langgraph/published-checkpoint.ts";
+} from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../../../src/checkpoint/saver.ts";
 import { createEvent } from "../../../../src/engine/events/stream-events.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import type { RunScope } from "../../../../src/engine/execution/run-scope-types.ts";
 import { CheckpointBuilder } from "../../../../src/engine/persistence/checkpoint-builder.ts";
-import { blankSnapshot, type Snapshot } from "../../../../src/engine/state/snapshot.ts";
+import { blankSnapshot, type Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
 import { type Plan, START } from "../../../../src/graph/execution-plan.ts";
 import { sleep } from "../../../../src/ports.ts";
 import { provisionalKinds } from "../../../../src/run/events/run-event.ts";

@@ -12,14 +12,14 @@ import {
   publishedOutput,
   readPendingState,
   readPublishedDetails,
-} from "../../../../src/checkpoint/langgraph/published-checkpoint.ts";
+} from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import type { RunFinish, StoredCheckpoint, TaskWrites, ThreadHead } from "../../../../src/checkpoint/saver.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import type { CommitParts } from "../../../../src/engine/persistence/checkpoint-journal.ts";
-import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/snapshot.ts";
-import type { Values } from "../../../../src/engine/state/state-writer.ts";
+import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
+import type { Values } from "../../../../src/engine/state/apply-channel-writes.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
-import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-invocation-label.ts";
+import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";

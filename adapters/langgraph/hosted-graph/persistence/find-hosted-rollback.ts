@@ -1,7 +1,7 @@
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { findRollback } from "../../../../src/run/lifecycle/multitask-strategies.ts";
 import type { RunRecord } from "../../../../src/run/record.ts";
-import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-invocation-label.ts";
+import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
 import { belongsToInvocation, type HostedRollback } from "./attempt-saver.ts";
 

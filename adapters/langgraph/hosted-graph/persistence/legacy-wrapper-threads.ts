@@ -11,10 +11,10 @@ import type { Checkpoint, NewCheckpoint, StoredCheckpoint } from "../../../../sr
 import { readInterrupts, readResumeValues } from "../../../../src/checkpoint/stored-interrupts.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { loadSnapshot } from "../../../../src/engine/state/load-snapshot.ts";
-import type { Snapshot } from "../../../../src/engine/state/snapshot.ts";
+import type { Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
 import { END, type Plan, START } from "../../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
-import { toLabel } from "../../../../src/run/store/langgraph-invocation-label.ts";
+import { toLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
 import type { InterruptLedger } from "../interrupts/interrupt-ledger.ts";
 import type { InvocationInput } from "../invocation/decode-run-request.ts";

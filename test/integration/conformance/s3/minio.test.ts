@@ -1,7 +1,7 @@
 /** P22, P23 on MinIO, which maps keys to file paths and accepts `If-Match` on a missing key. */
 import { afterAll, beforeAll } from "vitest";
 import { deltaCases } from "../../../../src/testing/conformance/cases/channel-deltas.ts";
-import { storeCases } from "../../../../src/testing/conformance/cases/store-setup.ts";
+import { storeCases } from "../../../../src/testing/conformance/cases/setup-members-and-zones.ts";
 import { saverCases } from "../../../../src/testing/mod.ts";
 import { startMinio } from "../../../support/minio.ts";
 import { createBucket, type S3Server, type TestBucket } from "../../../support/s3.ts";

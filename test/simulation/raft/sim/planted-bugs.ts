@@ -216,7 +216,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "a membership change waits for the previous one",
     changes: [
       {
-        file: "src/raft/proposals.ts",
+        file: "src/raft/proposal-handlers.ts",
         from: "if (state.pendingChangeIndex > state.log.applied) return false;",
         to: "",
       },

@@ -20,7 +20,7 @@ import {
 } from "../../../../src/mod.ts";
 import { graphRefOf, servesVersion } from "../../../../src/run/graph-version.ts";
 import type { Runner } from "../../../../src/run/runner-interface.ts";
-import { registerGraphs } from "../../../../src/worker/register-graphs.ts";
+import { registerGraphs } from "../../../../src/worker/register-graphs-in-catalog.ts";
 import { scripted, toolCallPart } from "../model-helpers.ts";
 
 const input = { messages: { role: "user", content: "pay" } } as const;

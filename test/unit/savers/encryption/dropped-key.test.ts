@@ -1,12 +1,12 @@
 /** Documents that were encrypted with a key which is no longer in the ring. */
 import { expect, test, vi } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
-import { readCatalog } from "../../../../src/run/store/graph-catalog.ts";
+import { readCatalog } from "../../../../src/run/store/graph-version-catalog.ts";
 import { encrypted, erase, KeyRing, ThreadExpiry } from "../../../../src/savers/mod.ts";
 import { listGraphs } from "../../../../src/service/operations/list-graphs.ts";
 import { deleteExpiredItems } from "../../../../src/store/item-record.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
-import { registerGraphs } from "../../../../src/worker/register-graphs.ts";
+import { registerGraphs } from "../../../../src/worker/register-graphs-in-catalog.ts";
 
 const builder = new StateGraph({ sleeps: Annotation<boolean>() })
   .addNode("work", async ({ sleeps }, ctx) => {

@@ -1,0 +1,26 @@
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
+import { Superstep } from "../../../../src/engine/execution/superstep.ts";
+import { NoopJournal } from "../../../../src/engine/persistence/checkpoint-journal.ts";
+import { blankSnapshot, formatCheckpointId } from "../../../../src/engine/state/in-memory-snapshot.ts";
+import { nodeIdentifiers } from "../../../../src/graph/execution-plan.ts";
+import type { NodeContext } from "../../../../src/graph/nodes/node-context.ts";
+
+/**
+ * Creates the node context in which all of a hosted graph's code runs. Through it, a run that a LangGraph node starts
+ * inherits the residency rule. Its subgraphs and durable calls are not stored, because their order differs in each attempt.
+ */
+export function createAmbientContext({ scope, plan }: RuntimeContext): NodeContext {
+  const node = { ...plan.entry, ...nodeIdentifiers("langgraph") };
+  const checkpointId = formatCheckpointId(scope.runId, 0);
+  const task = { id: checkpointId + node.idEnd, node, path: node.path };
+  const superstep = new Superstep({
+    scope: { ...scope, journal: new NoopJournal() },
+    location: { plan, ns: "", checkpointId, step: 1, fresh: true },
+    tasks: [],
+    snapshot: blankSnapshot,
+    pendingWrites: [],
+    trace: scope.trace,
+    stateChanges: undefined,
+  });
+  return superstep.startAttempt(task, scope.trace).context;
+}

@@ -1,0 +1,235 @@
+/** Executes one attempt of a run whose graph is a LangGraph.js graph. */
+
+import { AsyncLocalStorageProviderSingleton } from "@langchain/core/singletons";
+import type { PublishedDetails } from "../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import type { LoopResult } from "../../../src/engine/execution/graph-loop.ts";
+import type { GraphRuntime, RuntimeContext } from "../../../src/engine/execution/graph-runtime-interface.ts";
+import { blankSnapshot, buildRunFinish, type Snapshot } from "../../../src/engine/state/in-memory-snapshot.ts";
+import type { Values } from "../../../src/engine/state/apply-channel-writes.ts";
+import { wrapNodeError } from "../../../src/engine/tasks/node-errors.ts";
+import { AgentmaticError } from "../../../src/errors.ts";
+import { START } from "../../../src/graph/execution-plan.ts";
+import { asyncContext, type NodeContext } from "../../../src/graph/nodes/node-context.ts";
+import { sleep } from "../../../src/ports.ts";
+import { isObject } from "../../../src/run/request/validation.ts";
+import { langgraphDetails } from "../../../src/run/store/langgraph-thread-ids.ts";
+import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
+import { AgentmaticStore, type AgentmaticStoreOptions } from "../agentmatic-store.ts";
+import type { CompiledLangGraph } from "./definition/compiled-graph-type.ts";
+import type { GraphSource } from "./definition/resolve-exported-graph.ts";
+import { createLedger, type InterruptLedger, interruptsOf, unanswered } from "./interrupts/interrupt-ledger.ts";
+import { createAmbientContext } from "./invocation/ambient-node-context.ts";
+import { type HostedSettings, readHostedRequest, readHostedSettings } from "./invocation/decode-run-request.ts";
+import { type InvocationResult, invokeHostedGraph } from "./invocation/invoke-hosted-graph.ts";
+import { type PreparedInvocation, prepareInvocation } from "./invocation/prepare-invocation.ts";
+import { HostedThread } from "./persistence/companion-thread-sync.ts";
+import { toWrapperResult } from "./persistence/legacy-wrapper-threads.ts";
+import { parseCheckpointMap } from "./persistence/subgraph-checkpoint-map.ts";
+import { readUntrackedOutput, trackStructuredResponse } from "./state/untracked-output.ts";
+import { readClientUpdate, updateHostedState } from "./state/update-hosted-state.ts";
+import { emitChunk } from "./streaming/emit-chunk.ts";
+import { timelineCallbacks } from "./streaming/timeline-callbacks.ts";
+
+export interface LangGraphRuntimeOptions {
+  readonly source: GraphSource;
+  /** The unserializable options of calls made in this process, by `ClientSettings.localId`. */
+  readonly localOptions: ReadonlyMap<string | undefined, object>;
+  readonly storeOptions: AgentmaticStoreOptions | undefined;
+}
+
+interface OpenedGraph {
+  readonly graph: CompiledLangGraph;
+  readonly resetChannels: readonly string[];
+  readonly settings: HostedSettings;
+  readonly thread: HostedThread;
+}
+
+/** How often the companion thread may be unreachable or busy before the attempt ends. */
+const maxStoreRetries = 4;
+const backoff: BackoffPolicy = { initialMs: 250, maxMs: 4_000 };
+
+export class LangGraphRuntime implements GraphRuntime {
+  readonly #run: RuntimeContext;
+  readonly #options: LangGraphRuntimeOptions;
+  #opened: OpenedGraph | undefined;
+  #hasInvoked = false;
+  #untrackedOutput: Values = {};
+
+  constructor(run: RuntimeContext, options: LangGraphRuntimeOptions) {
+    this.#run = run;
+    this.#options = options;
+  }
+
+  get snapshot(): Snapshot {
+    return this.#opened?.thread.snapshot ?? blankSnapshot;
+  }
+
+  get output(): Values {
+    const output = { ...this.#opened?.thread.output, ...this.#untrackedOutput };
+    return this.#opened && isLegacyCall(this.#opened.settings) ? toWrapperResult(output) : output;
+  }
+
+  run(): Promise<LoopResult> {
+    const context = createAmbientContext(this.#run);
+    const execute = async () => {
+      this.#opened = await this.#unlessCancelled(this.#open(context));
+      return await this.#executeWithRetries(this.#opened);
+    };
+    // If a LangGraph node started this run in its own process, LangGraph would treat the graph as that node's subgraph.
+    const langchainContext = AsyncLocalStorageProviderSingleton.getInstance();
+    return langchainContext.run(undefined, () => asyncContext()?.run(context, execute) ?? execute());
+  }
+
+  async abort(status: "failed" | "cancelled", error: AgentmaticError): Promise<void> {
+    const { journal, runId } = this.#run.scope;
+    const thread = this.#opened?.thread;
+    if (!thread || !this.#hasInvoked || thread.snapshot.checkpointId === "") {
+      await journal.finish({ ns: "", build: () => ({ finish: buildRunFinish(runId, status, this.snapshot, error) }) });
+      return;
+    }
+    // As in LangGraph, an interrupt whose task did not finish can be answered again.
+    await thread.finish(status, await createLedger(interruptsOf(await thread.readTuple())), error);
+  }
+
+  async #open(context: NodeContext): Promise<OpenedGraph> {
+    const { source, localOptions, storeOptions } = this.#options;
+    const given = await readHostedSettings(this.#run);
+    const configurable = { ...given.config.configurable, ...(await readClientUpdate(this.#run))?.configurable };
+    const config = { ...given.config, configurable, ...localOptions.get(given.client?.localId) };
+    const store = new AgentmaticStore(context.store, storeOptions);
+    const resolved = await source
+      .resolve({ store, ...config })
+      .catch((thrown) => Promise.reject(this.#graphError(thrown)));
+    const { graph, resetChannels } = await trackStructuredResponse(resolved);
+    // The graph's own `AgentmaticStore` knows neither the run's tenant nor its residency rule.
+    const own =
+      graph.store instanceof AgentmaticStore ? new AgentmaticStore(context.store, graph.store.options) : graph.store;
+    const settings = { ...given, config: { store: own ?? store, ...config } };
+    return { graph, resetChannels, settings, thread: new HostedThread(this.#run, graph, isLegacyCall(settings)) };
+  }
+
+  async #executeWithRetries(opened: OpenedGraph): Promise<LoopResult> {
+    const { scope, claim, infrastructureError } = this.#run;
+    for (let retries = 0; ; retries++) {
+      try {
+        return await (claim.record.spec.kind === "update" ? this.#update(opened) : this.#execute(opened));
+      } catch (thrown) {
+        // Another writer has taken the companion thread, so a new attempt could apply the input twice.
+        if (AgentmaticError.is(thrown, "FencedOut")) throw thrown;
+        const canRetry = retries < maxStoreRetries && AgentmaticError.is(thrown, "Unavailable", "ThreadBusy");
+        if (!canRetry) throw infrastructureError(thrown);
+      }
+      await this.#unlessCancelled(sleep(scope.ports.timers, backoffDelayMs(backoff, retries, scope.ports.random)));
+    }
+  }
+
+  async #update({ graph, thread, settings }: OpenedGraph): Promise<LoopResult> {
+    await this.#run.scope.checkLease();
+    await updateHostedState(this.#run, graph, thread, settings);
+    await thread.sync();
+    const isSubgraphEdit = Boolean((await readClientUpdate(this.#run))?.ns ?? settings.checkpointNs);
+    await thread.finish(
+      "succeeded",
+      isSubgraphEdit && thread.ledger ? { ...thread.ledger, isEdited: true } : undefined,
+    );
+    return { status: "succeeded", interrupts: [] };
+  }
+
+  async #execute(opened: OpenedGraph): Promise<LoopResult> {
+    const { graph, thread, settings } = opened;
+    const { scope, infrastructureError } = this.#run;
+    const request = await readHostedRequest(this.#run, graph, settings);
+    const checkpointMap = parseCheckpointMap(settings.config.configurable.checkpoint_map);
+    for (;;) {
+      await thread.sync();
+      const prepared = await prepareInvocation(this.#run, thread, request, checkpointMap);
+      if (prepared.input.kind === "look") {
+        return await finish(thread, thread.ledger?.interrupts.length ? "interrupted" : "succeeded", thread.ledger);
+      }
+      const result = await this.#invoke(opened, prepared);
+      scope.cancellation.throwIfStopped();
+      if (result.end === "failed") throw this.#graphError(result.thrown);
+      if (result.end !== "drained") return await this.#complete(opened, result);
+      if (scope.draining()) throw infrastructureError(new AgentmaticError("Unavailable", "the worker is draining"));
+      // Otherwise only a node asked LangGraph to drain, and the run continues.
+      if (scope.control?.drained) return await finish(thread, "interrupted");
+    }
+  }
+
+  async #invoke(
+    { graph, thread, settings, resetChannels }: OpenedGraph,
+    prepared: PreparedInvocation,
+  ): Promise<InvocationResult> {
+    const { scope, saver } = this.#run;
+    const { forkFrom, checkpointMap } = prepared;
+    const { isInputApplied } = thread;
+    const { checkpoint_map: _requested, ...configurable } = settings.config.configurable;
+    const start = {
+      ...(forkFrom && { checkpoint_id: forkFrom }),
+      ...(checkpointMap && { checkpoint_map: checkpointMap }),
+    };
+    await scope.checkLease();
+    this.#hasInvoked = true;
+    return await invokeHostedGraph({
+      ...prepared,
+      graph,
+      saver,
+      resetChannels,
+      isInputApplied,
+      invoke: { ...thread.invoke, isFork: forkFrom !== undefined },
+      config: {
+        ...(scope.timeline && { callbacks: [timelineCallbacks(scope.timeline)] }),
+        ...settings.config,
+        configurable: { ...configurable, ...start },
+        signal: scope.cancellation.signal,
+      },
+      stream: settings.stream,
+      draining: () => scope.draining() || scope.control?.stopsHere() === true,
+      onChunk: (chunk) => emitChunk(scope, settings, chunk),
+      afterCheckpoint: async (superstep) => {
+        await thread.publish(superstep);
+        const backpressure = scope.backpressure();
+        if (backpressure) await this.#unlessCancelled(backpressure);
+        await scope.checkLease();
+      },
+    });
+  }
+
+  async #complete(
+    { graph, thread }: OpenedGraph,
+    { end, interrupts, values }: Extract<InvocationResult, { values: unknown }>,
+  ): Promise<LoopResult> {
+    this.#untrackedOutput = await readUntrackedOutput(graph, values);
+    if (end === "succeeded" && thread.snapshot.next.length === 0) return await finish(thread, end);
+    // Report the interrupts in task order, whichever task raised its own first.
+    const order = interruptsOf(await thread.readTuple(), true).map(({ id }) => id);
+    const sorted = interrupts.toSorted((a, b) => order.indexOf(a.id) - order.indexOf(b.id));
+    return await finish(thread, "interrupted", await createLedger(sorted));
+  }
+
+  #graphError(thrown: unknown): AgentmaticError {
+    const tasks = (this.snapshot.values[langgraphDetails] as PublishedDetails | undefined)?.tasks ?? [];
+    const task = tasks.find(({ id }) => isObject(thrown) && id === thrown.pregelTaskId) ?? tasks[0];
+    return wrapNodeError(this.#run.plan, task?.name ?? START, thrown);
+  }
+
+  #unlessCancelled<T>(work: Promise<T>): Promise<T> {
+    const { cancellation } = this.#run.scope;
+    const waiter = { reject: undefined };
+    return cancellation.race(waiter, work).finally(() => cancellation.removeWaiter(waiter));
+  }
+}
+
+/** Whether an application of release 0.1 submitted the run. */
+function isLegacyCall({ client }: HostedSettings): boolean {
+  return client !== undefined && !client.options;
+}
+
+async function finish(
+  thread: HostedThread,
+  status: LoopResult["status"],
+  ledger?: InterruptLedger,
+): Promise<LoopResult> {
+  await thread.finish(status, ledger);
+  return { status, interrupts: (ledger ? unanswered(ledger) : []).map((interrupt) => ({ ...interrupt, node: "" })) };
+}

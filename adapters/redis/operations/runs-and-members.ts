@@ -1,0 +1,182 @@
+/** Operations on run records and cluster members. */
+
+import { pageOf } from "../../../src/checkpoint/code-point-order.ts";
+import { checkLimit, revisionConflict, runNotFound } from "../../../src/checkpoint/store-errors.ts";
+import { isTerminal, type RunRecord, type RunState, type RunStatus } from "../../../src/run/record.ts";
+import { type Member, maxMembers, maxRunsPerQuery, type RunQuery } from "../../../src/run/store/run-store-interface.ts";
+import { encodeState, sameState, tokenOf, toRecord } from "../codec/run-records.ts";
+import { checkText } from "../codec/bytes-as-text.ts";
+import type { Reply } from "../connection/transport-interface.ts";
+import * as index from "../lua/indexes.ts";
+import { liveIds, record as recordScript, runIds } from "../lua/thread-reads.ts";
+import { update } from "../lua/thread-writes.ts";
+import type { RedisStore } from "../store-context.ts";
+import { evict } from "./remove-run-index-entries.ts";
+
+/** One listing evicts at most this many index entries that have no record. */
+const maxOrphanEvictions = 20;
+/** The maximum number of index entries fetched per call. */
+const maxPageSize = 250;
+
+export async function getRun(store: RedisStore, runId: string): Promise<RunRecord | undefined> {
+  await store.checkIds({ runId });
+  return (await locateRun(store, runId))?.record;
+}
+
+interface LocatedRun {
+  readonly threadId: string;
+  readonly record: RunRecord;
+  /** The token of the admission that created the record. */
+  readonly token: string;
+}
+
+export async function readRecord(store: RedisStore, runId: string, threadId: string): Promise<LocatedRun | undefined> {
+  const reply = await store.onThread(recordScript, threadId, [runId]);
+  return reply === null ? undefined : { threadId, record: toRecord(reply), token: tokenOf(reply) };
+}
+
+/** Finds a run with one call if its thread ID is cached, and with two otherwise. */
+export async function locateRun(store: RedisStore, runId: string): Promise<LocatedRun | undefined> {
+  const known = store.runThreads.get(runId);
+  if (known !== undefined) {
+    const found = await readRecord(store, runId, known);
+    if (found) return found;
+    store.runThreads.delete(runId);
+  }
+  const threadId = await store.onIndex(index.find, [runId]);
+  if (typeof threadId !== "string") return undefined;
+  const found = await readRecord(store, runId, threadId);
+  if (found) store.runThreads.set(runId, threadId);
+  return found;
+}
+
+export async function updateRun(store: RedisStore, runId: string, next: RunState): Promise<RunRecord> {
+  await store.checkIds({ runId });
+  const args = [runId, String(next.revision), encodeState(next)];
+  const known = store.runThreads.get(runId);
+  const first = known === undefined ? undefined : await updateIn(store, known, args, next);
+  if (first) return first;
+  const run = await locateRun(store, runId);
+  const second = run && (await updateIn(store, run.threadId, args, next));
+  if (!second) throw runNotFound(runId);
+  return second;
+}
+
+/** Returns undefined if the thread has no such run. */
+async function updateIn(
+  store: RedisStore,
+  threadId: string,
+  args: readonly string[],
+  next: RunState,
+): Promise<RunRecord | undefined> {
+  let lost = false;
+  const onLost = () => {
+    lost = true;
+  };
+  const [verdict, found] = (await store.onThread(update, threadId, args, { onLost })) as readonly Reply[];
+  if (verdict === "none") return undefined;
+  const record = toRecord(found!);
+  // After a lost reply, finding the requested state means that the earlier attempt succeeded (P7).
+  if (verdict !== "ok" && !(lost && sameState(record.state, next))) {
+    throw revisionConflict(args[0]!, record.state.revision);
+  }
+  if (isTerminal(record.state.status)) releaseTokenInBackground(store, args[0]!, threadId, tokenOf(found!));
+  return record;
+}
+
+export async function listRuns(store: RedisStore, query: RunQuery): Promise<readonly RunRecord[]> {
+  checkLimit(query.limit, maxRunsPerQuery);
+  await store.ready();
+  if (query.statuses?.length === 0) return [];
+  const filter = filterOf(query);
+  const live = query.statuses?.every((status) => !isTerminal(status)) ?? false;
+  const found: RunRecord[] = [];
+  let after = query.after ?? "";
+  for (let orphans = 0; ; ) {
+    // Fetch at least 50 entries, so that a selective filter does not need many round trips.
+    const count = Math.min(maxPageSize, Math.max(query.limit - found.length, 50));
+    const entries = await listEntries(store, query.threadId, live, after, count);
+    const replies = await Promise.all(
+      entries.map(([runId, threadId]) =>
+        store.onThread(recordScript, threadId, [runId, ...filter], { trafficClass: "reads" }),
+      ),
+    );
+    for (const [at, [runId, threadId]] of entries.entries()) {
+      const reply = replies[at]!;
+      if (Array.isArray(reply)) found.push(toRecord(reply));
+      else if (reply === null && orphans++ < maxOrphanEvictions && query.threadId === undefined)
+        await evict(store, threadId, [runId]);
+      else if (live && reply !== null) {
+        const [status, token] = String(reply).split(" ", 2);
+        if (isTerminal(status as RunStatus)) releaseTokenInBackground(store, runId, threadId, token!);
+      }
+      if (found.length === query.limit) return found;
+      after = runId;
+    }
+    if (entries.length < count) return found;
+  }
+}
+
+type Entry = readonly [runId: string, threadId: string];
+
+async function listEntries(
+  store: RedisStore,
+  threadId: string | undefined,
+  live: boolean,
+  after: string,
+  count: number,
+): Promise<readonly Entry[]> {
+  if (threadId !== undefined && live) {
+    const ids = (await store.onThread(liveIds, threadId, [], { trafficClass: "reads" })) as readonly string[];
+    return pageOf(ids, after, count).map((runId) => [runId, threadId]);
+  }
+  if (threadId !== undefined) {
+    const ids = (await store.onThread(runIds, threadId, [after, String(count)], {
+      trafficClass: "reads",
+    })) as readonly string[];
+    return ids.map((runId) => [runId, threadId]);
+  }
+  const args = [live ? "live" : "all", after, String(count)];
+  const members = (await store.onIndex(index.listRuns, args, { trafficClass: "reads" })) as readonly string[];
+  return members.map((member) => member.split("\0", 2) as unknown as Entry);
+}
+
+function filterOf({ statuses, coordinator, notCoordinator }: RunQuery): readonly string[] {
+  return [
+    statuses ? `,${statuses.join(",")},` : "",
+    coordinator === undefined ? "" : `=${coordinator}`,
+    notCoordinator === undefined ? "" : `=${notCoordinator}`,
+  ];
+}
+
+/**
+ * Releases an admission token in the background. Failure is harmless, because listings also remove ended runs from the
+ * live index.
+ */
+export function releaseTokenInBackground(
+  store: RedisStore,
+  runId: string,
+  threadId: string,
+  token: string,
+  hasEnded = true,
+): void {
+  store.settlements.add([runId, threadId, token, hasEnded ? "over" : ""]).catch(() => {});
+}
+
+export async function beat(store: RedisStore, memberId: string): Promise<number> {
+  checkText("memberId", memberId);
+  await store.ready();
+  return Number(await store.client.run(index.beat, store.keys.members, [memberId, String(maxMembers)]));
+}
+
+export async function members(store: RedisStore): Promise<readonly Member[]> {
+  await store.ready();
+  const flat = (await store.client.run(index.listMembers, store.keys.members, [])) as readonly string[];
+  return Array.from({ length: flat.length / 2 }, (_, at) => ({ id: flat[at * 2]!, beat: Number(flat[at * 2 + 1]) }));
+}
+
+export async function removeMember(store: RedisStore, memberId: string): Promise<void> {
+  checkText("memberId", memberId);
+  await store.ready();
+  await store.client.run(index.removeMember, store.keys.members, [memberId]);
+}

@@ -1,0 +1,146 @@
+/** `agentmatic runs search`, and `agentmatic threads` search, create, get, update and delete. */
+import { type Command, Option } from "commander";
+import { invalid } from "../../../src/errors.ts";
+import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
+import type { JsonObject } from "../../../src/run/request/json-types-and-limits.ts";
+import { checkMetadata } from "../../../src/run/request/metadata.ts";
+import type { RunView } from "../../../src/run/runs-api.ts";
+import {
+  dataApiOf,
+  type SearchRequest,
+  type ThreadStatus,
+  type ThreadView,
+  threadStatuses,
+} from "../../../src/run/thread-search-and-store-api.ts";
+import { integerOption } from "../../worker-cli/flags.ts";
+import { formatAge, formatTable, previewJson } from "../output.ts";
+import { maxPageSize, parseJson, withRunsClient } from "./server-connection.ts";
+
+interface SearchFlags<Status> extends Pick<SearchRequest<Status>, "graph" | "tenant" | "after" | "limit"> {
+  readonly status?: readonly Status[];
+  readonly thread?: string;
+  readonly metadata?: string;
+  readonly since?: string;
+  readonly until?: string;
+}
+
+const unitMs: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
+
+export function addRunSearch(runs: Command): void {
+  searchCommand(runs, runStatuses)
+    .option("--thread <id>", "filter by thread")
+    .action(async (flags: SearchFlags<RunStatus>, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const page = await dataApiOf(client).searchRuns(toRequest(flags));
+        output.print(page, () => formatPage("run", page.runs.map(runRow), page.next));
+      });
+    });
+}
+
+export function addThreadRecords(threads: Command): void {
+  searchCommand(threads, threadStatuses).action(async (flags: SearchFlags<ThreadStatus>, command: Command) => {
+    await withRunsClient(command, async (client, output) => {
+      const page = await dataApiOf(client).searchThreads(toRequest(flags));
+      output.print(page, () => formatPage("thread", page.threads.map(threadRow), page.next));
+    });
+  });
+
+  threads
+    .command("create [thread]")
+    .description("create a thread before its first run")
+    .option("--metadata <json>", "the thread's metadata", "{}")
+    .action(async (threadId: string | undefined, flags: { metadata: string }, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const thread = await dataApiOf(client).createThread({ threadId, metadata: parseMetadata(flags.metadata) });
+        output.print(thread, () => thread.threadId);
+      });
+    });
+
+  threads
+    .command("get <thread>")
+    .description("show a thread's status and metadata")
+    .action(async (threadId: string, _flags: object, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const thread = await dataApiOf(client).getThread({ threadId });
+        output.print(thread, () => JSON.stringify(thread, null, 2));
+      });
+    });
+
+  threads
+    .command("update <thread>")
+    .description("change a thread's metadata")
+    .requiredOption("--metadata <json>", "the keys to replace; null removes a key")
+    .action(async (threadId: string, flags: { metadata: string }, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const thread = await dataApiOf(client).patchThread({ threadId, metadata: parseMetadata(flags.metadata) });
+        output.print(thread, () => JSON.stringify(thread, null, 2));
+      });
+    });
+
+  threads
+    .command("delete <thread>")
+    .description("delete a thread with its checkpoints and runs")
+    .action(async (threadId: string, _flags: object, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        await dataApiOf(client).deleteThread({ threadId });
+        output.print({ threadId }, () => `deleted ${threadId}`);
+      });
+    });
+}
+
+export function parseMetadata(text: string): JsonObject {
+  const metadata = parseJson("--metadata", text);
+  checkMetadata(metadata);
+  return metadata;
+}
+
+function searchCommand(parent: Command, statuses: readonly string[]): Command {
+  return parent
+    .command("search")
+    .description(`find ${parent.name()}, newest first`)
+    .addOption(new Option("--status <status...>", "filter by status").choices(statuses))
+    .option("--graph <name>", "filter by graph")
+    .option("--tenant <name>", "filter by tenant")
+    .option("--metadata <json>", "filter by these metadata values")
+    .option("--since <time>", "created at or after this ISO date, or this long ago, such as 2h")
+    .option("--until <time>", "created before this ISO date, or this long ago")
+    .option("--after <cursor>", "continue an earlier search")
+    .addOption(integerOption("--limit <n>", `maximum number of ${parent.name()}`, maxPageSize).default(50));
+}
+
+function toRequest<Status>({
+  status,
+  thread,
+  metadata = "{}",
+  since,
+  until,
+  ...others
+}: SearchFlags<Status>): SearchRequest<Status> {
+  const times = { sinceMs: parseTime("--since", since), untilMs: parseTime("--until", until) };
+  return { ...others, ...times, statuses: status, threadId: thread, metadata: parseMetadata(metadata) };
+}
+
+function parseTime(flag: string, text: string | undefined): number | undefined {
+  if (text === undefined) return undefined;
+  const [, count, unit] = /^(\d+)([smhd])$/.exec(text) ?? [];
+  if (unit) return Math.max(0, Date.now() - Number(count) * unitMs[unit]!);
+  const atMs = Date.parse(text);
+  if (/^\d{4}-/.test(text) && atMs >= 0) return atMs;
+  throw invalid(flag, `"${text}" is neither an ISO date nor an age such as 30m, 2h or 7d`);
+}
+
+function runRow({ runId, status, graph, createdAtMs, metadata = {} }: RunView): string[] {
+  return [runId, status, graph.name, formatAge(createdAtMs, Date.now()), previewJson(metadata, 60)];
+}
+
+function threadRow({ threadId, status, graph = "-", createdAtMs, metadata }: ThreadView): string[] {
+  return [threadId, status, graph, formatAge(createdAtMs, Date.now()), previewJson(metadata, 60)];
+}
+
+function formatPage(subject: string, rows: readonly string[][], next: string | undefined): string {
+  const table =
+    rows.length === 0
+      ? `no ${subject}s`
+      : formatTable([subject.toUpperCase(), "STATUS", "GRAPH", "AGE", "METADATA"], rows);
+  return next === undefined ? table : `${table}\nmore: --after ${next}`;
+}

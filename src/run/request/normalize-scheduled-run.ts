@@ -1,0 +1,13 @@
+import type { ScheduleRequest, ScheduleView } from "../runs-api.ts";
+import { normalizeContext } from "./normalize-run-context.ts";
+import { checkMetadata } from "./metadata.ts";
+
+/** Returns a schedule's run as it is stored and listed. Throws `InvalidArgument` for an invalid rule or metadata. */
+export function normalizeScheduledRun({ context, ...run }: ScheduleRequest["run"]): ScheduleView["run"] {
+  if (run.metadata !== undefined) checkMetadata(run.metadata);
+  return context ? { ...run, context: normalizeContext(context) } : run;
+}
+
+export function scheduledRunId(scheduleId: string, dueMs: number): string {
+  return `${scheduleId}@${new Date(dueMs).toISOString()}`;
+}

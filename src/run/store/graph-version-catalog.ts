@@ -1,0 +1,152 @@
+/**
+ * The versions of a graph that workers have served, in the order of their first deployment. It is kept in the store, so a
+ * coordinator can compare versions after the last worker of one is gone.
+ */
+
+import { sha256 } from "@noble/hashes/sha2.js";
+import { bytesToHex } from "@noble/hashes/utils.js";
+import { AgentmaticError } from "../../errors.ts";
+import type { Ids } from "../../ports.ts";
+import { servesVersion } from "../graph-version.ts";
+import type { ResidencyRule } from "../record.ts";
+import { eachDocument } from "./document-store-helpers.ts";
+import {
+  type DocumentStore,
+  damagedDocument,
+  maxDocumentBytes,
+  readDocument,
+  type StoredDocument,
+} from "./document-store-interface.ts";
+
+/** An element of a graph that an unfinished run may depend on. */
+export interface GraphPart {
+  readonly kind: "node" | "channel" | "join" | "breakpoint" | "versionSalt" | "entrypoint";
+  /** The enclosing subgraph nodes, each followed by `|`. Empty in the root graph. */
+  readonly path: string;
+  readonly name: string;
+  /** Must also match for the part to count as unchanged, such as a channel's kind. */
+  readonly detail?: string;
+}
+
+/** What the console needs beyond a graph's parts to draw it and to start a run. */
+export interface GraphOutline {
+  readonly edges: readonly (readonly [source: string, target: string, conditional: boolean])[];
+  readonly inputs: readonly string[];
+}
+
+export interface CatalogEntry {
+  /** The graph's name, which the document's key holds only as a hash. */
+  readonly name?: string;
+  /** Absent if the graph is too large to record. */
+  readonly outline?: GraphOutline;
+  readonly version: string;
+  /** Absent if the graph is too large to record. */
+  readonly parts?: readonly GraphPart[];
+  /** The paths of the graphs that have a `migrate` function. */
+  readonly migrates: readonly string[];
+  /** True if runs never move to or from this version automatically. */
+  readonly pinned: boolean;
+  /** Set on the version of the worker that started last. After a rollback that is not the newest one. */
+  readonly current?: true;
+  readonly residency?: ResidencyRule;
+  /** The plan's `ToolManifest`, which only workers read. Absent if it is too large to record. */
+  readonly tools?: object;
+}
+
+/** Oldest version first. */
+export type GraphCatalog = readonly CatalogEntry[];
+
+const format = 1;
+const maxVersions = 32;
+/** Leaves room in the document for both versions of a rolling update. */
+const maxEntryBytes = 32_000;
+const maxWriteAttempts = 20;
+const encoder = new TextEncoder();
+
+export async function readCatalog(store: Pick<DocumentStore, "getDocument">, graphName: string): Promise<GraphCatalog> {
+  return decode(await store.getDocument(keyOf(graphName)));
+}
+
+export async function* eachCatalogEntry(store: DocumentStore): AsyncGenerator<CatalogEntry, void> {
+  for await (const document of eachDocument(store, "graph/", { strict: false })) yield* decode(document);
+}
+
+/** The position of a version in deployment order, or -1 if it is not recorded. */
+export function indexOfVersion(catalog: GraphCatalog, version: string): number {
+  return catalog.findIndex((entry) => servesVersion(entry.version, version));
+}
+
+/**
+ * Adds or updates a version, dropping the oldest others if the catalog is full. Writes nothing if it is up to date.
+ * A version that is added goes last, unless `isNewer` says that a recorded one has a higher number.
+ */
+export async function registerVersion(
+  store: DocumentStore,
+  ids: Ids,
+  graphName: string,
+  given: CatalogEntry,
+  isNewer: (version: string) => boolean,
+): Promise<void> {
+  const key = keyOf(graphName);
+  const entry: CatalogEntry = { ...trimToFit(given), current: true };
+  for (let attempt = 1; ; attempt++) {
+    const stored = await store.getDocument(key);
+    const catalog = decode(stored);
+    const index = catalog.findIndex(({ version }) => version === entry.version);
+    if (JSON.stringify(catalog[index]) === JSON.stringify(entry)) return;
+    const versions: CatalogEntry[] = catalog.map(({ current: _current, ...other }) => other);
+    const firstNewer = versions.findIndex(({ version }) => isNewer(version));
+    if (index >= 0) versions[index] = entry;
+    else versions.splice(firstNewer < 0 ? versions.length : firstNewer, 0, entry);
+    while (versions.length > maxVersions || (versions.length > 1 && encode(versions).length > maxDocumentBytes)) {
+      versions.splice(versions[0] === entry ? 1 : 0, 1);
+    }
+    try {
+      return await store.putDocument({
+        key,
+        version: ids.next(),
+        expected: stored?.version ?? null,
+        value: encode(versions),
+      });
+    } catch (thrown) {
+      if (!AgentmaticError.is(thrown, "Conflict") || attempt === maxWriteAttempts) throw thrown;
+    }
+  }
+}
+
+/** Writes the catalog back unchanged, which makes an encrypted saver use its current key. */
+export async function rewriteCatalog(store: DocumentStore, ids: Ids, graphName: string): Promise<void> {
+  const stored = await store.getDocument(keyOf(graphName));
+  try {
+    if (stored) await store.putDocument({ ...stored, version: ids.next(), expected: stored.version });
+  } catch (thrown) {
+    // After a conflict, another worker has just written it.
+    if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
+  }
+}
+
+function trimToFit(entry: CatalogEntry): CatalogEntry {
+  const { outline: _outline, ...withoutOutline } = entry;
+  const { parts: _parts, ...withoutParts } = withoutOutline;
+  return [entry, withoutOutline].find((candidate) => encode([candidate]).length <= maxEntryBytes) ?? withoutParts;
+}
+
+/** Hashed, because a graph's name may contain characters that a key may not. */
+function keyOf(graphName: string): string {
+  return `graph/${bytesToHex(sha256(encoder.encode(graphName)))}`;
+}
+
+function encode(versions: GraphCatalog): Uint8Array {
+  return encoder.encode(JSON.stringify({ format, versions }));
+}
+
+function decode(document: StoredDocument | undefined): GraphCatalog {
+  if (!document) return [];
+  const stored = readDocument(document);
+  if (stored.format > format) {
+    const message = `Document ${document.key} has format ${stored.format}, but this release reads ${format}. Upgrade agentmatic.`;
+    throw new AgentmaticError("FailedPrecondition", message);
+  }
+  if (!Array.isArray(stored.versions)) throw damagedDocument(document.key);
+  return stored.versions;
+}

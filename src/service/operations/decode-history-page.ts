@@ -1,0 +1,28 @@
+/** Decodes a page of checkpoints within a memory limit: every one of them holds the thread's whole state. */
+import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
+import { AgentmaticError } from "../../errors.ts";
+import { measureJson } from "../../run/request/json-types-and-limits.ts";
+import type { ThreadState } from "../../run/runs-api.ts";
+
+/** About 250 MB of heap if all of them are objects. */
+const maxPageValues = 4_000_000;
+
+/**
+ * Throws `InvalidArgument` with `details.maxLimit`, the page size that fits. It does not return a shorter page, because
+ * callers take that for the end of the history. A page of one always fits.
+ */
+export function decodeHistoryPage(
+  page: readonly StoredCheckpoint[],
+  decode: (stored: StoredCheckpoint) => ThreadState,
+): ThreadState[] {
+  let values = 0;
+  return page.map((stored, index) => {
+    if (values >= maxPageValues) {
+      const message = `limit: ${page.length} checkpoints of this thread hold more than ${maxPageValues} values. Request at most ${index} at a time.`;
+      throw new AgentmaticError("InvalidArgument", message, { details: { field: "limit", maxLimit: index } });
+    }
+    const state = decode(stored);
+    values += measureJson(state.values).values;
+    return state;
+  });
+}

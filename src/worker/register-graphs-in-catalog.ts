@@ -1,0 +1,99 @@
+/** Records the structure of a worker's graphs in the store, where coordinators compare it with other versions. */
+
+import type { Saver } from "../checkpoint/saver.ts";
+import { AgentmaticError } from "../errors.ts";
+import { compareVersions, hash } from "../graph/compiler/graph-version.ts";
+import { END, type Plan, START } from "../graph/execution-plan.ts";
+import type { Ports } from "../ports.ts";
+import { baseVersion, graphRefOf } from "../run/graph-version.ts";
+import {
+  type CatalogEntry,
+  type GraphOutline,
+  type GraphPart,
+  registerVersion,
+  rewriteCatalog,
+} from "../run/store/graph-version-catalog.ts";
+
+/** About 400 tools. Leaves half of a catalog entry for the graph's structure. */
+const maxManifestChars = 16_000;
+
+/** Throws `Unavailable`. Other failures are logged: the worker can execute runs without a catalog entry. */
+export async function registerGraphs(
+  store: Saver,
+  ports: Ports,
+  plans: readonly Plan[],
+  pinned: boolean,
+): Promise<void> {
+  // Coordinators only place runs on workers that have the store of a single zone.
+  if (store.zones) return;
+  const register = async (plan: Plan) => {
+    const isNewer = (version: string) => compareVersions(baseVersion(version), plan.version) > 0;
+    try {
+      await registerVersion(store, ports.ids, plan.name, catalogEntryOf(plan, pinned), isNewer);
+      // A key rotation restarts the workers, so the catalog stops using the old key before that is dropped.
+      if ("transforms" in store) await rewriteCatalog(store, ports.ids, plan.name);
+    } catch (thrown) {
+      const { code } = AgentmaticError.from(thrown);
+      if (code === "Unavailable") throw thrown;
+      ports.logger.log("warn", "could not record a graph version; runs will not move to it automatically", {
+        graph: plan.name,
+        code,
+      });
+    }
+  };
+  await Promise.all(plans.map(register));
+}
+
+function catalogEntryOf(root: Plan, pinned: boolean): CatalogEntry {
+  const graphs = [...withSubgraphs(root, "")];
+  return {
+    name: root.name,
+    version: graphRefOf(root).version,
+    outline: outlineOf(root),
+    parts: graphs.flatMap(({ plan, path }) => [...partsOf(plan, path)]),
+    migrates: graphs.filter(({ plan }) => plan.migrate).map(({ path }) => path),
+    pinned,
+    ...(root.tools && JSON.stringify(root.tools).length <= maxManifestChars ? { tools: root.tools } : {}),
+    ...(root.residency ? { residency: root.residency } : {}),
+  };
+}
+
+function outlineOf(plan: Plan): GraphOutline {
+  const edges = [[START, plan.entry] as const, ...plan.nodes].flatMap(([source, node]) => {
+    const joined = plan.joins.filter(({ sources }) => sources.includes(source)).map(({ target }) => target);
+    const choices = new Set([...node.ends, ...node.branches.flatMap(({ targets }) => Object.values(targets ?? {}))]);
+    const fixed = [...node.edges, ...joined];
+    // A compiled graph keeps no edges to END.
+    if (fixed.length + choices.size + node.branches.length === 0) fixed.push(END);
+    return [
+      ...fixed.map((target) => [source, target, false] as const),
+      ...[...choices].map((target) => [source, target, true] as const),
+    ];
+  });
+  return { edges, inputs: (plan.input ?? [...plan.channels.keys()]).filter((name) => !name.startsWith("__")) };
+}
+
+function* withSubgraphs(plan: Plan, path: string): Generator<{ plan: Plan; path: string }> {
+  yield { plan, path };
+  for (const { name, subgraph } of plan.nodes.values()) {
+    if (subgraph) yield* withSubgraphs(subgraph.plan, `${path}${name}|`);
+  }
+}
+
+/** Edges are left out: checkpoints do not refer to them, and inserting a node replaces one. */
+function* partsOf(plan: Plan, path: string): Generator<GraphPart> {
+  for (const name of plan.nodes.keys()) yield { kind: "node", path, name };
+  for (const [name, { kind }] of plan.channels) yield { kind: "channel", path, name, detail: kind };
+  for (const { key } of plan.joins) yield { kind: "join", path, name: key };
+  for (const name of plan.interruptBefore) yield { kind: "breakpoint", path, name, detail: "before" };
+  for (const name of plan.interruptAfter) yield { kind: "breakpoint", path, name, detail: "after" };
+  for (const name of ["interruptBeforeWhen", "interruptAfterWhen"] as const) {
+    if (plan[name]) yield { kind: "breakpoint", path, name };
+  }
+  if (plan.functional) {
+    // An entrypoint is replayed call by call, and a new version means that the order of its calls has changed.
+    yield { kind: "entrypoint", path, name: plan.name, detail: plan.version };
+  } else {
+    yield { kind: "versionSalt", path, name: "", detail: hash(plan.versionSalt ?? "") };
+  }
+}
