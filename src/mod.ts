@@ -4,9 +4,9 @@ export type { ContextWindowOptions, SummarizeOptions } from "./agent/context/con
 export type { Download } from "./agent/context/resolve-files.ts";
 export { type McpClient, type McpTool, type McpToolsOptions, mcpTools } from "./agent/mcp/mcp-tools.ts";
 export type { AgentMessage, FinishReason, MessageInput, MessagesUpdate, PromptEdits } from "./agent/messages.ts";
+export type { LanguageModel } from "./agent/model/call-language-model.ts";
 export type { CallSettings, ToolChoice } from "./agent/model/call-settings.ts";
 export type { AlternativeModel } from "./agent/model/fallback-models.ts";
-export type { LanguageModel } from "./agent/model/call-language-model.ts";
 export type { Conversation, PrepareStep, StepInfo, StepOverrides, SystemPrompt } from "./agent/model/prepare-step.ts";
 export type { RateLimitPolicy } from "./agent/model/rate-limit.ts";
 export { type AgentChannels, type AgentState, createReactAgent, type ReactAgentOptions } from "./agent/react-agent.ts";

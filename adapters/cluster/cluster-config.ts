@@ -12,8 +12,8 @@ import { withServiceErrors } from "../../src/service/caller-residency-wrapper.ts
 import { auditKeyFrom } from "../host/config/audit-key.ts";
 import { environment } from "../host/config/environment.ts";
 import { zonesFrom } from "../host/config/residency-zones.ts";
-import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { dnsDiscovery } from "../host/network/dns-discovery.ts";
+import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { type ClusterOptions, checkClusterOptions, type FromDnsOptions, resolvePorts } from "./cluster-options.ts";
 import { Coordinator } from "./coordinator.ts";
 import { openDefaultSaver } from "./open-saver-from-env.ts";

@@ -3,8 +3,8 @@ import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
 import { environment } from "../host/config/environment.ts";
 import { loadSaverWrapper } from "../host/config/saver-wrappers.ts";
-import { storeUrlFromEnv } from "../host/config/store-url-from-env.ts";
 import { openStore } from "../host/config/store-url.ts";
+import { storeUrlFromEnv } from "../host/config/store-url-from-env.ts";
 
 /** Opens the store that a worker with this environment would use, with the same encryption and compression. */
 export async function openDefaultSaver(logger: Logger): Promise<Saver> {

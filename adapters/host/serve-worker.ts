@@ -18,8 +18,8 @@ import type { ResourceUsage } from "../../src/worker/slot-tuner.ts";
 import { Worker } from "../../src/worker/worker.ts";
 import { install } from "./async-context.ts";
 import { resolveLocalRegion } from "./auth/certificate-region.ts";
-import { checkTls, type TlsOptions } from "./auth/tls.ts";
 import { isExposedWithoutAuth } from "./auth/port-authentication.ts";
+import { checkTls, type TlsOptions } from "./auth/tls.ts";
 import { auditKeyFrom } from "./config/audit-key.ts";
 import { collectPlans, type Graphs } from "./config/exported-graphs.ts";
 import {
@@ -30,6 +30,7 @@ import {
 } from "./config/peer-options.ts";
 import { loadSaverWrapper } from "./config/saver-wrappers.ts";
 import { openStore } from "./config/store-url.ts";
+import type { Runtime } from "./create-runtime.ts";
 import { type LivenessReporter, startLivenessReporter } from "./liveness/blocked-event-loop-reporter.ts";
 import { createUsageReader } from "./liveness/resource-usage.ts";
 import { StoreHealthMonitor } from "./liveness/store-health-monitor.ts";
@@ -37,7 +38,6 @@ import { logCallError } from "./logging/log-call-error.ts";
 import { type Address, parseAddress } from "./network/address.ts";
 import { packageVersion } from "./package-info.ts";
 import type { ProcessSlot } from "./processes/child-supervisor.ts";
-import type { Runtime } from "./create-runtime.ts";
 import { listenHttp } from "./server/operations-server.ts";
 import { connectionQuota, type Listener, listen, type PortLimits, type RpcListener } from "./server/rpc-server.ts";
 import { yieldToIo } from "./server/yield-to-io.ts";

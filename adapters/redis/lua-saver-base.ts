@@ -37,11 +37,11 @@ import { checkPrefix } from "./connection/config.ts";
 import { ScriptClient } from "./connection/script-client.ts";
 import type { Transport } from "./connection/transport-interface.ts";
 import { type Durability, durabilities } from "./durability-check.ts";
-import { admit } from "./operations/run-admission.ts";
 import * as checkpoints from "./operations/checkpoints.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./operations/documents.ts";
 import { toFailedWrite } from "./operations/fast-path-committer.ts";
 import * as history from "./operations/history-maintenance.ts";
+import { admit } from "./operations/run-admission.ts";
 import * as runs from "./operations/runs-and-members.ts";
 import { RedisStore } from "./store-context.ts";
 

@@ -49,13 +49,13 @@ import { checkBucket, checkEndpoint, checkPrefix, endpointOf, fromEnvironment, p
 import { appendCommit, appendWrites, renewLease, touchThread } from "./head/head-changes.ts";
 import { prepareCommit, prepareWrites } from "./history/payloads.ts";
 import { S3Keys } from "./keys.ts";
-import { admit } from "./operations/run-admission.ts";
 import { commits, get, list, namespaces } from "./operations/checkpoint-reads.ts";
 import { S3Documents } from "./operations/documents.ts";
 import { listRuns, threads } from "./operations/list-runs-and-threads.ts";
 import { Members } from "./operations/member-heartbeats.ts";
 import { deleteRun, deleteThread, expire, prune } from "./operations/prune-and-delete.ts";
 import { type Repaired, type RepairRequest, repair } from "./operations/repair.ts";
+import { admit } from "./operations/run-admission.ts";
 import { claim, deleteLiveMarker, getRun, updateRun } from "./operations/runs.ts";
 import { S3Store } from "./store-context.ts";
 

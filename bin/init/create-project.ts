@@ -2,8 +2,8 @@
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join, relative } from "node:path";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
-import { codeFolder, packageVersion } from "../../adapters/host/package-info.ts";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
+import { codeFolder, packageVersion } from "../../adapters/host/package-info.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { toolchains } from "./toolchains.ts";
 

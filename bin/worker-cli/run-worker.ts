@@ -2,6 +2,7 @@ import process from "node:process";
 import { resolveLocalRegion } from "../../adapters/host/auth/certificate-region.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
+import type { Runtime, Signal } from "../../adapters/host/create-runtime.ts";
 import { staggerLimit, watchMemory } from "../../adapters/host/liveness/memory-limit.ts";
 import { handleUncaughtErrors } from "../../adapters/host/liveness/uncaught-errors.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
@@ -9,7 +10,6 @@ import { formatAddress } from "../../adapters/host/network/address.ts";
 import { packageVersion } from "../../adapters/host/package-info.ts";
 import { reportToParent, takeProcessSlot } from "../../adapters/host/processes/child-supervisor.ts";
 import { ProcessPool } from "../../adapters/host/processes/process-pool.ts";
-import type { Runtime, Signal } from "../../adapters/host/create-runtime.ts";
 import {
   defaultBusyMs,
   defaultDrainMs,

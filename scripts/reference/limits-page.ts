@@ -21,8 +21,8 @@ import { maxNamespaceDepth } from "../../src/store/item-record.ts";
 import { maxContentChars } from "../../src/telemetry/tracing/content-recorder.ts";
 import { heartbeatIntervalMs } from "../../src/util/stream-keepalive.ts";
 import { maxPendingBytes, maxPendingSignals } from "../../src/waits/signal-inbox.ts";
-import { maxTunedSlots } from "../../src/worker/slot-tuner.ts";
 import { defaultHeartbeatMs, defaultWorkerLeaseMs } from "../../src/worker/run-execution-slots.ts";
+import { maxTunedSlots } from "../../src/worker/slot-tuner.ts";
 import { page, table } from "./markdown.ts";
 
 type Limit = readonly [name: string, value: string, setting?: string];

@@ -24,9 +24,9 @@ import {
   textOf,
 } from "./messages.ts";
 import { getToolCalls } from "./model/build-prompt.ts";
+import { checkModel, type LanguageModel } from "./model/call-language-model.ts";
 import { type CallSettings, callSettingNames, readCallSettings } from "./model/call-settings.ts";
 import { type AlternativeModel, readFallbacks } from "./model/fallback-models.ts";
-import { checkModel, type LanguageModel } from "./model/call-language-model.ts";
 import { agentOptionHints, checkFunction, checkSystem, nodePolicies } from "./model/model-settings.ts";
 import type { PrepareStep, SystemPrompt } from "./model/prepare-step.ts";
 import { checkRateLimit, checkSharedLimit, type RateLimitPolicy, type SharedModelLimit } from "./model/rate-limit.ts";

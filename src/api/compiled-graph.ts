@@ -56,6 +56,12 @@ import {
   toInvokeResult,
 } from "./invoke-result.ts";
 import {
+  checkNoSelfDeadlock,
+  findParentContext,
+  parseRootCheckpointRef,
+  withCallOverrides,
+} from "./nested-invoke-config.ts";
+import {
   type CheckpointConfig,
   checkpointConfig,
   readStateSnapshot,
@@ -71,12 +77,6 @@ import {
   type StreamFormat,
   toStreamChunks,
 } from "./stream-chunks.ts";
-import {
-  checkNoSelfDeadlock,
-  findParentContext,
-  parseRootCheckpointRef,
-  withCallOverrides,
-} from "./nested-invoke-config.ts";
 import { buildStateUpdate, checkInput, encodeInput } from "./validate-input.ts";
 
 /** Connects a graph to a cluster. `ClusterConfig` implements it. */

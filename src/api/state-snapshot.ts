@@ -10,8 +10,8 @@ import {
   toOpenInterrupt,
 } from "../checkpoint/stored-interrupts.ts";
 import { formatTaskResult } from "../engine/events/stream-events.ts";
-import { loadSnapshot } from "../engine/state/load-snapshot.ts";
 import { blankSnapshot, visibleOutput } from "../engine/state/in-memory-snapshot.ts";
+import { loadSnapshot } from "../engine/state/load-snapshot.ts";
 import { planTasks, type Task } from "../engine/state/plan-and-apply-superstep.ts";
 import { callNamespace, threadNamespace } from "../engine/subgraphs/namespaces.ts";
 import type { ErrorValue } from "../errors.ts";

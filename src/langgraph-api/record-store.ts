@@ -3,8 +3,8 @@
  * belong to a reserved tenant, which hides them from graphs and from the store routes.
  */
 
-import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type { JsonObject } from "../run/request/json-types-and-limits.ts";
+import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import { retryOnConflict } from "../run/store/document-store-helpers.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import type { ItemScope, ItemsApi, PutItemRequest } from "../run/thread-search-and-store-api.ts";

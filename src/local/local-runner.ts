@@ -1,8 +1,8 @@
 /** Runs graphs in this process: admits, claims and executes, with the same records and fences as a worker. */
 
-import { auditedSaver } from "../checkpoint/residency-audited-saver.ts";
 import { loadRunResult } from "../checkpoint/load-run-result.ts";
 import { MemorySaver } from "../checkpoint/memory/memory-saver.ts";
+import { auditedSaver } from "../checkpoint/residency-audited-saver.ts";
 import type { Claim, Saver } from "../checkpoint/saver.ts";
 import { CancellationScope } from "../engine/execution/cancellation-scope.ts";
 import { executeRun } from "../engine/execution/run-attempt.ts";
@@ -17,8 +17,8 @@ import { Zones, type ZoneTable } from "../residency/zones.ts";
 import type { EventKind, RunEvent } from "../run/events/run-event.ts";
 import { baseVersion } from "../run/graph-version.ts";
 import type { RunControl } from "../run/lifecycle/graceful-stop-control.ts";
-import { admitRun, listRunsToCancel } from "../run/lifecycle/multitask-strategies.ts";
 import { StallDetector } from "../run/lifecycle/heartbeat-stall-detector.ts";
+import { admitRun, listRunsToCancel } from "../run/lifecycle/multitask-strategies.ts";
 import { deadState, end as endState, handOff, isPoison, requestCancel } from "../run/lifecycle/state-transitions.ts";
 import { currentGraph, isTerminal, type ResidencyRule, type RunRecord, type RunState } from "../run/record.ts";
 import { makeSpec } from "../run/request/run-spec.ts";

@@ -1,6 +1,5 @@
 /** One member of a Raft group as a pure state machine. Its driver provides the clock, the disk and the network. */
 import { invalid } from "../errors.ts";
-import type { RaftMachine } from "./raft-machine-interface.ts";
 import { campaign, handleLeaderLost, tickElection } from "./election.ts";
 import { reconfigure, tickLeader } from "./leader.ts";
 import { beginTransfer } from "./leadership-transfer.ts";
@@ -8,6 +7,7 @@ import { RaftLog } from "./log/raft-log.ts";
 import { applyChange } from "./membership-change.ts";
 import { step } from "./message-dispatch.ts";
 import { acceptProposals, forwardProposal, maybeLeaveJoint } from "./proposal-handlers.ts";
+import type { RaftMachine } from "./raft-machine-interface.ts";
 import { RaftState } from "./raft-state.ts";
 import { requestRead } from "./reads/read-index.ts";
 import { ReadyBuilder } from "./ready-builder.ts";

@@ -2,8 +2,8 @@
 
 import { AgentmaticError } from "../errors.ts";
 import type { RunStatus } from "./record.ts";
-import type { CallerContext } from "./request/normalize-run-context.ts";
 import type { JsonObject } from "./request/json-types-and-limits.ts";
+import type { CallerContext } from "./request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "./request/signal-request.ts";
 import type { RunsPage } from "./run-response-types.ts";
 import type { InspectionApi } from "./timeline-and-graph-api.ts";

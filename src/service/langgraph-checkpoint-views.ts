@@ -2,16 +2,16 @@
 
 import { decodeBody, selectOutputValues } from "../checkpoint/checkpoint-body.ts";
 import { toJson } from "../checkpoint/codec/to-lossy-json.ts";
-import { readCompanionState } from "../checkpoint/langgraph/interpret-checkpoint.ts";
-import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
-import { decodeNamespace } from "../checkpoint/langgraph/namespace-encoding.ts";
-import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import {
   applyPendingState,
   type HostedTask,
   readPendingState,
   readPublishedDetails,
 } from "../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import { readCompanionState } from "../checkpoint/langgraph/interpret-checkpoint.ts";
+import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
+import { decodeNamespace } from "../checkpoint/langgraph/namespace-encoding.ts";
+import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import { decodeValues } from "../checkpoint/load-run-result.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 import { pendingInterrupts, readInterrupts } from "../checkpoint/stored-interrupts.ts";

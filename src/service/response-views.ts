@@ -1,8 +1,8 @@
 /** Converts run records, results, events and checkpoints to their API representations. */
 
 import { decodeBody, selectOutputValues, sendTargets } from "../checkpoint/checkpoint-body.ts";
-import { toJson } from "../checkpoint/codec/to-lossy-json.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
+import { toJson } from "../checkpoint/codec/to-lossy-json.ts";
 import { isDone } from "../checkpoint/commit-types.ts";
 import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";

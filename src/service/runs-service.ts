@@ -58,6 +58,7 @@ import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { deleteExpiredItems } from "../store/item-record.ts";
 import { Poller } from "../util/poller.ts";
 import { type CallerRule, createCallerApi } from "./caller-residency-wrapper.ts";
+import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { readCursor } from "./events/cursor.ts";
 import { FeedRegistry } from "./events/feed-registry.ts";
@@ -73,7 +74,6 @@ import { runResult, runView, withOutcome } from "./response-views.ts";
 import { Schedules } from "./schedules.ts";
 import { DataService } from "./thread-search-and-store-service.ts";
 import { WaitingRuns } from "./waiting-runs.ts";
-import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
 import { type WebhookNetwork, type WebhookSettings, Webhooks } from "./webhooks/webhooks.ts";
 
 const cleanupIntervalMs = 60 * 60 * 1000;

@@ -1,8 +1,8 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import { type Ports, systemPorts } from "../ports.ts";
 import { allowsRegion } from "../residency/rule.ts";
-import { LongTermStore, type LongTermStoreOptions } from "./long-term-store.ts";
 import { StoredItems } from "./document-backed-store.ts";
+import { LongTermStore, type LongTermStoreOptions } from "./long-term-store.ts";
 
 /** Options for opening a saver's long-term memory outside a run. */
 export interface SaverStoreOptions extends LongTermStoreOptions {

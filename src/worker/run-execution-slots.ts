@@ -1,7 +1,7 @@
 /** Manages a worker's execution slots: accepts runs, claims and executes them, and hands them off during a drain. */
 
-import { auditedSaver } from "../checkpoint/residency-audited-saver.ts";
 import { loadRunResult } from "../checkpoint/load-run-result.ts";
+import { auditedSaver } from "../checkpoint/residency-audited-saver.ts";
 import type { Claim, Saver } from "../checkpoint/saver.ts";
 import { TimelineRecorder } from "../engine/events/timeline-recorder.ts";
 import { CancellationScope } from "../engine/execution/cancellation-scope.ts";

@@ -17,9 +17,9 @@ import type {
   WorkerEndpoint,
   WorkerInfo,
 } from "../run/worker-protocol-types.ts";
+import { allocatePermits, turnOf } from "./allocate-slots-to-coordinators.ts";
 import { CoordinatorSession } from "./coordinator-session.ts";
 import { acceptDirectRun } from "./direct-run-admission.ts";
-import { allocatePermits, turnOf } from "./allocate-slots-to-coordinators.ts";
 import type { RunSubscriber } from "./run-event-publisher.ts";
 import type { WorkerSlots } from "./run-execution-slots.ts";
 

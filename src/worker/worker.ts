@@ -2,8 +2,8 @@
  * A worker claims and executes the runs dispatched to it and streams their events. All durable state is in the store.
  */
 import type { WorkerEndpoint } from "../run/worker-protocol-types.ts";
-import { LocalWorkerEndpoint } from "./worker-api-endpoint.ts";
 import { type WorkerOptions, WorkerSlots } from "./run-execution-slots.ts";
+import { LocalWorkerEndpoint } from "./worker-api-endpoint.ts";
 
 export type { WorkerOptions } from "./run-execution-slots.ts";
 

@@ -2,10 +2,10 @@
 import type { ConnectRouter } from "@connectrpc/connect";
 import { type AgentmaticError, invalid } from "../../../src/errors.ts";
 import type { PeerLoad, PeerStatus, PeersApi } from "../../../src/peer/admin-api.ts";
+import { resolveTiming } from "../../../src/peer/failure-detection-timeouts.ts";
 import { defaultLogSizes } from "../../../src/peer/log/disk-log.ts";
 import { parseInitialCluster } from "../../../src/peer/membership/bootstrap.ts";
 import { Peer as Member } from "../../../src/peer/peer.ts";
-import { resolveTiming } from "../../../src/peer/failure-detection-timeouts.ts";
 import type { Introduction, PeerDialer, PeerFrame } from "../../../src/peer/transport/peer-protocol-types.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { peerClient } from "../../../src/rpc/peer/client.ts";

@@ -10,8 +10,8 @@ import { bearerTokenInterceptor, headerInterceptor, type Token } from "../../hos
 import { type ClientTls, checkTls } from "../../host/auth/tls.ts";
 import { defaultMaxMessageBytes } from "../../host/server/rpc-server.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
-import { SessionManager } from "./http2-session-manager.ts";
 import { subscribeToLiveness } from "./event-loop-liveness-client.ts";
+import { SessionManager } from "./http2-session-manager.ts";
 import { type Attested, createRegionVerifier, withRegionAttestation } from "./region-attestation.ts";
 
 export type DialProtocol = "grpc" | "connect" | "grpc-web";

@@ -20,8 +20,8 @@ import { type Logger, systemPorts } from "../../../src/ports.ts";
 import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs.ts";
 import { toConnectError } from "../../../src/rpc/conversion/errors.ts";
 import { alwaysReady, healthRoutes, type Readiness } from "../../../src/rpc/health-service.ts";
-import { reflectionRoutes } from "../../../src/rpc/reflection-service.ts";
 import { limitRequestValues } from "../../../src/rpc/json-value-count-limit.ts";
+import { reflectionRoutes } from "../../../src/rpc/reflection-service.ts";
 import {
   authenticateCaller,
   type Caller,

@@ -25,6 +25,7 @@ import { encodeNamespace, toStoredThreadId } from "../codec/thread-and-namespace
 import type { ExpectedHead } from "./claim-thread.ts";
 import { loadDeltaHistory, ReturnedCheckpoints } from "./delta-channel-history.ts";
 import { InvocationWriter } from "./invocation-writer.ts";
+import { isLoopCall, WriterRegistry } from "./invocation-writer-registry.ts";
 import { listTuples } from "./list-checkpoints.ts";
 import { withResidencyGuard } from "./residency-guard.ts";
 import {
@@ -34,7 +35,6 @@ import {
   pruneThread,
   removeThread,
 } from "./thread-maintenance.ts";
-import { isLoopCall, WriterRegistry } from "./invocation-writer-registry.ts";
 
 /** Options for `AgentmaticSaver`. */
 export interface AgentmaticSaverOptions {

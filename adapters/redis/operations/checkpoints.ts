@@ -26,6 +26,7 @@ import {
 } from "../../../src/checkpoint/store-errors.ts";
 import { invalid } from "../../../src/errors.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
+import { checkText, packText } from "../codec/bytes-as-text.ts";
 import {
   checkpointKey,
   decodeClaim,
@@ -37,7 +38,6 @@ import {
   writeName,
 } from "../codec/commits.ts";
 import { toRecord } from "../codec/run-records.ts";
-import { checkText, packText } from "../codec/bytes-as-text.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { type FastPathCommit, isFastPathCommit, tipsOf } from "../lua/fast-path-thread-tip.ts";
 import * as reads from "../lua/thread-reads.ts";

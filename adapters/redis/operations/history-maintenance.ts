@@ -21,8 +21,8 @@ import {
 } from "../../../src/checkpoint/saver.ts";
 import { checkIdle, checkLimit } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { checkpointKey, decodeMeta, encodeMeta, toWrites } from "../codec/commits.ts";
 import { packText, unpackText } from "../codec/bytes-as-text.ts";
+import { checkpointKey, decodeMeta, encodeMeta, toWrites } from "../codec/commits.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import * as index from "../lua/indexes.ts";
 import * as removals from "../lua/prune.ts";

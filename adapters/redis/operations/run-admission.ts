@@ -11,9 +11,9 @@ import { claimedState, initialState } from "../../../src/run/lifecycle/state-tra
 import { isTerminal, type RunRecord, type RunSpec } from "../../../src/run/record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
 import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
+import { checkText } from "../codec/bytes-as-text.ts";
 import { decodeClaim } from "../codec/commits.ts";
 import { encodeSpec, encodeState, tokenOf, toRecord } from "../codec/run-records.ts";
-import { checkText } from "../codec/bytes-as-text.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { touchThread } from "../lua/indexes.ts";
 import { admit as admitScript } from "../lua/thread-writes.ts";

@@ -13,9 +13,9 @@ import type { JoinFrame, RunResult, RunView } from "../../../src/run/runs-api.ts
 import { dataApiOf } from "../../../src/run/thread-search-and-store-api.ts";
 import { integerOption } from "../../worker-cli/flags.ts";
 import { formatAge, formatTable, type Output, previewJson } from "../output.ts";
+import { addMoveAndCancel } from "./move-and-cancel-runs.ts";
 import { addRunSearch, parseMetadata } from "./search-and-thread-records.ts";
 import { maxPageSize, parseJson, withRunsClient } from "./server-connection.ts";
-import { addMoveAndCancel } from "./move-and-cancel-runs.ts";
 
 /** Exit codes for a followed run that did not succeed. */
 const exitCodes: Partial<Record<RunStatus, number>> = { failed: 3, cancelled: 3, dead: 3, interrupted: 4 };

@@ -11,9 +11,9 @@ import { type ContextWindowOptions, readContextWindow } from "../context/context
 import type { Download } from "../context/resolve-files.ts";
 import { checkRegionName, type Tool, toRetryPolicies } from "../tools/tool.ts";
 import { checkBudgetOption, checkPrice, type Price } from "../usage/usage-and-budget.ts";
+import { checkModel, type LanguageModel } from "./call-language-model.ts";
 import { type CallSettings, callSettingNames, readCallSettings } from "./call-settings.ts";
 import { type AlternativeModel, readFallbacks } from "./fallback-models.ts";
-import { checkModel, type LanguageModel } from "./call-language-model.ts";
 import type { TurnOptions } from "./model-turn.ts";
 import { selectTools } from "./offer-tools.ts";
 import type { PrepareStep, SystemPrompt } from "./prepare-step.ts";

@@ -5,9 +5,9 @@ import { isObject } from "../../run/request/validation.ts";
 import { type AgentMessage, type MessageInput, readMessages } from "../messages.ts";
 import { checkRegionName } from "../tools/tool.ts";
 import { checkPrice, type Usage, usageForRun } from "../usage/usage-and-budget.ts";
+import { checkModel, type LanguageModel } from "./call-language-model.ts";
 import { type CallSettings, callSettingNames, mergeCallSettings, readCallSettings } from "./call-settings.ts";
 import { type AlternativeModel, alternativeModelNames, switchModel } from "./fallback-models.ts";
-import { checkModel, type LanguageModel } from "./call-language-model.ts";
 import type { ModelRequestOptions } from "./request-model.ts";
 
 /** The agent's state at the start of a model turn. */

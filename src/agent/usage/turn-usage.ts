@@ -1,6 +1,7 @@
 /** Sums the usage of the requests in one model turn, and holds each of them to the budget. */
 import type { LanguageModelV4Usage } from "@ai-sdk/provider";
 import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
+import { findUsageTracker, getBudgetStatus, type UsageTracker } from "./nested-usage-tracker.ts";
 import {
   addUsage,
   checkBudget,
@@ -10,7 +11,6 @@ import {
   type Usage,
   usageForRun,
 } from "./usage-and-budget.ts";
-import { findUsageTracker, getBudgetStatus, type UsageTracker } from "./nested-usage-tracker.ts";
 
 export class TurnUsage {
   readonly #context: NodeContext;

@@ -3,8 +3,8 @@
 import { AgentmaticError } from "../../errors.ts";
 import { langgraphThread, threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import type { Checkpoint, Saver } from "../saver.ts";
-import { hasWrapperChannels } from "./legacy-wrapper-state.ts";
 import { isPublished } from "./hosted-graph-checkpoint-copy.ts";
+import { hasWrapperChannels } from "./legacy-wrapper-state.ts";
 
 /** Returns the ID of the companion thread, or undefined if the thread stores its own state. */
 export async function findCompanionThread(saver: Saver, threadId: string): Promise<string | undefined> {

@@ -8,9 +8,9 @@ import { applyByteDeltas } from "../deltas/byte-deltas.ts";
 import type { Checkpoint, StoredCheckpoint, TaskWrites } from "../saver.ts";
 import type { OpenInterrupt } from "../stored-interrupts.ts";
 import { unpackValue } from "./channel-values.ts";
+import type { HostedTask } from "./hosted-graph-checkpoint-copy.ts";
 import { unpackEnvelope } from "./multi-value-envelope.ts";
 import { parseSerialized } from "./plain-message-conversion.ts";
-import type { HostedTask } from "./hosted-graph-checkpoint-copy.ts";
 import { unpackWrites } from "./writes-envelope.ts";
 
 export interface CompanionState {

@@ -13,8 +13,8 @@ import { type HandoffReason, isTerminal, type RunRecord } from "../../run/record
 import type { RunHandle } from "../../run/runner-interface.ts";
 import { transientCodes } from "../../run/store/transient-errors.ts";
 import type { RunEnd, ToCoordinator } from "../../run/worker-protocol-types.ts";
-import { RunMover } from "../graph-versions/run-mover.ts";
 import { VersionPlanner } from "../graph-versions/fallback-version-planner.ts";
+import { RunMover } from "../graph-versions/run-mover.ts";
 import { PerStore } from "../per-zone-instances.ts";
 import { BacklogStats } from "../queue/backlog-stats.ts";
 import { QueueDepthReporter } from "../queue/depth-reporter.ts";

@@ -3,14 +3,23 @@
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
+import {
+  obstacleToAutomaticMove,
+  obstacleToForcedMove,
+  startPosition,
+} from "../../placement/run-version-compatibility.ts";
 import { availableVersions, servedVersions } from "../../placement/served-versions.ts";
-import { obstacleToAutomaticMove, obstacleToForcedMove, startPosition } from "../../placement/run-version-compatibility.ts";
 import type { Clock } from "../../ports.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
 import type { RunRecord } from "../../run/record.ts";
-import { type CatalogEntry, type GraphCatalog, indexOfVersion, readCatalog } from "../../run/store/graph-version-catalog.ts";
+import {
+  type CatalogEntry,
+  type GraphCatalog,
+  indexOfVersion,
+  readCatalog,
+} from "../../run/store/graph-version-catalog.ts";
 import type { GraphRef, WorkerInfo } from "../../run/worker-protocol-types.ts";
 import { readPosition } from "./read-run-position.ts";
 

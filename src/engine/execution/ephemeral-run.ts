@@ -14,8 +14,8 @@ import { noSpan, noSpans, type Spans } from "../../telemetry/tracing/tracing-int
 import { runAttributes } from "../events/span-attributes-and-metrics.ts";
 import { unresumableInterruptError } from "../interrupts/interrupt.ts";
 import { NoopJournal } from "../persistence/checkpoint-journal.ts";
-import { selectOutput } from "../state/in-memory-snapshot.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
+import { selectOutput } from "../state/in-memory-snapshot.ts";
 import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
 import { ParentCommand } from "../tasks/node-errors.ts";
 import { CancellationScope, stopOnAbort } from "./cancellation-scope.ts";

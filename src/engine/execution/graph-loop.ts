@@ -5,8 +5,8 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { TraceContext } from "../../run/record.ts";
-import { emitCommitEvents } from "../events/stream-events.ts";
 import { readCheckpointWrites, startStepTimer } from "../events/span-attributes-and-metrics.ts";
+import { emitCommitEvents } from "../events/stream-events.ts";
 import { hitsBreakpoint } from "../interrupts/breakpoints.ts";
 import { CheckpointBuilder, type CheckpointFields, collectWrittenObjects } from "../persistence/checkpoint-builder.ts";
 import type { CommitParts, JournalEntry } from "../persistence/checkpoint-journal.ts";
@@ -14,7 +14,6 @@ import { mergePendingWrites, readPendingCommands } from "../persistence/pending-
 import { completedWritesByTask, restoreOutcomes } from "../persistence/pending-writes.ts";
 import { stateSerializationError } from "../persistence/serialization-errors.ts";
 import { toStoredUpdates } from "../persistence/stored-updates.ts";
-import { filterAcceptedOutcomes, retractRejectedWrites } from "../state/rejected-writes.ts";
 import {
   blankSnapshot,
   buildRunFinish,
@@ -34,10 +33,11 @@ import {
   type TaskOutcome,
   type TaskResult,
 } from "../state/plan-and-apply-superstep.ts";
+import { filterAcceptedOutcomes, retractRejectedWrites } from "../state/rejected-writes.ts";
 import { assignMessageIds, validateInput } from "../state/validate-updates.ts";
 import { dropOutdatedWrites } from "../state/version-migration.ts";
-import { createEntryTask } from "../subgraphs/namespaces.ts";
 import type { SubgraphInvocation } from "../subgraphs/invocation-identity.ts";
+import { createEntryTask } from "../subgraphs/namespaces.ts";
 import { runEntryEdges } from "../tasks/run-task.ts";
 import type { Waiter } from "./cancellation-scope.ts";
 import { EventLoopYielder } from "./event-loop-yielder.ts";

@@ -5,8 +5,8 @@
 import type { Claim, Saver } from "../../checkpoint/saver.ts";
 import type { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
+import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { LoopResult } from "./graph-loop.ts";
 import type { RunScope } from "./run-scope-types.ts";
 

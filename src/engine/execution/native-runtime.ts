@@ -11,13 +11,13 @@ import {
   type ResumeValues,
 } from "../interrupts/resume-values.ts";
 import { collectApprovals } from "../interrupts/tool-approval-positions.ts";
-import { mergePendingWrites, toCommandFields } from "../persistence/pending-commands.ts";
 import { omitRolledBackWrites } from "../persistence/omit-rolled-back-writes.ts";
+import { mergePendingWrites, toCommandFields } from "../persistence/pending-commands.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
+import type { Values } from "../state/apply-channel-writes.ts";
 import { applyStateUpdate, commandToInput, prepareCommandWrites } from "../state/apply-state-update.ts";
 import { formatCheckpointId, type Snapshot, selectOutput } from "../state/in-memory-snapshot.ts";
 import { parseStateUpdate } from "../state/state-update-request.ts";
-import type { Values } from "../state/apply-channel-writes.ts";
 import type { RunWaits } from "../waits/run-waits.ts";
 import { GraphLoop, type LoopResult } from "./graph-loop.ts";
 import type { GraphRuntime, RuntimeContext } from "./graph-runtime-interface.ts";

@@ -1,8 +1,8 @@
 /** Builds the errors for runs that exceed their superstep limit or deadline. */
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import { describeLocation } from "../state/apply-channel-writes.ts";
+import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { Task } from "../state/plan-and-apply-superstep.ts";
 import type { RunScope } from "./run-scope-types.ts";
 

@@ -13,15 +13,15 @@ import {
   FailureTracker,
   findFinalFailure,
 } from "../durable-calls/failure-tracker.ts";
-import { createEvent, emitEarlyUpdate, isStreamed, visibleInput, visibleResult } from "../events/stream-events.ts";
 import { nodeAttributes } from "../events/span-attributes-and-metrics.ts";
+import { createEvent, emitEarlyUpdate, isStreamed, visibleInput, visibleResult } from "../events/stream-events.ts";
 import { InvalidResumeValue, reopenInterrupts } from "../interrupts/resume-validation.ts";
 import { buildInterruptWrite, sortInterruptsByTask, type TaskInterrupts } from "../interrupts/resume-values.ts";
 import { buildResultWrite, completedWritesByTask, readResultWrite } from "../persistence/pending-writes.ts";
 import { interruptSerializationError } from "../persistence/serialization-errors.ts";
-import type { CompletedTask } from "../state/rejected-writes.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { Task, TaskOutcome } from "../state/plan-and-apply-superstep.ts";
+import type { CompletedTask } from "../state/rejected-writes.ts";
 import { type CacheableOutcome, nodeCacheOptions, runCacheableTask } from "../tasks/node-cache.ts";
 import { isControlFlowSignal, wrapPolicyError } from "../tasks/node-errors.ts";
 import { callUserCode, getTaskInput, resolveHandlerOutcome, runTask } from "../tasks/run-task.ts";

@@ -15,7 +15,6 @@ import { findPlanByNamespace, isCalledAtCheckpoint } from "../subgraphs/namespac
 import { parseNodeReturn, resolveOutcome, runEntryEdges } from "../tasks/run-task.ts";
 import { startAttempt } from "../tasks/task-context.ts";
 import { formatCheckpointId, type Snapshot } from "./in-memory-snapshot.ts";
-import { buildBranchRequest, type StateUpdateRequest } from "./state-update-request.ts";
 import {
   applyCommands,
   applySuperstep,
@@ -23,6 +22,7 @@ import {
   previewOutcomes,
   type TaskResult,
 } from "./plan-and-apply-superstep.ts";
+import { buildBranchRequest, type StateUpdateRequest } from "./state-update-request.ts";
 import { assignMessageIds, validateChannelUpdates } from "./validate-updates.ts";
 
 async function loadBranchRequest(

@@ -4,8 +4,8 @@
  * has the channel loads the thread.
  */
 import type { Plan } from "../../graph/execution-plan.ts";
-import type { Snapshot } from "./in-memory-snapshot.ts";
 import { StateWriter } from "./apply-channel-writes.ts";
+import type { Snapshot } from "./in-memory-snapshot.ts";
 import type { StateTransition, TaskResult } from "./plan-and-apply-superstep.ts";
 
 /** Moves a stored result's writes to unknown channels from `updates` to `held`. */

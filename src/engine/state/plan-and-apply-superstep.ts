@@ -4,8 +4,8 @@ import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
 import { compareCodePoints } from "../../checkpoint/code-point-order.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { type Plan, type PlanNode, START } from "../../graph/execution-plan.ts";
-import { formatCheckpointId, type Snapshot } from "./in-memory-snapshot.ts";
 import { StateWriter } from "./apply-channel-writes.ts";
+import { formatCheckpointId, type Snapshot } from "./in-memory-snapshot.ts";
 
 export interface Task {
   readonly id: string;

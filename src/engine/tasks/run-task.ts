@@ -9,8 +9,8 @@ import { checkUpdate, type StandardSchema } from "../../graph/standard-schema.ts
 import { toReadableError } from "../../policy/error-classification.ts";
 import { isObject, isPlainObject } from "../../run/request/validation.ts";
 import { InvalidResumeValue, mergeChildInterrupts } from "../interrupts/resume-validation.ts";
-import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import { unknownChannelError } from "../state/apply-channel-writes.ts";
+import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import {
   emptyResult,
   previewUpdates,

@@ -3,8 +3,8 @@ import type { Ports } from "../../ports.ts";
 import { tallyVotes } from "../../raft/quorum.ts";
 import type { ConfState, MemberId } from "../../raft/types.ts";
 import type { PeerLoad } from "../admin-api.ts";
-import type { OwnershipState } from "../state/ownership-state.ts";
 import { disconnectTimeoutMs, silenceTimeoutMs } from "../failure-detection-timeouts.ts";
+import type { OwnershipState } from "../state/ownership-state.ts";
 
 interface LastContact {
   boot: number;

@@ -8,7 +8,6 @@ import { fromConnectError } from "../conversion/errors.ts";
 import { jsonToWire } from "../conversion/json.ts";
 import { type JoinResponse, RunService } from "../gen/agentmatic/v1/service_pb.ts";
 import { unaryCall } from "../unary-call.ts";
-import { dataClient } from "./thread-search-and-store-client.ts";
 import { MultiplexClient, type MultiplexOptions } from "./multiplex-client.ts";
 import {
   deliveryToWire,
@@ -23,6 +22,7 @@ import {
   stateFromWire,
   submissionToWire,
 } from "./proto-conversion.ts";
+import { dataClient } from "./thread-search-and-store-client.ts";
 
 /** A larger submission gets its own RPC, so that it cannot delay or fail other multiplexed calls. */
 const maxMultiplexedBytes = 64 * 1024;

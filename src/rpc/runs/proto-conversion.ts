@@ -4,8 +4,8 @@ import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf
 import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-options.ts";
 import type { HandoffReason, Priority } from "../../run/record.ts";
 import { normalizeContext } from "../../run/request/normalize-run-context.ts";
-import type { Durability, RunSettings } from "../../run/request/run-settings.ts";
 import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
+import type { Durability, RunSettings } from "../../run/request/run-settings.ts";
 import type {
   EncodedRun,
   FleetStatus,

@@ -26,7 +26,6 @@ import {
 import { createErrorMapper, mapStreamErrors } from "../handler-errors.ts";
 import { checkRequest } from "../request-field-limits.ts";
 import type { EventLoopYield } from "../streams/batch-frames.ts";
-import { dataHandlers } from "./thread-search-and-store-handlers.ts";
 import { serveMultiplexedCalls } from "./multiplex-server.ts";
 import {
   deliveryFromWire,
@@ -43,6 +42,7 @@ import {
   stateToWire,
   submissionFromWire,
 } from "./proto-conversion.ts";
+import { dataHandlers } from "./thread-search-and-store-handlers.ts";
 
 export interface RunRoutesOptions {
   readonly contextOf?: ContextOf;

@@ -8,8 +8,8 @@ import { statusToWire } from "../conversion/enums.ts";
 import { jsonToWire, objectToWire } from "../conversion/json.ts";
 import type { RunService } from "../gen/agentmatic/v1/service_pb.ts";
 import { unaryCall } from "../unary-call.ts";
-import { itemFromWire, pickScope, searchToWire, threadFromWire } from "./thread-search-and-store-conversion.ts";
 import { optionalString, runFromWire } from "./proto-conversion.ts";
+import { itemFromWire, pickScope, searchToWire, threadFromWire } from "./thread-search-and-store-conversion.ts";
 import { graphDescriptionFromWire, timelineFromWire } from "./timeline-and-graph-conversion.ts";
 
 export function dataClient(client: Client<typeof RunService>): DataApi {

@@ -8,8 +8,8 @@ import { contextFromWire, requireField } from "../conversion/common-proto-messag
 import { statusFromWire } from "../conversion/enums.ts";
 import { jsonFromWire } from "../conversion/json.ts";
 import type { RunService } from "../gen/agentmatic/v1/service_pb.ts";
-import { itemToWire, pickScope, searchFromWire, threadToWire } from "./thread-search-and-store-conversion.ts";
 import { runToWire } from "./proto-conversion.ts";
+import { itemToWire, pickScope, searchFromWire, threadToWire } from "./thread-search-and-store-conversion.ts";
 import { asMessageInit } from "./timeline-and-graph-conversion.ts";
 
 /** Adds request validation, caller lookup and error mapping to a handler. */

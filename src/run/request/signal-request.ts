@@ -1,8 +1,8 @@
 /** The arguments and result of sending a signal to a thread. */
 import { invalid } from "../../errors.ts";
 import { checkName } from "../ids.ts";
-import type { CallerContext } from "./normalize-run-context.ts";
 import type { Json } from "./json-types-and-limits.ts";
+import type { CallerContext } from "./normalize-run-context.ts";
 
 /** Options for sending a signal to a thread. */
 export interface SignalOptions {

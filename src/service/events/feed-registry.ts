@@ -9,8 +9,8 @@ import { readSettings } from "../../run/request/run-settings.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { JoinedEvent } from "../../run/runs-api.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
-import { joinedEvent } from "../response-views.ts";
 import { isServerShutdown } from "../detect-disconnect-or-shutdown.ts";
+import { joinedEvent } from "../response-views.ts";
 import type { Cursor } from "./cursor.ts";
 import { type FeedOptions, maxReaderWaitMs, RunFeed } from "./run-feed.ts";
 

@@ -4,8 +4,8 @@
  */
 
 import { isLangGraphCheckpoint } from "../../checkpoint/langgraph/companion-thread.ts";
-import { encodeNamespace } from "../../checkpoint/langgraph/namespace-encoding.ts";
 import { isPublished } from "../../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import { encodeNamespace } from "../../checkpoint/langgraph/namespace-encoding.ts";
 import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { HistoryRequest, StateRequest, ThreadState } from "../../run/runs-api.ts";

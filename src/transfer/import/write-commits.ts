@@ -2,8 +2,8 @@
 import type { Claim, Commit, NewCheckpoint, Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import type { CopiedCommit } from "./read-and-validate-export.ts";
 import { commitSize } from "./commit-size.ts";
+import type { CopiedCommit } from "./read-and-validate-export.ts";
 
 export interface ImportJob {
   readonly saver: Saver;

@@ -5,8 +5,8 @@ import { deserializeCheckpoint, readChannels, readMetadata } from "../../../adap
 import { readPendingWrites, toTaskWrites } from "../../../adapters/langgraph/codec/pending-writes.ts";
 import { fromWire } from "../../../adapters/langgraph/hosted-graph/state/wire-values.ts";
 import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
-import { toJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
 import { decodeValue, encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
+import { toJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
 import { createByteDelta } from "../../../src/checkpoint/deltas/byte-deltas.ts";
 import { applyListDeltas, decodeListDelta, encodeListDelta } from "../../../src/checkpoint/deltas/list-deltas.ts";
 import { packValue } from "../../../src/checkpoint/langgraph/channel-values.ts";

@@ -1,10 +1,10 @@
 /** Runs peers in one process and in virtual time. Processes crash or pause and connections drop, but disks persist. */
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
+import { resolveTiming } from "../../../src/peer/failure-detection-timeouts.ts";
 import { defaultLogSizes, type LogSizes } from "../../../src/peer/log/disk-log.ts";
 import { parseInitialCluster } from "../../../src/peer/membership/bootstrap.ts";
 import { Peer } from "../../../src/peer/peer.ts";
-import { resolveTiming } from "../../../src/peer/failure-detection-timeouts.ts";
 import type { PeerDialer, PeerFrame } from "../../../src/peer/transport/peer-protocol-types.ts";
 import { type Ports, sleep, type Timers } from "../../../src/ports.ts";
 import { raceAbort } from "../../../src/run/lifecycle/cancel-on-abort.ts";

@@ -7,8 +7,8 @@ import type { OpenInterrupt } from "../../../../src/checkpoint/stored-interrupts
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
 import { importLangGraph } from "../definition/resolve-exported-graph.ts";
-import { hitsInterruptAfter } from "../interrupts/reapply-breakpoints.ts";
 import { unknownInterruptId } from "../interrupts/interrupt-ledger.ts";
+import { hitsInterruptAfter } from "../interrupts/reapply-breakpoints.ts";
 import { AttemptSaver, type AttemptSaverOptions } from "../persistence/attempt-saver.ts";
 import { fromWire, unpackResumeValue } from "../state/wire-values.ts";
 import { type LangGraphChunk, streamGraph } from "../streaming/stream-graph.ts";

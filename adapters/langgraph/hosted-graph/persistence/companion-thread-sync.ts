@@ -4,7 +4,6 @@
  */
 import type { CheckpointTuple } from "@langchain/langgraph-checkpoint";
 import { encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
-import { hasWrapperChannels } from "../../../../src/checkpoint/langgraph/legacy-wrapper-state.ts";
 import {
   isPublished,
   type PendingState,
@@ -13,11 +12,12 @@ import {
   readPendingState,
   readPublishedDetails,
 } from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import { hasWrapperChannels } from "../../../../src/checkpoint/langgraph/legacy-wrapper-state.ts";
 import type { RunFinish, StoredCheckpoint, TaskWrites, ThreadHead } from "../../../../src/checkpoint/saver.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import type { CommitParts } from "../../../../src/engine/persistence/checkpoint-journal.ts";
-import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
 import type { Values } from "../../../../src/engine/state/apply-channel-writes.ts";
+import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";

@@ -10,8 +10,8 @@ import { stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-
 import type { Checkpoint, NewCheckpoint, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
 import { readInterrupts, readResumeValues } from "../../../../src/checkpoint/stored-interrupts.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
-import { loadSnapshot } from "../../../../src/engine/state/load-snapshot.ts";
 import type { Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
+import { loadSnapshot } from "../../../../src/engine/state/load-snapshot.ts";
 import { END, type Plan, START } from "../../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
 import { toLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
