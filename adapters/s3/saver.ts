@@ -126,7 +126,7 @@ const defaultTimeoutMs = 5_000;
 export class S3Saver implements Saver {
   readonly kind = "s3";
   readonly shared = true;
-  /** Limits the deltas per checkpoint read. A page holds dozens of small deltas, but each large one costs a request. */
+  /** Limits the deltas read per channel. Small deltas share an S3 object, but each large one costs a request. */
   readonly piecesPerRead = 512;
   readonly #store: S3Store;
   readonly #members: Members;

@@ -60,7 +60,7 @@ function parse(text: string): unknown {
 export function parseQueryInteger(field: string, text: string | undefined): number | undefined {
   if (text === undefined) return undefined;
   if (/^\d{1,9}$/.test(text)) return Number(text);
-  throw invalid(field, `"${text.slice(0, 20)}" is not a whole number`);
+  throw invalid(field, `must be a whole number from 0 to 999999999, got "${text.slice(0, 20)}"`);
 }
 
 export function omitUndefined<T extends object>(fields: T): { [Key in keyof T]: Exclude<T[Key], undefined> } {

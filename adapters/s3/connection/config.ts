@@ -101,6 +101,6 @@ function decode(raw: string): string {
   try {
     return decodeURIComponent(raw);
   } catch {
-    throw invalid("url", "has a % that is not followed by two hexadecimal digits");
+    throw invalid("url", "has invalid percent-encoding; encode characters as UTF-8, and write a literal % as %25");
   }
 }

@@ -2,7 +2,7 @@
 
 // Threads.
 
-/** Joins `c`, the latest commit not yet reflected in thread row `t` (see `operations/threads.ts`). */
+/** Joins `c`, the latest commit not yet reflected in thread row `t` (see `operations/thread-row.ts`). */
 const joinLatestCommit = `
   LEFT JOIN agentmatic_checkpoints c ON c.id = (
     SELECT id FROM agentmatic_checkpoints WHERE thread = t.id AND seq > t.seq ORDER BY seq DESC LIMIT 1
