@@ -16,7 +16,7 @@ import {
 } from "../../src/langgraph-api/request/authorizer.ts";
 import type { LangGraphCors } from "../../src/langgraph-api/request/cors.ts";
 import { checkOutboundCall } from "../../src/residency/check-outbound-call.ts";
-import { regionHeader } from "../../src/residency/cross-zone/redacted-runs.ts";
+import { regionHeader } from "../../src/residency/cross-zone/redacted-runs-api.ts";
 import { normalizeContext } from "../../src/run/request/normalize-run-context.ts";
 import type { ContextOf } from "../../src/run/runs-api.ts";
 import { rethrowAsServiceError } from "../../src/run/store/transient-errors.ts";

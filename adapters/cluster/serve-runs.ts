@@ -7,7 +7,7 @@ import { type CorsOptions, withCors } from "../../src/http/cors.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";
 import { createRunsApp, type RunsAppOptions } from "../../src/http/run-routes.ts";
 import type { Ports } from "../../src/ports.ts";
-import { regionHeader } from "../../src/residency/cross-zone/redacted-runs.ts";
+import { regionHeader } from "../../src/residency/cross-zone/redacted-runs-api.ts";
 import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../src/rpc/runs/routes.ts";
 import type { RunsApi } from "../../src/run/runs-api.ts";

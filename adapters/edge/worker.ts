@@ -9,7 +9,7 @@ import { AgentmaticError, checkNames, type OptionNames } from "../../src/errors.
 import { toErrorResponse } from "../../src/http/error-response.ts";
 import { createOperationsApp, type Health } from "../../src/http/health-and-metrics-routes.ts";
 import { createRunsApp } from "../../src/http/run-routes.ts";
-import { regionHeader } from "../../src/residency/cross-zone/redacted-runs.ts";
+import { regionHeader } from "../../src/residency/cross-zone/redacted-runs-api.ts";
 import { detailsHeader, retryAfterHeader } from "../../src/rpc/conversion/errors.ts";
 import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../src/rpc/runs/routes.ts";

@@ -8,7 +8,7 @@ import { isObject } from "../run/request/validation.ts";
 import type { RunHandle } from "../run/runner-interface.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import type { ChatThread } from "./chat-thread.ts";
-import { type ChatConversation, lastTurn, messagesOf, splitTurns } from "./conversation-turns.ts";
+import { type ChatConversation, lastTurn, messagesOf, splitTurns } from "./split-chat-turns.ts";
 import type { Decision } from "./parse-chat-submission.ts";
 import { ChunkLog } from "./ui-chunk-log.ts";
 import { UIMessageWriter } from "./ui-message-writer.ts";

@@ -13,7 +13,7 @@ import type { RunHandle, Runner } from "../run/runner-interface.ts";
 import { liveRuns } from "../run/store/run-store-interface.ts";
 import { readActiveWaits } from "../waits/wait-status.ts";
 import { buildWakeRequest } from "../waits/wake-run.ts";
-import { type ChatConversation, messagesOf, messageWrites } from "./conversation-turns.ts";
+import { type ChatConversation, messagesOf, messageWrites } from "./split-chat-turns.ts";
 
 type ChatGraph = Pick<CompiledGraph, "plan" | "openThread">;
 

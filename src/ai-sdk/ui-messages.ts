@@ -1,7 +1,7 @@
 /** Converts a stored conversation to the AI SDK's `UIMessage` format. */
 import type { AgentMessage } from "../agent/messages.ts";
 import type { OpenInterrupt } from "../checkpoint/stored-interrupts.ts";
-import { type ChatConversation, splitTurns } from "./conversation-turns.ts";
+import { type ChatConversation, splitTurns } from "./split-chat-turns.ts";
 import {
   abandoned,
   approvalOf,

@@ -4,7 +4,7 @@
  */
 
 import type { RaftState } from "./raft-state.ts";
-import { sendAppend } from "./replication/append-entries.ts";
+import { sendAppend } from "./replication/leader-replication.ts";
 import type { ReplicaProgress } from "./replication/replica-progress.ts";
 import { type MemberId, none } from "./types.ts";
 

@@ -3,7 +3,7 @@
 import { payloadBytes } from "./log/entry-size.ts";
 import { applyChange, isJoint } from "./membership-change.ts";
 import type { RaftState } from "./raft-state.ts";
-import { append, broadcastAppend } from "./replication/append-entries.ts";
+import { append, broadcastAppend } from "./replication/leader-replication.ts";
 import { type ConfChange, none, type Proposal, type Refusal } from "./types.ts";
 
 export function acceptProposals(state: RaftState, proposals: readonly Proposal[]): Refusal | undefined {

@@ -12,7 +12,7 @@ import { type ResumeValues, toResumeValues } from "../engine/interrupts/resume-v
 import type { StateUpdateRequest } from "../engine/state/state-update-request.ts";
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
-import { redactRun } from "../residency/cross-zone/redacted-runs.ts";
+import { redactRun } from "../residency/cross-zone/redacted-runs-api.ts";
 import { pickDelivery } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";

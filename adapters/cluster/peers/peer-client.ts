@@ -2,7 +2,7 @@
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
-import { storeAccessSuffix, unknownRegion } from "../../../src/residency/cross-zone/redacted-runs.ts";
+import { storeAccessSuffix, unknownRegion } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { createRegionChecker, type RegionChecker } from "../../../src/residency/enforcement-points.ts";
 import { expandRule, intersectAllRules } from "../../../src/residency/rule.ts";
 import { ThreadRules } from "../../../src/residency/thread-rules.ts";

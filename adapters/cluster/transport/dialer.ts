@@ -3,7 +3,7 @@ import type { Interceptor, Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport, createGrpcWebTransport } from "@connectrpc/connect-node";
 import { invalid } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
-import { regionHeader, unknownRegion } from "../../../src/residency/cross-zone/redacted-runs.ts";
+import { regionHeader, unknownRegion } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { workerClient } from "../../../src/rpc/worker/client.ts";
 import type { Dialer, RemoteWorker } from "../../../src/run/worker-protocol-types.ts";
 import { bearerTokenInterceptor, headerInterceptor, type Token } from "../../host/auth/bearer-interceptor.ts";

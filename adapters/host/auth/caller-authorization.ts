@@ -8,7 +8,7 @@ import { writeOnlyRuns } from "../../../src/auth/write-only-runs.ts";
 import type { Saver, StoreIdentity } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ids } from "../../../src/ports.ts";
-import { redactedRuns, storeAccessSuffix } from "../../../src/residency/cross-zone/redacted-runs.ts";
+import { redactedRuns, storeAccessSuffix } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { filterRunsByRegion, type RuleLookup } from "../../../src/residency/cross-zone/region-filter.ts";
 import type { ResidencyRule } from "../../../src/run/record.ts";
 import type { RuledRuns, RunsApi } from "../../../src/run/runs-api.ts";

@@ -17,7 +17,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { type CorsOptions, createCorsPolicy } from "../../../src/http/cors.ts";
 import { toErrorResponse } from "../../../src/http/error-response.ts";
 import { type Logger, systemPorts } from "../../../src/ports.ts";
-import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs.ts";
+import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { toConnectError } from "../../../src/rpc/conversion/errors.ts";
 import { alwaysReady, healthRoutes, type Readiness } from "../../../src/rpc/health-service.ts";
 import { limitRequestValues } from "../../../src/rpc/json-value-count-limit.ts";
@@ -31,7 +31,7 @@ import {
 import { limitHttpBody, limitRpcBody } from "./body-quota-and-deadline.ts";
 import type { CallLimiter, LimitedCall, RequestListener } from "./call-limiter.ts";
 import { createFetchListener } from "./fetch-listener.ts";
-import { createLimitedGzip } from "./gzip-concurrency-limit.ts";
+import { createLimitedGzip } from "./gunzip-concurrency-limit.ts";
 
 export type Fetch = (request: Request) => Response | Promise<Response>;
 

@@ -1,7 +1,7 @@
 /** Linearizable reads without an entry in the log (ReadIndex, dissertation §6.4). */
 
 import type { RaftState } from "../raft-state.ts";
-import { broadcastHeartbeat } from "../replication/append-entries.ts";
+import { broadcastHeartbeat } from "../replication/leader-replication.ts";
 import type { ConfirmedRead, Read } from "./pending-reads.ts";
 
 /** Handles a read request on the leader. Returns false if too many reads are pending. */

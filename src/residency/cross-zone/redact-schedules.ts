@@ -3,7 +3,7 @@ import { normalizeContext } from "../../run/request/normalize-run-context.ts";
 import type { ScheduleView } from "../../run/runs-api.ts";
 import { isInfrastructureError } from "../../run/store/transient-errors.ts";
 import type { ResidencyEnforcer } from "../residency-enforcer.ts";
-import { redactSchedule } from "./redacted-runs.ts";
+import { redactSchedule } from "./redacted-runs-api.ts";
 
 type ScheduleRules = Pick<ResidencyEnforcer, "read" | "threadRule"> & Partial<Pick<ResidencyEnforcer, "graphRule">>;
 type AllowsReader = (rule: ResidencyRule | undefined) => boolean;

@@ -9,7 +9,7 @@ import { dataApiOf, interceptDataCalls } from "../../run/thread-search-and-store
 import { checkEachEvent } from "../check-each-event.ts";
 import { allowsRegion } from "../rule.ts";
 import { redactSchedules } from "./redact-schedules.ts";
-import { redactedRuns, redactFrame, redactResult, redactRun } from "./redacted-runs.ts";
+import { redactedRuns, redactFrame, redactResult, redactRun } from "./redacted-runs-api.ts";
 
 /** The `ResidencyEnforcer` methods that the filter uses. */
 export interface RuleLookup {

@@ -8,7 +8,7 @@ import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { wakeRunId } from "../../waits/wake-run.ts";
 import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
-import { heldWebhookPrefix } from "./expire-wait-documents.ts";
+import { heldWebhookPrefix } from "./delete-orphaned-signals-and-webhooks.ts";
 import { claimIdsOf, loadDeletableClaims } from "./hosted-graph-history.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { withoutRefresh } from "./ttl-refreshing-saver.ts";

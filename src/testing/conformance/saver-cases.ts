@@ -10,7 +10,7 @@ import { valueCases } from "./cases/channel-values.ts";
 import { claimCases } from "./cases/claims.ts";
 import { commitCases } from "./cases/commits.ts";
 import { documentCases } from "./cases/documents.ts";
-import { historyCases } from "./cases/history.ts";
+import { historyCases } from "./cases/history-maintenance.ts";
 import { writeCases } from "./cases/pending-writes.ts";
 import { raceCases } from "./cases/races.ts";
 import { admissionCases } from "./cases/run-admission.ts";

@@ -15,7 +15,7 @@ import {
   START,
   StateGraph,
 } from "../../../src/mod.ts";
-import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs.ts";
+import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import type { RunsApi } from "../../../src/run/runs-api.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { collect } from "../../support/collect.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
-import { redactRun } from "../../../src/residency/cross-zone/redacted-runs.ts";
+import { redactRun } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { flattenCauses, originOf, runErrorValue, serializeCause } from "../../../src/run/error-cause.ts";
 import type { RunView } from "../../../src/run/runs-api.ts";
 

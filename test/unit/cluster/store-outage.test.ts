@@ -11,7 +11,7 @@ import { eventStream } from "../../../src/http/server-sent-events.ts";
 import { Annotation, END, encodeValue, START, StateGraph } from "../../../src/mod.ts";
 import { claimStore } from "../../../src/peer/membership/bind-store-to-cluster.ts";
 import { type Ids, systemPorts } from "../../../src/ports.ts";
-import { redactedRuns } from "../../../src/residency/cross-zone/redacted-runs.ts";
+import { redactedRuns } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import type { JoinFrame, RunsApi } from "../../../src/run/runs-api.ts";
 import type { DataMethod } from "../../../src/run/thread-search-and-store-api.ts";
 import type { WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";

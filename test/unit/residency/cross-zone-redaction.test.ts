@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { RegionBoundary } from "../../../adapters/host/auth/caller-authorization.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
-import { storeAccessSuffix } from "../../../src/residency/cross-zone/redacted-runs.ts";
+import { storeAccessSuffix } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { RegionalSaver } from "../../../src/savers/regional-saver.ts";
 
 const eu = { zone: "eu", region: "eu-west-1" };

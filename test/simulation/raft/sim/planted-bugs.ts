@@ -79,7 +79,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "only current-term entries commit by replica count",
     changes: [
       {
-        file: "src/raft/replication/append-entries.ts",
+        file: "src/raft/replication/leader-replication.ts",
         from: " || log.term(index) !== term) return false;",
         to: ") return false;",
       },
@@ -129,7 +129,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "a heartbeat commits only up to the match index",
     changes: [
       {
-        file: "src/raft/replication/append-entries.ts",
+        file: "src/raft/replication/leader-replication.ts",
         from: "const commit = Math.min(match, state.log.commit);",
         to: "const commit = state.log.commit;",
       },
@@ -189,7 +189,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "learners do not count towards a quorum",
     changes: [
       {
-        file: "src/raft/replication/append-entries.ts",
+        file: "src/raft/replication/leader-replication.ts",
         from: "quorumValue(conf, (id)",
         to: "quorumValue({ ...conf, voters: [...conf.voters, ...conf.learners] }, (id)",
       },
@@ -250,7 +250,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "new members learn the initial membership",
     changes: [
       {
-        file: "src/raft/replication/append-entries.ts",
+        file: "src/raft/replication/leader-replication.ts",
         from: "if (prevTerm === undefined) return",
         to: "if (prevTerm === undefined && prevIndex > 0) return",
       },
