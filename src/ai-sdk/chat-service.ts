@@ -2,8 +2,8 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import { removeMessage } from "../graph/state/messages-channel.ts";
 import { Answer, type AnswerOptions } from "./assistant-answer-stream.ts";
 import type { ChatThread } from "./chat-thread.ts";
-import { type ChatConversation, lastTurn } from "./split-chat-turns.ts";
 import { answerTo, type MessageSubmission, parseSubmission, type ResumeSubmission } from "./parse-chat-submission.ts";
+import { type ChatConversation, lastTurn } from "./split-chat-turns.ts";
 import { toUIMessages, type UIMessage } from "./ui-messages.ts";
 
 interface ChatServiceOptions extends AnswerOptions {

@@ -4,7 +4,13 @@ import { abortTransfer, continueTransfer } from "./leadership-transfer.ts";
 import { tallyVotes } from "./quorum.ts";
 import type { RaftState } from "./raft-state.ts";
 import { completeReads, releaseReads } from "./reads/read-index.ts";
-import { append, broadcastAppend, broadcastHeartbeat, maybeCommit, sendAppend } from "./replication/leader-replication.ts";
+import {
+  append,
+  broadcastAppend,
+  broadcastHeartbeat,
+  maybeCommit,
+  sendAppend,
+} from "./replication/leader-replication.ts";
 import type { ReplicaProgress } from "./replication/replica-progress.ts";
 import { type ConfState, type Message, none } from "./types.ts";
 
