@@ -15,6 +15,8 @@ const entries = [
   "bin/agentmatic-import.ts",
   "adapters/host/liveness/liveness-thread.ts",
   "src/mod.ts",
+  // Otherwise this is inlined into the CLI, and the chunk that imports it deadlocks on the CLI's top-level await.
+  "src/savers/retention/erasure.ts",
   "test/fixtures/graphs.ts",
   "test/e2e/cluster/graphs.ts",
   "test/e2e/cluster/langgraph-graphs.ts",
@@ -82,8 +84,6 @@ async function build(dir: string): Promise<void> {
     cwd: root,
     input: Object.fromEntries(entries.map((file) => [file.replace(/\.ts$/, ""), file])),
     platform: "node",
-    // Merging shared code into a command would make other chunks import it, and deadlock on its top-level await.
-    experimental: { chunkOptimization: false },
     external: ["bun:sqlite", "jiti", /^@langchain\//, /^@aws-sdk\//],
     // adapters/host/package-info.ts expects shared chunks two levels below the root.
     output: { dir, chunkFileNames: "src/shared/[name]-[hash].js", keepNames: true },
