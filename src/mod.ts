@@ -34,7 +34,7 @@ export {
   tool,
 } from "./agent/tools/tool.ts";
 export { ToolOutput } from "./agent/tools/tool-output-classes.ts";
-export type { ToolSet } from "./agent/tools/tool-set.ts";
+export type { ToolSet } from "./agent/tools/read-tool-set.ts";
 export type { Price, Usage } from "./agent/usage/usage-and-budget.ts";
 export {
   type ClusterBinding,
@@ -52,7 +52,7 @@ export { decodeValue, encodeValue } from "./checkpoint/codec/state-codec.ts";
 export { MemorySaver, type MemorySaverOptions } from "./checkpoint/memory/memory-saver.ts";
 export { MemoryStore } from "./checkpoint/memory/memory-store.ts";
 export type * from "./checkpoint/saver.ts";
-export type { OpenInterrupt } from "./checkpoint/stored-interrupts.ts";
+export type { OpenInterrupt } from "./checkpoint/read-interrupts-and-resumes.ts";
 export { AgentmaticError, type ErrorCause, type ErrorCode, errorCodes } from "./errors.ts";
 export {
   type Entrypoint,
@@ -92,7 +92,7 @@ export {
 } from "./graph/nodes/node-context.ts";
 export type { AddNodes, CheckedEdges, NodeNames, WithNodes } from "./graph/nodes/node-name-types.ts";
 export type { Node, NodeOptions, NodeReturn, Path } from "./graph/nodes/node-options.ts";
-export type { TaskOptions } from "./graph/nodes/task-options.ts";
+export type { TaskOptions } from "./graph/nodes/durable-task-options.ts";
 export type { JsonSchema, StandardIssue, StandardResult, StandardSchema } from "./graph/standard-schema.ts";
 export { Annotation, type Channel, type ChannelSpec, type StateOf, type UpdateFor } from "./graph/state/channels.ts";
 export {
@@ -116,7 +116,7 @@ export {
   topic,
   untracked,
 } from "./graph/state/specialized-channels.ts";
-export type { GraphOptions, PartInit, SpecOf, StateInit } from "./graph/state/state-definition.ts";
+export type { GraphOptions, PartInit, SpecOf, StateInit } from "./graph/state/parse-state-definition.ts";
 export { MessagesValue, ReducedValue, StateSchema, UntrackedValue } from "./graph/state/state-schema.ts";
 export { type Cache, type CachePolicy, InMemoryCache, type InMemoryCacheOptions } from "./policy/cache.ts";
 export {

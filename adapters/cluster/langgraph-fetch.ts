@@ -1,10 +1,10 @@
 /** Serves a coordinator's runs through the API of LangGraph's Agent Server. */
 import type { Access, Action } from "../../src/auth/grant.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
-import { withBasePath } from "../../src/http/base-path.ts";
+import { withBasePath } from "../../src/http/strip-base-path.ts";
 import { type CorsOptions, withCors } from "../../src/http/cors.ts";
 import { createLangGraphApp, type RouteGroup } from "../../src/langgraph-api/app.ts";
-import { indexGraphs, type ServedGraph } from "../../src/langgraph-api/graphs/served-graph.ts";
+import { indexGraphs, type ServedGraph } from "../../src/langgraph-api/graphs/served-graph-inspector.ts";
 import { RecordStore } from "../../src/langgraph-api/record-store.ts";
 import type { CallerScope } from "../../src/langgraph-api/request/api-call-context.ts";
 import {

@@ -1,6 +1,6 @@
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import type { Ports } from "../../src/ports.ts";
-import type { RuleLookup } from "../../src/residency/cross-zone/region-filter.ts";
+import type { RuleLookup } from "../../src/residency/cross-zone/filter-runs-by-region.ts";
 import type { RuledRuns, RunsApi } from "../../src/run/runs-api.ts";
 
 /** The parts of a `Coordinator` that the runs server needs. */

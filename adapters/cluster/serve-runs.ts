@@ -2,7 +2,7 @@
 
 import { type Access, requiredActions } from "../../src/auth/grant.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
-import { withBasePath } from "../../src/http/base-path.ts";
+import { withBasePath } from "../../src/http/strip-base-path.ts";
 import { type CorsOptions, withCors } from "../../src/http/cors.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";
 import { createRunsApp, type RunsAppOptions } from "../../src/http/run-routes.ts";

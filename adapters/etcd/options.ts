@@ -1,7 +1,7 @@
 /** Options of the etcd backend and their validation. */
 import { invalid } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
-import { checkMs } from "../../src/run/request/validation.ts";
+import { checkMs } from "../../src/run/request/field-validators.ts";
 
 export const defaultLeaseMs = 3_000;
 

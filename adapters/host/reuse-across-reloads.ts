@@ -2,7 +2,7 @@
  * A development server evaluates the application's modules again on every save, and never closes what the previous
  * version opened. There, savers and cluster configs with equal options are one instance, so connections do not pile up.
  */
-import { isPlainObject } from "../../src/run/request/validation.ts";
+import { isPlainObject } from "../../src/run/request/field-validators.ts";
 import { environment } from "./config/environment.ts";
 
 interface SharedInstance {

@@ -24,7 +24,7 @@ import {
 } from "../../src/checkpoint/saver.ts";
 import type { SearchIndex } from "../../src/checkpoint/search-index-interface.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/store-region.ts";
+import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { AgentmaticError, checkNames } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
 import type { RunRecord, RunState } from "../../src/run/record.ts";
@@ -39,7 +39,7 @@ import { environment } from "../host/config/environment.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { BatchedCommit, checkClaimer, checkWrite } from "./batching/parameters.ts";
 import { createWriteBatchers, failedCommit, maxQueued, type WriteBatchers } from "./batching/write-batchers.ts";
-import { Client, responseMarginMs } from "./connection/client.ts";
+import { Client, responseMarginMs } from "./connection/retrying-client.ts";
 import { driverOptions } from "./connection/driver-options.ts";
 import type { NotificationListener } from "./connection/notification-listener.ts";
 import { parseUrl, urlFromEnv } from "./connection/url.ts";

@@ -1,11 +1,11 @@
 /** Sets up the schema and verifies the store's identity before any read or write. */
 
 import type { StoreIdentity } from "../../src/checkpoint/saver.ts";
-import { checkStoredRegion } from "../../src/checkpoint/store-region.ts";
+import { checkStoredRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids, Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
-import type { Client, Parameter, StatementOptions } from "./connection/client.ts";
+import type { Client, Parameter, StatementOptions } from "./connection/retrying-client.ts";
 import { toStoreError } from "./errors.ts";
 import { setupSearch } from "./operations/search-setup.ts";
 import { format, setupStatement } from "./sql/migrations.ts";

@@ -21,7 +21,7 @@ import type {
   WriteResult,
 } from "../../src/checkpoint/saver.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/store-region.ts";
+import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { invalid, type OptionNames } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import type { RunRecord, RunState } from "../../src/run/record.ts";

@@ -26,7 +26,7 @@ import {
 } from "../../src/checkpoint/saver.ts";
 import { checkSizes } from "../../src/checkpoint/size-limits.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/store-region.ts";
+import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import type { RunRecord, RunState } from "../../src/run/record.ts";

@@ -29,7 +29,7 @@ import {
 } from "../../src/checkpoint/saver.ts";
 import type { SearchIndex } from "../../src/checkpoint/search-index-interface.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/store-region.ts";
+import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import { checkStoreRegion } from "../../src/residency/enforcement-points.ts";

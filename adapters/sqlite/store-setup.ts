@@ -1,7 +1,7 @@
 /** Sets up the database and verifies its identity: ID, zone, region and format. */
 
 import type { StoreIdentity } from "../../src/checkpoint/saver.ts";
-import { checkStoredRegion } from "../../src/checkpoint/store-region.ts";
+import { checkStoredRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { SqliteConnection, SqliteSession } from "./connection/connection.ts";

@@ -8,7 +8,7 @@ import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
 import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers.ts";
 import { openStore } from "../../adapters/host/config/store-url.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
-import { parseRegion } from "../../src/checkpoint/store-region.ts";
+import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { AuditEntry } from "../../src/residency/audit/audit-record.ts";
 import { type AuditFinding, auditRun, auditRuns, pruneAuditRecords } from "../../src/residency/audit/audit-runs.ts";

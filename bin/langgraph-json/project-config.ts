@@ -2,7 +2,7 @@
 import { dirname, resolve } from "node:path";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import { isObject } from "../../src/run/request/validation.ts";
+import { isObject } from "../../src/run/request/field-validators.ts";
 import { findUnsupportedKeys, routeGroups, type UnsupportedKey } from "./unsupported-keys.ts";
 
 type Section = Readonly<Record<string, unknown>>;

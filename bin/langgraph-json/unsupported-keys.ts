@@ -1,5 +1,5 @@
 /** Finds the keys of langgraph.json that have no effect here, and decides which of them are safe to ignore. */
-import { isObject } from "../../src/run/request/validation.ts";
+import { isObject } from "../../src/run/request/field-validators.ts";
 
 export interface UnsupportedKey {
   readonly key: string;

@@ -3,7 +3,7 @@ import { resolveLocalRegion } from "../../adapters/host/auth/certificate-region.
 import { environment } from "../../adapters/host/config/environment.ts";
 import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
 import type { Runtime, Signal } from "../../adapters/host/create-runtime.ts";
-import { staggerLimit, watchMemory } from "../../adapters/host/liveness/memory-limit.ts";
+import { staggerLimit, watchMemory } from "../../adapters/host/liveness/watch-memory-usage.ts";
 import { handleUncaughtErrors } from "../../adapters/host/liveness/uncaught-errors.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { formatAddress } from "../../adapters/host/network/address.ts";

@@ -14,7 +14,7 @@ import { maxUnreadBytes } from "../../src/run/events/run-event.ts";
 import { maxIdBytes } from "../../src/run/ids.ts";
 import { historyMax } from "../../src/run/record.ts";
 import { maxInputValues } from "../../src/run/request/input-limits.ts";
-import { defaultMaxAttempts, maxSettingsBytes } from "../../src/run/request/run-spec.ts";
+import { defaultMaxAttempts, maxSettingsBytes } from "../../src/run/request/build-run-spec.ts";
 import { maxKeys } from "../../src/savers/encryption/key-ring.ts";
 import { defaultPageSize, maxPageSize } from "../../src/service/operations/list-runs.ts";
 import { maxNamespaceDepth } from "../../src/store/item-record.ts";

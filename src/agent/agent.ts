@@ -39,7 +39,7 @@ import {
   type ReactAgentOptions,
 } from "./react-agent.ts";
 import { checkRegionName } from "./tools/tool.ts";
-import { readToolSet, type ToolSet } from "./tools/tool-set.ts";
+import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { checkBudgetOption, checkPrice, type Price } from "./usage/usage-and-budget.ts";
 
 type Saver = Exclude<NonNullable<StateGraphCompileOptions["checkpointer"]>, boolean>;

@@ -1,5 +1,5 @@
 /** Renders messages as plain-text transcript entries. */
-import { isObject } from "../run/request/validation.ts";
+import { isObject } from "../run/request/field-validators.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
 

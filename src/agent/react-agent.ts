@@ -21,7 +21,7 @@ import { createStructuredOutput } from "./model/structured-output.ts";
 import { withToolManifest } from "./tools/enforce-caller-approvals.ts";
 import { planToolCalls } from "./tools/plan-tool-call-tasks.ts";
 import { runToolCall, type ToolCall } from "./tools/run-tool-call.ts";
-import { readToolSet, type ToolSet } from "./tools/tool-set.ts";
+import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { type Usage, usageChannel } from "./usage/usage-and-budget.ts";
 
 /** Options for `createReactAgent`. */

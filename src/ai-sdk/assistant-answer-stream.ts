@@ -4,7 +4,7 @@ import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { MessageChunk } from "../run/events/message-chunk-type.ts";
 import type { RunEvent } from "../run/events/run-event.ts";
-import { isObject } from "../run/request/validation.ts";
+import { isObject } from "../run/request/field-validators.ts";
 import type { RunHandle } from "../run/runner-interface.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import type { ChatThread } from "./chat-thread.ts";

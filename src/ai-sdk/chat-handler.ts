@@ -2,7 +2,7 @@ import { AgentmaticError, checkNames, invalid, type OptionNames } from "../error
 import { type CorsOptions, type FetchHandler, withCors } from "../http/cors.ts";
 import { toErrorResponse } from "../http/error-response.ts";
 import { checkId } from "../run/ids.ts";
-import { checkCount, isObject, isPlainObject } from "../run/request/validation.ts";
+import { checkCount, isObject, isPlainObject } from "../run/request/field-validators.ts";
 import { type ChatAction, type ChatRequest, readChatRequest } from "./chat-request.ts";
 import { ChatService } from "./chat-service.ts";
 import { type ChatAgent, type ChatConfig, ChatThread, configNames, graphOf } from "./chat-thread.ts";

@@ -11,8 +11,8 @@ import { graphRefOf } from "../run/graph-version.ts";
 import type { RunRecord } from "../run/record.ts";
 import type { RunHandle, Runner } from "../run/runner-interface.ts";
 import { liveRuns } from "../run/store/run-store-interface.ts";
-import { readActiveWaits } from "../waits/wait-status.ts";
-import { buildWakeRequest } from "../waits/wake-run.ts";
+import { readActiveWaits } from "../waits/read-wait-status.ts";
+import { buildWakeRequest } from "../waits/wake-run-request.ts";
 import { type ChatConversation, messagesOf, messageWrites } from "./split-chat-turns.ts";
 
 type ChatGraph = Pick<CompiledGraph, "plan" | "openThread">;

@@ -1,6 +1,6 @@
 import type { AgentMessage } from "../agent/messages.ts";
-import type { OpenInterrupt } from "../checkpoint/stored-interrupts.ts";
-import { isObject } from "../run/request/validation.ts";
+import type { OpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
+import { isObject } from "../run/request/field-validators.ts";
 
 /** A chat as the store has it. */
 export interface ChatConversation {

@@ -1,5 +1,5 @@
 import type { AgentMessage } from "../agent/messages.ts";
-import type { OpenInterrupt } from "../checkpoint/stored-interrupts.ts";
+import type { OpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
 import type { MessageChunk } from "../run/events/message-chunk-type.ts";
 import type { Decision } from "./parse-chat-submission.ts";
 import type { UIChunk } from "./ui-chunk-log.ts";

@@ -1,6 +1,6 @@
 /** Continues a compiled graph's waiting runs: for a caller of `invoke` or `stream`, or in the background. */
 import type { Saver } from "../checkpoint/saver.ts";
-import { endInterrupts } from "../checkpoint/stored-interrupts.ts";
+import { endInterrupts } from "../checkpoint/read-interrupts-and-resumes.ts";
 import { AgentmaticError } from "../errors.ts";
 import { type Ports, sleep } from "../ports.ts";
 import type { EventKind } from "../run/events/run-event.ts";
@@ -13,8 +13,8 @@ import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
 import { earliestWakeMs } from "../waits/pending-waits.ts";
 import { type OutgoingSignal, sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler, virtualPollIntervalMs } from "../waits/timer-scheduler.ts";
-import { readWaitStatus, type WaitStatus } from "../waits/wait-status.ts";
-import { buildWakeRequest } from "../waits/wake-run.ts";
+import { readWaitStatus, type WaitStatus } from "../waits/read-wait-status.ts";
+import { buildWakeRequest } from "../waits/wake-run-request.ts";
 import type { InvokeConfig } from "./invoke-config.ts";
 
 export interface GraphWaitsOptions {

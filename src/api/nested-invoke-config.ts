@@ -11,7 +11,7 @@ import {
   type SubgraphCallSettings,
 } from "../graph/nodes/node-context.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
-import { checkCount, checkObject, checkSignal } from "../run/request/validation.ts";
+import { checkCount, checkObject, checkSignal } from "../run/request/field-validators.ts";
 import {
   type CheckpointSelector,
   checkOptions,

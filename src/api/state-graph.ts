@@ -14,7 +14,7 @@ import type {
   PartInit,
   SpecOf,
   StateInit,
-} from "../graph/state/state-definition.ts";
+} from "../graph/state/parse-state-definition.ts";
 import type { Ports } from "../ports.ts";
 import type { ZoneTable } from "../residency/zones.ts";
 import { type ClusterBinding, CompiledGraph } from "./compiled-graph.ts";

@@ -8,7 +8,7 @@ import {
   pendingInterrupts,
   readInterrupts,
   toOpenInterrupt,
-} from "../checkpoint/stored-interrupts.ts";
+} from "../checkpoint/read-interrupts-and-resumes.ts";
 import { formatTaskResult } from "../engine/events/stream-events.ts";
 import { blankSnapshot, visibleOutput } from "../engine/state/in-memory-snapshot.ts";
 import { loadSnapshot } from "../engine/state/load-snapshot.ts";

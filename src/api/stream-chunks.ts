@@ -2,7 +2,7 @@
 
 import type { CheckpointEventData } from "../checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
-import type { OpenInterrupt } from "../checkpoint/stored-interrupts.ts";
+import type { OpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
 import { visibleOutput } from "../engine/state/in-memory-snapshot.ts";
 import { findPlanByNamespace } from "../engine/subgraphs/namespaces.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
@@ -10,7 +10,7 @@ import { END, INTERRUPT, type Plan } from "../graph/execution-plan.ts";
 import type { Clock, Logger } from "../ports.ts";
 import { UpdateDeduplicator } from "../run/events/early-task-updates.ts";
 import { type EventKind, eventKinds, isNotice, type NoticeKind, type RunEvent } from "../run/events/run-event.ts";
-import { isObject } from "../run/request/validation.ts";
+import { isObject } from "../run/request/field-validators.ts";
 import type { InvokeConfig } from "./invoke-config.ts";
 import { checkpointConfig, scheduledTaskSnapshots } from "./state-snapshot.ts";
 

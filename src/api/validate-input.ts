@@ -5,7 +5,7 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import { type Command, isCommand, isSend, plainUpdate } from "../graph/command.ts";
 import { END, type Plan, START } from "../graph/execution-plan.ts";
 import { finalWrites } from "../graph/nodes/entrypoint-result.ts";
-import { isPlainObject } from "../run/request/validation.ts";
+import { isPlainObject } from "../run/request/field-validators.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import type { CheckpointSelector } from "./invoke-config.ts";
 

@@ -3,7 +3,7 @@
  * a pruned commit. That commit becomes "hollow": it loses its checkpoint but keeps the referenced values.
  */
 import { AgentmaticError, invalid } from "../errors.ts";
-import type { ChangedValues } from "./codec/packed-values.ts";
+import type { ChangedValues } from "./codec/channel-values-blob.ts";
 import type { EncodedValues, NewCheckpoint, PruneRequest } from "./saver.ts";
 
 /** The commit metadata needed to plan a prune. */

@@ -19,8 +19,8 @@ import { admitRun } from "../run/lifecycle/multitask-strategies.ts";
 import { end as endState, requestCancel } from "../run/lifecycle/state-transitions.ts";
 import { anyone, isTerminal, keyOf, logNames, type RunRecord, type RunSpec } from "../run/record.ts";
 import { checkValueCount } from "../run/request/input-limits.ts";
-import { makeSpec } from "../run/request/run-spec.ts";
-import { checkContext, checkMs } from "../run/request/validation.ts";
+import { makeSpec } from "../run/request/build-run-spec.ts";
+import { checkContext, checkMs } from "../run/request/field-validators.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
 import type { RunWait } from "../run/runs-api.ts";
 import type { GraphCatalog } from "../run/store/graph-version-catalog.ts";
@@ -37,7 +37,7 @@ import { type AcceptedRun, type CoordinatorOptions, defaultHeartbeatTimeoutMs, d
 import { explainWait } from "./queue/explain-wait.ts";
 import { checkQueue, defaultMaxQueued, limitsForKey, type QueueOptions } from "./queue/limits.ts";
 import { ActivityHistory } from "./throughput-history.ts";
-import { misconfigurationError } from "./workers/connection-problems.ts";
+import { misconfigurationError } from "./workers/explain-connection-errors.ts";
 import { Fleet } from "./workers/fleet.ts";
 import type { WorkerLink } from "./workers/worker-link.ts";
 

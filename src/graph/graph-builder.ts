@@ -32,7 +32,7 @@ import {
   parseStateSubset,
   type SpecOf,
   type StateInit,
-} from "./state/state-definition.ts";
+} from "./state/parse-state-definition.ts";
 
 /** A node function, or a subgraph that shares the channels whose names match the parent's. */
 type Runnable<S extends ChannelSpec, Context> = Node<S, StateOf<S>, Context> | Nestable;

@@ -1,5 +1,5 @@
 /** Implements `format=compact`, in which a message's IDs and metadata are sent with its first token only. */
-import { isObject } from "../run/request/validation.ts";
+import { isObject } from "../run/request/field-validators.ts";
 import type { JoinedEvent } from "../run/runs-api.ts";
 
 export class MessageChunkCompactor {

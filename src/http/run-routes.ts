@@ -13,7 +13,7 @@ import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import { rejectIdentityKeys } from "../run/request/reject-identity-keys.ts";
 import type { RunSettings } from "../run/request/run-settings.ts";
 import { traceOf } from "../run/request/trace-context.ts";
-import { checkOneOf } from "../run/request/validation.ts";
+import { checkOneOf } from "../run/request/field-validators.ts";
 import type {
   ContextOf,
   ForkRequest,

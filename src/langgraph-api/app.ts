@@ -4,7 +4,7 @@ import { bodyLimit } from "hono/body-limit";
 import type { Action } from "../auth/grant.ts";
 import type { CorsOptions } from "../http/cors.ts";
 import { inputTooLarge } from "../run/request/input-limits.ts";
-import { checkOneOf } from "../run/request/validation.ts";
+import { checkOneOf } from "../run/request/field-validators.ts";
 import { assistantRoutes } from "./assistants/assistant-routes.ts";
 import { cronRoutes } from "./cron-routes.ts";
 import { type ApiCall, type ApiEnv, type CallerScope, notFound } from "./request/api-call-context.ts";

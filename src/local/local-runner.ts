@@ -21,7 +21,7 @@ import { StallDetector } from "../run/lifecycle/heartbeat-stall-detector.ts";
 import { admitRun, listRunsToCancel } from "../run/lifecycle/multitask-strategies.ts";
 import { deadState, end as endState, handOff, isPoison, requestCancel } from "../run/lifecycle/state-transitions.ts";
 import { currentGraph, isTerminal, type ResidencyRule, type RunRecord, type RunState } from "../run/record.ts";
-import { makeSpec } from "../run/request/run-spec.ts";
+import { makeSpec } from "../run/request/build-run-spec.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
 import { annotateAcceptedError, annotateAdmissionError, isInfrastructureError } from "../run/store/transient-errors.ts";

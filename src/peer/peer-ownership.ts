@@ -2,9 +2,9 @@
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Logger } from "../ports.ts";
 import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../run/peer-ownership-interface.ts";
-import type { ConsensusHealth } from "./consensus-health.ts";
+import type { ConsensusHealth } from "./consensus-outage-tracker.ts";
 import type { Proposer } from "./proposer.ts";
-import type { OwnershipCommand } from "./state/commands.ts";
+import type { OwnershipCommand } from "./state/ownership-commands.ts";
 import type { BatchOutcome, CommandResult } from "./state/ownership-state.ts";
 
 const leaveTimeoutMs = 1500;

@@ -4,7 +4,7 @@ import type { Ports } from "../ports.ts";
 import { type MemberId, none } from "../raft/types.ts";
 import type { Ownership } from "../run/peer-ownership-interface.ts";
 import type { PeerLoad, PeerMember, PeerStatus, RemoveOptions } from "./admin-api.ts";
-import { ConsensusHealth } from "./consensus-health.ts";
+import { ConsensusHealth } from "./consensus-outage-tracker.ts";
 import { DiskLog, type LogSizes, type RecoveredLog } from "./log/disk-log.ts";
 import type { DataDirectory } from "./log/file-system-interface.ts";
 import { type ClaimStoreOptions, claimStore } from "./membership/bind-store-to-cluster.ts";

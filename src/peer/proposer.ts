@@ -5,7 +5,7 @@
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import type { MemberId, Refusal } from "../raft/types.ts";
-import { type Batch, encodeBatch, type OwnershipCommand } from "./state/commands.ts";
+import { type Batch, encodeBatch, type OwnershipCommand } from "./state/ownership-commands.ts";
 import type { BatchOutcome, CommandResult } from "./state/ownership-state.ts";
 
 export interface ProposerOptions {

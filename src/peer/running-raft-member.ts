@@ -4,7 +4,7 @@ import type { Ports } from "../ports.ts";
 import { type MemberId, none, type SoftState } from "../raft/types.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../util/backoff.ts";
 import type { PeerLoad } from "./admin-api.ts";
-import type { ConsensusHealth } from "./consensus-health.ts";
+import type { ConsensusHealth } from "./consensus-outage-tracker.ts";
 import type { DiskLog, RecoveredLog } from "./log/disk-log.ts";
 import { FailureDetector } from "./membership/failure-detector.ts";
 import type { JoinGuard } from "./membership/join-guard.ts";

@@ -10,7 +10,7 @@ import { AuditWriter, type AuditWriterStore } from "./audit/audit-writer.ts";
 import type { RegionChecker } from "./enforcement-points.ts";
 import { allowsRegion, expandRule, intersectAllRules, intersectRules, narrowRule } from "./rule.ts";
 import { StoreLocator } from "./store-locator.ts";
-import { ThreadRules } from "./thread-rules.ts";
+import { ThreadRules } from "./thread-rule-store.ts";
 import type { Zones } from "./zones.ts";
 
 export interface ResidencyEnforcerOptions {

@@ -3,7 +3,7 @@
  * I.371, annex A).
  */
 import { checkNames, invalid, type OptionNames } from "../errors.ts";
-import { checkCount, isObject } from "./request/validation.ts";
+import { checkCount, isObject } from "./request/field-validators.ts";
 
 export interface RateLimit {
   readonly perMinute: number;

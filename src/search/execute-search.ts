@@ -11,7 +11,7 @@ import {
 import { invalid } from "../errors.ts";
 import { checkId, zoned, zoneOf } from "../run/ids.ts";
 import { checkMetadata, metadataTerms } from "../run/request/metadata.ts";
-import { checkCount, checkLength, checkOneOf } from "../run/request/validation.ts";
+import { checkCount, checkLength, checkOneOf } from "../run/request/field-validators.ts";
 import type { SearchRequest } from "../run/thread-search-and-store-api.ts";
 import { scanningIndex } from "./scanning-index.ts";
 

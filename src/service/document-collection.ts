@@ -1,7 +1,7 @@
 /** A collection of JSON values in the document store, versioned for compare-and-set updates. */
 import { AgentmaticError } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import { isObject } from "../run/request/validation.ts";
+import { isObject } from "../run/request/field-validators.ts";
 import {
   type DocumentStore,
   damagedDocument,

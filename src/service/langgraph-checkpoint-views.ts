@@ -14,8 +14,8 @@ import { decodeNamespace } from "../checkpoint/langgraph/namespace-encoding.ts";
 import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import { decodeValues } from "../checkpoint/load-run-result.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
-import { pendingInterrupts, readInterrupts } from "../checkpoint/stored-interrupts.ts";
-import { isObject } from "../run/request/validation.ts";
+import { pendingInterrupts, readInterrupts } from "../checkpoint/read-interrupts-and-resumes.ts";
+import { isObject } from "../run/request/field-validators.ts";
 import type { TaskView, ThreadState } from "../run/runs-api.ts";
 import { interruptView, stateToJson, threadState } from "./response-views.ts";
 

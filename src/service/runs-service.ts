@@ -19,7 +19,7 @@ import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.
 import { currentGraph, isTerminal, type RunRecord } from "../run/record.ts";
 import { normalizeContext } from "../run/request/normalize-run-context.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
-import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/validation.ts";
+import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/field-validators.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import type {
   CheckpointRef,
@@ -68,12 +68,12 @@ import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.t
 import { listThreadIds } from "./operations/list-thread-ids.ts";
 import { readThreadHistory, readThreadState } from "./operations/read-thread-state.ts";
 import { resolveGraph } from "./operations/resolve-graph-version.ts";
-import { prepareRetry } from "./operations/retry-run.ts";
+import { prepareRetry } from "./operations/prepare-retry-request.ts";
 import { checkEncoded } from "./operations/validate-encoded-run.ts";
 import { runResult, runView, withOutcome } from "./response-views.ts";
 import { Schedules } from "./schedules.ts";
 import { DataService } from "./thread-search-and-store-service.ts";
-import { WaitingRuns } from "./waiting-runs.ts";
+import { WaitingRuns } from "./waiting-run-operations.ts";
 import { type WebhookNetwork, type WebhookSettings, Webhooks } from "./webhooks/webhooks.ts";
 
 const cleanupIntervalMs = 60 * 60 * 1000;

@@ -9,7 +9,7 @@ import type { Ports } from "../ports.ts";
 import { checkId, zoneOf } from "../run/ids.ts";
 import { isResidencyShorthand } from "../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun, scheduledRunId } from "../run/request/normalize-scheduled-run.ts";
-import { checkContext, checkCount } from "../run/request/validation.ts";
+import { checkContext, checkCount } from "../run/request/field-validators.ts";
 import type { RunsApi, ScheduleRequest, ScheduleView } from "../run/runs-api.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
 import { isInfrastructureError } from "../run/store/transient-errors.ts";

@@ -16,7 +16,7 @@ import type { JsonObject } from "../run/request/json-types-and-limits.ts";
 import { checkMetadata, definedEntries, metadataTerms } from "../run/request/metadata.ts";
 import { type CallerContext, normalizeContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
-import { checkContext, checkOneOf } from "../run/request/validation.ts";
+import { checkContext, checkOneOf } from "../run/request/field-validators.ts";
 import type { RunsPage, RunView } from "../run/run-response-types.ts";
 import { retryOnConflict } from "../run/store/document-store-helpers.ts";
 import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
@@ -53,7 +53,7 @@ import { type ItemAccess, StoredItems } from "../store/document-backed-store.ts"
 import { deleteInbox } from "../waits/signal-inbox.ts";
 import { listGraphs } from "./operations/list-graphs.ts";
 import { readTimeline } from "./operations/read-timeline.ts";
-import type { WaitingRuns } from "./waiting-runs.ts";
+import type { WaitingRuns } from "./waiting-run-operations.ts";
 
 export interface DataServiceOptions {
   readonly saver: Saver;

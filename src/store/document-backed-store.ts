@@ -9,7 +9,7 @@ import type { Ports } from "../ports.ts";
 import { allowsRegion, intersectRules } from "../residency/rule.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { checkJsonObject } from "../run/request/metadata.ts";
-import { checkCount } from "../run/request/validation.ts";
+import { checkCount } from "../run/request/field-validators.ts";
 import { eachDocument, retryOnConflict } from "../run/store/document-store-helpers.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";

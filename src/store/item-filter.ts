@@ -3,7 +3,7 @@ import { compareCodePoints } from "../checkpoint/code-point-order.ts";
 import { invalid } from "../errors.ts";
 import type { Json, JsonObject } from "../run/request/json-types-and-limits.ts";
 import { canonicalJson, checkJsonObject, definedEntries } from "../run/request/metadata.ts";
-import { isObject } from "../run/request/validation.ts";
+import { isObject } from "../run/request/field-validators.ts";
 
 type Condition = (actual: Json | undefined) => boolean;
 

@@ -6,7 +6,7 @@ import { invalid } from "../errors.ts";
 import { checkName, zoned } from "../run/ids.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { hashJson } from "../run/request/metadata.ts";
-import { checkLength, isObject } from "../run/request/validation.ts";
+import { checkLength, isObject } from "../run/request/field-validators.ts";
 import { deleteIfUnchanged, readVersionedDocument, sweepDocuments } from "../run/store/document-store-helpers.ts";
 import {
   type DocumentStore,

@@ -3,7 +3,7 @@ import { findCompanionThread } from "../checkpoint/langgraph/companion-thread.ts
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import { type Ports, systemPorts } from "../ports.ts";
-import { ThreadRules } from "../residency/thread-rules.ts";
+import { ThreadRules } from "../residency/thread-rule-store.ts";
 import { checkCopy, newRunId, zoneOf } from "../run/ids.ts";
 import { langgraphThread } from "../run/store/langgraph-thread-ids.ts";
 import type { ExportRecord } from "./export/export-record-types.ts";

@@ -3,7 +3,7 @@ import { AgentmaticError, checkNames, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkZone } from "../run/ids.ts";
 import type { SignalOptions, SignalReceipt } from "../run/request/signal-request.ts";
-import { checkObject } from "../run/request/validation.ts";
+import { checkObject } from "../run/request/field-validators.ts";
 import { langgraphPrefix, threadOf } from "../run/store/langgraph-thread-ids.ts";
 import { encodeTimer } from "../run/store/timer-documents.ts";
 import { pendingWaits } from "./pending-waits.ts";

@@ -9,7 +9,7 @@ import type { Saver } from "../checkpoint/saver.ts";
 import type { CancellationScope } from "../engine/execution/cancellation-scope.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
-import { compareSuspects, retryModeOf } from "../run/lifecycle/crash-retry-mode.ts";
+import { compareSuspects, retryModeOf } from "../run/lifecycle/crash-retry-isolation.ts";
 import { isTerminal, logNames, type RunRecord } from "../run/record.ts";
 import type { Dispatch } from "../run/worker-protocol-types.ts";
 

@@ -9,7 +9,7 @@ import { graphRefOf } from "../run/graph-version.ts";
 import { StallDetector } from "../run/lifecycle/heartbeat-stall-detector.ts";
 import { deadState, end as endState, handOff, isPoison } from "../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../run/record.ts";
-import { makeSpec } from "../run/request/run-spec.ts";
+import { makeSpec } from "../run/request/build-run-spec.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
 import { annotateAdmissionError } from "../run/store/transient-errors.ts";
 import type { Dispatch, NewRun, RunEnd } from "../run/worker-protocol-types.ts";

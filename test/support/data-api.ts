@@ -5,7 +5,7 @@ import { ResidencyEnforcer } from "../../src/residency/residency-enforcer.ts";
 import { Zones } from "../../src/residency/zones.ts";
 import type { RunRecord, RunStatus } from "../../src/run/record.ts";
 import type { JsonObject } from "../../src/run/request/json-types-and-limits.ts";
-import { makeSpec } from "../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../src/run/request/build-run-spec.ts";
 import type { DataApi } from "../../src/run/thread-search-and-store-api.ts";
 import { runView } from "../../src/service/response-views.ts";
 import { DataService } from "../../src/service/thread-search-and-store-service.ts";

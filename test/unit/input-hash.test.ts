@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { systemPorts } from "../../src/ports.ts";
-import { makeSpec } from "../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../src/run/request/build-run-spec.ts";
 
 const name = fc.oneof(
   fc.string({ unit: fc.constantFrom("a", "b"), minLength: 1, maxLength: 256, size: "max" }),

@@ -5,7 +5,7 @@ import type { Ports } from "../../../src/ports.ts";
 import { storeAccessSuffix, unknownRegion } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { createRegionChecker, type RegionChecker } from "../../../src/residency/enforcement-points.ts";
 import { expandRule, intersectAllRules } from "../../../src/residency/rule.ts";
-import { ThreadRules } from "../../../src/residency/thread-rules.ts";
+import { ThreadRules } from "../../../src/residency/thread-rule-store.ts";
 import type { Zones } from "../../../src/residency/zones.ts";
 import type { ResidencyRule } from "../../../src/run/record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../../../src/run/runner-interface.ts";

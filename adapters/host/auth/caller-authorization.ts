@@ -9,7 +9,7 @@ import type { Saver, StoreIdentity } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ids } from "../../../src/ports.ts";
 import { redactedRuns, storeAccessSuffix } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
-import { filterRunsByRegion, type RuleLookup } from "../../../src/residency/cross-zone/region-filter.ts";
+import { filterRunsByRegion, type RuleLookup } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
 import type { ResidencyRule } from "../../../src/run/record.ts";
 import type { RuledRuns, RunsApi } from "../../../src/run/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/store/transient-errors.ts";

@@ -9,7 +9,7 @@ import {
   getCheckpointId,
   type SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
-import { unpackValue } from "../../../src/checkpoint/langgraph/channel-values.ts";
+import { unpackValue } from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
 import { deserializeValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import type { Saver, StoredCheckpoint } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";

@@ -11,7 +11,7 @@ import {
   rebuildChannel,
   type StoredChannel,
   unpackValue,
-} from "../../../src/checkpoint/langgraph/channel-values.ts";
+} from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
 import {
   corruptDataError,
   deserializeValue,
@@ -20,7 +20,7 @@ import {
   unpackEnvelope,
 } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import type { NewCheckpoint, Checkpoint as Stored } from "../../../src/checkpoint/saver.ts";
-import { isObject } from "../../../src/run/request/validation.ts";
+import { isObject } from "../../../src/run/request/field-validators.ts";
 
 type Versions = Readonly<Record<string, number | string>>;
 

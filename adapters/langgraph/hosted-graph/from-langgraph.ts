@@ -23,8 +23,8 @@ import {
   type OptionNames,
 } from "../../../src/errors.ts";
 import { END, INTERRUPT, type Plan } from "../../../src/graph/execution-plan.ts";
-import type { GraphInspector } from "../../../src/langgraph-api/graphs/served-graph.ts";
-import { checkOneOf, isObject } from "../../../src/run/request/validation.ts";
+import type { GraphInspector } from "../../../src/langgraph-api/graphs/served-graph-inspector.ts";
+import { checkOneOf, isObject } from "../../../src/run/request/field-validators.ts";
 import { hostedUpdateKey, langgraphFeed } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { deleteThreadRecord } from "../../../src/run/store/thread-record.ts";
 import type { AgentmaticStoreOptions } from "../agentmatic-store.ts";

@@ -1,6 +1,6 @@
 /** Imports threads and their history from a LangGraph.js checkpointer database. */
 
-import { packValue } from "../../../src/checkpoint/langgraph/channel-values.ts";
+import { packValue } from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
 import { packEnvelope } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";

@@ -1,6 +1,6 @@
 /** Validates saver requests and encodes them as parameters of batched statements. */
 
-import { packChanged } from "../../../src/checkpoint/codec/packed-values.ts";
+import { packChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import { specJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
 import {
   referencedCommits,
@@ -23,7 +23,7 @@ import { initialState } from "../../../src/run/lifecycle/state-transitions.ts";
 import type { RunState } from "../../../src/run/record.ts";
 import type { Admission } from "../../../src/run/store/run-store-interface.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
-import type { Parameter } from "../connection/client.ts";
+import type { Parameter } from "../connection/retrying-client.ts";
 import { byteArray, checkText, intArray, textArray, toTimestamp } from "../sql/array-literals.ts";
 import { batchTableParameters, type Value } from "../sql/batch-as-array-parameters.ts";
 import { type CommitShape, commitColumns, finishColumns } from "../sql/fenced-writes.ts";

@@ -2,7 +2,7 @@
 import type { Releases } from "../../../src/checkpoint/saver.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../src/util/backoff.ts";
-import type { Session } from "./session.ts";
+import type { Session } from "./single-connection-session.ts";
 
 const reconnectBackoff: BackoffPolicy = { initialMs: 250, maxMs: 30_000 };
 

@@ -4,7 +4,7 @@ import type { Ports } from "../../../src/ports.ts";
 import { connectionError, isConnectionError, mayBeTlsRejection } from "../errors.ts";
 import { nameRow } from "../sql/rows.ts";
 import type { SocketSettings } from "./open-socket.ts";
-import { Session } from "./session.ts";
+import { Session } from "./single-connection-session.ts";
 import type { HostPort } from "./url.ts";
 
 export interface PoolOptions {

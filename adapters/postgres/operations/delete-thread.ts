@@ -3,7 +3,7 @@ import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
 import { type ExpireRequest, threadQueryMax } from "../../../src/checkpoint/saver.ts";
 import { checkIdle, checkLimit } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { responseMarginMs, type StatementOptions } from "../connection/client.ts";
+import { responseMarginMs, type StatementOptions } from "../connection/retrying-client.ts";
 import { checkText, toTimestamp } from "../sql/array-literals.ts";
 import {
   deleteThreadFields,

@@ -8,7 +8,7 @@ import {
   documentRange,
   type StoredDocument,
 } from "../../../src/run/store/document-store-interface.ts";
-import type { Parameter } from "../connection/client.ts";
+import type { Parameter } from "../connection/retrying-client.ts";
 import { byteLiteral, checkText, textArray, toTimestamp } from "../sql/array-literals.ts";
 import { toDocument } from "../sql/documents.ts";
 import type { PostgresStore } from "../store-setup.ts";

@@ -4,7 +4,7 @@
  * commits and must stay readable between statements.
  */
 
-import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
+import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import { readVersions, type Versions } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import {
   type HistoryRow,
@@ -14,7 +14,7 @@ import {
 } from "../../../src/checkpoint/prune-plan.ts";
 import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { Parameter } from "../connection/client.ts";
+import type { Parameter } from "../connection/retrying-client.ts";
 import { byteArray, intArray } from "../sql/array-literals.ts";
 import { headSnapshotFields, indexFields, removeFields, writtenFields } from "../sql/history.ts";
 import { bytes, json, nameRow, nameRows, type Row } from "../sql/rows.ts";

@@ -1,6 +1,6 @@
 /** Adds the search columns and indexes to a store that other processes may be using. */
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { Client } from "../connection/client.ts";
+import type { Client } from "../connection/retrying-client.ts";
 import { documentSearchSchema, runIndexes } from "../sql/search.ts";
 
 const limitMs = 60 * 60 * 1000;

@@ -3,7 +3,7 @@ import type { NearestQuery, SearchIndex } from "../../../src/checkpoint/search-i
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { SearchParameters } from "../../host/search/sql-dialect-interface.ts";
 import { SqlSearchIndex } from "../../host/search/sql-search-index.ts";
-import type { Parameter } from "../connection/client.ts";
+import type { Parameter } from "../connection/retrying-client.ts";
 import { textArray } from "../sql/array-literals.ts";
 import { nameRow, nameRows } from "../sql/rows.ts";
 import { nearestStatement, searchDialect } from "../sql/search.ts";

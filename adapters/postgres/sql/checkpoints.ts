@@ -1,5 +1,5 @@
 /** SQL that reads checkpoints, and the mapping of its rows. */
-import { unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
+import { unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import { collectChannelData, readVersions } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import type { StoredCheckpoint, TaskWriteKind, TaskWrites } from "../../../src/checkpoint/saver.ts";
 import { bytes, json, nameRows, type Row, text, toCommitTime } from "./rows.ts";

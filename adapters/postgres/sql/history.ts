@@ -1,5 +1,5 @@
 /** SQL for exporting, pruning and expiring history. Statements that modify a thread lock its head first (P17). */
-import { type ChangedValues, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
+import { type ChangedValues, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import { readVersions } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import type { StoredCommit, TaskWriteKind, TaskWrites } from "../../../src/checkpoint/saver.ts";
 import { deleteSpecsSql, notBeingDeleted } from "./delete-thread.ts";

@@ -3,7 +3,7 @@
  * valid UTF-8 and are stored as is; the rest use base64.
  */
 import { fromBase64, toBase64 } from "../../../src/checkpoint/codec/base64.ts";
-import type { ChangedValues } from "../../../src/checkpoint/codec/packed-values.ts";
+import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import type { EncodedValues } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 

@@ -1,7 +1,7 @@
 /** Encodes commits as strings and decodes script replies into `Saver` types. */
 
 import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
-import type { ChangedValues } from "../../../src/checkpoint/codec/packed-values.ts";
+import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import {
   collectChannelData,
   readVersions,

@@ -1,6 +1,6 @@
 /** Reads a thread's history pages and assembles checkpoints from the commits that wrote their values. */
 import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
-import type { ChangedValues } from "../../../src/checkpoint/codec/packed-values.ts";
+import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import { collectChannelData, referencedCommits } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";

@@ -1,5 +1,5 @@
 /** Stores the payloads of commits and task writes: inline if small, and as separate objects otherwise. */
-import { type ChangedValues, packChanged, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
+import { type ChangedValues, packChanged, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import type { Commit, Fence, TaskWrites } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ids } from "../../../src/ports.ts";

@@ -3,7 +3,7 @@
  * are deleted. No claim is needed, because the head is replaced by compare-and-set.
  */
 
-import type { ChangedValues } from "../../../src/checkpoint/codec/packed-values.ts";
+import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import {
   type HistoryRow,
   keepReferenced,
@@ -30,7 +30,7 @@ import {
   type PendingDeletes,
   processPendingDeletes,
   withPendingDeletes,
-} from "./pending-deletes.ts";
+} from "./pending-deletes-manifest.ts";
 import { findRun, maxConflictAttempts } from "./runs.ts";
 
 const noBytes = new Uint8Array(0);

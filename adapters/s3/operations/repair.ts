@@ -4,7 +4,7 @@ import { retryIfRewritten } from "../history/history-reader.ts";
 import { epochOf } from "../keys.ts";
 import type { S3Store } from "../store-context.ts";
 import { allThreads } from "./list-runs-and-threads.ts";
-import { deleteUnderPrefix, processPendingDeletes } from "./pending-deletes.ts";
+import { deleteUnderPrefix, processPendingDeletes } from "./pending-deletes-manifest.ts";
 
 /** Options for `S3Saver.repair`. */
 export interface RepairRequest {

@@ -5,7 +5,7 @@
  * Pending writes are kept as long as their checkpoint, because a rollback or fork needs them.
  */
 
-import { type ChangedValues, packChanged, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
+import { type ChangedValues, packChanged, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import {
   collectChannelData,
   readVersions,

@@ -2,7 +2,7 @@
  * Pruning, run deletion, export and expiry. Referenced values of pruned checkpoints move to `agentmatic_remains`, so
  * that checkpoint reads need not skip them.
  */
-import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/packed-values.ts";
+import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import { readVersions } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import {
   type HistoryRow,

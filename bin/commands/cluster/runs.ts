@@ -8,7 +8,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { flattenCauses } from "../../../src/run/error-cause.ts";
 import { type RunStatus, runStatuses, terminalStatuses } from "../../../src/run/record.ts";
 import type { SignalOptions } from "../../../src/run/request/signal-request.ts";
-import { isObject } from "../../../src/run/request/validation.ts";
+import { isObject } from "../../../src/run/request/field-validators.ts";
 import type { JoinFrame, RunResult, RunView } from "../../../src/run/runs-api.ts";
 import { dataApiOf } from "../../../src/run/thread-search-and-store-api.ts";
 import { integerOption } from "../../worker-cli/flags.ts";

@@ -1,5 +1,5 @@
 /** Judges a set-up from what `agentmatic doctor` has observed. */
-import { classifyConnectionError } from "../../../src/coordinator/workers/connection-problems.ts";
+import { classifyConnectionError } from "../../../src/coordinator/workers/explain-connection-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { allowsRegion, expandRule, formatRegions } from "../../../src/residency/rule.ts";
 import type { Zones } from "../../../src/residency/zones.ts";

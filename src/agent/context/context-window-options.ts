@@ -1,6 +1,6 @@
 /** The options that control how much of a conversation is sent to the model. */
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
-import { checkCount, isObject } from "../../run/request/validation.ts";
+import { checkCount, isObject } from "../../run/request/field-validators.ts";
 import type { AgentMessage } from "../messages.ts";
 import type { LanguageModel } from "../model/call-language-model.ts";
 import { type AlternativeModel, readAlternativeModel } from "../model/fallback-models.ts";

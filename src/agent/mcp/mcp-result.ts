@@ -1,6 +1,6 @@
 /** Converts Model Context Protocol (MCP) tool results to output for the model. */
 import { AgentmaticError } from "../../errors.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { ToolOutput } from "../tools/tool-output-classes.ts";
 
 type Fields = Readonly<Record<string, unknown>>;

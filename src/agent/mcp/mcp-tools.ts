@@ -4,7 +4,7 @@
  */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { isThenable, type JsonSchema } from "../../graph/standard-schema.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import {
   policyNames,
   readPolicies,

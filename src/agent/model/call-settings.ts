@@ -1,7 +1,7 @@
 /** The settings of a model call, under the AI SDK's names. */
 import type { LanguageModelV4CallOptions } from "@ai-sdk/provider";
 import { invalid, type OptionNames } from "../../errors.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 
 /** Whether the model may, must or must not call tools, or which tool it must call. */
 export type ToolChoice = "auto" | "none" | "required" | { readonly type: "tool"; readonly toolName: string };

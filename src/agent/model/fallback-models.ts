@@ -2,13 +2,13 @@
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { allowsRegion } from "../../residency/rule.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { checkRegionName } from "../tools/tool.ts";
 import { checkPrice, type Price } from "../usage/usage-and-budget.ts";
 import { checkModel, type LanguageModel } from "./call-language-model.ts";
 import { mergeCallSettings, type ProviderSettings, providerSettingNames, readCallSettings } from "./call-settings.ts";
 import type { MessageStream } from "./message-stream.ts";
-import { isPromptRejection, toLogFields } from "./model-errors.ts";
+import { isPromptRejection, toLogFields } from "./classify-model-errors.ts";
 import { type ModelRequest, type ModelRequestOptions, type ModelResponse, requestModel } from "./request-model.ts";
 
 /** A model to use instead of the agent's own. It inherits the agent's call settings, except for `headers`. */

@@ -1,7 +1,7 @@
 /** Validates a model response and converts it to an assistant message. */
 import type { LanguageModelV4Content, LanguageModelV4GenerateResult } from "@ai-sdk/provider";
 import { AgentmaticError } from "../../errors.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { AgentMessage } from "../messages.ts";
 
 export type AssistantMessage = Extract<AgentMessage, { role: "assistant" }>;

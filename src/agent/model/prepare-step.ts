@@ -1,7 +1,7 @@
 /** Resolves the model, prompt and settings of one step from the agent's options and its `prepareStep` hook. */
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { type AgentMessage, type MessageInput, readMessages } from "../messages.ts";
 import { checkRegionName } from "../tools/tool.ts";
 import { checkPrice, type Usage, usageForRun } from "../usage/usage-and-budget.ts";

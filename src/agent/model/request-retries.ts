@@ -3,7 +3,7 @@ import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { requestedDelayMs } from "../../policy/error-classification.ts";
 import { sleepWithHeartbeat } from "../../policy/sleep-with-heartbeat.ts";
 import { backoffDelayMs } from "../../util/backoff.ts";
-import { isPromptRejection, isRetryableModelError } from "./model-errors.ts";
+import { isPromptRejection, isRetryableModelError } from "./classify-model-errors.ts";
 import { parseRateLimitError, type RateLimitPolicy, waitForRateLimit } from "./rate-limit.ts";
 
 export interface RequestRetryOptions {

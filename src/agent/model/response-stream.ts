@@ -9,7 +9,7 @@ import type {
 } from "@ai-sdk/provider";
 import { AgentmaticError } from "../../errors.ts";
 import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { checkResponse, hasContent, malformedResponseError } from "./model-response.ts";
 
 export interface AssembleOptions {

@@ -8,7 +8,7 @@ import { Annotation, type Channel } from "../../graph/state/channels.ts";
 import type { BreakerPolicy } from "../../policy/circuit-breaker.ts";
 import type { RetryPolicy } from "../../policy/retry.ts";
 import type { TimeoutPolicy } from "../../policy/timeout.ts";
-import { checkCount } from "../../run/request/validation.ts";
+import { checkCount } from "../../run/request/field-validators.ts";
 import { type AgentMessage, addMessages, type MessagesUpdate, textOf } from "../messages.ts";
 import {
   agentOptionHints,

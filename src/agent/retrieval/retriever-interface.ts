@@ -1,6 +1,6 @@
 /** The retriever and reranker interfaces, and validation of their results. */
 import { invalid } from "../../errors.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 
 /** A document or document chunk. It is stored in the thread, so it must be serializable. */
 export interface RetrievedDocument {

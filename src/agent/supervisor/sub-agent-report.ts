@@ -1,5 +1,5 @@
 /** Formats a sub-agent's output as the tool result that its supervisor receives. */
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { extractText, formatMessage } from "../format-message.ts";
 
 /** How much of a sub-agent's conversation the supervisor receives. The values match LangGraph.js. */

@@ -2,7 +2,7 @@
 import { invalid } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Nestable } from "../../graph/nodes/node-context.ts";
-import { checkCount, isObject } from "../../run/request/validation.ts";
+import { checkCount, isObject } from "../../run/request/field-validators.ts";
 import { checkToolName, type Tool } from "../tools/tool.ts";
 import { buildReport, type OutputMode } from "./sub-agent-report.ts";
 

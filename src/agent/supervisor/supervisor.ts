@@ -7,7 +7,7 @@ import { Send } from "../../graph/command.ts";
 import { defaultMaxSteps, END, START } from "../../graph/execution-plan.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import type { Channel } from "../../graph/state/channels.ts";
-import { checkCount, checkOneOf } from "../../run/request/validation.ts";
+import { checkCount, checkOneOf } from "../../run/request/field-validators.ts";
 import { type AgentMessage, createConversationChannel, type MessagesUpdate } from "../messages.ts";
 import { getToolCalls } from "../model/build-prompt.ts";
 import {
@@ -22,7 +22,7 @@ import { withToolManifest } from "../tools/enforce-caller-approvals.ts";
 import { planToolCalls } from "../tools/plan-tool-call-tasks.ts";
 import { runToolCall, type ToolCall } from "../tools/run-tool-call.ts";
 import type { Tool } from "../tools/tool.ts";
-import { readToolSet, type ToolSet } from "../tools/tool-set.ts";
+import { readToolSet, type ToolSet } from "../tools/read-tool-set.ts";
 import { type Usage, usageChannel } from "../usage/usage-and-budget.ts";
 import type { OutputMode } from "./sub-agent-report.ts";
 import { checkDepth, readTeam, type SupervisedAgent, supervisorRole, type TeamMember } from "./sub-agents.ts";

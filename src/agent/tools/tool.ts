@@ -11,7 +11,7 @@ import {
 } from "../../graph/standard-schema.ts";
 import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";
 import { readTimeout } from "../../policy/timeout.ts";
-import { checkCount } from "../../run/request/validation.ts";
+import { checkCount } from "../../run/request/field-validators.ts";
 import { convertSchemaWithSdk, needsSdkConversion } from "../load-ai-sdk-utilities.ts";
 import type { AgentMessage } from "../messages.ts";
 import { checkSharedLimit, type SharedModelLimit } from "../model/rate-limit.ts";

@@ -2,7 +2,7 @@
 
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Budget, Nestable, NodeContext } from "../../graph/nodes/node-context.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { AgentMessage } from "../messages.ts";
 import {
   addUsage,

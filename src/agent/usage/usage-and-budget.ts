@@ -5,7 +5,7 @@ import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../er
 import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
 import { Annotation, type Channel } from "../../graph/state/channels.ts";
 import { budgetNames } from "../../run/request/run-settings.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
 
 /** The model usage of one run. Each run on a thread starts from zero. */

@@ -2,7 +2,7 @@
  * Avoids parsing a long conversation again on every turn. Each caller gets its own objects, which nodes may modify, but
  * the strings are shared. A decoded value lives only as long as its bytes.
  */
-import { isPlainObject } from "../../run/request/validation.ts";
+import { isPlainObject } from "../../run/request/field-validators.ts";
 import { decodeValue } from "./state-codec.ts";
 
 /** Smaller values are parsed about as fast as they are copied. */

@@ -1,6 +1,6 @@
 /** Validates decoded checkpoint data, which may be corrupt or come from an edited import file. */
 import { AgentmaticError } from "../../errors.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 
 const sources: readonly unknown[] = ["input", "loop", "fork", "update"];
 

@@ -1,6 +1,6 @@
 /** Validates, encodes and resolves a checkpoint's references to the commits that hold its values and deltas. */
 import { AgentmaticError, invalid } from "../../errors.ts";
-import type { ChangedValues } from "../codec/packed-values.ts";
+import type { ChangedValues } from "../codec/channel-values-blob.ts";
 import { type EncodedValues, type NewCheckpoint, piecesMax } from "../saver.ts";
 
 /** Returns `InvalidArgument` if a channel's delta references are inconsistent, or undefined if all are valid. */

@@ -13,7 +13,7 @@ import {
 } from "../checkpoint-body.ts";
 import { decodeValue } from "../codec/state-codec.ts";
 import type { Checkpoint, StoredCheckpoint } from "../saver.ts";
-import type { OpenInterrupt } from "../stored-interrupts.ts";
+import type { OpenInterrupt } from "../read-interrupts-and-resumes.ts";
 
 type Values = Readonly<Record<string, unknown>>;
 

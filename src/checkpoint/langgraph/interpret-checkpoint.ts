@@ -3,11 +3,11 @@
  * the checkpoints that no worker has published: those of subgraphs, imported threads and release 0.1. The values omit
  * `DeltaChannel`s and pending writes, which need the graph's reducers.
  */
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { applyByteDeltas } from "../deltas/byte-deltas.ts";
 import type { Checkpoint, StoredCheckpoint, TaskWrites } from "../saver.ts";
-import type { OpenInterrupt } from "../stored-interrupts.ts";
-import { unpackValue } from "./channel-values.ts";
+import type { OpenInterrupt } from "../read-interrupts-and-resumes.ts";
+import { unpackValue } from "./channel-value-codec.ts";
 import type { HostedTask } from "./hosted-graph-checkpoint-copy.ts";
 import { unpackEnvelope } from "./multi-value-envelope.ts";
 import { parseSerialized } from "./plain-message-conversion.ts";

@@ -1,5 +1,5 @@
 /** Recognizes the state of the wrapper graph, in which release 0.1 ran LangGraph.js graphs. */
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { langgraphFeed } from "../../run/store/langgraph-thread-ids.ts";
 
 const wrapperChannels: readonly string[] = [langgraphFeed, "answers", "output"];

@@ -2,7 +2,7 @@
  * Converts between the JSON of LangGraph's serializer and plain data, without loading LangChain. In plain data a message
  * is flat, as in LangGraph's server API: `{ type: "human", id, content }`.
  */
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { maxValueDepth } from "../codec/path-and-size-tracker.ts";
 import { corruptDataError } from "./multi-value-envelope.ts";
 

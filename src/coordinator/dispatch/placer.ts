@@ -8,7 +8,7 @@ import { findCandidates } from "../../placement/worker-filters.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { listRunsToCancel } from "../../run/lifecycle/multitask-strategies.ts";
 import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../run/record.ts";
-import { checkWireLimits } from "../../run/request/run-spec.ts";
+import { checkWireLimits } from "../../run/request/build-run-spec.ts";
 import type { RunWait } from "../../run/runs-api.ts";
 import { exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import { consensusWait, explainPlacement, threadWait } from "../queue/explain-wait.ts";
@@ -19,7 +19,7 @@ import type { WorkerLink } from "../workers/worker-link.ts";
 import type { ConsensusClient } from "./consensus-client.ts";
 import { DispatchSender, type DispatchSenderOptions } from "./dispatch-sender.ts";
 import type { MemoryStoreAffinity } from "./memory-store-affinity.ts";
-import type { ResidencyGuard } from "./residency-guard.ts";
+import type { ResidencyGuard } from "./residency-read-guard.ts";
 import { placementBackoff, placementBackoffMs, type RetrySleeper, storeBackoff } from "./retry-delays.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 

@@ -9,7 +9,7 @@ import { logNames } from "../../run/record.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import type { RetrySleeper } from "../dispatch/retry-delays.ts";
 import type { TrackedRun } from "../dispatch/tracked-run.ts";
-import { readMissedEvents } from "./replay.ts";
+import { readMissedEvents } from "./rebuild-missed-events.ts";
 
 export interface CatchUpOptions {
   readonly saver: Saver;

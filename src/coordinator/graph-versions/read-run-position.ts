@@ -7,7 +7,7 @@ import { isPublished } from "../../checkpoint/langgraph/hosted-graph-checkpoint-
 import type { Checkpoint, Saver, TaskWrites } from "../../checkpoint/saver.ts";
 import { type RunPosition, startPosition } from "../../placement/run-version-compatibility.ts";
 import type { RunRecord } from "../../run/record.ts";
-import { isPlainObject } from "../../run/request/validation.ts";
+import { isPlainObject } from "../../run/request/field-validators.ts";
 import type { CatalogEntry } from "../../run/store/graph-version-catalog.ts";
 
 const maxSubgraphsRead = 200;

@@ -6,7 +6,7 @@ import { findCandidates } from "../../placement/worker-filters.ts";
 import type { RunRecord } from "../../run/record.ts";
 import type { RunWait } from "../../run/runs-api.ts";
 import type { VersionPlanner } from "../graph-versions/fallback-version-planner.ts";
-import { type ConnectionProblem, describeProblems } from "../workers/connection-problems.ts";
+import { type ConnectionProblem, describeProblems } from "../workers/explain-connection-errors.ts";
 
 export interface PlacementContext {
   readonly run: Placeable;

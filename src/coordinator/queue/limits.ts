@@ -1,6 +1,6 @@
 /** Queue limits, in total and per queue key (typically a tenant or user). */
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
-import { checkCount, isObject } from "../../run/request/validation.ts";
+import { checkCount, isObject } from "../../run/request/field-validators.ts";
 import { checkRate, type RateLimit } from "../../run/token-bucket.ts";
 
 /** Queue limits for one fairness key, such as a tenant. */

@@ -3,7 +3,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { DiscoveredAddresses, type Discovery } from "../../placement/worker-discovery.ts";
 import type { Ports } from "../../ports.ts";
 import { withJitter } from "../../util/backoff.ts";
-import type { ConnectionProblem } from "./connection-problems.ts";
+import type { ConnectionProblem } from "./explain-connection-errors.ts";
 
 export interface DiscoveryPollerOptions {
   readonly discovery: Discovery;

@@ -5,7 +5,7 @@ import { type Plan, PREVIOUS, START } from "../../graph/execution-plan.ts";
 import { earlyUpdateId } from "../../run/events/early-task-updates.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
-import { hasRepeatedChannel } from "../persistence/stored-updates.ts";
+import { hasRepeatedChannel } from "../persistence/stored-update-events.ts";
 import { type Snapshot, selectOutput } from "../state/in-memory-snapshot.ts";
 import type { TaskOutcome, TaskResult } from "../state/plan-and-apply-superstep.ts";
 

@@ -1,7 +1,7 @@
 /** Creates the `messages` events of one task as packed events, so that a token costs no serialization. */
 import { packToken } from "../../run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
-import { isPlainObject } from "../../run/request/validation.ts";
+import { isPlainObject } from "../../run/request/field-validators.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
 

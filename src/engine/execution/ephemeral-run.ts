@@ -17,7 +17,7 @@ import { NoopJournal } from "../persistence/checkpoint-journal.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
 import { selectOutput } from "../state/in-memory-snapshot.ts";
 import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
-import { ParentCommand } from "../tasks/node-errors.ts";
+import { ParentCommand } from "../tasks/classify-and-wrap-errors.ts";
 import { CancellationScope, stopOnAbort } from "./cancellation-scope.ts";
 import { GraphLoop } from "./graph-loop.ts";
 import { deadlineError } from "./run-limit-errors.ts";

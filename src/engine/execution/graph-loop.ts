@@ -13,7 +13,7 @@ import type { CommitParts, JournalEntry } from "../persistence/checkpoint-journa
 import { mergePendingWrites, readPendingCommands } from "../persistence/pending-commands.ts";
 import { completedWritesByTask, restoreOutcomes } from "../persistence/pending-writes.ts";
 import { stateSerializationError } from "../persistence/serialization-errors.ts";
-import { toStoredUpdates } from "../persistence/stored-updates.ts";
+import { toStoredUpdates } from "../persistence/stored-update-events.ts";
 import {
   blankSnapshot,
   buildRunFinish,
@@ -33,7 +33,7 @@ import {
   type TaskOutcome,
   type TaskResult,
 } from "../state/plan-and-apply-superstep.ts";
-import { filterAcceptedOutcomes, retractRejectedWrites } from "../state/rejected-writes.ts";
+import { filterAcceptedOutcomes, retractRejectedWrites } from "../state/retract-rejected-writes.ts";
 import { assignMessageIds, validateInput } from "../state/validate-updates.ts";
 import { dropOutdatedWrites } from "../state/version-migration.ts";
 import type { SubgraphInvocation } from "../subgraphs/invocation-identity.ts";

@@ -3,7 +3,7 @@
 import { encodeInterrupts, encodeOutcome } from "../../checkpoint/codec/event-payload.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Claim, Saver } from "../../checkpoint/saver.ts";
-import { toOpenInterrupt } from "../../checkpoint/stored-interrupts.ts";
+import { toOpenInterrupt } from "../../checkpoint/read-interrupts-and-resumes.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
@@ -27,7 +27,7 @@ import type { StoreJournal } from "../persistence/checkpoint-journal.ts";
 import type { HeldLease } from "../persistence/lease-keeper.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
-import { ParentCommand } from "../tasks/node-errors.ts";
+import { ParentCommand } from "../tasks/classify-and-wrap-errors.ts";
 import { RunWaits } from "../waits/run-waits.ts";
 import type { CancellationScope } from "./cancellation-scope.ts";
 import { type GraphRuntime, isHostedPlan } from "./graph-runtime-interface.ts";

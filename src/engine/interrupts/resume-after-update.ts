@@ -2,7 +2,7 @@
 import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
 import { encodeValue, stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
-import { pendingInterrupts, readInterrupts, readResumeValues } from "../../checkpoint/stored-interrupts.ts";
+import { pendingInterrupts, readInterrupts, readResumeValues } from "../../checkpoint/read-interrupts-and-resumes.ts";
 import { nodePath } from "../../graph/execution-plan.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
 import { sendTaskPath } from "../state/plan-and-apply-superstep.ts";

@@ -3,7 +3,7 @@
  */
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
-import { readResumeValues } from "../../checkpoint/stored-interrupts.ts";
+import { readResumeValues } from "../../checkpoint/read-interrupts-and-resumes.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { GraphInterrupt, type InterruptOptions, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { isThenable } from "../../graph/standard-schema.ts";

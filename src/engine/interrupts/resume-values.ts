@@ -12,11 +12,11 @@ import {
   readResumeValues,
   type StoredInterrupt,
   type StoredResumeValue,
-} from "../../checkpoint/stored-interrupts.ts";
+} from "../../checkpoint/read-interrupts-and-resumes.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
-import { isObject } from "../../run/request/validation.ts";
-import type { WakeInput } from "../../waits/wake-run.ts";
+import { isObject } from "../../run/request/field-validators.ts";
+import type { WakeInput } from "../../waits/wake-run-request.ts";
 import { isApprovalRequest } from "./tool-approval-positions.ts";
 
 /** A value for the only pending interrupt, values by interrupt ID, or no value (just continue). */

@@ -4,8 +4,8 @@
  */
 
 import type { TaskWrites } from "../../checkpoint/saver.ts";
-import { readInterrupts, readResumeValues } from "../../checkpoint/stored-interrupts.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { readInterrupts, readResumeValues } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 
 /** The position of an approval that a deploy added after the tool had raised interrupts of its own. */
 export const lateApprovalIndex = 1_000_000;

@@ -3,7 +3,7 @@
  */
 import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import { isPlainObject } from "../../run/request/validation.ts";
+import { isPlainObject } from "../../run/request/field-validators.ts";
 import type { TaskResult } from "../state/plan-and-apply-superstep.ts";
 
 /** Omits the keys that name untracked channels. Returns the same object if it has none. */

@@ -5,7 +5,7 @@ import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
 import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { invalid } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { omitUntracked } from "../persistence/omit-untracked-channels.ts";
 import { loadSnapshot } from "./load-snapshot.ts";
 

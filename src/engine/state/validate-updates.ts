@@ -4,7 +4,7 @@ import { isOverwrite, type OverwriteValue, plainUpdate } from "../../graph/comma
 import type { Plan } from "../../graph/execution-plan.ts";
 import { checkUpdate, type StandardSchema } from "../../graph/standard-schema.ts";
 import { fillMissingIds, hasMissingIds, isMessagesChannel } from "../../graph/state/messages-channel.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { TaskResult } from "./plan-and-apply-superstep.ts";
 
 type Updates = TaskResult["updates"];

@@ -5,7 +5,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { compareVersions } from "../../graph/compiler/graph-version.ts";
 import type { Plan, StoredState } from "../../graph/execution-plan.ts";
 import { discardIfPromise } from "../../policy/error-classification.ts";
-import { isPlainObject } from "../../run/request/validation.ts";
+import { isPlainObject } from "../../run/request/field-validators.ts";
 import { initialSnapshot, type Snapshot } from "./in-memory-snapshot.ts";
 
 /** A stored snapshot as this version of the graph sees it. */

@@ -11,7 +11,7 @@ import type { RunScope, SubgraphCall } from "../execution/run-scope-types.ts";
 import { ExitJournal } from "../persistence/buffered-journals.ts";
 import { type Journal, NoopJournal } from "../persistence/checkpoint-journal.ts";
 import { blankSnapshot, visibleOutput } from "../state/in-memory-snapshot.ts";
-import { isControlFlowSignal, ParentCommand, tagSubgraphError } from "../tasks/node-errors.ts";
+import { isControlFlowSignal, ParentCommand, tagSubgraphError } from "../tasks/classify-and-wrap-errors.ts";
 import {
   firstInvocation,
   nextInvocation,

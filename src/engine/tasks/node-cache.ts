@@ -7,12 +7,12 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import { type Cache, type CachePolicy, getOrCompute, InMemoryCache } from "../../policy/cache.ts";
 import type { Ports } from "../../ports.ts";
 import { allowsRegion } from "../../residency/rule.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import { resultSerializationError } from "../persistence/serialization-errors.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { Task, TaskResult } from "../state/plan-and-apply-superstep.ts";
-import { wrapNodeError } from "./node-errors.ts";
+import { wrapNodeError } from "./classify-and-wrap-errors.ts";
 import { callNode, resolveOutcome } from "./run-task.ts";
 import type { TaskAttempt } from "./task-attempt.ts";
 

@@ -7,7 +7,7 @@ import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
 import { asyncContext, isGraphInterrupt, type NodeContext } from "../../graph/nodes/node-context.ts";
 import { checkUpdate, type StandardSchema } from "../../graph/standard-schema.ts";
 import { toReadableError } from "../../policy/error-classification.ts";
-import { isObject, isPlainObject } from "../../run/request/validation.ts";
+import { isObject, isPlainObject } from "../../run/request/field-validators.ts";
 import { InvalidResumeValue, mergeChildInterrupts } from "../interrupts/resume-validation.ts";
 import { unknownChannelError } from "../state/apply-channel-writes.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
@@ -26,7 +26,7 @@ import {
   selectSubgraphInput,
   validateUpdate,
 } from "../state/validate-updates.ts";
-import { isControlFlowSignal, ParentCommand, wrapNodeError } from "./node-errors.ts";
+import { isControlFlowSignal, ParentCommand, wrapNodeError } from "./classify-and-wrap-errors.ts";
 import { isNodeTarget, resolveBranchTarget, validateSend } from "./routing-targets.ts";
 import type { TaskAttempt } from "./task-attempt.ts";
 

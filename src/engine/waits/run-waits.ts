@@ -10,7 +10,7 @@ import {
   readResumeValues,
   type StoredResumeValue,
   type Wait,
-} from "../../checkpoint/stored-interrupts.ts";
+} from "../../checkpoint/read-interrupts-and-resumes.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { RunSpec } from "../../run/record.ts";
@@ -24,8 +24,8 @@ import {
   selectEndedWaits,
 } from "../../waits/pending-waits.ts";
 import { SignalInbox } from "../../waits/signal-inbox.ts";
-import { readActiveWaits } from "../../waits/wait-status.ts";
-import { type WakeInput, wakeRunId } from "../../waits/wake-run.ts";
+import { readActiveWaits } from "../../waits/read-wait-status.ts";
+import { type WakeInput, wakeRunId } from "../../waits/wake-run-request.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import { earlierResumeValues } from "../interrupts/resume-values.ts";
 import { isApprovalRequest } from "../interrupts/tool-approval-positions.ts";

@@ -4,7 +4,7 @@ import { GraphInterrupt, type WaitForSignalOptions } from "../../graph/nodes/nod
 import { isStandardSchema } from "../../graph/standard-schema.ts";
 import { sleep } from "../../ports.ts";
 import { checkSignalName } from "../../run/request/signal-request.ts";
-import { checkObject } from "../../run/request/validation.ts";
+import { checkObject } from "../../run/request/field-validators.ts";
 import { type InterruptSite, resolveInterruptId } from "../interrupts/interrupt.ts";
 import { wakeTimeAfter } from "./wake-time.ts";
 

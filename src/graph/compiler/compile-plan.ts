@@ -14,7 +14,7 @@ import {
   START,
 } from "../execution-plan.ts";
 import { type Channel, type ChannelSpec, resolveChannel } from "../state/channels.ts";
-import { mergeChannels } from "../state/state-definition.ts";
+import { mergeChannels } from "../state/parse-state-definition.ts";
 import { type Adjacency, buildAdjacency } from "./adjacency.ts";
 import { type CompileOptions, type Draft, graphError, type NodeDraft, type PolicyDraft } from "./graph-draft.ts";
 import { computeGraphVersion } from "./graph-version.ts";

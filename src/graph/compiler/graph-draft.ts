@@ -8,7 +8,7 @@ import type { TimeoutPolicy } from "../../policy/timeout.ts";
 import type { Branch, ErrorHandler, Migrate, NodeFunction, Predicate, Subgraph } from "../execution-plan.ts";
 import type { StandardSchema } from "../standard-schema.ts";
 import type { ChannelSpec } from "../state/channels.ts";
-import type { StateSubset } from "../state/state-definition.ts";
+import type { StateSubset } from "../state/parse-state-definition.ts";
 
 /** Options for `compile`. */
 export interface CompileOptions {

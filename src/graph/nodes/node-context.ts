@@ -5,7 +5,7 @@ import type { LimitPass } from "../../policy/rate-limit/limit-registry.ts";
 import type { AsyncContext, Ports } from "../../ports.ts";
 import type { LongTermStore } from "../../store/long-term-store.ts";
 import type { StandardSchema } from "../standard-schema.ts";
-import type { TaskOptions } from "./task-options.ts";
+import type { TaskOptions } from "./durable-task-options.ts";
 
 /** A child span of a node for one tool or model call. The caller must end it. */
 export interface CallSpan {

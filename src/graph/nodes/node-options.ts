@@ -10,7 +10,7 @@ import { readTimeout, type TimeoutPolicy } from "../../policy/timeout.ts";
 import { graphError, type NodeDraft, type PolicyDraft } from "../compiler/graph-draft.ts";
 import { END, type ErrorHandler, type NodeFunction, type Plan, START } from "../execution-plan.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "../state/channels.ts";
-import { type PartInit, parseStateSubset } from "../state/state-definition.ts";
+import { type PartInit, parseStateSubset } from "../state/parse-state-definition.ts";
 import type { ContextWith, NodeCall, NodeResult, PathCall, Settings } from "./function-types.ts";
 import type { Nestable } from "./node-context.ts";
 

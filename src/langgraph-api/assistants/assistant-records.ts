@@ -2,7 +2,7 @@
 import { sha1 } from "@noble/hashes/legacy.js";
 import { bytesToHex, concatBytes, hexToBytes, utf8ToBytes } from "@noble/hashes/utils.js";
 import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
-import type { ServedGraph } from "../graphs/served-graph.ts";
+import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import { type ApiCall, notFound, toTimestamp } from "../request/api-call-context.ts";
 import { matchesFilter } from "../request/authorizer.ts";
 

@@ -2,7 +2,7 @@ import { type Handler, Hono } from "hono";
 import { AgentmaticError } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { retryOnConflict } from "../../run/store/document-store-helpers.ts";
-import { type GraphInspector, inspectPlan } from "../graphs/served-graph.ts";
+import { type GraphInspector, inspectPlan } from "../graphs/served-graph-inspector.ts";
 import { type ApiCall, type ApiEnv, ignoreNotFound, notFound, toTimestamp } from "../request/api-call-context.ts";
 import { hasEntries, matchesFilter, withAuthUser } from "../request/authorizer.ts";
 import { pageResponse, readPage, sortAndSlice } from "../request/paging.ts";

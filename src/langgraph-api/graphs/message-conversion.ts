@@ -2,8 +2,8 @@
 import { isMessagesChannel, isRemoval, removeMessage } from "../../graph/state/messages-channel.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import type { Json } from "../../run/request/json-types-and-limits.ts";
-import { isObject } from "../../run/request/validation.ts";
-import type { ServedGraph } from "./served-graph.ts";
+import { isObject } from "../../run/request/field-validators.ts";
+import type { ServedGraph } from "./served-graph-inspector.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
 

@@ -6,7 +6,7 @@ import type { CallerContext } from "../../run/request/normalize-run-context.ts";
 import type { RunsApi } from "../../run/runs-api.ts";
 import type { DataApi } from "../../run/thread-search-and-store-api.ts";
 import type { EmbeddingIndex } from "../../store/long-term-store.ts";
-import type { ServedGraph } from "../graphs/served-graph.ts";
+import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import type { RecordStore } from "../record-store.ts";
 import type { RunNotifier } from "../streams/run-notifier.ts";
 import type { Authorizer } from "./authorizer.ts";

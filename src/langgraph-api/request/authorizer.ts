@@ -2,7 +2,7 @@
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
 import { canonicalJson } from "../../run/request/metadata.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 
 /** An instance of `Auth` from `@langchain/langgraph-sdk/auth`. Its published type hides the handlers. */
 export type LangGraphAuth = object;

@@ -2,7 +2,7 @@
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { readJson } from "../../http/request-body.ts";
 import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
-import { checkCount, checkOneOf, isObject } from "../../run/request/validation.ts";
+import { checkCount, checkOneOf, isObject } from "../../run/request/field-validators.ts";
 
 const maxIds = 1_000;
 

@@ -6,7 +6,7 @@ import { sleep } from "../../ports.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import { zoned, zoneOf } from "../../run/ids.ts";
 import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { SubmitRequest, ThreadState } from "../../run/runs-api.ts";
 import { temporaryKey } from "../../run/store/thread-record.ts";
 import type { ThreadView } from "../../run/thread-search-and-store-api.ts";

@@ -9,7 +9,7 @@ import { whenBusyNames } from "../../run/runner-interface.ts";
 import type { EncodedRun, SubmitRequest } from "../../run/runs-api.ts";
 import { type Assistant, requireGraph } from "../assistants/assistant-records.ts";
 import { fromClientInput, fromClientValues } from "../graphs/message-conversion.ts";
-import type { ServedGraph } from "../graphs/served-graph.ts";
+import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { allowAll, withAuthUser } from "../request/authorizer.ts";
 import { RequestFields } from "../request/request-fields.ts";

@@ -1,4 +1,4 @@
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { MessageTuple } from "./chunk-decoder.ts";
 import type { ServerSentEvent } from "./event-stream-response.ts";
 

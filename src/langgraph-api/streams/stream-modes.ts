@@ -1,6 +1,6 @@
 /** Maps the stream modes of LangGraph clients to what a run must emit. */
 import type { EventKind } from "../../run/events/run-event.ts";
-import { checkOneOf } from "../../run/request/validation.ts";
+import { checkOneOf } from "../../run/request/field-validators.ts";
 import type { RequestFields } from "../request/request-fields.ts";
 
 const streamModes = [

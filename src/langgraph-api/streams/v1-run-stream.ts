@@ -1,7 +1,7 @@
 /** Stream protocol v1: the events of one run, which any replica can resume from `Last-Event-ID`. */
 import type { CheckpointEventData } from "../../checkpoint/checkpoint-body.ts";
 import { omitUndefined } from "../../http/request-body.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { JoinedEvent, OnDisconnect, RunResult } from "../../run/runs-api.ts";
 import { readCursor } from "../../service/events/cursor.ts";
 import { type FlatMessage, findMessages, toClientValues } from "../graphs/message-conversion.ts";

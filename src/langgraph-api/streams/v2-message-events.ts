@@ -1,5 +1,5 @@
 /** The `messages` channel of protocol v2. Clients keep streamed text even if the state differs, so it must end up right. */
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { type FlatMessage, textOfContent, toContentBlocks } from "../graphs/message-conversion.ts";
 import { mergeMessageChunks } from "./merge-message-chunks.ts";
 

@@ -4,11 +4,11 @@
  */
 import type { CheckpointEventData } from "../../checkpoint/checkpoint-body.ts";
 import { hashJson } from "../../run/request/metadata.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { JoinedEvent, RunResult } from "../../run/runs-api.ts";
 import { readCursor } from "../../service/events/cursor.ts";
 import { type FlatMessage, findMessages } from "../graphs/message-conversion.ts";
-import type { ServedGraph } from "../graphs/served-graph.ts";
+import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import { detailsOf, failureOf, type RunSummary } from "../runs/run-views.ts";
 import { toWireStep } from "../threads/state-views.ts";
 import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "./chunk-decoder.ts";

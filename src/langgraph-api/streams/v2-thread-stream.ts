@@ -1,7 +1,7 @@
 /** Stream protocol v2: a subscription to a thread, which replays recent events and stays open across runs. */
 import { invalid } from "../../errors.ts";
 import { isTerminal } from "../../run/record.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { type ApiCall, toPublicId } from "../request/api-call-context.ts";
 import { RequestFields } from "../request/request-fields.ts";
 import type { FoundRun } from "../runs/find-runs.ts";

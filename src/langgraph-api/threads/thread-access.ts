@@ -2,7 +2,7 @@
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
 import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
-import type { ServedGraph } from "../graphs/served-graph.ts";
+import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import { type ApiCall, ignoreNotFound, notFound, toPublicId, toStoredId } from "../request/api-call-context.ts";
 import { type AuthFilter, AuthRejection, matchesFilter } from "../request/authorizer.ts";
 

@@ -13,7 +13,7 @@ import {
   encodeWrite,
   type LogPosition,
   type LogWrite,
-} from "./log-codec.ts";
+} from "./wal-and-snapshot-codec.ts";
 import { LogReplay } from "./log-replay.ts";
 import { frameRecord, readRecords } from "./record-framing.ts";
 

@@ -1,6 +1,6 @@
 /** Encodes the context of Raft membership changes, and decides whether a committed change still applies. */
 import type { ConfChange, MemberId } from "../../raft/types.ts";
-import { ByteReader, ByteWriter } from "../log/binary-codec.ts";
+import { ByteReader, ByteWriter } from "../log/byte-reader-writer.ts";
 import type { OwnershipState } from "../state/ownership-state.ts";
 
 /** The data stored in `ConfChange.context`. */

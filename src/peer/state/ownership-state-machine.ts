@@ -3,7 +3,7 @@ import type { ConfChange } from "../../raft/types.ts";
 import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
 import { decodeChangeContext, isChangeApplicable, noChange } from "../membership/membership-change-payload.ts";
 import type { StateMachine } from "../raft-driver.ts";
-import { type Batch, decodeBatch } from "./commands.ts";
+import { type Batch, decodeBatch } from "./ownership-commands.ts";
 import type { BatchOutcome, OwnershipState, ProcessState } from "./ownership-state.ts";
 import { decodeState, encodeState } from "./snapshot-codec.ts";
 

@@ -4,7 +4,7 @@
  */
 import type { MemberId } from "../../raft/types.ts";
 import type { Assignment, PeerProcess } from "../../run/peer-ownership-interface.ts";
-import type { Batch, EnteringProcess, OwnershipCommand } from "./commands.ts";
+import type { Batch, EnteringProcess, OwnershipCommand } from "./ownership-commands.ts";
 
 /** The limit on unfinished runs. Further runs are rejected. */
 export const maxRuns = 1_000_000;

@@ -1,6 +1,6 @@
 /** Binary encoding of the ownership state for Raft snapshots. */
 import { AgentmaticError } from "../../errors.ts";
-import { ByteReader, ByteWriter } from "../log/binary-codec.ts";
+import { ByteReader, ByteWriter } from "../log/byte-reader-writer.ts";
 import { type MemberState, OwnershipState, type ProcessState } from "./ownership-state.ts";
 
 const format = 1;

@@ -1,6 +1,6 @@
 /** The configuration of shared rate limits. It is separate from the limiter, which is loaded on demand. */
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
-import { checkMs, isObject } from "../../run/request/validation.ts";
+import { checkMs, isObject } from "../../run/request/field-validators.ts";
 import { checkDocumentKey } from "../../run/store/document-store-interface.ts";
 import { checkRate, type RateLimit } from "../../run/token-bucket.ts";
 

@@ -1,7 +1,7 @@
 /** Stores audit records as documents. Updates use compare-and-set, so concurrent writers lose no entries. */
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import type { RunStore } from "../../run/store/run-store-interface.ts";
 import { type AuditEntry, type AuditEvent, type AuditRecord, appendAuditEvents } from "./audit-record.ts";

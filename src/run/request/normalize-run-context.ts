@@ -2,7 +2,7 @@
 
 import type { ResidencyRule } from "../record.ts";
 import type { RunContext } from "../worker-protocol-types.ts";
-import { checkContext, checkObject } from "./validation.ts";
+import { checkContext, checkObject } from "./field-validators.ts";
 
 export interface CallerContext extends Partial<Omit<RunContext, "residency">> {
   /** A zone or region (`"eu"`), a list of them, or `{ regions }`. */

@@ -7,7 +7,7 @@ import { overrideMethods } from "../../util/override-methods.ts";
 import type { NewRunOptions, RunsApi } from "../runs-api.ts";
 import { hostedUpdateKey } from "../store/langgraph-thread-ids.ts";
 import type { RunSettings } from "./run-settings.ts";
-import { isObject } from "./validation.ts";
+import { isObject } from "./field-validators.ts";
 
 const identityKeyPrefix = "langgraph_auth_";
 

@@ -1,6 +1,6 @@
 /** Per-run settings. They are stored in the run record, so every attempt uses the same ones. */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
-import { checkCount, checkObject, isObject } from "./validation.ts";
+import { checkCount, checkObject, isObject } from "./field-validators.ts";
 
 /**
  * When a superstep is persisted. `sync`: before the next one starts, so a crash never repeats it. `async`: while the

@@ -4,7 +4,7 @@
  */
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { checkId } from "../ids.ts";
-import { isObject } from "../request/validation.ts";
+import { isObject } from "../request/field-validators.ts";
 
 export interface StoredDocument {
   /** A key of the form `collection/name`, such as `schedule/nightly`. */

@@ -2,7 +2,7 @@
 import type { Ports } from "../../ports.ts";
 import type { JsonObject } from "../request/json-types-and-limits.ts";
 import { metadataTerms } from "../request/metadata.ts";
-import { isObject } from "../request/validation.ts";
+import { isObject } from "../request/field-validators.ts";
 import { deleteByKey, putIfAbsent, readVersionedDocument } from "./document-store-helpers.ts";
 import {
   type DocumentPut,

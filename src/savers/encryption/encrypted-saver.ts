@@ -1,6 +1,6 @@
 /** A saver wrapper for encryption at rest. Without the keys, stored content cannot be read, or moved undetected. */
 import { fromBase64, toBase64 } from "../../checkpoint/codec/base64.ts";
-import { packValues, unpackValues } from "../../checkpoint/codec/packed-values.ts";
+import { packValues, unpackValues } from "../../checkpoint/codec/channel-values-blob.ts";
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { EncodedValues, Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, type ErrorValue, invalid } from "../../errors.ts";

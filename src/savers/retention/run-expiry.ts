@@ -6,7 +6,7 @@ import { isTerminal, type RunRecord, type RunSpec, type RunStatus } from "../../
 import { deleteByKey } from "../../run/store/document-store-helpers.ts";
 import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
-import { wakeRunId } from "../../waits/wake-run.ts";
+import { wakeRunId } from "../../waits/wake-run-request.ts";
 import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { heldWebhookPrefix } from "./delete-orphaned-signals-and-webhooks.ts";
 import { claimIdsOf, loadDeletableClaims } from "./hosted-graph-history.ts";

@@ -15,7 +15,7 @@ import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { type Cursor, PositionCounter, writeCursor } from "./cursor.ts";
 import { ReplayBuffer, retainedBytes } from "./event-buffer.ts";
 import { type FeedEvent, FeedReader } from "./feed-reader.ts";
-import { storedEvents } from "./stored-events.ts";
+import { storedEvents } from "./rebuild-events-from-checkpoints.ts";
 
 /** Estimated size of a feed without its events and its run's input and result. */
 const feedOverheadBytes = 8 * 1024;

@@ -6,7 +6,7 @@ import type { ScheduleView } from "../../run/runs-api.ts";
 import { isUnreadable, sweepDocuments } from "../../run/store/document-store-helpers.ts";
 import { decodeThreadRecord, temporaryKey, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import type { DataApi, ThreadView } from "../../run/thread-search-and-store-api.ts";
-import { readActiveWaits } from "../../waits/wait-status.ts";
+import { readActiveWaits } from "../../waits/read-wait-status.ts";
 
 /** Leaves clients ample time to fetch a result from another replica. */
 const minIdleMs = 60 * 60 * 1000;

@@ -5,7 +5,7 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import { checkValueCount } from "../../run/request/input-limits.ts";
 import { checkNoIdentity } from "../../run/request/reject-identity-keys.ts";
 import { checkSettings, type RunSettings } from "../../run/request/run-settings.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { EncodedRun } from "../../run/runs-api.ts";
 
 /** Throws `InvalidArgument` at submission for input that would otherwise fail on a worker. */

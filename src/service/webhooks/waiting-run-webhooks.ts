@@ -5,7 +5,7 @@
 import type { Ids } from "../../ports.ts";
 import type { RunSpec } from "../../run/record.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
-import { wakeRunId } from "../../waits/wake-run.ts";
+import { wakeRunId } from "../../waits/wake-run-request.ts";
 import { DocumentCollection } from "../document-collection.ts";
 
 interface HeldWebhook {

@@ -12,7 +12,7 @@ import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import { raceAbort } from "../../run/lifecycle/cancel-on-abort.ts";
 import { logNames, terminalStatuses } from "../../run/record.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/runs-api.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";

@@ -10,7 +10,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import { Breakers } from "../../policy/circuit-breaker.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
 import type { Durability } from "../../run/request/run-settings.ts";
-import { checkCount } from "../../run/request/validation.ts";
+import { checkCount } from "../../run/request/field-validators.ts";
 import type { VirtualPorts } from "../virtual-clock.ts";
 import { describeDifference, type Outcome } from "./compare-outcomes.ts";
 import type { CrashPoint } from "./crashing-saver.ts";

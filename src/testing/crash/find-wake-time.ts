@@ -3,7 +3,7 @@ import type { Ports } from "../../ports.ts";
 import type { RunRecord } from "../../run/record.ts";
 import { maxDocumentsPerQuery } from "../../run/store/document-store-interface.ts";
 import { decodeTimer, dueTimeOf, timerPrefix } from "../../run/store/timer-documents.ts";
-import { readWaitStatus } from "../../waits/wait-status.ts";
+import { readWaitStatus } from "../../waits/read-wait-status.ts";
 
 /**
  * Returns when a scheduler would wake the run, or undefined if it never would. It goes by the stored timers, so that a

@@ -9,7 +9,7 @@ import type {
 } from "@ai-sdk/provider";
 import { AgentmaticError } from "../../errors.ts";
 import { sleep, systemPorts, type Timers } from "../../ports.ts";
-import { checkCount } from "../../run/request/validation.ts";
+import { checkCount } from "../../run/request/field-validators.ts";
 import { streamResponse } from "./stream-response.ts";
 
 /** One response: text, content parts, an error to throw, or a `ScriptedReply` with further options. */

@@ -2,7 +2,7 @@ import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver, ThreadHead } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { systemPorts } from "../../ports.ts";
-import { ThreadRules } from "../../residency/thread-rules.ts";
+import { ThreadRules } from "../../residency/thread-rule-store.ts";
 import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { maxRunsPerQuery, type RunQuery } from "../../run/store/run-store-interface.ts";

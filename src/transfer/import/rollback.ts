@@ -3,7 +3,7 @@
 import type { EncodedValues, Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { ThreadRules } from "../../residency/thread-rules.ts";
+import { ThreadRules } from "../../residency/thread-rule-store.ts";
 import { end, requestCancel } from "../../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { liveRuns } from "../../run/store/run-store-interface.ts";

@@ -6,11 +6,11 @@ import type { Claim, Saver, StoredCommit, TaskWrites } from "../../checkpoint/sa
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
 import { allowsRegion, formatRegions } from "../../residency/rule.ts";
-import { ThreadRules } from "../../residency/thread-rules.ts";
+import { ThreadRules } from "../../residency/thread-rule-store.ts";
 import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
-import { makeSpec } from "../../run/request/run-spec.ts";
+import { makeSpec } from "../../run/request/build-run-spec.ts";
 import { isUnreadable } from "../../run/store/document-store-helpers.ts";
 import { raisedWaits } from "../../waits/pending-waits.ts";
 import type { ExportHeader, ExportRecord } from "../export/export-record-types.ts";

@@ -1,7 +1,7 @@
 /** Peers must restart from the Raft logs and snapshots that the release wrote. */
 import { expect, test } from "vitest";
 import { DiskLog } from "../../../src/peer/log/disk-log.ts";
-import { decodeBatch } from "../../../src/peer/state/commands.ts";
+import { decodeBatch } from "../../../src/peer/state/ownership-commands.ts";
 import { decodeState, encodeState } from "../../../src/peer/state/snapshot-codec.ts";
 import { Cluster, type Process } from "../../unit/peer/simulated-cluster.ts";
 import { TestDisk } from "../../unit/peer/simulated-disk.ts";

@@ -8,7 +8,7 @@ import { serveWorker } from "../../../adapters/node/mod.ts";
 import { makeProgram } from "../../../bin/commands/program.ts";
 import { AgentmaticError, Annotation, LongTermStore, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { filterRunsByRegion } from "../../../src/residency/cross-zone/region-filter.ts";
+import { filterRunsByRegion } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
 import type { RunsApi, SubmitRequest } from "../../../src/run/runs-api.ts";
 import { dataApiOf } from "../../../src/run/thread-search-and-store-api.ts";
 import { storeForRun } from "../../../src/store/store-for-run.ts";

@@ -17,7 +17,7 @@ import {
 import { checkCrashes, scriptedModel, virtualPorts } from "../../../src/testing/mod.ts";
 import { copyThread } from "../../../src/transfer/mod.ts";
 import { maxPendingSignals } from "../../../src/waits/signal-inbox.ts";
-import { wakeRunId } from "../../../src/waits/wake-run.ts";
+import { wakeRunId } from "../../../src/waits/wake-run-request.ts";
 import { collect } from "../../support/collect.ts";
 
 const hour = 3_600_000;

@@ -7,7 +7,7 @@ import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { type ResumeValues, toResumeValues } from "../../../src/engine/interrupts/resume-values.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { isTerminal } from "../../../src/run/record.ts";
-import { makeSpec } from "../../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
 import { executeAttempt } from "./execute-attempt.ts";
 import { failingSaver } from "./failing-saver.ts";
 import { State } from "./sample-graphs.ts";

@@ -8,7 +8,7 @@ import { expect, it, onTestFinished } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { decodeValues } from "../../../src/checkpoint/load-run-result.ts";
-import { pendingInterrupts } from "../../../src/checkpoint/stored-interrupts.ts";
+import { pendingInterrupts } from "../../../src/checkpoint/read-interrupts-and-resumes.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
 import { executeAttempt } from "./execute-attempt.ts";
 import { chatGraph, interruptGraph, orderGraph } from "./sample-graphs.ts";

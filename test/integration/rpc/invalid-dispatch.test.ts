@@ -15,7 +15,7 @@ import {
   estimateFrameBytes,
 } from "../../../src/rpc/worker/proto-conversion.ts";
 import { anyone, type RunSpec } from "../../../src/run/record.ts";
-import { makeSpec, maxSettingsBytes, type SpecFields } from "../../../src/run/request/run-spec.ts";
+import { makeSpec, maxSettingsBytes, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
 import type { Dispatch, RunContext } from "../../../src/run/worker-protocol-types.ts";
 import { until } from "../../support/wait.ts";
 

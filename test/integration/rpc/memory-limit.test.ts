@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { staggerLimit, watchMemory } from "../../../adapters/host/liveness/memory-limit.ts";
+import { staggerLimit, watchMemory } from "../../../adapters/host/liveness/watch-memory-usage.ts";
 import { VirtualClock } from "../../../src/testing/mod.ts";
 
 it("reports once, after memory has exceeded the limit for several consecutive seconds", async () => {

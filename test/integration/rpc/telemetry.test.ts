@@ -9,7 +9,7 @@ import { createTelemetry, startTelemetry } from "../../../adapters/host/telemetr
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import type { TraceContext } from "../../../src/run/record.ts";
-import { makeSpec, type SpecFields } from "../../../src/run/request/run-spec.ts";
+import { makeSpec, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
 import { sanitizeTraceContext } from "../../../src/run/request/trace-context.ts";
 import { metricDefinitions, metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
 import { installMetrics, noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";

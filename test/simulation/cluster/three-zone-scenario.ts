@@ -12,7 +12,7 @@ import { leastLoaded, type Strategy } from "../../../src/placement/strategies.ts
 import { auditRuns } from "../../../src/residency/audit/audit-runs.ts";
 import type { EnforcementPoint } from "../../../src/residency/enforcement-points.ts";
 import { isTerminal, type RunSpec } from "../../../src/run/record.ts";
-import { makeSpec } from "../../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
 import type { Dispatch } from "../../../src/run/worker-protocol-types.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { generator } from "../../support/seed.ts";

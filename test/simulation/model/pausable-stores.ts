@@ -1,7 +1,7 @@
 /** Savers that a test can pause before any of their requests. */
 import { randomBytes } from "node:crypto";
 import postgres, { type Sql } from "postgres";
-import { plannerSettings } from "../../../adapters/postgres/connection/client.ts";
+import { plannerSettings } from "../../../adapters/postgres/connection/retrying-client.ts";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { RedisSaver } from "../../../adapters/redis/mod.ts";
 import { S3Saver } from "../../../adapters/s3/mod.ts";

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { type ChatHandlerOptions, chatHandler } from "../../../src/ai-sdk/mod.ts";
 import { Agent, CompiledGraph, createReactAgent, createSupervisor, MemorySaver, tool } from "../../../src/mod.ts";
 import { type Script, type ScriptedModel, scriptedModel, toolCall } from "../../../src/testing/model/scripted-model.ts";
-import { readActiveWaits } from "../../../src/waits/wait-status.ts";
+import { readActiveWaits } from "../../../src/waits/read-wait-status.ts";
 import { InProcessCluster } from "../../integration/features/in-process-cluster.ts";
 import { api, TestChat } from "./test-chat.ts";
 

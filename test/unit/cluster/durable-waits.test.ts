@@ -1,7 +1,7 @@
 /** A sleeping run across a deploy, and its webhook, in virtual time. */
 import { expect, test, vi } from "vitest";
 import { MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import { makeSpec } from "../../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { HeldWebhooks } from "../../../src/service/webhooks/waiting-run-webhooks.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";

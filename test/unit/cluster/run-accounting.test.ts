@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { AgentmaticError } from "../../../src/errors.ts";
 import { encodeValue, MemorySaver } from "../../../src/mod.ts";
-import { makeSpec } from "../../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const codeOf = (thrown: AgentmaticError) => thrown.code;

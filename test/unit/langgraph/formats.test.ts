@@ -15,7 +15,7 @@ import {
   packValue,
   rebuildChannel,
   unpackValue,
-} from "../../../src/checkpoint/langgraph/channel-values.ts";
+} from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
 import {
   packEnvelope,
   type SerializedValue,

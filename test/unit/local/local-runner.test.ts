@@ -6,7 +6,7 @@ import type { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { end as endState } from "../../../src/run/lifecycle/state-transitions.ts";
-import { makeSpec } from "../../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { queueManyRuns } from "../../support/queue-many-runs.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { Proposer } from "../../../src/peer/proposer.ts";
-import { decodeBatch } from "../../../src/peer/state/commands.ts";
+import { decodeBatch } from "../../../src/peer/state/ownership-commands.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
 test("batches concurrent commands, including a pending background command", async () => {

@@ -8,7 +8,7 @@ import { type AuditFinding, auditRun, auditRuns, pruneAuditRecords } from "../..
 import { AuditWriter } from "../../../src/residency/audit/audit-writer.ts";
 import { installAuditKey } from "../../../src/residency/audit/signing-key.ts";
 import { StoreLocator } from "../../../src/residency/store-locator.ts";
-import { makeSpec } from "../../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
 import type { StoredDocument } from "../../../src/run/store/document-store-interface.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { mentioning } from "../../support/error-matchers.ts";

@@ -6,7 +6,7 @@ import { createRegionChecker, type EnforcementPoint } from "../../../src/residen
 import { ResidencyEnforcer } from "../../../src/residency/residency-enforcer.ts";
 import { Zones } from "../../../src/residency/zones.ts";
 import type { ResidencyRule, RunSpec } from "../../../src/run/record.ts";
-import { makeSpec } from "../../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 

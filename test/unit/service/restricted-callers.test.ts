@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { writeOnlyRuns } from "../../../src/auth/write-only-runs.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { AgentmaticError, Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import { filterRunsByRegion } from "../../../src/residency/cross-zone/region-filter.ts";
+import { filterRunsByRegion } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
 import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Worker } from "../../../src/worker/worker.ts";

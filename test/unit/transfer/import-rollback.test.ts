@@ -3,7 +3,7 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, END, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { ThreadRules } from "../../../src/residency/thread-rules.ts";
+import { ThreadRules } from "../../../src/residency/thread-rule-store.ts";
 import { langgraphFeed, langgraphThread } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { encrypted, KeyRing } from "../../../src/savers/mod.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";

@@ -1,6 +1,6 @@
 import { expect, test, vi } from "vitest";
 import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
-import { ThreadRules } from "../../../src/residency/thread-rules.ts";
+import { ThreadRules } from "../../../src/residency/thread-rule-store.ts";
 import { encodeThreadRecord, loadThreadRecord } from "../../../src/run/store/thread-record.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { copyThread, exportThread, importThread } from "../../../src/transfer/mod.ts";

@@ -13,7 +13,7 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
-import { makeSpec } from "../../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
 import { CheckpointCache, defaultCacheLimits } from "../../../src/worker/checkpoint-cache.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { replayable } from "../../support/seed.ts";

@@ -1,5 +1,5 @@
 /** Describes a LangGraph.js graph for the assistant routes of the LangGraph API. */
-import { describeChannels, type GraphInspector } from "../../../../src/langgraph-api/graphs/served-graph.ts";
+import { describeChannels, type GraphInspector } from "../../../../src/langgraph-api/graphs/served-graph-inspector.ts";
 import type { CompiledLangGraph } from "./compiled-graph-type.ts";
 import { stateChannels } from "./to-execution-plan.ts";
 

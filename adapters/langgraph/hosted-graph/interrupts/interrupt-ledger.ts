@@ -17,10 +17,10 @@ import {
   readInterrupts,
   readResumeValues,
   type StoredResumeValue,
-} from "../../../../src/checkpoint/stored-interrupts.ts";
+} from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
 import type { ResumeValues } from "../../../../src/engine/interrupts/resume-values.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
-import { isObject } from "../../../../src/run/request/validation.ts";
+import { isObject } from "../../../../src/run/request/field-validators.ts";
 import type { LangGraphCommandFields } from "../invocation/decode-run-request.ts";
 import { toPlainData } from "../state/wire-values.ts";
 

@@ -5,7 +5,7 @@
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { parseResumeRequest, type ResumeValues } from "../../../../src/engine/interrupts/resume-values.ts";
 import { invalid } from "../../../../src/errors.ts";
-import { isObject } from "../../../../src/run/request/validation.ts";
+import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { langgraphFeed } from "../../../../src/run/store/langgraph-thread-ids.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
 import type { Breakpoints } from "../interrupts/reapply-breakpoints.ts";

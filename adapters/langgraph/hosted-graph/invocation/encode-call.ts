@@ -4,7 +4,7 @@ import type { BaseCache, BaseStore } from "@langchain/langgraph-checkpoint";
 import { type InvokeConfig, parseCheckpointRef } from "../../../../src/api/invoke-config.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { Command } from "../../../../src/graph/command.ts";
-import { isObject } from "../../../../src/run/request/validation.ts";
+import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { packResumeValue, toWire } from "../state/wire-values.ts";
 import {
   type ClientSettings,

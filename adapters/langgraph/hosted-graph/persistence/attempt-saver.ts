@@ -18,7 +18,7 @@ import {
   RESUME,
 } from "@langchain/langgraph-checkpoint";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
-import type { OpenInterrupt } from "../../../../src/checkpoint/stored-interrupts.ts";
+import type { OpenInterrupt } from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";

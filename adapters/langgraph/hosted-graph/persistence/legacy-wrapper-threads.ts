@@ -8,7 +8,7 @@ import { decodeBody, encodeBody } from "../../../../src/checkpoint/checkpoint-bo
 import { encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
 import { stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
 import type { Checkpoint, NewCheckpoint, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
-import { readInterrupts, readResumeValues } from "../../../../src/checkpoint/stored-interrupts.ts";
+import { readInterrupts, readResumeValues } from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import type { Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
 import { loadSnapshot } from "../../../../src/engine/state/load-snapshot.ts";

@@ -4,7 +4,7 @@
  */
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
-import { isObject } from "../../../../src/run/request/validation.ts";
+import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { encodeNamespace, toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
 import { belongsToInvocation } from "./attempt-saver.ts";
 

@@ -2,7 +2,7 @@
 import type { StateSnapshot } from "@langchain/langgraph";
 import { type BaseCheckpointSaver, type CheckpointTuple, copyCheckpoint } from "@langchain/langgraph-checkpoint";
 import type { HostedTask } from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
-import type { OpenInterrupt } from "../../../../src/checkpoint/stored-interrupts.ts";
+import type { OpenInterrupt } from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
 import { END } from "../../../../src/graph/execution-plan.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";

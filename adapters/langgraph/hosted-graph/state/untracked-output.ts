@@ -1,5 +1,5 @@
 /** Delivers the `UntrackedValue`s that LangGraph returns to its caller but never stores. */
-import { isObject } from "../../../../src/run/request/validation.ts";
+import { isObject } from "../../../../src/run/request/field-validators.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
 import { copyGraph } from "../definition/resolve-exported-graph.ts";
 import { outputChannels } from "../definition/to-execution-plan.ts";

@@ -3,7 +3,7 @@
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { parseStateUpdate } from "../../../../src/engine/state/state-update-request.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
-import { isObject } from "../../../../src/run/request/validation.ts";
+import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { hostedUpdateKey } from "../../../../src/run/store/langgraph-thread-ids.ts";
 import { copyThread } from "../../../../src/transfer/thread-transfer.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";

@@ -1,7 +1,7 @@
 /** Sends LangGraph's stream chunks to a run's subscribers as provisional events. */
 import { createEvent } from "../../../../src/engine/events/stream-events.ts";
 import type { RunScope } from "../../../../src/engine/execution/run-scope-types.ts";
-import { isObject } from "../../../../src/run/request/validation.ts";
+import { isObject } from "../../../../src/run/request/field-validators.ts";
 import type { HostedSettings } from "../invocation/decode-run-request.ts";
 import { toPlainData, toWire } from "../state/wire-values.ts";
 import type { LangGraphChunk } from "./stream-graph.ts";

@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { packValues, unpackValues } from "../../../../src/checkpoint/codec/packed-values.ts";
+import { packValues, unpackValues } from "../../../../src/checkpoint/codec/channel-values-blob.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 
 const bytes = (...numbers: number[]) => new Uint8Array(numbers);

@@ -13,7 +13,7 @@ import {
   StateGraph,
   systemPorts,
 } from "../../../../src/mod.ts";
-import { makeSpec } from "../../../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../../../src/run/request/build-run-spec.ts";
 
 const started: string[] = [];
 const plan: Plan = new StateGraph({ go: Annotation<boolean>() })

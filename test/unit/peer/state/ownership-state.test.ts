@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { decodeBatch, encodeBatch, type OwnershipCommand } from "../../../../src/peer/state/commands.ts";
+import { decodeBatch, encodeBatch, type OwnershipCommand } from "../../../../src/peer/state/ownership-commands.ts";
 import { type BatchOutcome, OwnershipState } from "../../../../src/peer/state/ownership-state.ts";
 import { decodeState, encodeState } from "../../../../src/peer/state/snapshot-codec.ts";
 import { replayable } from "../../../support/seed.ts";

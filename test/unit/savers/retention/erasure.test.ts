@@ -9,7 +9,7 @@ import { MemoryStore } from "../../../../src/checkpoint/memory/memory-store.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
-import { makeSpec } from "../../../../src/run/request/run-spec.ts";
+import { makeSpec } from "../../../../src/run/request/build-run-spec.ts";
 import { encrypted, erase, KeyRing } from "../../../../src/savers/mod.ts";
 import { DocumentCollection } from "../../../../src/service/document-collection.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";

@@ -1,7 +1,7 @@
 /** Binary encoding of write-ahead log records and snapshot files. */
 import { AgentmaticError } from "../../errors.ts";
 import type { ConfChange, ConfState, Entry, HardState, Snapshot } from "../../raft/types.ts";
-import { ByteReader, ByteWriter } from "./binary-codec.ts";
+import { ByteReader, ByteWriter } from "./byte-reader-writer.ts";
 
 /** The contents of one atomic log write. */
 export interface LogWrite {

@@ -9,7 +9,7 @@ import type { GraphRef, RunContext } from "../worker-protocol-types.ts";
 import type { JsonObject } from "./json-types-and-limits.ts";
 import { checkMetadata, metadataTerms } from "./metadata.ts";
 import { sanitizeTraceContext } from "./trace-context.ts";
-import { checkContext, checkCount, checkLength, checkOneOf } from "./validation.ts";
+import { checkContext, checkCount, checkLength, checkOneOf } from "./field-validators.ts";
 
 export const defaultMaxAttempts = 5;
 const maxStepsLimit = 1_000_000;

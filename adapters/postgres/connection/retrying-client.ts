@@ -13,7 +13,7 @@ import { executeQuery } from "./driver-workarounds.ts";
 import { NotificationListener } from "./notification-listener.ts";
 import type { SocketSettings } from "./open-socket.ts";
 import { Pool } from "./pool.ts";
-import { connectTimeoutMs, type Session } from "./session.ts";
+import { connectTimeoutMs, type Session } from "./single-connection-session.ts";
 import { StatementWatchdog } from "./statement-watchdog.ts";
 import { parseHosts } from "./url.ts";
 

@@ -1,19 +1,19 @@
 /** Wakes, signals, cancels and describes the runs that are in a durable wait. */
-import { endInterrupts } from "../checkpoint/stored-interrupts.ts";
+import { endInterrupts } from "../checkpoint/read-interrupts-and-resumes.ts";
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../errors.ts";
 import { checkId } from "../run/ids.ts";
 import type { RunRecord } from "../run/record.ts";
 import { normalizeContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
-import { checkContext } from "../run/request/validation.ts";
+import { checkContext } from "../run/request/field-validators.ts";
 import type { RunView, RunWait } from "../run/runs-api.ts";
 import { encodeTimer, type Timer } from "../run/store/timer-documents.ts";
 import { earliestWakeMs, type WaitInterrupt } from "../waits/pending-waits.ts";
 import { sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler } from "../waits/timer-scheduler.ts";
-import { readWaitStatus } from "../waits/wait-status.ts";
-import { buildWakeRequest, wakeRunId } from "../waits/wake-run.ts";
+import { readWaitStatus } from "../waits/read-wait-status.ts";
+import { buildWakeRequest, wakeRunId } from "../waits/wake-run-request.ts";
 import type { CallerRule } from "./caller-residency-wrapper.ts";
 import { resolveGraph } from "./operations/resolve-graph-version.ts";
 import { HeldWebhooks } from "./webhooks/waiting-run-webhooks.ts";

@@ -4,7 +4,7 @@ import type { Command, CommandFields } from "../../graph/command.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { pointStackAtCause } from "../../run/error-cause.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
 

@@ -2,7 +2,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { MemberId } from "../../raft/types.ts";
 import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
-import { ByteReader, ByteWriter } from "../log/binary-codec.ts";
+import { ByteReader, ByteWriter } from "../log/byte-reader-writer.ts";
 
 export interface EnteringProcess extends PeerProcess {
   /** The region of the process, or "" if unknown. */

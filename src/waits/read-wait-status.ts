@@ -5,7 +5,7 @@ import { isTerminal, type RunRecord } from "../run/record.ts";
 import { activeRun, type RunStore } from "../run/store/run-store-interface.ts";
 import { awaitsSignal, pendingWaits, raisedWaits, selectEndedWaits, type WaitInterrupt } from "./pending-waits.ts";
 import { SignalInbox } from "./signal-inbox.ts";
-import { wakeRunId } from "./wake-run.ts";
+import { wakeRunId } from "./wake-run-request.ts";
 
 export type WaitStatus =
   /** `due` means that the wake run should start now. */

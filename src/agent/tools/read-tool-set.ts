@@ -1,6 +1,6 @@
 /** Reads an agent's `tools` option. */
 import { invalid } from "../../errors.ts";
-import { isObject } from "../../run/request/validation.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { type AiSdkTool, fromAiSdkTool } from "./ai-sdk-tool.ts";
 import { checkToolName, type Tool } from "./tool.ts";
 

@@ -1,6 +1,6 @@
 /** Rebuilds a run's committed events from its checkpoints, oldest first and one page at a time. */
 import type { Saver } from "../../checkpoint/saver.ts";
-import { checkpointEvents } from "../../coordinator/events/replay.ts";
+import { checkpointEvents } from "../../coordinator/events/rebuild-missed-events.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunRecord } from "../../run/record.ts";
 import { isAfter, type Position, PositionCounter } from "./cursor.ts";
