@@ -24,6 +24,7 @@ export type { SupervisedAgent, SupervisedGraph } from "./agent/supervisor/sub-ag
 export { createSupervisor, type SupervisorChannels, type SupervisorOptions } from "./agent/supervisor/supervisor.ts";
 export type { AiSdkTool } from "./agent/tools/ai-sdk-tool.ts";
 export type { ApprovalAnswer, ApprovalRequest } from "./agent/tools/approval.ts";
+export type { ToolSet } from "./agent/tools/read-tool-set.ts";
 export {
   type Approval,
   type Tool,
@@ -34,7 +35,6 @@ export {
   tool,
 } from "./agent/tools/tool.ts";
 export { ToolOutput } from "./agent/tools/tool-output-classes.ts";
-export type { ToolSet } from "./agent/tools/read-tool-set.ts";
 export type { Price, Usage } from "./agent/usage/usage-and-budget.ts";
 export {
   type ClusterBinding,
@@ -51,8 +51,8 @@ export type { StreamConfig, StreamMode } from "./api/stream-chunks.ts";
 export { decodeValue, encodeValue } from "./checkpoint/codec/state-codec.ts";
 export { MemorySaver, type MemorySaverOptions } from "./checkpoint/memory/memory-saver.ts";
 export { MemoryStore } from "./checkpoint/memory/memory-store.ts";
-export type * from "./checkpoint/saver.ts";
 export type { OpenInterrupt } from "./checkpoint/read-interrupts-and-resumes.ts";
+export type * from "./checkpoint/saver.ts";
 export { AgentmaticError, type ErrorCause, type ErrorCode, errorCodes } from "./errors.ts";
 export {
   type Entrypoint,
@@ -73,6 +73,7 @@ export {
 } from "./graph/command.ts";
 export type { CompileOptions } from "./graph/compiler/graph-draft.ts";
 export { END, INTERRUPT, type Migrate, type Plan, START, type StoredState } from "./graph/execution-plan.ts";
+export type { TaskOptions } from "./graph/nodes/durable-task-options.ts";
 export type { EntrypointFinal } from "./graph/nodes/entrypoint-result.ts";
 export {
   type Budget,
@@ -92,7 +93,6 @@ export {
 } from "./graph/nodes/node-context.ts";
 export type { AddNodes, CheckedEdges, NodeNames, WithNodes } from "./graph/nodes/node-name-types.ts";
 export type { Node, NodeOptions, NodeReturn, Path } from "./graph/nodes/node-options.ts";
-export type { TaskOptions } from "./graph/nodes/durable-task-options.ts";
 export type { JsonSchema, StandardIssue, StandardResult, StandardSchema } from "./graph/standard-schema.ts";
 export { Annotation, type Channel, type ChannelSpec, type StateOf, type UpdateFor } from "./graph/state/channels.ts";
 export {
@@ -108,6 +108,7 @@ export {
   removeMessage,
   type WithId,
 } from "./graph/state/messages-channel.ts";
+export type { GraphOptions, PartInit, SpecOf, StateInit } from "./graph/state/parse-state-definition.ts";
 export {
   anyValue,
   barrier,
@@ -116,7 +117,6 @@ export {
   topic,
   untracked,
 } from "./graph/state/specialized-channels.ts";
-export type { GraphOptions, PartInit, SpecOf, StateInit } from "./graph/state/parse-state-definition.ts";
 export { MessagesValue, ReducedValue, StateSchema, UntrackedValue } from "./graph/state/state-schema.ts";
 export { type Cache, type CachePolicy, InMemoryCache, type InMemoryCacheOptions } from "./policy/cache.ts";
 export {

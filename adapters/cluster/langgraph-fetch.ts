@@ -1,8 +1,8 @@
 /** Serves a coordinator's runs through the API of LangGraph's Agent Server. */
 import type { Access, Action } from "../../src/auth/grant.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
-import { withBasePath } from "../../src/http/strip-base-path.ts";
 import { type CorsOptions, withCors } from "../../src/http/cors.ts";
+import { withBasePath } from "../../src/http/strip-base-path.ts";
 import { createLangGraphApp, type RouteGroup } from "../../src/langgraph-api/app.ts";
 import { indexGraphs, type ServedGraph } from "../../src/langgraph-api/graphs/served-graph-inspector.ts";
 import { RecordStore } from "../../src/langgraph-api/record-store.ts";

@@ -2,10 +2,10 @@
 
 import { type Access, requiredActions } from "../../src/auth/grant.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
-import { withBasePath } from "../../src/http/strip-base-path.ts";
 import { type CorsOptions, withCors } from "../../src/http/cors.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";
 import { createRunsApp, type RunsAppOptions } from "../../src/http/run-routes.ts";
+import { withBasePath } from "../../src/http/strip-base-path.ts";
 import type { Ports } from "../../src/ports.ts";
 import { regionHeader } from "../../src/residency/cross-zone/redacted-runs-api.ts";
 import { rpcFetch } from "../../src/rpc/fetch-handler.ts";

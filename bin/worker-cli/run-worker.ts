@@ -3,8 +3,8 @@ import { resolveLocalRegion } from "../../adapters/host/auth/certificate-region.
 import { environment } from "../../adapters/host/config/environment.ts";
 import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
 import type { Runtime, Signal } from "../../adapters/host/create-runtime.ts";
-import { staggerLimit, watchMemory } from "../../adapters/host/liveness/watch-memory-usage.ts";
 import { handleUncaughtErrors } from "../../adapters/host/liveness/uncaught-errors.ts";
+import { staggerLimit, watchMemory } from "../../adapters/host/liveness/watch-memory-usage.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { formatAddress } from "../../adapters/host/network/address.ts";
 import { packageVersion } from "../../adapters/host/package-info.ts";

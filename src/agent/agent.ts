@@ -38,8 +38,8 @@ import {
   createReactAgent,
   type ReactAgentOptions,
 } from "./react-agent.ts";
-import { checkRegionName } from "./tools/tool.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
+import { checkRegionName } from "./tools/tool.ts";
 import { checkBudgetOption, checkPrice, type Price } from "./usage/usage-and-budget.ts";
 
 type Saver = Exclude<NonNullable<StateGraphCompileOptions["checkpointer"]>, boolean>;

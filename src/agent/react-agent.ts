@@ -20,8 +20,8 @@ import { type ModelTurn, runModelTurn } from "./model/model-turn.ts";
 import { createStructuredOutput } from "./model/structured-output.ts";
 import { withToolManifest } from "./tools/enforce-caller-approvals.ts";
 import { planToolCalls } from "./tools/plan-tool-call-tasks.ts";
-import { runToolCall, type ToolCall } from "./tools/run-tool-call.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
+import { runToolCall, type ToolCall } from "./tools/run-tool-call.ts";
 import { type Usage, usageChannel } from "./usage/usage-and-budget.ts";
 
 /** Options for `createReactAgent`. */

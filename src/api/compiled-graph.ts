@@ -1,5 +1,5 @@
-import type { Saver } from "../checkpoint/saver.ts";
 import { endInterrupts, needsAnswer } from "../checkpoint/read-interrupts-and-resumes.ts";
+import type { Saver } from "../checkpoint/saver.ts";
 import { type EphemeralRunOptions, runEphemeral } from "../engine/execution/ephemeral-run.ts";
 import { buildBranchRequest, type StateUpdateRequest } from "../engine/state/state-update-request.ts";
 import { findPlanByNamespace } from "../engine/subgraphs/namespaces.ts";
@@ -24,9 +24,9 @@ import { pickDelivery, type SubscriptionOptions } from "../run/events/delivery-o
 import type { EventKind } from "../run/events/run-event.ts";
 import { graphRefOf } from "../run/graph-version.ts";
 import { checkCopy, checkId } from "../run/ids.ts";
+import { checkCount, checkObject } from "../run/request/field-validators.ts";
 import type { JsonObject } from "../run/request/json-types-and-limits.ts";
 import type { SignalOptions, SignalReceipt } from "../run/request/signal-request.ts";
-import { checkCount, checkObject } from "../run/request/field-validators.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";

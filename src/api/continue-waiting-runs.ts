@@ -1,6 +1,7 @@
 /** Continues a compiled graph's waiting runs: for a caller of `invoke` or `stream`, or in the background. */
-import type { Saver } from "../checkpoint/saver.ts";
+
 import { endInterrupts } from "../checkpoint/read-interrupts-and-resumes.ts";
+import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import { type Ports, sleep } from "../ports.ts";
 import type { EventKind } from "../run/events/run-event.ts";
@@ -11,9 +12,9 @@ import type { Timer } from "../run/store/timer-documents.ts";
 import { isInfrastructureError } from "../run/store/transient-errors.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
 import { earliestWakeMs } from "../waits/pending-waits.ts";
+import { readWaitStatus, type WaitStatus } from "../waits/read-wait-status.ts";
 import { type OutgoingSignal, sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler, virtualPollIntervalMs } from "../waits/timer-scheduler.ts";
-import { readWaitStatus, type WaitStatus } from "../waits/read-wait-status.ts";
 import { buildWakeRequest } from "../waits/wake-run-request.ts";
 import type { InvokeConfig } from "./invoke-config.ts";
 

@@ -8,8 +8,8 @@ import { allowsRegion, expandRule, intersectRules, narrowRule, type Residency } 
 import { Zones, type ZoneTable } from "../residency/zones.ts";
 import type { RunControl } from "../run/lifecycle/graceful-stop-control.ts";
 import type { Priority, ResidencyRule } from "../run/record.ts";
-import { checkSettings, type Durability, type RunSettings } from "../run/request/run-settings.ts";
 import { checkObject, checkOneOf, checkSignal, isObject } from "../run/request/field-validators.ts";
+import { checkSettings, type Durability, type RunSettings } from "../run/request/run-settings.ts";
 import { type BoundRequest, type WhenBusy, whenBusyNames } from "../run/runner-interface.ts";
 import type { RunContext } from "../run/worker-protocol-types.ts";
 

@@ -10,8 +10,8 @@ import {
   originalContext,
   type SubgraphCallSettings,
 } from "../graph/nodes/node-context.ts";
-import { checkSettings } from "../run/request/run-settings.ts";
 import { checkCount, checkObject, checkSignal } from "../run/request/field-validators.ts";
+import { checkSettings } from "../run/request/run-settings.ts";
 import {
   type CheckpointSelector,
   checkOptions,

@@ -2,13 +2,13 @@
 import { type CheckpointSource, decodeBody, sendTargets } from "../checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { isDone } from "../checkpoint/commit-types.ts";
-import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
 import {
   type OpenInterrupt,
   pendingInterrupts,
   readInterrupts,
   toOpenInterrupt,
 } from "../checkpoint/read-interrupts-and-resumes.ts";
+import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
 import { formatTaskResult } from "../engine/events/stream-events.ts";
 import { blankSnapshot, visibleOutput } from "../engine/state/in-memory-snapshot.ts";
 import { loadSnapshot } from "../engine/state/load-snapshot.ts";

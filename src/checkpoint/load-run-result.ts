@@ -7,8 +7,8 @@ import { encodeOutcome } from "./codec/event-payload.ts";
 import { decodeValue } from "./codec/state-codec.ts";
 import { applyListDeltas, decodeListDelta } from "./deltas/list-deltas.ts";
 import { isPublished, publishedOutput, readPendingState } from "./langgraph/hosted-graph-checkpoint-copy.ts";
-import type { Checkpoint, Saver, StoredCheckpoint } from "./saver.ts";
 import { pendingInterrupts } from "./read-interrupts-and-resumes.ts";
+import type { Checkpoint, Saver, StoredCheckpoint } from "./saver.ts";
 
 export async function loadRunResult(saver: Saver, runId: string, threadId: string, state: RunState): Promise<RunEnd> {
   const checkpointId = state.outcome?.checkpointId ?? null;

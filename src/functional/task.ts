@@ -1,7 +1,7 @@
 /** Functional API helpers that find the current node through the async context instead of a `ctx` argument. */
 import { AgentmaticError } from "../errors.ts";
-import { currentContext, type NodeContext } from "../graph/nodes/node-context.ts";
 import { parseTaskOptions, type TaskOptions } from "../graph/nodes/durable-task-options.ts";
+import { currentContext, type NodeContext } from "../graph/nodes/node-context.ts";
 import { checkFunction } from "./entrypoint-plan.ts";
 
 /**

@@ -1,9 +1,9 @@
 /** Parses JSON request bodies. Unknown fields are rejected so that typos do not go unnoticed. */
 
 import { invalid } from "../errors.ts";
+import { checkObject, isObject } from "../run/request/field-validators.ts";
 import { checkValueCount } from "../run/request/input-limits.ts";
 import { jsonNestingDepth } from "../run/request/json-types-and-limits.ts";
-import { checkObject, isObject } from "../run/request/field-validators.ts";
 
 /** Throws `InvalidArgument`, naming the field, or `ResourceExhausted`. An empty body is an empty object. */
 export async function readBody<T>(request: Request, fields: readonly (keyof T & string)[]): Promise<Partial<T>> {

@@ -8,12 +8,12 @@ import { type DeliveryOptions, pickDelivery } from "../run/events/delivery-optio
 import type { EventKind } from "../run/events/run-event.ts";
 import { moveRun } from "../run/move-run-to-version.ts";
 import type { RunStatus } from "../run/record.ts";
+import { checkOneOf } from "../run/request/field-validators.ts";
 import { inputTooLarge } from "../run/request/input-limits.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import { rejectIdentityKeys } from "../run/request/reject-identity-keys.ts";
 import type { RunSettings } from "../run/request/run-settings.ts";
 import { traceOf } from "../run/request/trace-context.ts";
-import { checkOneOf } from "../run/request/field-validators.ts";
 import type {
   ContextOf,
   ForkRequest,

@@ -10,8 +10,8 @@ import {
 } from "../checkpoint/search-index-interface.ts";
 import { invalid } from "../errors.ts";
 import { checkId, zoned, zoneOf } from "../run/ids.ts";
-import { checkMetadata, metadataTerms } from "../run/request/metadata.ts";
 import { checkCount, checkLength, checkOneOf } from "../run/request/field-validators.ts";
+import { checkMetadata, metadataTerms } from "../run/request/metadata.ts";
 import type { SearchRequest } from "../run/thread-search-and-store-api.ts";
 import { scanningIndex } from "./scanning-index.ts";
 

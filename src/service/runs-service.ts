@@ -17,9 +17,9 @@ import { pickDelivery } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../run/record.ts";
+import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/field-validators.ts";
 import { normalizeContext } from "../run/request/normalize-run-context.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
-import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/field-validators.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import type {
   CheckpointRef,
@@ -66,9 +66,9 @@ import { deleteTemporaryThreads } from "./operations/delete-temporary-threads.ts
 import { prepareFork } from "./operations/fork-thread.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
 import { listThreadIds } from "./operations/list-thread-ids.ts";
+import { prepareRetry } from "./operations/prepare-retry-request.ts";
 import { readThreadHistory, readThreadState } from "./operations/read-thread-state.ts";
 import { resolveGraph } from "./operations/resolve-graph-version.ts";
-import { prepareRetry } from "./operations/prepare-retry-request.ts";
 import { checkEncoded } from "./operations/validate-encoded-run.ts";
 import { runResult, runView, withOutcome } from "./response-views.ts";
 import { Schedules } from "./schedules.ts";

@@ -5,8 +5,8 @@
 import { invalid } from "../errors.ts";
 import { checkName, zoned } from "../run/ids.ts";
 import type { ResidencyRule } from "../run/record.ts";
-import { hashJson } from "../run/request/metadata.ts";
 import { checkLength, isObject } from "../run/request/field-validators.ts";
+import { hashJson } from "../run/request/metadata.ts";
 import { deleteIfUnchanged, readVersionedDocument, sweepDocuments } from "../run/store/document-store-helpers.ts";
 import {
   type DocumentStore,

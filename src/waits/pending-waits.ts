@@ -1,6 +1,12 @@
 /** Finds the waits in a checkpoint, and decides which of them are over. */
+
+import {
+  pendingInterrupts,
+  readInterrupts,
+  type StoredInterrupt,
+  type Wait,
+} from "../checkpoint/read-interrupts-and-resumes.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
-import { pendingInterrupts, readInterrupts, type StoredInterrupt, type Wait } from "../checkpoint/read-interrupts-and-resumes.ts";
 import type { StoredSignal } from "./signal-inbox.ts";
 
 export type WaitInterrupt = StoredInterrupt & { readonly wait: Wait };

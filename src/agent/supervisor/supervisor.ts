@@ -20,9 +20,9 @@ import {
 import { runModelTurn } from "../model/model-turn.ts";
 import { withToolManifest } from "../tools/enforce-caller-approvals.ts";
 import { planToolCalls } from "../tools/plan-tool-call-tasks.ts";
+import { readToolSet, type ToolSet } from "../tools/read-tool-set.ts";
 import { runToolCall, type ToolCall } from "../tools/run-tool-call.ts";
 import type { Tool } from "../tools/tool.ts";
-import { readToolSet, type ToolSet } from "../tools/read-tool-set.ts";
 import { type Usage, usageChannel } from "../usage/usage-and-budget.ts";
 import type { OutputMode } from "./sub-agent-report.ts";
 import { checkDepth, readTeam, type SupervisedAgent, supervisorRole, type TeamMember } from "./sub-agents.ts";

@@ -4,8 +4,8 @@ import type { RunHost } from "../../engine/execution/worker-access-for-adapters.
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
 import { Annotation, type Channel } from "../../graph/state/channels.ts";
-import { budgetNames } from "../../run/request/run-settings.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { budgetNames } from "../../run/request/run-settings.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
 
 /** The model usage of one run. Each run on a thread starts from zero. */

@@ -12,8 +12,8 @@ import {
   selectOutputValues,
 } from "../checkpoint-body.ts";
 import { decodeValue } from "../codec/state-codec.ts";
-import type { Checkpoint, StoredCheckpoint } from "../saver.ts";
 import type { OpenInterrupt } from "../read-interrupts-and-resumes.ts";
+import type { Checkpoint, StoredCheckpoint } from "../saver.ts";
 
 type Values = Readonly<Record<string, unknown>>;
 

@@ -5,8 +5,8 @@
  * values in order. The header holds their types and lengths.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { jsonNestingDepth } from "../../run/request/json-types-and-limits.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { jsonNestingDepth } from "../../run/request/json-types-and-limits.ts";
 
 /** The result of `SerializerProtocol.dumpsTyped`. */
 export type SerializedValue = readonly [type: string, data: Uint8Array];

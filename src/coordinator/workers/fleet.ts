@@ -9,8 +9,8 @@ import type { Ports } from "../../ports.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import type { ResidencyRule } from "../../run/record.ts";
 import type { Dialer, GraphRef, StoreRef, ToCoordinator } from "../../run/worker-protocol-types.ts";
-import { type ConnectionProblem, classifyConnectionError } from "./explain-connection-errors.ts";
 import { DiscoveryPoller } from "./discovery-poller.ts";
+import { type ConnectionProblem, classifyConnectionError } from "./explain-connection-errors.ts";
 import { WorkerLink } from "./worker-link.ts";
 
 export interface FleetOptions {

@@ -3,8 +3,8 @@ import { decodeValue, encodeValue, stringifyTagged } from "../../checkpoint/code
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
 import { hash } from "../../graph/compiler/graph-version.ts";
-import { asyncContext, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import type { CallOptions } from "../../graph/nodes/durable-task-options.ts";
+import { asyncContext, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import type { TraceContext } from "../../run/record.ts";
 import { createEvent, isStreamed } from "../events/stream-events.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";

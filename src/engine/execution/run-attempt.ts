@@ -2,8 +2,8 @@
 
 import { encodeInterrupts, encodeOutcome } from "../../checkpoint/codec/event-payload.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { Claim, Saver } from "../../checkpoint/saver.ts";
 import { toOpenInterrupt } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import type { Claim, Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";

@@ -22,8 +22,8 @@ import { interruptSerializationError } from "../persistence/serialization-errors
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { Task, TaskOutcome } from "../state/plan-and-apply-superstep.ts";
 import type { CompletedTask } from "../state/retract-rejected-writes.ts";
-import { type CacheableOutcome, nodeCacheOptions, runCacheableTask } from "../tasks/node-cache.ts";
 import { isControlFlowSignal, wrapPolicyError } from "../tasks/classify-and-wrap-errors.ts";
+import { type CacheableOutcome, nodeCacheOptions, runCacheableTask } from "../tasks/node-cache.ts";
 import { callUserCode, getTaskInput, resolveHandlerOutcome, runTask } from "../tasks/run-task.ts";
 import { getNodePolicies, runWithPolicies } from "../tasks/run-with-policies.ts";
 import type { ContextTask, DurableCalls, TaskAttempt, TaskAttemptOptions } from "../tasks/task-attempt.ts";

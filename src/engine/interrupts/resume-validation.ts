@@ -2,8 +2,8 @@
  * Validates resume values, reopens interrupts whose values were invalid, and merges the interrupts of concurrent calls.
  */
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { readResumeValues } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { GraphInterrupt, type InterruptOptions, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { isThenable } from "../../graph/standard-schema.ts";

@@ -2,7 +2,6 @@
 
 import { compareCodePoints } from "../../checkpoint/code-point-order.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import {
   needsAnswer,
   type OpenInterrupt,
@@ -13,6 +12,7 @@ import {
   type StoredInterrupt,
   type StoredResumeValue,
 } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import { isObject } from "../../run/request/field-validators.ts";

@@ -3,8 +3,8 @@
  * that changes an approval setting shifts those positions. The record keeps each answer with the request it was meant for.
  */
 
-import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { readInterrupts, readResumeValues } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 
 /** The position of an approval that a deploy added after the tool had raised interrupts of its own. */

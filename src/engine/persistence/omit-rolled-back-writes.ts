@@ -1,7 +1,7 @@
 /** Returns a checkpoint without the resume values and Commands that rolled-back runs added to it. */
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { readResumeValues } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { isCommandFromRun } from "./pending-commands.ts";
 
 export function omitRolledBackWrites(stored: StoredCheckpoint, runIds: ReadonlySet<string>): StoredCheckpoint {

@@ -10,8 +10,8 @@ import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
 import { type RetryPolicy, withRetry } from "../../policy/retry.ts";
 import { type TimeoutPolicy, type TimeoutScope, withTimeout } from "../../policy/timeout.ts";
 import type { EndSpan } from "../events/timeline-recorder.ts";
-import { type PolicyTarget, runWithCache } from "./node-cache.ts";
 import { isNonRetryable } from "./classify-and-wrap-errors.ts";
+import { type PolicyTarget, runWithCache } from "./node-cache.ts";
 import { acquireSharedLimit } from "./shared-rate-limit.ts";
 
 export interface TaskPolicies {

@@ -1,6 +1,6 @@
 import type { Plan } from "../../graph/execution-plan.ts";
-import type { InterruptOptions, Nestable, NodeContext } from "../../graph/nodes/node-context.ts";
 import type { CallOptions } from "../../graph/nodes/durable-task-options.ts";
+import type { InterruptOptions, Nestable, NodeContext } from "../../graph/nodes/node-context.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import type { TraceContext } from "../../run/record.ts";
 import { FailureLog, FailureReplay } from "../durable-calls/failure-replay.ts";

@@ -2,8 +2,8 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import { type Budget, type Nestable, type NodeContext, originalContext } from "../../graph/nodes/node-context.ts";
 import { parseTaskOptions } from "../../graph/nodes/durable-task-options.ts";
+import { type Budget, type Nestable, type NodeContext, originalContext } from "../../graph/nodes/node-context.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import { checkOutboundCall } from "../../residency/check-outbound-call.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";

@@ -4,13 +4,13 @@
  */
 import { withWrites } from "../../checkpoint/apply-commit-to-checkpoint.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import {
   readInterrupts,
   readResumeValues,
   type StoredResumeValue,
   type Wait,
 } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import type { Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { RunSpec } from "../../run/record.ts";
@@ -23,8 +23,8 @@ import {
   raisedWaits,
   selectEndedWaits,
 } from "../../waits/pending-waits.ts";
-import { SignalInbox } from "../../waits/signal-inbox.ts";
 import { readActiveWaits } from "../../waits/read-wait-status.ts";
+import { SignalInbox } from "../../waits/signal-inbox.ts";
 import { type WakeInput, wakeRunId } from "../../waits/wake-run-request.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import { earlierResumeValues } from "../interrupts/resume-values.ts";

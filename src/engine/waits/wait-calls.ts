@@ -3,8 +3,8 @@ import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../er
 import { GraphInterrupt, type WaitForSignalOptions } from "../../graph/nodes/node-context.ts";
 import { isStandardSchema } from "../../graph/standard-schema.ts";
 import { sleep } from "../../ports.ts";
-import { checkSignalName } from "../../run/request/signal-request.ts";
 import { checkObject } from "../../run/request/field-validators.ts";
+import { checkSignalName } from "../../run/request/signal-request.ts";
 import { type InterruptSite, resolveInterruptId } from "../interrupts/interrupt.ts";
 import { wakeTimeAfter } from "./wake-time.ts";
 

@@ -1,8 +1,8 @@
 /** Converts between the AI SDK messages of native graphs and the flat messages of LangGraph clients. */
 import { isMessagesChannel, isRemoval, removeMessage } from "../../graph/state/messages-channel.ts";
 import { omitUndefined } from "../../http/request-body.ts";
-import type { Json } from "../../run/request/json-types-and-limits.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import type { Json } from "../../run/request/json-types-and-limits.ts";
 import type { ServedGraph } from "./served-graph-inspector.ts";
 
 type Fields = Readonly<Record<string, unknown>>;

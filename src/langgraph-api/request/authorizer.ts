@@ -1,8 +1,8 @@
 /** Calls the handlers of a LangGraph `Auth` object, and evaluates the metadata filters that they return. */
 import { AgentmaticError, invalid } from "../../errors.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
 import { canonicalJson } from "../../run/request/metadata.ts";
-import { isObject } from "../../run/request/field-validators.ts";
 
 /** An instance of `Auth` from `@langchain/langgraph-sdk/auth`. Its published type hides the handlers. */
 export type LangGraphAuth = object;

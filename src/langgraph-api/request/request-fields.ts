@@ -1,8 +1,8 @@
 /** Typed access to a request's JSON. Null means absent, and unknown fields are ignored, because newer SDKs add some. */
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { readJson } from "../../http/request-body.ts";
-import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
 import { checkCount, checkOneOf, isObject } from "../../run/request/field-validators.ts";
+import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
 
 const maxIds = 1_000;
 

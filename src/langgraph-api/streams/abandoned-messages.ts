@@ -1,7 +1,7 @@
 /** Removes the messages of a hosted graph's lost attempt from clients of protocol v2. */
 import { AgentmaticError } from "../../errors.ts";
-import { hashJson } from "../../run/request/metadata.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { hashJson } from "../../run/request/metadata.ts";
 import type { JoinFrame } from "../../run/runs-api.ts";
 import { findMessages, isFlatMessage } from "../graphs/message-conversion.ts";
 import type { ApiCall } from "../request/api-call-context.ts";

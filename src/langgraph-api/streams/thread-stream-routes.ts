@@ -6,10 +6,10 @@ import { readFields, readQuery, unsupported } from "../request/request-fields.ts
 import type { FoundRun } from "../runs/find-runs.ts";
 import { authorizeThread, findThread } from "../threads/thread-access.ts";
 import { type EventBatches, eventStreamResponse } from "./event-stream-response.ts";
-import { followThread } from "./watch-thread-for-runs.ts";
 import { streamRun } from "./v1-run-stream.ts";
 import { executeCommand } from "./v2-protocol-commands.ts";
 import { readSubscription, streamProtocol } from "./v2-thread-stream.ts";
+import { followThread } from "./watch-thread-for-runs.ts";
 
 export function threadStreamRoutes(): Hono<ApiEnv> {
   const app = new Hono<ApiEnv>().basePath("/threads/:id");

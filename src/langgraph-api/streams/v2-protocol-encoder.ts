@@ -3,8 +3,8 @@
  * depend only on the store.
  */
 import type { CheckpointEventData } from "../../checkpoint/checkpoint-body.ts";
-import { hashJson } from "../../run/request/metadata.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { hashJson } from "../../run/request/metadata.ts";
 import type { JoinedEvent, RunResult } from "../../run/runs-api.ts";
 import { readCursor } from "../../service/events/cursor.ts";
 import { type FlatMessage, findMessages } from "../graphs/message-conversion.ts";

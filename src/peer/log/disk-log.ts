@@ -6,6 +6,8 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Logger } from "../../ports.ts";
 import { type Entry, type HardState, none, type Snapshot } from "../../raft/types.ts";
 import type { AppendFile, DataDirectory } from "./file-system-interface.ts";
+import { LogReplay } from "./log-replay.ts";
+import { frameRecord, readRecords } from "./record-framing.ts";
 import {
   decodeSnapshot,
   decodeWrite,
@@ -14,8 +16,6 @@ import {
   type LogPosition,
   type LogWrite,
 } from "./wal-and-snapshot-codec.ts";
-import { LogReplay } from "./log-replay.ts";
-import { frameRecord, readRecords } from "./record-framing.ts";
 
 export interface LogSizes {
   /** A new segment starts once the current one reaches this size. */

@@ -6,10 +6,10 @@ import type { Mutable } from "../../util/mutable-type.ts";
 import { checkId, newRunId, zoneOf } from "../ids.ts";
 import { type Priority, priorities, type RunKind, type RunSpec } from "../record.ts";
 import type { GraphRef, RunContext } from "../worker-protocol-types.ts";
+import { checkContext, checkCount, checkLength, checkOneOf } from "./field-validators.ts";
 import type { JsonObject } from "./json-types-and-limits.ts";
 import { checkMetadata, metadataTerms } from "./metadata.ts";
 import { sanitizeTraceContext } from "./trace-context.ts";
-import { checkContext, checkCount, checkLength, checkOneOf } from "./field-validators.ts";
 
 export const defaultMaxAttempts = 5;
 const maxStepsLimit = 1_000_000;

@@ -6,8 +6,8 @@ import { invalid } from "../../errors.ts";
 import { overrideMethods } from "../../util/override-methods.ts";
 import type { NewRunOptions, RunsApi } from "../runs-api.ts";
 import { hostedUpdateKey } from "../store/langgraph-thread-ids.ts";
-import type { RunSettings } from "./run-settings.ts";
 import { isObject } from "./field-validators.ts";
+import type { RunSettings } from "./run-settings.ts";
 
 const identityKeyPrefix = "langgraph_auth_";
 

@@ -1,7 +1,7 @@
 /** Determines from a thread's run records whether it may be cleaned up. */
 
-import type { Saver } from "../../checkpoint/saver.ts";
 import { pendingInterrupts } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
 import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import type { RunRecord } from "../../run/record.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";

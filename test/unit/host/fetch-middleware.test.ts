@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
 import { createFetchListener } from "../../../adapters/host/server/fetch-listener.ts";
-import { withBasePath } from "../../../src/http/strip-base-path.ts";
 import { withCors } from "../../../src/http/cors.ts";
+import { withBasePath } from "../../../src/http/strip-base-path.ts";
 
 const echo = async (request: Request) => new Response(`${request.url} ${await request.text()}`);
 

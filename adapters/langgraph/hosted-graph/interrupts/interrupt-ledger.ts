@@ -11,13 +11,13 @@ import {
   RESUME,
 } from "@langchain/langgraph-checkpoint";
 import { decodeValue, encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
-import type { TaskWrites } from "../../../../src/checkpoint/saver.ts";
 import {
   type OpenInterrupt,
   readInterrupts,
   readResumeValues,
   type StoredResumeValue,
 } from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
+import type { TaskWrites } from "../../../../src/checkpoint/saver.ts";
 import type { ResumeValues } from "../../../../src/engine/interrupts/resume-values.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";

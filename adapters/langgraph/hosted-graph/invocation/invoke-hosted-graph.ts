@@ -2,8 +2,8 @@
 
 import type { RunControl } from "@langchain/langgraph";
 import { type CheckpointTuple, INTERRUPT } from "@langchain/langgraph-checkpoint";
-import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import type { OpenInterrupt } from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
+import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
 import { importLangGraph } from "../definition/resolve-exported-graph.ts";

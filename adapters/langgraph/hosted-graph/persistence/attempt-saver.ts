@@ -17,8 +17,8 @@ import {
   type PendingWrite,
   RESUME,
 } from "@langchain/langgraph-checkpoint";
-import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import type { OpenInterrupt } from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
+import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
