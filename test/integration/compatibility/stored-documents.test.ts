@@ -1,0 +1,61 @@
+/** Timers, signals, memories, thread metadata and audit links must stay readable. The release fixtures have none. */
+import { copyFile, mkdtemp, readFile, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
+import { systemPorts } from "../../../src/mod.ts";
+import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
+import { erase } from "../../../src/savers/mod.ts";
+import { importThread } from "../../../src/transfer/mod.ts";
+import { buildGraph, region } from "../../fixtures/documents/graph.ts";
+import { openDataApi } from "../../support/data-api.ts";
+import { until } from "../../support/wait.ts";
+
+const fixtures = join(import.meta.dirname, "../../fixtures/documents");
+const finalValues = { wait: true, payload: "early", memory: { name: "tea" } };
+
+async function openFixture() {
+  const folder = await mkdtemp(join(tmpdir(), "agentmatic-documents-"));
+  const path = join(folder, "store.db");
+  await copyFile(join(fixtures, "store.db"), path);
+  const saver = new SqliteSaver({ path, region });
+  const graph = buildGraph(saver, systemPorts);
+  onTestFinished(async () => {
+    await graph.stopTimers();
+    await saver.close();
+    await rm(folder, { recursive: true });
+  });
+  await saver.setup();
+  return { saver, graph, data: openDataApi(saver, { region }) };
+}
+
+test("a stored timer wakes its thread, which reads a stored signal and memory", async () => {
+  const { graph } = await openFixture();
+  const readValues = async () => (await graph.getState({ threadId: "asleep" }))?.values;
+  await graph.startTimers();
+  await until(async () => (await readValues())?.payload !== undefined, { what: "the thread to wake" });
+  expect(await readValues()).toEqual(finalValues);
+  expect(await graph.signal("asleep", "go", "again", { idempotencyKey: "event-1" })).toEqual({ duplicate: true });
+});
+
+test("stored thread metadata is searchable", async () => {
+  const { data } = await openFixture();
+  const { threads } = await data.searchThreads({ metadata: { topic: "billing" } });
+  expect(threads.map(({ threadId }) => threadId)).toEqual(["asleep"]);
+});
+
+test("a stored export restores metadata and signals", async () => {
+  const { saver, graph, data } = await openFixture();
+  const exported = await readFile(join(fixtures, "asleep.jsonl"), "utf8");
+  await importThread(saver, exported.split("\n"), { threadId: "copy" });
+  expect(await data.getThread({ threadId: "copy" })).toMatchObject({ metadata: { topic: "billing" } });
+  expect(await graph.invoke(null, { threadId: "copy" })).toEqual(finalValues);
+});
+
+test("erasure finds the stored audit record of an expired run", async () => {
+  const { saver } = await openFixture();
+  expect(await auditRun(saver, "expired")).toMatchObject({ status: "gone", problems: [] });
+  await erase(saver, { caller: "user-1" });
+  expect(await auditRun(saver, "expired")).toBeUndefined();
+});
