@@ -9,6 +9,7 @@ import {
   checkpointQueryMax,
   type ExpireRequest,
   type NamespaceQuery,
+  type Opener,
   type PruneRequest,
   type Releases,
   type RenewRequest,
@@ -172,6 +173,11 @@ export class PostgresSaver implements Saver {
 
   get releases(): Releases | undefined {
     return this.#listener;
+  }
+
+  /** @deprecated Always undefined: a run is admitted before its first commit. */
+  get opener(): Opener | undefined {
+    return undefined;
   }
 
   admit(admission: Admission): Promise<Admitted> {

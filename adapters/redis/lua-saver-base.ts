@@ -8,6 +8,7 @@ import type {
   CommitsQuery,
   ExpireRequest,
   NamespaceQuery,
+  Opener,
   PruneRequest,
   RenewRequest,
   RenewResult,
@@ -118,6 +119,11 @@ export class ScriptedSaver implements Saver {
   }
 
   // The run store.
+
+  /** @deprecated Always undefined: a run is admitted before its first commit. */
+  get opener(): Opener | undefined {
+    return undefined;
+  }
 
   admit(admission: Admission): Promise<Admitted> {
     return admit(this.#store, admission);

@@ -4,6 +4,9 @@
  */
 import { z } from "zod";
 import type { overFetch } from "../../../adapters/edge/mod.ts";
+import type { PostgresSaver } from "../../../adapters/postgres/mod.ts";
+import type { RedisSaver } from "../../../adapters/redis/mod.ts";
+import type { UpstashSaver } from "../../../adapters/redis/upstash.ts";
 import {
   type Agent,
   Annotation,
@@ -13,6 +16,7 @@ import {
   entrypoint,
   type MessageChunk,
   type NodeContext,
+  type Opener,
   START,
   StateGraph,
   type StreamMode,
@@ -88,6 +92,10 @@ export const callSpan: NodeContext["callSpan"] = () => ({
 });
 
 export type LivenessHook = ReturnType<ReturnType<typeof overFetch>["dial"]>["pulse"];
+
+export function readOpener(saver: PostgresSaver | RedisSaver | UpstashSaver): Opener | undefined {
+  return saver.opener?.saver === saver ? saver.opener : undefined;
+}
 
 export function callWithMocks(): void {
   const node = { step: 1, threadId: "thread" } as NodeContext;
