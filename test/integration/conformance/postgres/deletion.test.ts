@@ -1,7 +1,8 @@
 // Deleting a large thread is atomic. The tests pause a deletion midway by locking one of its rows.
 import postgres from "postgres";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import type { PostgresSaver, PostgresSaverOptions } from "../../../../adapters/postgres/mod.ts";
+import { PostgresSaver, type PostgresSaverOptions } from "../../../../adapters/postgres/mod.ts";
+import { AgentmaticError } from "../../../../src/errors.ts";
 import {
   admitAndClaim,
   admitRun,
@@ -32,8 +33,13 @@ async function counts(): Promise<unknown> {
   return (await fixture.query(`SELECT ${each}`))[0];
 }
 
+/** A paused deletion can outlast any statement timeout on a busy machine. */
+function openSaver(options: PostgresSaverOptions = {}): Promise<PostgresSaver> {
+  return fixture.saver({ statementTimeoutMs: 0, ...options });
+}
+
 async function createLargeThread(options: PostgresSaverOptions = {}) {
-  const saver = await fixture.saver({ statementTimeoutMs: 10_000, ...options });
+  const saver = await openSaver(options);
   const { threadId, runId } = await createLongThread(fixture, saver, 2_500);
   await insertEarlierRuns(fixture, runId, 2_500);
   return { saver, threadId };
@@ -53,7 +59,7 @@ function expire(saver: PostgresSaver): Promise<readonly string[]> {
 test.for(["deleteThread", "expire"])(
   "%s deletes a long thread with many runs and keeps other threads",
   async (method) => {
-    const { saver, threadId: other } = await createLargeThread({ statementTimeoutMs: 1_000 });
+    const { saver, threadId: other } = await createLargeThread();
     await saver.touch(other, laterMs);
     const { threadId, runId } = await createLongThread(fixture, saver, 20_000);
     await insertEarlierRuns(fixture, runId, 5_000);
@@ -116,11 +122,25 @@ test("a cancelled deletion removes nothing", async () => {
   expect(await counts()).toEqual(noRows);
 });
 
-test("a deletion may exceed the statement timeout", async () => {
-  const { saver, threadId } = await createLargeThread({ statementTimeoutMs: 500 });
-  await fixture.query(`CREATE FUNCTION $.slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1.6); RETURN OLD; END';
+test.for(["deleteThread", "expire"])("%s may exceed the statement timeout", async (method) => {
+  const { threadId } = await createLargeThread();
+  // The sleep outlasts the timeout and the client's margin. A sequence also counts deletions that roll back.
+  await fixture.query(`CREATE SEQUENCE $.deletions;
+    CREATE FUNCTION $.slow() RETURNS trigger LANGUAGE plpgsql
+      AS 'BEGIN PERFORM nextval(''$.deletions''); PERFORM pg_sleep(1.6); RETURN OLD; END';
     CREATE TRIGGER slow BEFORE DELETE ON $.checkpoints FOR EACH ROW WHEN (OLD.seq = 7) EXECUTE FUNCTION $.slow()`);
-  await saver.deleteThread(threadId);
+  const startedDeletions = () => fixture.query("SELECT last_value::int AS count FROM $.deletions WHERE is_called");
+  await using saver = new PostgresSaver({ url: fixture.url, schema: fixture.schema, statementTimeoutMs: 500 });
+  // On a busy machine, the ordinary statements before the deletion may time out. Only those are retried.
+  for (let isDone = false; !isDone; ) {
+    try {
+      await (method === "deleteThread" ? saver.deleteThread(threadId) : expire(saver));
+      isDone = true;
+    } catch (error) {
+      if (!AgentmaticError.is(error, "DeadlineExceeded") || (await startedDeletions()).length > 0) throw error;
+    }
+  }
+  expect(await startedDeletions()).toEqual([{ count: 1 }]);
   expect(await counts()).toEqual(noRows);
 });
 
@@ -136,7 +156,7 @@ test("P7: expire() returns the thread's ID even if its connection is cut midway"
 test("P7: a deletion retried after a lost response keeps a recreated thread", async () => {
   await using network = await PostgresProxy.to(fixture.url);
   const { saver, threadId } = await createLargeThread({ url: network.url });
-  const other = await fixture.saver();
+  const other = await openSaver();
   const { resume } = await pauseDeletion(threadId, "runs", () => saver.deleteThread(threadId));
   const restoreNetwork = await network.refuse();
   const outcome = resume();
@@ -149,7 +169,7 @@ test("P7: a deletion retried after a lost response keeps a recreated thread", as
 
 test("other calls on a thread that is being deleted do not block on the server", async () => {
   const { saver, threadId } = await createLargeThread();
-  const second = await fixture.saver({ connections: 1 });
+  const second = await openSaver({ connections: 1 });
   const { resume } = await pauseDeletion(threadId, "runs", () => expire(saver));
   const deleting = second.deleteThread(threadId);
   expect(await expire(second)).toEqual([]);
@@ -171,7 +191,7 @@ test("deletes large threads one at a time across clients", async () => {
 });
 
 test("rejects a claim or update of a finished run without waiting for its row lock", async () => {
-  const saver = await fixture.saver();
+  const saver = await openSaver();
   const { threadId, runId } = await createLongThread(fixture, saver, 3);
   const record = (await saver.getRun(runId))!;
   await fixture.lock("runs", threadId);
@@ -198,7 +218,7 @@ test("also deletes the given active run and its concurrent writes", async () => 
 });
 
 test("treats a thread with few but large rows as large", async () => {
-  const saver = await fixture.saver();
+  const saver = await openSaver();
   const { threadId } = await createLongThread(fixture, saver, 1_300);
   await fixture.query("UPDATE $.checkpoints SET body = convert_to(repeat('x', 4000000), 'UTF8') WHERE seq <= 10");
   const { resume } = await pauseDeletion(threadId, "checkpoints", () => saver.deleteThread(threadId));

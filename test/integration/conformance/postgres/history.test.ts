@@ -1,7 +1,7 @@
 // Postgres prunes in many small statements under the head's lock. The thread must stay readable between them.
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { plannerSettings } from "../../../../adapters/postgres/connection/retrying-client.ts";
-import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
+import { PostgresSaver, type PostgresSaverOptions } from "../../../../adapters/postgres/mod.ts";
 import { statements } from "../../../../adapters/postgres/sql/statements.ts";
 import type { Commit } from "../../../../src/checkpoint/saver.ts";
 import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
@@ -20,10 +20,12 @@ import {
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDatabase } from "../../../support/postgres.ts";
+import { isLong } from "../../../support/seed.ts";
+import { until } from "../../../support/wait.ts";
 import { PostgresFixture, PostgresProxy } from "./fixture.ts";
 import { createLongThread } from "./long-thread.ts";
 
-const longThreadCommits = 100_000;
+const longThreadCommits = isLong ? 100_000 : 20_000;
 
 let fixture: PostgresFixture;
 
@@ -31,6 +33,11 @@ beforeEach(async () => {
   fixture = await PostgresFixture.open();
 });
 afterEach(() => fixture[Symbol.asyncDispose]());
+
+/** These tests hold locks while they arrange a race, which can outlast any statement timeout on a busy machine. */
+function openSaver(options: PostgresSaverOptions = {}): Promise<PostgresSaver> {
+  return fixture.saver({ statementTimeoutMs: 0, ...options });
+}
 
 async function rowsOf(threadId: string): Promise<number[]> {
   const rows = await fixture.admin.unsafe(
@@ -40,9 +47,14 @@ async function rowsOf(threadId: string): Promise<number[]> {
   return rows.map(({ seq }) => Number(seq));
 }
 
-test(`prunes a thread of ${longThreadCommits} commits without exceeding the statement timeout`, async () => {
-  const saver = await fixture.saver({ statementTimeoutMs: 1_000 });
+test(`prunes a thread of ${longThreadCommits} commits in small statements that do not rescan it`, async () => {
+  const saver = await openSaver({ connections: 1 });
   const { threadId } = await createLongThread(fixture, saver, longThreadCommits);
+  await fixture.query(`CREATE TABLE $.batches (size int);
+    CREATE FUNCTION $.record_batch() RETURNS trigger LANGUAGE plpgsql
+      AS 'BEGIN INSERT INTO $.batches SELECT count(*) FROM deleted; RETURN NULL; END';
+    CREATE TRIGGER record_batch AFTER DELETE ON $.checkpoints REFERENCING OLD TABLE AS deleted
+      FOR EACH STATEMENT EXECUTE FUNCTION $.record_batch()`);
   const before = await saver.get(threadId, "");
   expect(Object.keys(before!.checkpoint.values)).toHaveLength(3);
   expect(await saver.prune({ threadId, beforeMs: longThreadCommits - 10 })).toBe(longThreadCommits - 12);
@@ -52,10 +64,25 @@ test(`prunes a thread of ${longThreadCommits} commits without exceeding the stat
   expect(await rowsOf(threadId)).toEqual([1, longThreadCommits - 1, longThreadCommits]);
   const [left] = await fixture.query("SELECT count(*)::int AS n FROM $.writes");
   expect(left).toEqual({ n: 1 });
-}, 120_000);
+
+  const [batches] = await fixture.query("SELECT max(size) AS largest FROM $.batches");
+  expect(batches?.largest).toBeLessThan(longThreadCommits / 10);
+  // A backend reports its statistics when it exits.
+  await saver.close();
+  const rowsRead = await until(
+    async () => {
+      const [totals] = await fixture.query(`SELECT sum(n_tup_del) AS deleted, sum(seq_tup_read + idx_tup_fetch) AS read
+        FROM pg_stat_all_tables WHERE relid IN ('$.checkpoints'::regclass, '$.writes'::regclass)`);
+      return Number(totals?.deleted) > 2 * longThreadCommits - 10 && Number(totals?.read);
+    },
+    { what: "the statistics of both prunes" },
+  );
+  // About 8 rows are read per commit. Rescanning the thread for each batch would read at least 40.
+  expect(rowsRead / longThreadCommits).toBeLessThan(15);
+});
 
 test("P3, P17: an admission aborts a concurrent prune and keeps the history", async () => {
-  const saver = await fixture.saver();
+  const saver = await openSaver();
   const { threadId } = await createLongThread(fixture, saver, 2_000);
   const release = await fixture.lockHead(threadId);
   const admitting = admitRun(saver, { threadId });
@@ -73,7 +100,7 @@ test("P3, P17: an admission aborts a concurrent prune and keeps the history", as
 });
 
 test("P3, P17: a prune that is aborted midway leaves the remaining checkpoints intact", async () => {
-  const saver = await fixture.saver();
+  const saver = await openSaver();
   const { threadId } = await createLongThread(fixture, saver, 1_000);
   const release = await fixture.lockHead(threadId);
   const pruning = saver.prune({ threadId }).catch((error: unknown) => error);
@@ -92,7 +119,7 @@ test("P3, P17: a prune that is aborted midway leaves the remaining checkpoints i
 });
 
 test("P17: a prune replans when the head changes between its statements", async () => {
-  const saver = await fixture.saver();
+  const saver = await openSaver();
   const { threadId } = await createLongThread(fixture, saver, 1_000);
   const release = await fixture.lockHead(threadId);
   const pruning = saver.prune({ threadId });
@@ -105,14 +132,14 @@ test("P17: a prune replans when the head changes between its statements", async 
   const second = await createLongThread(fixture, saver, 3_000);
   const counts = await Promise.all([
     saver.prune({ threadId: second.threadId, keepLast: 100 }),
-    (await fixture.saver()).prune({ threadId: second.threadId, keepLast: 40 }),
+    (await openSaver()).prune({ threadId: second.threadId, keepLast: 40 }),
   ]);
   expect(counts[0] + counts[1]).toBe(2_999 - 40);
   expect(await rowsOf(second.threadId)).toHaveLength(42);
 });
 
 test("P17: the second of two concurrent prunes applies keepLast to what the first one left", async () => {
-  const saver = await fixture.saver();
+  const saver = await openSaver();
   const { threadId } = await createLongThread(fixture, saver, 10);
   // Simulates a writer whose clock was behind.
   await fixture.query("UPDATE $.checkpoints SET at_ms = CASE WHEN seq IN (8, 9) THEN 1 ELSE 100 END");
@@ -128,7 +155,7 @@ test("P17: the second of two concurrent prunes applies keepLast to what the firs
 });
 
 test("concurrent prunes of a long thread all finish and count each checkpoint once", async () => {
-  const saver = await fixture.saver();
+  const saver = await openSaver();
   const { threadId } = await createLongThread(fixture, saver, 6_000);
   const counts = await Promise.all(Array.from({ length: 6 }, () => saver.prune({ threadId })));
   expect(counts.reduce((sum, count) => sum + count)).toBe(5_998);
@@ -136,7 +163,7 @@ test("concurrent prunes of a long thread all finish and count each checkpoint on
 });
 
 test("a prune keeps only referenced values, and does not rewrite a fully referenced row", async () => {
-  const saver = await fixture.saver();
+  const saver = await openSaver();
   const held = await admitAndClaim(saver);
   const { threadId } = held;
   const big = () => bytes(Array.from({ length: 20_000 }, () => Math.random().toString(36)).join(""));
@@ -165,7 +192,7 @@ test("a prune keeps only referenced values, and does not rewrite a fully referen
 
 test("P7: prune, deleteRun and expire return correct results after a lost response", async () => {
   await using network = await PostgresProxy.to(fixture.url);
-  const saver = await fixture.saver({ url: network.url, connections: 1 });
+  const saver = await openSaver({ url: network.url, connections: 1 });
   const make = async () => {
     const held = await admitAndClaim(saver, { createdAtMs: 1_000 });
     for (let n = 0; n < 4; n++) await commitStep(saver, held, { writes: [taskWrites(held, "t")] });
@@ -192,7 +219,7 @@ test("P7: prune, deleteRun and expire return correct results after a lost respon
 });
 
 test("commits use heap-only updates, which do not write to the expiry index", async () => {
-  const saver = await fixture.saver();
+  const saver = await openSaver();
   const held = await admitAndClaim(saver, { createdAtMs: 1_700_000_000_000 });
   const step = async (atMs: number) => {
     const commit = nextCommit(held);
@@ -216,8 +243,8 @@ test("commits use heap-only updates, which do not write to the expiry index", as
 
 test("deleting two runs concurrently removes values that only they referenced", async () => {
   const url = await createDatabase();
-  await using first = new PostgresSaver({ url });
-  await using second = new PostgresSaver({ url });
+  await using first = new PostgresSaver({ url, statementTimeoutMs: 0 });
+  await using second = new PostgresSaver({ url, statementTimeoutMs: 0 });
   await first.setup();
   const graph = new StateGraph({ a: Annotation<string>(), b: Annotation<string>() })
     .addNode("rest", () => ({}))
@@ -236,7 +263,7 @@ test("deleting two runs concurrently removes values that only they referenced", 
 });
 
 test("finds live runs by index even if one thread owns all runs", async () => {
-  const saver = await fixture.saver();
+  const saver = await openSaver();
   await createLongThread(fixture, saver, 3);
   for (const statement of [
     `INSERT INTO $.runs SELECT 'old' || g, thread_id, 1 + g, status, revision, attempt, poison, owner, coordinator, lease,
