@@ -75,6 +75,7 @@ export function checkPrefix(prefix: string): void {
  * (https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucketnamingrules.html).
  */
 export function checkBucket(bucket: string): void {
+  if (typeof bucket !== "string") throw invalid("bucket", `must be the name of a bucket, got ${String(bucket)}`);
   if (!/^[A-Za-z0-9][A-Za-z0-9._-]{1,254}$/.test(bucket))
     throw invalid("bucket", `"${bucket}" is not a valid bucket name`);
   // Directory buckets would pass the probe in `setup()`, so reject them by name:
