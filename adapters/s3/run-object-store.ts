@@ -113,9 +113,7 @@ export class RunObjectStore {
     for (let tries = 0; tries < maxAttempts; tries++) {
       const found = await this.read(runId);
       if (!found || found.token !== token || found.gone) return;
-      const { etag: _etag, end: _end, ...object } = found;
-      const spec: RunSpec = { ...withoutUserData(object.spec), input: new Uint8Array(0) };
-      if (await this.write({ ...object, spec, gone: true }, found)) return;
+      if (await this.write(toTombstone(found), found)) return;
     }
     throw contentionError(runId);
   }
@@ -132,8 +130,16 @@ export class RunObjectStore {
 
 const maxAttempts = 8;
 
-function withoutUserData({ settings: _settings, trace: _trace, ...spec }: RunSpec): RunSpec {
-  return spec;
+/** A tombstone outlives erasure, so it keeps only listed fields. Readers need just the IDs, token and generation. */
+function toTombstone({ spec, token, life }: RunObject): RunObject {
+  const { runId, threadId, kind, graph, maxSteps, maxAttempts, createdAtMs } = spec;
+  const erased = { input: new Uint8Array(0), inputHash: "", correlationId: "" };
+  return {
+    spec: { runId, threadId, kind, graph, maxSteps, maxAttempts, createdAtMs, ...erased },
+    token,
+    life,
+    gone: true,
+  };
 }
 
 function copySpec(spec: RunSpec): RunSpec {

@@ -28,8 +28,8 @@ async function liveRuns(store: S3Store, query: RunQuery): Promise<RunRecord[]> {
   const load = async ({ key: mark }: ListedObject): Promise<RunRecord | undefined> => {
     const { key, token } = keys.runOfLive(mark);
     const runObject = await records.readAt(key, token);
-    // The marker belongs to an admission that did not obtain the run ID.
-    if (runObject?.token !== token) return undefined;
+    // The marker belongs to an admission that did not obtain the run ID, or to a deleted run.
+    if (runObject?.token !== token || runObject.gone) return undefined;
     const { threadId, runId } = runObject.spec;
     const reading = heads.get(threadId) ?? store.heads.read(threadId);
     heads.set(threadId, reading);
