@@ -30,7 +30,7 @@ export class ClusterConfig implements ClusterBinding {
   readonly options: ClusterOptions;
   readonly region: string;
   readonly zones: ZoneTable;
-  /** Undefined if no gateways are configured. */
+  /** Forwards requests for other residency zones to their gateways. Undefined if no gateways are configured. */
   readonly gateways: GatewayRouter | undefined;
   readonly #clients: ReadonlyMap<string, RunsClient>;
   readonly #coordinators: Map<Saver, Coordinator> = new Map();

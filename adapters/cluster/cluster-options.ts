@@ -45,7 +45,7 @@ export interface ClusterOptions {
   readonly takeoverMs?: number;
   /** The queue's capacity, and the limits and fair shares per tenant or user. */
   readonly queue?: QueueOptions;
-  /** Needed for runs with a `webhook`. */
+  /** Signing and delivery settings, which runs with a `webhook` require. */
   readonly webhooks?: WebhookSettings;
   /**
    * This application's region. Runs with a residency rule require one, because their input and output pass through this
@@ -170,14 +170,14 @@ function checkWorkers(options: ClusterOptions): void {
   }
   for (const field of ["heartbeatTimeoutMs", "silentMs", "takeoverMs"] as const) {
     const value = options[field];
-    if (value !== undefined && !(Number.isFinite(value) && value > 0)) throw invalid(field, "must be above 0");
+    if (value !== undefined && !(Number.isFinite(value) && value > 0)) throw invalid(field, `must be a number of milliseconds above 0, got ${String(value)}`);
   }
 }
 
 function checkAddresses(field: string, addresses: readonly string[] | undefined): void {
   if (!Array.isArray(addresses) || addresses.length === 0) throw invalid(field, "must list at least one address");
   addresses.forEach((address, index) => {
-    if (typeof address !== "string" || address === "") throw invalid(`${field}[${index}]`, "must be an address");
+    if (typeof address !== "string" || address === "") throw invalid(`${field}[${index}]`, 'must be a non-empty address, such as "worker-1:9090"');
     if (addresses.indexOf(address) !== index) throw invalid(`${field}[${index}]`, `${address} is listed twice`);
   });
 }

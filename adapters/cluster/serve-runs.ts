@@ -1,4 +1,4 @@
-/** Serves a coordinator's runs API, on its own port or inside an existing web server. */
+/** Serves a coordinator's runs API on its own port. */
 
 import { type Access, requiredActions } from "../../src/auth/grant.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";

@@ -59,7 +59,7 @@ export interface RequestScopeOptions {
   readonly leaseMs?: number;
   /** Never move runs to or from this worker's graph versions automatically. Default: false. */
   readonly pinVersions?: boolean;
-  /** Needed for runs with a `webhook`. */
+  /** Signing and delivery settings, which runs with a `webhook` require. */
   readonly webhooks?: WebhookSettings;
   readonly ports?: Ports;
 }

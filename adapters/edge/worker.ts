@@ -66,7 +66,9 @@ export interface EdgeContext {
 
 /** The handlers that `edgeWorker` returns for an edge runtime to call. */
 export interface EdgeWorker<Env> {
-  /** gRPC-web and Connect, JSON and server-sent events, /healthz, /readyz and /metrics. */
+  /**
+   * Serves the runs and worker APIs (gRPC-web, Connect, JSON and server-sent events), /healthz, /readyz and /metrics.
+   */
   fetch(request: Request, env?: Env, context?: EdgeContext): Promise<Response>;
   /** Handles a cron trigger: recovers orphaned runs and processes schedules and webhooks for about half a minute. */
   scheduled(event: unknown, env?: Env, context?: EdgeContext): Promise<void>;

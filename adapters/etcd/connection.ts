@@ -5,7 +5,7 @@ import type { Timers } from "../../src/ports.ts";
 import { type EtcdClient, etcdClient } from "../../src/rpc/etcd-client.ts";
 import type { EtcdTls } from "./options.ts";
 
-/** Far larger than a page of runs or a transaction response. */
+/** The size limit of an etcd response, which is far larger than a page of runs or a transaction response. */
 const maxMessageBytes = 16 * 1024 * 1024;
 const pingTimeoutMs = 1_000;
 

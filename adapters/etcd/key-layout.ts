@@ -1,7 +1,4 @@
-/**
- * The key layout and JSON values in etcd. They hold only IDs, owners and epochs; inspect them with `etcdctl get
- * --prefix agentmatic/`.
- */
+/** The names of the keys for peers and runs. Inspect them with `etcdctl get --prefix agentmatic/`. */
 import { AgentmaticError } from "../../src/errors.ts";
 import type { EtcdEntry, Range } from "../../src/rpc/etcd-client.ts";
 import type { PeerProcess } from "../../src/run/peer-ownership-interface.ts";
@@ -69,7 +66,7 @@ export function processFromText(key: string, text: string): PeerProcess {
   return toProcess(key, parseValue(key, text));
 }
 
-/** Serializes a run's ownership. `place` is the position of this change in its transaction. */
+/** Serializes a run's ownership. `position`, stored as `place`, is the index of this change in its transaction. */
 export function runToText({ by, assigned }: OwnedRun, position: number): string {
   if (!assigned) return JSON.stringify({ v: format, by: toStoredProcess(by) });
   const { attempt, workerId, epoch } = assigned;

@@ -29,7 +29,7 @@ export class ActivityHistory {
     return this.#samples.map((sample) => ({ ...sample }));
   }
 
-  /** Also adds the intervals in which nothing happened. */
+  /** Returns the current interval's sample, after adding empty samples for the intervals in which nothing happened. */
   #currentSample(): Mutable<ActivitySample> {
     const samples = this.#samples;
     const currentMs = Math.floor(this.#clock.wallMs() / intervalMs) * intervalMs;

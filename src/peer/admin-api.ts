@@ -1,4 +1,4 @@
-/** The administration API of a peer cluster. Any peer can serve it. */
+/** The types of the API that lists, adds and removes peers. Any peer can serve it. */
 import type { MemberId, Role } from "../raft/types.ts";
 import type { PeerProcess } from "../run/peer-ownership-interface.ts";
 

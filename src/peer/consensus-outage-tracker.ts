@@ -1,7 +1,7 @@
 /** Tracks why consensus is unavailable and notifies listeners. Outages as short as an election are not reported. */
 import type { Ports } from "../ports.ts";
 
-/** Longer than a typical election after the leader dies. */
+/** How long an outage goes unreported: longer than a typical election after the leader dies. */
 const graceMs = 1500;
 
 export class ConsensusHealth {

@@ -17,7 +17,7 @@ export interface RunPosition {
   readonly inputChannels: readonly string[];
   /** True if some tasks of the run's current superstep have finished. */
   readonly hasFinishedTasks: boolean;
-  /** The same for the subgraphs that the run is inside. */
+  /** True if some tasks have finished in the current superstep of a subgraph that the run is inside. */
   readonly hasFinishedSubgraphTasks: boolean;
 }
 
@@ -65,7 +65,7 @@ export function obstacleToAutomaticMove(move: Move): string | undefined {
 /** Undoing an additive change is safe for a run that is not at an added node: the engine preserves unknown channels. */
 function obstacleToRollback(newer: CatalogEntry, older: CatalogEntry, position: RunPosition): string | undefined {
   if (newer.migrates.some((path) => !older.migrates.includes(path)))
-    return "it has no migrate to undo the newer version's";
+    return "it has no migrate function to undo the newer version's migration";
   const lost = lostParts(newer, older);
   const wasAdditive = lostParts(older, newer).every((part) => isMigrated(older, part));
   const isNeeded = ({ kind, path }: GraphPart) =>

@@ -1,4 +1,3 @@
-/** The worker discovery interface, and the address set that smooths over its unreliable results. */
 
 /** Finds worker addresses dynamically, for example through DNS. */
 export interface Discovery {
@@ -18,7 +17,7 @@ export interface AddressChanges {
 
 const noChanges: AddressChanges = { add: [], remove: [] };
 
-/** The set of discovered worker addresses. */
+/** The set of discovered worker addresses, which tolerates lookups that briefly omit a worker. */
 export class DiscoveredAddresses {
   /** For each address, the number of consecutive results that omitted it. */
   readonly #missed: Map<string, number> = new Map();

@@ -22,7 +22,7 @@ const maxBatchBytes = 1024 * 1024;
 export interface SessionListener {
   /** Called on each heartbeat, to rotate unused permits. */
   beat(): void;
-  /** The coordinator has runs that wait for a slot. */
+  /** Called when the coordinator reports runs that wait for a slot. */
   waiting(): void;
 }
 
@@ -68,7 +68,7 @@ export class CoordinatorSession {
     return this.#cancelWatch !== undefined;
   }
 
-  /** Includes a dispatch that is still being accepted. */
+  /** True if this coordinator has a run here, including a dispatch that is still being accepted. */
   get hasRuns(): boolean {
     return this.#subscriptions.size > 0 || this.#dispatchesReceived !== this.#sentSeen;
   }

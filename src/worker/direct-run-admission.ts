@@ -58,7 +58,7 @@ async function admit(worker: WorkerSlots, run: NewRun): Promise<Admitted> {
   const plan = worker.plans.get(run.graph);
   if (!plan) {
     const known = [...worker.plans.keys()].join(", ") || "none";
-    throw invalid("graph", `"${run.graph}" is not served here; served: ${known}`);
+    throw invalid("graph", `"${run.graph}" is not served by this worker; its graphs are: ${known}`);
   }
   const resumes = run.resume !== undefined;
   if (resumes && run.input !== undefined) throw invalid("resume", "cannot be combined with input");

@@ -21,7 +21,7 @@ interface HeldEvents {
   bytes: number;
 }
 
-/** With fewer runs the worker has time to spare, and sends every token at once. */
+/** With fewer active runs than this, the worker has time to spare and sends every token at once. */
 const minRuns = 4;
 const windowMsPerRun = 5;
 /** A run that produces this much within one window is sent early. */

@@ -14,7 +14,10 @@ import {
   rewriteCatalog,
 } from "../run/store/graph-version-catalog.ts";
 
-/** About 400 tools. Leaves half of a catalog entry for the graph's structure. */
+/**
+ * The largest tool manifest that is stored: about 400 tools, which leaves half of a catalog entry for the graph's
+ * structure.
+ */
 const maxManifestChars = 16_000;
 
 /** Throws `Unavailable`. Other failures are logged: the worker can execute runs without a catalog entry. */

@@ -1,4 +1,4 @@
-/** Manages a worker's execution slots: accepts runs, claims and executes them, and hands them off during a drain. */
+/** Manages a worker's execution slots: accepts or rejects dispatched runs, and drains them at shutdown. */
 
 import { loadRunResult } from "../checkpoint/load-run-result.ts";
 import { auditedSaver } from "../checkpoint/residency-audited-saver.ts";
@@ -163,7 +163,7 @@ export class WorkerSlots {
   }
 
   get info(): WorkerInfo {
-    if (!this.#store) throw new AgentmaticError("Unavailable", "the worker is starting");
+    if (!this.#store) throw new AgentmaticError("Unavailable", "The worker is starting. Retry shortly.");
     const { name = "", region = "", labels = {}, packageVersion = "" } = this.#options;
     const graphs = [...this.plans.values()].map((plan) => {
       return { ...graphRefOf(plan), ...(plan.residency ? { residency: plan.residency } : {}) };
@@ -224,7 +224,7 @@ export class WorkerSlots {
 
   /** Throws like `reserve` unless a slot is free. */
   checkFree(): void {
-    if (this.#draining) throw new AgentmaticError("Unavailable", "the worker is draining");
+    if (this.#draining) throw new AgentmaticError("Unavailable", "The worker is draining. Use another worker.");
     if (this.free === 0)
       throw new AgentmaticError("ResourceExhausted", "The worker is at its limit of concurrent runs. Retry later.", {
         retryAfterMs: 1_000,
@@ -285,8 +285,8 @@ export class WorkerSlots {
 
   #check(dispatch: Dispatch): void {
     const { runId, graph, context } = dispatch;
-    if (this.#draining) throw new AgentmaticError("Unavailable", "the worker is draining");
-    if (!this.#store) throw new AgentmaticError("Unavailable", "the worker is starting");
+    if (this.#draining) throw new AgentmaticError("Unavailable", "The worker is draining. Use another worker.");
+    if (!this.#store) throw new AgentmaticError("Unavailable", "The worker is starting. Retry shortly.");
     if (this.#active.has(runId))
       throw new AgentmaticError("AlreadyExists", `Run ${runId} is already executing on this worker.`);
     // Permits and reservations are honoured even if the tuned limit has fallen since they were granted.
@@ -405,7 +405,7 @@ export class WorkerSlots {
   /** Hands a run off mid-superstep and notifies its coordinator. A broken stream would count as a failed attempt. */
   async #forceHandOff({ dispatch, publisher }: ActiveRun): Promise<void> {
     await this.#handOff(dispatch);
-    publisher.end(stoppedFrame(dispatch, new AgentmaticError("Unavailable", "the worker is draining")));
+    publisher.end(stoppedFrame(dispatch, new AgentmaticError("Unavailable", "The worker is draining, and its grace period ended before the run finished.")));
   }
 
   /** Queues the run's next attempt, for its coordinator to place. */

@@ -11,12 +11,12 @@ import type { RaftMetrics } from "../../host/telemetry/metrics-sampler.ts";
 import type { OpenPeerOptions } from "./raft-peer.ts";
 
 export interface ConsensusBackend {
-  /** Absent if ownership relies on the store's leases alone. */
+  /** Assigns runs to peers. Absent if ownership relies on the store's leases alone. */
   readonly ownership?: Ownership;
   /** Lists the current peers, if membership can change. */
   readonly discovery?: Discovery;
   readonly routes?: (router: ConnectRouter) => void;
-  /** Present only for Raft. */
+  /** Returns this member's Raft metrics and leader. Absent for other backends. */
   readonly status?: () => RaftMetrics & { readonly leader: string | undefined };
   /** Resolves if this peer fails permanently. The process should then exit. */
   readonly failure?: Promise<AgentmaticError>;
@@ -35,7 +35,10 @@ export interface ConsensusBackendOptions {
   load(): PeerLoad;
 }
 
-/** Throws `InvalidArgument`, or `FailedPrecondition` if the data directory belongs to another peer. */
+/**
+ * Opens the configured backend. Throws `InvalidArgument`, or `FailedPrecondition` if the data directory belongs to
+ * another peer.
+ */
 export async function openConsensusBackend(options: ConsensusBackendOptions): Promise<ConsensusBackend> {
   const { peerOptions, store, ports } = options;
   if (peerOptions.consensus === "raft") return await openRaftBackend(options, peerOptions.dataDir!);

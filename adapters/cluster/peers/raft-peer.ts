@@ -39,7 +39,7 @@ export interface OpenPeerOptions {
   readonly newCluster?: boolean;
   /** The protocol between peers. Default: `grpc`. */
   readonly transport?: DialProtocol;
-  /** Default: plaintext. */
+  /** Enables TLS between peers. Default: plaintext. */
   readonly tls?: ClientTls | undefined;
   /** The bearer token sent to other peers. */
   readonly token?: Token | undefined;

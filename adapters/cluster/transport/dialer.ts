@@ -1,4 +1,4 @@
-/** Reaches workers by address, over HTTP/2, in any of the three protocols. Runs on Node, Deno and Bun. */
+/** Creates the clients through which a coordinator calls its workers, each with region attestation. */
 import type { Interceptor, Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport, createGrpcWebTransport } from "@connectrpc/connect-node";
 import { invalid } from "../../../src/errors.ts";
@@ -27,7 +27,7 @@ export interface DialOptions {
    * disconnects healthy workers. Default: 3,000.
    */
   readonly pingTimeoutMs?: number;
-  /** Default: 3,000. */
+  /** How long to wait for the TCP and TLS handshakes. Default: 3,000. */
   readonly connectTimeoutMs?: number;
   /** Enables TLS for every address. Without it, only `https://` addresses use TLS, with the runtime's trust store. */
   readonly tls?: ClientTls | undefined;
@@ -81,7 +81,7 @@ export interface RpcConnection {
   readonly transport: Transport;
   /** Returns the number of GOAWAY frames received. */
   readonly retired: () => number;
-  /** Returns the regions in the certificate that the worker presented on the latest such call. */
+  /** Returns the regions in the certificate that the worker presented when the RPC method `call` was last called. */
   readonly regionsFor: (call: string) => readonly string[];
   readonly disconnect: () => void;
 }

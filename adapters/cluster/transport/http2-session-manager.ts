@@ -20,7 +20,7 @@ export interface SessionOptions {
   readonly pingIntervalMs: number;
   readonly pingTimeoutMs: number;
   readonly connectTimeoutMs: number;
-  /** For addresses with `https`. */
+  /** The TLS settings for `https` addresses. */
   readonly tls?: ClientTls | undefined;
 }
 

@@ -12,7 +12,7 @@ export type Attested = boolean | JwtIssuer;
 export interface Attestation {
   /** The worker's address, for error and log messages. */
   readonly address: string;
-  /** Returns the regions in the certificate that the worker presented on the latest such call. */
+  /** Returns the regions in the certificate that the worker presented when the RPC method `call` was last called. */
   readonly regionsFor: (call: "Describe" | "Link") => readonly string[];
   /** Verifies a token and returns its region. */
   readonly regionOf?: ((token: string) => Promise<string>) | undefined;
@@ -30,7 +30,7 @@ export function createRegionVerifier(attested: Attested): Attestation["regionOf"
       return regionClaim(await read(token));
     } catch (cause) {
       if (!AgentmaticError.is(cause, "Unauthenticated")) throw cause;
-      // Distinguishes this from a worker that rejects the coordinator's token.
+      // The field distinguishes an invalid region token from a worker that rejects the coordinator's token.
       throw new AgentmaticError(cause.code, cause.message, { cause, details: { field: "regionToken" } });
     }
   };

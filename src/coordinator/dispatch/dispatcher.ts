@@ -48,7 +48,7 @@ export interface DispatcherOptions extends ResidencyGuardOptions, Omit<RunReconc
 /** Concurrent record reads when the peers reassign runs to this coordinator. */
 const adoptionBatchSize = 32;
 
-/** Long enough for a slow first handshake and one retry. */
+/** How long a run counts as just accepted: long enough for a slow first handshake and one retry. */
 const justAcceptedMs = 10_000;
 
 export class Dispatcher {
@@ -337,7 +337,7 @@ export class Dispatcher {
     this.placer.enqueue(tracked, placementBackoffMs(tracked));
   }
 
-  /** A run in any other phase has its record read again anyway. */
+  /** Places a run again after its record changed. A tracked run that is not queued rereads its record anyway. */
   #requeue(record: RunRecord): void {
     const tracked = this.#runs.get(record.spec.runId);
     if (!tracked) this.#takeOver(record);

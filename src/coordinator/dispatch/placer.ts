@@ -52,7 +52,7 @@ export interface UnplacedRunHandler {
   failLostMemoryStore(tracked: TrackedRun): Promise<void>;
 }
 
-/** Equal for runs that can go to the same workers. */
+/** Returns a key that is equal for runs that can go to the same workers. */
 export function placementClass({ runId, graph, regions, pinned }: Placeable): string {
   return JSON.stringify([zoneOf(runId), graph.name, graph.version, regions, pinned]);
 }
@@ -108,7 +108,7 @@ export class Placer {
     return this.#queue.isThrottled(key, this.#options.ports.clock.monotonicMs());
   }
 
-  /** A run that is being admitted has no `state` yet. */
+  /** Extracts the run's placement requirements. A run that is being admitted has no `state` yet. */
   placeable({ spec, state }: Pick<RunRecord, "spec"> & Partial<RunRecord>, avoid?: ReadonlySet<string>): Placeable {
     const { runId, threadId, residency } = spec;
     const graph = state ? currentGraph({ spec, state }) : spec.graph;
@@ -151,7 +151,7 @@ export class Placer {
     this.#scheduleWake();
   }
 
-  /** Asks once per backlog. Regular heartbeats repeat the request until the queue is empty. */
+  /** Asks the workers for slots, once per backlog. Regular heartbeats repeat the request until the queue is empty. */
   #requestSlots(): void {
     if (this.#slotsRequested) return;
     this.#slotsRequested = true;

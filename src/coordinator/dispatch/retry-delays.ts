@@ -1,4 +1,4 @@
-/** The coordinator's retry delays, and sleeps that end early when it closes. */
+/** The coordinator's backoff delays for failed store calls and rejected placements. */
 import type { Ports } from "../../ports.ts";
 import { type BackoffPolicy, exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import type { TrackedRun } from "./tracked-run.ts";

@@ -45,7 +45,7 @@ export class RunEventStream {
   /** The latest commit that was delivered before it was durable. */
   #unconfirmedCommit: { readonly attempt: number; readonly seq: number } | undefined;
 
-  /** `sendFlow` asks the run's worker to pause (false) or resume (true). */
+  /** `sendFlowControl` asks the run's worker to pause (false) or resume (true). */
   constructor(runId: string, sendFlowControl: (open: boolean) => void) {
     this.#runId = runId;
     this.#sendFlowControl = sendFlowControl;

@@ -18,7 +18,7 @@ export async function readPosition(
   { spec, active }: RunRecord,
   source: CatalogEntry | undefined,
 ): Promise<RunPosition> {
-  // The runs ahead of it on the thread decide where it starts.
+  // A run that waits behind others on its thread has no position yet: they decide where it starts.
   if (!active) return startPosition;
   // Inputs and results may also name things that are in neither version, such as END.
   const inSource = (kind: "node" | "channel") => (name: string) =>
@@ -52,7 +52,7 @@ export async function readPosition(
   };
 }
 
-/** Assumes that there are some if the run is inside too many subgraphs to read them all. */
+/** Assumes that finished tasks exist if the run is inside too many subgraphs to read them all. */
 async function hasFinishedSubgraphTasks(saver: Saver, { threadId, seq }: Checkpoint): Promise<boolean> {
   const namespaces = await saver.namespaces({ threadId, afterSeq: seq, after: "", limit: maxSubgraphsRead });
   if (namespaces.length === maxSubgraphsRead) return true;

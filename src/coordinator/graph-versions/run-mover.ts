@@ -118,7 +118,7 @@ export class RunMover {
   /** Never rejects: a later scan tries again. */
   async #tryMove(tracked: TrackedRun): Promise<void> {
     const { saver, planner, placeable, requeue, ports, graceMs } = this.#options;
-    // Captured, so that a worker that connects during this check causes another one.
+    // `workerUp` replaces the map. Keeping the old one lets a worker that connects during this check trigger another.
     const nextCheckMs = this.#nextCheckMs;
     const names = logNames(tracked.record.spec);
     try {
@@ -133,11 +133,11 @@ export class RunMover {
         return;
       }
       if (!nextCheckMs.has(tracked))
-        ports.logger.log("warn", "a run is stranded on a graph version that no worker serves", names);
+        ports.logger.log("warn", "A run is stranded on a graph version that no worker serves; start such a worker, or use agentmatic runs move", names);
       nextCheckMs.set(tracked, ports.clock.monotonicMs() + recheckMs);
     } catch (thrown) {
       nextCheckMs.set(tracked, ports.clock.monotonicMs() + graceMs);
-      ports.logger.log("warn", "could not move a run to another graph version", {
+      ports.logger.log("warn", "Failed to move a run to another graph version; will retry", {
         ...names,
         code: AgentmaticError.from(thrown).code,
       });
@@ -153,7 +153,7 @@ export class RunMover {
     });
     requeue(record);
     if (currentGraph(record).version !== to) return false;
-    ports.logger.log("info", "moved a run to another graph version", {
+    ports.logger.log("info", "Moved a run to another graph version", {
       ...logNames(record.spec),
       from: currentGraph(planned).version,
       to,

@@ -19,7 +19,7 @@ export interface QueueDepthReporterOptions {
   readonly isIdle: () => boolean;
 }
 
-/** Autoscalers poll at most every 15 seconds. */
+/** Frequent enough for autoscalers, which poll at most every 15 seconds. */
 const reportIntervalMs = 5_000;
 
 export class QueueDepthReporter {

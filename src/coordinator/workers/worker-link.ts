@@ -47,11 +47,11 @@ export interface LinkListener {
    * address.
    */
   down(link: WorkerLink, reason: "lost" | "silent"): void;
-  /** Permits, health or draining changed. */
+  /** Called when the worker's permits, health or draining state changes. */
   changed(link: WorkerLink): void;
-  /** A connection attempt failed before the handshake completed. */
+  /** Called when a connection attempt fails before the handshake completes. */
   failed?(link: WorkerLink, error: AgentmaticError): void;
-  /** The worker has begun to drain. */
+  /** Called when the worker begins to drain. */
   draining?(link: WorkerLink): void;
   /** Called when a graph node blocks the worker's event loop. Its runs continue, but it cannot read new frames. */
   blocked(link: WorkerLink): void;
@@ -92,7 +92,7 @@ export class WorkerLink {
   #loopDelayMs = 0;
   #heartbeatCount = 0;
   #lastHeartbeatMs = 0;
-  /** The last list sent on this connection, as JSON. */
+  /** The last list of replacement workers sent on this connection, as JSON. */
   #sentReplacements: string | undefined;
   readonly active: Set<string> = new Set();
   /** Dispatched runs that the worker has not acknowledged yet. */
@@ -190,7 +190,7 @@ export class WorkerLink {
     this.#send({ type: "heartbeat", count: ++this.#heartbeatCount, active: this.active.size, loopDelayMs: 0, waiting });
   }
 
-  /** Forgets all other runs, whose end frames may have been lost with the stream. */
+  /** Forgets every run that is not in `runIds`, because end frames may have been lost with the stream. */
   retainRuns(runIds: ReadonlySet<string>): void {
     for (const runs of [this.active, this.unacknowledged]) {
       for (const runId of runs) if (!runIds.has(runId)) runs.delete(runId);

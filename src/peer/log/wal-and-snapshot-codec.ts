@@ -1,4 +1,4 @@
-/** Binary encoding of write-ahead log records and snapshot files. */
+/** Binary encoding of the records on disk: each holds one log write or one snapshot. */
 import { AgentmaticError } from "../../errors.ts";
 import type { ConfChange, ConfState, Entry, HardState, Snapshot } from "../../raft/types.ts";
 import { ByteReader, ByteWriter } from "./byte-reader-writer.ts";

@@ -41,8 +41,8 @@ export class JoinGuard {
   }
 
   /**
-   * Verifies an incoming connection. Throws the same errors as `meet`, and `Unavailable` while this peer is
-   * bootstrapping.
+   * Verifies an incoming connection. Throws the same errors as `handleIntroduction`, and `Unavailable` while this peer
+   * is bootstrapping.
    */
   async admit(hello: Hello): Promise<void> {
     this.#checkZone(hello);

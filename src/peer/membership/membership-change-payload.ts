@@ -1,4 +1,4 @@
-/** Encodes the context of Raft membership changes, and decides whether a committed change still applies. */
+/** Encodes the data that accompanies a membership change in the Raft log. */
 import type { ConfChange, MemberId } from "../../raft/types.ts";
 import { ByteReader, ByteWriter } from "../log/byte-reader-writer.ts";
 import type { OwnershipState } from "../state/ownership-state.ts";

@@ -2,7 +2,7 @@
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { PeerFrame, SnapshotMessage } from "./peer-protocol-types.ts";
 
-/** Larger than a snapshot with the maximum number of runs. */
+/** The size limit, which is larger than a snapshot with the maximum number of runs. */
 const maxSnapshotBytes = 512 * 1024 * 1024;
 
 export class SnapshotAssembler {

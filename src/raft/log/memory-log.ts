@@ -1,11 +1,10 @@
-/** An in-memory `LogStorage`. A driver mirrors its durable log into it, and tests can use it alone. */
 import { AgentmaticError } from "../../errors.ts";
 import { type ConfState, type Entry, type HardState, type LogStorage, none, type Snapshot } from "../types.ts";
 import { limitSize } from "./entry-size.ts";
 
 const noMembers: ConfState = { voters: [], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
 
-/** Raft log storage in memory. */
+/** An in-memory `LogStorage`. A driver mirrors its durable log into it, and tests can use it alone. */
 export class MemoryLog implements LogStorage {
   #hardState: HardState = { term: 0, vote: none, commit: 0 };
   #snapshot: Snapshot = { index: 0, term: 0, conf: noMembers, data: new Uint8Array() };
