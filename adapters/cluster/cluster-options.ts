@@ -170,14 +170,16 @@ function checkWorkers(options: ClusterOptions): void {
   }
   for (const field of ["heartbeatTimeoutMs", "silentMs", "takeoverMs"] as const) {
     const value = options[field];
-    if (value !== undefined && !(Number.isFinite(value) && value > 0)) throw invalid(field, `must be a number of milliseconds above 0, got ${String(value)}`);
+    if (value !== undefined && !(Number.isFinite(value) && value > 0))
+      throw invalid(field, `must be a number of milliseconds above 0, got ${String(value)}`);
   }
 }
 
 function checkAddresses(field: string, addresses: readonly string[] | undefined): void {
   if (!Array.isArray(addresses) || addresses.length === 0) throw invalid(field, "must list at least one address");
   addresses.forEach((address, index) => {
-    if (typeof address !== "string" || address === "") throw invalid(`${field}[${index}]`, 'must be a non-empty address, such as "worker-1:9090"');
+    if (typeof address !== "string" || address === "")
+      throw invalid(`${field}[${index}]`, 'must be a non-empty address, such as "worker-1:9090"');
     if (addresses.indexOf(address) !== index) throw invalid(`${field}[${index}]`, `${address} is listed twice`);
   });
 }

@@ -1,19 +1,19 @@
 /** A client for a cluster's runs API, with failover between coordinators. */
 
+import { retryOnTokenExpiry } from "../../src/auth/retry-on-token-expiry.ts";
 import { invalid } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
 import { runClient } from "../../src/rpc/runs/client.ts";
 import { createFailoverRuns } from "../../src/rpc/runs/failover-runs-client.ts";
 import type { RunsApi } from "../../src/run/runs-api.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
-import { reauthenticate } from "./retry-on-token-expiry.ts";
 import { createConnectionFactory, type DialOptions, type RpcConnection } from "./transport/dialer.ts";
 
 /** Timeouts are shorter when failover is possible, because a false positive only costs a repeated call. */
 const failoverTimeouts = { pingIntervalMs: 500, pingTimeoutMs: 1_500, connectTimeoutMs: 1_500 } as const;
 
 const createClient = ({ transport, retired }: RpcConnection) =>
-  reauthenticate(runClient(transport, { ...systemPorts, turn: yieldToIo, retired }));
+  retryOnTokenExpiry(runClient(transport, { ...systemPorts, turn: yieldToIo, retired }));
 
 /** A connection to a remote runs API, returned by `connectRuns`. */
 export interface RunsClient extends RunsApi, AsyncDisposable {

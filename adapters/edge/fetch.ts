@@ -1,6 +1,7 @@
 /** RPC clients that use `fetch` instead of sockets, for browsers and edge runtimes. */
 import type { Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-web";
+import { retryOnTokenExpiry } from "../../src/auth/retry-on-token-expiry.ts";
 import { invalid } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import { runClient } from "../../src/rpc/runs/client.ts";
@@ -27,9 +28,11 @@ export interface FetchOptions {
  * @throws `InvalidArgument` for an invalid URL.
  */
 export function connectRuns(url: string | readonly string[], options: FetchOptions = {}): Required<RunsApi> {
-  if (typeof url === "string") return runClient(createTransport("url", url, options));
+  const createClient = (field: string, baseUrl: string) =>
+    retryOnTokenExpiry(runClient(createTransport(field, baseUrl, options)));
+  if (typeof url === "string") return createClient("url", url);
   if (url.length === 0) throw invalid("url", "must list at least one URL");
-  const clients = url.map((baseUrl, index) => runClient(createTransport(`url[${index}]`, baseUrl, options)));
+  const clients = url.map((baseUrl, index) => createClient(`url[${index}]`, baseUrl));
   return createFailoverRuns(clients, systemPorts);
 }
 

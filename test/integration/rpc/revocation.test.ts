@@ -12,6 +12,7 @@ import {
   serveRuns,
   tokenAccess,
 } from "../../../adapters/cluster/mod.ts";
+import { connectRuns as connectOverFetch } from "../../../adapters/edge/mod.ts";
 import { authenticateCaller } from "../../../adapters/host/auth/caller-authorization.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
@@ -103,13 +104,17 @@ it.concurrent("disconnects a coordinator whose token is revoked", async () => {
   await expect.poll(problems, { timeout: 20_000 }).toMatchObject([{ error: { code: "Unauthenticated" } }]);
 });
 
-it.concurrent.each(["one address", "a list"])(
+it.concurrent.each(["one address", "a list", "one URL for fetch"])(
   "continues a run and its callers across a token rotation, given %s",
   async (form) => {
     await using stack = new AsyncDisposableStack();
     const { state, address, accepted, finish } = await startCluster(stack);
     let userToken = "user";
-    const client = stack.use(connectRuns(form === "a list" ? [address] : address, { token: () => token(userToken) }));
+    const options = { token: () => token(userToken) };
+    const client =
+      form === "one URL for fetch"
+        ? connectOverFetch(`http://${address}`, options)
+        : stack.use(connectRuns(form === "a list" ? [address] : address, options));
     const calls = Promise.all([
       client.wait("r"),
       client.wait("r", { encoded: true }),

@@ -1,11 +1,11 @@
-import { isRevocation } from "../../src/auth/watch-credential-revocation.ts";
-import type { RunsApi } from "../../src/run/runs-api.ts";
+import type { RunsApi } from "../run/runs-api.ts";
+import { isRevocation } from "./watch-credential-revocation.ts";
 
 /**
  * Repeats `wait` and `join` with the client's current token when the server ends them because the previous one expired.
  * This needs no retry limit: a repeat either has valid credentials or fails with `Unauthenticated` or `PermissionDenied`.
  */
-export function reauthenticate(runs: Required<RunsApi>): Required<RunsApi> {
+export function retryOnTokenExpiry(runs: Required<RunsApi>): Required<RunsApi> {
   return {
     ...runs,
     async wait(runId, options, signal) {
