@@ -47,6 +47,7 @@ export class CoordinatorSession {
   #beats = 0;
   #lastReceivedMs = 0;
   #sentDraining = false;
+  #closed = false;
 
   constructor(worker: WorkerSlots, listener: SessionListener) {
     this.#worker = worker;
@@ -83,6 +84,7 @@ export class CoordinatorSession {
   }
 
   close(error?: AgentmaticError): void {
+    this.#closed = true;
     this.#cancelBeat?.();
     this.#cancelWatch?.();
     this.#tokenWindow.close();
@@ -106,6 +108,8 @@ export class CoordinatorSession {
   async read(inbound: AsyncIterable<ToWorker>): Promise<void> {
     try {
       for await (const frame of inbound) {
+        // A late frame could subscribe a closed session to a run, and nothing would release its backpressure.
+        if (this.#closed) continue;
         this.#lastReceivedMs = this.#worker.ports.clock.monotonicMs();
         this.#receive(frame);
       }

@@ -405,7 +405,15 @@ export class WorkerSlots {
   /** Hands a run off mid-superstep and notifies its coordinator. A broken stream would count as a failed attempt. */
   async #forceHandOff({ dispatch, publisher }: ActiveRun): Promise<void> {
     await this.#handOff(dispatch);
-    publisher.end(stoppedFrame(dispatch, new AgentmaticError("Unavailable", "The worker is draining, and its grace period ended before the run finished.")));
+    publisher.end(
+      stoppedFrame(
+        dispatch,
+        new AgentmaticError(
+          "Unavailable",
+          "The worker is draining, and its grace period ended before the run finished.",
+        ),
+      ),
+    );
   }
 
   /** Queues the run's next attempt, for its coordinator to place. */

@@ -72,7 +72,12 @@ export class LocalWorkerEndpoint implements WorkerEndpoint {
     const send = (frame: ExecuteFrame) => {
       backlog.add(bytesOf(frame));
       if (backlog.bytes > maxUnreadBytes) {
-        frames.close(new AgentmaticError("ResourceExhausted", `The caller fell more than ${maxUnreadBytes} bytes of events behind. Read faster or request fewer event kinds.`));
+        frames.close(
+          new AgentmaticError(
+            "ResourceExhausted",
+            `The caller fell more than ${maxUnreadBytes} bytes of events behind. Read faster or request fewer event kinds.`,
+          ),
+        );
       } else flow = frames.send(frame).catch(() => undefined);
     };
     const subscriber: RunSubscriber = {
