@@ -142,13 +142,32 @@ export class Placer {
         return "done";
       }
       if (failed) return "keep";
-      if (this.#place(tracked, this.#options.strategy.choose(fit, run, eligible))) return "done";
+      const worker = this.#chooseWorker(tracked, fit, run, eligible);
+      if (worker && this.#place(tracked, worker)) return "done";
       // Retry on a timer, because the strategy may choose another worker even if no worker's state changes.
       tracked.recordPlacementFailure();
       this.enqueue(tracked, Math.max(placementBackoff.initialMs, placementBackoffMs(tracked)));
       return "done";
     });
     this.#scheduleWake();
+  }
+
+  /** Returns undefined if a custom strategy fails. Its error must not escape, or it would block the whole queue. */
+  #chooseWorker(tracked: TrackedRun, ...candidates: Parameters<Strategy["choose"]>): WorkerView | undefined {
+    const { strategy, ports } = this.#options;
+    let error: string | undefined;
+    try {
+      const worker = strategy.choose(...candidates);
+      if (worker?.info) return worker;
+    } catch (thrown) {
+      // The message may quote a thread ID, so only the error's name is logged.
+      error = thrown instanceof Error ? thrown.name : typeof thrown;
+    }
+    if (tracked.placementFailures === 0) {
+      const fields = { ...logNames(tracked.record.spec), strategy: strategy.name, error };
+      ports.logger.log("error", "The loadBalancing strategy threw or returned no worker; retrying", fields);
+    }
+    return undefined;
   }
 
   /** Asks the workers for slots, once per backlog. Regular heartbeats repeat the request until the queue is empty. */
