@@ -409,7 +409,8 @@ export class CoordinatorCore implements Runner {
   }
 
   #assertOpen(): void {
-    if (this.#closed) throw new AgentmaticError("Unavailable", "The coordinator is closed. Create a new one to start or join runs.");
+    if (this.#closed)
+      throw new AgentmaticError("Unavailable", "The coordinator is closed. Create a new one to start or join runs.");
   }
 
   #onWorkerUp(link: WorkerLink, isSameProcess: boolean): void {

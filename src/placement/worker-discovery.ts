@@ -1,4 +1,3 @@
-
 /** Finds worker addresses dynamically, for example through DNS. */
 export interface Discovery {
   /** Returns the current worker addresses. Throws if the lookup fails. */

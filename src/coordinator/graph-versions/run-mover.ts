@@ -133,7 +133,11 @@ export class RunMover {
         return;
       }
       if (!nextCheckMs.has(tracked))
-        ports.logger.log("warn", "A run is stranded on a graph version that no worker serves; start such a worker, or use agentmatic runs move", names);
+        ports.logger.log(
+          "warn",
+          "A run is stranded on a graph version that no worker serves; start such a worker, or use agentmatic runs move",
+          names,
+        );
       nextCheckMs.set(tracked, ports.clock.monotonicMs() + recheckMs);
     } catch (thrown) {
       nextCheckMs.set(tracked, ports.clock.monotonicMs() + graceMs);

@@ -43,7 +43,7 @@ export class DiscoveryPoller {
   /** Polls now and then periodically until `close`. Never rejects. */
   async poll(): Promise<void> {
     if (this.#polling || this.#closed) return;
-    const { discovery, ports, isInUse, add, remove } = this.#options;
+    const { discovery, ports, isInUse, remove } = this.#options;
     this.#cancel();
     this.#polling = true;
     this.#earlyPollRequested = false;
@@ -55,7 +55,7 @@ export class DiscoveryPoller {
         found.length === 0 ? new AgentmaticError("NotFound", "Worker discovery found no addresses.") : undefined;
       this.hasFoundWorkers ||= found.length > 0;
       const changes = this.#addresses.update(found, isInUse);
-      for (const address of changes.add) add(address);
+      for (const address of changes.add) this.#add(address);
       for (const address of changes.remove) remove(address);
     } catch (thrown) {
       const error = AgentmaticError.from(thrown);
@@ -81,6 +81,17 @@ export class DiscoveryPoller {
   close(): void {
     this.#closed = true;
     this.#cancel();
+  }
+
+  /** Each address is added only once, so an invalid one must not prevent the others from being added. */
+  #add(address: string): void {
+    const { add, ports } = this.#options;
+    try {
+      add(address);
+    } catch (thrown) {
+      const { code, message } = AgentmaticError.from(thrown);
+      ports.logger.log("warn", "Ignoring an invalid address from worker discovery", { code, error: message });
+    }
   }
 
   #scheduleNextPoll(): void {
