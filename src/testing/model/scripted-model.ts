@@ -9,7 +9,7 @@ import type {
 } from "@ai-sdk/provider";
 import { AgentmaticError } from "../../errors.ts";
 import { sleep, systemPorts, type Timers } from "../../ports.ts";
-import { checkCount } from "../../run/request/field-validators.ts";
+import { checkCount, isPlainObject } from "../../run/request/field-validators.ts";
 import { streamResponse } from "./stream-response.ts";
 
 /** One response: text, content parts, an error to throw, or a `ScriptedReply` with further options. */
@@ -99,7 +99,7 @@ export function scriptedModel(script: Script, options: ScriptedModelOptions = {}
     const index = calls.length;
     const call: ScriptedCall = { ...request, streamed, turn };
     // Record a copy, because the caller may mutate the prompt later.
-    calls.push(structuredClone({ ...call, prompt: [...call.prompt], abortSignal: undefined }));
+    calls.push(deepCopy({ ...call, abortSignal: undefined }));
     request.abortSignal?.throwIfAborted();
     await onCall?.(call);
     const at = options.by === "call" ? index : turn;
@@ -152,6 +152,15 @@ export function rateLimited(retryAfterSeconds?: number): Error {
     isRetryable: true,
     responseHeaders: headers,
   });
+}
+
+/** Unlike `structuredClone`, this accepts the URLs of file parts. */
+function deepCopy<Value>(value: Value): Value {
+  if (value instanceof URL) return new URL(value) as Value;
+  if (Array.isArray(value)) return value.map(deepCopy) as Value;
+  return isPlainObject(value)
+    ? (Object.fromEntries(Object.entries(value).map(deepCopy)) as Value)
+    : structuredClone(value);
 }
 
 type Reply = Omit<ScriptedReply, "content"> & { readonly content: LanguageModelV4Content[] };

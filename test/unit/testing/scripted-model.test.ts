@@ -149,3 +149,13 @@ test("drives an agent through a rate limit and a tool call on a virtual clock", 
   expect(ports.clock.monotonicMs() - beforeMs).toBeGreaterThanOrEqual(60_000);
   expect(llm.calls).toHaveLength(3);
 });
+
+test("records a prompt that contains a file URL", async () => {
+  const model = scriptedModel(["ok"]);
+  const data = { type: "url", url: new URL("https://files.test/a.png") } as const;
+  const call: LanguageModelV4CallOptions = {
+    prompt: [{ role: "user", content: [{ type: "file", mediaType: "image/png", data }] }],
+  };
+  await model.doGenerate(call);
+  expect(model.calls[0]?.prompt).toEqual(call.prompt);
+});
