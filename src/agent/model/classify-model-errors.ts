@@ -15,8 +15,18 @@ const conversionErrorNames: ReadonlySet<unknown> = new Set([
 ]);
 
 /** Providers share no error code for an oversized prompt, so their messages have to be matched. */
-const contextLengthPattern =
-  /context[ _](length|window|size|limit)|(prompt|input) is too long|token count.{0,40}exceeds|too many (input )?tokens|maximum prompt length|reduce the length|string_above_max_length/i;
+const contextLengthPatterns: readonly RegExp[] = [
+  /context[ _](length|window|size|limit)/i, // OpenAI, Anthropic, Mistral, llama.cpp
+  /(prompt|input) is too long/i, // Anthropic, Bedrock
+  /token count.{0,40}(exceeds|only supports)/i, // Gemini, Vertex AI
+  /too many (input )?tokens(?!, please wait)/i, // Cohere, but not Bedrock's throttling
+  /maximum prompt length|reduce the length/i, // xAI, Groq
+  /model token limit|range of input length|prompt exceeds max/i, // Kimi, Qwen, GLM
+  /string_above_max_length/, // OpenAI, for a single huge message
+];
+
+/** Anthropic reports billing problems with status 400, and Gemini an invalid key. No prompt can fix them. */
+const accountErrorPattern = /credit balance is too low|reached your specified.{0,20}usage limits|API key not valid/i;
 
 /** Returns true for server errors, lost connections and broken responses. */
 export function isRetryableModelError(thrown: unknown): boolean {
@@ -42,12 +52,15 @@ export function isRetryableModelError(thrown: unknown): boolean {
 export function isContextLengthError(thrown: unknown): boolean {
   const status = readProperty(thrown, "statusCode");
   if (status === 413) return true;
+  // OpenAI's answer to a request that alone exceeds the account's tokens per minute. Waiting never helps.
+  if (status === 429) return mentions(thrown, /request too large/i);
   if (status !== undefined && !rejectionStatuses.has(status)) return false;
-  return ["message", "responseBody"].some((field) => contextLengthPattern.test(String(readProperty(thrown, field))));
+  return contextLengthPatterns.some((pattern) => mentions(thrown, pattern));
 }
 
 /** Returns true if the request failed in a way that the content of the prompt can explain. */
 export function isPromptRejection(thrown: unknown): boolean {
+  if (mentions(thrown, accountErrorPattern)) return false;
   if (isContextLengthError(thrown) || rejectionStatuses.has(readProperty(thrown, "statusCode"))) return true;
   if (codeOf(thrown) === "Unsupported") return true;
   return conversionErrorNames.has(readProperty(thrown, "name")) && !isRetryableModelError(thrown);
@@ -57,4 +70,16 @@ export function isPromptRejection(thrown: unknown): boolean {
 export function toLogFields(thrown: unknown): Record<string, unknown> {
   const status = readProperty(thrown, "statusCode");
   return { error: codeOf(thrown) ?? readProperty(thrown, "name"), ...(typeof status === "number" && { status }) };
+}
+
+/** Infers the HTTP status of a stream's error part, for provider packages that pass on the vendor's raw error. */
+export function inferStreamErrorStatus(error: unknown): number | undefined {
+  const status = Number(readProperty(error, "statusCode") ?? readProperty(error, "code"));
+  if (status >= 400 && status < 600) return status;
+  if (readProperty(error, "type") === "overloaded_error") return 529;
+  return mentions(error, /too many \w+, please wait/i) ? 429 : undefined;
+}
+
+function mentions(thrown: unknown, pattern: RegExp): boolean {
+  return ["message", "responseBody"].some((field) => pattern.test(String(readProperty(thrown, field))));
 }

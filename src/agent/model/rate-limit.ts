@@ -9,6 +9,7 @@ import { checkLimit } from "../../policy/rate-limit/limit-policy.ts";
 import type { LimitPass } from "../../policy/rate-limit/limit-registry.ts";
 import { sleepWithHeartbeat } from "../../policy/sleep-with-heartbeat.ts";
 import { backoffDelayMs, withJitter } from "../../util/backoff.ts";
+import { isContextLengthError } from "./classify-model-errors.ts";
 
 /** Configures retries after a model provider returns HTTP 429, 503 or 529. */
 export interface RateLimitPolicy {
@@ -132,14 +133,16 @@ function computeDelayMs(
 /** Recognizes a rate-limit error by the shape of the AI SDK's `APICallError`. Returns undefined for other errors. */
 export function parseRateLimitError(thrown: unknown, wallMs: number): RateLimitResponse | undefined {
   const { statusCode, responseHeaders, responseBody } = fieldsOf(thrown);
-  if (!rateLimitStatuses.has(statusCode)) return undefined;
+  if (!rateLimitStatuses.has(statusCode) || isContextLengthError(thrown)) return undefined;
   // An exhausted billing quota also returns 429, but retrying does not help.
   if (typeof responseBody === "string" && responseBody.includes("insufficient_quota")) return undefined;
   const headers = new Map(
     Object.entries(fieldsOf(responseHeaders)).map(([name, value]) => [name.toLowerCase(), value] as const),
   );
+  // Gemini puts the delay in the body, as a `google.rpc.RetryInfo`.
+  const bodySeconds = /"retryDelay":\s*"([\d.]+)s"/.exec(String(responseBody))?.[1];
   const exact = Number(headers.get("retry-after-ms") ?? Number.NaN);
-  const retryAfterMs = exact > 0 ? exact : readRetryAfter(headers.get("retry-after"), wallMs);
+  const retryAfterMs = exact > 0 ? exact : readRetryAfter(headers.get("retry-after") ?? bodySeconds, wallMs);
   return { status: statusCode as number, retryAfterMs };
 }
 

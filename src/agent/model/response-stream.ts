@@ -10,6 +10,7 @@ import type {
 import { AgentmaticError } from "../../errors.ts";
 import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { inferStreamErrorStatus } from "./classify-model-errors.ts";
 import { checkResponse, hasContent, malformedResponseError } from "./model-response.ts";
 
 export interface AssembleOptions {
@@ -188,9 +189,12 @@ function isCutOff(reason: LanguageModelV4FinishReason | undefined): boolean {
 /** Providers also emit strings and plain objects. Their HTTP status is kept, so they are retried like HTTP errors. */
 function toStreamError(error: unknown): Error {
   if (error instanceof Error) return error;
-  const { type, code, statusCode = type === "overloaded_error" ? 529 : undefined } = isObject(error) ? error : {};
+  const { type, code } = isObject(error) ? error : {};
   const wrapped = new AgentmaticError("Unavailable", describeStreamError(error));
-  return Object.assign(wrapped, { statusCode, responseBody: JSON.stringify({ type, code }) });
+  return Object.assign(wrapped, {
+    statusCode: inferStreamErrorStatus(error),
+    responseBody: JSON.stringify({ type, code }),
+  });
 }
 
 function describeStreamError(error: unknown): string {
