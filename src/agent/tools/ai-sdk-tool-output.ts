@@ -7,6 +7,16 @@ import { PreparedOutput, ToolOutput } from "./tool-output-classes.ts";
 type SdkPart = Extract<ToolResultOutput, { type: "content" }>["value"][number];
 type Part = ToolOutput["parts"][number];
 
+/** For URL parts without a media type, which providers need in order to tell documents from images. */
+const mediaTypesByExtension: ReadonlyMap<string, string> = new Map([
+  ["pdf", "application/pdf"],
+  ["png", "image/png"],
+  ["jpg", "image/jpeg"],
+  ["jpeg", "image/jpeg"],
+  ["gif", "image/gif"],
+  ["webp", "image/webp"],
+]);
+
 export function fromSdkOutput(output: ToolResultOutput): ToolOutput | PreparedOutput {
   if (typeof output?.type !== "string")
     throw invalid("toModelOutput", 'must return an output such as { type: "text", value }');
@@ -23,12 +33,23 @@ function fromSdkPart(part: SdkPart): object {
       return { ...part, type: "file", data: { type: "data", data: part.data } };
     case "file-url":
     case "image-url": {
-      const { url, ...rest } = part;
-      return { mediaType, ...rest, type: "file", data: { type: "url", url: new URL(url) } };
+      const { url: href, ...rest } = part;
+      const url = new URL(href);
+      const inferred = mediaTypesByExtension.get(url.pathname.toLowerCase().split(".").at(-1)!);
+      return { mediaType: inferred ?? mediaType, ...rest, type: "file", data: { type: "url", url } };
     }
     case "file-reference":
-    case "image-file-reference":
-      return { type: "file", mediaType, data: { type: "reference", reference: part.providerReference } };
+    case "image-file-reference": {
+      const { providerReference: reference, ...rest } = part;
+      return { mediaType, ...rest, type: "file", data: { type: "reference", reference } };
+    }
+    case "file-id":
+    case "image-file-id": {
+      const { fileId: reference, ...rest } = part;
+      // The result is stored, and may later go to another provider's model.
+      if (typeof reference === "string") throw invalid("fileId", "must name its provider, as in { openai: id }");
+      return { mediaType, ...rest, type: "file", data: { type: "reference", reference } };
+    }
     case "file":
       if (part.data.type !== "data" || typeof part.data.data === "string") return part;
       return { ...part, data: { type: "data", data: new Uint8Array(part.data.data) } };

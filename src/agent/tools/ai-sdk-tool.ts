@@ -8,6 +8,7 @@ import { convertSchemaWithSdk, loadSdkUtilities } from "../load-ai-sdk-utilities
 import { buildPrompt } from "../model/build-prompt.ts";
 import { fromSdkOutput } from "./ai-sdk-tool-output.ts";
 import { readPolicies, type Tool, type ToolContext, type ToolDefinition, type ToolPolicies } from "./tool.ts";
+import { ResultConversionError } from "./tool-output-classes.ts";
 
 /**
  * The result of the AI SDK's `tool()` or `dynamicTool()`, or a provider's tool. Spread it to add policies, as in
@@ -84,7 +85,15 @@ async function executeTool(name: string, tool: SdkTool, input: unknown, context:
   const output = tool.execute
     ? await readFinalOutput(tool.execute(input, options), context)
     : context.interrupt({ type: "tool-call", tool: name, input, toolCallId });
-  return tool.toModelOutput ? fromSdkOutput(await tool.toModelOutput({ toolCallId, input, output })) : output;
+  if (!tool.toModelOutput) return output;
+  try {
+    return fromSdkOutput(await tool.toModelOutput({ toolCallId, input, output }));
+  } catch (cause) {
+    // A result from the application is input, so a malformed one is an ordinary tool error.
+    if (!tool.execute) throw cause;
+    const message = `Tool "${name}" finished, but its toModelOutput failed: ${AgentmaticError.from(cause).message}`;
+    throw new ResultConversionError(new AgentmaticError("StateNotSerializable", message, { cause }));
+  }
 }
 
 /** A generator yields preliminary results, and the last one is final. */

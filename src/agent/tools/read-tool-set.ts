@@ -26,7 +26,12 @@ export function readToolSet(tools: unknown, field: string): readonly Tool[] {
 }
 
 function readTool(entry: unknown, path: string, key?: string): Tool {
-  if (isTool(entry)) return key === undefined ? entry : { ...entry, name: key };
+  if (isTool(entry)) {
+    // Ignoring the AI SDK's option would run the tool without approval.
+    if ("needsApproval" in entry && entry.needsApproval && entry.approval === undefined)
+      throw invalid(`${path}.needsApproval`, "applies only to AI SDK tools; set approval instead");
+    return key === undefined ? entry : { ...entry, name: key };
+  }
   if (!isObject(entry) || !("inputSchema" in entry)) throw invalid(path, "must be made by tool({ … })");
   const name = key ?? (entry.type === "provider" ? providerToolName(String(entry.id)) : undefined);
   if (name === undefined)

@@ -23,7 +23,7 @@ import { effectiveApproval } from "./enforce-caller-approvals.ts";
 import { toJson } from "./result-to-json.ts";
 import { type Tool, toRetryPolicies, unknownToolError } from "./tool.ts";
 import { ToolCallContext } from "./tool-call-context.ts";
-import { PreparedOutput, ToolOutput } from "./tool-output-classes.ts";
+import { PreparedOutput, ResultConversionError, ToolOutput } from "./tool-output-classes.ts";
 
 /** The `Send` payload of a tool call task. */
 export interface ToolCall
@@ -70,7 +70,7 @@ export async function runToolCall(
   try {
     output = await resolveToolOutput(tools, call, context as TaskContext, tracker);
   } catch (thrown) {
-    if (thrown instanceof UnserializableResult) throw thrown.error;
+    if (thrown instanceof ResultConversionError) throw thrown.cause;
     if (context.signal.aborted || isRunLevelError(thrown)) throw thrown;
     output = { type: "error-text", value: truncate(AgentmaticError.from(thrown).message) };
   }
@@ -130,10 +130,7 @@ async function executeIfApproved(
   if (!decision.edited)
     return toToolOutput(tool, await executeTool(tool, await tool.read(rawInput), toolContext, context));
   const result = await executeTool(tool, await decision.read, toolContext, context);
-  // The conversation still shows the original arguments, so the result must tell the model that they were edited.
-  if (result instanceof ToolOutput)
-    return toToolOutput(tool, result.prependText(JSON.stringify({ editedInput: decision.input })));
-  return toToolOutput(tool, { editedInput: decision.input, result });
+  return toEditedToolOutput(tool, result, decision.input);
 }
 
 /** An approval function runs as a durable call, so that every execution of a tool call gets the same decision. */
@@ -166,7 +163,7 @@ async function traceToolCall(span: CallSpan, input: unknown, run: () => unknown)
   span.tell(genAi.toolArguments, () => input, ["arguments"]);
   try {
     const result = await span.around(run);
-    span.tell(genAi.toolResult, () => (result instanceof ToolOutput ? result.parts : result), ["result"]);
+    span.tell(genAi.toolResult, () => unwrapResult(result), ["result"]);
     return result;
   } catch (thrown) {
     if (!isGraphInterrupt(thrown)) span.fail(AgentmaticError.from(thrown));
@@ -214,16 +211,17 @@ function executeWithPolicies(
   });
 }
 
-/**
- * Wraps a serialization error so that it fails the run. The tool's side effects have already happened, so the model
- * must not be prompted to retry.
- */
-class UnserializableResult {
-  readonly error: unknown;
+/** The conversation still shows the original arguments, so the result must tell the model that they were edited. */
+function toEditedToolOutput(tool: Tool, result: unknown, editedInput: unknown): LanguageModelV4ToolResultOutput {
+  if (result instanceof ToolOutput) return toToolOutput(tool, result.prependText(JSON.stringify({ editedInput })));
+  const output = toToolOutput(tool, { editedInput, result: unwrapResult(result) });
+  const isError = result instanceof PreparedOutput && result.output.type.startsWith("error");
+  return isError && output.type === "json" ? { ...output, type: "error-json" } : output;
+}
 
-  constructor(error: unknown) {
-    this.error = error;
-  }
+function unwrapResult(result: unknown): unknown {
+  if (result instanceof ToolOutput) return result.parts;
+  return result instanceof PreparedOutput ? result.value : result;
 }
 
 function toToolOutput({ name }: Tool, result: unknown): LanguageModelV4ToolResultOutput {
@@ -235,7 +233,7 @@ function toToolOutput({ name }: Tool, result: unknown): LanguageModelV4ToolResul
     }
     return { type: "json", value: toJson(result, `tool "${name}": result`) };
   } catch (thrown) {
-    throw new UnserializableResult(thrown);
+    throw new ResultConversionError(thrown);
   }
 }
 
@@ -247,7 +245,7 @@ function describeTool({ name, region }: Tool): string {
 /** Returns true for errors and interrupts that must reach the run's caller instead of the model. */
 function isRunLevelError(thrown: unknown): boolean {
   if (isGraphInterrupt(thrown) || AgentmaticError.is(thrown, "BudgetExceeded", "ResidencyViolation")) return true;
-  if (isSessionLostError(thrown)) return true;
+  if (thrown instanceof ResultConversionError || isSessionLostError(thrown)) return true;
   // The resume value failed the interrupt's schema, so the engine must reopen the interrupt.
   return thrown instanceof Error && thrown.name === "RefusedAnswer";
 }

@@ -1,0 +1,56 @@
+import { expect, test, vi } from "vitest";
+import { z } from "zod";
+import { Agent, Command, MemorySaver, tool } from "../../../../src/mod.ts";
+import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
+import { invalidField } from "../../../support/error-matchers.ts";
+
+const config = { threadId: "t" };
+const inputSchema = z.object({ amount: z.number() });
+
+function agentWith(options: object): Agent {
+  return Agent.builder("shop")
+    .llm(scriptedModel([toolCall("refund", { amount: 9 }), "Done"]))
+    .tools({ refund: { inputSchema, execute: () => "paid", ...options } })
+    .checkpoint(new MemorySaver())
+    .build();
+}
+
+test.each([
+  ["throws", () => Promise.reject(new Error("Cannot format"))],
+  ["returns nothing", () => undefined],
+])("a finished tool is not retried if its toModelOutput %s", async (_problem, toModelOutput) => {
+  const execute = vi.fn(() => "paid");
+  const agent = agentWith({ execute, toModelOutput, retryPolicy: { initialInterval: 1, retryOn: () => true } });
+  const error = await agent.invoke("Refund", config).catch((thrown: unknown) => thrown);
+  expect(execute).toHaveBeenCalledOnce();
+  expect(error).toMatchObject({ code: "NodeFailed", cause: { code: "StateNotSerializable" } });
+});
+
+test.each([
+  ["text", "json"],
+  ["error-text", "error-json"],
+])("a %s output is reported as %s with the approver's edit", async (type, reportedType) => {
+  const agent = agentWith({ needsApproval: true, toModelOutput: () => ({ type, value: "receipt" }) });
+  await agent.invoke("Refund", config);
+  const { messages } = await agent.invoke(new Command({ resume: { approved: true, input: { amount: 1 } } }), config);
+  const output = { type: reportedType, value: { editedInput: { amount: 1 }, result: "receipt" } };
+  expect(messages[2]?.content).toMatchObject([{ output }]);
+});
+
+const reference = { openai: "file-1" };
+const providerOptions = { openai: { imageDetail: "low" } };
+
+test.each([
+  [{ type: "file-id", fileId: reference }, { data: { type: "reference", reference } }],
+  [{ type: "image-file-reference", providerReference: reference, providerOptions }, { providerOptions }],
+  [{ type: "file-url", url: "https://files.test/a.pdf?v=1" }, { mediaType: "application/pdf" }],
+])("converts the deprecated part %j to a file", async (part, file) => {
+  const agent = agentWith({ toModelOutput: () => ({ type: "content", value: [part] }) });
+  const { messages } = await agent.invoke("Refund", config);
+  expect(messages[2]?.content).toMatchObject([{ output: { value: [{ type: "file", ...file }] } }]);
+});
+
+test("needsApproval on a native tool is rejected instead of ignored", () => {
+  const native = tool({ name: "refund", description: "Refunds", input: inputSchema, execute: () => "paid" });
+  expect(() => agentWith({ ...native, needsApproval: true })).toThrow(invalidField("tools.refund.needsApproval"));
+});
