@@ -96,7 +96,7 @@ export class ContentRecorder {
     return (typeof redacted === "string" ? redacted : this.text(redacted)).slice(0, maxContentChars);
   }
 
-  /** Whether error messages are hidden, including tool results of type `error-text` in the state. */
+  /** Whether error messages are hidden, including the error results of tools in the state. */
   get #hidesMessages(): boolean {
     return this.#patterns.length > 0 && !this.#redactWith;
   }
@@ -148,12 +148,17 @@ export class ContentRecorder {
         if (item === undefined || typeof item === "function") continue;
         put(`${first ? "" : ","}${JSON.stringify(name)}:`);
         first = false;
-        if (name === "value" && this.#hidesMessages && "type" in value && value.type === "error-text")
-          put(`"${redactedMarker}"`);
+        if (this.#mayQuoteRedacted(value, name, path)) put(`"${redactedMarker}"`);
         else this.#write(item, [...path, name], parts, budget);
       }
       put("}");
     }
+  }
+
+  /** Conversation summaries and tool errors repeat other values as free text, where no pattern can find them. */
+  #mayQuoteRedacted(owner: { readonly type?: unknown }, name: string, path: readonly string[]): boolean {
+    if (name === "summary") return this.#patterns.length > 0 && path.at(-2) === "promptEdits";
+    return name === "value" && this.#hidesMessages && (owner.type === "error-text" || owner.type === "error-json");
   }
 
   /** Applies redaction inside JSON strings, because models return tool arguments in that form. */
