@@ -19,7 +19,7 @@ import type { DrawableGraph } from "../picture/drawable-graph.ts";
 import { type Ports, systemPorts } from "../ports.ts";
 import { checkStoreRegion } from "../residency/enforcement-points.ts";
 import { checkReader, ThreadRules } from "../residency/thread-rule-store.ts";
-import type { ZoneTable } from "../residency/zones.ts";
+import { Zones, type ZoneTable } from "../residency/zones.ts";
 import { pickDelivery, type SubscriptionOptions } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { graphRefOf } from "../run/graph-version.ts";
@@ -521,6 +521,7 @@ export class CompiledGraph<
     if (config.timeout !== undefined) options.deadlineMs = config.timeout;
     if (config.trace) options.trace = config.trace;
     if (residency) options.residency = residency;
+    if (residency && this.#zones) options.zones = new Zones(this.#zones);
     return settings instanceof Promise ? settings.then((checked) => ({ ...options, settings: checked })) : options;
   }
 

@@ -65,6 +65,7 @@ export class LocalRunner implements Runner {
   readonly #regionChecker: RegionChecker = createRegionChecker(installedMetrics);
   readonly #enforcer: ResidencyEnforcer;
   readonly #poller: ThreadPoller;
+  readonly #zones: Zones;
 
   constructor(options: LocalRunnerOptions) {
     const { saver = new MemorySaver() } = options;
@@ -74,12 +75,12 @@ export class LocalRunner implements Runner {
     this.#incarnation = options.ports.ids.next();
     this.#poller = new ThreadPoller(saver, options.ports.timers);
     const { region = "", ports } = options;
-    const zones = new Zones(options.zones);
+    this.#zones = new Zones(options.zones);
     this.#enforcer = new ResidencyEnforcer({
       store: saver,
       ports,
       metrics: installedMetrics,
-      zones,
+      zones: this.#zones,
       regionChecker: this.#regionChecker,
       region,
       processLabel: "this process",
@@ -287,6 +288,7 @@ export class LocalRunner implements Runner {
         fullInput: request.whole,
         spans: installedSpans(),
         residency,
+        zones: this.#zones,
         control,
         config,
       });

@@ -375,6 +375,7 @@ export class WorkerSlots {
         cancellation,
         draining: () => this.#draining && this.drainPolicy.shouldHandOff(graph.name, residency),
         residency,
+        zones: this.#options.zones,
         spans: this.#options.spans ?? noSpans,
         metrics: this.#metrics,
         ...(dispatch.context.trace ? { trace: dispatch.context.trace } : {}),

@@ -4,6 +4,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import type { Ports } from "../../ports.ts";
+import type { Zones } from "../../residency/zones.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import type { ResidencyRule, TraceContext } from "../../run/record.ts";
@@ -42,6 +43,7 @@ export interface EphemeralRunOptions {
   readonly spans?: Spans;
   readonly trace?: TraceContext;
   readonly residency?: ResidencyRule;
+  readonly zones?: Zones;
 }
 
 export interface EphemeralRunResult {
@@ -67,6 +69,7 @@ export async function runEphemeral(options: EphemeralRunOptions): Promise<Epheme
   const cancellation = new CancellationScope();
   const scope: RunScope = {
     ...identity,
+    zones: options.zones,
     ticket: 0,
     maxSteps: options.maxSteps,
     maxStepsPlan: plan,

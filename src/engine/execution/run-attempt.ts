@@ -9,6 +9,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
 import type { Ports } from "../../ports.ts";
+import type { Zones } from "../../residency/zones.ts";
 import { runErrorValue } from "../../run/error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
@@ -68,6 +69,8 @@ export interface RunAttemptOptions {
   readonly config?: Readonly<Record<string, unknown>> | undefined;
   /** The residency rule for this claim. It may be narrower than the rule in the run record. */
   readonly residency?: ResidencyRule | undefined;
+  /** Expands the residency rules of subgraphs. Defaults to the built-in zones. */
+  readonly zones?: Zones | undefined;
   readonly spans?: Spans;
   readonly metrics?: Metrics;
   readonly timeline?: TimelineRecorder;
@@ -146,6 +149,7 @@ class RunAttempt {
       waits: new RunWaits(options.saver, spec, this.#journal, ports),
       documents: options.documents,
       residency,
+      zones: options.zones,
       control: options.control,
       backpressure: options.backpressure ?? (() => undefined),
       wants: options.wants,

@@ -6,6 +6,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import type { Nestable, SubgraphState } from "../../graph/nodes/node-context.ts";
 import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
 import type { Ports } from "../../ports.ts";
+import type { Zones } from "../../residency/zones.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import type { ResidencyRule, TraceContext } from "../../run/record.ts";
@@ -50,6 +51,8 @@ export interface RunScope {
   /** The store for data shared between runs, such as rate limits. */
   readonly documents?: Documents;
   readonly residency?: ResidencyRule | undefined;
+  /** Expands the residency rules of subgraphs. Defaults to the built-in zones. */
+  readonly zones?: Zones | undefined;
   /** Lets an in-process caller pause the run. */
   readonly control: RunControl | undefined;
   /** Resolves once subscribers have buffer space again. */

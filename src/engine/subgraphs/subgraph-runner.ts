@@ -3,6 +3,8 @@
 import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { GraphInterrupt, type SubgraphCallSettings } from "../../graph/nodes/node-context.ts";
+import { allowsRegion, expandRule } from "../../residency/rule.ts";
+import { Zones } from "../../residency/zones.ts";
 import { graphEndedError, stopOnAbort } from "../execution/cancellation-scope.ts";
 import { GraphLoop, type LoopResult } from "../execution/graph-loop.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
@@ -115,11 +117,7 @@ export class SubgraphRunner {
         `graph "${plan.name}": subgraphs are nested over ${maxDepth} deep; check for a graph that calls itself without a stop condition`,
       );
     }
-    // Residency is fixed when the run is admitted, so a subgraph cannot introduce a rule.
-    if (plan.residency && !scope.residency) {
-      const text = `graph "${plan.name}": this subgraph has a residency rule but the calling run has none; compile the parent graph with the same \`residency\``;
-      throw tagSubgraphError(new AgentmaticError("ResidencyViolation", text, { details: { graph: plan.name } }));
-    }
+    checkResidency(request);
     let call = request;
     let loop: GraphLoop | undefined;
     let result: LoopResult;
@@ -185,6 +183,16 @@ export class SubgraphRunner {
     if (journal.persists) this.#untracked.retain(ns, plan, snapshot);
     if (unsavedWrites.length > 0) await journal.save(unsavedWrites);
   }
+}
+
+/** A run's residency rule is fixed when it is admitted, so it must already be at least as strict as the subgraph's. */
+function checkResidency({ plan, scope: { residency, zones } }: SubgraphCall): void {
+  if (!plan.residency) return;
+  const allowed = expandRule(plan.residency, zones ?? new Zones());
+  const outside = residency ? residency.regions.find((region) => !allowsRegion(allowed, region)) : "any region";
+  if (outside === undefined) return;
+  const text = `graph "${plan.name}": this subgraph is restricted to ${plan.residency.regions.join(", ")}, but the calling run may use ${outside}; compile the parent graph with the same \`residency\``;
+  throw tagSubgraphError(new AgentmaticError("ResidencyViolation", text, { details: { graph: plan.name } }));
 }
 
 /** Switches to the namespace used by the first storage format if this call's checkpoints are stored there. */
