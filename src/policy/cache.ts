@@ -132,6 +132,8 @@ export interface CacheScope {
   readonly cache: Cache;
   /** The run's allowed regions. They are part of the key, so entries are never shared between residency rules. */
   readonly regions?: readonly string[] | undefined;
+  /** The run's tenant. It is part of the key, because a result may come from that tenant's `ctx.store`. */
+  readonly tenant?: string | undefined;
   /** Encodes an input uniquely. A hash is sufficient and keeps keys short. */
   readonly encode: (input: unknown) => Uint8Array;
   /** Identifies the value's format. It is part of the key, so readers see only entries that they can decode. */
@@ -176,7 +178,7 @@ export async function getOrCompute(
   return await singleFlight(flights, key, work, signal);
 }
 
-/** Starts the format and residency segments of a key. At the start of a custom key it is escaped by doubling. */
+/** Starts the format, residency and tenant segments of a key. At the start of a custom key it is escaped by doubling. */
 const scopeMarker = "@";
 
 function keyOf(policy: CachePolicy, input: unknown, scope: CacheScope): string {
@@ -188,10 +190,11 @@ function keyOf(policy: CachePolicy, input: unknown, scope: CacheScope): string {
 }
 
 function buildKey({ keyFunc }: CachePolicy, input: unknown, scope: CacheScope): string {
-  const { graph, version, node, encode, regions } = scope;
+  const { graph, version, node, encode, regions, tenant } = scope;
   const form = scope.form === undefined ? "" : `${scopeMarker}${JSON.stringify(scope.form)}`;
   const rule = regions ? `${scopeMarker}${JSON.stringify([...regions].sort())}` : "";
-  const prefix = `${cachePrefix(graph, version, node)}${form}${rule}`;
+  const owner = tenant === undefined ? "" : `${scopeMarker}${JSON.stringify({ tenant })}`;
+  const prefix = `${cachePrefix(graph, version, node)}${form}${rule}${owner}`;
   if (!keyFunc) return `${prefix}${hexOf(encode(input))}`;
   const customKey: unknown = keyFunc([input]);
   discardIfPromise(customKey);

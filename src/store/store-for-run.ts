@@ -53,7 +53,7 @@ export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => cal
  * A thread belongs to a tenant if its ID has the tenant's prefix and the tenant has used it. The prefix alone is not
  * enough, since any ID may contain a slash. Nor is this run's caller, since an operator may resume a tenant's thread.
  */
-async function findTenant(saver: Saver, { threadId, caller }: StoreRun): Promise<string | undefined> {
+export async function findTenant(saver: Saver, { threadId, caller }: StoreRun): Promise<string | undefined> {
   const [, prefix] = /^(?:[a-z0-9-]+::)?([\w.@-]{1,64})\//.exec(threadId) ?? [];
   if (prefix === undefined || prefix === caller) return prefix;
   for await (const { spec } of eachRun(saver, { threadId, limit: 100 }))

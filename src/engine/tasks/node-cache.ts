@@ -1,13 +1,14 @@
 /** Runs nodes and durable calls through their cache policy: selects the cache, builds keys and encodes results. */
 
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
+import type { Saver, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import { type Cache, type CachePolicy, getOrCompute, InMemoryCache } from "../../policy/cache.ts";
+import { type Cache, type CachePolicy, type CacheScope, getOrCompute, InMemoryCache } from "../../policy/cache.ts";
 import type { Ports } from "../../ports.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { findTenant } from "../../store/store-for-run.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import { resultSerializationError } from "../persistence/serialization-errors.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
@@ -73,6 +74,24 @@ function residencyAllowsCache({ residency }: RunScope, { region }: Cache): boole
   return !residency || region === null || allowsRegion(residency, region ?? "");
 }
 
+type Owner = Pick<CacheScope, "tenant">;
+
+/** Keyed by root cancellation scope, so that each run attempt looks up its tenant once. */
+const owners: WeakMap<object, Promise<Owner | undefined>> = new WeakMap();
+
+/** Resolves with undefined if the store fails. The attempt then bypasses the cache. */
+function findOwner(saver: Saver, scope: RunScope): Promise<Owner | undefined> {
+  const { root } = scope.cancellation;
+  const owner =
+    owners.get(root) ??
+    findTenant(saver, scope).then(
+      (tenant) => ({ tenant }),
+      () => undefined,
+    );
+  owners.set(root, owner);
+  return owner;
+}
+
 export async function runWithCache<T>(
   target: PolicyTarget<T>,
   policy: CachePolicy,
@@ -81,6 +100,9 @@ export async function runWithCache<T>(
   const { scope, plan, node, parent, form } = target;
   const cache = getCache(plan);
   if (!residencyAllowsCache(scope, cache)) return await work();
+  const owner = scope.saver ? await findOwner(scope.saver, scope) : {};
+  scope.cancellation.throwIfStopped();
+  if (!owner) return await work();
   // If the run or the enclosing attempt is cancelled, a task waiting for the same entry takes over the work.
   const cancellation = (parent?.acquireChildScope() ?? scope.cancellation).createChild();
   const options = {
@@ -90,6 +112,7 @@ export async function runWithCache<T>(
     ports: scope.ports,
     cache,
     regions: scope.residency?.regions,
+    tenant: owner.tenant,
     encode: (input: unknown) => buildCacheKey(target, input),
     signal: cancellation.signal,
     refresh: target.refresh === true,
