@@ -177,7 +177,8 @@ class RunAttempt {
     try {
       this.#cancellation.throwIfStopped();
       if (this.#span.recording) await this.#linkInterruptedRun();
-      if (toolsDiffer(this.#options.plan, this.#options.claim.record.spec.graph)) await this.#loadCallerTools();
+      const { plan, claim } = this.#options;
+      if (toolsDiffer(plan, claim.record.spec.graph, this.#settings.tools)) await this.#loadCallerTools();
       const result = await this.#runtime.run();
       this.#interrupts = result.interrupts;
       const end = this.#buildRunEnd(result.status);

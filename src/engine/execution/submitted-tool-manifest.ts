@@ -5,9 +5,12 @@ import type { DocumentStore } from "../../run/store/document-store-interface.ts"
 import { readCatalog } from "../../run/store/graph-version-catalog.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 
-/** Whether the plan has other tools than the version that the run was submitted for. */
-export function toolsDiffer({ tools }: Plan, submitted: GraphRef): boolean {
-  const fingerprint = toolFingerprint(submitted.version);
+/**
+ * Whether the plan has other tools than the run was submitted with. The run's own manifest takes precedence over its
+ * version, because a wake run inherits the manifest but may name a later version.
+ */
+export function toolsDiffer({ tools }: Plan, submitted: GraphRef, carried: ToolManifest | undefined): boolean {
+  const fingerprint = carried?.fingerprint ?? toolFingerprint(submitted.version);
   return tools !== undefined && fingerprint !== undefined && fingerprint !== tools.fingerprint;
 }
 

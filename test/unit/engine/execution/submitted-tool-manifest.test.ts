@@ -1,0 +1,31 @@
+import { expect, onTestFinished, test, vi } from "vitest";
+import { z } from "zod";
+import { createConversationChannel } from "../../../../src/agent/messages.ts";
+import { createReactAgent, MemorySaver, START, StateGraph, tool } from "../../../../src/mod.ts";
+import { wakeRunId } from "../../../../src/waits/wake-run-request.ts";
+import { scripted, toolCallPart } from "../../agent/model-helpers.ts";
+
+test("keeps a run's approval settings when another release wakes it", async () => {
+  const saver = new MemorySaver();
+  const execute = vi.fn(() => "paid");
+  const release = (approval: boolean) => {
+    const pay = tool({ name: "pay", description: "Pays", input: z.object({}), approval, execute });
+    const llm = scripted([[toolCallPart("c1", "pay", {})], "done"]);
+    const graph = new StateGraph({ messages: createConversationChannel() })
+      .addNode("wait", async (_, ctx) => void (await ctx.waitForSignal("go")))
+      .addNode("shop", createReactAgent({ name: "shop", llm, tools: [pay] }))
+      .addEdge(START, "wait")
+      .addEdge("wait", "shop")
+      .compile({ checkpointer: saver });
+    onTestFinished(() => graph.stopTimers());
+    return graph;
+  };
+  const [strict, lenient] = [release(true), release(false)];
+  await strict.invoke({ messages: { role: "user", content: "pay" } }, { threadId: "t", runId: "r", onWait: "return" });
+  await strict.stopTimers();
+
+  await lenient.signal("t", "go");
+  await expect.poll(async () => (await saver.getRun(wakeRunId("r")))?.state.status).toBe("interrupted");
+  expect((await lenient.getState({ threadId: "t" }))?.interrupts).toMatchObject([{ value: { type: "approval" } }]);
+  expect(execute).not.toHaveBeenCalled();
+});
