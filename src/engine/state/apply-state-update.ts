@@ -112,7 +112,7 @@ export async function applyStateUpdate(
       trace: scope.trace,
       calls,
     });
-  if (name === "__start__" || name === "input") {
+  if (name === "__start__" || (name === "input" && !plan.nodes.has(name))) {
     const { entry } = plan;
     const checked = await validateChannelUpdates(plan, Object.entries((values ?? {}) as object), "values");
     const input = { ...emptyResult, updates: checked };
