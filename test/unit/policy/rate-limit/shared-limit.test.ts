@@ -1,5 +1,6 @@
 /** Simulates rate limits that processes with skewed clocks share through a store. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
+import { AgentmaticError, MemorySaver, sleep, systemPorts } from "../../../../src/mod.ts";
 import { LimitRegistry } from "../../../../src/policy/rate-limit/limit-registry.ts";
 import type { Documents, LimitPorts } from "../../../../src/policy/rate-limit/shared-limit.ts";
 import { SimCluster, SimProcess, Simulator } from "../../../simulation/cluster/simulated-cluster.ts";
@@ -192,4 +193,19 @@ test("rejects conflicting and invalid limit definitions", async () => {
   );
   await cluster.sim.run(() => false, 100);
   await first;
+});
+
+test("does not spin on an unreachable store when only token usage is left to record", async () => {
+  const store = new MemorySaver();
+  const policy = { name: "model", tokens: { perMinute: 1_000_000 } };
+  const pass = await new LimitRegistry().take(policy, store, systemPorts, { signal: neverAborted });
+  let writes = 0;
+  vi.spyOn(store, "putDocument").mockImplementation(async () => {
+    // The permanent error ends a busy loop, which would otherwise hang the test.
+    throw new AgentmaticError(++writes < 100 ? "Unavailable" : "DataLoss", "The store is down");
+  });
+  await sleep(systemPorts.timers, 0);
+  pass.used(50_000);
+  await sleep(systemPorts.timers, 0);
+  expect(writes).toBe(1);
 });
