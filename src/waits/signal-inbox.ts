@@ -60,12 +60,17 @@ export class SignalInbox {
       throw invalid("payload", `is ${bytes} bytes, which exceeds the limit of ${maxPendingBytes}; send a reference`);
     // A signal without a key gets one, because a store may report a conflict for a write that it applied and retried.
     const key = bytesToHex(sha256(utf8ToBytes(`${name}\n${idempotencyKey ?? signal.id}`))).slice(0, 24);
-    return await this.#update((inbox) => {
-      if (inbox.keys.includes(key)) return undefined;
+    let isNew = true;
+    await this.#update((inbox) => {
+      if (inbox.keys.includes(key)) {
+        isNew = idempotencyKey === undefined || inbox.signals.some(({ id }) => id === signal.id);
+        return undefined;
+      }
       const signals = [...inbox.signals, signal];
       checkCapacity(signals);
       return { ...inbox, signals, keys: [...inbox.keys, key].slice(-maxRememberedKeys), lastSentAtMs: signal.sentAtMs };
     });
+    return isNew;
   }
 
   /** Adds an imported thread's signals ahead of those already here. Throws `ResourceExhausted` if they do not fit. */
@@ -85,16 +90,16 @@ export class SignalInbox {
     });
   }
 
-  /** Applies `change` by compare-and-set. Returns false if it asks for no change. */
-  async #update(change: (inbox: Inbox) => Inbox | undefined): Promise<boolean> {
+  /** Applies `change` by compare-and-set, unless it returns undefined. */
+  async #update(change: (inbox: Inbox) => Inbox | undefined): Promise<void> {
     for (let attempt = 0; attempt < maxWriteAttempts; attempt++) {
       const stored = await this.#store.getDocument(this.#key);
       const next = change(decodeInbox(stored));
-      if (!next) return false;
+      if (!next) return;
       try {
         const versions = { version: this.#ports.ids.next(), expected: stored?.version ?? null };
         await this.#store.putDocument({ key: this.#key, ...versions, value: encodeValue(next, "signal") });
-        return true;
+        return;
       } catch (thrown) {
         if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
       }
