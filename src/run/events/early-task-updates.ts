@@ -20,7 +20,8 @@ export function earlyUpdateId({ baseSeq, nth }: EarlyUpdate): string {
 }
 
 export function readEarlyUpdate({ kind, taskId }: RunEvent): EarlyUpdate | undefined {
-  if (kind !== "updates" || !taskId.startsWith(prefix)) return undefined;
+  // A durable call's ID starts with the run ID, which callers choose, but it always contains "|".
+  if (kind !== "updates" || !taskId.startsWith(prefix) || taskId.includes("|")) return undefined;
   const [baseSeq = 0, nth = 0] = taskId.slice(prefix.length).split(":").map(Number);
   return { baseSeq, nth };
 }

@@ -72,3 +72,13 @@ it("resumes after any event without duplicates, from the buffer and from the sto
     }
   }
 });
+
+it("does not mistake durable calls for early updates because of their run's ID", async () => {
+  const graph = new StateGraph({ n: Annotation<number>() })
+    .addNode("sum", async (_, { task }) => ({ n: (await task("a", () => 1)) + (await task("b", () => 2)) }))
+    .addEdge(START, "sum")
+    .compile();
+  const chunks: unknown[] = [];
+  for await (const chunk of graph.stream({}, { runId: "early:shift" })) chunks.push(chunk);
+  expect(chunks).toEqual([{ a: 1 }, { b: 2 }, { sum: { n: 3 } }]);
+});
