@@ -16,9 +16,10 @@ import {
   deleteByKey,
   deleteIfUnchanged,
   eachDocument,
+  isUnreadable,
   readDocumentVersion,
 } from "../../run/store/document-store-helpers.ts";
-import { itemPrefix, type StoredDocument } from "../../run/store/document-store-interface.ts";
+import { itemPrefix, readDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { stateThreadOf, threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, type RunQuery } from "../../run/store/run-store-interface.ts";
 import { decodeThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
@@ -27,6 +28,8 @@ import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { decodeItemRecord } from "../../store/item-record.ts";
 import { inboxPrefix } from "../../waits/signal-inbox.ts";
 import { isEncrypted } from "../encryption/cipher.ts";
+import { heldWebhookPrefix } from "./delete-orphaned-signals-and-webhooks.ts";
+import { listUndecryptableDocuments } from "./list-undecryptable-documents.ts";
 
 /**
  * The owner of the data to erase. A tenant matches its own IDs and the runs with it as caller. A caller matches only the runs that
@@ -64,7 +67,7 @@ const maxMentions = 100;
 const maxDeleteAttempts = 10;
 const unfinishedStatuses: readonly RunStatus[] = ["queued", "running"];
 /** The key prefixes of documents that belong to a run, and of those that belong to a thread. */
-const runDocumentPrefixes = ["webhook/", "heldwebhook/", auditRecordPrefix] as const;
+const runDocumentPrefixes = ["webhook/", heldWebhookPrefix, auditRecordPrefix] as const;
 const threadDocumentPrefixes = [inboxPrefix, threadRecordPrefix, "residency/"] as const;
 const schedulePrefix = "schedule/";
 /** Marks a thread whose erasure has started, so that its documents can be found after the thread is deleted. */
@@ -77,13 +80,17 @@ const decoder = new TextDecoder();
  *
  * @throws `ThreadBusy` if a run is unfinished and `cancel` is not set.
  * @throws `InvalidArgument` if the name is invalid.
- * @throws `DataLoss` or `FailedPrecondition` if any run or document cannot be decrypted, because its owner is then unknown.
+ * @throws `DataLoss` or `FailedPrecondition` if any run or document is unreadable and its owner is therefore unknown.
+ * Everything else is erased first.
  * @example
  * const { threads, mentions } = await erase(saver, { tenant: "acme" }, { cancel: true });
  */
 export async function erase(saver: Saver, subject: ErasureSubject, options: EraseOptions = {}): Promise<Erased> {
   return await new Erasure(saver, subject, options).run();
 }
+
+/** `id` is the document's key without its collection prefix. */
+type DocumentVisitor<Result> = (document: StoredDocument, id: string) => Result | Promise<Result>;
 
 class Erasure {
   readonly #saver: Saver;
@@ -94,6 +101,8 @@ class Erasure {
   readonly #threads: Set<string> = new Set();
   readonly #runs: Set<string> = new Set();
   readonly #documents: Set<string> = new Set();
+  /** The first error from a corrupt document. It is thrown once everything else has been erased. */
+  #decodeError: AgentmaticError | undefined;
 
   constructor(saver: Saver, subject: ErasureSubject, options: EraseOptions) {
     const [field, name] = "tenant" in subject ? ["tenant", subject.tenant] : ["caller", subject.caller];
@@ -110,8 +119,7 @@ class Erasure {
     await this.#assertDecryptable();
     if (!dryRun && !cancel) await this.#assertNoUnfinishedRuns();
     // Delete schedules first, so that they start no new runs during the erasure.
-    for await (const document of eachDocument(this.#saver, schedulePrefix, this.#strictness))
-      if (this.#ownsSchedule(document)) await this.#remove(document);
+    await this.#removeWhere(schedulePrefix, (document) => this.#ownsSchedule(document));
     for await (const { key, value } of eachDocument(this.#saver, markerPrefix, this.#strictness)) {
       if (decoder.decode(value) === this.#markerValue) await this.#eraseThread(key.slice(markerPrefix.length));
     }
@@ -119,13 +127,17 @@ class Erasure {
     // These go first, because nothing leads to them once their threads are deleted.
     await this.#eraseAuditRecordsOfExpiredRuns(threadIds);
     for (const threadId of threadIds) await this.#eraseThread(threadId);
-    await this.#eraseItems();
-    for (const prefix of [...runDocumentPrefixes, ...threadDocumentPrefixes]) {
-      for await (const document of eachDocument(this.#saver, prefix, this.#strictness))
-        if (this.#isOrphaned(prefix, document)) await this.#remove(document);
-    }
+    await this.#removeWhere(
+      itemPrefix,
+      (document, id) => this.#ownsId(id) || decodeItemRecord(document).caller === this.#name,
+    );
+    await this.#eraseLeftoverDocuments();
     await this.#eraseTimers();
-    if (!dryRun) await this.#saver.scrub?.();
+    if (!dryRun) {
+      if (this.#tenant !== undefined) await this.#eraseUndecryptableDocuments();
+      await this.#saver.scrub?.();
+    }
+    if (this.#decodeError) throw this.#decodeError;
     const mentions = dryRun ? [] : await this.#findMentions();
     return { threads: this.#threads.size, runs: this.#runs.size, documents: this.#documents.size, mentions };
   }
@@ -135,36 +147,49 @@ class Erasure {
     for await (const { spec } of this.#allRuns(this.#strictness)) if (this.#ownsRun(spec)) found.add(spec.threadId);
     for await (const threadId of this.#allThreads()) if (this.#ownsThread(threadId)) found.add(threadId);
     // A thread that has no run yet exists only as a record.
-    for await (const document of eachDocument(this.#saver, threadRecordPrefix, this.#strictness)) {
-      const threadId = document.key.slice(threadRecordPrefix.length);
+    await this.#visitDocuments(threadRecordPrefix, (document, threadId) => {
       if (this.#ownsThread(threadId) || decodeThreadRecord(document).caller === this.#name) found.add(threadId);
-    }
+    });
     return found;
   }
 
   async #eraseAuditRecordsOfExpiredRuns(threadIds: ReadonlySet<string>): Promise<void> {
-    for await (const document of eachDocument(this.#saver, auditRecordPrefix, this.#strictness)) {
-      const threadId = readLinkedThread(document.value);
-      if (threadId !== undefined && threadIds.has(threadId)) await this.#remove(document);
-    }
+    await this.#removeWhere(auditRecordPrefix, ({ value }) => {
+      const threadId = readLinkedThread(value);
+      return threadId !== undefined && threadIds.has(threadId);
+    });
   }
 
-  async #eraseItems(): Promise<void> {
-    for await (const document of eachDocument(this.#saver, itemPrefix, this.#strictness)) {
-      const isOwned =
-        this.#ownsId(document.key.slice(itemPrefix.length)) || decodeItemRecord(document).caller === this.#name;
-      if (isOwned) await this.#remove(document);
+  /** Deletes documents that outlived their run or thread, or that another process rewrote after the deletion. */
+  async #eraseLeftoverDocuments(): Promise<void> {
+    for (const prefix of runDocumentPrefixes)
+      await this.#removeWhere(prefix, (_, id) => this.#ownsThread(id) || this.#runs.has(id));
+    for (const prefix of threadDocumentPrefixes)
+      await this.#removeWhere(prefix, (_, id) => this.#ownsThread(id) || this.#threads.has(id));
+  }
+
+  /** A tenant's name is part of these documents' keys, so their owner is known without decrypting them. */
+  async #eraseUndecryptableDocuments(): Promise<void> {
+    for (const prefix of [
+      schedulePrefix,
+      itemPrefix,
+      markerPrefix,
+      ...runDocumentPrefixes,
+      ...threadDocumentPrefixes,
+    ]) {
+      for await (const key of listUndecryptableDocuments(this.#saver, prefix))
+        if (this.#ownsThread(key.slice(prefix.length))) await this.#removeByKey(key);
     }
   }
 
   /** Timers are keyed by time. Those without a run are deleted too, because an erasure that crashed may have left them. */
   async #eraseTimers(): Promise<void> {
-    for await (const document of eachDocument(this.#saver, timerPrefix, this.#strictness)) {
+    await this.#removeWhere(timerPrefix, async (document) => {
       const { runId, threadId } = decodeTimer(document);
       const isOwned = this.#ownsThread(threadId) || this.#threads.has(threadId);
       const isOrphaned = this.#tenant === undefined && runId !== undefined && !(await this.#saver.getRun(runId));
-      if (isOwned || isOrphaned) await this.#remove(document);
-    }
+      return isOwned || isOrphaned;
+    });
   }
 
   async #eraseThread(threadId: string): Promise<void> {
@@ -183,7 +208,7 @@ class Erasure {
     }
     for (let tries = 1; ; tries++) {
       if (cancel && !dryRun) await this.#cancelRuns(threadId);
-      for await (const { spec } of this.#allRuns({ threadId })) {
+      for await (const { spec } of this.#allRuns({ threadId, ...this.#strictness })) {
         this.#runs.add(spec.runId);
         for (const prefix of runDocumentPrefixes) await this.#removeByKey(prefix + spec.runId);
       }
@@ -234,6 +259,23 @@ class Erasure {
     }
   }
 
+  async #visitDocuments(prefix: string, visit: DocumentVisitor<void>): Promise<void> {
+    for await (const document of eachDocument(this.#saver, prefix, this.#strictness)) {
+      try {
+        await visit(document, document.key.slice(prefix.length));
+      } catch (thrown) {
+        if (!isUnreadable(thrown)) throw thrown;
+        this.#decodeError ??= thrown;
+      }
+    }
+  }
+
+  async #removeWhere(prefix: string, matches: DocumentVisitor<boolean>): Promise<void> {
+    await this.#visitDocuments(prefix, async (document, id) => {
+      if (await matches(document, id)) await this.#remove(document);
+    });
+  }
+
   async #removeByKey(key: string): Promise<void> {
     const version = await readDocumentVersion(this.#saver, key);
     if (version !== undefined) await this.#remove({ key, version });
@@ -269,14 +311,8 @@ class Erasure {
 
   #ownsSchedule({ key, value }: StoredDocument): boolean {
     if (this.#ownsId(key.slice(schedulePrefix.length))) return true;
-    const stored = JSON.parse(decoder.decode(value)) as { value?: { run?: { context?: { caller?: string } } } };
+    const stored = readDocument({ key, value }) as { value?: { run?: { context?: { caller?: string } } } };
     return stored.value?.run?.context?.caller === this.#name;
-  }
-
-  /** Detects a document that outlived its run or thread, or that another process rewrote after the deletion. */
-  #isOrphaned(prefix: string, { key }: StoredDocument): boolean {
-    const id = key.slice(prefix.length);
-    return this.#ownsThread(id) || this.#runs.has(id) || this.#threads.has(id);
   }
 
   /** Scans the remaining runs, thread IDs and documents for the name, because other users' data may refer to it. */

@@ -50,6 +50,7 @@ import {
 /** A listing fails after skipping this many unreadable records, because that indicates a systematic problem. */
 const maxSkippedRecords = 100;
 const maxSkippedDocuments = 10_000;
+const maxRememberedReports = 2 * maxSkippedDocuments;
 const skippedRecordMessage = "Skipped an unreadable run record; the run cannot be recovered until it is readable";
 
 export class TransformedSaver implements Saver {
@@ -62,6 +63,8 @@ export class TransformedSaver implements Saver {
    * Once any record has been read, an unknown key or format may mean one corrupt record rather than a misconfiguration.
    */
   #hasRead = false;
+  /** The unreadable runs and documents that have been logged. Pollers list the same ones every few seconds. */
+  readonly #reported: Set<string> = new Set();
 
   constructor(inner: Saver, transform: Transform, logger: Logger = silentLogger) {
     if (inner.zones)
@@ -159,12 +162,21 @@ export class TransformedSaver implements Saver {
       for (const [at, entry] of (await Promise.all(page.map((record) => this.#tryDecodeRecord(record)))).entries()) {
         if (!(entry instanceof AgentmaticError)) found.push(entry);
         else if (!this.#canSkip(query, entry) || skipped++ >= maxSkippedRecords) throw entry;
-        else this.#logger.log("error", skippedRecordMessage, { runId: page[at]!.spec.runId, error: entry.message });
+        else if (this.#shouldReport(`run ${page[at]!.spec.runId}`))
+          this.#logger.log("error", skippedRecordMessage, { runId: page[at]!.spec.runId, error: entry.message });
       }
       // Refill the page after skipping records, because callers treat a short page as the last one.
       if (found.length === query.limit || page.length < limit) return found;
       after = page.at(-1)!.spec.runId;
     }
+  }
+
+  /** Returns true the first time that it is called for a record. */
+  #shouldReport(record: string): boolean {
+    if (this.#reported.has(record)) return false;
+    if (this.#reported.size >= maxRememberedReports) this.#reported.clear();
+    this.#reported.add(record);
+    return true;
   }
 
   #canSkip({ threadId, strict }: RunQuery, { code }: AgentmaticError): boolean {
@@ -225,24 +237,26 @@ export class TransformedSaver implements Saver {
     return this.#inner.deleteDocument(key, expected);
   }
 
+  /** Unless `strict` is false, throws for the first unreadable document in key order, so a caller can continue after it. */
   async listDocuments(query: DocumentsQuery): Promise<readonly StoredDocument[]> {
     const found: StoredDocument[] = [];
     const skipped: string[] = [];
-    const decodeOrSkip = (document: StoredDocument) =>
-      this.#decodeDocument(document).catch((thrown: unknown) => {
-        if (query.strict !== false || !isUnreadable(thrown) || skipped.length >= maxSkippedDocuments) throw thrown;
-        skipped.push(document.key);
-        return [];
-      });
     // Refill the page after skipping documents, because callers treat a short page as the last one.
     for (let cursor = {}; ; ) {
       const page = await this.#inner.listDocuments({ ...query, ...cursor });
-      found.push(...(await Promise.all(page.map(decodeOrSkip))).flat());
+      const results = await Promise.allSettled(page.map((document) => this.#decodeDocument(document)));
+      for (const [index, result] of results.entries()) {
+        const canSkip = query.strict === false && skipped.length < maxSkippedDocuments;
+        if (result.status === "fulfilled") found.push(result.value);
+        else if (canSkip && isUnreadable(result.reason)) skipped.push(page[index]!.key);
+        else throw result.reason;
+      }
       if (found.length >= query.limit || page.length < query.limit) break;
       cursor = { after: page.at(-1)!.key };
     }
-    if (skipped.length > 0)
-      this.#logger.log("error", "Skipped unreadable documents", { count: skipped.length, first: skipped[0]! });
+    const unreported = skipped.filter((key) => this.#shouldReport(`document ${key}`));
+    if (unreported.length > 0)
+      this.#logger.log("error", "Skipped unreadable documents", { count: unreported.length, first: unreported[0]! });
     return found.slice(0, query.limit);
   }
 
@@ -251,9 +265,9 @@ export class TransformedSaver implements Saver {
       return { ...found, value: await this.#transform.read(found.value, documentLocation({ ...found, key })) };
     } catch (thrown) {
       if (!isUnreadable(thrown)) throw thrown;
-      // The version lets expiry and erasure delete a document that they cannot read.
+      // The key and version let expiry and erasure delete a document that they cannot read.
       throw new AgentmaticError(thrown.code, thrown.message, {
-        details: { ...thrown.details, version: found.version },
+        details: { ...thrown.details, document: key, version: found.version },
       });
     }
   }

@@ -68,6 +68,31 @@ test.each(["timer/0.a", "erasure/a"])("erasure deletes and scrubs before it repo
   expect(scrub).toHaveBeenCalled();
 });
 
+test("erasing a tenant deletes its unreadable runs and documents, and keeps those of others", async () => {
+  const owned = ["schedule/acme/s", "item/acme/a", "item/acme/b", "signal/acme/unused", "webhook/acme/r"];
+  const { store, open, saver } = await setUp("item/aaa/a", ...owned);
+  await builder.compile({ checkpointer: open("old") }).invoke({}, { threadId: "acme/t" });
+  await expect(erase(saver, { tenant: "acme" })).rejects.toMatchObject({
+    code: "FailedPrecondition",
+    details: { document: "item/aaa/a" },
+  });
+  for (const key of owned) expect(await store.getDocument(key)).toBeUndefined();
+  expect(await store.threads({ limit: 1 })).toEqual([]);
+  expect(await erase(saver, { tenant: "aaa" })).toMatchObject({ documents: 1 });
+});
+
+test("an unreadable run or document is logged once, however often it is listed", async () => {
+  const { store, open } = await setUp("timer/0.a");
+  await builder.compile({ checkpointer: open("old") }).invoke({}, { threadId: "t" });
+  const log = vi.fn();
+  const saver = encrypted(store, { keys: new KeyRing([{ id: "new", key: new Uint8Array(32) }]), logger: { log } });
+  for (let poll = 0; poll < 3; poll++) {
+    await saver.listDocuments({ prefix: "timer/", limit: 10, strict: false });
+    await saver.listRuns({ limit: 10, strict: false });
+  }
+  expect(log).toHaveBeenCalledTimes(2);
+});
+
 test("a key rotation re-encrypts the catalog of each graph that workers serve", async () => {
   const { open, saver, ports } = await setUp("graph/retired");
   const plans = ["1", "2"].map((version) => builder.plan({ name: "g", version }));

@@ -2,7 +2,7 @@
 /** Checks in the store's raw files and tables that erasure removes one tenant's or caller's data and nothing else. */
 import { readFileSync } from "node:fs";
 import postgres from "postgres";
-import { afterEach, describe, expect, it } from "vitest";
+import { afterEach, describe, expect, it, vi } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import type { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { MemoryStore } from "../../../../src/checkpoint/memory/memory-store.ts";
@@ -219,6 +219,18 @@ describe("erasure never reports success while data may remain", () => {
     expect(await store.threads({ limit: 10 })).toEqual([]);
   });
 
+  it.each(["schedule/a", "thread/a", "item/a", "timer/0.a"])(
+    "fails on a corrupt %s, after erasing the rest",
+    async (key) => {
+      const store = Object.assign(new MemorySaver(), { scrub: vi.fn(async () => {}) });
+      await store.putDocument({ key, version: "1", expected: null, value: Uint8Array.of(1) });
+      await runAs(store, "t", "mia");
+      await expect(erase(store, mia)).rejects.toMatchObject({ code: "DataLoss" });
+      expect(await store.threads({ limit: 10 })).toEqual([]);
+      expect(store.scrub).toHaveBeenCalled();
+    },
+  );
+
   it("fails on an encrypted store that was opened without keys", async () => {
     const store = new MemorySaver();
     await runAs(withKey(store, 1), "t", "mia");
@@ -238,4 +250,16 @@ describe("erasure never reports success while data may remain", () => {
       expect(await saver.threads({ limit: 10 })).toEqual(["other"]);
     }
   });
+});
+
+it("keeps another caller's documents when a run and a thread have the same ID", async () => {
+  const saver = new MemorySaver({ region });
+  const graph = new StateGraph({ text: Annotation<string>() })
+    .addNode("echo", () => ({}))
+    .addEdge(START, "echo")
+    .compile({ checkpointer: saver, region });
+  await graph.invoke({}, { threadId: "1", runId: "2", caller: "mia", residency: "eu" });
+  await graph.invoke({}, { threadId: "2", runId: "1", caller: "noah", residency: "eu" });
+  await erase(saver, { caller: "mia" });
+  expect(await documentsOf(saver)).toEqual(["evidence/1", "residency/2"]);
 });
