@@ -12,11 +12,11 @@ const stackFrame = /^ +at (?:.*? \(|async )?(?:file:\/\/)?((?:\/|[A-Z]:).*?:\d+)
 export function describeLoadError(thrown: unknown): string {
   if (thrown instanceof AggregateError && thrown.errors.length > 0) return describeLoadError(thrown.errors[0]);
   const { message = String(thrown), stack = "", position } = Object(thrown) as LoadError;
-  const reason = stripVTControlCharacters(message)
+  const reason = stripVTControlCharacters(String(message))
     .replace("\nRequire stack:\n-", " imported from")
     .replace(/\s+/g, " ")
     .trim();
-  const frames = [...stack.matchAll(stackFrame)].map(([, frame = ""]) => frame);
+  const frames = [...String(stack).matchAll(stackFrame)].map(([, frame = ""]) => frame);
   const location = position ? `${position.file}:${position.line}` : frames.find(isProjectFile);
   // The stack of a parse error leads to the importer, while its message names the broken file.
   return location === undefined || /\.[cm]?[jt]sx?:\d/.test(reason) ? reason : `${reason} (${location})`;

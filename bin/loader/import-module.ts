@@ -2,7 +2,7 @@
 import { readFileSync, realpathSync } from "node:fs";
 import nodeModule from "node:module";
 import { pathToFileURL } from "node:url";
-import { isProjectFile, type ModuleImport, resolveExactly, scanImports } from "./scan-imports.ts";
+import { isProjectFile, readSource, resolveExactly, scanImports } from "./scan-imports.ts";
 
 export type ModuleExports = Readonly<Record<string, unknown>>;
 
@@ -22,7 +22,7 @@ export async function importModule(path: string): Promise<ModuleExports> {
   // Bun supports all of these styles itself.
   if ("Bun" in globalThis) return await import(url);
   const file = realpathSync(path);
-  if (!isCommonJsTypeScript(file) && !scanImports(file, resolveExactly).some(mayFailAfterStart)) {
+  if (!isCommonJsTypeScript(file) && !(await mayFailAfterStart(file))) {
     try {
       return await import(url);
     } catch (thrown) {
@@ -40,15 +40,44 @@ function isCommonJsTypeScript(file: string): boolean {
   return manifest !== undefined && /"type"\s*:\s*"commonjs"/.test(readFileSync(manifest, "utf8"));
 }
 
-/** An `import()` inside a node would fail during a run, when it is too late to switch to the transpiler. */
-function mayFailAfterStart({ specifier, isDynamic, file }: ModuleImport): boolean {
-  if (!isDynamic) return false;
-  return file === undefined ? /^(\.|[@~]\/)/.test(specifier) : isProjectFile(file) && !/\.[cm]?js$/.test(file);
+/** Detects code that would load natively and then fail during a run, when it is too late to switch to the transpiler. */
+async function mayFailAfterStart(entry: string): Promise<boolean> {
+  const imports = scanImports(entry, resolveExactly);
+  const files = new Set([entry, ...imports.flatMap(({ file }) => file ?? [])]);
+  if ([...files].filter(isProjectFile).some(usesCommonJsVariables)) return true;
+  const dynamicImports = imports.filter(({ isDynamic, specifier }) => isDynamic && !nodeModule.isBuiltin(specifier));
+  if (dynamicImports.some(({ file }) => mayNeedTranspiling(file))) return true;
+  const unresolved = dynamicImports.filter(({ file }) => file === undefined);
+  if (unresolved.some(({ specifier }) => /^(\.|[@~]\/)/.test(specifier))) return true;
+  return unresolved.length > 0 && (await importsAliasDynamically(entry));
+}
+
+/** A tsconfig alias such as `@lib/tools` looks like a package until it is resolved. */
+async function importsAliasDynamically(entry: string): Promise<boolean> {
+  try {
+    const { resolveImports } = await import("./transpiler.ts");
+    return resolveImports(entry).some(({ isDynamic, file }) => isDynamic && mayNeedTranspiling(file));
+  } catch {
+    // The transpiler needs Deno permissions that a natively loadable project may not grant.
+    return false;
+  }
+}
+
+function mayNeedTranspiling(file: string | undefined): boolean {
+  return file !== undefined && isProjectFile(file) && !/\.[cm]?js$/.test(file);
+}
+
+/** TypeScript that tsc compiles to CommonJS can use these variables without defining them. */
+function usesCommonJsVariables(file: string): boolean {
+  const source = file.endsWith(".ts") ? readSource(file) : "";
+  const isUsed = /(?<![\w$.])(__dirname\b|__filename\b|require\(["'`])/.test(source);
+  return isUsed && !/\b(const|let|var|typeof)\s+(__dirname|__filename|require)\b/.test(source);
 }
 
 /** Tells errors of resolving, parsing and linking from errors that the module's own code throws. */
 function isLoadError(thrown: unknown): boolean {
   if (!(thrown instanceof Error)) return false;
   const { code = "", message } = thrown as NodeJS.ErrnoException;
-  return thrown instanceof SyntaxError || loadErrorCode.test(code) || loadErrorMessage.test(message);
+  const isParseError = thrown instanceof SyntaxError && !thrown.stack?.includes("at JSON.parse");
+  return isParseError || loadErrorCode.test(code) || loadErrorMessage.test(message);
 }

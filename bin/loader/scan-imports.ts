@@ -15,7 +15,8 @@ export interface ModuleImport {
 export type Resolver = (specifier: string, importer: string) => string | undefined;
 
 // A lexical scan also works on a file with a syntax error, whose imports `agentmatic dev` must keep watching.
-const importPattern = /\b(?:from|import|(import\s*\()|require\s*\()\s*["'`]([^"'`\n]+)["'`](\s*(?:with\b|,\s*\{))?/g;
+const importPattern =
+  /\b(?:from|import|(import\s*\()|require\s*\()\s*(?:\/\*[^*]*\*\/\s*)?["'`]([^"'`\n]+)["'`](\s*(?:with\b|,\s*\{))?/g;
 const commentLines = /^[ \t]*(?:\/\/|\* ).*$/gm;
 
 /** Returns the imports with literal specifiers in `entry` and in the project files that it reaches. */
@@ -58,7 +59,8 @@ export function isAgentmaticFile(file: string): boolean {
   return ["src", "adapters", "bin", "dist"].some((folder) => file.startsWith(join(codeFolder, folder, sep)));
 }
 
-function readSource(file: string): string {
+/** Returns a source file without its comment lines, or "" for any other file. */
+export function readSource(file: string): string {
   if (!/\.[cm]?[jt]sx?$/.test(file)) return "";
   try {
     return readFileSync(file, "utf8").replace(commentLines, "");

@@ -1,6 +1,6 @@
 /** Resolves and loads TypeScript that was written for tsc or a bundler, using jiti. */
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { createJiti, type Jiti } from "jiti";
+import { createJiti, type Jiti, type JitiOptions } from "jiti";
 import { isAgentmaticFile, isProjectFile, type ModuleImport, scanImports } from "./scan-imports.ts";
 
 /** Lists the imports that `entry` reaches, resolved by TypeScript's rules. */
@@ -53,11 +53,16 @@ function nativeLoaderFor({ specifier, file }: ModuleImport): (() => Promise<obje
 }
 
 function createLoader(entry: string, virtualModules: Record<string, unknown> = {}): Jiti {
-  return createJiti(entry, {
-    tsconfigPaths: true,
+  const options: JitiOptions = {
     jsx: { runtime: "automatic" },
     // Workers start concurrently, often on a read-only file system.
     fsCache: false,
     virtualModules,
-  });
+  };
+  try {
+    return createJiti(entry, { ...options, tsconfigPaths: true });
+  } catch {
+    // A tsconfig.json often extends a development dependency, which production images do not install.
+    return createJiti(entry, options);
+  }
 }

@@ -20,12 +20,20 @@ const styles: Record<string, string> = {
   types: 'import { Count } from "./lib/index.ts"; export const value: Count = 7;',
   commonjs: 'import { value as seven } from "./lib/index.ts"; export const value = seven;',
   lazy: 'export const load = () => import("./lib/index");',
+  lazyPaths: 'export const load = () => import("lib-alias/index");',
+  lazyWithComment: 'export const load = () => import(/* webpackChunkName: "lib" */ "./lib/index");',
+  lazyDirname: "export const load = () => ({ value: __dirname && 7 });",
+  lazyRequire: 'export const load = () => require("./data.json");',
+  evaluatedOnce: "globalThis.count = (globalThis.count ?? 6) + 1; export const value = __filename && globalThis.count;",
+  missingBaseConfig: 'export { value } from "./lib/index.js";',
   singleCopy: `import "./lib"; import { AgentmaticError } from ${source("src/errors.ts")};
     export const value = AgentmaticError === globalThis.workerErrorClass ? 7 : "a second copy";`,
 };
 const brokenModules: Record<string, string> = {
   syntax: 'import "./bad.ts";',
   missing: 'import "./nowhere";',
+  throwsObject: "throw { message: 404 };",
+  parsesJson: 'if (globalThis.hasRun) throw new Error("ran twice"); globalThis.hasRun = true; JSON.parse("{");',
   throws: 'import "./lib";\nenum Level { High }\nthrow new Error("no key");',
 };
 
@@ -36,13 +44,17 @@ it.each(runtimes())("loads ordinary TypeScript on $name and reports error locati
   const files = Object.entries(modules).flatMap(([style, text]) => [
     [`${style}/graphs.ts`, text],
     [`${style}/package.json`, JSON.stringify({ type: style === "commonjs" ? "commonjs" : "module" })],
-    [`${style}/tsconfig.json`, '{ /* comment */ "compilerOptions": { "paths": { "@/*": ["./lib/*"] } } }'],
+    [
+      `${style}/tsconfig.json`,
+      '{ /* comment */ "compilerOptions": { "paths": { "@/*": ["./lib/*"], "lib-alias/*": ["./lib/*"] } } }',
+    ],
     [`${style}/lib/index.ts`, "export type Count = number; export const value: Count = 7;"],
     [`${style}/data.json`, '{ "value": 7 }'],
     [`${style}/bad.ts`, "\nexport const y = { a: 1 b: 2 };"],
   ]);
   const cwd = createProject({
     ...Object.fromEntries(files),
+    "missingBaseConfig/tsconfig.json": '{ "extends": "@tsconfig/not-installed" }',
     "deno.json": JSON.stringify({
       nodeModulesDir: "manual",
       imports: { mapped: "./native/graphs.ts", jiti: join(root, "node_modules/jiti/lib/jiti.mjs") },
@@ -66,6 +78,8 @@ it.each(runtimes())("loads ordinary TypeScript on $name and reports error locati
     ...Object.fromEntries(Object.keys(working).map((style) => [style, 7])),
     syntax: expect.stringContaining("bad.ts:2"),
     missing: expect.stringMatching(/nowhere.*graphs\.ts/),
+    throwsObject: "404",
+    parsesJson: expect.stringContaining("JSON"),
     throws: expect.stringMatching(/no key.*graphs\.ts:3/),
   });
 });
