@@ -15,7 +15,12 @@ export async function openDataDirectory(path: string, ports: Ports): Promise<Dat
   const root = resolve(path);
   const mapErrors = createErrorMapper(root);
   await mapErrors(() => makeDirectory(root));
-  const lock = await lockDirectory(root, ports);
+  const lock = await mapErrors(() => lockDirectory(root, ports));
+  const whileLocked: typeof mapErrors = (operation) =>
+    mapErrors(() => {
+      lock.check();
+      return operation();
+    });
   const pathTo = (name: string) => join(root, name);
   const syncDirectory = async () => {
     const folder = await open(root, "r");
@@ -27,8 +32,7 @@ export async function openDataDirectory(path: string, ports: Ports): Promise<Dat
   };
   const appendTo = (handle: FileHandle): AppendFile => ({
     append: (bytes) =>
-      mapErrors(async () => {
-        lock.check();
+      whileLocked(async () => {
         await writeAll(handle, bytes);
         await handle.datasync();
       }),
@@ -48,21 +52,20 @@ export async function openDataDirectory(path: string, ports: Ports): Promise<Dat
         return bytes && new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length);
       }),
     create: (name) =>
-      mapErrors(async () => {
+      whileLocked(async () => {
         const handle = await open(pathTo(name), "w", 0o600);
-        await syncDirectory();
+        await closeOnError(handle, syncDirectory());
         return appendTo(handle);
       }),
     extend: (name, length) =>
-      mapErrors(async () => {
+      whileLocked(async () => {
         const handle = await open(pathTo(name), constants.O_WRONLY | constants.O_APPEND);
-        await handle.truncate(length);
-        await handle.sync();
+        await closeOnError(handle, handle.truncate(length));
+        await closeOnError(handle, handle.sync());
         return appendTo(handle);
       }),
     replace: (name, bytes) =>
-      mapErrors(async () => {
-        lock.check();
+      whileLocked(async () => {
         const handle = await open(pathTo(name + tempSuffix), "w", 0o600);
         try {
           await writeAll(handle, bytes);
@@ -74,7 +77,7 @@ export async function openDataDirectory(path: string, ports: Ports): Promise<Dat
         await syncDirectory();
       }),
     remove: (name) =>
-      mapErrors(async () => {
+      whileLocked(async () => {
         await unlink(pathTo(name));
         await syncDirectory();
       }),
@@ -99,6 +102,15 @@ async function makeDirectory(path: string): Promise<void> {
     if (codeOf(thrown) !== "ENOENT" || dirname(path) === path) throw thrown;
     await makeDirectory(dirname(path));
     await create();
+  }
+}
+
+async function closeOnError(handle: FileHandle, operation: Promise<void>): Promise<void> {
+  try {
+    await operation;
+  } catch (thrown) {
+    await handle.close();
+    throw thrown;
   }
 }
 

@@ -37,12 +37,12 @@ export async function lockDirectory(root: string, { clock, ids }: Ports): Promis
   return {
     check() {
       if (clock.monotonicMs() - lastCheckMs < checkIntervalMs) return;
-      lastCheckMs = clock.monotonicMs();
       if (read(file) !== ownerRecord)
         throw new AgentmaticError(
           "FailedPrecondition",
           `Another process has locked ${root}. Give each peer its own data directory.`,
         );
+      lastCheckMs = clock.monotonicMs();
     },
     async release() {
       if (read(file) === ownerRecord) await unlink(file);

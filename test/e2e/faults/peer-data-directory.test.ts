@@ -44,7 +44,8 @@ describe("a peer's data directory", () => {
   it("rejects writes after a process on another host takes the lock", async () => {
     const path = join(root, "taken");
     const ports = virtualPorts();
-    const { log } = await DiskLog.open(await openDataDirectory(path, ports), silentLogger);
+    const directory = await openDataDirectory(path, ports);
+    const { log } = await DiskLog.open(directory, silentLogger);
     await log.write({ entries: [entry(1)] });
     writeFileSync(join(path, "lock"), "1 5 another-host x");
     await ports.advance(1001);
@@ -52,6 +53,13 @@ describe("a peer's data directory", () => {
       code: "FailedPrecondition",
       message: expect.stringContaining(path),
     });
+    const [segment = ""] = await directory.names();
+    const lostLock = { code: "FailedPrecondition" };
+    await expect(directory.replace(segment, new Uint8Array())).rejects.toMatchObject(lostLock);
+    await expect(directory.create(segment)).rejects.toMatchObject(lostLock);
+    await expect(directory.extend(segment, 0)).rejects.toMatchObject(lostLock);
+    await expect(directory.remove(segment)).rejects.toMatchObject(lostLock);
+    await log.close();
     expect(readFileSync(join(path, "lock"), "utf8")).toMatch(/another-host/);
   });
 
