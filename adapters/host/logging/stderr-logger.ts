@@ -36,13 +36,14 @@ export function stderrLogger(minLevel: Level, format: LogFormat): Logger {
     log(level, message, fields = {}) {
       if (levels.indexOf(level) < threshold) return;
       const reportedLost = lost;
+      lost = 0;
       const line = formatLogLine(format, level, message, {
         ...contextFields(),
         ...fields,
         lostLines: reportedLost || undefined,
       });
       process.stderr.write(`${line}\n`, (error) => {
-        lost += error ? 1 : -reportedLost;
+        if (error) lost += reportedLost + 1;
       });
     },
   };
