@@ -337,7 +337,9 @@ export function timeOption(flags: string, description: string): Option {
   return new Option(flags, description).argParser((text: string) => {
     const agoMs = parseDuration(text);
     const atMs = agoMs === undefined ? Date.parse(text) : Date.now() - agoMs;
-    if (Number.isNaN(atMs))
+    // `Date.parse` reads "45" as the year 2045, so an age without its unit would select everything or nothing.
+    const lacksUnit = /^\d+$/.test(text) && atMs > Date.now();
+    if (Number.isNaN(atMs) || lacksUnit)
       throw new InvalidArgumentError("It must be a date such as 2026-01-31, or an age such as 7d.");
     return atMs;
   });

@@ -1,0 +1,13 @@
+import { InvalidArgumentError } from "commander";
+import { expect, test } from "vitest";
+import { timeOption } from "../../../../bin/worker-cli/flags.ts";
+
+const parseTime = (text: string) => timeOption("--before <time>", "").parseArg!(text, 0);
+
+test.each(["49", "3650"])("the age %s without a unit is not read as a future year", (text) => {
+  expect(() => parseTime(text)).toThrow(InvalidArgumentError);
+});
+
+test.each(["2020", "2999-01-31"])("%s is a date", (text) => {
+  expect(parseTime(text)).toBe(Date.parse(text));
+});
