@@ -138,17 +138,16 @@ export class WorkerSlots {
     this.drainPolicy = new DrainPolicy(ports.clock);
     this.#leases = new LeaseKeeper(options.saver, options.ports, { leaseMs: this.leaseMs });
     this.#quarantine = new Quarantine({ saver: store, ports, worker: this, onChange: () => this.#notifyChange() });
-    this.#metrics.gauge(metricNames.slots, this.#tuner?.capacity ?? slots);
+    this.#metrics.gauge(metricNames.slots, this.capacity);
   }
 
   #createTuner({ slots, readUsage, ports }: WorkerOptions): SlotTuner | undefined {
     if (slots !== undefined || !readUsage) return undefined;
     const onChange = () => {
-      this.#metrics.gauge(metricNames.slots, tuner.capacity);
+      this.#metrics.gauge(metricNames.slots, this.capacity);
       this.#notifyChange();
     };
-    const tuner: SlotTuner = new SlotTuner({ ports, readUsage, activeRuns: () => this.active, onChange });
-    return tuner;
+    return new SlotTuner({ ports, readUsage, activeRuns: () => this.active, onChange });
   }
 
   /** Sets up the store and registers the graphs. Throws `Unavailable` or `FailedPrecondition`. */
@@ -191,6 +190,11 @@ export class WorkerSlots {
   recordDemand(): void {
     this.#lastDemandMs = this.ports.clock.monotonicMs();
     this.#tuner?.wake();
+  }
+
+  /** The fixed number of slots or, with automatic slots, the estimated number of runs that would saturate the worker. */
+  get capacity(): number {
+    return this.#tuner?.capacity ?? this.slots;
   }
 
   get #limit(): number {

@@ -34,7 +34,7 @@ import { type ConsensusBackend, openConsensusBackend } from "./consensus-backend
 export interface PeerServiceOptions {
   readonly peerOptions: ResolvedPeerOptions;
   /** The worker of this process, which its coordinator reaches without the network. */
-  readonly worker: Pick<Worker, "id" | "endpoint" | "info" | "active" | "slots">;
+  readonly worker: Pick<Worker, "id" | "endpoint" | "info" | "active" | "capacity">;
   readonly saver: Saver;
   readonly ports: Ports;
   readonly metrics: Metrics;
@@ -63,7 +63,7 @@ export class PeerService implements PeerServer {
   static async open(options: PeerServiceOptions): Promise<PeerService> {
     const { peerOptions, worker, saver, region, ports } = options;
     let service: PeerService | undefined;
-    const load = () => ({ active: worker.active, slots: worker.slots, queued: service?.queueDepth ?? 0 });
+    const load = () => ({ active: worker.active, slots: worker.capacity, queued: service?.queueDepth ?? 0 });
     const backend = await openConsensusBackend({
       peerOptions,
       region,

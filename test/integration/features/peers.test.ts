@@ -4,10 +4,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
+import { connectPeers } from "../../../adapters/cluster/peers/raft-peer.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Agent, Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
+import { minTunedSlots } from "../../../src/worker/slot-tuner.ts";
 import { mentioning } from "../../support/error-matchers.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 
@@ -103,4 +105,18 @@ test("rejects a client whose store or consensus backend differs from the cluster
   await expect(
     buildGraph({ checkpointer: saver, cluster: raft }).invoke({ at: new Date() }, { threadId: "o" }),
   ).rejects.toMatchObject({ message: mentioning("consensus", "raft", "store") });
+});
+
+test("a peer with automatic slots reports its estimated capacity", async () => {
+  const peers = await freeAddresses(1);
+  const peer = { peers, consensus: "raft", dataDir: join(folder, "raft") } as const;
+  const store = `sqlite://${folder}/raft.db`;
+  servers.push(await serveWorker({ listen: peers[0]!, store, graphs: [buildGraph({})], peer, drainMs: 0 }));
+  const admin = connectPeers(peers);
+  try {
+    await expect.poll(() => admin.members(), { timeout: 20_000 }).toHaveLength(1);
+    expect(await admin.members()).toMatchObject([{ load: { slots: minTunedSlots } }]);
+  } finally {
+    await admin.close();
+  }
 });
